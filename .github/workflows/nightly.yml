@@ -17,8 +17,8 @@ jobs:
       matrix:
         stage:
           [verify, simulator, mutants, campaigns, items, cas, item_model, clients, atomic_clients,
-           memory, gossip, fuzz, benchmarks, docs, drills, kernel, hosts, power, upgrade, targets,
-           overloaded, deployments, manifests, dist, presets, controls]
+           memory, scale, fuzz, benchmarks, docs, drills, kernel, hosts, power, upgrade, targets,
+           overloaded, deployments, manifests, dist, presets, controls, zones]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -90,6 +90,7 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::CrossZoneHintOwesOne, "zone-hint", Property::AcknowledgementsAreTrue),
     caught(Mutant::FilledSlotsStay, "zone-in-vain", Property::QuorumsAreFound),
     caught(Mutant::LateOwnerIgnored, "late-zone", Property::HeldIsAcknowledged),
+    caught(Mutant::WriteKeepsOldSpread, "spread-change", Property::AcknowledgementsAreTrue),
     caught(Mutant::WipedDiskKeepsIdentity, "dead-owner", Property::StrictReadsSeeStrictWrites),
     caught(Mutant::RolledBackKeepsIdentity, "put-back", Property::OnlyCurrentStoresServe),
     caught(Mutant::RepairFromFallback, "damage-then-write", Property::StrictReadsSeeStrictWrites),

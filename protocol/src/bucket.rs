@@ -6,7 +6,8 @@ use core::{fmt, num::NonZeroU32};
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 
 /// The reserved bucket that holds the catalogue. Every cluster has it from its bootstrap, and it
-/// cannot be created, changed or deleted. With TLS, only admin and node certificates may use it.
+/// cannot be created or deleted, and only its spread can change. With TLS, only admin and node
+/// certificates may use it.
 pub const SYSTEM_BUCKET: &str = "system";
 
 /// A bucket's name: 1 to 64 bytes of `a-z`, `0-9`, `-` and `_`.
@@ -32,7 +33,7 @@ pub enum Conflict {
     LastWriteWins,
 }
 
-/// The failure domain across which replicas are spread, and which a write quorum counts.
+/// The failure domain that a write quorum counts. Owners span zones with either value.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Spread {
     /// Distinct nodes.
@@ -46,7 +47,7 @@ pub enum Spread {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct RestoreId(pub NonZeroU32);
 
-/// A bucket's settings. Only `r`, `w` and `restore` can change after creation.
+/// A bucket's settings. Only `spread`, `r`, `w` and `restore` can change after creation.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Bucket {
     /// The bucket's name.
@@ -111,6 +112,14 @@ impl BucketName {
     }
 }
 
+impl Spread {
+    /// Returns the default for a write quorum `w` in a cluster with this many zones: `Zone` if
+    /// there are at least three, and the quorum can still be met after one is lost.
+    pub fn default_for(w: u8, zones: usize) -> Self {
+        if zones >= 3 && zones > usize::from(w) { Self::Zone } else { Self::Node }
+    }
+}
+
 impl Bucket {
     /// Returns whether the bucket was deleted. A deleted bucket stays in the layout, so that reap
     /// rounds can find its owners and a new bucket with the same name cannot expose leftover
@@ -148,6 +157,12 @@ impl Bucket {
     pub fn built_in() -> Vec<Self> {
         let named = |name: &str, kind| Self::new(BucketName(Arc::from(name)), kind, 3);
         Vec::from([named("carts", Kind::Cart), named("default", Kind::Register)])
+    }
+
+    /// Returns the bucket with the default spread for a cluster with this many zones.
+    #[must_use]
+    pub fn with_default_spread(self, zones: usize) -> Self {
+        Self { spread: Spread::default_for(self.w.max(self.strict_w), zones), ..self }
     }
 
     /// Validates the bucket's settings.
@@ -219,6 +234,15 @@ impl fmt::Display for Kind {
         f.write_str(match self {
             Self::Register => "register",
             Self::Cart => "cart",
+        })
+    }
+}
+
+impl fmt::Display for Spread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Node => "node",
+            Self::Zone => "zone",
         })
     }
 }

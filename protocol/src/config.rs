@@ -7,7 +7,8 @@ use crate::{bucket::Bucket, id::ClusterId, requests::limits::MAX_SIBLINGS, rules
 pub struct Config {
     /// The id of the cluster, to which contexts are bound.
     pub cluster: ClusterId,
-    /// Time to wait for an owner's response before trying a fallback, in milliseconds.
+    /// Minimum time to wait for an owner's response before trying a fallback, in milliseconds. The
+    /// wait grows with the measured [latency](crate::latency).
     pub fallback_after_ms: u32,
     /// Maximum exponent of a request's retransmission backoff. Without backoff, retransmissions to
     /// a slow node keep it from catching up.
@@ -52,8 +53,11 @@ pub struct Config {
     pub anti_entropy_every_ms: u32,
     /// Number of Merkle roots that are compared concurrently.
     pub anti_entropy_batch: usize,
-    /// Pause after every tree was compared with every partner, in milliseconds.
+    /// Pause between two rotations over all trees and partners, in milliseconds.
     pub anti_entropy_rest_ms: u32,
+    /// Whether equal trees are remembered, and skipped until they change. The model disables this,
+    /// because it adds states, and a rotation would recheck its only tree anyway.
+    pub anti_entropy_skips_equal: bool,
     /// Timeout for a partner's response in an anti-entropy exchange, in milliseconds.
     pub anti_entropy_timeout_ms: u32,
     /// Maximum number of times that the anti-entropy timeout doubles while a page of objects is
@@ -110,7 +114,10 @@ pub struct Config {
 }
 
 impl Config {
-    /// Returns the default settings, which suit a single-site cluster.
+    /// The [`Config::read_all_one_in`] of real nodes.
+    pub const NODE_READ_ALL_ONE_IN: usize = 16;
+
+    /// Returns the default settings.
     pub fn new(cluster: ClusterId) -> Self {
         Self {
             cluster,
@@ -132,6 +139,7 @@ impl Config {
             anti_entropy_every_ms: 5,
             anti_entropy_batch: 64,
             anti_entropy_rest_ms: 2_000,
+            anti_entropy_skips_equal: true,
             anti_entropy_timeout_ms: 1_000,
             anti_entropy_doublings: 6,
             tree_depth: 2,

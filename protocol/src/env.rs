@@ -1,10 +1,15 @@
 //! The environment of one step: the view, storage and effect list that every handler receives.
 
+use alloc::{collections::BTreeMap, vec::Vec};
+use core::time::Duration;
+
 use crate::{
     bucket::Bucket,
     config::Config,
     id::{Incarnation, NodeId},
+    invariants::invariant,
     key::{Partition, RecordKey, Shard},
+    latency::{self, Access, Latency},
     layout::view::View,
     message::{Body, Message},
     repair::{
@@ -29,6 +34,8 @@ pub(crate) struct Env<'a, S> {
     pub(crate) shard: Shard,
     /// The suspected peers, sorted.
     pub(crate) suspected: &'a [NodeId],
+    /// The response times of the peers that have been measured.
+    pub(crate) latencies: &'a BTreeMap<NodeId, Latency>,
     /// The level of free disk space.
     pub(crate) space: FreeSpace,
     /// The known corrupt records. Any read may add to them.
@@ -62,21 +69,49 @@ impl<'a, S> Env<'a, S> {
     }
 
     /// Returns the partition's fallbacks, in the order in which they are tried.
-    pub(crate) fn fallbacks(
-        &self,
-        partition: Partition,
-        n: u8,
-    ) -> impl Iterator<Item = NodeId> + 'a {
-        let view = self.view;
-        let first = self.config.first_fallback;
-        view.fallbacks(partition, n).skip(first).chain(view.fallbacks(partition, n).take(first))
+    pub(crate) fn fallbacks(&self, partition: Partition, n: u8) -> Vec<NodeId> {
+        let mut fallbacks: Vec<NodeId> = self.view.fallbacks(partition, n).collect();
+        let first = self.config.first_fallback.min(fallbacks.len());
+        fallbacks.rotate_left(first);
+        fallbacks
     }
 
     pub(crate) fn is_suspected(&self, node: NodeId) -> bool {
         self.suspected.binary_search(&node).is_ok()
     }
 
+    /// Returns a node's expected response time; zero for this node and for unmeasured peers.
+    pub(crate) fn latency(&self, node: NodeId, access: Access) -> Duration {
+        self.latencies.get(&node).map_or(Duration::ZERO, |latency| latency.of(access))
+    }
+
+    /// Returns the longest expected response time of the peers among `nodes`. Suspected ones count
+    /// only if there are no others, so that a failed peer does not delay the detection of the next.
+    pub(crate) fn slowest(&self, nodes: impl Iterator<Item = NodeId>, access: Access) -> Duration {
+        let peers = nodes.filter(|node| *node != self.me);
+        let ranked = peers.map(|peer| (!self.is_suspected(peer), self.latency(peer, access)));
+        ranked.max().map_or(Duration::ZERO, |(_, latency)| latency)
+    }
+
+    /// Returns a sort key that is zero for the nearest unsuspected peers among `owners`.
+    pub(crate) fn distance(&self, node: NodeId, owners: &[NodeId], access: Access) -> Duration {
+        let peers = owners.iter().filter(|owner| **owner != self.me && !self.is_suspected(**owner));
+        let nearest = peers.map(|peer| self.latency(*peer, access)).min().unwrap_or_default();
+        latency::distance(self.latency(node, access), nearest)
+    }
+
+    /// Returns how long to wait for a response that is expected after `expected`, in milliseconds.
+    pub(crate) fn fallback_delay_ms(&self, expected: Duration) -> u32 {
+        let floor = Duration::from_millis(self.config.fallback_after_ms.into());
+        latency::fallback_delay(expected, floor).as_millis() as u32
+    }
+
     pub(crate) fn message(&self, partition: Partition, body: Body) -> Message {
+        invariant!(
+            self.config.rules,
+            body.wire_version() <= self.view.wire_version(),
+            "a message is sent only if the cluster uses its wire version (U1)"
+        );
         Message { view: self.view.id(), partition, body }
     }
 

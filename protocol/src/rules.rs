@@ -176,6 +176,8 @@ mutants! {
     LateOwnerIgnored = "late-owner-ignored" of "Q3",
     /// A fallback that adds no new zone keeps its slot, and no other fallback is tried.
     FilledSlotsStay = "filled-slots-stay" of "Q3",
+    /// A write in flight goes on counting nodes after its bucket has changed to counting zones.
+    WriteKeepsOldSpread = "write-keeps-old-spread" of "Q3",
     /// A wiped disk serves under its old id.
     WipedDiskKeepsIdentity = "wiped-disk-keeps-identity" of "W1",
     /// A rolled-back disk serves under its old id.

@@ -6,6 +6,7 @@ use core::fmt;
 use crate::{
     id::{AddId, NodeId, RequestId},
     key::Key,
+    latency::Latency,
     layout::{
         reap_page::ReapPage,
         view::{View, ViewId},
@@ -53,6 +54,14 @@ pub enum Input {
         node: NodeId,
         /// Whether it is suspected.
         suspected: bool,
+    },
+    /// The measured response times of a peer have changed. This affects timers and routing, but
+    /// never safety.
+    Latency {
+        /// The peer.
+        node: NodeId,
+        /// Its expected response times.
+        latency: Latency,
     },
     /// The level of free disk space has changed (H2). The initial level is [`FreeSpace::Ample`].
     Space(FreeSpace),
@@ -293,6 +302,9 @@ impl fmt::Display for Input {
             Self::View(view) => write!(f, "view {}", view.id()),
             Self::Suspect { node, suspected: true } => write!(f, "suspect {node}"),
             Self::Suspect { node, suspected: false } => write!(f, "trust {node}"),
+            Self::Latency { node, latency: Latency { read_ms, write_ms } } => {
+                write!(f, "{node} reads in {read_ms} ms and writes in {write_ms} ms")
+            }
             Self::Space(FreeSpace::Ample) => f.write_str("space free"),
             Self::Space(FreeSpace::Short) => f.write_str("space short"),
             Self::Space(FreeSpace::Critical) => f.write_str("space critical"),

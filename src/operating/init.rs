@@ -9,8 +9,10 @@ use cartwheel_args::duration_in;
 use cartwheel_client::{
     Client, ClientConfig, Closed, Connecting, Connection, Error, NodeId, bootstrap_cluster,
     handshake::{HandshakeError, Refused, Welcome},
-    members::{Disposition, Members},
+    members::{Disposition, Members, NewChange, StagedChange},
+    service::BucketEntry,
 };
+use cartwheel_protocol::bucket::{Bucket, Spread};
 use futures::future::join_all;
 use serde_json::json;
 use tokio::time::sleep;
@@ -18,6 +20,7 @@ use tokio::time::sleep;
 use crate::{
     connect::{Certificate, DEFAULT_NODE, NODE_VARIABLE, block_on, parse_address},
     exit::{Exit, Failure},
+    operating::survival::zone_sizes,
     output,
 };
 
@@ -28,6 +31,8 @@ const WARN_AFTER: Duration = Duration::from_secs(2);
 /// How long to wait for more nodes while there are too few for a quorum. A node that is not a seed
 /// is unknown to the cluster until it asks to join.
 const DISCOVERY: Duration = Duration::from_secs(3);
+/// A repeated `init` changes nothing, so the operator must finish an interrupted one.
+const SET_SPREAD_LATER: &str = "to make W count zones, use `cartwheel bucket set --spread zone`";
 
 /// Arguments of `cartwheel init`.
 #[derive(clap::Args)]
@@ -45,6 +50,9 @@ pub(crate) struct Args {
     /// The node that becomes the first member [default: 127.0.0.1:7400]
     #[arg(value_name = "HOST:PORT", conflicts_with = "node")]
     address: Option<String>,
+    /// What W counts in the built-in buckets [default: zone with 3 or more zones, else node]
+    #[arg(long, value_parser = ["node", "zone"])]
+    spread: Option<String>,
     /// Bootstrap even if some of the node's seeds are unreachable
     #[arg(long)]
     despite_silence: bool,
@@ -86,6 +94,20 @@ struct Formed {
     members: Vec<String>,
     /// The largest default quorum of any bucket.
     quorum: usize,
+    zones: Vec<String>,
+    buckets: Vec<BucketEntry>,
+}
+
+impl Formed {
+    /// Returns the spread that the operator asked for, or else the default for this cluster.
+    fn wanted_spread(&self, args: &Args) -> Spread {
+        let w = self.buckets.iter().map(|bucket| bucket.w.max(bucket.strict_w)).max();
+        match args.spread.as_deref() {
+            Some("zone") => Spread::Zone,
+            Some(_) => Spread::Node,
+            None => Spread::default_for(w.unwrap_or(1), self.zones.len()),
+        }
+    }
 }
 
 /// Bootstraps a cluster.
@@ -103,23 +125,46 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
             } else {
                 output::line(format!("cluster {cluster} already exists; nothing was changed"));
             }
-            return Ok(Exit::Done);
+            return block_on(check_existing(args, &address, &connecting));
         }
         Err(why) => return Err(failure(&address, &why)),
     };
-    let Formed { members, quorum } = block_on(async {
+    let formed = block_on(async {
         wait_for_members(&address, &connecting, args.timeout).await.map_err(|why| {
-            let message = format!("cluster {cluster} was bootstrapped, but is not ready: {why}");
+            let message = format!(
+                "cluster {cluster} was bootstrapped, but is not ready: {why}; {SET_SPREAD_LATER}"
+            );
             Failure::new(Exit::Unknown, message)
         })
     })?;
+    let spread = formed.wanted_spread(args);
+    if spread == Spread::Zone {
+        let counting = count_zones(&address, &connecting, &formed.buckets, args.timeout);
+        block_on(counting).map_err(|failure| {
+            let message = format!(
+                "cluster {cluster} was bootstrapped, but W may still count nodes: {}; \
+                 {SET_SPREAD_LATER}",
+                failure.message
+            );
+            Failure::new(failure.exit, message)
+        })?;
+    }
+    let Formed { members, quorum, zones, .. } = formed;
     let has_quorum = members.len() >= quorum;
     if args.json {
         output::json(&json!({ "cluster": cluster.to_string(), "node": node.to_string(),
-            "members": members, "has_quorum": has_quorum }))?;
+            "members": members, "has_quorum": has_quorum, "zones": zones,
+            "spread": spread.to_string() }))?;
         return Ok(Exit::Done);
     }
     output::line(format!("bootstrapped cluster {cluster}; members: {}", members.join(", ")));
+    if zones.len() > 1 {
+        let effect = match spread {
+            Spread::Zone => "writes survive the loss of one, but a cut-off zone refuses writes",
+            Spread::Node => "the loss of a zone can lose acknowledged writes",
+        };
+        output::line(format!("zones: {}; W counts {spread}s: {effect}", zones.join(", ")));
+    }
     if !has_quorum {
         output::line(format!(
             "too few members for the default quorums, which need {quorum}; start more nodes with \
@@ -127,6 +172,72 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         ));
     }
     Ok(Exit::Done)
+}
+
+/// Reports built-in buckets that count nodes although `init` would make them count zones. That may
+/// be an operator's choice, so it is a failure only with `--spread zone`.
+async fn check_existing(args: &Args, address: &str, how: &Connecting) -> Result<Exit, Failure> {
+    if args.spread.as_deref() == Some("node") {
+        return Ok(Exit::Done);
+    }
+    let members = async {
+        let connection = Connection::open(address, how).await.map_err(|why| why.to_string())?;
+        connection.members(CALL_TIMEOUT).await.map_err(|why| why.to_string())
+    };
+    let (exit, problem) = match members.await {
+        Err(why) => (Exit::Unknown, format!("cannot check the spread of the buckets: {why}")),
+        Ok(members) => {
+            let zones = zone_sizes(&members).len();
+            let is_exposed = |bucket: Bucket| {
+                let mut known = members.view.iter().flat_map(|view| &view.buckets);
+                !known.any(|known| known.name == bucket.name.as_str() && known.is_spread_over_zones)
+                    && (args.spread.is_some()
+                        || bucket.with_default_spread(zones).spread == Spread::Zone)
+            };
+            if !Bucket::built_in().into_iter().any(is_exposed) {
+                return Ok(Exit::Done);
+            }
+            (Exit::Failed, format!("a built-in bucket counts nodes; {SET_SPREAD_LATER}"))
+        }
+    };
+    if args.spread.is_some() {
+        return Err(Failure::new(exit, problem));
+    }
+    output::warning(problem);
+    Ok(Exit::Done)
+}
+
+/// Makes the buckets' write quorums count zones, and waits until all nodes have that layout. The
+/// first layout cannot do so, because it has only one member.
+async fn count_zones(
+    address: &str,
+    how: &Connecting,
+    buckets: &[BucketEntry],
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let change = |bucket: &BucketEntry| {
+        let name = bucket.name.clone();
+        NewChange::new(StagedChange::BucketSpread { name, over_zones: true }, false)
+    };
+    let changes: Vec<NewChange> = buckets.iter().map(change).collect();
+    let config = ClientConfig { connecting: how.clone(), ..ClientConfig::default() };
+    let unknown = |error: Error| Failure::new(Exit::Unknown, error);
+    let client = Client::connect_with([address], config).await.map_err(unknown)?;
+    let began = Instant::now();
+    while let Err(why) =
+        client.stage_at(address, changes.clone(), false, timeout).await.map_err(unknown)?
+    {
+        if !why.may_retry_elsewhere() || began.elapsed() >= timeout {
+            return Err(Failure::new(Exit::Failed, why));
+        }
+        sleep(POLL_EVERY).await;
+    }
+    let formed = wait_for_members(address, how, timeout).await;
+    let formed = formed.map_err(|why| Failure::new(Exit::Unknown, why))?;
+    if formed.buckets.iter().any(|bucket| !bucket.is_spread_over_zones) {
+        return Err(Failure::new(Exit::Failed, "the change was not applied"));
+    }
+    Ok(())
 }
 
 /// Asks the node to bootstrap, retrying while it or its seeds are still starting.
@@ -211,6 +322,8 @@ async fn poll(
     Ok(Formed {
         members: members.map(|row| row.name.clone()).collect(),
         quorum: quorum.map_or(1, usize::from),
+        zones: zone_sizes(&first).into_keys().map(str::to_owned).collect(),
+        buckets: first.view.iter().flat_map(|view| view.buckets.clone()).collect(),
     })
 }
 

@@ -11,5 +11,6 @@ pub(crate) mod restore;
 pub(crate) mod ring;
 pub(crate) mod serve;
 pub(crate) mod status;
+mod survival;
 pub(crate) mod sweep;
 pub(crate) mod wait;

@@ -11,7 +11,10 @@ use serde_json::{Value, json};
 use crate::{
     connect::{Target, block_on, failure},
     exit::{Exit, Failure},
-    operating::member::{members_json, print_nodes},
+    operating::{
+        member::{members_json, print_nodes},
+        survival::survival,
+    },
     output,
 };
 
@@ -26,7 +29,8 @@ const COLUMNS: [&str; 7] = ["name", "state", "zone", "address", "hints", "disk",
   cartwheel status --json --node 10.0.0.1:7400,10.0.0.2:7400
 
 The cluster is healthy if every node responds, every bucket can be read and written at its default
-quorums, and nothing needs an operator.
+quorums, and nothing needs an operator. The second line says which losses a write survives at its
+bucket's default W. Older writes have the same protection once `cartwheel wait` has succeeded.
 
 Exit codes: 0 healthy, 1 not healthy, 255 no node responded.")]
 pub(crate) struct Args {
@@ -44,11 +48,14 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         client.states(args.target.timeout).await.map_err(failure)
     })?;
     let Verdict { is_healthy, summary } = verdict(&members, &answers);
+    let survives = survival(&members, &answers);
     if args.target.json {
         let nodes: Vec<Value> = answers.iter().map(node_json).collect();
-        output::json(&json!({ "healthy": is_healthy, "summary": summary, "nodes": nodes }))?;
+        output::json(&json!({ "healthy": is_healthy, "summary": summary, "survives": survives,
+            "nodes": nodes }))?;
     } else {
         output::line(summary);
+        output::line(survives);
         output::table(COLUMNS, answers.iter().map(|(row, answer)| cells(row, answer)));
         if args.verbose {
             print_details(&members, &answers);

@@ -67,10 +67,15 @@ dynamodb() {
         --header 'Content-Type: application/x-amz-json-1.0' "$endpoint/"
 }
 
-# Bootstraps the guide's cluster, and creates two access keys, a table and the first data.
+# Bootstraps the cluster of the operations guide, and fills it.
 set_up() {
     recipe functions
     recipe bootstrap
+    populate
+}
+
+# Creates two access keys, a table and the first data.
+populate() {
     recipe access-key >access-key.txt
     shop_key=$(sed -n 's/.*AWS_.*=//p' access-key.txt | paste --serial --delimiters :)
     admin_key=$(cartwheel access-key create --right admin --json | jq -r '.id + ":" + .secret')

@@ -57,6 +57,8 @@ fn node_waits_for_init_and_bootstraps_only_once() {
     assert!(code == 1 && said.contains("already belongs to cluster"), "{code}: {said}");
     let (code, said) = cartwheel(&["init", &address, "--if-needed"]);
     assert!(code == 0 && said.contains(&format!("{id} already exists")), "{code}: {said}");
+    let (code, said) = cartwheel(&["init", &address, "--if-needed", "--spread", "zone"]);
+    assert!(code == 1 && said.contains("counts nodes"), "{code}: {said}");
 
     json(&address, &["put", "ff00", "red", "--key-hex", "-w", "1"]);
     let read =

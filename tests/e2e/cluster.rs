@@ -152,6 +152,7 @@ impl TestCluster {
         quorum: Option<u8>,
     ) -> Result<CallResponse, CallError> {
         let call = Call {
+            zone: None,
             node: node.map(NodeNumber),
             only: false,
             bucket: "carts".to_owned(),

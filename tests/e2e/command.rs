@@ -26,7 +26,7 @@ pub(crate) fn cartwheel(arguments: &[&str]) -> (i32, String) {
 fn bad_arguments_exit_254_and_name_what_is_allowed() {
     let cases: &[(&[&str], &str)] = &[
         (&["nonsense"], "nonsense"),
-        (&["campaign", "--nodes", "0"], "1..=32"),
+        (&["campaign", "--nodes", "0"], "1..=200"),
         (&["campaign", "--workload", "tea"], "lww-cart"),
         (&["campaign", "--nemesis", "flood"], "partition"),
         (&["campaign", "--node-option", "sharts=1"], "node option sharts=1: unknown option"),

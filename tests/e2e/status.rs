@@ -11,7 +11,7 @@ use crate::{
 
 /// Returns the name and state in each row of the table.
 fn states(output: &str) -> Vec<Vec<&str>> {
-    let rows = output.lines().skip(2).take_while(|row| !row.is_empty());
+    let rows = output.lines().skip(3).take_while(|row| !row.is_empty());
     rows.map(|row| row.split_whitespace().take(2).collect()).collect()
 }
 

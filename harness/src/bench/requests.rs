@@ -80,6 +80,7 @@ impl Requests<'_> {
             Operation::Put | Operation::Get | Operation::Update => &self.args.bucket,
         };
         let call = Call {
+            zone: None,
             node: None,
             only: false,
             bucket: bucket.to_owned(),

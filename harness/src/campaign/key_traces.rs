@@ -25,32 +25,29 @@ struct Line {
     cause: String,
 }
 
-/// Follows the first additions with which something is wrong through the key traces in a directory.
-/// Times are those of the history, which began at `epoch`, in Unix time.
-pub(super) fn of_anomalies(check: &cart::Results, nodes: &Path, epoch: Duration) -> AdditionTraces {
+/// The key traces of a cluster.
+#[derive(Debug)]
+pub(super) struct KeyTraces<'a> {
+    pub(super) dir: &'a Path,
+    /// The Unix time at which the history began.
+    pub(super) epoch: Duration,
+    /// The ids of the nodes, which the traces use, with their names.
+    pub(super) names: Vec<(String, String)>,
+}
+
+/// Follows the first anomalous additions through the key traces, in the history's time.
+pub(super) fn of_anomalies(check: &cart::Results, traces: &KeyTraces<'_>) -> AdditionTraces {
+    let KeyTraces { dir, epoch, names } = traces;
     let anomalies = check.anomalies.iter().take(MAX_ADDITIONS);
-    let names = names(nodes);
     let trace = |anomaly: &cart::Anomaly| {
-        let mut lines = lines(nodes, &anomaly.add_id);
+        let mut lines = lines(dir, &anomaly.add_id);
         for line in &mut lines {
             names.iter().for_each(|(id, name)| line.cause = line.cause.replace(id, name));
         }
-        let trace = trace(lines, epoch);
+        let trace = trace(lines, *epoch);
         (!trace.is_empty()).then(|| (anomaly.add_id.clone(), trace))
     };
     anomalies.filter_map(trace).collect()
-}
-
-/// The names of the first nodes, by their ids: causes name the ids. A node that came later keeps
-/// its id.
-fn names(nodes: &Path) -> Vec<(String, String)> {
-    let text = fs::read_to_string(nodes.join("cluster.toml")).unwrap_or_default();
-    let file: toml::Table = toml::from_str(&text).unwrap_or_default();
-    let members = file.get("members").and_then(toml::Value::as_array).into_iter().flatten();
-    let name = |member: &toml::Value| {
-        Some((member.get("id")?.as_str()?.to_owned(), member.get("name")?.as_str()?.to_owned()))
-    };
-    members.filter_map(name).collect()
 }
 
 /// The lines of all key traces that are about an addition, in the order of time. What cannot be

@@ -35,7 +35,7 @@ pub use args::{Backend, BadArguments, CampaignArgs, Nemeses, against::AgainstArg
 pub use cartwheel_campaign::driver::Stop;
 pub use store::RunDir;
 
-use self::{items::ItemClient, target::Target};
+use self::{items::ItemClient, key_traces::KeyTraces, target::Target};
 use crate::{
     cluster::{
         Cluster,
@@ -173,6 +173,10 @@ async fn run_on_processes(
         binary: binaries.as_ref().map_or(binary, |both| &both.old.path).to_owned(),
         new_binary: binaries.as_ref().map(|both| both.new.path.clone()),
         zones: args.zones.into(),
+        zone_latency: plan.zone_latency.clone(),
+        // In one zone, a cluster file gives the same buckets and starts faster.
+        uses_init: args.zones > 1 || args.network == NetworkKind::Kernel,
+        spread: args.spread,
         options,
         network: args.network,
         hosts: args.hosts.clone(),
@@ -192,6 +196,7 @@ async fn run_on_processes(
     let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
     let mut epoch = Duration::ZERO;
     let mut network_report = None;
+    let mut names = Vec::new();
     let (mut run, unexpected_errors) = match stop.unless(ProcessCluster::start(&spec)).await {
         None => {
             let why = "interrupted before the nodes answered".to_owned();
@@ -217,6 +222,7 @@ async fn run_on_processes(
                 binaries.map(|binaries| Versions { binaries, nodes: cluster.versions().clone() });
             cluster.stop().await;
             network_report = cluster.network_report();
+            names = cluster.node_names();
             let kept = cluster.keep_disks().await;
             let mut unexpected_errors = cluster.unexpected_errors();
             unexpected_errors
@@ -233,7 +239,7 @@ async fn run_on_processes(
         }
     }
     recorder.finish().with_context(|| history.display().to_string())?;
-    let key_traces = Some((spec.logs.as_path(), epoch));
+    let key_traces = Some(KeyTraces { dir: &spec.logs, epoch, names });
     let judged = Observations { faults, unexpected_errors, key_traces, ..Observations::default() };
     let totals = check_history(args, plan, &dir, run, judged)?;
     if totals.verdict == Verdict::Valid && !args.keep_data {
@@ -302,8 +308,7 @@ struct Observations<'a> {
     faults: Vec<FaultInterval>,
     unexpected_errors: Vec<String>,
     violation: Option<String>,
-    /// The directory of the nodes' key traces, and the time at which the history began.
-    key_traces: Option<(&'a Path, Duration)>,
+    key_traces: Option<KeyTraces<'a>>,
     against: Option<Against>,
     /// The name of the store, if it is not Cartwheel.
     target: Option<String>,
@@ -346,8 +351,8 @@ fn check_history(
     }
     let always_writable = quorums.map(|quorums| writable::check_file(&history, &quorums));
     found.always_writable = always_writable.transpose()?;
-    if let Some((nodes, epoch)) = judged.key_traces {
-        found.lives = key_traces::of_anomalies(&found.check, nodes, epoch);
+    if let Some(traces) = &judged.key_traces {
+        found.lives = key_traces::of_anomalies(&found.check, traces);
     }
     let mut results = Results::new(plan, run, found);
     results.against = judged.against;

@@ -14,7 +14,10 @@ use cartwheel_campaign::{
 use cartwheel_checker::{Verdict, cas_register, writable};
 use cartwheel_simulator::{
     Cluster as Simulation, Settings,
-    protocol::rules::{Mutant, Rules},
+    protocol::{
+        key::Partitions,
+        rules::{Mutant, Rules},
+    },
 };
 
 use crate::{
@@ -121,9 +124,14 @@ fn settings(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<Settings
     let zones = usize::from(args.zones);
     let mut settings = Settings {
         zones: (0..args.nodes.into()).map(|node| node % zones).collect(),
-        buckets: buckets(N, zones > 1),
+        buckets: buckets(N, plan.spread),
+        zone_latency: plan.zone_latency.clone(),
         ..Settings::new(plan.seed, args.nodes.into())
     };
+    // The simulator's few partitions would leave most nodes of a large cluster without data.
+    if u32::from(args.nodes) > settings.partitions.count() {
+        settings.partitions = Partitions::DEFAULT;
+    }
     let core = &mut settings.core;
     for (name, value) in args.node_options() {
         let number = || value.parse::<u32>().with_context(|| format!("{name} is {value}"));
@@ -154,13 +162,38 @@ fn settings(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<Settings
 mod tests {
     use clap::{Args as _, Command, FromArgMatches as _};
 
-    use super::{CampaignArgs, settings};
+    use super::*;
+
+    fn parse(flags: &str) -> CampaignArgs {
+        let command = CampaignArgs::augment_args(Command::new("campaign")).no_binary_name(true);
+        let matches = command.get_matches_from(flags.split_whitespace());
+        CampaignArgs::from_arg_matches(&matches).expect("valid flags")
+    }
+
+    #[test]
+    fn destroyed_zone_costs_additions_only_if_writes_count_nodes() {
+        let run = |flags: &str| {
+            let args = parse(&format!(
+                "--on simulator --nodes 6 --zones 3 --zone-latency 70ms,130ms,140ms \
+                 --nemesis zone-destroy --time-limit 20s --rate 50 --add-fraction 1 {flags}"
+            ));
+            let plan = args.plan(1).expect("a plan");
+            let recorder = Recorder::in_memory();
+            assert_eq!(play(&args, &plan, &recorder).expect("a cluster").violation, None);
+            let history = recorder.into_history();
+            let quorums = plan.quorums(args.fallback_after().expect("the default"));
+            (history.check(), writable::check(history.outline(), &quorums.expect("quorums")))
+        };
+        let (carts, writes) = run("");
+        assert_eq!((carts.valid, writes.verdict()), (Verdict::Valid, Verdict::Valid));
+        assert!(writes.zone_gone_judged_count > 50, "{writes:?}");
+        let (control, _) = run("--spread node");
+        assert!(control.lost_count > Some(0));
+    }
 
     #[test]
     fn node_options_are_spelled_as_for_real_nodes() {
-        let line = ["campaign", "--node-option=fallbacks=true", "--node-option=handoff_every=7ms"];
-        let matches = CampaignArgs::augment_args(Command::new("campaign")).get_matches_from(line);
-        let args = CampaignArgs::from_arg_matches(&matches).expect("valid flags");
+        let args = parse("--node-option=fallbacks=true --node-option=handoff_every=7ms");
         let core = settings(&args, &args.plan(1).expect("a plan")).expect("valid options").core;
         assert_eq!((core.fallbacks, core.handoff_every_ms), (true, 7));
     }

@@ -13,7 +13,9 @@ pub struct LinkState {
     pub cut: bool,
     /// Whether new connections are refused as long as it is cut; otherwise they hang.
     pub refuses: bool,
-    /// Added one-way delay.
+    /// The standing one-way delay, which no fault changes.
+    pub latency: Duration,
+    /// The one-way delay that faults add.
     pub delay: Duration,
     /// Throughput limit of each connection, in bytes per second.
     pub bytes_per_s: Option<u64>,

@@ -4,7 +4,7 @@
 //! Each node advertises its proxy's address, so all peers connect through it. The first frame of a
 //! connection identifies the dialing node; after that, each direction follows the state of its own
 //! link. The proxy needs no privileges and parses nothing else. Connections from clients are not
-//! affected.
+//! affected, but a client in another zone dials through a second proxy: [`Proxy::delaying`].
 
 mod links;
 mod pump;
@@ -19,7 +19,7 @@ use std::{
 use cartwheel_client::ports::reserve;
 use tokio::{
     io::AsyncReadExt,
-    net::{TcpListener, TcpStream},
+    net::{TcpListener, TcpSocket, TcpStream},
     task::{JoinHandle, JoinSet},
 };
 
@@ -33,6 +33,8 @@ use crate::{
 /// The longest first frame, in bytes. A dialer that sends more without saying who it is counts as
 /// a client.
 const MAX_HELLO: usize = 1 << 16;
+/// The maximum number of connections that wait to be accepted.
+const BACKLOG: u32 = 1_024;
 /// The pause after a connection could not be accepted.
 const RETRY_AFTER: Duration = Duration::from_millis(10);
 
@@ -73,7 +75,7 @@ impl Proxy {
     ///
     /// # Errors
     /// The port is taken, or there is no free one.
-    pub async fn start(
+    pub fn start(
         port: u16,
         node: NodeNumber,
         links: Arc<Links>,
@@ -82,12 +84,29 @@ impl Proxy {
         // For port 0, macOS could choose a port that is reserved for a node.
         let reserved = (port == 0).then(reserve).transpose()?;
         let port = reserved.as_ref().map_or(port, |(address, _)| address.port());
-        let listener = TcpListener::bind(("127.0.0.1", port)).await?;
+        let socket = TcpSocket::new_v4()?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(([127, 0, 0, 1], port).into())?;
+        let listener = socket.listen(BACKLOG)?;
         let address = listener.local_addr()?;
         let target = Arc::new(Mutex::new(None));
         let shared = Shared { node, links, identify, target: Arc::clone(&target) };
         let accepting = tokio::spawn(accept(listener, shared));
         Ok(Self { address, target, accepting })
+    }
+
+    /// Starts a proxy without faults that delays each direction of every connection to `target`.
+    ///
+    /// # Errors
+    /// There is no free port.
+    pub fn delaying(target: SocketAddr, latency: Duration) -> io::Result<Self> {
+        // Both directions follow the only link of a private table.
+        let end = NodeNumber(0);
+        let links = Arc::new(Links::default());
+        links.change(Link { from: end, to: end }, |state| state.latency = latency);
+        let proxy = Self::start(0, end, links, Arc::new(move |_| Dialer::Node(end)))?;
+        proxy.set_target(Some(target));
+        Ok(proxy)
     }
 
     /// The address under which peers reach the node.

@@ -136,5 +136,5 @@ async fn depart(view: &mut Option<LinkView>, bytes: usize) -> Trip {
     let seconds = |rate: u64| bytes as f64 / rate.max(1) as f64;
     let busy =
         state.bytes_per_s.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(seconds(rate)));
-    Trip { arrives: Instant::now() + state.delay + busy, busy }
+    Trip { arrives: Instant::now() + state.latency + state.delay + busy, busy }
 }

@@ -47,7 +47,7 @@ async fn start() -> (Proxy, Arc<Links>) {
         }
     });
     let links = Arc::new(Links::default());
-    let proxy = Proxy::start(0, NODE, Arc::clone(&links), identify()).await.expect("a proxy");
+    let proxy = Proxy::start(0, NODE, Arc::clone(&links), identify()).expect("a proxy");
     proxy.set_target(Some(address));
     (proxy, links)
 }
@@ -158,6 +158,15 @@ async fn delay_and_throttle_take_their_time() {
     stream.write_all(&[7; 10_000]).await.expect("sent");
     hear(&mut stream, &[7; 10_000]).await;
     assert!(begun.elapsed() >= Duration::from_millis(90), "{:?}", begun.elapsed());
+}
+
+#[tokio::test]
+async fn a_delaying_proxy_delays_a_client_in_both_directions() {
+    let (proxy, _links) = start().await;
+    let far = Proxy::delaying(proxy.address(), Duration::from_millis(40)).expect("a proxy");
+    let begun = Instant::now();
+    hear(&mut dial(&far, b"s").await, b"s").await;
+    assert!(begun.elapsed() >= Duration::from_millis(80), "{:?}", begun.elapsed());
 }
 
 #[tokio::test]

@@ -34,8 +34,8 @@ pub(crate) fn run(repository: &Repository) -> anyhow::Result<Result<String, Fail
         let message: serde_json::Value = serde_json::from_str(line)?;
         let Some(executable) = message["executable"].as_str() else { continue };
         let mut command = Command::new(executable);
-        // Slow tests count too. The gossip table is only a measurement.
-        command.args(["--include-ignored", "--skip", "table_of_periods_and_bytes"]);
+        // Slow tests count too.
+        command.arg("--include-ignored");
         command.current_dir(repository.root.join("protocol"));
         command.env("CARTWHEEL_REVIEW", &review).env_remove("UPDATE_GOLDENFILES");
         match run_executable(Process::spawn(&mut command)?, |line| say!("{line}")) {

@@ -11,6 +11,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, Spread},
     id::{AddId, Incarnation, NodeId},
     key::{Partition, RecordKey},
+    latency::Stopwatch,
     layout::{Command, Member},
     membership::{Contacts, MemberSyncToken, MemberTimer, Membership, Staged},
     request::Request,
@@ -89,6 +90,7 @@ pub(crate) struct Process {
 #[derive(Clone, Debug)]
 pub(crate) struct Shard {
     pub(crate) replica: Replica,
+    pub(crate) stopwatch: Stopwatch,
     pub(crate) timers: BTreeMap<Timer, u64>,
     /// The shard's current view.
     pub(crate) view: Option<Arc<View>>,

@@ -54,10 +54,10 @@ pub use cartwheel_protocol as protocol;
 pub use cluster::{
     Cluster, Counts, REPLICATION_PATHS,
     entry_trace::{EntryEvent, Subject},
-    links::{Cut, Link},
+    links::{Cut, Link, Traffic},
     scripted,
 };
 pub use event::RequestOutcome;
 pub use host::with_node_names;
 pub use rng::Rng;
-pub use settings::{Adversary, DiskSpeed, Network, Settings, Span};
+pub use settings::{Adversary, DiskSpeed, Network, Settings, Span, ZoneLatency};

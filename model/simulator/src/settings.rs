@@ -1,6 +1,6 @@
 //! Settings of a simulated cluster.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use cartwheel_protocol::{
     Config, bucket::Bucket, id::ClusterId, key::Partitions, membership::MemberConfig,
@@ -34,6 +34,13 @@ pub struct Network {
     /// Delay of a late message, in microseconds.
     pub late_us: Span,
 }
+
+/// The standing round-trip times between zones, in milliseconds; none by default.
+///
+/// The pairs are in the order z1–z2, z1–z3, z2–z3, z1–z4 and so on. A shorter list repeats, so a
+/// single value applies to all pairs.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct ZoneLatency(pub Vec<u32>);
 
 /// The fsync latency of the disks.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -76,6 +83,8 @@ pub struct Adversary {
     /// The probability per gossip period that a node gets random operator commands. They may
     /// withdraw any change, so they cannot be combined with other membership changes.
     pub command_ppm: u64,
+    /// Whether those commands also change a bucket's spread.
+    pub changes_spread: bool,
     /// Whether the operator immediately accepts data loss for every corrupt record and removed
     /// node. Within the fault budget, this must not lose any write.
     pub accepts_losses: bool,
@@ -124,6 +133,9 @@ pub struct Settings {
     pub shards_vary: bool,
     /// The configuration of every replica, including the enabled protocol rules.
     pub core: Config,
+    /// Whether nodes and clients measure latency, as real ones do. If not, timers stay at their
+    /// floors and all owners count as equally near.
+    pub measures_latency: bool,
     /// The gossip period, in milliseconds.
     pub gossip_every_ms: u32,
     /// The number of periods without a heartbeat after which a node is suspected.
@@ -132,6 +144,8 @@ pub struct Settings {
     pub backoff_ms: u32,
     /// The network between nodes.
     pub network: Network,
+    /// The latency between zones, which adds to the network's delay.
+    pub zone_latency: ZoneLatency,
     /// The disks' latency.
     pub disk: DiskSpeed,
     /// Faults that are aimed at steps of the protocol.
@@ -165,6 +179,32 @@ impl Network {
     };
 }
 
+impl ZoneLatency {
+    /// Returns the number of pairs among this many zones.
+    pub fn pairs(zones: usize) -> usize {
+        zones * zones.saturating_sub(1) / 2
+    }
+
+    /// Returns whether no link is delayed.
+    pub fn is_zero(&self) -> bool {
+        self.max_round_trip().is_zero()
+    }
+
+    /// Returns the round-trip time between the two most distant zones.
+    pub fn max_round_trip(&self) -> Duration {
+        Duration::from_millis(self.0.iter().copied().max().unwrap_or(0).into())
+    }
+
+    /// Returns the one-way delay between the zones with these indices.
+    pub fn one_way(&self, from: usize, to: usize) -> Duration {
+        if from == to || self.0.is_empty() {
+            return Duration::ZERO;
+        }
+        let pair = Self::pairs(from.max(to)) + from.min(to);
+        Duration::from_millis(self.0[pair % self.0.len()].into()) / 2
+    }
+}
+
 impl DiskSpeed {
     /// A healthy SSD.
     pub const SOUND: Self =
@@ -185,10 +225,12 @@ impl Settings {
             shards_vary: false,
             // Small enough that the backup check covers pagination.
             core: Config { backup_page: 4, ..Config::new(ClusterId(1)) },
+            measures_latency: true,
             gossip_every_ms: 1_000,
             suspect_after: 10,
             backoff_ms: MemberConfig::new("", "").backoff_ms,
             network: Network::SOUND,
+            zone_latency: ZoneLatency::default(),
             disk: DiskSpeed::SOUND,
             adversary: None,
             encodes: false,

@@ -34,7 +34,7 @@ impl World {
     }
 
     /// Checks the counts of a response against the quorum of its request (rules Q1 to Q3).
-    pub(crate) fn check_counts(&mut self, op: Op, response: &Response) {
+    pub(crate) fn check_counts(&mut self, at: usize, op: Op, response: &Response) {
         let (is_true, property) = match *response {
             Response::Found { owners, fallbacks, .. } => {
                 let is_enough = owners + fallbacks >= self.read_quorum(op);
@@ -43,7 +43,11 @@ impl World {
             Response::Written { slots, nodes, zones } => {
                 let all_zones = (0..self.hosts.len()).map(|at| self.setup.plan.zone(at));
                 let most = all_zones.collect::<BTreeSet<u8>>().len().min(nodes.into());
-                let is_spread = self.setup.bucket.spread == Spread::Zone;
+                // A node that may have forwarded the write relays a response from any view.
+                let coordinates = self.setup.views.iter().all(|view| self.setup.owns_in(at, view));
+                let view = self.view_of(at).filter(|_| coordinates);
+                let is_spread = self.promised_spread() == Spread::Zone
+                    || view.is_some_and(|view| self.spread_in(view) == Spread::Zone);
                 let least = if is_spread { self.write_quorum(op) } else { 0 };
                 // Only the coordinator may hold a copy without filling a slot.
                 let is_true = (slots..=slots + 1).contains(&nodes)

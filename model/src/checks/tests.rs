@@ -426,7 +426,7 @@ fn a_slot_that_its_holder_never_filled_is_detected() {
 fn impossible_counts_are_detected() {
     for (nodes, zones) in [(1, 1), (4, 1), (2, 2)] {
         let mut world = requested(Kind::Register, &[put()]);
-        world.check_counts(op(0), &Response::Written { slots: 2, nodes, zones });
+        world.check_counts(0, op(0), &Response::Written { slots: 2, nodes, zones });
         assert_eq!(world.violation(), Some(Property::AcknowledgementsAreTrue));
     }
 }

@@ -79,6 +79,8 @@ pub enum Witness {
     Changed,
     /// A change of the layout was amended.
     Amended,
+    /// A change of the spread to zones became binding for a write that was already acknowledged.
+    ZonesPromised,
     /// A strict read was answered in a joint view after a strict write was acknowledged.
     JointRead,
     /// A write was acknowledged in a joint view.
@@ -109,7 +111,7 @@ pub enum Witness {
 
 impl Witness {
     /// All witnesses, in reporting order.
-    pub const ALL: [Self; 50] = [
+    pub const ALL: [Self; 51] = [
         Self::Acknowledged,
         Self::FallbackCounted,
         Self::Siblings,
@@ -147,6 +149,7 @@ impl Witness {
         Self::CaughtUp,
         Self::Changed,
         Self::Amended,
+        Self::ZonesPromised,
         Self::JointRead,
         Self::JointWrite,
         Self::Unfit,
@@ -204,6 +207,7 @@ impl Witness {
             Self::CaughtUp => "a new owner has caught up",
             Self::Changed => "a change is finished",
             Self::Amended => "a change is amended",
+            Self::ZonesPromised => "an earlier write must span zones",
             Self::JointRead => "a joint view serves a strict read",
             Self::JointWrite => "a joint view serves a write",
             Self::Unfit => "a node is not fit for a reap round",

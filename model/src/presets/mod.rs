@@ -105,6 +105,7 @@ const FILES: &[(&str, &str)] = files!["presets":
     "spared-owner-damage"
     "spared-owner"
     "zone-in-vain"
+    "spread-change"
     "hint-lost"
     "wipe-and-crash"
     "cart-retry"

@@ -280,7 +280,7 @@ fn conflict(name: &str) -> Result<Conflict, ErrorMessage> {
     }
 }
 
-fn spread(name: &str) -> Result<Spread, ErrorMessage> {
+pub(super) fn spread(name: &str) -> Result<Spread, ErrorMessage> {
     match name {
         "node" => Ok(Spread::Node),
         "zone" => Ok(Spread::Zone),

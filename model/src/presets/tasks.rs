@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::ErrorMessage;
+use super::{ErrorMessage, read::spread};
 use crate::{
     suggest::suggest_or_list,
     world::{
@@ -132,6 +132,9 @@ pub(super) fn decree(text: &str) -> Result<PlannedDecree, ErrorMessage> {
             "forget" => commands.push(PlannedCommand::Forget(words.node()?)),
             "address" => commands.push(PlannedCommand::Address(words.node()?)),
             "delete-bucket" => commands.push(PlannedCommand::DeleteBucket),
+            "spread" => {
+                commands.push(PlannedCommand::Spread(spread(words.expect("node or zone")?)?))
+            }
             "weight" => commands.push(PlannedCommand::Weight(words.node()?, words.number()?)),
             "replace" | "replace-lost" => {
                 let old = words.node()?;
@@ -147,7 +150,7 @@ pub(super) fn decree(text: &str) -> Result<PlannedDecree, ErrorMessage> {
             _ => {
                 return Err(format!(
                     "unknown command `{word}`; expected join, leave, replace, replace-lost, \
-                     forget, address, weight, delete-bucket, abort or finish"
+                     forget, address, weight, spread, delete-bucket, abort or finish"
                 ));
             }
         }

@@ -7,7 +7,9 @@
 
 use std::sync::Arc;
 
-use cartwheel_protocol::{Compared, Input, Report, membership::may_finish, view::View};
+use cartwheel_protocol::{
+    Compared, Input, Report, bucket::Spread, membership::may_finish, view::View,
+};
 
 use crate::{
     budget::Budget,
@@ -136,6 +138,7 @@ impl World {
             | PlannedCommand::Replace { .. }
             | PlannedCommand::Address(_)
             | PlannedCommand::DeleteBucket
+            | PlannedCommand::Spread(_)
             | PlannedCommand::Weight(..) => true,
         }
     }
@@ -143,6 +146,7 @@ impl World {
     /// Makes the next planned decree.
     pub(crate) fn decree(&mut self, observer: &mut dyn Observer) {
         let was_joint = self.newest().next().is_some();
+        let old_spread = self.spread_in(self.newest());
         // The core ensures that a decree preserves the results of completed reap rounds.
         let reaped = self.newest().reaped();
         self.decreed += 1;
@@ -152,8 +156,32 @@ impl World {
             (true, false) => observer.note(Witness::Changed),
             (false, _) => {}
         }
+        if old_spread == Spread::Node && self.spread_in(self.newest()) == Spread::Zone {
+            self.ghost.make_mut().is_spreading = true;
+        }
         // New owners may be missing writes.
         self.mark_dirty();
+    }
+
+    /// Returns the bucket's spread in a view.
+    pub(crate) fn spread_in(&self, view: &View) -> Spread {
+        view.bucket(&self.setup.bucket.name).expect("buckets stay in the layout").spread
+    }
+
+    /// Returns what the durability of all acknowledged writes is counted in. A change to zones
+    /// binds from the next quiet point on, and a change to nodes at once (rule Q3).
+    pub(crate) fn promised_spread(&self) -> Spread {
+        if self.ghost.is_spreading { Spread::Node } else { self.spread_in(self.newest()) }
+    }
+
+    /// Makes a change to zones binding if the world is quiet.
+    pub(crate) fn maybe_promise_zones(&mut self, observer: &mut dyn Observer) {
+        if self.ghost.is_spreading && self.is_quiet() {
+            self.ghost.make_mut().is_spreading = false;
+            if self.acknowledged().next().is_some() {
+                observer.note(Witness::ZonesPromised);
+            }
+        }
     }
 
     /// A node saves a newer view, and its shards adopt it.

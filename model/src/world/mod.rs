@@ -206,6 +206,7 @@ impl World {
         }
         self.sync_safe_disks(observer);
         self.note_forgettable_cancels();
+        self.maybe_promise_zones(observer);
     }
 
     fn lose_message(&mut self, index: usize, observer: &mut dyn Observer) {

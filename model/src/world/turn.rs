@@ -212,6 +212,7 @@ impl Host {
             }
             Input::Space(space) => self.is_full = *space != FreeSpace::Ample,
             Input::Abandon { .. }
+            | Input::Latency { .. }
             | Input::Message { .. }
             | Input::Synced(_)
             | Input::Reap { .. } => {}

@@ -1,7 +1,10 @@
 //! Administrative operations: cluster state, layout changes, garbage collection, backup and
 //! restore.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use cartwheel_protocol::{
     bucket::RestoreId,
@@ -134,10 +137,16 @@ impl Client {
         timeout: Duration,
     ) -> Result<Result<ChangePreview, StageError>, Error> {
         let deadline = Instant::now() + timeout;
+        let mut old_nodes = BTreeSet::new();
         let mut last = Err(Error::Unreachable("no node is known".into()));
         for address in self.addresses() {
             let timeout = left(deadline).min(ONE_NODE_TIMEOUT);
             match self.stage_at(&address, changes.clone(), only_plan, timeout).await {
+                Ok(Err(StageError::Unsupported { needed, nodes })) => {
+                    old_nodes.extend(nodes);
+                    let nodes = old_nodes.iter().cloned().collect();
+                    last = Ok(Err(StageError::Unsupported { needed, nodes }));
+                }
                 Ok(Err(why)) if why.may_retry_elsewhere() => last = Ok(Err(why)),
                 Ok(answer) => return Ok(answer),
                 Err(error) => last = last.or(Err(error)),

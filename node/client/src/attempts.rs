@@ -15,6 +15,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
+    latency::hedge_delay,
     request::{Refusal, Request, Response},
     requests::retry::Outcome,
 };
@@ -24,7 +25,7 @@ use crate::{
     client::Client,
     connection::Attempt,
     error::Error,
-    route::Routes,
+    route::{Expected, Routes},
     service::{LocalNode, RequestError},
     values::{Options, Target},
 };
@@ -72,8 +73,11 @@ pub(crate) struct Attempts<'a> {
     request: Request,
     target: Target,
     deadline: Instant,
-    /// How long to wait for a node before also trying the next one.
+    timeout: Duration,
+    /// How long to wait for the latest attempt before also trying the next node.
     hedge_delay: Duration,
+    /// The factor of the hedge delay, which doubles after each round over all nodes.
+    backoff: u32,
     running: Running<'a>,
     /// The destinations of the running attempts.
     asked: Vec<Asked>,
@@ -86,7 +90,9 @@ impl<'a> Attempts<'a> {
             client,
             target: options.target,
             deadline: Instant::now() + options.timeout,
+            timeout: options.timeout,
             hedge_delay: client.config.hedge_delay,
+            backoff: 1,
             running: Running::default(),
             asked: Vec::new(),
             outcome: Outcome::new(&request, matches!(options.target, Target::Only(_))),
@@ -95,7 +101,7 @@ impl<'a> Attempts<'a> {
     }
 
     /// Asks nodes until one answers or the time is over.
-    pub(crate) async fn execute(mut self, max_hedge_delay: Duration) -> OperationResult {
+    pub(crate) async fn execute(mut self) -> OperationResult {
         let mut pause = Duration::from_millis(5);
         loop {
             if let Some(end) = self.try_candidates().await {
@@ -108,7 +114,7 @@ impl<'a> Attempts<'a> {
                 return end;
             }
             pause = (pause * 2).min(Duration::from_millis(200));
-            self.hedge_delay = self.hedge_delay.saturating_mul(2).min(max_hedge_delay);
+            self.backoff = self.backoff.saturating_mul(2);
             if self.routes().may_refresh()
                 && let Some(end) = self.refresh().await
             {
@@ -165,12 +171,16 @@ impl<'a> Attempts<'a> {
         let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
         let request = Request { timeout_ms, ..self.request.clone() };
         let client = self.client;
+        let expected = self.routes().expected(&asked.address, &request.operation);
+        let delay = hedge_delay(expected.response, client.config.hedge_delay, self.timeout);
+        self.hedge_delay = delay.saturating_mul(self.backoff).min(self.timeout.max(delay));
         let connect_timeout = if self.can_fail_over() { self.hedge_delay.min(left) } else { left };
-        let timeout = left + client.config.grace;
+        let timeout = left + client.config.grace + expected.round_trip;
         self.asked.push(asked.clone());
         self.running.0.push(Box::pin(async move {
             let address = &asked.address;
-            let attempt = attempt(client.routes(), address, &request, connect_timeout, timeout);
+            let attempt =
+                attempt(client.routes(), address, &request, expected, connect_timeout, timeout);
             let attempt = attempt.await;
             (asked, attempt)
         }));
@@ -278,15 +288,20 @@ async fn attempt(
     routes: &Arc<Routes>,
     address: &str,
     request: &Request,
+    expected: Expected,
     connect_timeout: Duration,
     timeout: Duration,
 ) -> Attempt {
     let attempt = match routes.local_at(address) {
-        Some(local) => tracked(routes, address, pin!(request_local(local, request, timeout))).await,
+        Some(local) => {
+            let response = pin!(request_local(local, request, timeout));
+            tracked(routes, address, expected, response).await
+        }
         None => {
             match tokio::time::timeout(connect_timeout, routes.member_connection(address)).await {
                 Ok(Ok(connection)) => {
-                    tracked(routes, address, pin!(connection.request(request, timeout))).await
+                    let response = pin!(connection.request(request, timeout));
+                    tracked(routes, address, expected, response).await
                 }
                 Ok(Err(why)) => Attempt::NotSent(why),
                 Err(_) => Attempt::NotSent(format!("no connection within {connect_timeout:?}")),
@@ -323,10 +338,14 @@ async fn attempt(
 async fn tracked(
     routes: &Arc<Routes>,
     address: &str,
+    expected: Expected,
     attempt: impl Future<Output = Attempt>,
 ) -> Attempt {
-    let in_flight = routes.track(address);
+    let in_flight = routes.track(address, expected.response);
     let attempt = attempt.await;
+    if let (Some(node), Attempt::Answered(response)) = (expected.node, &attempt) {
+        routes.record_response(node, response, &in_flight);
+    }
     if !matches!(attempt, Attempt::Silent(_)) {
         in_flight.end();
     }

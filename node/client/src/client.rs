@@ -27,11 +27,13 @@ use crate::{
 pub struct ClientConfig {
     /// The expected cluster, TLS and connection timeouts.
     pub connecting: Connecting,
-    /// How long a read or cart operation waits for a node before it is also sent to the next one.
-    /// It doubles after each round over all nodes. Defaults to 100 ms.
+    /// The minimum time that a read or cart operation waits for a node before it is also sent to
+    /// the next one. The wait is twice the measured response time, up to one second or a quarter of
+    /// the timeout, and doubles after each round over all nodes. Defaults to 100 ms.
     pub hedge_delay: Duration,
     /// How long to wait for a response beyond [`Options::timeout`]. A node reports a missed quorum
-    /// only when that timeout expires, and the report needs time to arrive. Defaults to 250 ms.
+    /// only when that timeout expires, and the report needs time to arrive. The measured round trip
+    /// is added. Defaults to 250 ms.
     pub grace: Duration,
     /// A node in the same process. It is called without a connection, and preferred for the keys
     /// that it owns.
@@ -270,7 +272,7 @@ impl Client {
     /// Boxed: else every caller's future holds it, and every caller's crate compiles it.
     fn execute(&self, request: Request, options: &Options) -> BoxFuture<'_, OperationResult> {
         self.routes.maybe_refresh(false);
-        Attempts::new(self, request, options).execute(options.timeout).boxed()
+        Attempts::new(self, request, options).execute().boxed()
     }
 }
 

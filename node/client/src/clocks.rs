@@ -21,10 +21,23 @@ impl Client {
     /// Reads the wall clocks of all members of the cached layout. Returns one element per member,
     /// which is `None` if the member did not respond before the timeout `timeout`.
     pub fn clocks(&self, timeout: Duration) -> BoxFuture<'_, Vec<Option<ClockReading>>> {
+        self.sample_clocks(usize::MAX, timeout)
+    }
+
+    /// Like [`Client::clocks`], but reads at most `count` members, chosen at random.
+    pub fn sample_clocks(
+        &self,
+        count: usize,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Vec<Option<ClockReading>>> {
         Box::pin(async move {
             self.routes().maybe_refresh(false);
             let Some(directory) = self.directory() else { return Vec::new() };
-            join_all(directory.members.iter().map(|member| self.clock_of(member, timeout))).await
+            let mut members: Vec<&MemberEntry> = directory.members.iter().collect();
+            while members.len() > count {
+                members.swap_remove(rand::random_range(0..members.len()));
+            }
+            join_all(members.into_iter().map(|member| self.clock_of(member, timeout))).await
         })
     }
 

@@ -1,6 +1,10 @@
 //! A connection to a single node, with one method per RPC.
 
-use std::time::{Duration, Instant};
+use std::{
+    fmt, io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use cartwheel_protocol::{
     format::{self, Formats},
@@ -12,7 +16,7 @@ pub use cartwheel_rpc::connect::Closed;
 use cartwheel_rpc::{
     catalogue::{ConfirmError, Revision},
     codec::{Bytes, Frames, MAX_FRAME, Received},
-    connect::dial,
+    connect::timed_dial,
     handshake::{Hello, Kind, Welcome},
     listing::{ListPage, ListQuery},
     service::ClientApiClient,
@@ -47,6 +51,17 @@ pub struct Connecting {
     pub handshake: Duration,
     /// The client certificate and trusted CA, or `None` for plain TCP.
     pub tls: Option<Tls>,
+    /// Rewrites every address before it is dialled. With `None`, addresses are used as they are.
+    pub address_translator: Option<Arc<dyn AddressTranslator>>,
+}
+
+/// Address translation, for a client that reaches the nodes through NAT, a tunnel or a proxy.
+pub trait AddressTranslator: fmt::Debug + Send + Sync {
+    /// Returns the `host:port` to dial for a seed's or a member's address. It must not block.
+    ///
+    /// # Errors
+    /// An error makes the node unreachable for this attempt.
+    fn translate(&self, address: &str) -> io::Result<String>;
 }
 
 impl Default for Connecting {
@@ -57,6 +72,7 @@ impl Default for Connecting {
             connect: Duration::from_secs(1),
             handshake: Duration::from_secs(1),
             tls: None,
+            address_translator: None,
         }
     }
 }
@@ -69,6 +85,8 @@ impl Default for Connecting {
 pub struct Connection {
     api: ClientApiClient,
     welcome: Welcome,
+    /// The duration of the handshake.
+    pub(crate) round_trip: Duration,
     received: Received,
     dispatching: JoinHandle<()>,
 }
@@ -100,8 +118,13 @@ impl Connection {
                 formats: how.formats,
                 layout: None,
             };
-            let (stream, welcome) =
-                dial(address, &hello, how.tls.as_ref(), how.connect, how.handshake).await?;
+            let translated = how.address_translator.as_ref().map(|it| it.translate(address));
+            let translated = translated
+                .transpose()
+                .map_err(|why| Closed::Unreachable { address: address.into(), why })?;
+            let address = translated.as_deref().unwrap_or(address);
+            let (stream, welcome, round_trip) =
+                timed_dial(address, &hello, how.tls.as_ref(), how.connect, how.handshake).await?;
             let received = Received::default();
             let frames = Frames::of_dialler(welcome.format).counting(received.clone());
             let transport = frames.over(stream);
@@ -112,7 +135,7 @@ impl Connection {
                     tracing::debug!(%error, "a connection to a node broke");
                 }
             });
-            Ok(Self { api: client, welcome, received, dispatching })
+            Ok(Self { api: client, welcome, round_trip, received, dispatching })
         })
     }
 
@@ -202,8 +225,19 @@ impl Connection {
         only_plan: bool,
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<ChangePreview, StageError>, Closed>> {
-        let stage = move |context| self.api.stage(context, changes, only_plan);
-        boxed_call(timeout, stage)
+        Box::pin(async move {
+            for new in &changes {
+                match new.change.wire_version() {
+                    Ok(needed) if needed > self.welcome.format => {
+                        let nodes = vec![self.status(timeout).await?.name];
+                        return Ok(Err(StageError::Unsupported { needed, nodes }));
+                    }
+                    Ok(_) => {}
+                    Err(why) => return Ok(Err(StageError::Invalid(why))),
+                }
+            }
+            boxed_call(timeout, move |context| self.api.stage(context, changes, only_plan)).await
+        })
     }
 
     /// Starts reaping on this node; see [`Client::reap_at`](crate::Client::reap_at).

@@ -104,7 +104,7 @@ pub use cartwheel_rpc::{
 };
 pub use client::{Client, ClientConfig};
 pub use clocks::ClockReading;
-pub use connection::{Attempt, Closed, Connecting, Connection};
+pub use connection::{AddressTranslator, Attempt, Closed, Connecting, Connection};
 pub use error::Error;
 pub use listing::{Listed, Listing, PageMismatch, RecordVersion, check_page};
 pub use quiet::NotQuiet;

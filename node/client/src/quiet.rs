@@ -13,8 +13,11 @@ use crate::{
     members::{Disposition, ShardSeen},
 };
 
-/// The pause between two surveys of the cluster.
-const SURVEY_EVERY: Duration = Duration::from_millis(100);
+/// The minimum pause between two surveys of the cluster.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+/// The pause per member. Every node reports on every other, so surveys of a large cluster would
+/// otherwise slow down the work that they wait for.
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(10);
 /// The hand-off passes that each shard must complete after everything else is quiet, the last
 /// without a hint: the first of them may have begun before.
 const QUIET_PASSES: u64 = 2;
@@ -63,7 +66,9 @@ impl Client {
                 report(&waits_for);
                 reported = waits_for;
             }
-            sleep(SURVEY_EVERY.min(left(deadline))).await;
+            let members = self.directory().map_or(0, |directory| directory.members.len());
+            let pause = MIN_PAUSE.max(PAUSE_PER_MEMBER * members as u32);
+            sleep(pause.min(left(deadline))).await;
             if left(deadline).is_zero() {
                 // No survey without time to answer: it would only say that nobody did.
                 return Err(NotQuiet { within, waits_for: reported });

@@ -12,6 +12,9 @@
 //! The first estimate needs bounds that are close together. If one of three members is silent and
 //! the other two disagree, either may be right, and the lower bound would let a single slow clock
 //! stamp the writes of a healthy node.
+//!
+//! In a large cluster, most polls are replaced by a random sample, which can only confirm the
+//! estimate. If a sampled clock is silent or disagrees, all clocks are polled at once.
 
 use std::{
     sync::{Mutex, MutexGuard, PoisonError, Weak},
@@ -35,6 +38,13 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The distance from the cluster's time at which a node warns about its own clock. It is also the
 /// largest uncertainty with which that time is first learned.
 const MAX_SKEW: Duration = Duration::from_secs(5);
+/// The number of clocks in a sample. A wrong estimate disagrees with at least half of all clocks,
+/// so fewer than one sample in 256 confirms it.
+const SAMPLE_SIZE: usize = 8;
+/// The distance from the estimate up to which a sampled clock confirms it.
+const SAMPLE_TOLERANCE: Duration = Duration::from_millis(50);
+/// The maximum time between two polls of all clocks, which also correct smaller errors.
+const MAX_POLL_AGE: Duration = Duration::from_secs(30);
 
 /// A reading of the gateway's clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -130,6 +140,19 @@ impl ClusterClock {
         self.learned = time.map(|time| (at, time.min(upper)));
     }
 
+    /// Returns whether `sample` makes a poll of all clocks unnecessary.
+    fn is_confirmed_by(&self, sample: &[Option<ClockReading>]) -> bool {
+        let Some((polled, time)) = self.learned else { return false };
+        let agrees = |reading: ClockReading| {
+            let age = reading.received - polled;
+            let earliest = time.saturating_add(reading.sent - polled);
+            let latest = time.saturating_add(age);
+            let error = reading.time.abs_diff(reading.time.clamp(earliest, latest));
+            age < MAX_POLL_AGE && error <= SAMPLE_TOLERANCE
+        };
+        sample.len() == SAMPLE_SIZE && sample.iter().all(|reading| reading.is_some_and(agrees))
+    }
+
     /// Returns the cluster's time at `at`, or else what `own_clock` reads.
     fn now(&self, at: Instant, own_clock: impl FnOnce() -> Duration) -> Now {
         match self.time(at) {
@@ -175,13 +198,22 @@ impl Gateway {
 
     /// Polls the members' clocks. Returns the cluster's time, if it is known.
     async fn poll_clocks(&self) -> Option<Duration> {
-        let readings = match self.client().await {
-            Ok(client) => client.clocks(POLL_TIMEOUT).await,
+        let client = match self.client().await {
+            Ok(client) => client,
             Err(error) => {
                 tracing::debug!(%error, "the members' clocks cannot be read yet");
                 return None;
             }
         };
+        let estimate = *self.clock.lock();
+        let members = client.directory().map_or(0, |directory| directory.members.len());
+        if members > 2 * SAMPLE_SIZE && estimate.learned.is_some() {
+            let sample = client.sample_clocks(SAMPLE_SIZE, POLL_TIMEOUT).await;
+            if estimate.is_confirmed_by(&sample) {
+                return estimate.time(Instant::now());
+            }
+        }
+        let readings = client.clocks(POLL_TIMEOUT).await;
         let at = Instant::now();
         let mut clock = self.clock.lock();
         clock.observe(&readings, at);
@@ -331,6 +363,29 @@ mod tests {
             Mutant::LearnsFromVagueBounds,
         ] {
             assert!(mutant.with(explore).is_err(), "{mutant:?} survives");
+        }
+    }
+
+    #[test]
+    fn sample_confirms_only_a_recent_estimate_that_all_its_clocks_agree_with() {
+        let polled = Instant::now();
+        let clock = ClusterClock { learned: Some((polled, START)) };
+        let reading = |start: Duration, age: Duration| {
+            let at = polled + age;
+            Some(ClockReading { time: start + age, sent: at, received: at })
+        };
+        let mut sample = [reading(START + SAMPLE_TOLERANCE, POLL_INTERVAL); SAMPLE_SIZE];
+        assert!(clock.is_confirmed_by(&sample));
+        assert!(!clock.is_confirmed_by(&sample[1..]));
+        assert!(!ClusterClock::default().is_confirmed_by(&sample));
+        for other in [
+            None,
+            reading(START + 2 * SAMPLE_TOLERANCE, POLL_INTERVAL),
+            reading(START - 2 * SAMPLE_TOLERANCE, POLL_INTERVAL),
+            reading(START, MAX_POLL_AGE),
+        ] {
+            sample[3] = other;
+            assert!(!clock.is_confirmed_by(&sample), "{other:?}");
         }
     }
 

@@ -1,6 +1,9 @@
 //! Outgoing connections: TCP options, TLS and the handshake.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use rustix::net::sockopt;
 use tokio::{net::TcpStream, time::timeout};
@@ -64,9 +67,25 @@ pub async fn dial(
     connect: Duration,
     handshake: Duration,
 ) -> Result<(Stream, Welcome), Closed> {
-    let mut stream = reach(address, tls, connect).await?;
-    let welcome = handshake::greet(&mut stream, hello, handshake).await?;
+    let (stream, welcome, _) = timed_dial(address, hello, tls, connect, handshake).await?;
     Ok((stream, welcome))
+}
+
+/// Connects like [`dial`], and also returns the duration of the handshake, which is one round trip.
+///
+/// # Errors
+/// Returns [`Closed`] if the node is unreachable, refuses, or does not respond in time.
+pub async fn timed_dial(
+    address: &str,
+    hello: &Hello,
+    tls: Option<&Tls>,
+    connect: Duration,
+    handshake: Duration,
+) -> Result<(Stream, Welcome, Duration), Closed> {
+    let mut stream = reach(address, tls, connect).await?;
+    let began = Instant::now();
+    let welcome = handshake::greet(&mut stream, hello, handshake).await?;
+    Ok((stream, welcome, began.elapsed()))
 }
 
 /// Connects to `address` (`host:port`) and sends an identity query.

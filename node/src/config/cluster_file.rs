@@ -17,6 +17,9 @@
 //!
 //! Every node of a new cluster gets the same file, which defines the initial layout. Later layouts
 //! are decided by Paxos, not by the file.
+//!
+//! A store is bound to the hash of that layout, so the defaults here must never change. In
+//! particular, a bucket counts zones only if the file lists it with `spread = "zone"`.
 
 use std::{fmt::Write as _, fs, path::Path};
 
@@ -160,11 +163,7 @@ fn bucket_lines(bucket: &Bucket) -> String {
         Conflict::Siblings => "siblings",
         Conflict::LastWriteWins => "last-write-wins",
     };
-    let spread = match bucket.spread {
-        Spread::Node => "node",
-        Spread::Zone => "zone",
-    };
-    let Bucket { name, n, kind, strict_r, strict_w, cancelled_bound, r, w, .. } = bucket;
+    let Bucket { name, n, kind, spread, strict_r, strict_w, cancelled_bound, r, w, .. } = bucket;
     format!(
         "name = \"{name}\"\nkind = \"{kind}\"\nn = {n}\nr = {r}\nw = {w}\n\
          conflict = \"{conflict}\"\nspread = \"{spread}\"\n\

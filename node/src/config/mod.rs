@@ -28,10 +28,6 @@ pub use self::{
     unit::Unit,
 };
 
-/// One read in this many asks all replicas, for read repair. The others ask R replicas, and the
-/// rest only if a response is late or differs.
-const READ_ALL_ONE_IN: usize = 16;
-
 /// An error in the node configuration or the cluster file.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -176,7 +172,7 @@ impl NodeConfig {
             cluster,
             fallback_after_ms: self.fallback_after_ms,
             fallbacks: self.fallbacks,
-            read_all_one_in: READ_ALL_ONE_IN,
+            read_all_one_in: CoreConfig::NODE_READ_ALL_ONE_IN,
             clock_entries: self.clock_entries,
             max_timeout_ms: self.max_timeout_ms,
             handoff_every_ms: self.handoff_every_ms,

@@ -170,7 +170,7 @@ node_options! {
         stall_limit_s as "stall_limit": u32 = 120, Amount(SecondsOrOff, 0, 86_400);
         /// Number of network I/O threads. Defaults to half the CPU cores, at most 8.
         io_threads: u16 = half_the_cores(), Number(1, 64);
-        /// How long to wait for a primary replica before writing to a fallback replica.
+        /// Minimum wait for a primary replica before using a fallback. Grows with measured latency.
         fallback_after_ms as "fallback_after": u32 = core().fallback_after_ms,
             Amount(Millis, 1, MINUTE_MS);
         /// Maximum timeout that a request may ask for.
@@ -186,7 +186,7 @@ node_options! {
         /// Pause between batches of anti-entropy exchanges; 0s disables anti-entropy.
         anti_entropy_every_ms as "anti_entropy_every": u32 = core().anti_entropy_every_ms,
             Amount(Millis, 0, HOUR_MS);
-        /// Pause after all Merkle trees have been compared with all other replicas.
+        /// Pause after all changed Merkle trees have been compared with the other replicas.
         anti_entropy_rest_ms as "anti_entropy_rest": u32 = core().anti_entropy_rest_ms,
             Amount(Millis, 1, HOUR_MS);
         /// Depth of the Merkle trees below the root, with a fan-out of 16.

@@ -17,7 +17,7 @@ use crate::{
 /// Connections to other nodes.
 pub(crate) struct Dialer {
     pub(super) contacts: Contacts,
-    transport: Arc<TcpPeers>,
+    pub(super) transport: Arc<TcpPeers>,
     /// Runtime of the transport's tasks.
     runtime: Handle,
     sent: Counter,

@@ -6,7 +6,7 @@ use std::{
         Arc, Mutex, PoisonError,
         mpsc::{self, Receiver, RecvTimeoutError, Sender},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{
@@ -38,6 +38,8 @@ pub(crate) enum ControlEvent {
     Evidence(Evidence),
     /// A connection has opened or closed.
     Connection(Evidence),
+    /// The handshake with a peer took this long.
+    RoundTrip(NodeId, Duration),
     /// A membership message from a peer.
     Message { from: NodeId, message: MemberMessage },
     /// A shard's report on its own state.
@@ -176,7 +178,8 @@ impl ControlInbox {
 
 /// Feeds connection events to the failure detector.
 impl PeerEvents for ControlInbox {
-    fn on_opened(&self, node: NodeId) {
+    fn on_opened(&self, node: NodeId, round_trip: Duration) {
+        self.send(ControlEvent::RoundTrip(node, round_trip));
         self.send(ControlEvent::Connection(Evidence::Opened(node)));
     }
 
@@ -218,6 +221,7 @@ impl ControlReceiver {
             | ControlEvent::Reap { .. }
             | ControlEvent::Reaping { .. } => self.gates.requests.leave(1),
             ControlEvent::Connection(_)
+            | ControlEvent::RoundTrip(..)
             | ControlEvent::Report { .. }
             | ControlEvent::Newer
             | ControlEvent::Greeted(_)

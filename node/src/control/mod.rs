@@ -166,6 +166,10 @@ impl Control {
             ControlEvent::Evidence(evidence) => self.step(MemberInput::Evidence(evidence)),
             ControlEvent::Connection(evidence) => {
                 self.suspicions.connection(evidence);
+                if let Evidence::Opened(node) | Evidence::Closed(node) = evidence {
+                    let version = self.parts.dialer.transport.wire_version(node);
+                    self.step(MemberInput::WireVersion { node, version });
+                }
                 self.step(MemberInput::Evidence(evidence));
                 if let Evidence::Closed(node) = evidence
                     && self.parts.dialer.contacts.closed(node)
@@ -173,6 +177,7 @@ impl Control {
                     self.dial();
                 }
             }
+            ControlEvent::RoundTrip(node, took) => self.parts.router.connected(node, took),
             ControlEvent::Message { from, message } => {
                 if self.parts.dialer.contacts.heard_from(from) {
                     self.dial();
@@ -373,6 +378,7 @@ impl Control {
     fn adopt(&mut self, view: &Arc<View>) {
         self.changed = Instant::now();
         tracing::info!(view = %view.id(), layout = %view.layout(), "the node has a new view");
+        self.parts.dialer.transport.require_wire_version(view.wire_version());
         self.parts.router.adopt(view);
         self.publish();
     }

@@ -10,14 +10,12 @@ use cartwheel_protocol::{
     id::NodeId,
     key::Partition,
     layout::Member,
-    membership::{Membership, Row, Status},
+    membership::{Membership, Row, Status, nodes_to_catch_up},
     shard_of,
     view::{View, ViewId},
 };
 use cartwheel_rpc::{
-    members::{
-        ChangePreview, Members, RowSeen, ShardSeen, Standing, TreeRange, ViewSeen, ZoneRange,
-    },
+    members::{Members, RowSeen, ShardSeen, StagedSeen, Standing, TreeRange, ViewSeen, ZoneRange},
     service::BucketEntry,
 };
 
@@ -70,15 +68,15 @@ pub(super) fn members(
     reaps: bool,
 ) -> Members {
     let Snapshot { view, standing, suspected, .. } = Snapshot::new(me, membership);
-    let rows = membership.rows().map(|row| row_seen(row, view.as_deref(), &suspected));
-    let staged: Vec<_> = membership.staged().cloned().collect();
-    let preview = membership.preview(&staged);
+    let catching_up = view.as_deref().map(nodes_to_catch_up).unwrap_or_default();
+    let rows =
+        membership.rows().map(|row| row_seen(row, view.as_deref(), &suspected, &catching_up));
     Members {
         node: me.0,
         name: name.to_owned(),
         standing,
         rows: rows.collect(),
-        staged: preview.map(|preview| ChangePreview::new(&preview).changes).unwrap_or_default(),
+        staged: membership.dispositions().iter().map(StagedSeen::new).collect(),
         shards: shards.iter().map(|shard| shard_seen(shard)).collect(),
         trees: view.as_deref().map(|view| trees_seen(me, view, shards)).unwrap_or_default(),
         view: view.as_deref().map(view_seen),
@@ -124,9 +122,14 @@ fn trees_seen(me: NodeId, view: &View, shards: &[Arc<ShardStatus>]) -> Vec<TreeR
     (0..all).step_by(width as usize).map(range).collect()
 }
 
-fn row_seen(row: &Row, view: Option<&View>, suspected: &[NodeId]) -> RowSeen {
+fn row_seen(
+    row: &Row,
+    view: Option<&View>,
+    suspected: &[NodeId],
+    catching_up: &[NodeId],
+) -> RowSeen {
     let listed: Option<&Member> = view.and_then(|view| view.member(row.node));
-    let must_catch_up = view.is_some_and(|view| must_catch_up(view, row.node));
+    let must_catch_up = catching_up.contains(&row.node);
     // Compare epochs, because a view bump does not require catching up again.
     let caught_up = row.caught_up.map(ViewId::epoch);
     let has_caught_up = view.is_some_and(|view| caught_up >= Some(view.id().epoch()));
@@ -142,13 +145,6 @@ fn row_seen(row: &Row, view: Option<&View>, suspected: &[NodeId]) -> RowSeen {
         has_caught_up: must_catch_up && has_caught_up,
         is_suspected: suspected.contains(&row.node),
     }
-}
-
-fn must_catch_up(view: &View, node: NodeId) -> bool {
-    view.next().is_some()
-        && view.layout().sizes().into_iter().any(|n| {
-            view.partitions().iter().any(|partition| view.must_catch_up(node, partition, n))
-        })
 }
 
 fn shard_seen(shard: &ShardStatus) -> ShardSeen {
@@ -237,7 +233,7 @@ mod tests {
         let mut row = Row::new(NodeId(4), "n".into(), "127.0.0.1:1".into());
         row.caught_up = Some(joint.id());
         for (view, has_caught_up) in [(&joint, true), (&bumped, true), (&amended, false)] {
-            let seen = row_seen(&row, Some(view), &[]);
+            let seen = row_seen(&row, Some(view), &[], &nodes_to_catch_up(view));
             assert!(seen.must_catch_up, "{}", view.id());
             assert_eq!(seen.has_caught_up, has_caught_up, "{}", view.id());
         }

@@ -63,6 +63,11 @@ fn preview(
 ) -> Result<ChangePreview, StageError> {
     let preview = membership.preview(all).ok_or(StageError::NoView)?;
     let is_new = |staged: &Staged| new.iter().any(|new| new.id == staged.id);
+    for (staged, disposition) in &preview.dispositions {
+        if is_new(staged) && matches!(disposition, Disposition::NeedsUpgrade(_)) {
+            return Err(StageError::NeedsUpgrade(format!("the change {disposition}")));
+        }
+    }
     let refused = preview.dispositions.iter().find(|(staged, disposition)| {
         is_new(staged) && matches!(disposition, Disposition::Refused(_) | Disposition::Blocked(_))
     });

@@ -125,6 +125,7 @@ impl Node {
             node: store.id.id,
             address: advertised,
             formats: Formats::SUPPORTED,
+            required_version: Arc::default(),
             layout: first,
             incarnations: Arc::new(stored.incarnations(incarnation, config.rules()?)),
             tls: listeners.tls.clone(),

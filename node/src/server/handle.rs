@@ -92,6 +92,12 @@ impl NodeHandle {
         self.snapshot.borrow().standing
     }
 
+    /// Returns a copy of the control thread's latest snapshot. A borrow holds a read lock until the
+    /// end of its statement, and a second one would deadlock behind a waiting update.
+    pub(super) fn snapshot(&self) -> Snapshot {
+        self.snapshot.borrow().clone()
+    }
+
     /// Checks that the node has a valid certificate and has finished its own joining or replacement
     /// (rule I7). A later layout change does not matter, unless it has taken this node out.
     ///
@@ -101,7 +107,7 @@ impl NodeHandle {
         if let Some(tls) = &self.tls {
             tls.check_validity().map_err(|error| format!("cannot use {error}"))?;
         }
-        let Snapshot { view, standing, .. } = self.snapshot.borrow().clone();
+        let Snapshot { view, standing, .. } = self.snapshot();
         // A joining node is in the next layout only, until the change has finished.
         let has_joined = view.is_some_and(|view| view.layout().member(self.id()).is_some());
         let why = match standing {
@@ -116,7 +122,7 @@ impl NodeHandle {
 
     /// Formats the node's view id, followed by its membership status if it is not a member.
     pub(crate) fn view_text(&self) -> String {
-        let Snapshot { view, standing, .. } = self.snapshot.borrow().clone();
+        let Snapshot { view, standing, .. } = self.snapshot();
         match (view, standing) {
             (None, _) => "none".to_owned(),
             (Some(view), Standing::Member) => view.id().to_string(),
@@ -165,6 +171,9 @@ impl NodeHandle {
             ("waiting-requests".into(), waiting_requests as u64),
             ("waiting-messages".into(), waiting_messages as u64),
         ];
+        if let Some(view) = &self.snapshot().view {
+            counts.push(("wire-version".into(), view.wire_version().into()));
+        }
         if let Ok(bytes) = self.engine().size_bytes() {
             counts.push((Status::STORE_BYTES.into(), bytes));
         }
@@ -302,7 +311,7 @@ impl NodeService for NodeHandle {
     }
 
     fn directory(&self) -> Option<Directory> {
-        let snapshot = self.snapshot.borrow().clone();
+        let snapshot = self.snapshot();
         let mut directory = Directory::of_view(self.cluster, snapshot.view.as_deref()?);
         let next = directory.next.iter_mut().flat_map(|next| &mut next.members);
         for member in directory.members.iter_mut().chain(next) {
@@ -326,7 +335,7 @@ impl NodeService for NodeHandle {
             engine: self.engine_kind.to_string(),
             is_draining: self.is_draining(),
             mutant: self.mutant.clone(),
-            suspected: ids(&self.snapshot.borrow().suspected),
+            suspected: ids(&self.snapshot().suspected),
             connected: ids(&self.peers.connected()),
             counts: self.counts(),
             seeds: self.seeds.clone(),

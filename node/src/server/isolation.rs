@@ -33,7 +33,7 @@ struct Connections {
 
 impl Connections {
     fn of(node: &NodeHandle, server: &Counter, address: &Arc<str>) -> Self {
-        let snapshot = node.snapshot.borrow().clone();
+        let snapshot = node.snapshot();
         let view = snapshot.view.filter(|_| snapshot.standing == Standing::Member);
         let members = view.as_deref().map_or(0, |view| view.layout().members().len());
         Self {

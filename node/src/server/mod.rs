@@ -366,7 +366,7 @@ impl Common {
     }
 
     fn admit(&self, hello: &Hello, open: usize) -> Result<Welcome, Refused> {
-        let Identity { cluster, node, formats, layout, .. } = self.identity;
+        let Identity { cluster, node, layout, .. } = self.identity;
         let is_peer = match hello.kind {
             Kind::Peer { .. } | Kind::IdentityQuery { .. } => true,
             Kind::Client => false,
@@ -392,7 +392,7 @@ impl Common {
             let max = u32::try_from(self.limits.connections).unwrap_or(u32::MAX);
             return Err(Refused::TooManyConnections(max));
         }
-        let format = formats.highest_common(hello.formats)?;
+        let format = self.identity.formats_for(&hello.kind).highest_common(hello.formats)?;
         let incarnations = &self.identity.incarnations;
         if let Kind::Peer { node, address, past } = &hello.kind {
             incarnations.admit(*node, address, past).map_err(Refused::Behind)?;

@@ -36,7 +36,8 @@ pub(super) async fn serve<S: NodeService>(
     let transport = Acks::over(Frames::of_acceptor(welcome.format).over(stream));
     let channel = BaseChannel::with_defaults(transport.map_ok(clamped(common.limits.request)));
     let LastSeenIncarnation { node: from, run, .. } = peer;
-    let link = PeerLink { from, run, common, service, assemblers, broken: broken.clone() };
+    let format = welcome.format;
+    let link = PeerLink { from, run, format, common, service, assemblers, broken: broken.clone() };
     let serve = link.clone().serve();
     // Handle calls sequentially, so that batches and the chunks of a message stay in order.
     let serving = channel
@@ -53,6 +54,8 @@ pub(super) async fn serve<S: NodeService>(
 struct PeerLink<S> {
     from: NodeId,
     run: Run,
+    /// The connection's wire version.
+    format: u8,
     common: Arc<Common>,
     service: Arc<S>,
     /// Reassembly buffers: one for replication messages and one for membership messages.
@@ -87,10 +90,13 @@ impl<S: NodeService> PeerLink<S> {
         DeliverError::Undecodable(why)
     }
 
-    /// Closes the connection if a newer incarnation of the peer is known. This fences off an old
-    /// process that was presumed dead (rule I3).
-    fn check_incarnation(&self) -> Result<(), DeliverError> {
-        if self.common.identity.incarnations.is_outdated(self.from, &self.run) {
+    /// Closes the connection if a newer incarnation of the peer is known, which fences off an old
+    /// process that was presumed dead (rule I3), or if the peer's binary is now too old (rule U1).
+    fn check_peer(&self) -> Result<(), DeliverError> {
+        let identity = &self.common.identity;
+        if identity.incarnations.is_outdated(self.from, &self.run)
+            || identity.is_too_old(self.format)
+        {
             self.broken.notify_one();
             return Err(DeliverError::Overloaded);
         }
@@ -105,7 +111,7 @@ impl<S: NodeService> PeerLink<S> {
 
 impl<S: NodeService> Peer for PeerLink<S> {
     async fn deliver(self, _: Context, batch: Vec<Chunk>) -> Result<(), DeliverError> {
-        self.check_incarnation()?;
+        self.check_peer()?;
         let messages = self.decode_batch(batch).map_err(|why| self.broken(why))?;
         if messages.is_empty() {
             return Ok(());
@@ -114,7 +120,7 @@ impl<S: NodeService> Peer for PeerLink<S> {
     }
 
     async fn gossip(self, _: Context, chunk: Chunk) -> Result<(), DeliverError> {
-        self.check_incarnation()?;
+        self.check_peer()?;
         match self.decode_gossip(chunk).map_err(|why| self.broken(why))? {
             None => Ok(()),
             Some(message) => {
@@ -129,6 +135,7 @@ impl<S> Clone for PeerLink<S> {
         Self {
             from: self.from,
             run: self.run,
+            format: self.format,
             common: self.common.clone(),
             service: self.service.clone(),
             assemblers: self.assemblers.clone(),

@@ -166,6 +166,7 @@ pub(crate) fn identity(node: NodeId, address: &str) -> Identity {
         node,
         address: Arc::from(address),
         formats: Formats::SUPPORTED,
+        required_version: Arc::default(),
         layout: Some(LAYOUT),
         incarnations: Arc::default(),
         tls: None,

@@ -2,7 +2,7 @@
 //! here because the core has no clock.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{
         Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -10,10 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_protocol::{Compared, TreeId, id::NodeId, key::Partition};
-
-/// A Merkle tree and the replica that it is compared with.
-type Pair = (TreeId, NodeId);
+use cartwheel_protocol::{Compared, TreeId};
 
 /// A shard's anti-entropy status, readable from other threads.
 #[derive(Debug, Default)]
@@ -22,14 +19,9 @@ pub(crate) struct Exchanges {
     rotation: AtomicU64,
     /// Number of partitions whose Merkle trees are still being built.
     left: AtomicU64,
-    outcomes: Mutex<Outcomes>,
-}
-
-#[derive(Debug, Default)]
-struct Outcomes {
-    /// Pairs whose last exchange found equal trees. A write to the partition removes its pairs.
-    equal: BTreeSet<Pair>,
-    trees: BTreeMap<TreeId, TreeExchanges>,
+    /// Number of exchanges whose trees are known to be equal.
+    equal: AtomicU64,
+    trees: Mutex<BTreeMap<TreeId, TreeExchanges>>,
 }
 
 /// Exchange statistics of one Merkle tree since the node started.
@@ -42,8 +34,8 @@ pub(crate) struct TreeExchanges {
 }
 
 impl Exchanges {
-    fn outcomes(&self) -> MutexGuard<'_, Outcomes> {
-        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn trees(&self) -> MutexGuard<'_, BTreeMap<TreeId, TreeExchanges>> {
+        self.trees.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Resets the status for a new view, which may have different owners. `left`, the number of
@@ -51,20 +43,13 @@ impl Exchanges {
     /// mistake unbuilt trees for complete ones.
     pub(crate) fn adopted(&self, rotation: usize, left: usize) {
         self.building(left);
+        self.set_equal(0);
         self.rotation.store(rotation as u64, Ordering::Release);
-        self.outcomes().equal.clear();
     }
 
-    /// Records writes to these partitions, whose trees are then no longer known to be equal.
-    pub(crate) fn wrote(&self, partitions: impl Iterator<Item = Partition>) {
-        let mut outcomes = self.outcomes();
-        for partition in partitions {
-            let tree = |n| TreeId { partition, n };
-            let pairs = (tree(0), NodeId(0))..=(tree(u8::MAX), NodeId(u64::MAX));
-            while let Some(pair) = outcomes.equal.range(pairs.clone()).next().copied() {
-                outcomes.equal.remove(&pair);
-            }
-        }
+    /// Sets the number of exchanges whose trees are known to be equal.
+    pub(crate) fn set_equal(&self, equal: usize) {
+        self.equal.store(equal as u64, Ordering::Release);
     }
 
     /// Sets the number of partitions whose trees are still being built.
@@ -73,20 +58,14 @@ impl Exchanges {
     }
 
     /// Records the outcome of an exchange. Abandoned exchanges are ignored.
-    pub(crate) fn ended(&self, (tree, with): Pair, outcome: Compared, now: Instant) {
-        let mut outcomes = self.outcomes();
+    pub(crate) fn ended(&self, tree: TreeId, outcome: Compared, now: Instant) {
         let repaired = match outcome {
-            Compared::Equal => {
-                outcomes.equal.insert((tree, with));
-                0
-            }
-            Compared::Differed(keys) => {
-                outcomes.equal.remove(&(tree, with));
-                keys.into()
-            }
+            Compared::Equal => 0,
+            Compared::Differed(keys) => keys.into(),
             Compared::Missed => return,
         };
-        let seen = outcomes.trees.entry(tree).or_insert(TreeExchanges { last: now, repaired: 0 });
+        let mut trees = self.trees();
+        let seen = trees.entry(tree).or_insert(TreeExchanges { last: now, repaired: 0 });
         seen.last = now;
         seen.repaired += repaired;
     }
@@ -95,7 +74,7 @@ impl Exchanges {
     /// to be equal.
     pub(crate) fn equal(&self) -> (u64, u64) {
         let rotation = self.rotation.load(Ordering::Acquire);
-        (rotation, rotation.min(self.outcomes().equal.len() as u64))
+        (rotation, rotation.min(self.equal.load(Ordering::Acquire)))
     }
 
     /// Returns the number of partitions whose trees are still being built.
@@ -106,50 +85,27 @@ impl Exchanges {
     /// Returns the time since the tree's last exchange and the total number of differing keys
     /// found.
     pub(crate) fn of(&self, tree: TreeId) -> Option<(Duration, u64)> {
-        let outcomes = self.outcomes();
-        outcomes.trees.get(&tree).map(|seen| (seen.last.elapsed(), seen.repaired))
+        self.trees().get(&tree).map(|seen| (seen.last.elapsed(), seen.repaired))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_protocol::key::Partition;
+
     use super::*;
 
     const TREE: TreeId = TreeId { partition: Partition(3), n: 3 };
-
-    const WITH: NodeId = NodeId(7);
-
-    #[test]
-    fn equal_trees_count_once_each_until_their_partition_is_written_to() {
-        let exchanges = Exchanges::default();
-        let now = Instant::now();
-        exchanges.adopted(3, 5);
-        assert_eq!(exchanges.left(), 5, "the trees are still being built");
-        let other = TreeId { partition: Partition(4), n: 3 };
-        for pair in [(TREE, WITH), (TREE, WITH), (TREE, NodeId(8)), (other, WITH)] {
-            exchanges.ended(pair, Compared::Equal, now);
-        }
-        assert_eq!(exchanges.equal(), (3, 3));
-        exchanges.wrote([Partition(3)].into_iter());
-        assert_eq!(exchanges.equal(), (3, 1));
-        exchanges.ended((other, WITH), Compared::Missed, now);
-        assert_eq!(exchanges.equal(), (3, 1), "a missed exchange is ignored");
-        exchanges.ended((other, WITH), Compared::Differed(2), now);
-        assert_eq!(exchanges.equal(), (3, 0));
-        exchanges.ended((other, WITH), Compared::Equal, now);
-        exchanges.adopted(3, 0);
-        assert_eq!(exchanges.equal(), (3, 0), "there may be other owners");
-    }
 
     #[test]
     fn repaired_keys_add_up_and_missed_exchanges_do_not_count() {
         let exchanges = Exchanges::default();
         let now = Instant::now();
-        exchanges.ended((TREE, WITH), Compared::Missed, now);
+        exchanges.ended(TREE, Compared::Missed, now);
         assert!(exchanges.of(TREE).is_none());
-        exchanges.ended((TREE, WITH), Compared::Differed(2), now);
-        exchanges.ended((TREE, WITH), Compared::Equal, now);
-        exchanges.ended((TREE, WITH), Compared::Differed(3), now);
+        exchanges.ended(TREE, Compared::Differed(2), now);
+        exchanges.ended(TREE, Compared::Equal, now);
+        exchanges.ended(TREE, Compared::Differed(3), now);
         assert_eq!(exchanges.of(TREE).map(|(_, repaired)| repaired), Some(5));
     }
 }

@@ -40,6 +40,8 @@ pub(crate) enum ShardEvent {
     Abandoned,
     /// A batch of messages from a peer, with its arrival time.
     Messages { from: NodeId, messages: Vec<Message>, at: Instant, bytes: usize },
+    /// A connection to a peer has opened, with a handshake that took `round_trip`.
+    Connected { node: NodeId, round_trip: Duration },
     /// A new view.
     View(Arc<View>),
     /// A locally generated input: a suspicion, a change in free disk space, or a reap command.
@@ -216,6 +218,7 @@ impl InboxReceiver {
             }
             ShardEvent::Abandoned
             | ShardEvent::View(_)
+            | ShardEvent::Connected { .. }
             | ShardEvent::Input(_)
             | ShardEvent::Copies { .. }
             | ShardEvent::List { .. }

@@ -36,6 +36,7 @@ use std::{
 use cartwheel_protocol::{
     Effect, Input, KeptTrees, Message, Priority, Replica, Report, SyncToken, Timer,
     id::NodeId,
+    latency::Stopwatch,
     request::{Refusal, Request, Response},
 };
 use tokio::sync::oneshot;
@@ -103,6 +104,9 @@ pub(crate) struct Parts<O> {
 pub(crate) struct Shard<O> {
     parts: Parts<O>,
     timers: Timers,
+    stopwatch: Stopwatch,
+    /// The origin of the stopwatch's times.
+    started: Instant,
     /// Client requests in flight, by request number.
     replies: BTreeMap<u64, PendingRequest>,
     /// The next request number. Numbers are unique across all shards of this incarnation.
@@ -149,6 +153,8 @@ impl<O: Outbound> Shard<O> {
             next_number: u64::from(parts.id.0),
             parts,
             timers: Timers::default(),
+            stopwatch: Stopwatch::default(),
+            started: Instant::now(),
             replies: BTreeMap::new(),
             pending_syncs: VecDeque::new(),
             page_queue: PageQueue::default(),
@@ -235,6 +241,12 @@ impl<O: Outbound> Shard<O> {
                 }
                 Some(count)
             }
+            ShardEvent::Connected { node, round_trip } => {
+                if let Some(latency) = self.stopwatch.connected(node, round_trip) {
+                    self.step(latency);
+                }
+                Some(1)
+            }
             ShardEvent::View(view) => {
                 self.step(Input::View(view));
                 Some(1)
@@ -302,6 +314,9 @@ impl<O: Outbound> Shard<O> {
 
     /// Processes a peer message that arrived at time `at`. Page requests are queued instead.
     fn message(&mut self, from: NodeId, message: Message, at: Instant) {
+        if let Some(latency) = self.stopwatch.received(from, &message, at - self.started) {
+            self.step(latency);
+        }
         match message.priority() {
             Priority::Page => {
                 if !self.page_queue.push(from, message) {
@@ -358,7 +373,10 @@ impl<O: Outbound> Shard<O> {
         for effect in effects.drain(..) {
             match effect {
                 Effect::Reply { number, response } => self.reply(number, response),
-                Effect::Send { to, message } => self.parts.outbound.send(to, message),
+                Effect::Send { to, message } => {
+                    self.stopwatch.sent(to, &message, self.now - self.started);
+                    self.parts.outbound.send(to, message);
+                }
                 Effect::Sync(token) => {
                     needs_sync = true;
                     self.pending_syncs.push_back(PendingSync {
@@ -380,11 +398,8 @@ impl<O: Outbound> Shard<O> {
             }
         }
         self.effects = effects;
-        let wrote = self.parts.storage.wrote();
-        if !wrote.is_empty() {
-            self.parts.status.exchanges.wrote(wrote.iter().copied());
-        }
-        if needs_sync || !wrote.is_empty() {
+        self.parts.status.exchanges.set_equal(self.parts.replica.equal_exchanges());
+        if needs_sync || self.parts.storage.has_written() {
             let commit = self.parts.storage.end_step();
             self.commit_bytes += commit.bytes();
             self.commits.push(commit);
@@ -423,9 +438,9 @@ impl<O: Outbound> Shard<O> {
 
     fn report(&mut self, report: Report) {
         match report {
-            Report::Compared { tree, with, outcome } => {
+            Report::Compared { tree, outcome, .. } => {
                 self.parts.metrics.compared(outcome);
-                self.parts.status.exchanges.ended((tree, with), outcome, self.now);
+                self.parts.status.exchanges.ended(tree, outcome, self.now);
             }
             Report::Adopted(_) => {
                 let replica = &self.parts.replica;

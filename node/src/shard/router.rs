@@ -5,7 +5,7 @@
 
 use std::{
     sync::{Arc, OnceLock},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{
@@ -212,6 +212,11 @@ impl Router {
     /// Sends an input, such as a suspicion or a change in free disk space, to every shard.
     pub(crate) fn broadcast(&self, input: &Input) {
         self.notify_all(|| ShardEvent::Input(input.clone()));
+    }
+
+    /// Reports the round trip of the handshake with a peer to every shard.
+    pub(crate) fn connected(&self, node: NodeId, round_trip: Duration) {
+        self.notify_all(|| ShardEvent::Connected { node, round_trip });
     }
 
     /// Sends an input to one shard.

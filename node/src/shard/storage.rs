@@ -45,8 +45,8 @@ pub(crate) struct ShardStorage {
     shard: ShardId,
     /// Number of shards of the node.
     shards: u16,
-    /// Partitions written in the current step.
-    wrote: Vec<Partition>,
+    /// Whether the current step has written.
+    has_written: bool,
     /// Length of the largest version vector written so far. It is monitored because only reap
     /// rounds prune entries (rule V6).
     clock_entries: usize,
@@ -69,7 +69,6 @@ impl ShardStorage {
         shards: u16,
         corrupt: Counter,
     ) -> Self {
-        let wrote = Vec::new();
         let logged = RefCell::default();
         let cache = RecordCache::with_capacity(0).into();
         Self {
@@ -78,7 +77,7 @@ impl ShardStorage {
             indexes: PrefixIndexes::default(),
             shard,
             shards,
-            wrote,
+            has_written: false,
             clock_entries: 0,
             hints: HintCount::new(me).into(),
             corrupt,
@@ -108,9 +107,9 @@ impl ShardStorage {
         self.overlay.step()
     }
 
-    /// Returns the partitions written in the current step, without consecutive duplicates.
-    pub(crate) fn wrote(&self) -> &[Partition] {
-        &self.wrote
+    /// Returns whether the current step has written.
+    pub(crate) fn has_written(&self) -> bool {
+        self.has_written
     }
 
     /// Returns the number of hints that await handoff.
@@ -130,7 +129,7 @@ impl ShardStorage {
 
     /// Ends the current step and returns its writes for the committer.
     pub(crate) fn end_step(&mut self) -> Commit {
-        self.wrote.clear();
+        self.has_written = false;
         self.overlay.end_step()
     }
 
@@ -269,9 +268,7 @@ impl Storage for ShardStorage {
         self.clock_entries = self.clock_entries.max(clock);
         let sealed =
             record.map(|record| checksum::seal_owned(&bytes, format::encode_record(&record)));
-        if self.wrote.last() != Some(&key.partition) {
-            self.wrote.push(key.partition);
-        }
+        self.has_written = true;
         self.indexes.update(&key, sealed.is_some());
         self.cache.get_mut().set(&bytes, sealed.as_deref());
         self.overlay.write(bytes, sealed);
@@ -357,10 +354,10 @@ mod tests {
         let mut storage = storage(&engine, 1);
         assert_eq!(storage.read(&key(1, "k")), Stored::Absent);
         storage.write(key(1, "k"), Some(record(5)));
-        assert!(!storage.wrote().is_empty());
+        assert!(storage.has_written());
         assert_eq!(storage.read(&key(1, "k")), Stored::Found(record(5)));
         commit(&engine, &mut storage);
-        assert!(storage.wrote().is_empty());
+        assert!(!storage.has_written());
         assert_eq!(storage.read(&key(1, "k")), Stored::Found(record(5)));
         storage.write(key(1, "k"), None);
         assert_eq!(storage.read(&key(1, "k")), Stored::Absent);

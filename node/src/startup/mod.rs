@@ -203,7 +203,9 @@ fn origin(
         && (file.member(store.id.id).is_some() || config.seed.is_empty())
     {
         check_own_member(config, file, store)?;
-        return Ok(ViewOrigin::File(Arc::new(View::new(Arc::new(file.layout()?)))));
+        // The file's other members may run older binaries, and must derive the same view (U1).
+        let view = View::new(Arc::new(file.layout()?)).with_wire_version(1);
+        return Ok(ViewOrigin::File(Arc::new(view)));
     }
     Ok(ViewOrigin::Others)
 }

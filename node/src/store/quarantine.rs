@@ -450,7 +450,7 @@ mod tests {
         store.engine.commit(batch).expect("it is written");
         drop(store);
         let message = reopen(&data, HOME).err().expect("it is refused").to_string();
-        assert!(message.contains("format 255; it was written by a newer"), "{message}");
+        assert!(message.contains("format 255") && message.contains("a newer version"), "{message}");
         assert!(data.join("sled").join("db").exists(), "it is left where it was");
     }
 

@@ -3,7 +3,7 @@
 
 use std::sync::{
     Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicU8, AtomicU64, Ordering},
 };
 
 use cartwheel_protocol::{
@@ -32,6 +32,8 @@ pub(crate) struct Identity {
     pub(crate) address: Arc<str>,
     /// The wire format versions that the node supports.
     pub(crate) formats: Formats,
+    /// The wire version of the node's view, or 0 without one. Older peers are refused (rule U1).
+    pub(crate) required_version: Arc<AtomicU8>,
     /// Hash of the initial layout from the cluster file. Peers with a different hash are refused.
     /// `None` if the node has no cluster file.
     pub(crate) layout: Option<LayoutHash>,
@@ -42,6 +44,21 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
+    /// Returns the wire versions that a connection of this kind may have. Only peers are
+    /// restricted: clients never decode commands, views or peer messages.
+    pub(crate) fn formats_for(&self, kind: &Kind) -> Formats {
+        let required = match kind {
+            Kind::Peer { .. } => self.required_version.load(Ordering::Relaxed),
+            Kind::IdentityQuery { .. } | Kind::Client | Kind::Bootstrap { .. } => 0,
+        };
+        Formats { oldest: self.formats.oldest.max(required), ..self.formats }
+    }
+
+    /// Returns whether an open peer connection of this wire version must be closed.
+    pub(crate) fn is_too_old(&self, wire_version: u8) -> bool {
+        wire_version < self.required_version.load(Ordering::Relaxed)
+    }
+
     /// Builds the handshake message for an outgoing peer connection.
     pub(crate) fn hello(&self) -> Hello {
         let Self { node, address, .. } = self;
@@ -59,8 +76,8 @@ impl Identity {
     }
 
     fn hello_as(&self, kind: Kind) -> Hello {
-        let Self { cluster, formats, layout, .. } = self;
-        Hello { kind, cluster: Some(*cluster), formats: *formats, layout: *layout }
+        let formats = self.formats_for(&kind);
+        Hello { kind, cluster: Some(self.cluster), formats, layout: self.layout }
     }
 
     /// Builds the response to an identity query from node `of`. `waits` is true while this node is

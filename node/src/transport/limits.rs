@@ -25,7 +25,7 @@ pub(crate) struct Limits {
     pub(crate) queued_bytes: usize,
     /// Maximum size of a batch with more than one message.
     pub(crate) batch_bytes: usize,
-    /// Maximum batches in flight per peer.
+    /// Maximum batches in flight per peer, for every 10 ms of its round trip.
     pub(crate) batches_in_flight: usize,
     /// Sending to a peer pauses when this many bytes are in flight.
     pub(crate) bytes_in_flight: usize,

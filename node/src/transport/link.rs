@@ -42,7 +42,8 @@ pub(super) struct Link {
 
 #[derive(Default)]
 struct Queue {
-    is_open: bool,
+    /// The wire version of the connection; `None` while there is none.
+    wire_version: Option<u8>,
     messages: VecDeque<Vec<u8>>,
     /// Queued bytes of short and of long messages, in that order.
     bytes: [usize; 2],
@@ -96,7 +97,7 @@ impl Link {
     /// would only congest the link further.
     pub(super) fn push(&self, message: Vec<u8>, limits: &Limits) -> Result<(), Dropped> {
         let mut queue = lock(&self.queue);
-        if !queue.is_open {
+        if queue.wire_version.is_none() {
             self.unconnected.fetch_add(1, Ordering::Relaxed);
             return Err(Dropped::NotConnected);
         }
@@ -125,9 +126,15 @@ impl Link {
         self.filled.notify_one();
     }
 
-    pub(super) fn push_gossip(&self, message: Vec<u8>, limits: &Limits) -> Result<(), Dropped> {
+    /// Queues a membership message, if there is a connection of at least wire version `needed`.
+    pub(super) fn push_gossip(
+        &self,
+        message: Vec<u8>,
+        needed: u8,
+        limits: &Limits,
+    ) -> Result<(), Dropped> {
         let mut queue = lock(&self.queue);
-        if !queue.is_open {
+        if queue.wire_version < Some(needed) {
             self.unconnected.fetch_add(1, Ordering::Relaxed);
             return Err(Dropped::NotConnected);
         }
@@ -153,12 +160,12 @@ impl Link {
         }
     }
 
-    pub(super) fn is_open(&self) -> bool {
-        lock(&self.queue).is_open
+    pub(super) fn wire_version(&self) -> Option<u8> {
+        lock(&self.queue).wire_version
     }
 
-    pub(super) fn open(&self) {
-        lock(&self.queue).is_open = true;
+    pub(super) fn open(&self, wire_version: u8) {
+        lock(&self.queue).wire_version = Some(wire_version);
         *lock(&self.connect_error) = None;
         self.opened.fetch_add(1, Ordering::Relaxed);
     }
@@ -238,7 +245,7 @@ mod tests {
 
     fn link(memory: &Arc<Gate>) -> Link {
         let link = Link::new("nowhere:1".into(), memory.clone());
-        link.open();
+        link.open(1);
         link
     }
 

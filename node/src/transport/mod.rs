@@ -16,14 +16,14 @@ mod window;
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
     time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{Message, format, id::NodeId, membership::MemberMessage};
 use cartwheel_rpc::{
     codec::Frames,
-    connect::{Closed, dial},
+    connect::{Closed, timed_dial},
     handshake::{HandshakeError, Refused, Welcome},
     service::{Chunk, DeliverError, PeerClient},
     stream::Stream,
@@ -73,7 +73,7 @@ pub(crate) enum Dropped {
     /// The peer's queue is full.
     #[error("the queue is full")]
     Full,
-    /// There is no connection to the peer now.
+    /// There is no connection to the peer now, or its wire version is too old for the message.
     #[error("not connected")]
     NotConnected,
     /// There is no such peer.
@@ -83,8 +83,8 @@ pub(crate) enum Dropped {
 
 /// Callbacks for connection events. They run on a transport task and must not block.
 pub(crate) trait PeerEvents: Send + Sync + 'static {
-    /// Called when the handshake has completed and messages can be sent to the peer.
-    fn on_opened(&self, node: NodeId);
+    /// Called when the handshake has completed, in `round_trip`, and messages can be sent.
+    fn on_opened(&self, node: NodeId, round_trip: Duration);
 
     /// Called once per outage, when the connection is lost or the first attempt fails. Also called
     /// whenever the peer refuses this node because of a stale store (rule I3).
@@ -159,13 +159,27 @@ impl TcpPeers {
     /// Fails if the peer is unknown or disconnected, or its queue is full.
     pub(crate) fn gossip(&self, to: NodeId, message: &MemberMessage) -> Result<(), Dropped> {
         let link = self.routes.borrow().get(&to).cloned().ok_or(Dropped::UnknownPeer)?;
-        link.push_gossip(format::encode_member_message(message), &self.limits)
+        link.push_gossip(
+            format::encode_member_message(message),
+            message.wire_version(),
+            &self.limits,
+        )
+    }
+
+    /// The wire version of the connection to a peer, if there is one.
+    pub(crate) fn wire_version(&self, peer: NodeId) -> Option<u8> {
+        self.routes.borrow().get(&peer)?.wire_version()
+    }
+
+    /// From now on, refuses peers that do not support this wire version, in both directions.
+    pub(crate) fn require_wire_version(&self, version: u8) {
+        self.identity.required_version.fetch_max(version, Ordering::Relaxed);
     }
 
     /// The peers that are connected now, sorted.
     pub(crate) fn connected(&self) -> Vec<NodeId> {
         let routes = self.routes.borrow();
-        let open = routes.iter().filter(|(_, link)| link.is_open());
+        let open = routes.iter().filter(|(_, link)| link.wire_version().is_some());
         open.map(|(node, _)| *node).collect()
     }
 
@@ -258,15 +272,18 @@ impl Dialer {
     async fn reconnect_loop(&self) {
         let mut backoff = self.limits.min_backoff;
         let mut was_reported = false;
+        // A single handshake may have waited out a pause of the peer.
+        let mut min_round_trip = Duration::MAX;
         loop {
             let closed = match self.connect().await {
-                Ok((stream, welcome)) => {
+                Ok((stream, welcome, round_trip)) => {
                     backoff = self.limits.min_backoff;
                     was_reported = false;
-                    self.link.open();
+                    self.link.open(welcome.format);
                     tracing::debug!(peer = %self.node, "connected");
-                    self.events.on_opened(self.node);
-                    let closed = self.feed(stream, welcome).await;
+                    self.events.on_opened(self.node, round_trip);
+                    min_round_trip = min_round_trip.min(round_trip);
+                    let closed = self.feed(stream, welcome, min_round_trip).await;
                     self.link.close();
                     closed
                 }
@@ -284,12 +301,13 @@ impl Dialer {
         }
     }
 
-    async fn connect(&self) -> Result<(Stream, Welcome), Closed> {
+    async fn connect(&self) -> Result<(Stream, Welcome, Duration), Closed> {
         let Limits { connect, handshake, .. } = self.limits;
         let hello = self.identity.hello();
         let address = &self.link.address;
         let tls = self.identity.tls.as_ref();
-        let (stream, welcome) = match dial(address, &hello, tls, connect, handshake).await {
+        let dialled = timed_dial(address, &hello, tls, connect, handshake).await;
+        let (stream, welcome, round_trip) = match dialled {
             // Not a rollback: gossip overtook the hello with a newer commit count of this
             // incarnation. The next hello will carry that count.
             Err(Closed::Handshake(HandshakeError::Refused(Refused::Behind(known))))
@@ -309,18 +327,23 @@ impl Dialer {
             counter!("cartwheel_mistaken_peers_total").increment(1);
             return Err(HandshakeError::OlderRun(self.node).into());
         }
-        Ok((stream, welcome))
+        Ok((stream, welcome, round_trip))
     }
 
     /// Sends queued messages until the connection closes, and returns the cause.
-    async fn feed(&self, stream: Stream, welcome: Welcome) -> Closed {
+    async fn feed(&self, stream: Stream, welcome: Welcome, round_trip: Duration) -> Closed {
         let transport = Frames::of_dialler(welcome.format).over(stream);
-        let client::NewClient { client, dispatch } =
-            PeerClient::new(client::Config::default(), transport);
+        let mut config = client::Config::default();
+        // Calls that had to wait for this buffer could overtake each other.
+        config.pending_request_buffer = window::MAX_BATCHES;
+        let client::NewClient { client, dispatch } = PeerClient::new(config, transport);
         tokio::pin!(dispatch);
         let mut in_flight = FuturesOrdered::new();
-        let mut window = SendWindow::new(&self.limits, time::Instant::now());
+        let mut window = SendWindow::new(&self.limits, round_trip, time::Instant::now());
         loop {
+            if self.identity.is_too_old(welcome.format) {
+                return Closed::Ended;
+            }
             let may_send = window.may_send();
             tokio::select! {
                 ended = &mut dispatch => {

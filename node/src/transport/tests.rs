@@ -3,16 +3,18 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::Ordering},
     time::Duration,
 };
 
+use cartwheel_client::{Connecting, Connection};
 use cartwheel_protocol::{
     Message,
     bucket::BucketName,
     format::{self, Formats},
     id::{Incarnation, NodeId},
     key::Key,
+    layout::{Command, Staged, StagedChange},
     membership::{
         GossipDigest, IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, MemberMessage,
         Run,
@@ -23,6 +25,7 @@ use cartwheel_protocol::{
 use cartwheel_rpc::{
     connect::Closed,
     handshake::{self, Hello, HelloResponse, Kind, Refused},
+    members::{self, NewChange, StageError},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -36,7 +39,7 @@ use super::{
 use crate::{
     server::{
         Server,
-        scripted::{CLUSTER, Cluster, LAYOUT, identity, node_id, until},
+        scripted::{CLUSTER, Cluster, LAYOUT, Node, identity, node_id, until},
     },
     sync::Gate,
 };
@@ -63,7 +66,7 @@ impl Events {
 }
 
 impl PeerEvents for Events {
-    fn on_opened(&self, node: NodeId) {
+    fn on_opened(&self, node: NodeId, _: Duration) {
         self.0.lock().unwrap().push(format!("{node} opened"));
     }
 
@@ -86,10 +89,11 @@ pub(crate) fn get(timeout_ms: u32) -> Request {
     Request { key, operation: Operation::Get, quorum: None, strict: false, timeout_ms }
 }
 
+/// Opens a connection of wire version 1, for which the callers write their frames.
 pub(crate) async fn greet(address: &str, kind: Kind) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let cluster = Some(CLUSTER);
-    let formats = Formats::SUPPORTED;
+    let formats = Formats { oldest: 1, newest: 1 };
     let hello = Hello { kind, cluster, formats, layout: Some(LAYOUT) };
     handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await.unwrap();
     stream
@@ -359,4 +363,41 @@ async fn wrong_node_at_a_known_address_is_rejected() {
     peers.set_peers([(node_id(1), cluster.addresses[0].as_str().into())]);
     until("it is refused", || events.heard() == ["n2 closed"]).await;
     assert_eq!(peers.connected(), []);
+}
+
+#[tokio::test]
+async fn old_peer_gets_no_new_command_and_is_disconnected_once_the_version_is_in_use() {
+    let change =
+        StagedChange::Change { command: Command::Upgrade(2), accept_loss: false, force: false };
+    let staged = [Staged { id: 1, base: 1, change }].into();
+    let new = MemberMessage::GossipOk { beats: [].into(), rows: [].into(), staged, wants: None };
+    for is_dialer_old in [true, false] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let mut dialer = identity(DIALER, "127.0.0.1:1");
+        let mut acceptor = identity(node_id(0), &address);
+        let (old, upgraded) =
+            if is_dialer_old { (&mut dialer, &acceptor) } else { (&mut acceptor, &dialer) };
+        old.formats = Formats { oldest: 1, newest: 1 };
+        let required = upgraded.required_version.clone();
+        let _server = Server::start(listener, acceptor, quick(), Arc::new(Node::default()));
+        let memory = Arc::new(Gate::new(usize::MAX));
+        let peers = TcpPeers::new(dialer, quick(), Arc::new(Events::default()), memory);
+        peers.set_peers([(node_id(0), address.as_str().into())]);
+        until("the peer is connected", || peers.wire_version(node_id(0)) == Some(1)).await;
+        assert_eq!(peers.gossip(node_id(0), &new), Err(Dropped::NotConnected));
+
+        required.store(2, Ordering::Relaxed);
+        peers.gossip(node_id(0), &MemberMessage::AskView).unwrap();
+        let is_refused =
+            || peers.connect_errors().iter().any(|(_, why)| why.contains("no common format"));
+        until("the handshake is refused", is_refused).await;
+        let formats = Formats { oldest: 1, newest: 1 };
+        let old_client = Connecting { formats, ..Connecting::default() };
+        let connection = Connection::open(&address, &old_client).await.unwrap();
+        let upgrade = NewChange::new(members::StagedChange::Upgrade(2), false);
+        let staged = connection.stage(vec![upgrade], true, Duration::from_secs(30)).await.unwrap();
+        assert!(matches!(staged, Err(StageError::Unsupported { needed: 2, .. })), "{staged:?}");
+        peers.shutdown().await;
+    }
 }

@@ -10,9 +10,16 @@ use tokio::time::Instant;
 
 use super::Limits;
 
+/// The maximum number of batches in flight, however long the round trip is.
+pub(super) const MAX_BATCHES: usize = 512;
+/// The round trip for which [`Limits::batches_in_flight`] is sized, in milliseconds.
+const BASE_ROUND_TRIP_MS: usize = 10;
+
 /// The batches in flight to a peer, in order.
 pub(crate) struct SendWindow<'a> {
     limits: &'a Limits,
+    /// Grows with the round trip, or else requests to a distant peer would wait for the window.
+    max_batches: usize,
     /// The size of each batch, in bytes.
     sizes: VecDeque<usize>,
     /// Start of the oldest batch's timeout: its send time or the last acknowledgement, whichever is
@@ -21,13 +28,15 @@ pub(crate) struct SendWindow<'a> {
 }
 
 impl<'a> SendWindow<'a> {
-    pub(crate) fn new(limits: &'a Limits, now: Instant) -> Self {
-        Self { limits, sizes: VecDeque::new(), since: now }
+    pub(crate) fn new(limits: &'a Limits, round_trip: Duration, now: Instant) -> Self {
+        let scale = 1 + round_trip.as_millis() as usize / BASE_ROUND_TRIP_MS;
+        let max_batches = MAX_BATCHES.min(limits.batches_in_flight * scale);
+        Self { limits, max_batches, sizes: VecDeque::new(), since: now }
     }
 
     /// Whether one more batch may be sent.
     pub(crate) fn may_send(&self) -> bool {
-        self.sizes.len() < self.limits.batches_in_flight
+        self.sizes.len() < self.max_batches
             && self.sizes.iter().sum::<usize>() < self.limits.bytes_in_flight
     }
 
@@ -67,11 +76,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn window_grows_with_the_round_trip() {
+        let limits = Limits::default();
+        let now = Instant::now();
+        for (round_trip_ms, batches) in [(1, 24), (70, 192), (900, MAX_BATCHES)] {
+            let mut window = SendWindow::new(&limits, Duration::from_millis(round_trip_ms), now);
+            while window.may_send() {
+                window.sent(100, now);
+            }
+            assert_eq!(window.sizes.len(), batches);
+        }
+    }
+
+    #[test]
     fn deadline_depends_on_the_size_of_the_oldest_batch() {
         let second = Duration::from_secs(1);
         let limits = Limits { deliver: second, min_bytes_per_s: 100, ..Limits::default() };
         let opened = Instant::now();
-        let mut window = SendWindow::new(&limits, opened);
+        let mut window = SendWindow::new(&limits, Duration::ZERO, opened);
         let begun = opened + second * 50;
         window.sent(200, begun);
         window.sent(400, begun + second);

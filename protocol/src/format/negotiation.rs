@@ -2,8 +2,6 @@
 
 use core::fmt;
 
-use crate::format::VERSION;
-
 /// An inclusive range of format versions.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Formats {
@@ -23,8 +21,11 @@ pub struct DisjointFormats {
 }
 
 impl Formats {
-    /// The formats that this build supports.
-    pub const SUPPORTED: Self = Self { oldest: VERSION, newest: VERSION };
+    /// The wire versions that this build supports. Version 2 adds the commands `BucketSpread` and
+    /// `Upgrade`.
+    pub const SUPPORTED: Self = Self { oldest: 1, newest: 2 };
+    /// The disk formats that this build reads. Format 2 adds a header to the membership state.
+    pub const ON_DISK: Self = Self { oldest: 1, newest: 2 };
 
     /// Returns the highest format in both ranges.
     ///

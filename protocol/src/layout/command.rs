@@ -6,7 +6,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    bucket::{Bucket, BucketName, RestoreId},
+    bucket::{Bucket, BucketName, RestoreId, Spread},
     id::{NodeId, Zone},
 };
 
@@ -70,6 +70,15 @@ pub enum Command {
         /// The id of the restore; `None` reopens the bucket.
         restore: Option<RestoreId>,
     },
+    /// Changes what a bucket's write quorum counts (Q3). No replica moves.
+    BucketSpread {
+        /// The bucket.
+        name: BucketName,
+        /// The new spread.
+        spread: Spread,
+    },
+    /// Raises the cluster's wire version to this one, and changes nothing else (U1).
+    Upgrade(u8),
 }
 
 impl Member {
@@ -78,6 +87,30 @@ impl Member {
 }
 
 impl Command {
+    /// The wire version that every node must support before the command is proposed (U1).
+    pub fn wire_version(&self) -> u8 {
+        match self {
+            Self::Join(_)
+            | Self::Leave(_)
+            | Self::Remove(_)
+            | Self::Replace { .. }
+            | Self::Forget(_)
+            | Self::Weight(..)
+            | Self::Zone(..)
+            | Self::Address(..)
+            | Self::BucketCreate(_)
+            | Self::BucketSet { .. }
+            | Self::BucketRestore { .. } => 1,
+            Self::BucketSpread { .. } => 2,
+            Self::Upgrade(version) => (*version).max(2),
+        }
+    }
+
+    /// The node that a `Join` or `Replace` command adds.
+    pub(crate) fn joiner(&self) -> Option<&Member> {
+        if let Self::Join(new) | Self::Replace { new, .. } = self { Some(new) } else { None }
+    }
+
     /// The node that a `Remove` or `Replace` command removes.
     pub(crate) fn dead_node(&self) -> Option<NodeId> {
         match self {
@@ -89,8 +122,10 @@ impl Command {
             | Self::Zone(..)
             | Self::Address(..)
             | Self::BucketCreate(_)
+            | Self::Upgrade(_)
             | Self::BucketSet { .. }
-            | Self::BucketRestore { .. } => None,
+            | Self::BucketRestore { .. }
+            | Self::BucketSpread { .. } => None,
         }
     }
 
@@ -105,9 +140,11 @@ impl Command {
             | Self::Weight(id, _)
             | Self::Zone(id, _)
             | Self::Address(id, _) => [Some(*id), None],
-            Self::BucketCreate(_) | Self::BucketSet { .. } | Self::BucketRestore { .. } => {
-                [None; 2]
-            }
+            Self::Upgrade(_) => [None; 2],
+            Self::BucketCreate(_)
+            | Self::BucketSet { .. }
+            | Self::BucketRestore { .. }
+            | Self::BucketSpread { .. } => [None; 2],
         };
         nodes.into_iter().flatten()
     }
@@ -130,6 +167,7 @@ impl fmt::Display for Command {
             Self::Leave(id) => write!(f, "leave {id}"),
             Self::Remove(id) => write!(f, "remove {id}"),
             Self::Replace { old, new } => write!(f, "replace {old} by {new}"),
+            Self::Upgrade(version) => write!(f, "upgrade to wire version {version}"),
             Self::Forget(id) => write!(f, "forget {id}"),
             Self::Weight(id, weight) => write!(f, "weight {id} {weight}"),
             Self::Zone(id, zone) => write!(f, "zone {id} {zone}"),
@@ -147,6 +185,7 @@ impl fmt::Display for Command {
                 write!(f, "bucket {name} closed for {restore}")
             }
             Self::BucketRestore { name, restore: None } => write!(f, "bucket {name} opened"),
+            Self::BucketSpread { name, spread } => write!(f, "bucket {name} spread={spread}"),
         }
     }
 }

@@ -30,19 +30,22 @@ impl Layout {
     pub fn preference_list(&self, partition: Partition, n: u8) -> Vec<NodeId> {
         let owners = self.owner_indexes(partition);
         let owners = &owners[..owners.len().min(usize::from(n))];
+        let is_weighted = self.members.iter().any(|member| member.weight != self.members[0].weight);
         let mut scores: Vec<Score> = (0..self.members.len() as u16)
             .filter(|index| !owners.contains(index))
-            .map(|index| self.score(partition, index))
+            .map(|index| self.score(partition, index, is_weighted))
             .collect();
         scores.sort_unstable_by(Score::order);
         let rest = scores.iter().map(|score| score.index);
         owners.iter().copied().chain(rest).map(|i| self.members[usize::from(i)].id).collect()
     }
 
-    fn score(&self, partition: Partition, index: u16) -> Score {
+    fn score(&self, partition: Partition, index: u16, is_weighted: bool) -> Score {
         let member = &self.members[usize::from(index)];
         let hash = tie(member.id, partition.0);
-        Score { distance: negative_log2(hash), weight: u64::from(member.weight), hash, index }
+        // The logarithm is costly and monotone: with equal weights, the hash gives the same order.
+        let distance = if is_weighted { negative_log2(hash) } else { 0 };
+        Score { distance, weight: u64::from(member.weight), hash, index }
     }
 }
 
@@ -90,6 +93,26 @@ fn negative_log2(hash: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{bucket::Bucket, id::Zone, key::Partitions, layout::Member};
+
+    #[test]
+    fn equal_weights_give_the_same_order_without_the_logarithm() {
+        let member = |id| Member {
+            id: NodeId(id),
+            name: "n".into(),
+            address: "host:1".into(),
+            zone: Zone("z".into()),
+            weight: 2,
+        };
+        let partitions = Partitions::new(64).expect("a power of two");
+        let layout = Layout::form((0..200).map(member), partitions, Bucket::built_in());
+        let layout = layout.expect("the layout is valid");
+        for partition in partitions.iter() {
+            let score = |node: NodeId| layout.score(partition, node.0 as u16, true);
+            let scores = layout.fallbacks(partition, 3).map(score);
+            assert!(scores.is_sorted_by(|a, b| a.order(b).is_lt()), "{partition:?}");
+        }
+    }
 
     #[test]
     fn logarithm_is_exact_at_powers_of_two_and_monotone_between() {

@@ -65,6 +65,7 @@ pub mod view;
 mod fallback;
 mod step;
 
+pub(crate) use self::step::Placement;
 pub use self::{
     command::{Command, Member},
     error::LayoutError,

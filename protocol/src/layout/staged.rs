@@ -45,6 +45,16 @@ impl Staged {
     /// full.
     pub const TOO_OLD: u64 = 16;
 
+    /// The wire version that the change needs.
+    pub(crate) fn wire_version(&self) -> u8 {
+        self.command().map_or(1, Command::wire_version)
+    }
+
+    /// The wire version that a list of changes needs.
+    pub(crate) fn wire_version_of_all(changes: &[Self]) -> u8 {
+        changes.iter().map(Self::wire_version).fold(1, u8::max)
+    }
+
     /// The staged command, or `None` for a withdrawal.
     pub(crate) fn command(&self) -> Option<&Command> {
         match &self.change {

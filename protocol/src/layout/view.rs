@@ -1,13 +1,17 @@
 //! Views: the layout that a node currently uses, or two during a change, with a number and
-//! precomputed preference lists.
+//! precomputed owner lists.
+//!
+//! Fallbacks are ranked on demand. Ranking all members for all partitions would dominate the cost
+//! of decoding a view and of voting for one, and only requests that miss an owner need the result.
 
-use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use alloc::{sync::Arc, vec::Vec};
 
 pub use crate::layout::view_id::{Epoch, ViewBump, ViewId};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
     bucket::{Bucket, BucketName},
+    format::Formats,
     id::{AddId, NodeId, Zone},
     key::{Key, Partition, Partitions, RecordKey},
     layout::{
@@ -33,9 +37,11 @@ pub struct View {
     reaped: Reaped,
     /// The page of the reap round that begins with this view.
     page: Option<Arc<ReapPage>>,
+    /// Not among the serialized fields, which are frozen: [`crate::format`] puts it in a header.
+    wire_version: u8,
 }
 
-/// The fields of a view as they are encoded, not yet validated. Preference lists are recomputed.
+/// The fields of a view as they are encoded, not yet validated. Owner lists are recomputed.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 struct ViewParts {
     id: ViewId,
@@ -60,21 +66,12 @@ pub struct Change {
     pub settled: Arc<[u128]>,
 }
 
-/// A layout with its preference lists.
+/// A layout with the ids of its owners.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 struct Ranked {
     layout: Arc<Layout>,
-    /// The lists for each `n` in use, ascending.
-    preference: Arc<[PreferenceLists]>,
-}
-
-/// The preference lists of all partitions for buckets with one `n`.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-struct PreferenceLists {
-    n: u8,
-    /// All members for each partition: its first `n` owners, then the fallbacks in rendezvous
-    /// order.
-    nodes: Box<[NodeId]>,
+    /// The concatenated owner lists of all partitions.
+    owners: Arc<[NodeId]>,
 }
 
 impl Change {
@@ -84,12 +81,14 @@ impl Change {
 }
 
 impl View {
-    /// Creates a view of a single layout.
+    /// Creates a view of a single layout, with the newest wire version.
     pub fn new(layout: Arc<Layout>) -> Self {
         let id = ViewId::of_layout(layout.number());
         let change = Change::default();
         let reaped = Reaped::default();
-        Self { id, present: Ranked::new(layout), next: None, change, reaped, page: None }
+        let present = Ranked::new(layout);
+        let wire_version = Formats::SUPPORTED.newest;
+        Self { id, present, next: None, change, reaped, page: None, wire_version }
     }
 
     /// Returns the joint view of the current layout and its successor `next`, as decided by decree
@@ -111,7 +110,8 @@ impl View {
         let id = ViewId { decree, ..ViewId::of_layout(self.id.layout) };
         let present = self.present.clone();
         let next = Some(Ranked::new(next));
-        Self { id, present, next, change, reaped, page: None }
+        let wire_version = self.wire_version.max(Staged::wire_version_of_all(&change.commands));
+        Self { id, present, next, change, reaped, page: None, wire_version }
     }
 
     /// Returns the single view of the next layout, which results from the decree `finish`, or
@@ -122,7 +122,7 @@ impl View {
         let id = ViewId::of_layout(present.layout.number());
         let settled = self.change.settled.clone();
         let change = Change { settled, ..Change::default() };
-        Some(Self { id, present, next: None, change, reaped: self.reaped, page: None })
+        Some(Self { id, present, next: None, change, page: None, ..*self })
     }
 
     /// Returns this view bumped by `initiator`: the same layouts with a higher id. Any message that
@@ -151,6 +151,19 @@ impl View {
     #[must_use]
     pub fn carrying(&self, reaped: Reaped) -> Self {
         Self { reaped, ..self.clone() }
+    }
+
+    /// Returns a copy with the given wire version.
+    #[must_use]
+    pub fn with_wire_version(&self, wire_version: u8) -> Self {
+        Self { wire_version, ..self.clone() }
+    }
+
+    /// The wire version that the cluster uses (U1). Its messages and encodings may be used, and
+    /// nodes that do not support it are refused. It never decreases, not even if the command that
+    /// raised it is withdrawn.
+    pub fn wire_version(&self) -> u8 {
+        self.wire_version
     }
 
     /// The view's id.
@@ -216,15 +229,6 @@ impl View {
         self.present.layout.bucket(name)
     }
 
-    /// The whole preference list of a partition (paper §4.3) in the older layout, for buckets with
-    /// this `n`: all members, the owners first.
-    ///
-    /// # Panics
-    /// If no bucket of this view has that `n`.
-    pub fn preference_list(&self, partition: Partition, n: u8) -> &[NodeId] {
-        self.present.preference_list(partition, n)
-    }
-
     /// The owners of a partition in the older layout, for buckets with this `n`: fewer than `n` if
     /// there are fewer members. Sloppy requests count their slots (L4).
     pub fn owners(&self, partition: Partition, n: u8) -> &[NodeId] {
@@ -248,11 +252,10 @@ impl View {
     /// The fallbacks for an unresponsive owner, in preference order: the older layout's non-owners,
     /// then the members that the newer layout adds (L4).
     pub fn fallbacks(&self, partition: Partition, n: u8) -> impl Iterator<Item = NodeId> + '_ {
-        let older = self.preference_list(partition, n);
-        let newer = self.next.as_ref().map_or(&[][..], |next| next.preference_list(partition, n));
-        let non_owners = &older[older.len().min(usize::from(n))..];
-        let added = newer.iter().filter(|node| self.present.layout.member(**node).is_none());
-        non_owners.iter().chain(added).copied()
+        let newer = self.next().into_iter();
+        let newer = newer.flat_map(move |next| next.preference_list(partition, n));
+        let added = newer.filter(|node| self.layout().member(*node).is_none());
+        self.layout().fallbacks(partition, n).chain(added)
     }
 
     /// Whether the node owns the partition in some layout, for buckets with this `n`.
@@ -316,31 +319,20 @@ impl View {
 
 impl Ranked {
     fn new(layout: Arc<Layout>) -> Self {
-        let from = &*layout;
-        let lists = |n| {
-            let nodes = from.partitions().iter().flat_map(move |p| from.preference_list(p, n));
-            PreferenceLists { n, nodes: nodes.collect() }
-        };
-        let preference = layout.sizes().into_iter().map(lists).collect();
-        Self { layout, preference }
-    }
-
-    fn preference_list(&self, partition: Partition, n: u8) -> &[NodeId] {
-        let lists = self.preference.iter().find(|lists| lists.n == n);
-        let lists = lists.expect("some bucket of this view has this n");
-        let members = self.layout.members().len();
-        let start = partition.0 as usize * members;
-        &lists.nodes[start..start + members]
+        let partitions = layout.partitions();
+        let owners = partitions.iter().flat_map(|partition| layout.owners(partition)).collect();
+        Self { layout, owners }
     }
 
     fn owners(&self, partition: Partition, n: u8) -> &[NodeId] {
-        let list = self.preference_list(partition, n);
-        &list[..list.len().min(usize::from(n))]
+        let width = usize::from(self.layout.width);
+        let start = partition.0 as usize * width;
+        &self.owners[start..start + width.min(usize::from(n))]
     }
 }
 
 impl From<View> for ViewParts {
-    fn from(View { id, present, next, change, reaped, page }: View) -> Self {
+    fn from(View { id, present, next, change, reaped, page, wire_version: _ }: View) -> Self {
         let next = next.map(|next| next.layout);
         Self { id, present: present.layout, next, change, reaped, page }
     }
@@ -373,7 +365,7 @@ impl TryFrom<ViewParts> for View {
             return Err("a view's id does not match its layouts");
         }
         let next = next.map(Ranked::new);
-        Ok(Self { id, present: Ranked::new(present), next, change, reaped, page })
+        Ok(Self { id, present: Ranked::new(present), next, change, reaped, page, wire_version: 1 })
     }
 }
 

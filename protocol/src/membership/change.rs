@@ -1,12 +1,13 @@
 //! Layout changes: the view that results from a decree, and the conditions for finishing a change
 //! (rules L0 and L3).
 
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
 use crate::{
+    format::Formats,
     id::NodeId,
     layout::{
-        Command, Layout, LayoutError, Staged, StagedChange,
+        Command, Layout, LayoutError, Placement, Staged, StagedChange,
         view::{Change, View, ViewId},
     },
     membership::decree::Decree,
@@ -25,6 +26,9 @@ pub struct Progress {
 /// Applies `decree` to `view`. Returns `None` if the decree is invalid in that view, which
 /// indicates a faulty peer.
 pub fn outcome(view: &View, decree: &Decree) -> Option<View> {
+    if decree.wire_version() > Formats::SUPPORTED.newest {
+        return None;
+    }
     match decree {
         Decree::Finish => view.finished(),
         Decree::Joint { commands, withdrawn, reaped } => {
@@ -48,35 +52,36 @@ pub fn outcome(view: &View, decree: &Decree) -> Option<View> {
 pub(crate) fn next_layout(present: &Layout, changes: &[Staged]) -> Result<Layout, LayoutError> {
     let mut commands = Vec::new();
     let mut last: Option<Layout> = None;
-    for (at, staged) in changes.iter().enumerate() {
+    let applies = |at: usize| declares_loss_only(&changes[..at], &changes[at]).is_none();
+    let applied = (0..changes.len()).filter(|at| applies(*at)).map(|at| &changes[at]);
+    let mut applied = applied.filter(|staged| staged.command().is_some()).peekable();
+    while let Some(staged) = applied.next() {
         let StagedChange::Change { command, accept_loss, force } = &staged.change else { continue };
-        if declares_loss_only(&changes[..at], staged).is_some() {
-            continue;
-        }
         commands.push(command.clone());
-        let before = last.as_ref().unwrap_or(present);
-        last = Some(layout_with_last(present, &commands, before, *accept_loss, *force)?);
+        let is_last = applied.peek().is_none();
+        let placement = if is_last { Placement::Balanced } else { Placement::Trial };
+        let next = present.derive(&commands, placement)?;
+        check_last_command(last.as_ref().unwrap_or(present), &next, *accept_loss, *force)?;
+        last = Some(next);
     }
     last.map_or_else(|| present.step(&[], true), Ok)
 }
 
-/// Applies `commands` and validates the result against `before`, the layout without the last
-/// command. `accept_loss` skips the zone check, and `force` the quorum check.
-pub(crate) fn layout_with_last(
-    present: &Layout,
-    commands: &[Command],
+/// Validates `next` against `before`, the layout without its last command. `accept_loss` skips the
+/// zone check, and `force` the quorum check.
+pub(crate) fn check_last_command(
     before: &Layout,
+    next: &Layout,
     accept_loss: bool,
     force: bool,
-) -> Result<Layout, LayoutError> {
-    let next = present.step(commands, true)?;
+) -> Result<(), LayoutError> {
     if !accept_loss {
         next.check_zones(before)?;
     }
     if !force {
         next.check_quorums(before)?;
     }
-    Ok(next)
+    Ok(())
 }
 
 /// Returns the node that `staged` declares lost (L3), if that is its only effect because an earlier
@@ -107,13 +112,14 @@ fn accepted_losses(changes: &[Staged]) -> Arc<[NodeId]> {
 
 /// Returns the nodes that must catch up before the layout change in `view` may finish.
 pub fn nodes_to_catch_up(view: &View) -> Vec<NodeId> {
-    let Some(next) = view.next() else { return Vec::new() };
-    let must = |node: &NodeId| {
-        let sizes = view.layout().sizes();
-        let mut places = sizes.iter().flat_map(|n| view.partitions().iter().map(move |p| (p, *n)));
-        places.any(|(partition, n)| view.must_catch_up(*node, partition, n))
-    };
-    next.members().iter().map(|member| member.id).filter(must).collect()
+    let mut nodes = BTreeSet::new();
+    for n in view.layout().sizes() {
+        for partition in view.partitions().iter() {
+            let owners = view.next_owners(partition, n).unwrap_or_default().iter().copied();
+            nodes.extend(owners.filter(|node| view.must_catch_up(*node, partition, n)));
+        }
+    }
+    nodes.into_iter().collect()
 }
 
 /// Whether the layout change in a joint view may finish (L3).

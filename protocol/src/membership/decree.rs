@@ -58,6 +58,16 @@ pub struct Proposal {
     pub is_bound: bool,
 }
 
+impl Decree {
+    /// The wire version that the decree's commands need.
+    pub(crate) fn wire_version(&self) -> u8 {
+        match self {
+            Self::Joint { commands, .. } => Staged::wire_version_of_all(commands),
+            Self::Finish => 1,
+        }
+    }
+}
+
 impl fmt::Display for Ballot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "b{}/n{:x}", self.round, self.proposer)

@@ -70,6 +70,26 @@ pub enum MemberMessage {
     Clock(u64),
 }
 
+impl MemberMessage {
+    /// The wire version that the receiver must support (U1).
+    pub fn wire_version(&self) -> u8 {
+        match self {
+            Self::GossipOk { staged, .. } => Staged::wire_version_of_all(staged),
+            Self::View(view) => view.wire_version(),
+            Self::Promise(_, _, Some(Vote { decree, .. }))
+            | Self::Accept(_, _, Proposal { decree, .. }) => decree.wire_version(),
+            Self::Gossip { .. }
+            | Self::AskView
+            | Self::Prepare(..)
+            | Self::Promise(_, _, None)
+            | Self::Accepted(..)
+            | Self::Rejected(..)
+            | Self::AskClock
+            | Self::Clock(_) => 1,
+        }
+    }
+}
+
 fn sorted_rows<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[RowDigest]>, D::Error> {
     ascending_by(from, "the nodes of a gossip digest", |row: &RowDigest| &row.node)
 }

@@ -9,11 +9,13 @@ use core::fmt;
 use crate::{
     id::NodeId,
     layout::{
-        Command, Layout, LayoutError, PartitionCount, Plan, Staged, StagedChange, view::View,
+        Command, Layout, LayoutError, PartitionCount, Placement, Plan, Staged, StagedChange,
+        view::View,
     },
     membership::{
-        change::{declares_loss_only, layout_with_last, next_layout},
+        change::{check_last_command, declares_loss_only, next_layout},
         decree::Decree,
+        machine::OldNodes,
         settled::{auto_replaced_node, is_moot, is_settled},
     },
 };
@@ -34,6 +36,8 @@ pub enum Disposition {
     /// The change is an automatic replacement of this node, which is no longer suspected and must
     /// not be evicted.
     Lives(NodeId),
+    /// The change needs a wire version that these nodes are not known to support (U1).
+    NeedsUpgrade(OldNodes),
     /// The change is invalid in the current layout.
     Refused(LayoutError),
     /// The change is settled, moot or withdrawn.
@@ -61,7 +65,8 @@ struct Selection {
     /// The ids of withdrawals and of the changes that they withdraw.
     withdrawn: Vec<u128>,
     dispositions: Vec<(Staged, Disposition)>,
-    next: Option<Layout>,
+    /// The result of `commands` with [`Placement::Trial`], if there are any.
+    trial: Option<Layout>,
 }
 
 /// The state of the cluster that decides the disposition of staged changes.
@@ -79,9 +84,14 @@ impl ChangePreview {
     /// Computes the effect of `staged` on the newest layout of `view`.
     pub(crate) fn new(view: &View, staged: &[Staged], suspected: &[NodeId]) -> Self {
         let present = view.next().unwrap_or(view.layout());
-        let Selection { dispositions, next, .. } =
+        let Selection { dispositions, commands, .. } =
             Selector::new(view, present, suspected).select(staged);
-        let next = next.map_or_else(|| present.clone(), Arc::new);
+        let commands: Vec<Command> = commands.iter().filter_map(Staged::command).cloned().collect();
+        let next = if commands.is_empty() {
+            present.clone()
+        } else {
+            Arc::new(present.step(&commands, true).expect("the selected commands are valid"))
+        };
         Self {
             dispositions,
             plan: Plan::new(present, &next),
@@ -90,6 +100,16 @@ impl ChangePreview {
             next,
         }
     }
+}
+
+/// Returns [`ChangePreview::dispositions`] without balancing the resulting layout.
+pub(crate) fn dispositions(
+    view: &View,
+    staged: &[Staged],
+    suspected: &[NodeId],
+) -> Vec<(Staged, Disposition)> {
+    let present = view.next().unwrap_or(view.layout());
+    Selector::new(view, present, suspected).select(staged).dispositions
 }
 
 /// Counts the partitions that keep none of their live owners.
@@ -137,7 +157,7 @@ impl<'a> Selector<'a> {
             commands: Vec::new(),
             withdrawn: self.withdrawn(&staged),
             dispositions: Vec::new(),
-            next: None,
+            trial: None,
         };
         for staged in staged {
             let amends = declares_leaver_lost(self.view, &staged, self.suspected);
@@ -180,11 +200,15 @@ impl<'a> Selector<'a> {
         }
         let selected = selection.commands.iter().filter_map(Staged::command);
         let commands: Vec<Command> = selected.chain([command]).cloned().collect();
-        let before = selection.next.as_ref().unwrap_or(self.layout);
-        match layout_with_last(self.layout, &commands, before, *accept_loss, *force) {
+        let before = selection.trial.as_ref().unwrap_or(self.layout);
+        let tried = self.layout.derive(&commands, Placement::Trial).and_then(|next| {
+            check_last_command(before, &next, *accept_loss, *force)?;
+            Ok(next)
+        });
+        match tried {
             Ok(next) => {
                 selection.commands.push(staged.clone());
-                selection.next = Some(next);
+                selection.trial = Some(next);
                 Disposition::Next
             }
             Err(why) => Disposition::Refused(why),
@@ -275,6 +299,7 @@ impl fmt::Display for Disposition {
                 Ok(())
             }
             Self::Lives(old) => write!(f, "waits: {old} is not suspected any more"),
+            Self::NeedsUpgrade(nodes) => nodes.fmt(f),
             Self::Refused(why) => write!(f, "refused: {why}"),
             Self::Done => f.write_str("done"),
         }

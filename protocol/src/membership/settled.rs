@@ -28,6 +28,9 @@ pub(crate) fn is_settled(view: &View, staged: &Staged) -> bool {
     // Until the list is full no id has been evicted, so a missing id was never settled.
     let is_too_old = is_old && settled.len() >= Change::MAX_SETTLED;
     let is_obsolete = match &staged.change {
+        StagedChange::Change { command: Command::Upgrade(version), .. } => {
+            view.wire_version() >= *version
+        }
         StagedChange::Change { command, .. } => {
             view.layouts().all(|layout| is_moot(layout, command))
         }
@@ -50,6 +53,7 @@ pub(crate) fn is_moot(layout: &Layout, command: &Command) -> bool {
         Command::Join(member) => layout.lists(member.id),
         Command::Leave(id) | Command::Remove(id) => has_left(*id),
         Command::Replace { old, new } => has_left(*old) || layout.lists(new.id),
+        Command::Upgrade(_) => false,
         Command::Forget(id) => !layout.lists(*id),
         Command::Weight(id, weight) => is(*id, &|member| member.weight == *weight),
         Command::Zone(id, zone) => is(*id, &|member| member.zone == *zone),
@@ -57,6 +61,9 @@ pub(crate) fn is_moot(layout: &Layout, command: &Command) -> bool {
         Command::BucketCreate(bucket) => layout.bucket(&bucket.name) == Some(bucket),
         Command::BucketSet { name, r, w } => {
             layout.bucket(name).is_some_and(|bucket| (bucket.r, bucket.w) == (*r, *w))
+        }
+        Command::BucketSpread { name, spread } => {
+            layout.bucket(name).is_some_and(|bucket| bucket.spread == *spread)
         }
         Command::BucketRestore { name, restore } => {
             layout.bucket(name).is_some_and(|bucket| bucket.restore == *restore)

@@ -65,6 +65,14 @@ pub enum MemberInput {
         /// This machine's wall clock, in milliseconds since the Unix epoch.
         now_ms: u64,
     },
+    /// The connection to a peer was opened or closed. A driver whose first view has the newest wire
+    /// version need not report this.
+    WireVersion {
+        /// The peer.
+        node: NodeId,
+        /// The version that the handshake chose, or `None` if there is no connection.
+        version: Option<u8>,
+    },
 }
 
 /// An action for the driver to perform. Effects must be performed in order.
@@ -182,6 +190,12 @@ impl PersistentState {
     /// Creates the initial state of a member that bootstraps a cluster.
     pub fn new(view: Arc<View>) -> Self {
         Self { view, promised: Ballot::default(), accepted: None, was_member: true }
+    }
+
+    /// The wire version that the view and the vote need.
+    pub(crate) fn wire_version(&self) -> u8 {
+        let of_vote = self.accepted.as_ref().map_or(1, |vote| vote.decree.wire_version());
+        self.view.wire_version().max(of_vote)
     }
 }
 

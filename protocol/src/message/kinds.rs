@@ -1,4 +1,5 @@
-//! Message kinds, by name and number, for traces and for the simulator's fault injection.
+//! Message kinds, by name and number for traces and for the simulator's fault injection, and their
+//! wire versions.
 
 use super::{Body, DeltaBody, Message};
 
@@ -62,6 +63,41 @@ impl Message {
             Body::Delta(DeltaBody::Put { .. }) => 23,
             Body::Delta(DeltaBody::PutLacks { .. }) => 24,
             Body::Delta(DeltaBody::Repair { .. }) => 25,
+        }
+    }
+}
+
+impl Body {
+    /// The wire version that introduced the message. It may be sent only in a view that has at
+    /// least this version (U1). That includes a response, whose request may come from a newer view.
+    pub(crate) fn wire_version(&self) -> u8 {
+        match self {
+            Self::Put { .. }
+            | Self::PutOk { .. }
+            | Self::Get { .. }
+            | Self::GetOk { .. }
+            | Self::Repair { .. }
+            | Self::Handoff { .. }
+            | Self::HandoffOk { .. }
+            | Self::Sync { .. }
+            | Self::SyncPage { .. }
+            | Self::Compare { .. }
+            | Self::CompareOk { .. }
+            | Self::Keys { .. }
+            | Self::KeysOk { .. }
+            | Self::Forward { .. }
+            | Self::ForwardOk { .. }
+            | Self::Recover { .. }
+            | Self::RecoverOk { .. }
+            | Self::Judge
+            | Self::JudgeOk { .. }
+            | Self::Reap { .. }
+            | Self::Outdated
+            | Self::Delta(DeltaBody::Get { .. })
+            | Self::Delta(DeltaBody::GetOk { .. })
+            | Self::Delta(DeltaBody::Put { .. })
+            | Self::Delta(DeltaBody::PutLacks { .. })
+            | Self::Delta(DeltaBody::Repair { .. }) => 1,
         }
     }
 }

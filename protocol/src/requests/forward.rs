@@ -14,6 +14,7 @@ use crate::{
     env::Env,
     id::{NodeId, RequestId},
     key::RecordKey,
+    latency::Access,
     message::Body,
     record::Storage,
     requests::{
@@ -69,11 +70,15 @@ impl Forwards {
         env: &mut Env<'_, S>,
         Caller { id, reply_to }: Caller,
         to: NodeId,
-        Placement { key, quorum, .. }: Placement<'_>,
+        Placement { key, bucket, quorum }: Placement<'_>,
         request: Request,
     ) {
         env.set_timer(Timer::Deadline(id), request.timeout_ms.min(env.config.max_timeout_ms));
-        env.set_timer(Timer::Fallback(id), env.config.fallback_after_ms);
+        // The owner responds only after a round trip of its own to the other owners.
+        let access = Access::of(&request.operation);
+        let owners = env.view.owners(key.partition, bucket.n).iter().copied();
+        let expected = env.latency(to, access) + env.slowest(owners, access);
+        env.set_timer(Timer::Fallback(id), env.fallback_delay_ms(expected));
         env.send(to, key.partition, Body::Forward { request: id, asked: request.clone() });
         self.sizes.set(id, request.operation.value_bytes(), env.config);
         self.table.insert(id, Forwarded { reply_to, to, key, request, quorum });

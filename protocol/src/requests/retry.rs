@@ -9,10 +9,10 @@ use core::{fmt, time::Duration};
 
 use crate::request::{Refusal, Request, Response};
 
-/// Default time that a client waits for a response before it sends a hedged request to the next
+/// Minimum time that a client waits for a response before it sends a hedged request to the next
 /// node.
 pub const HEDGE_DELAY: Duration = Duration::from_millis(100);
-/// Default time that a client waits beyond the request timeout, so that the node's *unavailable*
+/// Minimum time that a client waits beyond the request timeout, so that the node's *unavailable*
 /// response can arrive.
 pub const GRACE: Duration = Duration::from_millis(250);
 

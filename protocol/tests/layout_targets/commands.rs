@@ -344,6 +344,29 @@ fn a_bucket_that_writes_to_more_zones_than_there_are_is_refused_unless_accepted(
 }
 
 #[test]
+fn spread_change_moves_nothing_and_needs_enough_zones() {
+    let set = |spread| Command::BucketSpread { name: name("size-3"), spread };
+    let zoned = step(&five(), set(Spread::Zone));
+    assert_eq!(zoned.buckets()[0].spread, Spread::Zone);
+    assert_eq!(moves(&five(), &zoned), [0]);
+
+    let removals = [Command::Remove(NodeId(2)), Command::Remove(NodeId(4))];
+    let one_zone = zoned.step(&removals, true).expect("the loss is accepted");
+    let writable = step(&one_zone, set(Spread::Node));
+    let refused = LayoutError::ZoneQuorum { bucket: name("size-3"), w: 2, zones: 1 };
+    assert_eq!(writable.step(&[set(Spread::Zone)], false), Err(refused));
+}
+
+#[test]
+fn zones_count_by_default_if_writes_outlast_the_loss_of_one() {
+    for (n, least_zones) in [(1, 3), (2, 3), (3, 3), (5, 4)] {
+        let spread = |zones| buckets(&[n]).remove(0).with_default_spread(zones).spread;
+        assert_eq!(spread(least_zones - 1), Spread::Node, "n={n}");
+        assert_eq!(spread(least_zones), Spread::Zone, "n={n}");
+    }
+}
+
+#[test]
 fn accepted_zone_loss_does_not_block_later_commands() {
     let mut bucket = Bucket::new(name("safe"), Kind::Register, 3);
     bucket.spread = Spread::Zone;

@@ -4,5 +4,6 @@ mod clusters;
 mod commands;
 mod histories;
 mod measure;
+mod pinned;
 mod poor_rings;
 mod sweep;

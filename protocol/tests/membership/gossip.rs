@@ -1,10 +1,5 @@
 //! Convergence time and bandwidth of gossip, measured with a shared clock and no message loss.
-//!
-//! | nodes | periods until all know (worst of some seeds) | bytes sent per node and period |
-//! | ----- | -------------------------------------------- | ------------------------------ |
-//! | 10    | 4                                            | 488                            |
-//! | 100   | 6                                            | 4,176                          |
-//! | 1,000 | 6                                            | 41,128                         |
+//! The simulator's example `scale` measures whole clusters.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -141,19 +136,6 @@ fn gossip_reaches_ten_and_a_hundred_nodes_in_logarithmic_time() {
     assert!(hundred.periods <= 8, "100 nodes: {} periods", hundred.periods);
     assert!(ten.bytes < 600, "10 nodes: {} bytes", ten.bytes);
     assert!(hundred.bytes < 5_000, "100 nodes: {} bytes", hundred.bytes);
-}
-
-/// `cargo test --release -p cartwheel-protocol --test membership -- --ignored --nocapture table`
-#[test]
-#[ignore = "takes 30 s to measure large clusters; small clusters are tested above"]
-#[expect(clippy::print_stdout, reason = "the table is what this is for")]
-fn table_of_periods_and_bytes() {
-    println!("nodes | periods until all know | bytes per node and period");
-    for (count, seeds) in [(10, 20), (100, 10), (1_000, 2)] {
-        let Spread { periods, bytes } = worst(count, seeds);
-        println!("{count:>5} | {periods:>22} | {bytes:>25}");
-        assert!(f64::from(periods) <= 2.0 * (count as f64).log2(), "not logarithmic");
-    }
 }
 
 #[test]

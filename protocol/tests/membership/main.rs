@@ -10,3 +10,4 @@ mod gossip;
 mod reaps;
 mod regressions;
 mod staging;
+mod upgrades;

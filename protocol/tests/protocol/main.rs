@@ -6,6 +6,8 @@ mod catching_up;
 mod exchange_reads;
 mod former_owners;
 mod handoff;
+mod idle_exchanges;
+mod latency;
 mod limits;
 mod mass_corruption;
 mod merge_laws;

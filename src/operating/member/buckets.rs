@@ -2,12 +2,13 @@
 //! membership changes.
 
 use cartwheel_client::{catalogue::SYSTEM_BUCKET, members::StagedChange, service::BucketEntry};
-use cartwheel_protocol::bucket::Bucket;
+use cartwheel_protocol::bucket::{Bucket, Spread};
 
 use super::{ChangeFlags, apply};
 use crate::{
     connect::{Target, block_on, failure, no_bucket},
     exit::{Exit, Failure},
+    operating::survival::zone_sizes,
     output,
 };
 
@@ -18,6 +19,7 @@ use crate::{
   cartwheel bucket create orders --kind cart
   cartwheel bucket create sessions --conflict last-write-wins -n 2
   cartwheel bucket set orders -r 1 -w 3
+  cartwheel bucket set carts --spread zone && cartwheel wait
   cartwheel bucket delete orders --with-all-keys && cartwheel reap")]
 pub(crate) struct BucketArgs {
     #[command(subcommand)]
@@ -31,7 +33,7 @@ enum BucketCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Create a bucket; only R and W can be changed later
+    /// Create a bucket; only R, W and the spread can be changed later
     Create {
         /// Bucket name
         name: String,
@@ -41,9 +43,9 @@ enum BucketCommand {
         /// Conflict resolution for concurrent writes
         #[arg(long, default_value = "siblings", value_parser = ["siblings", "last-write-wins"])]
         conflict: String,
-        /// Place each replica on a different node or in a different zone
-        #[arg(long, default_value = "node", value_parser = ["node", "zone"])]
-        spread: String,
+        /// What W counts [default: zone with 3 or more zones and more than W, else node]
+        #[arg(long, value_parser = ["node", "zone"])]
+        spread: Option<String>,
         /// Replication factor
         #[arg(short = 'n', default_value_t = 3)]
         n: u8,
@@ -72,10 +74,13 @@ enum BucketCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Change a bucket's default R and W
+    /// Change a bucket's default R and W, or its spread
     Set {
         /// Bucket name
         name: String,
+        /// What W counts; a change to zone protects all writes from the next `cartwheel wait`
+        #[arg(long, value_parser = ["node", "zone"], conflicts_with_all = ["r", "w"])]
+        spread: Option<String>,
         /// Default read quorum
         #[arg(short = 'r')]
         r: Option<u8>,
@@ -105,17 +110,23 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                 flags,
             } => {
                 let majority = n / 2 + 1;
+                let w = w.unwrap_or(majority);
+                let strict_w = strict_w.unwrap_or(majority);
+                let is_spread_over_zones = match spread {
+                    Some(spread) => spread == "zone",
+                    None => default_spread(w.max(strict_w), &flags.target).await? == Spread::Zone,
+                };
                 let entry = BucketEntry {
                     name: name.clone(),
                     n: *n,
                     is_cart: kind == "cart",
                     is_last_write_wins: conflict == "last-write-wins",
-                    is_spread_over_zones: spread == "zone",
+                    is_spread_over_zones,
                     strict_r: strict_r.unwrap_or(majority),
-                    strict_w: strict_w.unwrap_or(majority),
+                    strict_w,
                     cancelled_bound: Bucket::CANCELLED_BOUND,
                     r: r.unwrap_or(majority),
-                    w: w.unwrap_or(majority),
+                    w,
                 };
                 (flags, StagedChange::BucketCreate(entry))
             }
@@ -129,18 +140,44 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                 directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
                 (flags, StagedChange::bucket_delete(name))
             }
-            BucketCommand::Set { name, r, w, flags } => {
+            BucketCommand::Set { name, spread, r, w, flags } => {
                 let directory = flags.target.directory().await?;
                 let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
+                let name = name.clone();
                 let r = r.unwrap_or(known.r);
                 let w = w.unwrap_or(known.w);
-                (flags, StagedChange::BucketSet { name: name.clone(), r, w })
+                let change = match spread {
+                    Some(to) => StagedChange::BucketSpread { name, over_zones: to == "zone" },
+                    None => StagedChange::BucketSet { name, r, w },
+                };
+                (flags, change)
             }
         };
+        let needs_wait = matches!(change, StagedChange::BucketSpread { over_zones: true, .. });
         let client = flags.target.connect().await?;
         let members = client.members(flags.target.timeout).await.map_err(failure)?;
-        apply(&client, &members, change, flags).await
+        let exit = apply(&client, &members, vec![change], flags).await?;
+        if needs_wait && !flags.plan && !flags.target.json {
+            output::line("run `cartwheel wait`: until then, a write may be in one zone only");
+        }
+        Ok(exit)
     })
+}
+
+/// Returns the spread of a new bucket with write quorum `w`, and says why if there is a choice.
+async fn default_spread(w: u8, target: &Target) -> Result<Spread, Failure> {
+    let members = target.connect().await?.members(target.timeout).await.map_err(failure)?;
+    let zones = zone_sizes(&members).len();
+    let spread = Spread::default_for(w, zones);
+    if zones > 1 && !target.json {
+        output::line(match spread {
+            Spread::Zone => {
+                format!("W counts zones, since there are {zones}; --spread node opts out")
+            }
+            Spread::Node => format!("W counts nodes, since there are only {zones} zones"),
+        });
+    }
+    Ok(spread)
 }
 
 async fn buckets(target: &Target) -> Result<Exit, Failure> {

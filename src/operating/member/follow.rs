@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use cartwheel_client::{Client, Progress, members::NewChange};
+use cartwheel_client::{
+    Client, Progress,
+    members::{Disposition, NewChange, StagedChange},
+};
 use serde_json::json;
 
 use super::{ChangeFlags, no_majority};
@@ -23,7 +26,7 @@ pub(super) async fn follow(
     client: &Client,
     change: &NewChange,
     flags: &ChangeFlags,
-) -> Result<Exit, Failure> {
+) -> Result<(), Failure> {
     let began = Instant::now();
     let mut unknown_since = None;
     let mut shown = String::new();
@@ -32,6 +35,10 @@ pub(super) async fn follow(
             Ok(progress) => progress,
             Err(error) => Progress::Staged(error.to_string()),
         };
+        if matches!((&progress, &change.change), (Progress::Done { .. }, StagedChange::Upgrade(_)))
+        {
+            confirm_upgrade(client, &change.change, flags).await?;
+        }
         if progress == Progress::Unknown {
             let since = *unknown_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= UNKNOWN_TIMEOUT {
@@ -50,7 +57,7 @@ pub(super) async fn follow(
             }
         }
         match progress {
-            Progress::Done { .. } => return Ok(Exit::Done),
+            Progress::Done { .. } => return Ok(()),
             Progress::GivenUp { .. } => return Err(Failure::new(Exit::Failed, shown)),
             Progress::Unknown
             | Progress::Staged(_)
@@ -74,16 +81,28 @@ pub(super) async fn follow(
     }
 }
 
+/// Checks that a settled upgrade was applied and not withdrawn: another one must have no effect.
+async fn confirm_upgrade(
+    client: &Client,
+    upgrade: &StagedChange,
+    flags: &ChangeFlags,
+) -> Result<(), Failure> {
+    let again = NewChange::new(upgrade.clone(), false);
+    let id = again.id;
+    let plan = client.stage(vec![again], true, flags.target.timeout).await.map_err(failure)?;
+    let plan = plan.map_err(|why| Failure::new(Exit::Unknown, why))?;
+    if plan.change(id).is_some_and(|change| change.disposition == Disposition::Done) {
+        return Ok(());
+    }
+    Err(Failure::new(Exit::Unknown, "the upgrade may have been withdrawn; run the command again"))
+}
+
 /// The outcome of a change that the asked node does not know any more: as the layout shows it, or
 /// unknown.
-async fn unknown(
-    client: &Client,
-    change: &NewChange,
-    flags: &ChangeFlags,
-) -> Result<Exit, Failure> {
+async fn unknown(client: &Client, change: &NewChange, flags: &ChangeFlags) -> Result<(), Failure> {
     if client.fulfils(change, flags.target.timeout).await.map_err(failure)? {
         output::line("nothing is left to do");
-        return Ok(Exit::Done);
+        return Ok(());
     }
     let why = "the change is neither staged nor part of the layout; the node that staged it may \
          have stopped before gossiping it; see `cartwheel member list`";

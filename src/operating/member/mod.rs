@@ -7,7 +7,10 @@ mod buckets;
 mod follow;
 mod show;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
@@ -16,6 +19,7 @@ use cartwheel_client::{
     service::{MemberEntry, Status},
     verdict::{lost_majority, state_of},
 };
+use cartwheel_protocol::format::Formats;
 
 pub(crate) use self::buckets::{BucketArgs, bucket};
 use crate::{
@@ -56,9 +60,9 @@ enum MemberCommand {
         /// Node name or id
         #[arg(value_name = "NODE")]
         member: String,
-        /// Zone
-        #[arg(long, default_value = "z1")]
-        zone: String,
+        /// Zone; required unless all members are in z1, the default
+        #[arg(long)]
+        zone: Option<String>,
         #[command(flatten)]
         flags: ChangeFlags,
     },
@@ -70,11 +74,11 @@ enum MemberCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Remove a dead or hung member without waiting for its data
+    /// Remove dead or hung members without waiting for their data
     Remove {
-        /// Node name or id
-        #[arg(value_name = "NODE")]
-        member: String,
+        /// Node names or ids; name all dead members, or the change waits for the others
+        #[arg(value_name = "NODE", required = true)]
+        members: Vec<String>,
         #[command(flatten)]
         flags: ChangeFlags,
     },
@@ -123,6 +127,11 @@ enum MemberCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
+    /// Start using this release's wire version; older binaries are refused from then on
+    FinalizeUpgrade {
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
 }
 
 /// Flags of every change.
@@ -157,19 +166,24 @@ impl MemberCommand {
             | Self::Weight { flags, .. }
             | Self::Zone { flags, .. }
             | Self::Forget { flags, .. }
+            | Self::FinalizeUpgrade { flags }
             | Self::Withdraw { flags, .. } => Ok(flags),
         }
     }
 
-    /// The change to stage, with ids for the nodes' names.
-    fn change(&self, all: &Members) -> Result<Option<StagedChange>, Failure> {
-        Ok(Some(match self {
-            Self::List { .. } => return Ok(None),
+    /// The changes to stage, with ids for the nodes' names.
+    fn changes(&self, all: &Members) -> Result<Vec<StagedChange>, Failure> {
+        let change = match self {
+            Self::List { .. } => return Ok(Vec::new()),
             Self::Join { member, zone, .. } => {
-                StagedChange::Join(seat(find(all, member)?, zone, 1))
+                StagedChange::Join(seat(find(all, member)?, join_zone(all, zone.as_deref())?, 1))
             }
             Self::Leave { member, .. } => StagedChange::Leave(find(all, member)?.node),
-            Self::Remove { member, .. } => StagedChange::Remove(find(all, member)?.node),
+            Self::Remove { members, .. } => {
+                let nodes = members.iter().map(|member| Ok(find(all, member)?.node));
+                let nodes: BTreeSet<u64> = nodes.collect::<Result<_, Failure>>()?;
+                return Ok(nodes.into_iter().map(StagedChange::Remove).collect());
+            }
             Self::Replace { old, new, .. } => replace(all, old, new)?,
             Self::Weight { member, weight, .. } => {
                 StagedChange::Weight(find(all, member)?.node, *weight)
@@ -182,8 +196,10 @@ impl MemberCommand {
                 let node = all.draining_node(member).map_or_else(|| find(all, member), Ok)?;
                 StagedChange::Forget(node.node)
             }
+            Self::FinalizeUpgrade { .. } => StagedChange::Upgrade(Formats::SUPPORTED.newest),
             Self::Withdraw { id, .. } => StagedChange::Withdraw(change_id(all, id)?),
-        }))
+        };
+        Ok(vec![change])
     }
 }
 
@@ -196,10 +212,7 @@ pub(crate) fn member(args: &MemberArgs) -> Result<Exit, Failure> {
         };
         let client = flags.target.connect().await?;
         let members = client.members(flags.target.timeout).await.map_err(failure)?;
-        match args.command.change(&members)? {
-            Some(change) => apply(&client, &members, change, flags).await,
-            None => Ok(Exit::Done),
-        }
+        apply(&client, &members, args.command.changes(&members)?, flags).await
     })
 }
 
@@ -211,6 +224,19 @@ pub(crate) fn find<'a>(members: &'a Members, node: &str) -> Result<&'a RowSeen, 
         names.dedup();
         Failure::arguments(unknown_name("node", node, &names))
     })
+}
+
+/// Returns the zone of a joining node. A guess could make one data centre count as two zones.
+fn join_zone<'a>(all: &Members, given: Option<&'a str>) -> Result<&'a str, Failure> {
+    let zones: BTreeSet<&str> = all.rows.iter().filter_map(|row| row.zone.as_deref()).collect();
+    match given {
+        Some(zone) => Ok(zone),
+        None if zones.iter().all(|zone| *zone == "z1") => Ok("z1"),
+        None => Err(Failure::arguments(format!(
+            "--zone is required, because the cluster uses zones: {}",
+            Vec::from_iter(zones).join(", ")
+        ))),
+    }
 }
 
 fn seat(row: &RowSeen, zone: &str, weight: u32) -> MemberEntry {
@@ -279,29 +305,29 @@ async fn no_majority(members: &Members, target: &Target) -> Result<Option<String
     Ok(lost_majority(view, |node| is_trusted(node) || answered.contains(&Some(*node))))
 }
 
-/// Shows the plan, stages the change, and follows it.
+/// Shows the plan, stages the changes together, and follows them.
 async fn apply(
     client: &Client,
     members: &Members,
-    change: StagedChange,
+    changes: Vec<StagedChange>,
     flags: &ChangeFlags,
 ) -> Result<Exit, Failure> {
     // A withdrawal is worth staging: it takes effect when the majority is back.
-    if !matches!(change, StagedChange::Withdraw(_))
-        && let Some(why) = no_majority(members, &flags.target).await?
-    {
+    let withdraws = matches!(changes[..], [StagedChange::Withdraw(_)]);
+    if !withdraws && let Some(why) = no_majority(members, &flags.target).await? {
         return Err(Failure::new(Exit::Failed, why));
     }
-    let new = NewChange { force: flags.force, ..NewChange::new(change, flags.accept_loss) };
-    let id = new.id;
-    let followed = new.clone();
+    let new =
+        |change| NewChange { force: flags.force, ..NewChange::new(change, flags.accept_loss) };
+    let changes: Vec<NewChange> = changes.into_iter().map(new).collect();
     let within = flags.target.timeout;
-    let staged = client.stage(vec![new], flags.plan, within).await.map_err(|error| {
+    let staged = client.stage(changes.clone(), flags.plan, within).await.map_err(|error| {
         if flags.plan || !matches!(error, Error::Unreachable(_)) {
             return failure(error);
         }
         let hint = "the change may still have been staged; check `cartwheel member list`";
-        Failure::new(Exit::Unknown, format!("{error}; {hint} for {id:032x}"))
+        let ids: Vec<String> = changes.iter().map(|change| format!("{:032x}", change.id)).collect();
+        Failure::new(Exit::Unknown, format!("{error}; {hint} for {}", ids.join(", ")))
     })?;
     let stores = stores(members, &flags.target).await;
     let preview = match staged {
@@ -316,21 +342,30 @@ async fn apply(
             | StageError::Removed
             | StageError::Full(_)
             | StageError::Busy
+            | StageError::NeedsUpgrade(_)
+            | StageError::Unsupported { .. }
             | StageError::Forbidden),
         ) => return Err(Failure::new(Exit::Failed, why)),
     };
     show_plan(members, &preview, &stores, flags.target.json)?;
-    let is_no_op = preview.change(id).is_some_and(|change| change.disposition == Disposition::Done);
     if flags.plan {
         return Ok(Exit::Done);
     }
-    let says_done = is_no_op && preview.from == preview.to && preview.changes.len() == 1;
+    let is_no_op = |change: &NewChange| {
+        preview.change(change.id).is_some_and(|change| change.disposition == Disposition::Done)
+    };
+    let says_done = changes.iter().all(is_no_op)
+        && preview.from == preview.to
+        && preview.changes.len() == changes.len();
     // The withdrawal of a change that is under way makes no layout of its own.
-    if says_done && !matches!(followed.change, StagedChange::Withdraw(_)) {
+    if says_done && !withdraws {
         output::line("there is nothing to do");
         return Ok(Exit::Done);
     }
-    follow(client, &followed, flags).await
+    for change in &changes {
+        follow(client, change, flags).await?;
+    }
+    Ok(Exit::Done)
 }
 
 async fn list(target: &Target) -> Result<Exit, Failure> {

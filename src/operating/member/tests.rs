@@ -53,13 +53,29 @@ fn forget_resolves_a_name_to_the_draining_node() {
     all.view = Some(view);
     let forgets = |all: &Members| {
         let target = Cli::parse_from(["member", "forget", "n2"]);
-        target.args.command.change(all).expect("it is known")
+        target.args.command.changes(all).expect("it is known")
     };
-    assert_eq!(forgets(&all), Some(StagedChange::Forget(8)), "the one that is away");
+    assert_eq!(forgets(&all), [StagedChange::Forget(8)], "the one that is away");
     assert_eq!(find(&all, "n2").map(|row| row.node).ok(), Some(2), "all else is for the member");
     let said = all.draining_text(8);
     assert!(said.contains("n8") && said.contains("`cartwheel member forget n2`"), "{said}");
     assert_eq!(all.draining_text(7), "n2 is draining");
+}
+
+#[test]
+fn join_needs_a_zone_once_the_cluster_uses_zones() {
+    let mut all = members();
+    assert!(join_zone(&all, None).is_err_and(|refused| refused.message.ends_with("zones: a, b")));
+    assert_eq!(join_zone(&all, Some("c")).ok(), Some("c"));
+    all.rows.iter_mut().for_each(|row| row.zone = Some("z1".into()));
+    assert_eq!(join_zone(&all, None).ok(), Some("z1"));
+}
+
+#[test]
+fn several_members_are_removed_together_and_each_once() {
+    let command = Cli::parse_from(["member", "remove", "n2", "n1", "n2"]).args.command;
+    let changes = command.changes(&members()).expect("they are known");
+    assert_eq!(changes, [1, 2].map(StagedChange::Remove));
 }
 
 #[test]

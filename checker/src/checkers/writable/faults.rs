@@ -1,6 +1,9 @@
 //! Recorded faults: the nodes and links that they disturb, and for how long.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+};
 
 use super::{RECONNECT_NS, RECOVERY_NS};
 use crate::history::{Event, Value};
@@ -14,6 +17,10 @@ const INTERRUPTIONS: [&str; 3] = ["start-partition", "start-zone-cut", "pause"];
 const CLIENT_CUT: &str = "start-client-cut";
 /// The event that starts a clock skew.
 const CLOCK_SKEW: &str = "skew-clocks";
+/// The event that takes a zone away for good.
+const ZONE_GONE: &str = "zone-destroy";
+/// The event that starts empty nodes in its place.
+const ZONE_REPLACED: &str = "after-zone-destroy";
 /// Transient faults, as pairs of start and end events.
 const TRANSIENT: [(&str, &str); 18] = [
     ("kill", "start"),
@@ -43,7 +50,7 @@ const PERSISTENT: [(&str, &str); 10] = [
     ("replace", "after-replace"),
     ("weight", "after-weight"),
     ("wipe", "after-wipe"),
-    ("zone-destroy", "after-zone-destroy"),
+    (ZONE_GONE, ZONE_REPLACED),
     ("corrupt", "start-corrupted"),
     ("start-clone", "stop-clone"),
     ("copy-store", "roll-back"),
@@ -72,10 +79,15 @@ impl Node {
 pub(super) struct Faults {
     /// The active and the recently ended faults.
     recent: Vec<Fault>,
+    /// The last result of [`Faults::since`], with its time. Consecutive writes share it, because
+    /// its cost is quadratic in the number of nodes.
+    cached: Option<(i64, Arc<Disturbance>)>,
     /// The nodes that were asked to join or leave. The history does not say whether they did.
     pub(super) uncertain_members: BTreeSet<Node>,
     /// The nodes that got a new address since the last quiet point. Some peers may not know it.
     pub(super) moved: BTreeSet<Node>,
+    /// The start time of the active `zone-destroy` fault.
+    pub(super) zone_gone_since: Option<i64>,
 }
 
 #[derive(Debug)]
@@ -103,12 +115,20 @@ pub(super) struct Disturbance {
     cut: BTreeSet<(Node, Node)>,
     pub(super) may_change_layout: bool,
     pub(super) has_clock_skew: bool,
+    /// Whether a client that fails over finds a sloppy quorum, once that has been computed.
+    pub(super) has_coordinator: OnceLock<bool>,
 }
 
 impl Faults {
     /// Applies an event of the nemesis.
     pub(super) fn observe(&mut self, event: &Event) {
+        self.cached = None;
         let f = event.f.as_str();
+        match f {
+            ZONE_GONE => self.zone_gone_since = Some(event.time),
+            ZONE_REPLACED | "heal" => self.zone_gone_since = None,
+            _ => {}
+        }
         if f == "quiet" && event.value == Value::Text("reached".into()) {
             self.end_all(event.time, |fault| fault.lasts);
             self.moved.clear();
@@ -156,11 +176,21 @@ impl Faults {
 
     /// Drops the faults whose recovery period ended before the time `before`.
     pub(super) fn forget(&mut self, before: i64) {
+        let count = self.recent.len();
         self.recent.retain(|fault| fault.recovered() >= before);
+        if self.recent.len() < count {
+            self.cached = None;
+        }
     }
 
     /// Returns what was disturbed at any moment since `time`; `None` during an unknown fault.
-    pub(super) fn since(&self, time: i64) -> Option<Disturbance> {
+    pub(super) fn since(&mut self, time: i64) -> Option<Arc<Disturbance>> {
+        let phase = |fault: &Fault, time| (fault.recovered() >= time, fault.has_reconnected(time));
+        if let Some((then, all)) = &self.cached
+            && self.recent.iter().all(|fault| phase(fault, *then) == phase(fault, time))
+        {
+            return Some(all.clone());
+        }
         let mut all = Disturbance::default();
         for fault in self.recent.iter().filter(|fault| fault.recovered() >= time) {
             let nodes = fault.nodes.as_ref()?;
@@ -176,6 +206,8 @@ impl Faults {
             all.may_change_layout |= fault.lasts;
             all.has_clock_skew |= fault.f == CLOCK_SKEW;
         }
+        let all = Arc::new(all);
+        self.cached = Some((time, all.clone()));
         Some(all)
     }
 }
@@ -197,6 +229,13 @@ impl Disturbance {
     /// Returns whether a node was up and the clients could reach it.
     pub(super) fn serves_clients(&self, node: Node) -> bool {
         !self.down.contains(&node) && !self.cut_from_clients.contains(&node)
+    }
+
+    /// Returns whether all nodes outside a group were up, and reachable by each other and by the
+    /// clients.
+    pub(super) fn is_confined_to(&self, is_inside: impl Fn(Node) -> bool) -> bool {
+        self.down.iter().chain(&self.cut_from_clients).all(|node| is_inside(*node))
+            && self.cut.iter().all(|(from, to)| is_inside(*from) || is_inside(*to))
     }
 
     /// Returns whether two nodes were up and could reach each other in both directions.
@@ -239,4 +278,24 @@ pub(super) fn nodes(value: &Value) -> BTreeSet<Node> {
     let mut found = BTreeSet::new();
     add(value, &mut found);
     found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_share_a_disturbance_only_within_one_phase_of_recovery() {
+        let mut faults = Faults::default();
+        faults.begin("pause", &"n1".into());
+        faults.end_all(0, |_| true);
+        let since = |faults: &mut Faults, time| faults.since(time).expect("a known fault");
+        let paused = since(&mut faults, 0);
+        assert!(Arc::ptr_eq(&paused, &since(&mut faults, RECONNECT_NS)));
+        assert!(since(&mut faults, RECONNECT_NS + 1).down.is_empty());
+        assert!(since(&mut faults, RECOVERY_NS + 1).named.is_empty());
+        assert!(!since(&mut faults, 0).down.is_empty());
+        faults.forget(RECOVERY_NS + 1);
+        assert!(since(&mut faults, RECOVERY_NS + 1).named.is_empty());
+    }
 }

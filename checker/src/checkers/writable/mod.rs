@@ -8,7 +8,8 @@
 //!
 //! - The write is sloppy, and its client could reach a node that could reach W nodes (or zones) in
 //!   both directions, counting itself. Here, a partition or pause is over after [`RECONNECT_NS`].
-//! - The faults named no more nodes than a quorum of owners tolerates, and not the contacted one.
+//! - The faults named no more nodes (or zones) than a quorum of owners tolerates, and not the
+//!   contacted node.
 //!
 //! A register put cannot fail over, so every node that it can go through must have had a quorum.
 //! A judged write that failed or has an unknown outcome is a violation, unless it was refused by a
@@ -61,6 +62,8 @@ pub struct Writable {
     pub sloppy_count: u64,
     /// The number of sloppy writes that were required to succeed.
     pub sloppy_judged_count: u64,
+    /// The number of judged writes that began and ended during one `zone-destroy` fault.
+    pub zone_gone_judged_count: u64,
     /// The number of judged writes that were not acknowledged.
     pub refused_count: u64,
     /// Details of the first 100 judged writes that were not acknowledged.
@@ -121,9 +124,10 @@ pub struct Refused {
 }
 
 impl Writable {
-    fn count_judged(&mut self, is_sloppy: bool) {
+    fn count_judged(&mut self, is_sloppy: bool, is_zone_gone: bool) {
         self.judged_count += 1;
         self.sloppy_judged_count += u64::from(is_sloppy);
+        self.zone_gone_judged_count += u64::from(is_zone_gone);
     }
 
     /// Returns invalid if a judged write was not acknowledged, and unknown if no write was judged.
@@ -178,6 +182,7 @@ struct FailedWrite {
     invoked: i64,
     completed: i64,
     is_sloppy: bool,
+    is_zone_gone: bool,
     refused: Refused,
 }
 
@@ -207,8 +212,9 @@ impl WritableChecker {
         if is_excused(event, &during) || !quorums.is_available(event, &self.faults, &during) {
             return;
         }
+        let is_zone_gone = self.faults.zone_gone_since.is_some_and(|since| since <= invoked);
         if event.event_type == EventType::Ok {
-            self.found.count_judged(is_sloppy);
+            self.found.count_judged(is_sloppy, is_zone_gone);
             return;
         }
         let f = event.f.clone();
@@ -216,14 +222,20 @@ impl WritableChecker {
         let error = event.error.clone();
         let refused =
             Refused { index: event.index, f, node, error, error_kind: ErrorKind::of(event) };
-        self.failed.push(FailedWrite { invoked, completed: event.time, is_sloppy, refused });
+        self.failed.push(FailedWrite {
+            invoked,
+            completed: event.time,
+            is_sloppy,
+            is_zone_gone,
+            refused,
+        });
     }
 
     /// Judges the failed writes that no stall explains.
     fn finish(self) -> Writable {
         let Self { mut stalls, failed, mut found, .. } = self;
         stalls.sort_by_key(|stall| stall.from);
-        for FailedWrite { invoked, completed, is_sloppy, refused } in failed {
+        for FailedWrite { invoked, completed, is_sloppy, is_zone_gone, refused } in failed {
             let begun = &stalls[..stalls.partition_point(|stall| stall.from <= completed)];
             let recent = |stall: &&Stall| invoked <= stall.to.saturating_add(RECOVERY_NS);
             let overlaps = |stall: &&Stall| invoked <= stall.recovered();
@@ -232,7 +244,7 @@ impl WritableChecker {
                 *found.stalled.entry(stall.cause.clone()).or_default() += 1;
                 continue;
             }
-            found.count_judged(is_sloppy);
+            found.count_judged(is_sloppy, is_zone_gone);
             found.refused_count += 1;
             if found.refused.len() < MAX_DESCRIBED {
                 found.refused.push(refused);

@@ -11,8 +11,8 @@ use crate::history::Event;
 /// What the writes of a history need from their cluster.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Quorums {
-    /// The number of unavailable owners that every write tolerates, whether strict or sloppy;
-    /// `None` if a key has too few owners for a strict quorum.
+    /// The number of unavailable owners (or zones) that every write tolerates, whether strict or
+    /// sloppy; `None` if a key has too few owners for a strict quorum.
     pub may_miss: Option<usize>,
     /// The sloppy quorum. With `None`, sloppy writes are judged like strict ones.
     pub sloppy: Option<SloppyQuorum>,
@@ -45,7 +45,8 @@ impl Quorums {
         during: &Disturbance,
     ) -> bool {
         let contacted = write.node.as_deref().and_then(Node::parse);
-        let has_owners = self.may_miss.is_some_and(|may_miss| during.named.len() <= may_miss)
+        let missing = self.disturbed_domains(faults, during);
+        let has_owners = self.may_miss.is_some_and(|may_miss| missing <= may_miss)
             && contacted.is_none_or(|node| !during.named.contains(&node));
         let sloppy = self.sloppy.as_ref().filter(|_| !write.strict);
         let can_coordinate =
@@ -67,10 +68,25 @@ impl Quorums {
         if ClientKind::of(write) == ClientKind::Pinned {
             return contacted.is_some_and(can_coordinate);
         }
-        sloppy.is_some_and(|quorum| {
+        let Some(quorum) = sloppy else { return false };
+        *during.has_coordinator.get_or_init(|| {
+            // Then the owners still have a quorum. The client skips at most its preferred node and
+            // one owner, each within a quarter of the timeout.
+            if self.may_miss > Some(0) && quorum.lacks_one_domain(faults, during) {
+                return true;
+            }
             let coordinators = quorum.members(faults).filter(|node| can_coordinate(*node));
             quorum.is_found_in_time(coordinators.count(), faults)
         })
+    }
+
+    /// Returns the number of failure domains that the faults name. Each node counts as one if the
+    /// zones are unknown, as they are after a membership change.
+    fn disturbed_domains(&self, faults: &Faults, during: &Disturbance) -> usize {
+        let sloppy = self.sloppy.as_ref().filter(|_| faults.uncertain_members.is_empty());
+        let domains: Option<BTreeSet<_>> =
+            during.named.iter().map(|node| sloppy?.domains.get(node.0)).collect();
+        domains.map_or(during.named.len(), |domains| domains.len())
     }
 }
 
@@ -79,6 +95,15 @@ impl SloppyQuorum {
     fn members(&self, faults: &Faults) -> impl Iterator<Item = Node> {
         let initial = (0..self.domains.len()).map(Node);
         initial.filter(|it| !faults.uncertain_members.contains(it) && !faults.moved.contains(it))
+    }
+
+    /// Returns whether the initial cluster was intact, except for one failure domain and its links.
+    fn lacks_one_domain(&self, faults: &Faults, during: &Disturbance) -> bool {
+        let has_all_faults =
+            |domain| during.is_confined_to(|node| self.domains.get(node.0) == Some(domain));
+        faults.uncertain_members.is_empty()
+            && faults.moved.is_empty()
+            && self.domains.iter().any(has_all_faults)
     }
 
     /// Returns whether the clients could reach `node`, and `node` a quorum.

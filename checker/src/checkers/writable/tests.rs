@@ -195,11 +195,37 @@ fn node_that_is_cut_off_from_clients_counts_only_as_a_replica() {
 
 #[test]
 fn quorum_must_span_zones_and_be_found_in_time() {
-    let quorums = cluster(&[0, 1, 0, 1, 0, 1, 0]);
+    let quorums = Quorums { may_miss: Some(0), ..cluster(&[0, 1, 0, 1, 0, 1, 0]) };
     let judged = |nodes| check_write(&[down(nodes)], timed_out(None), &quorums).judged_count;
     assert_eq!(judged("n1 n2 n3 n4"), 1);
     assert_eq!(judged("n2 n4 n6"), 0, "one zone is left");
     assert_eq!(judged("n1 n2 n3 n4 n5"), 0, "too many nodes must be skipped");
+}
+
+#[test]
+fn even_a_strict_write_must_survive_the_loss_of_one_zone() {
+    let quorums = cluster(&[0, 1, 2, 0, 1, 2]);
+    let judged = |faults: &[Step]| {
+        let found = check_write(faults, timed_out(None).with_strict(true), &quorums);
+        (found.refused_count, found.zone_gone_judged_count)
+    };
+    let gone = || (3, "zone-destroy", names("n1 n4"));
+    assert_eq!(judged(&[gone()]), (1, 1));
+    assert_eq!(judged(&[gone(), (9, "after-zone-destroy", names("n1 n4"))]), (1, 0));
+    assert_eq!(judged(&[gone(), down("n2")]), (0, 0), "two zones are disturbed");
+    let smaller = [(1, "leave", "n2".into()), (2, "quiet", "reached".into()), gone()];
+    assert_eq!(judged(&smaller), (0, 0), "the zones may have changed");
+}
+
+#[test]
+fn client_must_leave_an_isolated_zone_however_slow_its_timers() {
+    let sloppy = SloppyQuorum { size: 2, domains: vec![0, 1, 2, 0, 1, 2], max_skipped: 0 };
+    let quorums = Quorums { sloppy: Some(sloppy), ..Quorums::DEFAULT };
+    let judged = |faults: &[Step], write| check_write(faults, write, &quorums).judged_count;
+    let cut = |node| one_way("start-zone-cut", "n2 n3 n5 n6", node);
+    assert_eq!(judged(&[cut("n1"), cut("n4")], timed_out(Some("n1"))), 1);
+    assert_eq!(judged(&[cut("n1"), cut("n4")], pinned("n1")), 0);
+    assert_eq!(judged(&[cut("n1"), down("n2")], timed_out(None)), 0);
 }
 
 #[test]

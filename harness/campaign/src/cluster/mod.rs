@@ -21,7 +21,7 @@ use futures::future::LocalBoxFuture;
 
 pub use atomic::AtomicAction;
 
-use crate::fault::{Fault, NodeNumber};
+use crate::fault::{Fault, NodeNumber, ZoneNumber};
 
 /// A cluster that serves requests and supports fault injection.
 pub trait Cluster {
@@ -129,6 +129,8 @@ pub trait Cluster {
 /// One operation of a client.
 #[derive(Clone, Debug)]
 pub struct Call {
+    /// The client's zone; with `None`, no node is far from it.
+    pub zone: Option<ZoneNumber>,
     /// The node to try first; with `None`, the client library picks an owner.
     pub node: Option<NodeNumber>,
     /// Whether failover to other nodes is disabled.

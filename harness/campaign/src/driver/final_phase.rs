@@ -180,6 +180,14 @@ impl Campaign<'_> {
     /// Returns the options of a sloppy request to one node, without failover.
     pub(super) fn only_at(&self, node: NodeNumber) -> CallOptions {
         let timeout = self.plan.timeout;
-        CallOptions { node: Some(node), only: true, strict: false, r: None, w: None, timeout }
+        CallOptions {
+            zone: None,
+            node: Some(node),
+            only: true,
+            strict: false,
+            r: None,
+            w: None,
+            timeout,
+        }
     }
 }

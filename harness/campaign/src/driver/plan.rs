@@ -3,13 +3,20 @@
 use std::time::Duration;
 
 use cartwheel_checker::writable::{Quorums, SloppyQuorum};
-use cartwheel_simulator::protocol::requests::retry::HEDGE_DELAY;
+use cartwheel_simulator::{
+    ZoneLatency,
+    protocol::{
+        bucket::Spread,
+        latency::{fallback_delay, hedge_delay},
+        requests::retry::HEDGE_DELAY,
+    },
+};
 
 use crate::{
     driver::{PlannedOperation, Sla},
-    fault::Nemesis,
+    fault::{Nemesis, ZoneNumber},
     schedule::Schedule,
-    workload::{Mix, Workload},
+    workload::{CallOptions, Mix, Workload},
 };
 
 /// The [`CampaignPlan::repair_interval`] of nodes with default options, and of other stores.
@@ -55,6 +62,10 @@ pub struct CampaignPlan {
     pub r: Option<u8>,
     /// The sloppy write quorum; `None` uses the bucket's default.
     pub w: Option<u8>,
+    /// Whether the write quorum counts nodes or zones.
+    pub spread: Spread,
+    /// The latency between zones, for nodes and clients.
+    pub zone_latency: ZoneLatency,
     /// Timeout of one operation.
     pub timeout: Duration,
     /// Timeout for the cluster to become quiet.
@@ -92,19 +103,37 @@ impl CampaignPlan {
         Mix { strict: if thread < count { 1.0 } else { 0.0 }, ..self.mix }
     }
 
-    /// Returns the quorums by which write availability is judged, for nodes that wait for
-    /// `fallback_after` before they try a fallback.
+    /// Returns the options of a process's sloppy requests to any node.
     ///
-    /// Returns `None` if the workload has no carts, or if the timeout is below one second, which is
-    /// too short for a loaded cluster.
+    /// If zones are apart, pairs of clients live in them in turn, as they prefer the nodes in turn.
+    pub(super) fn options_of(&self, process: u64) -> CallOptions {
+        let pair = (process % self.concurrency / 2) as usize;
+        let zone = (!self.zone_latency.is_zero()).then(|| ZoneNumber(pair % self.schedule.zones));
+        let Self { r, w, timeout, .. } = *self;
+        CallOptions { zone, node: None, only: false, strict: false, r, w, timeout }
+    }
+
+    /// Returns the shortest timeout within which a loaded cluster must complete a write.
+    pub fn min_timeout(latency: &ZoneLatency) -> Duration {
+        Duration::from_secs(1) + 4 * latency.max_round_trip()
+    }
+
+    /// Returns the quorums by which write availability is judged, for nodes that wait for
+    /// at least `fallback_after` before they try a fallback.
+    ///
+    /// Returns `None` if the workload has no carts, or the timeout is below [`Self::min_timeout`].
     pub fn quorums(&self, fallback_after: Duration) -> Option<Quorums> {
-        if !self.workload.has_carts() || self.timeout < Duration::from_secs(1) {
+        let round_trip = self.zone_latency.max_round_trip();
+        if !self.workload.has_carts() || self.timeout < Self::min_timeout(&self.zone_latency) {
             return None;
         }
         let Schedule { nodes, zones, .. } = self.schedule;
+        let by_zone = self.spread == Spread::Zone;
         let majority = majority(self.n);
         let mut size = self.w.unwrap_or(majority);
-        let mut per_skip = HEDGE_DELAY + fallback_after;
+        // Timers may follow the standing latency. One that a fault has inflated is no excuse.
+        let mut per_skip = hedge_delay(2 * round_trip, HEDGE_DELAY, self.timeout)
+            + fallback_delay(round_trip, fallback_after);
         let has_registers = self.workload != Workload::Cart;
         if has_registers {
             // A write is a get and a put, which share the timeout.
@@ -113,13 +142,13 @@ impl CampaignPlan {
         }
         let sloppy = SloppyQuorum {
             size: size.into(),
-            domains: (0..nodes).map(|node| if zones > 1 { node % zones } else { node }).collect(),
+            domains: (0..nodes).map(|node| if by_zone { node % zones } else { node }).collect(),
             // The other half of the timeout is left for the write itself.
             max_skipped: (self.timeout / 2).div_duration_f64(per_skip) as usize,
         };
         // With fewer zones than replicas, one owner may be the only one in its zone.
         let owners = nodes.min(self.n.into());
-        let domains = if zones > 1 { owners.min(zones) } else { owners };
+        let domains = if by_zone { owners.min(zones) } else { owners };
         let may_miss = domains.checked_sub(size.max(majority).into());
         Some(Quorums { may_miss, sloppy: Some(sloppy), has_registers })
     }

@@ -27,6 +27,8 @@ use crate::{
 
 /// The label of the generator's random stream.
 const GENERATOR: u64 = 0xca5;
+/// The number of quorum requests in an uncontended atomic operation (rule A1).
+const REQUESTS_PER_ROUND: u32 = 5;
 
 /// The state that the clients of a cas workload share.
 pub(super) struct Registers<'a> {
@@ -139,8 +141,12 @@ impl<'a> Registers<'a> {
             recorder.register(cluster.now(), &invocation, event_type, key, request, error);
         };
         record(EventType::Invoke, request, None);
-        let options =
-            CallOptions { node, only, strict: false, r: plan.r, w: plan.w, timeout: plan.timeout };
+        let mut options = CallOptions { node, only, ..plan.options_of(invocation.process) };
+        if invocation.final_read {
+            // Healing does not end a network's standing delays, so each request gets as much time
+            // as the final read of a cart.
+            options.timeout *= REQUESTS_PER_ROUND;
+        }
         let result = match (action, self.call(key, action, options).await) {
             (AtomicAction::Read, Ok(CallResponse::Value(value))) => {
                 Ok((value, Request::Read(value)))

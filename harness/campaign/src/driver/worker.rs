@@ -165,8 +165,7 @@ impl<'a> Worker<'a> {
             let node = operation.node;
             let only = operation.only;
             let strict = operation.strict;
-            let options =
-                CallOptions { node, only, strict, r: plan.r, w: plan.w, timeout: plan.timeout };
+            let options = CallOptions { node, only, strict, ..plan.options_of(self.process) };
             gate.enter();
             if let (Clients::Registers(registers), Some((key, action))) =
                 (self.clients, operation.register)
@@ -205,10 +204,8 @@ impl<'a> Worker<'a> {
         let operation = self.generator.next(cluster.now());
         let (node, only) = self.route();
         self.issued += 1;
-        let r = plan.r;
-        let w = plan.w;
-        let timeout = plan.timeout;
-        let options = CallOptions { node, only, strict: operation.strict, r, w, timeout };
+        let options =
+            CallOptions { node, only, strict: operation.strict, ..plan.options_of(self.process) };
         let mut value = operation.value;
         // Like the client library, retry with a newer `add_id` if the id is refused as too old.
         loop {

@@ -5,6 +5,7 @@ use std::{fmt, ops::RangeInclusive, str::FromStr};
 use crate::{
     fault::{
         NEMESES,
+        cluster::zone_destroy,
         network::partition,
         process::{kill, pause},
     },
@@ -55,6 +56,8 @@ pub enum Need {
 impl Nemesis {
     /// The nemeses that `--nemesis` has by default.
     pub const DEFAULT: [&'static Self; 3] = [Self::KILL, &pause::NEMESIS, Self::PARTITION];
+    /// The nemesis that erases a whole zone.
+    pub const ZONE_DESTROY: &'static Self = &zone_destroy::NEMESIS;
     pub(crate) const KILL: &'static Self = &kill::NEMESIS;
     pub(crate) const PARTITION: &'static Self = &partition::NEMESIS;
 

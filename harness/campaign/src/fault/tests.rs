@@ -32,7 +32,7 @@ fn faults_are_written_with_the_nodes_names() {
     assert_eq!(json(&partition), format!(r#"{{"kind":"partition",{how},"cut":[["n1","n3"]]}}"#));
     let join = Join { node: NodeNumber(5), zone: ZoneNumber(0) }.into();
     assert_eq!(json(&join), r#"{"kind":"join","node":"n6","zone":"z1"}"#);
-    let destroy = ZoneDestroy { zone: ZoneNumber(2), nodes: vec![NodeNumber(2)] };
+    let destroy = ZoneDestroy { zone: ZoneNumber(2), nodes: vec![NodeNumber(2)], cut: Vec::new() };
     assert_eq!(Fault::from(destroy).to_string(), "zone-destroy z3 n3");
     let damage = Corruption::Flip { at_ppm: vec![5, 900_000], bit: 3 };
     let corrupt = Fault::from(Corrupt { node: NodeNumber(0), damage });

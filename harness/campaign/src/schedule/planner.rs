@@ -120,7 +120,8 @@ impl<'a> Planner<'a> {
         let periods = if self.params.nemeses.is_empty() { 0 } else { room / every };
         let mut start_ms = WARM_UP_MS;
         if self.profile == Profile::Long {
-            start_ms = self.maybe_plan_isolation().unwrap_or(WARM_UP_MS);
+            let opening = self.maybe_plan_zone_loss().or_else(|| self.maybe_plan_isolation());
+            start_ms = opening.unwrap_or(WARM_UP_MS);
             // The same number of faults must fit into less time.
             every = every * (self.end_ms - start_ms) / room;
         }
@@ -144,6 +145,25 @@ impl<'a> Planner<'a> {
             }
         }
         (self.faults, self.quiet_at_ms)
+    }
+
+    /// Opens with a destroyed zone instead of an isolated node, if that nemesis is enabled. No
+    /// other fault then excuses a failed write. Returns when other faults may begin.
+    fn maybe_plan_zone_loss(&mut self) -> Option<u64> {
+        if !self.params.nemeses.contains(&Nemesis::ZONE_DESTROY) {
+            return None;
+        }
+        let Generated { at_ms, fault } = (Nemesis::ZONE_DESTROY.draw)(self, ISOLATION_AT_MS)?;
+        let end_ms = at_ms + ISOLATION_ALONE_MS;
+        self.note_wipe(&fault.nodes(), end_ms);
+        self.faults.push(Planned::new(at_ms, ISOLATION_ALONE_MS, fault));
+        Some(end_ms)
+    }
+
+    /// Records when a destroyed zone loses its disks, which is at the end of the fault.
+    fn note_wipe(&mut self, nodes: &[NodeNumber], at_ms: u64) {
+        self.lost_at_ms = at_ms;
+        nodes.iter().for_each(|node| self.members.unsettle(*node, at_ms));
     }
 
     /// Plans the opening isolation, if partitions are enabled. Returns when other faults may begin.
@@ -201,7 +221,12 @@ impl<'a> Planner<'a> {
         }
         let Generated { at_ms, fault } = (nemesis.draw)(self, at_ms)?;
         let left = self.end_ms.saturating_sub(at_ms + 1);
-        let for_ms = fixed_ms.unwrap_or_else(|| self.duration_ms(nemesis)).min(left);
+        let mut for_ms = fixed_ms.unwrap_or_else(|| self.duration_ms(nemesis)).min(left);
+        if nemesis == Nemesis::ZONE_DESTROY {
+            // Leave time for the replacement to run under load.
+            for_ms = for_ms.min(MIN_FAULT_MS.max(left / 2));
+            self.note_wipe(&fault.nodes(), at_ms + for_ms);
+        }
         (for_ms >= MIN_FAULT_MS).then(|| Planned::new(at_ms, for_ms, fault))
     }
 

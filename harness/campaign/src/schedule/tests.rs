@@ -70,7 +70,7 @@ fn schedules_with_all_nemeses_are_stable() {
     let hash = texts.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
     });
-    assert_eq!(hash, 0x2f51_980c_f5c5_6040);
+    assert_eq!(hash, 0x6d1f_4c12_0db0_5e94);
 }
 
 #[test]
@@ -159,13 +159,16 @@ fn zone_faults_hit_exactly_one_whole_zone() {
         let params = ScheduleParams { zones: 3, nodes: 6, nemeses, ..long_params(6) };
         let schedule = Schedule::generate(seed, &params);
         for planned in &schedule.faults {
-            if let Fault::ZoneDestroy(ZoneDestroy { zone, nodes })
+            if let Fault::ZoneDestroy(ZoneDestroy { zone, nodes, .. })
             | Fault::ZoneKill(ZoneKill { zone, nodes }) = &planned.fault
             {
                 let of_zone: Vec<_> = (0..6).filter(|n| n % 3 == zone.0).map(NodeNumber).collect();
                 assert_eq!(nodes, &of_zone, "seed {seed}");
             }
         }
+        let [first, second, ..] = &schedule.faults[..] else { panic!("seed {seed}: few faults") };
+        assert_eq!(first.fault.nemesis().name, "zone-destroy", "seed {seed}");
+        assert!(first.at_ms + first.for_ms <= second.at_ms, "seed {seed}: it is not alone");
         destroyed += schedule.counts().get("zone-destroy").copied().unwrap_or(0);
     }
     assert!(destroyed > 600, "{destroyed}");

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use cartwheel_simulator::{
-    DiskSpeed, Network, Span,
+    DiskSpeed, Network, Span, ZoneLatency,
     protocol::{Config, MAX_TREE_DEPTH, id::ClusterId},
 };
 
@@ -92,7 +92,18 @@ impl Scenario {
         if seed % REGISTERS_EVERY == REGISTERS_EVERY - 1 && !scenario.accepts_losses() {
             scenario.use_registers(&mut Rng::of(seed, STREAM + 3));
         }
+        scenario.maybe_separate_zones(&mut Rng::of(seed, STREAM + 5));
         scenario
+    }
+
+    /// Puts the zones of half of the scenarios apart, by up to the width of an ocean.
+    fn maybe_separate_zones(&mut self, rng: &mut Rng) {
+        if rng.chance(0.5) {
+            let max_ms = if rng.chance(0.5) { 20 } else { 150 };
+            let pairs = 0..ZoneLatency::pairs(self.schedule.zones);
+            let round_trips = pairs.map(|_| rng.between(1, max_ms) as u32);
+            self.cluster.zone_latency_ms = ZoneLatency(round_trips.collect());
+        }
     }
 
     /// Whether the operator accepts the loss of data, which voids linearizability (A6).
@@ -218,9 +229,11 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         gossip_every_ms: rng.between(100, 500) as u32,
         suspect_after: rng.between(3, 10) as u32,
         fallback_after_ms: rng.between(5, 150) as u32,
+        measures_latency: true,
         retransmit_doublings: Config::new(ClusterId(0)).retransmit_doublings,
         handoff_every_ms: rng.between(20, 1_000) as u32,
         anti_entropy_rest_ms: rng.between(50, 2_000) as u32,
+        anti_entropy_skips_equal: true,
         reaping: rng.chance(0.5).then(|| Reaping {
             every_ms: rng.between(100, 1_000),
             older_than_ms: rng.between(1, 1_500),
@@ -237,6 +250,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
             late_ppm: rng.below(20_000),
             late_us: Span::new(10_000, rng.between(20_000, 3_000_000)),
         }),
+        zone_latency_ms: ZoneLatency::default(),
         disk: rng.chance(0.4).then(|| DiskSpeed {
             sync_us: Span::new(100, rng.between(500, 20_000)),
             slow_ppm: rng.below(50_000),

@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 
 use cartwheel_checker::writable::Quorums;
 use cartwheel_simulator::{
-    Adversary, DiskSpeed, Network, Settings,
+    Adversary, DiskSpeed, Network, Settings, ZoneLatency,
     protocol::{
         MAX_TREE_DEPTH,
-        bucket::{Bucket, BucketName, Kind},
+        bucket::{Bucket, BucketName, Kind, Spread},
         key::Partitions,
         rules::Rules,
     },
@@ -82,6 +82,9 @@ pub struct ClusterPlan {
     pub suspect_after: u32,
     /// The timeout after which a fallback replaces an unresponsive owner, in milliseconds.
     pub fallback_after_ms: u32,
+    /// Whether timers and routing follow measured latency; off by default.
+    #[serde(default)]
+    pub measures_latency: bool,
     /// The maximum exponent of the retransmission backoff; zero by default.
     #[serde(default)]
     pub retransmit_doublings: u8,
@@ -89,6 +92,9 @@ pub struct ClusterPlan {
     pub handoff_every_ms: u32,
     /// The pause between full anti-entropy passes, in milliseconds.
     pub anti_entropy_rest_ms: u32,
+    /// Whether anti-entropy skips trees that are known to be equal, as real nodes do.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub anti_entropy_skips_equal: bool,
     /// The retry interval of repair, catch-up and reap rounds, in milliseconds; `None` uses the
     /// core's defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -108,6 +114,9 @@ pub struct ClusterPlan {
     /// The network's faults; `None` is a reliable network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Network>,
+    /// The round-trip times between zones.
+    #[serde(default, skip_serializing_if = "ZoneLatency::is_zero")]
+    pub zone_latency_ms: ZoneLatency,
     /// The fsync latency; `None` is a healthy SSD.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskSpeed>,
@@ -177,26 +186,28 @@ impl Scenario {
     /// Returns the simulator settings for this scenario.
     pub fn settings(&self, rules: Rules) -> Settings {
         let Self { seed, cluster, clients, schedule, .. } = self;
-        let has_zones = schedule.zones > 1;
+        let spread = self.spread();
         let name = BucketName::new(OTHER_BUCKET).expect("a valid name");
         let is_used = |bucket: &Bucket| {
             cluster.uses_other && bucket.name.as_str() == clients.workload.bucket()
         };
-        let other = match buckets(cluster.other_n, has_zones).into_iter().find(is_used) {
+        let other = match buckets(cluster.other_n, spread).into_iter().find(is_used) {
             Some(of_workload) => Bucket { name, ..of_workload },
             None => Bucket::new(name, Kind::Register, cluster.other_n),
         };
         let mut settings = Settings {
             zones: (0..schedule.nodes).map(|node| node % schedule.zones).collect(),
-            buckets: buckets(cluster.n, has_zones).into_iter().chain([other]).collect(),
+            buckets: buckets(cluster.n, spread).into_iter().chain([other]).collect(),
             partitions: Partitions::new(cluster.partitions).unwrap_or(Partitions::DEFAULT),
             shards: cluster.shards.max(1),
             shards_vary: cluster.shards_vary,
             encodes: cluster.encodes,
+            measures_latency: cluster.measures_latency,
             futures: self.future.iter().map(|future| (future.from_us, future.number)).collect(),
             gossip_every_ms: cluster.gossip_every_ms,
             suspect_after: cluster.suspect_after,
             network: cluster.network.unwrap_or(Network::SOUND),
+            zone_latency: cluster.zone_latency_ms.clone(),
             disk: cluster.disk.unwrap_or(DiskSpeed::SOUND),
             adversary: cluster.adversary,
             ..Settings::new(*seed, schedule.nodes)
@@ -211,6 +222,7 @@ impl Scenario {
         core.retransmit_doublings = cluster.retransmit_doublings;
         core.handoff_every_ms = cluster.handoff_every_ms;
         core.anti_entropy_rest_ms = cluster.anti_entropy_rest_ms;
+        core.anti_entropy_skips_equal = cluster.anti_entropy_skips_equal;
         core.tree_depth =
             cluster.tree_depth.map_or(core.tree_depth, |depth| depth.min(MAX_TREE_DEPTH));
         if let Some(ms) = cluster.retry_ms {
@@ -249,6 +261,8 @@ impl Scenario {
             n: cluster.n,
             r: None,
             w: None,
+            spread: self.spread(),
+            zone_latency: cluster.zone_latency_ms.clone(),
             timeout: Duration::from_secs(2),
             // The network stays lossy after healing, and reaping with one-key pages takes minutes.
             quiet_within: Duration::from_secs(900),
@@ -258,6 +272,12 @@ impl Scenario {
             awaited_additions: 0,
             schedule: schedule.clone(),
         }
+    }
+
+    /// Returns the spread of the workloads' buckets. Zones count wherever there are several, so
+    /// that scenarios also cover the clusters in which an operator has to ask for that.
+    fn spread(&self) -> Spread {
+        if self.schedule.zones > 1 { Spread::Zone } else { Spread::Node }
     }
 
     /// Whether write availability can be checked. That requires fallbacks, no adversary (whose

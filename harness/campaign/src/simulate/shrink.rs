@@ -120,7 +120,7 @@ impl Shrinking {
 
     /// Tries to simplify the cluster, one setting at a time.
     fn simplify_cluster(&mut self) {
-        let simpler: [fn(&mut Scenario); 20] = [
+        let simpler: [fn(&mut Scenario); 21] = [
             |scenario| scenario.cluster.adversary = None,
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.crash_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.unfit_crash_ppm = 0),
@@ -134,6 +134,7 @@ impl Shrinking {
             |scenario| scenario.cluster.uses_other = false,
             |scenario| scenario.cluster.reaping = None,
             |scenario| scenario.cluster.network = None,
+            |scenario| scenario.cluster.zone_latency_ms.0.clear(),
             |scenario| scenario.cluster.disk = None,
             |scenario| scenario.cluster.encodes = false,
             |scenario| scenario.cluster.shards_vary = false,

@@ -60,6 +60,7 @@ impl Scenario {
         let nemeses: [&[&str]; 3] = [&[], &["kill"], &["partition"]];
         self.plan_faults(1, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
         adversary.command_ppm = rng.between(30_000, 300_000);
+        adversary.changes_spread = true;
         adversary.jam_ppm /= 4;
         self.cluster.adversary = Some(adversary);
     }
@@ -127,6 +128,7 @@ impl Scenario {
         self.plan_faults(3, &[], rng);
         (self.cluster.n, self.cluster.other_n) = (2, 2);
         self.cluster.fallback_after_ms = rng.between(5, 20) as u32;
+        self.cluster.measures_latency = false;
         let late_us = Span::new(20_000, 100_000);
         self.cluster.network = Some(Network { late_ppm: 200_000, late_us, ..Network::SOUND });
         self.cluster.disk = None;

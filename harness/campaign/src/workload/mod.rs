@@ -24,7 +24,7 @@ pub use versions::VersionCounts;
 
 use crate::{
     cluster::{Action, Call, CallError, CallResponse, Cluster, LocalCopy},
-    fault::NodeNumber,
+    fault::{NodeNumber, ZoneNumber},
 };
 
 /// The bucket of the `cart` workload: built in.
@@ -34,11 +34,11 @@ pub const PAPER_BUCKET: &str = "paper";
 /// The bucket of the `lww-cart` workload: a register where the last write wins.
 pub const LWW_BUCKET: &str = "lww";
 
-/// Returns the workloads' buckets. With `has_zones`, their replicas are spread across zones.
-pub fn buckets(n: u8, has_zones: bool) -> Vec<Bucket> {
+/// Returns the workloads' buckets.
+pub fn buckets(n: u8, spread: Spread) -> Vec<Bucket> {
     let named = |name: &str, kind, conflict| Bucket {
         conflict,
-        spread: if has_zones { Spread::Zone } else { Spread::Node },
+        spread,
         ..Bucket::new(BucketName::new(name).expect("a valid name"), kind, n)
     };
     vec![
@@ -75,6 +75,8 @@ pub enum Workload {
 /// The options of a client's requests.
 #[derive(Clone, Copy, Debug)]
 pub struct CallOptions {
+    /// The client's zone; with `None`, no node is far from it.
+    pub zone: Option<ZoneNumber>,
     /// The node to try first; with `None`, the client library chooses.
     pub node: Option<NodeNumber>,
     /// Whether failover to other nodes is disabled.
@@ -231,6 +233,7 @@ impl CallOptions {
             Action::Change { .. } | Action::Put { .. } => self.w,
         };
         Call {
+            zone: self.zone,
             node: self.node,
             only: self.only,
             bucket: bucket.to_owned(),

@@ -14,6 +14,7 @@ use crate::{
 };
 
 const OPTIONS: CallOptions = CallOptions {
+    zone: None,
     node: None,
     only: false,
     strict: false,

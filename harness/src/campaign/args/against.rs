@@ -11,6 +11,8 @@ const OWN_CLUSTER_FLAGS: &[&str] = &[
     "binary",
     "nodes",
     "zones",
+    "zone_latency",
+    "spread",
     "network",
     "hosts",
     "fault_for",

@@ -5,6 +5,7 @@ mod command;
 mod network;
 mod platform;
 mod replay;
+mod zones;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -13,7 +14,10 @@ use cartwheel_campaign::{
     driver::{CampaignPlan, DEFAULT_REPAIR_INTERVAL, Sla, majority},
     simulate::SeedRange,
 };
-use cartwheel_simulator::protocol::{Config, id::ClusterId};
+use cartwheel_simulator::{
+    ZoneLatency,
+    protocol::{Config, bucket::Spread, id::ClusterId},
+};
 use clap::Args;
 use uuid::Uuid;
 
@@ -27,7 +31,9 @@ use crate::{
 /// The replication factor of campaigns.
 pub(super) const N: u8 = 3;
 /// The maximum initial number of nodes.
-const MAX_NODES: u16 = 32;
+const MAX_NODES: u16 = 200;
+/// The maximum initial number of nodes that run as processes.
+const MAX_PROCESSES: u16 = 32;
 /// The maximum number of zones.
 const MAX_ZONES: u16 = 9;
 /// The default write quorum.
@@ -61,6 +67,8 @@ const CARTWHEEL_FLAGS: &[&str] = &[
     "long_cut",
     "binary",
     "zones",
+    "zone_latency",
+    "spread",
     "mutant",
     "node_option",
     "sla",
@@ -90,7 +98,7 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign
   cartwheel campaign --time-limit 10s --nemesis kill --seed 7
   cartwheel campaign --nodes 6 --time-limit 2m --nemesis kill,pause,partition,membership,wipe
-  cartwheel campaign --nodes 6 --zones 3 --nemesis kill,zone,zone-destroy
+  cartwheel campaign --nodes 6 --zones 3 --zone-latency 70ms --nemesis kill,zone,zone-destroy
   cartwheel campaign --nemesis power,kill,partition          # as root
   cartwheel campaign --workload lww-cart --nemesis none      # a control that must fail
   cartwheel campaign --workload items --nemesis kill,pause,partition,clock,membership
@@ -178,16 +186,24 @@ pub struct CampaignArgs {
     #[arg(long, value_name = "FILE", conflicts_with_all = CARTWHEEL_FLAGS,
         help_heading = "Cluster")]
     pub target: Option<PathBuf>,
-    /// Initial number of nodes; a target file may set another default
+    /// Initial number of nodes, up to 32 (200 simulated); a target file may set another default
     #[arg(long, default_value_t = 5, value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_NODES)),
         help_heading = "Cluster")]
     pub nodes: u16,
-    /// Number of zones; with more than one, each cart's replicas are spread across zones
+    /// Number of zones, to which the nodes are assigned round-robin
     #[arg(long, default_value_t = 1, value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_ZONES)),
         help_heading = "Cluster")]
     pub zones: u16,
+    /// Round-trip time between zones, for nodes and clients: one for all pairs, or a
+    /// comma-separated list for z1-z2, z1-z3, z2-z3, z1-z4 and so on [default: none]
+    #[arg(long, value_name = "DURATIONS", value_parser = zones::parse_latency,
+        conflicts_with = "hosts", help_heading = "Cluster")]
+    pub zone_latency: Option<ZoneLatency>,
+    /// What the write quorum counts: node or zone [default: as `init` chooses]
+    #[arg(long, value_name = "UNIT", value_parser = zones::parse_spread, help_heading = "Cluster")]
+    pub spread: Option<Spread>,
     /// Break a protocol rule on purpose, or skip-fsync (requires a build with mutants)
     #[arg(long, value_name = "NAME", help_heading = "Cluster")]
     pub mutant: Option<String>,
@@ -311,12 +327,15 @@ impl CampaignArgs {
     /// # Errors
     /// A flag whose value does not fit the others, or a schedule that cannot be used.
     pub fn plan(&self, seed: u64) -> Result<CampaignPlan, BadArguments> {
+        self.check_nodes()?;
         self.check_quorum()?;
         self.check_workload()?;
         self.check_sla()?;
         self.check_hosts()?;
         self.check_network()?;
         self.check_nemesis()?;
+        self.check_zone_latency()?;
+        self.check_spread()?;
         let schedule = self.schedule(seed)?;
         self.check_engine(&schedule)?;
         let nemeses = self.nemesis.0.clone();
@@ -345,6 +364,8 @@ impl CampaignArgs {
             n: N,
             r: self.r,
             w: self.w,
+            spread: self.expected_spread(),
+            zone_latency: self.zone_latency.clone().unwrap_or_default(),
             timeout: self.timeout,
             quiet_within: self.quiet_within,
             repair_interval: self.repair_interval(),
@@ -373,6 +394,19 @@ impl CampaignArgs {
             !is_off && prefixes.iter().any(|prefix| name.replace('_', "-").starts_with(prefix))
         };
         (!self.node_option.iter().any(changes_pace)).then_some(DEFAULT_REPAIR_INTERVAL)
+    }
+
+    /// Checks that the harness need not start too many processes on this machine.
+    fn check_nodes(&self) -> Result<(), BadArguments> {
+        let is_local = self.on != Backend::Simulator && self.hosts.is_none();
+        if !is_local || self.nodes <= MAX_PROCESSES {
+            return Ok(());
+        }
+        Err(BadArguments::Field {
+            field: "--nodes",
+            value: self.nodes.to_string(),
+            allowed: format!("1 to {MAX_PROCESSES}, or up to {MAX_NODES} with --on simulator"),
+        })
     }
 
     /// Checks that clients do not give up on a request that could still meet the SLA.
@@ -418,14 +452,15 @@ impl CampaignArgs {
     }
 
     /// Checks that writes have a quorum while nothing is broken. Fewer than three nodes are fewer
-    /// than three owners, and with several zones each copy lies in a zone of its own.
+    /// than three owners, and if zones count, each copy needs a zone of its own.
     fn check_quorum(&self) -> Result<(), BadArguments> {
         let w = self.w.unwrap_or(MAJORITY);
-        let places = if self.zones > 1 { self.zones.min(self.nodes) } else { self.nodes };
+        let by_zone = self.zones > 1 && self.expected_spread() == Spread::Zone;
+        let places = if by_zone { self.zones.min(self.nodes) } else { self.nodes };
         if u16::from(w) <= places {
             return Ok(());
         }
-        let what = if self.zones > 1 { "zones" } else { "nodes" };
+        let what = if by_zone { "zones" } else { "nodes" };
         if self.w.is_none() {
             return Err(BadArguments::Unusable(format!(
                 "a single node cannot form the default write quorum of {w}: add --w 1, or use \

@@ -9,12 +9,11 @@ use crate::{
 /// The nemeses that work on remote hosts.
 const ON_HOSTS: [&str; 4] = ["kill", "pause", "partition", "loss"];
 /// The nemeses that a kernel network cannot carry out.
-const NEED_PROXY: [&str; 5] = [
-    "slow",         // Only the proxy delays traffic.
-    "impostor",     // The impostor's cluster runs on loopback.
-    "readdress",    // A node's namespace has one address.
-    "clone",        // A node's namespace has one address.
-    "zone-destroy", // `init` does not spread the bucket of carts across zones.
+const NEED_PROXY: [&str; 4] = [
+    "slow",      // Only the proxy delays traffic.
+    "impostor",  // The impostor's cluster runs on loopback.
+    "readdress", // A node's namespace has one address.
+    "clone",     // A node's namespace has one address.
 ];
 
 /// What a campaign runs on.

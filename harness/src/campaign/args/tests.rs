@@ -98,9 +98,17 @@ fn a_seed_draws_the_same_plan_again() {
 }
 
 #[test]
+fn only_the_simulator_runs_two_hundred_nodes() {
+    let plan = |words| parse(words).expect("valid flags").plan(1).map(|plan| plan.schedule.nodes);
+    assert_eq!(plan("--nodes 200 --on simulator").expect("a plan"), 200);
+    let error = plan("--nodes 33").expect_err("too many processes").to_string();
+    assert!(error.contains("1 to 32, or up to 200 with --on simulator"), "{error}");
+}
+
+#[test]
 fn bad_values_are_named_with_what_is_allowed() {
     for (words, named) in [
-        ("--nodes 0", "1..=32"),
+        ("--nodes 0", "1..=200"),
         ("--zones 0", "1..=9"),
         ("--workload carts", "did you mean 'cart'?"),
         ("--nemesis kill,flood", "unknown nemesis 'flood'; expected one of kill, pause"),
@@ -118,6 +126,11 @@ fn bad_values_are_named_with_what_is_allowed() {
         args.plan(1).expect_err(words).to_string()
     };
     assert!(said("--nemesis wipe --w 1").contains("--w 2 or more"));
+    assert!(said("--zone-latency 9ms").contains("--zones 2 or more"));
+    assert!(said("--zones 3 --zone-latency 9ms,8ms").contains("pairs of zones (3)"));
+    assert!(said("--zones 3 --zone-latency 500ms").contains("--timeout 3s or more"));
+    assert!(said("--spread zone").contains("--zones 2 or more"));
+    assert!(said("--zones 2 --nemesis zone-destroy").contains("use --zones 3 or --spread zone"));
     assert!(said("--nemesis zone").contains("--zones 2 or more"));
     assert!(said("--workload items --on simulator").contains("for --on: expected processes"));
     assert!(said("--workload items --sla p99<1s").contains("for --sla: expected no such flag"));
@@ -132,7 +145,7 @@ fn bad_values_are_named_with_what_is_allowed() {
     assert!(alone.contains("default nemesis partition: use --nemesis kill,pause"), "{alone}");
     assert!(said("--nodes 1 --w 1 --nemesis partition").contains("for --nemesis: expected kill"));
     assert!(said("--nodes 1 --nemesis none").contains("default write quorum of 2: add --w 1"));
-    let quorums = ["--nodes 1 --w 2", "--nodes 2 --w 3", "--zones 2 --w 3"];
+    let quorums = ["--nodes 1 --w 2", "--nodes 2 --w 3", "--zones 2 --spread zone --w 3"];
     for (words, allowed) in quorums.into_iter().zip(["1 to 1", "1 to 2", "1 to 2"]) {
         let said = said(words);
         assert!(said.contains("for --w: ") && said.contains(allowed), "{words}: {said}");
@@ -152,10 +165,7 @@ fn a_network_refuses_what_it_cannot_carry_out() {
         ("--network kernel --nemesis impostor", "'impostor' needs --network proxy"),
         ("--network kernel --nemesis readdress", "'readdress' needs --network proxy"),
         ("--network kernel --nemesis clone", "'clone' needs --network proxy"),
-        (
-            "--network kernel --zones 3 --nemesis zone-destroy",
-            "'zone-destroy' needs --network proxy",
-        ),
+        ("--network kernel --zones 3 --zone-latency 9ms", "only the proxy delays traffic"),
         ("--network kernel --workload items", "do not support TLS"),
         ("--network kernel --on simulator", "no such flag with --on simulator"),
         ("--network kernel --long-cut 45s", "--time-limit 65s or more"),
@@ -197,7 +207,7 @@ fn schedule_file_sets_the_defaults_and_flags_override_them() {
     assert_eq!(plan(fields, "--seed 1 --time-limit 60s").expect("a plan"), (1, 6, 60));
     for (fields, flags, expected) in [
         (fields, "--nodes 5", "it is for 6 nodes"),
-        (r#""nodes": 0, "time_limit_ms": 9000"#, "", "nodes is 0; expected 1 to 32"),
+        (r#""nodes": 0, "time_limit_ms": 9000"#, "", "nodes is 0; expected 1 to 200"),
         (r#""nodes": 3, "time_limit_ms": 0"#, "", "time_limit_ms"),
     ] {
         let error = plan(fields, flags).expect_err(expected).to_string();

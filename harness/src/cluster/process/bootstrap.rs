@@ -1,9 +1,8 @@
-//! Bootstrap as in the operations guide: certificates, `serve --seed --join` and `init`. Clusters
-//! on a kernel network start this way; the others use a cluster file and no TLS.
+//! Bootstrap as in the operations guide: certificates, `serve --seed --join` and `init`. Only
+//! clusters on a kernel network have TLS.
 
 use std::{net::SocketAddr, path::PathBuf};
 
-use anyhow::Context as _;
 use cartwheel_client::{Connecting, Tls};
 use tokio::process::Command;
 
@@ -42,7 +41,6 @@ impl ClusterSpec {
     /// Runs `init` against a node, which waits until all seeds have joined, and creates the
     /// workloads' buckets.
     pub(super) async fn bootstrap(&self, first: SocketAddr) -> anyhow::Result<()> {
-        let certificate = self.certificate(ADMIN).context("the cluster has no TLS")?;
         let steps: [&[&str]; 3] = [
             &["init"],
             &["bucket", "create", PAPER_BUCKET, "--conflict", "siblings"],
@@ -51,7 +49,13 @@ impl ClusterSpec {
         for step in steps {
             let mut command = Command::new(&self.binary);
             command.args(step).args(["--node", &first.to_string(), "--timeout", TIMEOUT]);
-            output(command.arg("--tls").arg(&certificate)).await?;
+            if let Some(spread) = self.spread {
+                command.args(["--spread", &spread.to_string()]);
+            }
+            if let Some(certificate) = self.certificate(ADMIN) {
+                command.arg("--tls").arg(certificate);
+            }
+            output(&mut command).await?;
         }
         Ok(())
     }

@@ -105,8 +105,10 @@ impl<'a> NewestView<'a> {
             | StagedChange::Remove(_)
             | StagedChange::Replace { .. }
             | StagedChange::Forget(_)
+            | StagedChange::Upgrade(_)
             | StagedChange::BucketCreate(_)
             | StagedChange::BucketSet { .. }
+            | StagedChange::BucketSpread { .. }
             | StagedChange::BucketRestore { .. }
             | StagedChange::Withdraw(_) => false,
         };

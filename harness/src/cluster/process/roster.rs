@@ -84,6 +84,12 @@ impl Roster {
         self.slot(node).or_else(by_address)
     }
 
+    /// The id of every past and present node, with the name of its slot.
+    pub(super) fn names(&self) -> Vec<(String, String)> {
+        let table = self.table();
+        table.slots.iter().map(|(id, slot)| (NodeId(*id).to_string(), slot.to_string())).collect()
+    }
+
     fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }

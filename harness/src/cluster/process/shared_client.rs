@@ -1,4 +1,4 @@
-//! One instance of the client library, shared by all workers of a campaign.
+//! One instance of the client library, shared by all workers of a campaign, or of one zone.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

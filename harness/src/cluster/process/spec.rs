@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context, bail};
 use cartwheel_client::ports::{Reservation, reserve};
+use cartwheel_simulator::{ZoneLatency, protocol::bucket::Spread};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use uuid::Uuid;
@@ -23,7 +24,7 @@ use crate::{
         slot::NodeSlot,
     },
     fault::{NodeNumber, ZoneNumber},
-    workload::{CART_BUCKET, LWW_BUCKET, PAPER_BUCKET},
+    workload::{LWW_BUCKET, PAPER_BUCKET},
 };
 
 /// The specification of a cluster of processes.
@@ -37,6 +38,12 @@ pub struct ClusterSpec {
     pub nodes: usize,
     /// The number of zones to which the nodes are dealt out in turn.
     pub zones: usize,
+    /// The latency between the zones of a proxied network.
+    pub zone_latency: ZoneLatency,
+    /// Whether `init` bootstraps the cluster instead of a cluster file, as a kernel network needs.
+    pub uses_init: bool,
+    /// The `--spread` of `init` and `bucket create`; `None` leaves the choice to them.
+    pub spread: Option<Spread>,
     /// The directory for the stores.
     pub data: PathBuf,
     /// The directory for the logs and the cluster file.
@@ -125,8 +132,6 @@ struct Bucket {
     w: u8,
     #[serde(default)]
     conflict: Option<String>,
-    #[serde(default)]
-    spread: Option<String>,
 }
 
 /// The part of what `format --json` prints that is needed here.
@@ -161,6 +166,9 @@ impl ClusterSpec {
             new_binary: None,
             nodes,
             zones: 1,
+            zone_latency: ZoneLatency::default(),
+            uses_init: false,
+            spread: None,
             data: dir.join("data"),
             logs: dir.join("nodes"),
             first_port: None,
@@ -369,10 +377,6 @@ impl ClusterSpec {
             let dir = path(&self.key_trace(node.number), remote::TRACE);
             arguments.extend(["--key-trace".to_owned(), dir]);
         }
-        // Only a campaign's own schedule may reap, unless the options ask for more.
-        if self.options.iter().all(|(name, _)| name.replace('_', "-") != "reap-every") {
-            arguments.extend(["--reap-every", "off"].map(str::to_owned));
-        }
         for (name, value) in &self.options {
             // The flags of switches have no values.
             arguments.extend(["--option".to_owned(), format!("{name}={value}")]);
@@ -382,8 +386,7 @@ impl ClusterSpec {
 }
 
 impl ClusterFile {
-    /// A new cluster. Built-in buckets exist without being named. With several zones the copies of
-    /// what the workloads write are spread over them, so that a destroyed zone costs one copy.
+    /// A new cluster. Built-in buckets exist without being named.
     fn new(prepared: &[Prepared], addresses: &[SocketAddr]) -> Self {
         let member = |(node, address): (&Prepared, &SocketAddr)| Member {
             id: node.id.clone(),
@@ -398,23 +401,10 @@ impl ClusterFile {
             r,
             w,
             conflict: Some(conflict.to_owned()),
-            spread: None,
         };
-        let zoned = Bucket {
-            name: CART_BUCKET.to_owned(),
-            kind: "cart".to_owned(),
-            conflict: None,
-            spread: Some("zone".to_owned()),
-            ..register("", "", (2, 2))
-        };
-        let has_zones = prepared.iter().any(|node| node.zone != ZoneNumber(0));
-        let of_workload = |name: &str, conflict: &str| Bucket {
-            spread: has_zones.then(|| "zone".to_owned()),
-            ..register(name, conflict, (2, 2))
-        };
-        let registers = [
-            of_workload(PAPER_BUCKET, "siblings"),
-            of_workload(LWW_BUCKET, "last-write-wins"),
+        let buckets = vec![
+            register(PAPER_BUCKET, "siblings", (2, 2)),
+            register(LWW_BUCKET, "last-write-wins", (2, 2)),
             // The buckets of the examples.
             register("sessions", "last-write-wins", (2, 2)),
             register("catalogue", "siblings", (1, 3)),
@@ -423,7 +413,7 @@ impl ClusterFile {
             partitions: None,
             cluster: format!("{:016x}", Uuid::new_v4().as_u64_pair().0),
             members: prepared.iter().zip(addresses).map(member).collect(),
-            buckets: registers.into_iter().chain(has_zones.then_some(zoned)).collect(),
+            buckets,
         }
     }
 }
@@ -459,7 +449,7 @@ mod tests {
             spec.arguments(&node(ZoneNumber(0)), address, Origin::File).join(" "),
             "serve --data here/data/n1 --listen 127.0.0.1:7400 --advertise 127.0.0.1:9 --zone z1 \
              --die-with-parent --cluster here/nodes/cluster.toml --http 127.0.0.1:7480 \
-             --reap-every off --option handoff_every=10ms"
+             --option handoff_every=10ms"
         );
         let fresh = Origin::Seeds { addresses: &[listen, address], joins: true };
         let fresh = spec.arguments(&node(ZoneNumber(0)), address, fresh).join(" ");
@@ -469,7 +459,6 @@ mod tests {
         let zoned = toml::to_string(&ClusterFile::new(&[zoned], &[address])).expect("TOML");
         let zoned: toml::Table = zoned.parse().expect("TOML");
         assert_eq!(zoned["members"][0]["zone"].as_str(), Some("z2"));
-        assert_eq!(zoned["buckets"][4]["spread"].as_str(), Some("zone"));
         let node = node(ZoneNumber(0));
         let file = toml::to_string(&ClusterFile::new(&[node], &[address])).expect("TOML");
         let file: toml::Table = file.parse().expect("TOML");

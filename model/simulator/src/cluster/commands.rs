@@ -5,7 +5,7 @@
 //! adversary pauses, it cleans up as an operator would, and the cluster must then become quiet.
 
 use cartwheel_protocol::{
-    bucket::{Bucket, BucketName},
+    bucket::{Bucket, BucketName, Spread},
     id::Zone,
     layout::{Command, Member},
     membership::{Disposition, Membership, Staged, StagedChange},
@@ -65,6 +65,7 @@ impl Cluster {
         let name = BucketName::new(SPARE_BUCKET).expect("a valid name");
         let template = self.settings.buckets.first()?;
         let quorum = |rng: &mut Rng| rng.between(1, template.n.into()) as u8;
+        let changes_spread = self.settings.adversary.is_some_and(|of| of.changes_spread);
         let command = match (rng.below(10), dead) {
             (0, _) => Command::Weight(node, 1 << rng.below(3)),
             (1, _) => {
@@ -74,6 +75,9 @@ impl Cluster {
             }
             (2, _) if newest.bucket(&name).is_none() => {
                 Command::BucketCreate(Bucket { name, ..template.clone() })
+            }
+            (2, _) if changes_spread && rng.chance(0.5) => {
+                Command::BucketSpread { name, spread: *rng.pick(&[Spread::Node, Spread::Zone])? }
             }
             (2, _) => Command::BucketSet { name, r: quorum(rng), w: quorum(rng) },
             (3..=5, None) => {

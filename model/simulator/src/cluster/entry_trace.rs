@@ -218,6 +218,7 @@ impl Watch {
             | Input::Synced(_)
             | Input::Reap { .. }
             | Input::Suspect { .. }
+            | Input::Latency { .. }
             | Input::Abandon { .. } => false,
         }
     }

@@ -50,7 +50,27 @@ pub(crate) struct Wire {
     busy_until_us: u64,
 }
 
+/// The traffic between nodes. It is counted only with [`Settings::encodes`].
+///
+/// [`Settings::encodes`]: crate::Settings::encodes
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Traffic {
+    /// The messages that belong to client requests, except for the deltas of large objects.
+    pub request_messages: u64,
+    /// The encoded bytes of all messages between shards.
+    pub shard_bytes: u64,
+    /// The encoded bytes of gossip and other membership messages.
+    pub member_bytes: u64,
+    /// The whole objects that were replicated, by any path.
+    pub copies: u64,
+}
+
 impl Cluster {
+    /// Returns the traffic since the last call.
+    pub fn take_traffic(&mut self) -> Traffic {
+        std::mem::take(&mut self.traffic)
+    }
+
     /// Sets the state of one direction between two hosts.
     pub fn set_link(&mut self, from: usize, to: usize, link: Link) {
         let wire = self.wire(from, to);
@@ -69,6 +89,11 @@ impl Cluster {
     /// Whether the link from `from` to `to` is cut.
     pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
         self.wires.get(&(from, to)).is_some_and(|wire| wire.link.cut.is_some())
+    }
+
+    /// Returns the standing one-way delay between a zone and a host.
+    pub(crate) fn zone_delay_us(&self, zone: usize, host: usize) -> u64 {
+        self.settings.zone_latency.one_way(zone, self.hosts[host].zone).as_micros() as u64
     }
 
     fn wire(&mut self, from: usize, to: usize) -> &mut Wire {
@@ -128,12 +153,17 @@ impl Cluster {
         let Some(jammed_us) = self.jam(from, to, &envelope) else { return };
         let network = self.settings.network;
         let mut rng = self.random(Purpose::Delay, to as u64);
+        delay_us += self.zone_delay_us(self.hosts[from].zone, to);
         delay_us += jammed_us + network.delay_us.draw(&mut rng);
         if rng.below(1_000_000) < network.late_ppm {
             self.counts.late += 1;
             delay_us += network.late_us.draw(&mut rng);
         }
-        let envelope = if self.settings.encodes { envelope.encode_and_decode() } else { envelope };
+        let envelope = if self.settings.encodes {
+            envelope.encode_and_decode(self.hosts[to].id(), &mut self.traffic)
+        } else {
+            envelope
+        };
         self.events.add(now + delay_us, Event::Envelope { to, from: sender, envelope });
     }
 
@@ -170,16 +200,20 @@ impl Envelope {
         }
     }
 
-    /// Round-trips the message through its wire encoding.
-    fn encode_and_decode(self) -> Self {
+    /// Round-trips the message through its wire encoding, and adds it to `traffic`.
+    fn encode_and_decode(self, to: NodeId, traffic: &mut Traffic) -> Self {
         match self {
             Self::Shard(message) => {
-                let received: Result<Message, _> =
-                    format::decode_message(&format::encode_message(&message));
+                let bytes = format::encode_message(&message);
+                traffic.shard_bytes += bytes.len() as u64;
+                traffic.request_messages += u64::from(message.request().is_some());
+                traffic.copies += message.copies(to).map_or(0, |(_, copies)| copies.len() as u64);
+                let received: Result<Message, _> = format::decode_message(&bytes);
                 Self::Shard(Box::new(received.expect("an encoded message decodes")))
             }
             Self::Member(message) => {
                 let bytes = format::encode_member_message(&message);
+                traffic.member_bytes += bytes.len() as u64;
                 let received: Result<MemberMessage, _> = format::decode_member_message(&bytes);
                 Self::Member(Box::new(received.expect("an encoded message decodes")))
             }

@@ -125,6 +125,7 @@ fn describe_input(input: &MemberInput) -> String {
         MemberInput::Stage(staged) => format!("stages {staged}"),
         MemberInput::Seed(node) => format!("reaches the seed {node}"),
         MemberInput::Met(last_seen) => format!("meets {last_seen}"),
+        MemberInput::WireVersion { node, version } => format!("speaks {version:?} with {node}"),
         MemberInput::Commits(commits) => format!("counts {commits} commits"),
         MemberInput::Chosen(..) => "draws a random number".into(),
         MemberInput::Clock { now_ms, .. } => format!("reads {now_ms} ms from its clock"),

@@ -38,7 +38,7 @@ use cartwheel_protocol::{
 use self::{
     checks::{Listings, Probes, Rounds},
     entry_trace::Watch,
-    links::Wire,
+    links::{Traffic, Wire},
     scripted::Part,
 };
 use crate::{
@@ -70,12 +70,15 @@ pub struct Cluster {
     /// Request outcomes that the caller has not collected yet.
     outcomes: Vec<(u64, RequestOutcome)>,
     requests: u64,
+    /// The zones of the clients that wait for a response, by request number.
+    client_zones: BTreeMap<u64, usize>,
     /// The time of the last call to `random`, and its sequence number within that instant.
     last_random: (u64, u64),
     trace: u64,
     /// The recording of every step, if one was requested.
     behaviour: Option<Behaviour>,
     pub(crate) counts: Counts,
+    traffic: Traffic,
     unexpected_errors: Vec<String>,
     is_adversary_paused: bool,
     /// Whether a client's write ends a pause of the adversary.
@@ -214,10 +217,12 @@ impl Cluster {
             member_effects: Vec::new(),
             outcomes: Vec::new(),
             requests: 0,
+            client_zones: BTreeMap::new(),
             last_random: (0, 0),
             trace: 0,
             behaviour: None,
             counts: Counts::default(),
+            traffic: Traffic::default(),
             unexpected_errors: Vec::new(),
             is_adversary_paused: false,
             may_adversary_resume: true,
@@ -293,6 +298,11 @@ impl Cluster {
 
     /// Sends a client request to the node on `host`, and returns the request number.
     pub fn request(&mut self, host: usize, request: Request) -> u64 {
+        self.request_from(None, host, request)
+    }
+
+    /// Like [`Cluster::request`], for a client in a zone. With `None`, it is in the host's zone.
+    pub fn request_from(&mut self, zone: Option<usize>, host: usize, request: Request) -> u64 {
         self.requests += 1;
         let number = self.requests;
         self.is_adversary_paused &= request.operation.is_read() || !self.may_adversary_resume;
@@ -300,7 +310,11 @@ impl Cluster {
             self.respond(host, number, RequestOutcome::Refused);
             return number;
         }
-        let at_us = self.now_us + self.client_delay_us(host);
+        let mut at_us = self.now_us + self.client_delay_us(host);
+        if let Some(zone) = zone {
+            at_us += self.zone_delay_us(zone, host);
+            self.client_zones.insert(number, zone);
+        }
         self.events.add(at_us, Event::Request { to: host, number, request: Box::new(request) });
         number
     }
@@ -436,12 +450,16 @@ impl Cluster {
 
     /// Delivers a request's outcome to its client after a network delay.
     pub(crate) fn respond(&mut self, from: usize, number: u64, outcome: RequestOutcome) {
-        let at_us = self.now_us + self.client_delay_us(from);
+        let mut at_us = self.now_us + self.client_delay_us(from);
+        if let Some(zone) = self.client_zones.remove(&number) {
+            at_us += self.zone_delay_us(zone, from);
+        }
         self.events.add(at_us, Event::RequestOutcome { number, outcome });
     }
 
     /// Cancels a read whose client has stopped waiting. A write continues.
     pub fn abandon(&mut self, host: usize, number: u64) {
+        self.client_zones.remove(&number);
         let process = self.hosts.get(host).and_then(|host| host.process.as_ref());
         let mut requests = process.iter().flat_map(|process| &process.requests);
         if let Some((local_number, (_, shard))) = requests.find(|(_, (of, _))| *of == number) {

@@ -6,6 +6,7 @@ use cartwheel_protocol::{
     FreeSpace, Input, Replica,
     id::{Incarnation, NodeId},
     key::RecordKey,
+    latency::Stopwatch,
     layout::{Command, Member},
     membership::{Claim, Contacts, LastSeenIncarnation, MemberConfig, MemberInput, Membership},
 };
@@ -108,6 +109,7 @@ impl Cluster {
         let core = std::sync::Arc::new(core);
         let shard = |index| Shard {
             replica: Replica::new(me, incarnation, core.clone()).of_shard(index, at.shards),
+            stopwatch: Stopwatch::default(),
             timers: BTreeMap::new(),
             view: None,
             caught_up: None,

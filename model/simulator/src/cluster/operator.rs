@@ -19,8 +19,8 @@ impl Cluster {
         self.memberships().filter_map(Membership::view).max_by_key(|view| view.id())
     }
 
-    /// The memberships of all running nodes.
-    pub(super) fn memberships(&self) -> impl Iterator<Item = &Membership> {
+    /// The memberships of all running nodes, in the order of their hosts.
+    pub fn memberships(&self) -> impl Iterator<Item = &Membership> {
         self.hosts.iter().filter_map(|host| Some(&host.process.as_ref()?.membership))
     }
 

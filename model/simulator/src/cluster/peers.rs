@@ -1,11 +1,13 @@
 //! Peer connections: dialing, the handshake and seed discovery.
 
+use std::time::Duration;
+
 use cartwheel_protocol::{
     id::NodeId,
     membership::{Evidence, LastSeenIncarnation, MemberInput},
 };
 
-use super::{Cluster, FollowUp, Purpose};
+use super::{Cluster, FollowUp, Purpose, scripted::Part};
 use crate::{
     event::{Event, Run},
     settings::Span,
@@ -73,10 +75,33 @@ impl Cluster {
         if let Some(process) = &mut self.hosts[from].process {
             process.connected.insert(listener.node, to);
         }
+        self.time_handshake(from, to);
         let opened = MemberInput::Evidence(Evidence::Opened(listener.node));
         self.follow_ups.push_back(FollowUp::Member(from, opened));
         self.greeted(to, dialer);
         true
+    }
+
+    /// Returns the round trip that a handshake with a host measures, from a zone or from next to
+    /// the host. Returns `None` if latency is not measured.
+    pub fn measured_round_trip(&self, zone: Option<usize>, host: usize) -> Option<Duration> {
+        let one_way_us = zone.map_or(0, |zone| self.zone_delay_us(zone, host));
+        self.settings.measures_latency.then(|| Duration::from_micros(2 * one_way_us))
+    }
+
+    /// Gives the round trip of a handshake to the shards of the dialer, unless a script drives it.
+    fn time_handshake(&mut self, from: usize, to: usize) {
+        if matches!(self.part, Part::Shards(_) | Part::Membership(_)) {
+            return;
+        }
+        let node = self.hosts[to].id();
+        let zone = self.hosts[from].zone;
+        let Some(round_trip) = self.measured_round_trip(Some(zone), to) else { return };
+        let Some(process) = &mut self.hosts[from].process else { return };
+        for (index, shard) in (0..).zip(&mut process.shards) {
+            let latency = shard.stopwatch.connected(node, round_trip);
+            self.follow_ups.extend(latency.map(|input| FollowUp::Shard(from, index, input)));
+        }
     }
 
     /// Handles an incoming connection: records the dialer, and dials back if necessary.

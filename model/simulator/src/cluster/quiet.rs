@@ -67,11 +67,9 @@ fn describe(host: &Host) -> String {
     let Some(process) = &host.process else { return format!("{name} ({id}) is down") };
     let membership = &process.membership;
     let view = membership.view().map_or("no view".to_owned(), |view| view.id().to_string());
-    let staged: Vec<_> = membership.staged().cloned().collect();
-    let preview = membership.preview(&staged);
-    let staged: Vec<String> = preview
+    let staged: Vec<String> = membership
+        .dispositions()
         .into_iter()
-        .flat_map(|preview| preview.dispositions)
         .map(|(staged, disposition)| format!("{staged}: {disposition}"))
         .collect();
     let nodes = |nodes: &mut dyn Iterator<Item = NodeId>| {

@@ -1,5 +1,7 @@
 //! The driver: passes inputs to the core's state machines and executes their effects.
 
+use std::time::Duration;
+
 use cartwheel_properties::claims::check_member_effect;
 use cartwheel_protocol::{
     Effect, Input, ReapEnd, Report,
@@ -22,6 +24,9 @@ use crate::{
 impl Cluster {
     /// Passes an input to a shard, executes its effects and runs the checks.
     pub(super) fn step_shard(&mut self, host: usize, shard: u16, input: Input) {
+        if let Some(latency) = self.time_response(host, shard, &input) {
+            self.step_shard(host, shard, latency);
+        }
         let cause = self.watched.is_some().then(|| input.to_string());
         self.note_input(host, shard, &input);
         if let Some(behaviour) = &mut self.behaviour {
@@ -68,6 +73,13 @@ impl Cluster {
         }
     }
 
+    /// Shows a message to the shard's stopwatch, and returns the changed latency, if any.
+    fn time_response(&mut self, host: usize, shard: u16, input: &Input) -> Option<Input> {
+        let Input::Message { from, message } = input else { return None };
+        let shard = &mut self.hosts[host].process.as_mut()?.shards[usize::from(shard)];
+        shard.stopwatch.received(*from, message, Duration::from_micros(self.now_us))
+    }
+
     fn apply_effect(&mut self, run: Run, shard: u16, step: u64, effect: Effect) {
         let host = run.host;
         match effect {
@@ -75,6 +87,10 @@ impl Cluster {
             Effect::Send { to, message } => {
                 if message.claims_fitness() {
                     self.record_violation(self.check_fit(run, message.view()));
+                }
+                if let Some(process) = &mut self.hosts[host].process {
+                    let now = Duration::from_micros(self.now_us);
+                    process.shards[usize::from(shard)].stopwatch.sent(to, &message, now);
                 }
                 self.send(host, to, Envelope::Shard(Box::new(message)));
             }

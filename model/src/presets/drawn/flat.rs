@@ -224,7 +224,14 @@ impl Draft<'_> {
             let zone = |at| if at < owners { at % count } else { self.rng.random_range(0..count) };
             let zones: Vec<String> = (0..self.nodes).map(zone).map(|z| z.to_string()).collect();
             self.line("zones", zones.join(" "));
-            self.maybe(75, "spread", |_| "zone");
+            let is_spread = self.chance(60);
+            if is_spread {
+                self.line("spread", "zone");
+            }
+            if self.chance(35) {
+                self.line("decree", if is_spread { "spread node" } else { "spread zone" });
+                self.line("decree", "finish");
+            }
         }
         if self.chance(55) {
             let others = self.up_to(owners + 1);

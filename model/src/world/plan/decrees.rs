@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc};
 
 use cartwheel_protocol::{
-    bucket::RestoreId,
+    bucket::{RestoreId, Spread},
     id::{NodeId, Zone},
     layout::{Command, Layout, Member},
     membership::{Decree, Staged, StagedChange, outcome},
@@ -45,6 +45,8 @@ pub enum PlannedCommand {
     Weight(u8, u8),
     /// The bucket is deleted.
     DeleteBucket,
+    /// The bucket's write quorum counts nodes or zones from now on.
+    Spread(Spread),
 }
 
 /// A decree that a plan lists.
@@ -91,6 +93,9 @@ impl PlannedCommand {
             Self::Forget(node) => (Command::Forget(id(node)), false),
             Self::Address(node) => (Command::Address(id(node), Arc::from("elsewhere")), false),
             Self::Weight(node, weight) => (Command::Weight(id(node), weight.into()), false),
+            Self::Spread(spread) => {
+                (Command::BucketSpread { name: bucket(plan).name, spread }, false)
+            }
             Self::DeleteBucket => (
                 Command::BucketRestore { name: bucket(plan).name, restore: Some(RestoreId::NEVER) },
                 false,
@@ -174,6 +179,7 @@ impl fmt::Display for PlannedCommand {
             Self::Address(node) => write!(f, "address {}", name(node)),
             Self::Weight(node, weight) => write!(f, "weight {} {weight}", name(node)),
             Self::DeleteBucket => f.write_str("delete-bucket"),
+            Self::Spread(spread) => write!(f, "spread {spread}"),
         }
     }
 }

@@ -111,6 +111,7 @@ impl Setup {
         // scheduled partition scans.
         config.anti_entropy_every_ms = u32::from(plan.trees);
         config.anti_entropy_batch = 1;
+        config.anti_entropy_skips_equal = false;
         config.anti_entropy_doublings = 0;
         config.retransmit_doublings = 0;
         config.tree_rescan_every_ms = 0;
@@ -254,7 +255,7 @@ pub(crate) fn choose_nodes(
         if others > 0 && !first.starts_with(view.owners(Partition(0), others)) {
             continue;
         }
-        if view.preference_list(Partition(0), bucket.n) != first
+        if view.layout().preference_list(Partition(0), bucket.n) != first
             || partitions.iter().any(|partition| owns(partition) != (partition.0 % 2 == 0))
         {
             continue;

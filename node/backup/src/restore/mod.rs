@@ -428,17 +428,20 @@ fn target(
         (None, _) => (fresh, State::Missing),
         (Some(_), Some(id)) if is_own(id) => (id, State::Closed),
         (Some(_), Some(_)) => return Err(unfinished(name)),
-        (Some(known), None)
-            if *known == (BucketEntry { r: known.r, w: known.w, ..bucket.clone() }) =>
-        {
-            (fresh, State::Open)
-        }
+        (Some(known), None) if is_compatible(known, &bucket) => (fresh, State::Open),
         (Some(_), None) => {
             let why = format!("bucket {name} already exists with a different definition");
             return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
         }
     };
     Ok(Target { bucket, restore, state })
+}
+
+/// Returns whether the definitions differ only in what `bucket set` can change. An existing bucket
+/// keeps its own values of those.
+fn is_compatible(known: &BucketEntry, saved: &BucketEntry) -> bool {
+    let BucketEntry { r, w, is_spread_over_zones, .. } = *known;
+    *known == BucketEntry { r, w, is_spread_over_zones, ..saved.clone() }
 }
 
 /// Refuses a bucket whose writes need more nodes or zones than the cluster has: each write would
@@ -448,15 +451,14 @@ fn check_size(directory: &Directory, bucket: &BucketEntry) -> Result<(), BackupE
     // A closed bucket tells no `w`, and is checked for the least that a strict write needs.
     let needed = known.map_or(bucket.w, |known| known.w).max(bucket.strict_w);
     let zones: BTreeSet<&str> = directory.members.iter().map(|member| &*member.zone).collect();
-    let (count, what) = match bucket.is_spread_over_zones {
-        true => (zones.len(), "zones"),
-        false => (directory.members.len(), "nodes"),
+    let (count, what, hint) = match known.unwrap_or(bucket).is_spread_over_zones {
+        true => (zones.len(), "zones", "add zones, or create or set the bucket with --spread node"),
+        false => (directory.members.len(), "nodes", "let more nodes join first"),
     };
     if count >= usize::from(needed) {
         return Ok(());
     }
     let why = format!("bucket {} needs {needed} {what} for a write", bucket.name);
-    let hint = "let more nodes join first";
     Err(BackupError::Refused(format!("{why}, and the cluster has {count}; {hint}")))
 }
 
@@ -479,7 +481,7 @@ fn unreachable(error: Error) -> BackupError {
 mod tests {
     use cartwheel_client::service::{BucketEntry, Directory, MemberEntry};
 
-    use super::check_size;
+    use super::{check_size, is_compatible};
     use crate::samples::buckets;
 
     /// Checks a cluster with a node in each of these zones. Returns why it is too small.
@@ -518,5 +520,15 @@ mod tests {
         assert!(refusal(&["z1"], Some(&known), &bucket).contains("needs 2 nodes"));
         let zoned = BucketEntry { is_spread_over_zones: true, ..bucket };
         assert!(refusal(&["z1", "z2", "z1"], None, &zoned).contains("needs 3 zones"));
+    }
+
+    #[test]
+    fn existing_bucket_keeps_its_own_spread() {
+        let plain = buckets()[0].clone();
+        let zoned = BucketEntry { is_spread_over_zones: true, ..plain.clone() };
+        assert!(is_compatible(&plain, &zoned) && is_compatible(&zoned, &plain));
+        assert!(!is_compatible(&plain, &BucketEntry { n: 5, ..plain.clone() }));
+        assert_eq!(refusal(&["z1"; 3], Some(&plain), &zoned), "");
+        assert!(refusal(&["z1"; 3], Some(&zoned), &plain).contains("needs 2 zones"));
     }
 }

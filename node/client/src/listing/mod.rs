@@ -33,6 +33,8 @@ use crate::{admin::left, client::Client, connection::Connection, error::Error, v
 
 /// The pause before a node that is busy, or in another view, is asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// The limit up to which that pause doubles. A new view takes a while to reach a large cluster.
+const MAX_RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// A listing of keys in progress; see [`Client::list`].
 pub struct Listing<'a> {
@@ -216,6 +218,7 @@ impl Listing<'_> {
             }
             Some(_) => {}
         }
+        let began = Instant::now();
         let mut tally = Tally::new(view, query, self.options.strict);
         let ask = |seat, pause| self.ask(seat, query, pause, deadline);
         let mut asked: FuturesUnordered<_> =
@@ -231,7 +234,8 @@ impl Listing<'_> {
                     return Err(Incomplete::NewerView(seat.address.clone()));
                 }
                 Ok(Ok(Err(PageMismatch::OlderView)) | Err(CopyError::Busy | CopyError::NoView)) => {
-                    asked.push(ask(seat, RETRY_PAUSE));
+                    let pause = began.elapsed().min(left(deadline) / 2);
+                    asked.push(ask(seat, pause.clamp(RETRY_PAUSE, MAX_RETRY_PAUSE)));
                 }
                 Ok(Ok(Err(PageMismatch::WrongNode))) => {
                     tracing::debug!(%seat, "another node answers at this member's address");

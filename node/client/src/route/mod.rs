@@ -1,13 +1,15 @@
 //! Request routing: the cached layout, one connection per node, and the order in which nodes are
 //! tried.
 //!
-//! A key's owners are tried first, then the other members. An owner with overdue responses moves
-//! behind the other owners, and a node that failed recently moves to the end. A node at which a
-//! request was abandoned stays there until it answers a background probe.
+//! A key's owners are tried first, then the other members, each from near to far. An owner with
+//! overdue responses moves behind the other owners, and a node that failed recently moves to the
+//! end. A node at which a request was abandoned stays there until it answers a background probe.
 //!
 //! A connection on which a probe times out is discarded and the node is dialled again: after a
 //! partition that drops packets, TCP's retransmission backoff can keep the old connection silent
 //! for as long again as the partition lasted.
+
+mod latency;
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -21,11 +23,13 @@ use std::{
 use cartwheel_protocol::{
     id::{ClusterId, NodeId},
     key::Key,
+    latency::{Coordinators, fallback_delay},
 };
 use cartwheel_rpc::handshake::HandshakeError;
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use tokio::{runtime::Handle, time::sleep};
 
+pub(crate) use self::latency::Expected;
 use crate::{
     connection::{Closed, Connecting, Connection},
     service::{Directory, LocalNode},
@@ -37,7 +41,7 @@ const FAILURE_PENALTY: Duration = Duration::from_secs(1);
 /// An owner that has answered none of its requests for this long is tried after the other owners.
 /// Short, because what it is sent meanwhile waits with the rest, and a put that was sent is not
 /// repeated elsewhere. An owner that is only slow loses nothing but its turn, and if all are slow
-/// nothing changes.
+/// nothing changes. This is the minimum, which grows with the expected response time.
 const SILENT_AFTER: Duration = Duration::from_millis(10);
 /// An owner with so many unanswered requests is silent as soon as another node has answered one
 /// that was sent after its last answer. In a fast cluster all callers would be waiting at it before
@@ -62,6 +66,9 @@ pub(crate) struct Routes {
     local: Option<Arc<dyn LocalNode>>,
     /// The time at which the newest of all requests with a result was sent.
     newest_ended: Mutex<Option<Instant>>,
+    latencies: Mutex<Coordinators>,
+    /// The origin of the times in `latencies`.
+    started: Instant,
 }
 
 /// A node's place among the candidates for a request: the least is asked first.
@@ -97,6 +104,14 @@ struct Unanswered {
     count: usize,
     /// The time of its last answer, or of the oldest of these requests, whichever is later.
     since: Option<Instant>,
+    /// The expected response time of the latest request.
+    expected: Duration,
+}
+
+impl Unanswered {
+    fn silent_after(&self) -> Duration {
+        fallback_delay(self.expected, SILENT_AFTER)
+    }
 }
 
 /// Counts one request as in flight until it is dropped. Whoever gives up waiting drops it too: an
@@ -119,6 +134,8 @@ impl Routes {
             endpoints: Mutex::default(),
             local: None,
             newest_ended: Mutex::default(),
+            latencies: Mutex::default(),
+            started: Instant::now(),
         }
     }
 
@@ -138,11 +155,11 @@ impl Routes {
 
     /// Returns the addresses to try, in order: owners, silent ones after the others, then the other
     /// members, or the seeds if nothing else is known. Those that failed lately come last.
-    pub(crate) fn candidates(&self, key: &Key, target: Target) -> Vec<String> {
+    pub(crate) fn candidates(self: &Arc<Self>, key: &Key, target: Target) -> Vec<String> {
         self.candidates_at(key, target, Instant::now())
     }
 
-    fn candidates_at(&self, key: &Key, target: Target, now: Instant) -> Vec<String> {
+    fn candidates_at(self: &Arc<Self>, key: &Key, target: Target, now: Instant) -> Vec<String> {
         let directory = self.directory();
         let address = |node: NodeId| {
             let directory = directory.as_ref()?;
@@ -166,11 +183,13 @@ impl Routes {
         };
         let mut ranked: Vec<(Rank, &String)> = Vec::new();
         if let Some(directory) = &directory {
-            let owners = directory.owners(key).into_iter();
-            let owners = owners.map(|member| (member, Some(NodeId(member.node))));
-            for (member, owner) in
-                owners.chain(directory.members.iter().map(|member| (member, None)))
-            {
+            let mut owners = directory.owners(key);
+            let mut members: Vec<_> = directory.members.iter().collect();
+            self.sort_by_distance(&mut owners);
+            self.sort_by_distance(&mut members);
+            self.maybe_ping(&owners, now);
+            let owners = owners.into_iter().map(|member| (member, Some(NodeId(member.node))));
+            for (member, owner) in owners.chain(members.into_iter().map(|member| (member, None))) {
                 if ranked.iter().all(|(_, address)| **address != member.address) {
                     ranked.push((rank(&member.address, owner), &member.address));
                 }
@@ -209,6 +228,7 @@ impl Routes {
         };
         let found = connection.node();
         if listed.any(|member| member.node == found.0) {
+            lock(&self.latencies).connected(found, connection.round_trip);
             return Ok(connection);
         }
         Err(HandshakeError::WrongNode { expected: first, found }.to_string())
@@ -244,13 +264,14 @@ impl Routes {
     }
 
     /// Counts a request in flight until the guard is dropped.
-    pub(crate) fn track(self: &Arc<Self>, address: &str) -> InFlight {
+    pub(crate) fn track(self: &Arc<Self>, address: &str, expected: Duration) -> InFlight {
         let endpoint = self.endpoint(address);
         let sent = Instant::now();
         let mut unanswered = lock(&endpoint.unanswered);
         if unanswered.count == 0 {
             unanswered.since = Some(sent);
         }
+        unanswered.expected = expected;
         unanswered.count += 1;
         drop(unanswered);
         let routes = Arc::downgrade(self);
@@ -330,7 +351,10 @@ impl Routes {
         let fetched = self.directory_of(address, timeout).await?;
         let mut known = lock(&self.directory);
         let newer = known.take().filter(|known| known.epoch() > fetched.epoch());
-        Ok(known.insert(newer.unwrap_or_else(|| Arc::new(fetched))).clone())
+        let directory = known.insert(newer.unwrap_or_else(|| Arc::new(fetched))).clone();
+        drop(known);
+        self.measure_members(&directory, address);
+        Ok(directory)
     }
 
     /// Returns every known address: the members', those that failed lately after the others, then
@@ -466,8 +490,11 @@ impl Endpoint {
         let unanswered = lock(&self.unanswered);
         let silent_since = unanswered.since.filter(|_| unanswered.count > 0);
         silent_since.is_some_and(|at| {
-            now.saturating_duration_since(at) >= SILENT_AFTER
-                || (unanswered.count >= OVERTAKEN_THRESHOLD && newest_ended > Some(at))
+            let waited = now.saturating_duration_since(at);
+            let is_overtaken = unanswered.count >= OVERTAKEN_THRESHOLD && newest_ended > Some(at);
+            // Being overtaken means nothing long before a response is due.
+            let is_nearly_due = waited + SILENT_AFTER >= unanswered.expected;
+            waited >= unanswered.silent_after() || (is_overtaken && is_nearly_due)
         })
     }
 
@@ -502,7 +529,8 @@ impl InFlight {
 impl Drop for InFlight {
     fn drop(&mut self) {
         let mut unanswered = lock(&self.endpoint.unanswered);
-        let was_silent = unanswered.since.is_some_and(|at| at.elapsed() >= SILENT_AFTER);
+        let was_silent =
+            unanswered.since.is_some_and(|at| at.elapsed() >= unanswered.silent_after());
         unanswered.count -= 1;
         drop(unanswered);
         if let (false, true, Some(routes)) = (self.has_ended, was_silent, self.routes.upgrade()) {

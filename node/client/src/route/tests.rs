@@ -42,7 +42,7 @@ fn routes() -> Arc<Routes> {
     Arc::new(routes)
 }
 
-fn candidates_at(routes: &Routes, now: Instant) -> Vec<String> {
+fn candidates_at(routes: &Arc<Routes>, now: Instant) -> Vec<String> {
     let bucket = BucketName::new("default").expect("a name");
     routes.candidates_at(&Key::new(bucket, *b"k"), Target::Owners, now)
 }
@@ -51,8 +51,8 @@ fn candidates_at(routes: &Routes, now: Instant) -> Vec<String> {
 fn an_owner_that_leaves_its_requests_unanswered_is_tried_after_the_other_owners() {
     let routes = routes();
     let began = Instant::now();
-    let first = routes.track("n1");
-    let second = routes.track("n1");
+    let first = routes.track("n1", Duration::ZERO);
+    let second = routes.track("n1", Duration::ZERO);
     assert_eq!(candidates_at(&routes, began), ["n1", "n2", "n3", "n4"], "it has just got them");
     let later = Instant::now() + SILENT_AFTER;
     assert_eq!(candidates_at(&routes, later), ["n2", "n3", "n1", "n4"]);
@@ -65,7 +65,7 @@ fn an_owner_that_leaves_its_requests_unanswered_is_tried_after_the_other_owners(
 #[test]
 fn an_answer_ends_the_silence_and_a_failure_is_worse_than_it() {
     let routes = routes();
-    let _in_flight = routes.track("n1");
+    let _in_flight = routes.track("n1", Duration::ZERO);
     let later = Instant::now() + SILENT_AFTER;
     routes.mark_ok("n1");
     assert_eq!(candidates_at(&routes, later - SILENT_AFTER), ["n1", "n2", "n3", "n4"]);
@@ -77,14 +77,14 @@ fn an_answer_ends_the_silence_and_a_failure_is_worse_than_it() {
 #[tokio::test]
 async fn node_with_an_abandoned_request_is_tried_last_until_it_answers() {
     let routes = routes();
-    let given_up = routes.track("n1");
+    let given_up = routes.track("n1", Duration::ZERO);
     lock(&given_up.endpoint.unanswered).since = Some(Instant::now() - SILENT_AFTER);
     drop(given_up);
     let much_later = Instant::now() + 10 * FAILURE_PENALTY;
     assert_eq!(candidates_at(&routes, much_later), ["n2", "n3", "n4", "n1"]);
     routes.mark_ok("n1");
     assert_eq!(candidates_at(&routes, much_later), ["n1", "n2", "n3", "n4"]);
-    let ended = routes.track("n1");
+    let ended = routes.track("n1", Duration::ZERO);
     lock(&ended.endpoint.unanswered).since = Some(Instant::now() - SILENT_AFTER);
     ended.end();
     assert_eq!(candidates_at(&routes, much_later), ["n1", "n2", "n3", "n4"], "it has answered");
@@ -93,7 +93,7 @@ async fn node_with_an_abandoned_request_is_tried_last_until_it_answers() {
 #[test]
 fn if_all_owners_are_silent_they_are_tried_in_their_order() {
     let routes = routes();
-    let _in_flight = ["n1", "n2", "n3"].map(|address| routes.track(address));
+    let _in_flight = ["n1", "n2", "n3"].map(|address| routes.track(address, Duration::ZERO));
     let later = Instant::now() + SILENT_AFTER;
     assert_eq!(candidates_at(&routes, later), ["n1", "n2", "n3", "n4"]);
 }
@@ -104,14 +104,32 @@ fn if_all_owners_are_silent_they_are_tried_in_their_order() {
 fn an_owner_with_many_requests_is_silent_as_soon_as_a_later_one_is_answered_elsewhere() {
     let routes = routes();
     let began = Instant::now();
-    let earlier = routes.track("n2");
-    let mut waiting: Vec<_> = (0..OVERTAKEN_THRESHOLD).map(|_| routes.track("n1")).collect();
+    let earlier = routes.track("n2", Duration::ZERO);
+    let mut waiting: Vec<_> =
+        (0..OVERTAKEN_THRESHOLD).map(|_| routes.track("n1", Duration::ZERO)).collect();
     earlier.end();
     assert_eq!(candidates_at(&routes, began), ["n1", "n2", "n3", "n4"], "it was sent before");
-    let mut later = routes.track("n2");
+    let mut later = routes.track("n2", Duration::ZERO);
     later.sent += Duration::from_nanos(1);
     later.end();
     assert_eq!(candidates_at(&routes, began), ["n2", "n3", "n1", "n4"]);
     waiting.pop().expect("a request").end();
     assert_eq!(candidates_at(&routes, began), ["n1", "n2", "n3", "n4"], "few may be unlucky");
+}
+
+#[test]
+fn nearest_owner_is_tried_first_until_its_response_is_overdue() {
+    let routes = routes();
+    let ms = Duration::from_millis;
+    let mut latencies = lock(&routes.latencies);
+    latencies.set_members((1..).map(NodeId).zip(["c", "b", "a", "a"]));
+    for (node, round_trip) in [(1, 140), (2, 70), (4, 1)] {
+        latencies.connected(NodeId(node), ms(round_trip));
+        // No ping is due during the test.
+        latencies.start_ping(NodeId(node), Duration::from_secs(3_600));
+    }
+    drop(latencies);
+    let waiting = routes.track("n3", ms(70));
+    assert_eq!(candidates_at(&routes, waiting.sent + ms(139)), ["n3", "n2", "n1", "n4"]);
+    assert_eq!(candidates_at(&routes, waiting.sent + ms(140)), ["n2", "n1", "n3", "n4"]);
 }

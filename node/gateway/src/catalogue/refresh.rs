@@ -92,7 +92,7 @@ pub(crate) async fn maintain(gateway: Weak<Gateway>) {
 async fn refresh_periodically(gateway: &Weak<Gateway>) {
     let mut has_warned = false;
     while let Some(gateway) = gateway.upgrade() {
-        let refreshed = gateway.refresh().await;
+        let refreshed = gateway.maybe_refresh().await;
         let is_stale = gateway.age() >= WARNING_AGE;
         match &refreshed {
             Err(error) if is_stale && !has_warned => {
@@ -130,6 +130,16 @@ async fn complete_deletions_periodically(gateway: &Weak<Gateway>) {
 }
 
 impl Gateway {
+    /// Refreshes, unless the node is still waiting to join and has done so recently. It does not
+    /// serve from its memory yet, and each listing costs a request to every member.
+    async fn maybe_refresh(&self) -> Result<()> {
+        let may_wait = !self.catalogue.memory().is_complete() && self.age() < REFRESH_EVERY;
+        if may_wait && !self.is_member(self.client().await?).await? {
+            return Ok(());
+        }
+        self.refresh().await
+    }
+
     /// Lists the catalogue, and reads the records that have changed since the last refresh.
     pub(super) async fn refresh(&self) -> Result<()> {
         let client = self.client().await?;

@@ -130,9 +130,9 @@ impl StagedSeen {
         let disposition = match disposition {
             membership::Disposition::Next => Disposition::Next,
             membership::Disposition::Later => Disposition::Later,
-            membership::Disposition::Blocked(_) | membership::Disposition::Lives(_) => {
-                Disposition::Blocked
-            }
+            membership::Disposition::Blocked(_)
+            | membership::Disposition::Lives(_)
+            | membership::Disposition::NeedsUpgrade(_) => Disposition::Blocked,
             membership::Disposition::Refused(_) => Disposition::Refused,
             membership::Disposition::Done => Disposition::Done,
         };

@@ -49,7 +49,13 @@ pub enum Progress {
 impl StagedChange {
     /// Returns whether the change creates, alters or deletes a bucket.
     pub fn is_of_a_bucket(&self) -> bool {
-        matches!(self, Self::BucketCreate(_) | Self::BucketSet { .. } | Self::BucketRestore { .. })
+        matches!(
+            self,
+            Self::BucketCreate(_)
+                | Self::BucketSet { .. }
+                | Self::BucketRestore { .. }
+                | Self::BucketSpread { .. }
+        )
     }
 }
 
@@ -101,6 +107,9 @@ impl Members {
             // The decree that withdraws a change settles both; that also holds while the cluster
             // changes.
             StagedChange::Withdraw(_) => view.settled.contains(&change.id),
+            // `Members` lacks the wire version, so a withdrawn upgrade counts too. A dry run of
+            // another upgrade tells the two apart.
+            StagedChange::Upgrade(_) => view.settled.contains(&change.id),
             StagedChange::Join(member) => self.has_listed(member.node),
             StagedChange::Remove(node) => is_gone(node),
             StagedChange::Leave(node) | StagedChange::Forget(node) => {
@@ -120,6 +129,9 @@ impl Members {
                 .is_some_and(|is| *is == BucketEntry { r: is.r, w: is.w, ..entry.clone() }),
             StagedChange::BucketSet { name, r, w } => {
                 bucket(name).is_some_and(|bucket| (bucket.r, bucket.w) == (*r, *w))
+            }
+            StagedChange::BucketSpread { name, over_zones } => {
+                bucket(name).is_some_and(|bucket| bucket.is_spread_over_zones == *over_zones)
             }
             StagedChange::BucketRestore { name, .. }
                 if change.change == StagedChange::bucket_delete(name) =>
@@ -265,6 +277,8 @@ mod tests {
             (StagedChange::Zone(1, "b".into()), false),
             (StagedChange::BucketCreate(BucketEntry { w: 2, ..bucket.clone() }), true),
             (StagedChange::BucketCreate(other), false),
+            (StagedChange::BucketSpread { name: "orders".into(), over_zones: false }, true),
+            (StagedChange::BucketSpread { name: "orders".into(), over_zones: true }, false),
             (set(3), true),
             (set(2), false),
         ];

@@ -61,6 +61,15 @@ pub enum StagedChange {
         /// The id of the restore, or 0 to reopen the bucket.
         restore: u32,
     },
+    /// Sets whether a bucket's write quorum counts zones or nodes.
+    BucketSpread {
+        /// The bucket's name.
+        name: String,
+        /// Whether it counts zones.
+        over_zones: bool,
+    },
+    /// Raises the cluster's wire version to this one, after which older binaries are refused.
+    Upgrade(u8),
 }
 
 /// A layout change with a unique id, which makes staging it idempotent across nodes.
@@ -106,6 +115,18 @@ pub enum StageError {
     /// The call requires an admin certificate.
     #[error("this requires a certificate for admin.cartwheel.internal")]
     Forbidden,
+    /// A change needs a wire version that not every node is known to support. The message names
+    /// those nodes.
+    #[error("{0}")]
+    NeedsUpgrade(String),
+    /// The changes were not sent, because the contacted nodes could not decode them.
+    #[error("the change needs wire version {needed} on every node; upgrade {}", nodes.join(", "))]
+    Unsupported {
+        /// The wire version that the changes need.
+        needed: u8,
+        /// The names of the contacted nodes.
+        nodes: Vec<String>,
+    },
 }
 
 impl StageError {
@@ -113,8 +134,12 @@ impl StageError {
     /// changes.
     pub fn may_retry_elsewhere(&self) -> bool {
         match self {
-            Self::NoView | Self::Removed | Self::Busy => true,
-            Self::Invalid(_) | Self::Refused { .. } | Self::Full(_) | Self::Forbidden => false,
+            Self::NoView | Self::Removed | Self::Busy | Self::Unsupported { .. } => true,
+            Self::Invalid(_)
+            | Self::Refused { .. }
+            | Self::Full(_)
+            | Self::Forbidden
+            | Self::NeedsUpgrade(_) => false,
         }
     }
 }
@@ -133,6 +158,17 @@ impl StagedChange {
         Self::BucketRestore { name: name.to_owned(), restore: RestoreId::NEVER.0.get() }
     }
 
+    /// Returns the wire version that a node must support to decode the change.
+    ///
+    /// # Errors
+    /// Fails like [`StagedChange::to_core`].
+    pub fn wire_version(&self) -> Result<u8, String> {
+        Ok(match self.to_core(false, false)? {
+            membership::StagedChange::Change { command, .. } => command.wire_version(),
+            membership::StagedChange::Withdraw(_) => 1,
+        })
+    }
+
     /// Converts the change to the protocol's type.
     ///
     /// # Errors
@@ -148,6 +184,7 @@ impl StagedChange {
             Self::Leave(node) => Command::Leave(NodeId(*node)),
             Self::Remove(node) => Command::Remove(NodeId(*node)),
             Self::Replace { old, new } => Command::Replace { old: NodeId(*old), new: member(new)? },
+            Self::Upgrade(version) => Command::Upgrade(*version),
             Self::Forget(node) => Command::Forget(NodeId(*node)),
             Self::Weight(node, weight) => Command::Weight(NodeId(*node), *weight),
             Self::Zone(node, zone) => Command::Zone(NodeId(*node), self::zone(zone)?),
@@ -166,6 +203,10 @@ impl StagedChange {
                 let restore = RestoreId::new(*restore);
                 check_not_reserved(name)?;
                 Command::BucketRestore { name: bucket_name(name)?, restore }
+            }
+            Self::BucketSpread { name, over_zones } => {
+                let spread = if *over_zones { Spread::Zone } else { Spread::Node };
+                Command::BucketSpread { name: bucket_name(name)?, spread }
             }
         };
         Ok(membership::StagedChange::Change { command, accept_loss, force })
@@ -207,8 +248,8 @@ fn check_not_reserved(bucket: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "bucket {bucket} is reserved for tables and access keys; it cannot be created, changed or \
-         deleted"
+        "bucket {bucket} is reserved for tables and access keys; it cannot be created or \
+         deleted, and only its spread can be changed"
     ))
 }
 

@@ -226,7 +226,7 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     };
     gauge!("cartwheel_build_info", "version" => VERSION).set(1.0);
     gauge!("cartwheel_hints").set(node.hints() as f64);
-    if let Some(view) = node.snapshot.borrow().view.as_deref() {
+    if let Some(view) = node.snapshot().view.as_deref() {
         let newest = view.next().unwrap_or(view.layout());
         gauge!("cartwheel_members").set(newest.members().len() as f64);
         gauge!("cartwheel_layout").set(newest.number() as f64);

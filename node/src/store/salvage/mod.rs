@@ -95,10 +95,18 @@ impl Salvage {
         let (engine, loss) = open_copy(kind, &kind.dir(data), copy)?;
         let identity = identity
             .map(|(store, binding)| (store.id, store.name, binding.map(|binding| binding.cluster)));
-        let view = readable(|| read_membership(engine.as_ref())).flatten().map(|saved| saved.view);
+        let (view, newer) = match readable(|| Ok(read_membership(engine.as_ref()))) {
+            Some(Ok(saved)) => (saved.map(|saved| saved.view), None),
+            Some(Err(newer @ EngineError::Newer(_))) => (None, Some(newer)),
+            Some(Err(_)) | None => (None, None),
+        };
         let runs = readable(|| Incarnations::read(engine.as_ref()));
         let copy = copy.to_owned();
         let salvage = Self { engine, identity, view, runs, loss, corrupt: Cell::new(0), copy };
+        if let Some(newer) = newer {
+            // Its records may have encodings that this build would discard as corrupt.
+            return Err(newer.into());
+        }
         match readable(|| Ok(check_key_space(data, salvage.engine.as_ref()))) {
             Some(Err(error @ StoreError::OtherFormat { .. })) => Err(error),
             // An unreadable key range is counted when the records are read.

@@ -75,14 +75,14 @@ fn every_change() -> Arc<[Staged]> {
 pub(super) fn single() -> View {
     let partitions = Partitions::new(4).expect("a power of two");
     let layout = Layout::form((1..=4).map(member), partitions, buckets()).expect("a valid layout");
-    View::new(Arc::new(layout))
+    View::new(Arc::new(layout)).with_wire_version(1)
 }
 
 /// Returns a view with a bucket that is closed for a restore.
 fn closed() -> View {
     let [closes, _] = restores();
     let next = single().layout().step(&[closes], false).expect("the bucket exists");
-    View::new(Arc::new(next))
+    View::new(Arc::new(next)).with_wire_version(1)
 }
 
 pub(super) fn joint() -> View {
@@ -202,4 +202,34 @@ pub(super) fn incarnations() -> Vec<(&'static str, Vec<LastSeenIncarnation>)> {
     let last_seen =
         |id| LastSeenIncarnation { node: NodeId(id), run: run(id), address: "høst:1".into() };
     vec![("runs", vec![last_seen(1), last_seen(u64::MAX)]), ("no runs", vec![])]
+}
+
+/// Returns the commands that wire version 2 adds.
+pub(super) fn version_2_commands() -> [Command; 2] {
+    let name = BucketName::new("default").expect("a valid name");
+    [Command::BucketSpread { name, spread: Spread::Zone }, Command::Upgrade(2)]
+}
+
+fn version_2_vote(command: Command) -> Vote {
+    let commands = [staged(1, command)].into();
+    let decree = Decree::Joint { commands, withdrawn: [].into(), reaped: Reaped::default() };
+    Vote { ballot: Ballot::default(), decree }
+}
+
+pub(super) fn version_2_messages() -> Vec<(&'static str, MemberMessage)> {
+    let at = samples::view();
+    let [spread, upgrade] = version_2_commands().map(version_2_vote);
+    let proposal = Proposal { decree: spread.decree, is_bound: false };
+    vec![
+        ("accept spread", MemberMessage::Accept(at, spread.ballot, proposal)),
+        ("promise voted upgrade", MemberMessage::Promise(at, upgrade.ballot, Some(upgrade))),
+        ("view upgraded", MemberMessage::View(Arc::new(single().with_wire_version(2)))),
+    ]
+}
+
+pub(super) fn version_2_saved() -> Vec<(&'static str, PersistentState)> {
+    let accepted = Some(version_2_vote(Command::Upgrade(2)));
+    let undecided = PersistentState { accepted, ..PersistentState::new(Arc::new(single())) };
+    let upgraded = PersistentState::new(Arc::new(single().with_wire_version(2)));
+    vec![("saved undecided upgrade", undecided), ("saved upgraded", upgraded)]
 }

@@ -180,7 +180,7 @@ fn empty_input_and_unknown_version_are_rejected() {
     bytes[0] = 9;
     let refused = decode_record(&bytes).expect_err("there is no format 9");
     assert_eq!(refused, DecodeError::Format(9));
-    assert_eq!(refused.to_string(), "format 9; this build reads 1");
+    assert_eq!(refused.to_string(), "format 9, which this build cannot read");
 }
 
 /// Returns the error message for bytes that violate an invariant.

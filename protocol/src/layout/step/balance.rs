@@ -97,7 +97,7 @@ impl Assignments {
     /// can remain after a zone is added: a higher level that does not span it yet may reject every
     /// candidate for a lower one. A non-owner is always available, because no owner list is longer
     /// than the number of nodes.
-    fn fill_rest(&mut self) {
+    pub(super) fn fill_rest(&mut self) {
         for partition in self.partitions() {
             for rank in 0..self.width() {
                 if self.row(partition)[rank] != VACANT {

@@ -24,6 +24,16 @@ use crate::{
     },
 };
 
+/// How thoroughly a step places replicas.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Placement {
+    /// Balances the load. Every layout that a cluster uses is placed like this.
+    Balanced,
+    /// Only fills vacancies and spreads owners over zones, which is much cheaper. The owners span
+    /// as many zones as balanced ones, so the result is good for validating commands.
+    Trial,
+}
+
 impl Layout {
     /// Bootstraps layout 1 with these members and buckets.
     ///
@@ -55,7 +65,9 @@ impl Layout {
         for member in members {
             draft.join(member)?;
         }
-        draft.finish(&empty, false)
+        let layout = draft.finish(&empty, Placement::Balanced)?;
+        layout.check_zones(&empty)?;
+        Ok(layout)
     }
 
     /// Applies `commands` in order and returns the next layout. Deterministic.
@@ -71,11 +83,24 @@ impl Layout {
     ///
     /// [`Plan::below_quorum`]: crate::layout::Plan::below_quorum
     pub fn step(&self, commands: &[Command], accept_loss: bool) -> Result<Self, LayoutError> {
+        let next = self.derive(commands, Placement::Balanced)?;
+        if !accept_loss {
+            next.check_zones(self)?;
+        }
+        Ok(next)
+    }
+
+    /// Applies `commands` in order, without checking the zones of the result.
+    pub(crate) fn derive(
+        &self,
+        commands: &[Command],
+        placement: Placement,
+    ) -> Result<Self, LayoutError> {
         let mut draft = Draft::of(self);
         for command in commands {
             draft.apply(command)?;
         }
-        draft.finish(self, accept_loss)
+        draft.finish(self, placement)
     }
 
     /// Checks that the owners span as many zones as `before` had (up to `n`), and as many as each
@@ -121,7 +146,9 @@ impl Layout {
     /// Whether the bucket's zone shortfall was at least as bad in this layout: it needed at least
     /// as many zones, and some partition spanned at most `zones`.
     fn was_as_short(&self, bucket: &Bucket, zones: usize) -> bool {
-        let had = |was: &Bucket| was.w.max(was.strict_w) >= bucket.w.max(bucket.strict_w);
+        let had = |was: &Bucket| {
+            was.spread == Spread::Zone && was.w.max(was.strict_w) >= bucket.w.max(bucket.strict_w)
+        };
         let spans = self.partitions.iter().map(|partition| self.zones_spanned(partition, bucket.n));
         self.bucket(&bucket.name).is_some_and(had) && spans.min().is_some_and(|had| had <= zones)
     }
@@ -173,8 +200,10 @@ impl Draft {
         self.only_grows &= match command {
             Command::Join(_)
             | Command::Forget(_)
+            | Command::Upgrade(_)
             | Command::Address(..)
             | Command::BucketSet { .. }
+            | Command::BucketSpread { .. }
             | Command::BucketRestore { .. } => true,
             Command::BucketCreate(new) => self.buckets.values().any(|bucket| bucket.n == new.n),
             Command::Leave(_)
@@ -190,6 +219,7 @@ impl Draft {
                 self.successors.retain(|_, successor| successor != id);
             }
             Command::Replace { old, new } => self.replace(*old, new)?,
+            Command::Upgrade(_) => {}
             Command::Forget(id) => {
                 self.draining.remove(id).ok_or(LayoutError::NotDraining(*id))?;
             }
@@ -210,6 +240,7 @@ impl Draft {
                 check_bucket(bucket)?;
             }
             Command::BucketRestore { name, restore } => self.bucket(name)?.restore = *restore,
+            Command::BucketSpread { name, spread } => self.bucket(name)?.spread = *spread,
         }
         Ok(())
     }
@@ -270,8 +301,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Assigns all replicas and validates the resulting layout.
-    fn finish(self, before: &Layout, accept_loss: bool) -> Result<Layout, LayoutError> {
+    /// Assigns all replicas.
+    fn finish(self, before: &Layout, placement: Placement) -> Result<Layout, LayoutError> {
         if self.members.is_empty() {
             return Err(LayoutError::NoMembers);
         }
@@ -292,8 +323,13 @@ impl Draft {
         // Rebalance only if a command affects placement, so that an aborted change restores the
         // previous owners (L3).
         if !only_grows || !newcomers.is_empty() {
-            table.balance(&newcomers);
-            table.settle_order();
+            match placement {
+                Placement::Balanced => {
+                    table.balance(&newcomers);
+                    table.settle_order();
+                }
+                Placement::Trial => table.fill_rest(),
+            }
         }
         let layout = Layout {
             number: before.number + 1,
@@ -305,11 +341,7 @@ impl Draft {
             width: table.width() as u8,
             owners: table.into_rows().into(),
         };
-        let layout = layout.with_hash();
-        if !accept_loss {
-            layout.check_zones(before)?;
-        }
-        Ok(layout)
+        Ok(layout.with_hash())
     }
 }
 
@@ -351,6 +383,56 @@ fn keep_assignments(
         let stay = stay.enumerate().filter_map(|(rank, node)| Some((rank, node?)));
         for (place, (rank, node)) in stay.enumerate() {
             table.assign(partition.0, if shrinks { place } else { rank }, node);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::bucket::Kind;
+
+    fn member(id: u64, zone: u8) -> Member {
+        let zone = Zone(format!("z{zone}").into());
+        Member { id: NodeId(id), name: "n".into(), address: "host:1".into(), zone, weight: 1 }
+    }
+
+    fn command() -> impl Strategy<Value = Command> {
+        (0..6, 0..12_u64, 1..=5_u8).prop_map(|(kind, id, number)| match kind {
+            0 => Command::Leave(NodeId(id)),
+            1 => Command::Weight(NodeId(id), number.into()),
+            2 => Command::Zone(NodeId(id), member(id, number).zone),
+            3 => {
+                let name = BucketName::new(&format!("b{id}")).expect("a valid name");
+                Command::BucketCreate(Bucket::new(name, Kind::Cart, number))
+            }
+            _ => Command::Join(member(id, number)),
+        })
+    }
+
+    fn spans(layout: &Layout) -> Vec<usize> {
+        let of_size = |n| layout.partitions.iter().map(move |p| layout.zones_spanned(p, n));
+        layout.sizes().into_iter().flat_map(of_size).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn trial_placement_spans_as_many_zones_as_a_balanced_one(
+            steps in prop::collection::vec(prop::collection::vec(command(), 1..4), 40)
+        ) {
+            let partitions = Partitions::new(16).expect("a power of two");
+            let first = Layout::form([member(0, 1)], partitions, Bucket::built_in());
+            let mut layout = first.expect("the layout is valid");
+            for commands in steps {
+                let trial = layout.derive(&commands, Placement::Trial);
+                let balanced = layout.derive(&commands, Placement::Balanced);
+                prop_assert_eq!(trial.as_ref().map(spans), balanced.as_ref().map(spans));
+                layout = balanced.unwrap_or(layout);
+            }
         }
     }
 }

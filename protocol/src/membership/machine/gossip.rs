@@ -97,7 +97,8 @@ impl Membership {
             rows.clear();
         }
         let is_lacking = |staged: &&Staged| theirs.staged.binary_search(&staged.id).is_err();
-        let staged: Arc<[Staged]> = self.staged.values().filter(is_lacking).cloned().collect();
+        let readable = self.staged.values().filter(|staged| self.may_gossip(to, staged));
+        let staged: Arc<[Staged]> = readable.filter(is_lacking).cloned().collect();
         if beats.is_empty() && rows.is_empty() && staged.is_empty() && wants.is_none() {
             return;
         }

@@ -1,7 +1,8 @@
 //! The membership state machine: one [`Membership`] per node, which turns inputs into effects.
 //!
 //! This file holds the state and dispatches inputs. The other files each implement one concern:
-//! gossip, suspicion, staging, agreement, view adoption, view bumps, clock bounds and progress.
+//! gossip, suspicion, staging, agreement, view adoption, view bumps, clock bounds, progress and
+//! upgrades.
 
 mod adopt;
 mod agreement;
@@ -11,10 +12,11 @@ mod gossip;
 mod progress;
 mod stage;
 mod suspicion;
+mod upgrade;
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
-pub use self::clocks::CLOCK_MARGIN_MS;
+pub use self::{clocks::CLOCK_MARGIN_MS, upgrade::OldNodes};
 use crate::{
     id::NodeId,
     invariants::{debug_invariant, invariant},
@@ -86,6 +88,8 @@ pub struct Membership {
     seeds: Vec<NodeId>,
     /// Incarnations learned from handshakes before gossip reported them.
     met: BTreeMap<NodeId, LastSeenIncarnation>,
+    /// The wire version of each open connection to a peer.
+    wire_versions: BTreeMap<NodeId, u8>,
     /// The last report of each shard.
     shards: Vec<ShardReport>,
     /// Whether a proposal is scheduled: its timer is set, or its backoff is being chosen.
@@ -154,6 +158,7 @@ impl Membership {
             must_catch_up: Vec::new(),
             seeds: Vec::new(),
             met: BTreeMap::new(),
+            wire_versions: BTreeMap::new(),
             shards,
             will_propose: false,
             has_requested_view: false,
@@ -188,6 +193,7 @@ impl Membership {
             }
             MemberInput::Seed(node) => self.add_seed(node, effects),
             MemberInput::Met(last_seen) => self.record_handshake(last_seen, effects),
+            MemberInput::WireVersion { node, version } => self.set_wire_version(node, version),
             MemberInput::Commits(commits) => {
                 if let Some(row) = self.roster.row_mut(self.me) {
                     row.run.commits = row.run.commits.max(commits);

@@ -1,6 +1,8 @@
 //! Staging: accepts changes from operators and from this node, and keeps them until they are
 //! settled.
 
+use alloc::vec::Vec;
+
 use crate::{
     id::NodeId,
     layout::{
@@ -10,7 +12,7 @@ use crate::{
     membership::{
         machine::Membership,
         roster::Status,
-        selection::ChangePreview,
+        selection::{self, ChangePreview, Disposition},
         settled::{is_settled, own_id},
     },
     rules::Mutant,
@@ -143,6 +145,27 @@ impl Membership {
     ///
     /// The local failure detector determines which owners count as live.
     pub fn preview(&self, staged: &[Staged]) -> Option<ChangePreview> {
-        Some(ChangePreview::new(self.view()?, staged, &self.suspected()))
+        let supported = self.supported(staged);
+        let mut preview = ChangePreview::new(self.view()?, &supported, &self.suspected());
+        preview.dispositions.extend(self.unsupported(staged));
+        Some(preview)
+    }
+
+    /// Returns this node's staged changes with their dispositions. This is much cheaper than a
+    /// [`Membership::preview`], so that every status request can afford it.
+    pub fn dispositions(&self) -> Vec<(Staged, Disposition)> {
+        let Some(view) = self.view().filter(|_| !self.staged.is_empty()) else { return Vec::new() };
+        let staged: Vec<Staged> = self.staged().cloned().collect();
+        let mut all = selection::dispositions(view, &self.supported(&staged), &self.suspected());
+        all.extend(self.unsupported(&staged));
+        all
+    }
+
+    /// Returns the changes in `all` that wait for an upgrade.
+    fn unsupported(&self, all: &[Staged]) -> impl Iterator<Item = (Staged, Disposition)> {
+        all.iter().filter_map(move |change| {
+            let nodes = self.old_nodes(change, all)?;
+            Some((change.clone(), Disposition::NeedsUpgrade(nodes)))
+        })
     }
 }

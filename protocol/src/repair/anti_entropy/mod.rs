@@ -7,11 +7,14 @@
 //! that it lacks and the keys that the partner lacks. Both sides merge (V5), so an exchange is safe
 //! between any two views. Only owners take part, because a fallback's copies are hints.
 //!
+//! A rotation skips the pairs that are known to be equal ([`equal`]).
+//!
 //! The partner keeps no state for an exchange. If two trees differ but no key does, one of them is
 //! wrong: the initiator rebuilds its own, and the partner does the same when it initiates. A reply
 //! echoes the sums that it refers to, and a tree that was written to during the exchange is not
 //! reported as equal. The check that a cluster has converged relies on that.
 
+mod equal;
 mod exchange;
 mod leaves;
 pub(crate) mod tree_scan;
@@ -33,6 +36,7 @@ use crate::{
     records::{self, Merged},
     repair::{
         anti_entropy::{
+            equal::EqualPairs,
             exchange::{ComparedPairs, Exchange, Pair, ResumePoint, Stage},
             leaves::Leaves,
         },
@@ -77,6 +81,7 @@ impl AntiEntropy {
         let open = self.open.take().filter(|_| is_bump).and_then(Exchange::for_resend);
         let resume = self.resume.take().filter(|_| is_bump);
         *self = Self { last: self.last, open, resume, ..Self::default() };
+        env.trees.equal = EqualPairs::default();
         let every_ms = env.config.anti_entropy_every_ms;
         if every_ms > 0 && !(is_bump && is_idle) {
             env.pause(Timer::AntiEntropy, every_ms);
@@ -110,6 +115,9 @@ impl AntiEntropy {
 
     /// Sends the next roots of the rotation.
     fn send_roots<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+        if self.last.is_none() {
+            env.trees.equal.begin_rotation();
+        }
         let mut next = self.next_pair(env);
         for _ in 0..env.config.anti_entropy_batch {
             let Some(pair) = next else { break };
@@ -125,6 +133,9 @@ impl AntiEntropy {
     }
 
     fn report<S>(&mut self, env: &mut Env<'_, S>, pair: Pair, outcome: Compared) {
+        if outcome == Compared::Equal && env.config.anti_entropy_skips_equal {
+            env.trees.equal.insert(pair);
+        }
         self.compared.report(env, pair.tree, pair.partner, outcome);
     }
 
@@ -137,19 +148,16 @@ impl AntiEntropy {
         send_sums(env, pair, [(Branch::ROOT, root)].into());
     }
 
-    /// Returns the next pair: the next partner for the same tree, or else the first partner of a
-    /// later tree. Returns `None` at the end of the rotation.
+    /// Returns the next pair that is due, in the order of trees and then partners. Returns `None`
+    /// at the end of the rotation.
     fn next_pair<S: Storage>(&self, env: &Env<'_, S>) -> Option<Pair> {
-        let partners = |tree| tree_scan::owners(env).partners(tree);
-        let same = self.last.filter(|last| env.trees.tree(last.tree).is_some());
-        let next = same.and_then(|Pair { tree, partner: last }| {
-            let later = partners(tree).into_iter().find(|partner| *partner > last);
-            later.map(|partner| Pair { tree, partner })
+        let last_tree = self.last.map(|last| last.tree);
+        let same = last_tree.filter(|tree| env.trees.tree(*tree).is_some());
+        let mut pairs = same.into_iter().chain(env.trees.after(last_tree)).flat_map(|tree| {
+            let partners = tree_scan::owners(env).partners(tree);
+            partners.into_iter().map(move |partner| Pair { tree, partner })
         });
-        next.or_else(|| {
-            let mut later = env.trees.after(self.last.map(|last| last.tree));
-            later.find_map(|tree| Some(Pair { tree, partner: *partners(tree).first()? }))
-        })
+        pairs.find(|pair| Some(*pair) > self.last && env.trees.equal.is_due(*pair))
     }
 
     /// Sets the timer, either as a response timeout or as the pause before the next page, exchange
@@ -212,6 +220,7 @@ impl AntiEntropy {
         root: Sum,
         differing: Option<&[Differing]>,
     ) {
+        env.trees.equal.forget(pair);
         match differing {
             None => self.report(env, pair, Compared::Missed),
             Some([]) => {
@@ -427,13 +436,17 @@ pub(crate) fn compare<S: Storage>(
     sums: &[(Branch, Sum)],
 ) {
     let depth = env.config.tree_depth;
-    let differing = env.trees.tree(id).map(|tree| {
+    let differing: Option<Arc<[Differing]>> = env.trees.tree(id).map(|tree| {
         let differs = |(branch, sum): &&(Branch, Sum)| {
             branch.depth > depth || tree.sum(*branch, depth) != *sum
         };
         let differing = sums.iter().take(MAX_SUMS).filter(differs);
         differing.map(|(branch, _)| (*branch, tree.children(*branch, depth).into())).collect()
     });
+    if differing.as_ref().is_some_and(|differing| !differing.is_empty()) {
+        // This tree may be the wrong one, which only an exchange that this node initiates rebuilds.
+        env.trees.equal.forget(Pair { tree: id, partner: from });
+    }
     let body = Body::CompareOk { n: id.n, of: Sum::of_all(sums), differing };
     env.send(from, id.partition, body);
 }

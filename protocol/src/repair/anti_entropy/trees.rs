@@ -20,6 +20,7 @@ use crate::{
     key::{Key, Partition, RecordKey, Shard},
     layout::view::View,
     merkle::{Branch, KeptTrees, Sum, Tree, TreeId},
+    repair::anti_entropy::equal::EqualPairs,
     rules::{Mutant, Rules},
     versions::object::Object,
 };
@@ -33,6 +34,8 @@ pub(crate) struct Trees {
     scan: Option<Scan>,
     /// The partition most recently queued for a periodic rescan.
     rescanned: Option<Partition>,
+    /// Every change of a complete tree removes its pairs from here.
+    pub(super) equal: EqualPairs,
 }
 
 /// A scan of one partition, which builds its trees.
@@ -137,7 +140,8 @@ impl Trees {
         after: Option<&Object>,
         rules: Rules,
     ) {
-        let complete = self.complete.get_mut(&TreeId { partition: key.partition, n });
+        let id = TreeId { partition: key.partition, n };
+        let complete = self.complete.get_mut(&id);
         let scan = self.scan.as_mut().filter(|scan| scan.partition == key.partition);
         let scan =
             scan.filter(|scan| scan.cursor.as_ref().is_some_and(|cursor| key.key <= *cursor));
@@ -151,6 +155,12 @@ impl Trees {
         for tree in complete.into_iter().chain(unfinished) {
             tree.replace(leaf, before, after);
         }
+        self.equal.forget_tree(id);
+    }
+
+    /// Returns the number of pairs of a tree and a partner that are known to be equal.
+    pub(crate) fn equal_pairs(&self) -> usize {
+        self.equal.len()
     }
 
     /// Returns the tree `id` if it is complete.
@@ -232,8 +242,13 @@ impl Trees {
         while let Some(Scan { partition, .. }) = self.scan
             && partition < below
         {
-            let done = self.scan.take().into_iter().flat_map(|scan| scan.trees);
-            self.complete.extend(done.map(|(n, tree)| (TreeId { partition, n }, tree)));
+            for (n, tree) in self.scan.take().into_iter().flat_map(|scan| scan.trees) {
+                let id = TreeId { partition, n };
+                if self.complete.get(&id) != Some(&tree) {
+                    self.equal.forget_tree(id);
+                    self.complete.insert(id, tree);
+                }
+            }
             let after = (Bound::Excluded(partition), Bound::Included(below));
             let next = self.queue.range(after).next().copied();
             if let Some(next) = next {

@@ -1,11 +1,13 @@
 //! The messages that a coordinator sends to owners and fallbacks.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::{
     bucket::Bucket,
     env::Env,
     id::{NodeId, RequestId},
+    latency::Access,
     message::{Body, DeltaBody},
     record::Storage,
     records,
@@ -15,12 +17,24 @@ use crate::{
     versions::delta::Delta,
 };
 
+/// Returns the response timeout of the slowest replica that a write waits for.
+pub(super) fn write_timeout_ms<S>(env: &Env<'_, S>, put: &Put) -> u32 {
+    let awaited = put.missing().chain(put.fallbacks());
+    response_timeout_ms(env, env.slowest(awaited, Access::Write), put.bytes())
+}
+
+/// Returns the response timeout of the slowest replica that a read waits for.
+pub(super) fn read_timeout_ms<S>(env: &Env<'_, S>, get: &Get) -> u32 {
+    let awaited = get.missing_owners().chain(get.silent_fallbacks());
+    response_timeout_ms(env, env.slowest(awaited, Access::Read), get.bytes())
+}
+
 /// Returns how long to wait for a replica before trying a fallback or retransmitting, in
 /// milliseconds. The timeout grows with the object's size.
-pub(super) fn response_timeout_ms<S: Storage>(env: &Env<'_, S>, bytes: usize) -> u32 {
+fn response_timeout_ms<S>(env: &Env<'_, S>, expected: Duration, bytes: usize) -> u32 {
     let rate = u64::from(env.config.object_bytes_per_s.max(1));
     let transfer_ms = u32::try_from(bytes as u64 * 1_000 / rate).unwrap_or(u32::MAX);
-    env.config.fallback_after_ms.saturating_add(transfer_ms)
+    env.fallback_delay_ms(expected).saturating_add(transfer_ms)
 }
 
 /// Returns the pause after a retransmission, and doubles the next one up to the configured limit.
@@ -60,8 +74,8 @@ pub(super) fn retransmit<S: Storage>(env: &mut Env<'_, S>, id: RequestId, put: &
 }
 
 /// Returns whether a read may initially query only a quorum of owners. The coordinator must be an
-/// owner, the view must not be joint, and all owners must be unsuspected and in the local zone.
-/// Across zones, all owners are queried so that the fastest responses count.
+/// owner, the view must not be joint, and all owners must be unsuspected. Owners in other zones
+/// must have been measured; until then all are queried, so that the fastest responses count.
 pub(super) fn may_defer_owners<S>(env: &Env<'_, S>, id: RequestId, get: &Get, n: u8) -> bool {
     // Hash the request number: drivers allocate numbers in strides, which would bias a plain
     // modulo.
@@ -71,8 +85,10 @@ pub(super) fn may_defer_owners<S>(env: &Env<'_, S>, id: RequestId, get: &Get, n:
     }
     let owners = env.view.owners(get.key.partition, n);
     let zone = env.view.zone(env.me);
+    let has_distance =
+        |owner: &NodeId| env.latencies.contains_key(owner) || env.view.zone(*owner) == zone;
     owners.contains(&env.me)
-        && owners.iter().all(|owner| !env.is_suspected(*owner) && env.view.zone(*owner) == zone)
+        && owners.iter().all(|owner| !env.is_suspected(*owner) && has_distance(owner))
 }
 
 /// Queries a read's deferred owners and restarts the fallback timer for them. Returns whether there
@@ -85,7 +101,7 @@ pub(super) fn ask_deferred_owners<S: Storage>(
     let deferred = get.take_deferred();
     if !deferred.is_empty() {
         deferred.iter().for_each(|owner| send_get(env, *owner, id, get));
-        env.set_timer(Timer::Fallback(id), response_timeout_ms(env, get.bytes()));
+        env.set_timer(Timer::Fallback(id), read_timeout_ms(env, get));
     }
     !deferred.is_empty()
 }

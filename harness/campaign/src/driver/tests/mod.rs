@@ -5,7 +5,7 @@ mod final_phase;
 use std::time::Duration;
 
 use cartwheel_checker::{Verdict, cart, cas_register, writable};
-use cartwheel_simulator::{Cluster as Simulation, Settings};
+use cartwheel_simulator::{Cluster as Simulation, Settings, ZoneLatency, protocol::bucket::Spread};
 
 use crate::{
     cluster::fake::{FakeCluster, Flaws},
@@ -49,6 +49,8 @@ fn plan(workload: Workload) -> CampaignPlan {
         n: 3,
         r: None,
         w: None,
+        spread: Spread::Node,
+        zone_latency: ZoneLatency::default(),
         timeout: Duration::from_millis(20),
         quiet_within: Duration::from_millis(300),
         repair_interval: None,
@@ -124,7 +126,7 @@ fn campaign_with_sla(sla: &str, faults: Vec<Planned>) -> Results {
 
 /// Runs a campaign on five simulated nodes, with or without sloppy quorums.
 fn simulated(plan: &CampaignPlan, fallbacks: bool) -> Results {
-    let mut settings = Settings { buckets: buckets(3, false), ..Settings::new(1, 5) };
+    let mut settings = Settings { buckets: buckets(3, plan.spread), ..Settings::new(1, 5) };
     settings.core.fallbacks = fallbacks;
     let quorums = plan.quorums(Duration::from_millis(settings.core.fallback_after_ms.into()));
     let epoch = Duration::from_micros(settings.epoch_us);

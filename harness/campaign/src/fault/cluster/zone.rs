@@ -53,13 +53,19 @@ fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     zones.retain(|(_, nodes)| !nodes.is_empty());
     let (zone, inside) = planner.rng.pick(&zones)?.clone();
     let connections = if planner.rng.chance(0.5) { Connections::Stall } else { Connections::Reset };
+    let cut = links_around(&inside, planner);
+    (!cut.is_empty()).then(|| Generated::new(at_ms, ZoneCut { zone, connections, cut }))
+}
+
+/// Returns the links between these nodes and all other members, in both directions.
+pub(super) fn links_around(inside: &[NodeNumber], planner: &Planner<'_>) -> Vec<Link> {
     let mut outside = planner.members.all();
     outside.retain(|node| !inside.contains(node));
     let pairs = inside.iter().flat_map(|one| outside.iter().map(|other| (*one, *other)));
-    let mut cut: Vec<Link> =
+    let mut links: Vec<Link> =
         pairs.flat_map(|(from, to)| [Link { from, to }, Link { from: to, to: from }]).collect();
-    cut.sort_unstable();
-    (!cut.is_empty()).then(|| Generated::new(at_ms, ZoneCut { zone, connections, cut }))
+    links.sort_unstable();
+    links
 }
 
 impl Describe for ZoneCut {

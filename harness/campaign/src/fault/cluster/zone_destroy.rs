@@ -1,11 +1,13 @@
-//! `zone-destroy`: the disks of a whole zone are erased.
+//! `zone-destroy`: a whole zone is killed or isolated, and then its disks are erased.
 
 use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
+use super::zone::links_around;
 use crate::{
     fault::{
-        Cost, Events, Need, Nemesis, NodeNumber, ZoneNumber,
+        Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber,
+        ZoneNumber,
         describe::{Describe, node_names, spaced},
     },
     schedule::{Generated, Planner},
@@ -13,7 +15,7 @@ use crate::{
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "zone-destroy",
-    about: "erase the disks of a whole zone (requires --zones 2 or more)",
+    about: "kill or isolate a whole zone, then erase its disks (requires --zones)",
     needs: &[Need::Zones, Need::SecondCopy],
     costs_disks: true,
     restarts_nodes: true,
@@ -21,7 +23,10 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     draw,
 };
 
-/// Every node of a zone is wiped and replaced.
+/// The probability that the zone is isolated first, so that it can accept writes that never leave.
+const ISOLATION_CHANCE: f64 = 0.6;
+
+/// A zone is gone while the fault lasts. At its end, every node of the zone is wiped and replaced.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ZoneDestroy {
@@ -29,18 +34,23 @@ pub struct ZoneDestroy {
     pub zone: ZoneNumber,
     /// The nodes to wipe.
     pub nodes: Vec<NodeNumber>,
+    /// The links that isolate the nodes until they are wiped. Without any, they are killed at once.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cut: Vec<Link>,
 }
 
 fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
     let (zone, nodes) = planner.pick_zone(at_ms)?;
     let at_ms = planner.spend_disk(&NEMESIS, at_ms)?;
-    nodes.iter().for_each(|node| planner.members.unsettle(*node, at_ms));
-    Some(Generated::new(at_ms, ZoneDestroy { zone, nodes }))
+    let is_isolated = planner.rng.chance(ISOLATION_CHANCE);
+    let cut = if is_isolated { links_around(&nodes, planner) } else { Vec::new() };
+    Some(Generated::new(at_ms, ZoneDestroy { zone, nodes, cut }))
 }
 
 impl Describe for ZoneDestroy {
     fn text(&self) -> String {
-        format!("zone-destroy {} {}", self.zone, spaced(&self.nodes))
+        let how = if self.cut.is_empty() { "" } else { " (isolated first)" };
+        format!("zone-destroy {} {}{how}", self.zone, spaced(&self.nodes))
     }
 
     fn events(&self) -> Events {
@@ -55,5 +65,14 @@ impl Describe for ZoneDestroy {
     /// Replicas are spread over zones, so a whole zone counts as one lost disk.
     fn cost(&self) -> Cost<'_> {
         Cost { down: &self.nodes, disks: 1, is_permanent: true, ..Cost::default() }
+    }
+
+    fn condition(&self) -> Condition<'_> {
+        if self.cut.is_empty() {
+            return Condition { killed: &self.nodes, ..Condition::default() };
+        }
+        // A stalled connection would deliver the zone's writes after its destruction.
+        let link_fault = LinkFault { cut: Some(Connections::Reset), ..LinkFault::default() };
+        Condition { links: &self.cut, link_fault, ..Condition::default() }
     }
 }

@@ -1,5 +1,7 @@
 //! `partition`: links between nodes are cut.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -89,7 +91,9 @@ impl Describe for Partition {
     /// Swaps `node` with a node that loses the most links, which is on the smaller side.
     fn aimed_at(&self, node: NodeNumber) -> Option<Fault> {
         let ends = Link::ends(&self.cut);
-        let victim = *ends.iter().max_by_key(|one| ends.iter().filter(|end| end == one).count())?;
+        let mut lost_links: BTreeMap<NodeNumber, usize> = BTreeMap::new();
+        ends.iter().for_each(|end| *lost_links.entry(*end).or_default() += 1);
+        let victim = *ends.iter().max_by_key(|end| lost_links[end])?;
         let swap = |end| match end {
             _ if end == victim => node,
             _ if end == node => victim,

@@ -77,7 +77,10 @@ impl Register<'_> {
         let is_sloppy = operation.is_read() && self.cluster.proposer_config.has(Mutant::SloppyRead);
         let key = self.key.clone();
         let request = Request { key, operation, quorum: None, strict: !is_sloppy, timeout_ms: 0 };
-        let response = self.cluster.attempt(request, self.call.node, self.call.only, timeout).await;
+        let response = self
+            .cluster
+            .attempt(request, self.call.zone, self.call.node, self.call.only, timeout)
+            .await;
         response.inspect_err(|failure| self.trace(format_args!("request fails: {failure}")))
     }
 

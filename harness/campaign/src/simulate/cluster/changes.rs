@@ -185,8 +185,10 @@ fn is_fulfilled(view: &View, command: &Command) -> bool {
             }
             Command::Zone(..)
             | Command::Address(..)
+            | Command::Upgrade(_)
             | Command::BucketCreate(_)
             | Command::BucketSet { .. }
+            | Command::BucketSpread { .. }
             | Command::BucketRestore { .. } => true,
         }
 }

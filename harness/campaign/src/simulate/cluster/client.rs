@@ -1,14 +1,15 @@
 //! The simulated client. It orders nodes and backs off like the client library, and shares the
-//! library's retry policy ([`Outcome`]).
+//! library's retry policy ([`Outcome`]) and latency estimator ([`Coordinators`]).
 
-use std::{sync::Arc, time::Duration};
+use std::{cell::RefMut, sync::Arc, time::Duration};
 
 use cartwheel_checker::cart::Item;
 use cartwheel_simulator::{
     RequestOutcome,
     protocol::{
-        id::{AddId, PutId},
+        id::{AddId, NodeId, PutId},
         key::Key,
+        latency::{Access, Coordinators, hedge_delay},
         object::{Addition, Object},
         request::{Operation, Request, Response},
         requests::retry::{Failure, GRACE, HEDGE_DELAY, Outcome},
@@ -21,7 +22,7 @@ use uuid::Uuid;
 use super::{SimulatedCluster, key_of};
 use crate::{
     cluster::{Action, Call, CallError, CallResponse, Cluster as _, LocalCopy},
-    fault::NodeNumber,
+    fault::{NodeNumber, ZoneNumber},
     workload::CART_BUCKET,
 };
 
@@ -50,7 +51,7 @@ impl SimulatedCluster {
         if self.sends_probes {
             self.try_foreign_context(&request, call.node, call.timeout).await;
         }
-        let response = self.attempt(request, call.node, call.only, call.timeout).await;
+        let response = self.attempt(request, call.zone, call.node, call.only, call.timeout).await;
         Ok(match response? {
             Response::Found { object, context, .. } => {
                 let mut state = self.state();
@@ -98,7 +99,8 @@ impl SimulatedCluster {
         if foreign.is_some() {
             *context = foreign;
             // The simulator's ledger checks the response.
-            let _: Result<Response, Failure> = self.attempt(request, node, true, timeout).await;
+            let _: Result<Response, Failure> =
+                self.attempt(request, None, node, true, timeout).await;
         }
     }
 
@@ -140,26 +142,45 @@ impl SimulatedCluster {
     pub(super) async fn attempt(
         &self,
         request: Request,
+        zone: Option<ZoneNumber>,
         node: Option<NodeNumber>,
         only: bool,
         timeout: Duration,
     ) -> Result<Response, Failure> {
-        let mut hedge_delay = HEDGE_DELAY;
+        let mut hedge_factor: u32 = 1;
+        let mut grace = GRACE;
         let deadline = self.now() + timeout;
         let mut backoff = Duration::from_millis(5);
         let mut outcome = Outcome::new(&request, only && node.is_some());
         let mut in_flight = FuturesUnordered::new();
         while self.now() < deadline {
-            for host in self.candidates(&request.key, node, only) {
+            for host in self.candidates(&request.key, zone, node, only) {
                 let left = deadline.saturating_sub(self.now());
                 if left.is_zero() {
                     break;
                 }
                 let timeout_ms = left.as_millis().max(1) as u32;
-                let reply = self.ask(host.0, Request { timeout_ms, ..request.clone() });
-                in_flight.push(reply.map(move |reply| (host, reply)));
+                let reply = self.ask(zone, host.0, Request { timeout_ms, ..request.clone() });
+                // A client may be pinned to a host that never joined, which refuses it at once.
+                let exists = host.0 < self.simulation().hosts();
+                let id = exists.then(|| self.simulation().member(host.0).id);
+                let sent = self.now();
+                in_flight.push(reply.map(move |reply| {
+                    if let (Some(id), RequestOutcome::Response(response)) = (id, &reply) {
+                        self.latencies(zone).responded(id, response, sent, self.now());
+                    }
+                    (host, reply)
+                }));
+                let mut expected = Duration::ZERO;
+                if let Some(id) = id {
+                    let latencies = self.latencies(zone);
+                    expected = latencies.expected(id, Access::of(&request.operation));
+                    grace = grace.max(GRACE + latencies.round_trip(id));
+                }
+                let delay = hedge_delay(expected, HEDGE_DELAY, timeout);
+                let hedge_delay = delay.saturating_mul(hedge_factor).min(timeout.max(delay));
                 let until =
-                    if outcome.may_repeat() { self.now() + hedge_delay } else { deadline + GRACE };
+                    if outcome.may_repeat() { self.now() + hedge_delay } else { deadline + grace };
                 match self.by(until, in_flight.next()).await {
                     Some(Some((host, reply))) => {
                         self.note_attempt(host, &reply);
@@ -177,9 +198,9 @@ impl SimulatedCluster {
             }
             self.sleep((self.now() + backoff).min(deadline)).await;
             backoff = (backoff * 2).min(MAX_BACKOFF);
-            hedge_delay = (hedge_delay * 2).min(timeout);
+            hedge_factor = hedge_factor.saturating_mul(2);
         }
-        while let Some(Some((host, reply))) = self.by(deadline + GRACE, in_flight.next()).await {
+        while let Some(Some((host, reply))) = self.by(deadline + grace, in_flight.next()).await {
             if let Some(end) = record(&mut outcome, host, reply) {
                 return end;
             }
@@ -188,7 +209,14 @@ impl SimulatedCluster {
     }
 
     /// The nodes to try, in order: owners, the other members, and last those that failed lately.
-    fn candidates(&self, key: &Key, node: Option<NodeNumber>, only: bool) -> Vec<NodeNumber> {
+    /// Each group is sorted by distance.
+    fn candidates(
+        &self,
+        key: &Key,
+        zone: Option<ZoneNumber>,
+        node: Option<NodeNumber>,
+        only: bool,
+    ) -> Vec<NodeNumber> {
         if let Some(node) = node.filter(|_| only) {
             return vec![node];
         }
@@ -196,9 +224,12 @@ impl SimulatedCluster {
         let simulation = self.simulation();
         let now = self.now();
         let n = view.bucket(&key.bucket).map_or(0, |bucket| bucket.n);
-        let owners = view.owners(view.place(key.clone()).partition, n).iter().copied();
-        let members = view.layout().members().iter().map(|member| member.id);
-        let hosts = owners.chain(members).filter_map(|node| simulation.host_of(node));
+        let mut owners = view.owners(view.place(key.clone()).partition, n).to_vec();
+        let mut members: Vec<NodeId> = view.layout().members().iter().map(|at| at.id).collect();
+        self.measure_members(zone, &view);
+        self.latencies(zone).sort(&mut owners, |node| *node);
+        self.latencies(zone).sort(&mut members, |node| *node);
+        let hosts = owners.into_iter().chain(members).filter_map(|node| simulation.host_of(node));
         let mut candidates: Vec<NodeNumber> = Vec::new();
         for host in hosts.map(NodeNumber) {
             if !candidates.contains(&host) {
@@ -215,6 +246,29 @@ impl SimulatedCluster {
             candidates.insert(0, first);
         }
         candidates
+    }
+
+    /// Returns the measurements that the clients of a zone share.
+    fn latencies(&self, zone: Option<ZoneNumber>) -> RefMut<'_, Coordinators> {
+        RefMut::map(self.state(), |state| state.latencies.entry(zone).or_default())
+    }
+
+    /// Gives a zone's clients the round trips to the members of a new view. The library measures
+    /// them with handshakes and pings, which are not simulated.
+    fn measure_members(&self, zone: Option<ZoneNumber>, view: &View) {
+        if self.state().measured_views.insert(zone, view.id()) == Some(view.id()) {
+            return;
+        }
+        let simulation = self.simulation();
+        let measured = view.layout().members().iter().filter_map(|member| {
+            let host = simulation.host_of(member.id)?;
+            Some((member, simulation.measured_round_trip(zone.map(|zone| zone.0), host)?))
+        });
+        let mut latencies = self.latencies(zone);
+        latencies.set_members(measured.clone().map(|(member, _)| (member.id, &*member.zone.0)));
+        for (member, round_trip) in measured {
+            latencies.connected(member.id, round_trip);
+        }
     }
 
     /// Returns the clients' cached view, refreshing it when it has expired.

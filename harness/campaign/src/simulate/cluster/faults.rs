@@ -1,7 +1,11 @@
 //! Fault injection for simulated clusters. As with real processes, the conditions of all active
 //! faults are enforced together.
 
-use std::{slice::from_ref, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    slice::from_ref,
+    time::Duration,
+};
 
 use cartwheel_simulator::{
     Cut, Link as SimulatedLink,
@@ -53,6 +57,7 @@ impl SimulatedCluster {
             | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
             | Fault::ZoneKill(_)
+            | Fault::ZoneDestroy(_)
             | Fault::Power(_)
             | Fault::DiskFull(_)
             | Fault::Impostor(_) => return changed,
@@ -75,12 +80,7 @@ impl SimulatedCluster {
                 let command = Command::Weight(self.id(weight.node), weight.weight);
                 self.begin_change(command, "weights-completed");
             }
-            Fault::Wipe(wipe) => self.wipe(wipe.node, wipe.way),
-            Fault::ZoneDestroy(zone) => {
-                // Crash all nodes before restarting any.
-                zone.nodes.iter().for_each(|node| self.simulation_mut().crash(node.0));
-                zone.nodes.iter().for_each(|node| self.wipe(*node, Rejoin::Replace));
-            }
+            Fault::Wipe(wipe) => self.wipe(&[wipe.node], wipe.way),
             Fault::Corrupt(corrupt) => {
                 let (at_ppm, to_end) = match &corrupt.damage {
                     Corruption::Flip { at_ppm, .. } => (at_ppm.as_slice(), false),
@@ -140,6 +140,7 @@ impl SimulatedCluster {
                 self.give_up(node);
             }
             Some(Fault::Rollback(rollback)) => self.roll_back(rollback.node),
+            Some(Fault::ZoneDestroy(zone)) => self.wipe(&zone.nodes, Rejoin::Replace),
             Some(_) | None => {}
         }
         self.enforce();
@@ -169,14 +170,19 @@ impl SimulatedCluster {
         let mut nodes = fault.nodes().into_iter();
         (can_shrink || !shrinks)
             && nodes.all(|node| if must_serve { serves(&node) } else { is_in_use(&node) })
-            && !matches!(fault, Fault::ZoneDestroy(zone) if !self.keeps_a_majority(&zone.nodes))
+            && self.keeps_a_majority(fault, shrinks)
     }
 
-    /// Whether a majority survives the loss of these nodes and can decide their replacement. The
-    /// planner cannot guarantee this, because it counts joins that may not have finished.
-    fn keeps_a_majority(&self, lost: &[NodeNumber]) -> bool {
-        let members = self.members().len();
-        2 * lost.len() + self.state().changes.shrinking() < members
+    /// Whether, with this further fault, a majority survives a destroyed zone and can decide its
+    /// replacement. The planner cannot guarantee this, because it counts unfinished joins.
+    fn keeps_a_majority(&self, fault: &Fault, shrinks: bool) -> bool {
+        let state = self.state();
+        let leaving = state.changes.shrinking() + usize::from(shrinks);
+        let active = state.active.values().filter(|_| shrinks);
+        active.chain([fault]).all(|fault| {
+            let Fault::ZoneDestroy(zone) = fault else { return true };
+            2 * zone.nodes.len() + leaving < state.members.len()
+        })
     }
 
     /// Applies the combined conditions of all active faults to the nodes, links and disks. Returns
@@ -212,13 +218,12 @@ impl SimulatedCluster {
 
     fn enforce_links(&self, faults: &[Fault]) {
         let hosts = self.simulation().hosts();
-        for (from, to) in (0..hosts).flat_map(|from| (0..hosts).map(move |to| (from, to))) {
-            let mut link = SimulatedLink::default();
-            for fault in faults {
-                let Condition { links, link_fault, .. } = fault.condition();
-                if !links.iter().any(|cut| (cut.from.0, cut.to.0) == (from, to)) {
-                    continue;
-                }
+        let mut faulty: BTreeMap<(usize, usize), SimulatedLink> = BTreeMap::new();
+        for fault in faults {
+            let Condition { links, link_fault, .. } = fault.condition();
+            let links: BTreeSet<_> = links.iter().map(|link| (link.from.0, link.to.0)).collect();
+            for ends in links {
+                let link = faulty.entry(ends).or_default();
                 link.cut = match (link_fault.cut, link.cut) {
                     (Some(Connections::Reset), _) => Some(Cut::Resets),
                     (Some(Connections::Stall), None) => Some(Cut::Stalls),
@@ -227,6 +232,9 @@ impl SimulatedCluster {
                 link.delay_us += link_fault.delay.as_micros() as u64;
                 link.bytes_per_s = link_fault.bytes_per_s.or(link.bytes_per_s);
             }
+        }
+        for (from, to) in (0..hosts).flat_map(|from| (0..hosts).map(move |to| (from, to))) {
+            let link = faulty.remove(&(from, to)).unwrap_or_default();
             self.simulation_mut().set_link(from, to, link);
         }
     }
@@ -274,8 +282,14 @@ impl SimulatedCluster {
         self.state().changes.begin(Command::Forget(old), None);
     }
 
-    /// Wipes a node's disk, and restarts it as a new node that joins as `way` specifies.
-    fn wipe(&self, node: NodeNumber, way: Rejoin) {
+    /// Wipes the disks of all these nodes, and only then restarts them.
+    fn wipe(&self, nodes: &[NodeNumber], way: Rejoin) {
+        nodes.iter().for_each(|node| self.reformat(*node, way));
+        self.enforce();
+    }
+
+    /// Crashes a node and erases its disk. It will start as a new node that joins in this way.
+    fn reformat(&self, node: NodeNumber, way: Rejoin) {
         let old = self.id(node);
         let new = {
             let mut simulation = self.simulation_mut();
@@ -300,7 +314,6 @@ impl SimulatedCluster {
                 state.changes.expect(Command::Join(new), "joins-completed");
             }
         }
-        self.enforce();
     }
 
     /// Permanently shuts down a removed node, and queues a `Forget` command for it.
@@ -316,7 +329,7 @@ impl SimulatedCluster {
     fn roll_back(&self, node: NodeNumber) {
         self.simulation_mut().crash(node.0);
         if self.simulation_mut().restore_disk(node.0) {
-            self.wipe(node, Rejoin::Replace);
+            self.wipe(&[node], Rejoin::Replace);
         }
     }
 

@@ -19,7 +19,13 @@ use std::{
 use anyhow::Context as _;
 use cartwheel_simulator::{
     Cluster as Simulation, REPLICATION_PATHS, Subject,
-    protocol::{bucket::BucketName, context::Context, key::Key, view::View},
+    protocol::{
+        bucket::BucketName,
+        context::Context,
+        key::Key,
+        latency::Coordinators,
+        view::{View, ViewId},
+    },
 };
 use futures::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
@@ -28,7 +34,7 @@ pub(crate) use self::client::parse_add_id;
 use self::{atomic::ProposerTrace, changes::Changes, time::Waiting};
 use crate::{
     cluster::{Call, CallError, CallResponse, Cluster, rolling::Rolling},
-    fault::{Fault, NodeNumber},
+    fault::{Fault, NodeNumber, ZoneNumber},
 };
 
 /// The name of the second bucket, which may hold half of the carts.
@@ -90,6 +96,10 @@ struct State {
     directory: Option<(Duration, Arc<View>)>,
     /// The time of each node's last connection failure.
     failed: BTreeMap<NodeNumber, Duration>,
+    /// The measurements of each zone's clients.
+    latencies: BTreeMap<Option<ZoneNumber>, Coordinators>,
+    /// The view whose members each zone's clients have measured.
+    measured_views: BTreeMap<Option<ZoneNumber>, ViewId>,
     /// The contexts returned to clients, which refer to them by index.
     contexts: Vec<Context>,
     /// The context of the last read of each key.

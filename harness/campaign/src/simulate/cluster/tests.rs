@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use cartwheel_simulator::Settings;
+use cartwheel_simulator::{Settings, ZoneLatency};
 
 use super::*;
 use crate::cluster::Action;
@@ -11,6 +11,7 @@ fn cluster(seed: u64) -> SimulatedCluster {
 
 fn read(key: &str) -> Call {
     Call {
+        zone: None,
         node: None,
         only: false,
         bucket: "carts".to_owned(),
@@ -31,6 +32,59 @@ fn sleep_advances_virtual_time_exactly() {
         cluster.now() - began
     });
     assert_eq!(slept, Some(Duration::from_secs(3_600)));
+}
+
+#[test]
+fn read_takes_a_round_trip_to_the_coordinator_and_one_to_a_replica() {
+    let zone_latency = ZoneLatency(vec![20, 20, 40]);
+    let settings = Settings { zones: vec![0, 1, 2], zone_latency, ..Settings::new(1, 3) };
+    let cluster = SimulatedCluster::new(Simulation::new(settings).expect("the layout forms"));
+    let centiseconds_from = |zone| {
+        cluster.run(async {
+            cluster.sleep_until(cluster.now() + Duration::from_secs(1)).await;
+            let began = cluster.now();
+            let zone = Some(ZoneNumber(zone));
+            let call = Call { zone, node: Some(NodeNumber(0)), only: true, ..read("c") };
+            cluster.call(call).await.expect("a cart");
+            (cluster.now() - began).as_millis() / 10
+        })
+    };
+    assert_eq!([0, 1].map(centiseconds_from), [Some(2), Some(4)]);
+}
+
+/// Reads 20 carts from the third of three distant zones, in a cluster that has served no request
+/// yet. Returns the longest read in milliseconds, and the messages between nodes.
+fn distant_reads(measures_latency: bool) -> (u128, u64) {
+    let mut settings = Settings {
+        zones: vec![0, 1, 2, 0, 1, 2],
+        zone_latency: ZoneLatency(vec![70, 200, 130]),
+        measures_latency,
+        encodes: true,
+        ..Settings::new(1, 6)
+    };
+    settings.core.read_all_one_in = 0;
+    let cluster = SimulatedCluster::new(Simulation::new(settings).expect("the layout forms"));
+    let longest = cluster.run(async {
+        cluster.sleep_until(Duration::from_secs(2)).await;
+        let mut longest = Duration::ZERO;
+        for cart in 0..20 {
+            let began = cluster.now();
+            let call = Call { zone: Some(ZoneNumber(2)), ..read(&cart.to_string()) };
+            cluster.call(call).await.expect("a cart");
+            longest = longest.max(cluster.now() - began);
+        }
+        longest
+    });
+    let messages = cluster.simulation_mut().take_traffic().request_messages;
+    (longest.expect("the reads end").as_millis(), messages)
+}
+
+#[test]
+fn read_across_zones_asks_only_the_nearest_owners() {
+    let (longest_ms, messages) = distant_reads(true);
+    assert!((130..135).contains(&longest_ms), "{longest_ms} ms");
+    assert_eq!(messages, 2 * 20, "one replica is asked, with no hedge and no fallback");
+    assert!(distant_reads(false).1 > 4 * 20, "fixed timers fire too early");
 }
 
 #[test]

@@ -16,6 +16,7 @@ use cartwheel_simulator::{RequestOutcome, protocol::request::Request};
 use futures::future::{Either, select};
 
 use super::SimulatedCluster;
+use crate::fault::ZoneNumber;
 
 /// How far the simulation advances at a time when no timer is pending.
 const IDLE: Duration = Duration::from_secs(1);
@@ -124,8 +125,8 @@ impl SimulatedCluster {
     }
 
     /// Sends a request to a node.
-    pub(super) fn ask(&self, host: usize, request: Request) -> Reply<'_> {
-        let number = self.simulation_mut().request(host, request);
+    pub(super) fn ask(&self, zone: Option<ZoneNumber>, host: usize, request: Request) -> Reply<'_> {
+        let number = self.simulation_mut().request_from(zone.map(|zone| zone.0), host, request);
         self.waiting.borrow_mut().responses.insert(number, Awaited::default());
         Reply { cluster: self, host, number }
     }

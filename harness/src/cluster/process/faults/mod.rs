@@ -77,15 +77,8 @@ impl ProcessCluster {
                 self.changes().begin(change, Some("weights-completed"));
             }
             Fault::Wipe(wipe) => self.wipe(wipe.node, wipe.way).await?,
-            Fault::ZoneDestroy(zone) => {
-                // All nodes are down before the first one restarts.
-                for node in &zone.nodes {
-                    self.kill(*node).await?;
-                }
-                for node in &zone.nodes {
-                    self.wipe(*node, Rejoin::Replace).await?;
-                }
-            }
+            // The disks are erased when the fault ends.
+            Fault::ZoneDestroy(_) => {}
             Fault::Corrupt(corrupt) => return self.damage(corrupt.node, &corrupt.damage).await,
             Fault::Reap(reap) => {
                 let older_than = Duration::from_secs(reap.older_than_s.into());
@@ -124,6 +117,15 @@ impl ProcessCluster {
             Fault::Impostor(impostor) => self.kill_foreign_processes(impostor.node).await?,
             Fault::Rollback(rollback) => self.roll_back(rollback.node).await?,
             Fault::CloneStore(clone) => self.stop_clone(clone.node).await?,
+            Fault::ZoneDestroy(zone) => {
+                // All nodes are down before the first one restarts, and before any link heals.
+                for node in &zone.nodes {
+                    self.kill(*node).await?;
+                }
+                for node in &zone.nodes {
+                    self.wipe(*node, Rejoin::Replace).await?;
+                }
+            }
             Fault::Kill(_)
             | Fault::Pause(_)
             | Fault::Partition(_)
@@ -140,7 +142,6 @@ impl ProcessCluster {
             | Fault::Command(_)
             | Fault::Weight(_)
             | Fault::Wipe(_)
-            | Fault::ZoneDestroy(_)
             | Fault::Reap(_)
             | Fault::RollingRestart(_)
             | Fault::Upgrade(_)

@@ -51,7 +51,10 @@ impl ProcessCluster {
             |slot: &NodeSlot| serves(slot) && slot.is_running() && !moved.contains(&slot.number);
         if !slots.values().any(has_stayed) {
             let addresses = moved.iter().filter_map(|number| slots.get(number));
-            self.client.reconnect(addresses.map(|slot| slot.address.to_string()).collect());
+            let addresses: Vec<_> = addresses.map(|slot| slot.address.to_string()).collect();
+            for client in self.zone_clients.iter().chain([&self.client]) {
+                client.reconnect(addresses.clone());
+            }
         }
         Ok(!moved.is_empty())
     }

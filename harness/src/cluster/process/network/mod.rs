@@ -5,10 +5,13 @@ mod namespaces;
 mod nftables;
 mod proxied;
 mod recovery;
+mod zones;
 
 use std::{sync::Arc, time::Duration};
 
 use anyhow::ensure;
+use cartwheel_client::AddressTranslator;
+use cartwheel_simulator::ZoneLatency;
 
 pub(crate) use kernel::KernelNetwork;
 pub use kernel::{FaultPackets, NetworkReport};
@@ -16,9 +19,10 @@ pub(crate) use namespaces::is_isolated;
 pub use namespaces::isolate;
 pub(super) use nftables::table;
 
+use self::zones::Zones;
 use crate::{
     cluster::process::{Hosts, Prepared, Roster},
-    fault::{Fault, Need, NodeNumber},
+    fault::{Fault, Need, NodeNumber, ZoneNumber},
     proxy::{Links, Proxy},
 };
 
@@ -37,16 +41,16 @@ pub enum NetworkKind {
 /// The network of a running cluster.
 pub(super) enum Network {
     Direct,
-    Proxy(Arc<Links>),
+    Proxy(Arc<Links>, Arc<Zones>),
     Kernel(KernelNetwork),
 }
 
 impl Network {
-    /// Creates a network without nodes.
-    pub(super) async fn new(kind: NetworkKind) -> anyhow::Result<Self> {
+    /// Creates a network without nodes. Only a proxied one has latency.
+    pub(super) async fn new(kind: NetworkKind, latency: &ZoneLatency) -> anyhow::Result<Self> {
         Ok(match kind {
             NetworkKind::Direct => Self::Direct,
-            NetworkKind::Proxy => Self::Proxy(Arc::default()),
+            NetworkKind::Proxy => Self::Proxy(Arc::default(), Zones::new(latency.clone())),
             NetworkKind::Kernel => Self::Kernel(KernelNetwork::new().await?),
         })
     }
@@ -66,11 +70,23 @@ impl Network {
     ) -> anyhow::Result<Option<Proxy>> {
         match self {
             Self::Direct => Ok(None),
-            Self::Proxy(links) => proxied::start_proxy(port, node, links, roster).await.map(Some),
+            Self::Proxy(links, zones) => {
+                let proxy = proxied::start_proxy(port, node, links, roster)?;
+                zones.add(node.number, node.zone, proxy.address(), links);
+                Ok(Some(proxy))
+            }
             Self::Kernel(kernel) => {
                 (node.host, node.listen) = kernel.add_host(node.number).await?;
                 Ok(None)
             }
+        }
+    }
+
+    /// Returns the translator that puts a client into a zone, if this network can delay traffic.
+    pub(super) fn translator(&self, zone: ZoneNumber) -> Option<Arc<dyn AddressTranslator>> {
+        match self {
+            Self::Direct | Self::Kernel(_) => None,
+            Self::Proxy(_, zones) => Some(zones.translator(zone)),
         }
     }
 
@@ -80,7 +96,7 @@ impl Network {
         let needs_kernel = fault.nemesis().needs(Need::KernelNetwork);
         let is_possible = match self {
             Self::Direct => !needs_kernel && condition.links.is_empty(),
-            Self::Proxy(_) => !needs_kernel,
+            Self::Proxy(..) => !needs_kernel,
             Self::Kernel(_) => !matches!(fault, Fault::Slow(_)),
         };
         ensure!(is_possible, "{fault}: the cluster's network cannot carry out this fault");
@@ -96,7 +112,7 @@ impl Network {
     ) -> anyhow::Result<bool> {
         match self {
             Self::Direct => Ok(false),
-            Self::Proxy(links) => {
+            Self::Proxy(links, _) => {
                 Ok(proxied::enforce(links, active.iter(), fault.condition().links))
             }
             Self::Kernel(kernel) => kernel.begin(id, fault).await,
@@ -112,7 +128,7 @@ impl Network {
     ) -> anyhow::Result<()> {
         match self {
             Self::Direct => {}
-            Self::Proxy(links) => {
+            Self::Proxy(links, _) => {
                 proxied::enforce(links, active.iter(), fault.condition().links);
             }
             Self::Kernel(kernel) => kernel.end(id, fault).await?,
@@ -130,7 +146,7 @@ impl Network {
     /// Returns what a kernel network has measured.
     pub(super) fn report(&self) -> Option<NetworkReport> {
         match self {
-            Self::Direct | Self::Proxy(_) => None,
+            Self::Direct | Self::Proxy(..) => None,
             Self::Kernel(kernel) => Some(kernel.report()),
         }
     }

@@ -11,14 +11,14 @@ use crate::{
 };
 
 /// Starts a proxy that leads to a node; with port 0 the system chooses one.
-pub(super) async fn start_proxy(
+pub(super) fn start_proxy(
     port: u16,
     node: &Prepared,
     links: &Arc<Links>,
     roster: &Arc<Roster>,
 ) -> anyhow::Result<Proxy> {
     let identify = identify(Arc::clone(roster));
-    let proxy = Proxy::start(port, node.number, Arc::clone(links), identify).await?;
+    let proxy = Proxy::start(port, node.number, Arc::clone(links), identify)?;
     proxy.set_target(Some(node.listen));
     Ok(proxy)
 }

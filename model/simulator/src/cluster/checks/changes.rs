@@ -119,6 +119,8 @@ impl Listings {
             Command::Join(new) => has_joined(&new.id),
             Command::Leave(node) | Command::Remove(node) => has_left(node),
             Command::Replace { old, new } => has_left(old) || has_joined(&new.id),
+            // A simulated cluster starts with the newest wire version.
+            Command::Upgrade(_) => true,
             Command::Forget(node) => self.forgotten.contains(node) || !layout.lists(*node),
             Command::Weight(node, weight) => {
                 has_left(node) || layout.member(*node).is_some_and(|of| of.weight == *weight)
@@ -132,6 +134,9 @@ impl Listings {
             Command::BucketCreate(bucket) => layout.buckets().contains(bucket),
             Command::BucketSet { name, r, w } => {
                 layout.bucket(name).is_some_and(|of| of.r == *r && of.w == *w)
+            }
+            Command::BucketSpread { name, spread } => {
+                layout.bucket(name).is_some_and(|bucket| bucket.spread == *spread)
             }
             Command::BucketRestore { name, restore } => {
                 layout.bucket(name).is_some_and(|of| of.restore == *restore)

@@ -23,10 +23,14 @@ use cartwheel_protocol::{
 use crate::{
     cluster::Cluster,
     host::{PendingSync, Process},
+    rng::Rng,
 };
 
 /// The minimum interval between probes triggered by timeouts, in microseconds.
 const PROBE_GAP_US: u64 = 500_000;
+/// The largest cluster in which a probe tries every member. The cost of that is at least cubic, so
+/// a probe in a larger cluster tries one member, which varies from write to write.
+const MAX_PROBED_MEMBERS: usize = 64;
 
 /// The schedule of probes.
 #[derive(Clone, Debug, Default)]
@@ -73,10 +77,15 @@ impl Cluster {
         let write = process.writes.get(&number).filter(|of| !of.is_strict && of.quorum == 2)?;
         let view = at.view_of(write.key.partition)?;
         let (_, shard) = process.requests.get(&number)?;
-        let mut others = view.layout().members().iter().filter(|member| {
+        let members = view.layout().members();
+        let others = members.iter().filter(|member| {
             member.id != at.id() && (!write.by_zone || Some(&member.zone) != view.zone(at.id()))
         });
-        Some(others.try_for_each(|member| {
+        let mut others: Vec<_> = others.collect();
+        if members.len() > MAX_PROBED_MEMBERS {
+            others = vec![*Rng::of(number, host as u64).pick(&others)?];
+        }
+        Some(others.into_iter().try_for_each(|member| {
             let peer = Replica::new(member.id, Incarnation(u64::MAX), self.settings.core.clone());
             if is_acknowledged(process, *shard, number, [at.id(), member.id], peer, view) {
                 return Ok(());

@@ -1,0 +1,69 @@
+//! The flags `--zone-latency` and `--spread`.
+
+use cartwheel_args::{duration_in, format_duration};
+use cartwheel_campaign::driver::CampaignPlan;
+use cartwheel_simulator::{ZoneLatency, protocol::bucket::Spread};
+
+use super::{BadArguments, CampaignArgs, MAJORITY};
+use crate::{cluster::process::NetworkKind, fault::Nemesis};
+
+impl CampaignArgs {
+    /// Returns the spread of the buckets: that of `--spread`, or the default of `init`.
+    pub(super) fn expected_spread(&self) -> Spread {
+        let zones = self.zones.min(self.nodes).into();
+        self.spread.unwrap_or_else(|| Spread::default_for(MAJORITY, zones))
+    }
+
+    /// Checks that the round-trip times fit the zones, the network and the timeout.
+    pub(super) fn check_zone_latency(&self) -> Result<(), BadArguments> {
+        let Some(latency) = &self.zone_latency else { return Ok(()) };
+        let ZoneLatency(round_trips) = latency;
+        let min_timeout = CampaignPlan::min_timeout(latency);
+        let pairs = ZoneLatency::pairs(self.zones.into());
+        let allowed = if pairs == 0 {
+            "no such flag, or --zones 2 or more".to_owned()
+        } else if self.network == NetworkKind::Kernel {
+            "no such flag with --network kernel, because only the proxy delays traffic".to_owned()
+        } else if ![1, pairs].contains(&round_trips.len()) {
+            format!("one round-trip time, or as many as there are pairs of zones ({pairs})")
+        } else if self.timeout < min_timeout {
+            format!("shorter round trips, or --timeout {} or more", format_duration(min_timeout))
+        } else {
+            return Ok(());
+        };
+        let values: Vec<_> = round_trips.iter().map(|ms| format!("{ms}ms")).collect();
+        Err(BadArguments::Field { field: "--zone-latency", value: values.join(","), allowed })
+    }
+
+    /// Checks that the spread fits the cluster, and that no zone is destroyed by accident where
+    /// nothing is promised.
+    pub(super) fn check_spread(&self) -> Result<(), BadArguments> {
+        let Some(spread) = self.spread else {
+            let destroys_zones = self.nemesis.0.contains(&Nemesis::ZONE_DESTROY);
+            if destroys_zones && self.expected_spread() == Spread::Node {
+                let why = "with two zones, writes do not survive zone-destroy by default";
+                return Err(BadArguments::Unusable(format!(
+                    "{why}: use --zones 3 or --spread zone, or --spread node to see them lost"
+                )));
+            }
+            return Ok(());
+        };
+        if self.zones > 1 {
+            return Ok(());
+        }
+        let allowed = "no such flag, or --zones 2 or more".to_owned();
+        Err(BadArguments::Field { field: "--spread", value: spread.to_string(), allowed })
+    }
+}
+
+/// Parses round-trip times. The maximum leaves time for a handshake, which times out after 1 s.
+pub(super) fn parse_latency(text: &str) -> Result<ZoneLatency, String> {
+    let parse = duration_in("1ms", "500ms");
+    let round_trips = text.split(',').map(|part| parse(part).map(|time| time.as_millis() as u32));
+    round_trips.collect::<Result<_, _>>().map(ZoneLatency)
+}
+
+pub(super) fn parse_spread(text: &str) -> Result<Spread, String> {
+    let spread = [Spread::Node, Spread::Zone].into_iter().find(|it| it.to_string() == text);
+    spread.ok_or_else(|| "expected node or zone".to_owned())
+}
