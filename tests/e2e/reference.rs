@@ -58,7 +58,7 @@ shortens it to one screen.
 - Commands that connect to a cluster try the nodes in `--node A,B,C` or `CARTWHEEL_NODE`. The
   default is the five nodes of `cartwheel dev`.
 - Exit codes follow Jepsen: 0 valid or done, 1 invalid or refused, 2 unknown, 254 bad arguments,
-  255 crashed or unreachable. `serve` exits with 74 when its store fails.
+  255 crashed or unreachable. `serve` exits with 74 when it must halt, as after a store failure.
 - A closed pipe, as in `| head`, neither stops a command nor changes its exit code.
 "
     .to_owned();

@@ -222,7 +222,7 @@ fn default_partitions() -> u32 {
 }
 
 fn default_zone() -> String {
-    "z1".to_owned()
+    super::DEFAULT_ZONE.to_owned()
 }
 
 fn default_weight() -> u32 {

@@ -28,6 +28,9 @@ pub use self::{
     unit::Unit,
 };
 
+/// The zone of a node that was given none.
+pub(crate) const DEFAULT_ZONE: &str = "z1";
+
 /// An error in the node configuration or the cluster file.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -101,6 +104,11 @@ impl ConfigError {
 const SKIP_FSYNC: &str = "skip-fsync";
 
 impl NodeConfig {
+    /// Returns the configured zone, or else the default one.
+    pub(crate) fn zone(&self) -> &str {
+        self.zone.as_deref().unwrap_or(DEFAULT_ZONE)
+    }
+
     /// Whether the node runs the mutant `skip-fsync`. Always false in a build without mutants.
     pub(crate) fn skips_fsync(&self) -> bool {
         HAS_MUTANTS && self.mutant.as_deref() == Some(SKIP_FSYNC)

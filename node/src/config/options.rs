@@ -102,8 +102,9 @@ node_options! {
         seed: Vec<String> = Vec::new(), Addresses;
         /// Join the cluster automatically, replacing a suspected member of the same name.
         join: bool = false, Switch;
-        /// Zone (rack or data centre) to join in.
-        zone: String = "z1".to_owned(), TextOfUpTo(64);
+        /// Zone (rack or data centre) to join in. Defaults to z1, but is required to join a cluster
+        /// that has no member in z1.
+        zone: Option<String> = None, TextOfUpTo(64);
         /// Share of the data to store, relative to the other members.
         weight: u32 = 1, Number(1, Member::MAX_WEIGHT as i64);
         /// Cluster file with the initial members, buckets and partition count, as an alternative to

@@ -73,6 +73,8 @@ use crate::{
 pub(crate) struct Parts {
     pub(crate) me: NodeId,
     pub(crate) name: String,
+    /// Whether the node was started with `--join` but without `--zone`.
+    pub(crate) joins_without_zone: bool,
     pub(crate) membership: Membership,
     pub(crate) receiver: ControlReceiver,
     /// Sends membership state to the committer.
@@ -102,8 +104,8 @@ pub(crate) struct Control {
     changed: Instant,
     /// Whether the committer has stopped the node.
     has_stopped: bool,
-    /// A newer incarnation of this node that a peer has seen. If set, this process must stop.
-    displaced: Option<LastSeenIncarnation>,
+    /// The reason why this process must stop, if there is one.
+    failure: Option<String>,
     /// The time and contents of the last save of the peers' incarnations.
     saved_incarnations: (Instant, Vec<LastSeenIncarnation>),
 }
@@ -121,7 +123,7 @@ impl Control {
             disagreeing: BTreeMap::new(),
             changed: Instant::now(),
             has_stopped: false,
-            displaced: None,
+            failure: None,
             saved_incarnations: (Instant::now(), Vec::new()),
         };
         control.step(MemberInput::Start(saved));
@@ -138,7 +140,7 @@ impl Control {
             .name("control".into())
             .spawn(move || match panic::catch_unwind(AssertUnwindSafe(|| self.run())) {
                 Ok(None) => {}
-                Ok(Some(newer)) => fail_stop(&incarnations::displaced(&newer)),
+                Ok(Some(why)) => fail_stop(&why),
                 Err(panic) => {
                     let why = panic_message(panic.as_ref());
                     fail_stop(&format!("membership panicked: {why}"));
@@ -147,9 +149,9 @@ impl Control {
             .map_err(|source| NodeError::System { what: "cannot spawn the control thread", source })
     }
 
-    /// Runs the event loop. If a newer incarnation supersedes this one, stops and returns it.
-    fn run(mut self) -> Option<LastSeenIncarnation> {
-        while !self.has_stopped && self.displaced.is_none() {
+    /// Runs the event loop. If the node must halt, stops and returns the reason.
+    fn run(mut self) -> Option<String> {
+        while !self.has_stopped && self.failure.is_none() {
             let until = self.timers.values().copied().chain(self.parts.reaping.next()).min();
             match self.parts.receiver.receive(until) {
                 Some(ControlEvent::Stop) => return None,
@@ -158,7 +160,7 @@ impl Control {
             }
             self.fire_due();
         }
-        self.displaced
+        self.failure
     }
 
     fn handle(&mut self, event: ControlEvent) {
@@ -209,7 +211,7 @@ impl Control {
                 }
                 self.step(MemberInput::Seed(seed.node));
             }
-            ControlEvent::Displaced(newer) => self.displaced = Some(newer),
+            ControlEvent::Displaced(newer) => self.failure = Some(incarnations::displaced(&newer)),
             ControlEvent::Members { reply } => {
                 let Parts { me, name, membership, shards, reaping, .. } = &self.parts;
                 let members =
@@ -326,6 +328,13 @@ impl Control {
         while let Some(input) = inputs.pop_front() {
             let mut effects = std::mem::take(&mut self.effects);
             self.parts.membership.step(input, &mut effects);
+            if self.parts.joins_without_zone && self.failure.is_none() {
+                self.failure = staging::missing_zone(self.parts.me, &self.parts.membership);
+            }
+            if self.failure.is_some() {
+                // The effects are dropped as in a crash, so no peer learns of a refused join.
+                return;
+            }
             for effect in effects.drain(..) {
                 if let Some(input) = self.apply_effect(effect) {
                     inputs.push_back(input);
@@ -343,7 +352,7 @@ impl Control {
             MemberEffect::View(view) => self.adopt(&view),
             MemberEffect::Suspect { node, suspected } => self.set_suspected(node, suspected),
             MemberEffect::Addresses => self.dial(),
-            MemberEffect::Displaced(newer) => self.displaced = Some(newer),
+            MemberEffect::Displaced(newer) => self.failure = Some(incarnations::displaced(&newer)),
             MemberEffect::Disagrees { node, epoch } => self.log_disagreement(node, epoch),
             MemberEffect::SetTimer { timer, after_ms } => {
                 let at = Instant::now() + Duration::from_millis(after_ms.into());

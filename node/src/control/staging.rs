@@ -1,5 +1,7 @@
 //! Staging: validates an operator's layout changes and previews their effect.
 
+use std::collections::BTreeSet;
+
 use cartwheel_protocol::{
     id::NodeId,
     layout::{Command, LayoutError},
@@ -9,6 +11,8 @@ use cartwheel_protocol::{
 use cartwheel_rpc::members::{ChangePreview, NewChange, StageError, Standing};
 
 use super::Snapshot;
+
+use crate::config::DEFAULT_ZONE;
 
 /// Changes that have passed validation.
 pub(super) struct Allowed {
@@ -84,6 +88,25 @@ fn preview(
         why += &format!("; it is still joining, so run `cartwheel member withdraw {join:032x}`");
     }
     Err(StageError::Refused { why, preview: Box::new(shown) })
+}
+
+/// Returns an error message if this node's staged join would add the default zone to the cluster.
+/// Its data centre would then count as two zones, and could meet W alone.
+pub(super) fn missing_zone(me: NodeId, membership: &Membership) -> Option<String> {
+    let view = membership.view().filter(|view| !view.lists(me))?;
+    let joins_default_zone = membership.staged().any(|staged| {
+        let StagedChange::Change { command, .. } = &staged.change else { return false };
+        matches!(command, Command::Join(new) if new.id == me && &*new.zone.0 == DEFAULT_ZONE)
+    });
+    let newest = view.next().unwrap_or(view.layout());
+    let zones: BTreeSet<&str> = newest.members().iter().map(|member| &*member.zone.0).collect();
+    (joins_default_zone && !zones.contains(DEFAULT_ZONE)).then(|| {
+        format!(
+            "--zone is required to join, because the cluster uses zones: {}; restart this node \
+             with the zone that it is in",
+            Vec::from_iter(zones).join(", ")
+        )
+    })
 }
 
 /// Returns the id of the unfinished join of the node that `removal` removes, if there is one.

@@ -65,7 +65,7 @@ use crate::{
     transport::{Identity, Limits, TcpPeers},
 };
 
-/// Exit code after a storage failure or stall, or a panic in a shard or the control thread.
+/// Exit code after a storage failure or stall, a panic in a shard, or a halt of the control thread.
 pub const EXIT_FAIL_STOP: i32 = 74;
 /// Interval at which a shutdown checks whether requests are still in flight.
 const DRAIN_CHECK: Duration = Duration::from_millis(5);
@@ -80,9 +80,9 @@ pub struct Options {
     pub routes: Option<Routes>,
     /// Sweeps the node's share of the partitions before each scheduled reap.
     pub sweep: Option<Sweep>,
-    /// Called when the store fails or stalls, or a shard or the control thread panics. By default
-    /// the process exits with [`EXIT_FAIL_STOP`]. A custom handler must ensure that the node is no
-    /// longer used.
+    /// Called when the store fails or stalls, a shard panics, or the control thread halts. By
+    /// default the process exits with [`EXIT_FAIL_STOP`]. A custom handler must ensure that the
+    /// node is no longer used.
     pub on_failure: Option<OnFailure>,
 }
 
@@ -343,6 +343,7 @@ impl Starting {
         let parts = Parts {
             me: store.id.id,
             name: store.id.name.clone(),
+            joins_without_zone: config.join && config.zone.is_none(),
             membership,
             receiver,
             writer,

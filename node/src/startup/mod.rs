@@ -252,7 +252,7 @@ fn own_member(config: &NodeConfig, store: &StoreId, address: Arc<str>) -> Member
         id: store.id,
         name: store.name.as_str().into(),
         address,
-        zone: Zone(config.zone.as_str().into()),
+        zone: Zone(config.zone().into()),
         weight: config.weight,
     }
 }

@@ -288,7 +288,7 @@ impl Replacement<'_> {
             node: self.new.0,
             name: row.name.clone(),
             address: self.config.advertise.clone().unwrap_or_else(|| row.address.clone()),
-            zone: row.zone.clone().unwrap_or_else(|| self.config.zone.clone()),
+            zone: row.zone.clone().unwrap_or_else(|| self.config.zone().to_owned()),
             weight: self.config.weight,
         })
     }

@@ -182,6 +182,36 @@ async fn node_with_seeds_in_two_clusters_reports_both_and_keeps_waiting() {
     starting.abort();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_without_a_zone_does_not_add_the_default_zone() {
+    let mut template = Template::new(2, 1);
+    template.configs[0].zone = Some("east".to_owned());
+    let starting = template.start(0);
+    template.waits(0, "cartwheel init").await;
+    template.bootstrap(0).await.expect("it waits");
+    started(starting).await.kill().await;
+    // A member needs no zone to restart.
+    template.configs[0].zone = None;
+    let member = started(template.start(0)).await;
+    let client = Client::connect([template.address(0)]).await.expect("a response");
+
+    for store in ["a new store", "a store with a saved view"] {
+        let (failures, mut failed) = tokio::sync::mpsc::unbounded_channel();
+        let report = move |why: &str| failures.send(why.to_owned()).expect("the test listens");
+        let options = Options { on_failure: Some(Box::new(report)), ..Options::default() };
+        let node = started(tokio::spawn(Node::start(template.configs[1].clone(), options))).await;
+        let why = tokio::time::timeout(TIMEOUT, failed.recv()).await.expect(store).expect(store);
+        assert!(why.contains("--zone is required") && why.contains("zones: east;"), "{why}");
+        node.kill().await;
+        let known = client.members(TIMEOUT).await.expect("a response");
+        assert!(known.staged.is_empty(), "the join was gossiped from {store}");
+        assert_eq!(member.status().view, "v1");
+    }
+
+    template.configs[1].zone = Some("z1".to_owned());
+    are_members(&[member, started(template.start(1)).await], 2).await;
+}
+
 #[tokio::test]
 async fn bootstrapped_node_restarts_and_a_new_store_waits() {
     let template = Template::new(1, 0);

@@ -78,7 +78,7 @@ enum BucketCommand {
     Set {
         /// Bucket name
         name: String,
-        /// What W counts; a change to zone protects all writes from the next `cartwheel wait`
+        /// What W counts; a change to zone protects all writes once `cartwheel wait` succeeds
         #[arg(long, value_parser = ["node", "zone"], conflicts_with_all = ["r", "w"])]
         spread: Option<String>,
         /// Default read quorum
