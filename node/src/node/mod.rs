@@ -5,6 +5,8 @@
 //! it in a process with its own runtime and signal handling.
 
 mod run;
+#[cfg(test)]
+mod tests;
 
 use std::{
     net::{SocketAddr, TcpListener as StdListener},

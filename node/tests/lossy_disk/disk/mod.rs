@@ -14,7 +14,10 @@ use std::{
     collections::{BTreeMap, HashMap},
     ffi::{OsStr, OsString},
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        mpsc::{self, Receiver, Sender},
+    },
     time::{Duration, Instant, SystemTime},
 };
 
@@ -22,6 +25,7 @@ use fuser::{BackgroundSession, Config, Errno, FileAttr, FileType, INodeNo};
 use rustix::mount::{UnmountFlags, unmount};
 
 use self::requests::Lossy;
+pub(crate) use self::requests::SpaceQuery;
 use crate::{image::FileBytes, random::Random};
 
 /// Disables the kernel's caching of attributes and names.
@@ -86,6 +90,37 @@ impl LossyDisks {
     /// Cancels the planned power loss. Returns whether it had not happened yet.
     pub(crate) fn cancel_power_loss(&self) -> bool {
         locked(&self.state).planned.take().is_some()
+    }
+
+    /// From now on, simulates a [`Self::power_loss`] of `disk` before every change other than a
+    /// write. A loss before the next fsync can have every outcome of a loss between writes.
+    pub(crate) fn record_power_losses(&self, disk: &str) {
+        locked(&self.state).recording = Some(disk.into());
+    }
+
+    /// Returns the number of power losses recorded so far.
+    pub(crate) fn recorded_power_losses(&self) -> usize {
+        locked(&self.state).recorded.len()
+    }
+
+    /// Records a last power loss, and returns the names of the resulting disks, oldest first.
+    pub(crate) fn finish_recording(&self) -> Vec<String> {
+        let mut state = locked(&self.state);
+        state.maybe_record_power_loss();
+        state.recording.take().expect("power losses are being recorded");
+        std::mem::take(&mut state.recorded)
+    }
+
+    /// Passes all queries for free space to the caller, until the receiver is dropped.
+    pub(crate) fn intercept_space_queries(&self) -> Receiver<SpaceQuery> {
+        let (sender, receiver) = mpsc::channel();
+        locked(&self.state).space_queries = Some(sender);
+        receiver
+    }
+
+    /// Returns the total size of all files that were ever unlinked, in bytes.
+    pub(crate) fn unlinked_bytes(&self) -> u64 {
+        locked(&self.state).unlinked.values().sum()
     }
 
     /// Removes a disk. A process that has its files open gets errors.
@@ -181,11 +216,19 @@ impl Dir {
     }
 }
 
+#[derive(Default)]
 struct State {
     nodes: HashMap<u64, Node>,
     next: u64,
     /// A planned power loss, and the number of changes before it.
     planned: Option<(u64, Loss)>,
+    /// The disk whose power losses are being recorded.
+    recording: Option<String>,
+    /// The disks that the recorded power losses have created.
+    recorded: Vec<String>,
+    space_queries: Option<Sender<SpaceQuery>>,
+    /// The unlinked inodes, with their sizes at the time.
+    unlinked: HashMap<u64, u64>,
 }
 
 struct Loss {
@@ -197,7 +240,7 @@ struct Loss {
 impl State {
     fn new() -> Self {
         let nodes = HashMap::from([(ROOT, Node::Dir(Dir::default()))]);
-        Self { nodes, next: ROOT + 1, planned: None }
+        Self { nodes, next: ROOT + 1, ..Self::default() }
     }
 
     /// Counts an upcoming change, and triggers the scheduled power loss if it is due.
@@ -207,6 +250,14 @@ impl State {
             Some((number, loss)) => self.planned = Some((number - 1, loss)),
             None => {}
         }
+    }
+
+    fn maybe_record_power_loss(&mut self) {
+        let Some(old) = self.recording.clone() else { return };
+        let seed = self.recorded.len() as u64;
+        let new = format!("power loss {seed}");
+        self.recorded.push(new.clone());
+        self.lose_power(Loss { old, new, random: Random::new(seed) });
     }
 
     fn lose_power(&mut self, mut loss: Loss) {
@@ -271,7 +322,7 @@ impl State {
             crtime: time,
             kind,
             perm: 0o755,
-            nlink: 1,
+            nlink: u32::from(!self.unlinked.contains_key(&number)),
             uid: 0,
             gid: 0,
             rdev: 0,
@@ -294,6 +345,7 @@ impl State {
         if must_be_empty && !self.dir(number)?.now.is_empty() {
             return Err(Errno::ENOTEMPTY);
         }
+        self.unlinked.insert(number, self.attributes(number)?.size);
         // Keep the inode, because a power loss may undo the unlink.
         self.dir(parent)?.change(NameChange::Remove(name.to_owned()));
         Ok(())

@@ -23,11 +23,43 @@ impl Lossy {
         locked(&self.0)
     }
 
-    /// Locks the state for a request that changes it or makes changes durable.
-    fn changing(&self) -> MutexGuard<'_, State> {
+    /// Locks the state for a write to a file.
+    fn writing(&self) -> MutexGuard<'_, State> {
         let mut state = self.state();
         state.count_change();
         state
+    }
+
+    /// Locks the state for any other request that changes it or makes changes durable.
+    fn changing(&self) -> MutexGuard<'_, State> {
+        let mut state = self.writing();
+        state.maybe_record_power_loss();
+        state
+    }
+}
+
+/// A query for free space. Its caller blocks until this is dropped, which reports an empty disk.
+pub(crate) struct SpaceQuery(Option<ReplyStatfs>);
+
+impl SpaceQuery {
+    /// The size of the disk, in blocks of 4 KiB.
+    const BLOCKS: u64 = 1 << 20;
+
+    /// Reports a full disk. Writes still succeed.
+    pub(crate) fn report_full(mut self) {
+        self.report(0);
+    }
+
+    fn report(&mut self, free_blocks: u64) {
+        if let Some(reply) = self.0.take() {
+            reply.statfs(Self::BLOCKS, free_blocks, free_blocks, 0, 0, 4096, 255, 4096);
+        }
+    }
+}
+
+impl Drop for SpaceQuery {
+    fn drop(&mut self) {
+        self.report(Self::BLOCKS);
     }
 }
 
@@ -164,7 +196,7 @@ impl Filesystem for Lossy {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        match self.changing().file(ino.0) {
+        match self.writing().file(ino.0) {
             Ok(file) => {
                 file.write(offset, data);
                 reply.written(data.len() as u32);
@@ -208,7 +240,10 @@ impl Filesystem for Lossy {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let blocks = 1 << 20;
-        reply.statfs(blocks, blocks, blocks, 0, 0, 4096, 255, 4096);
+        let query = SpaceQuery(Some(reply));
+        if let Some(interceptor) = &self.state().space_queries {
+            // Without a receiver the query is dropped, and thereby answered.
+            drop(interceptor.send(query));
+        }
     }
 }
