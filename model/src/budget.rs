@@ -12,7 +12,7 @@ pub enum Budget {
     Copy,
     /// A record's checksum fails.
     Damage,
-    /// A disk becomes so full that clients' writes are refused.
+    /// A disk becomes too full for clients' writes, then for merges too, and is then cleared.
     Fill,
     /// A message is delivered and stays in flight.
     Duplicate,

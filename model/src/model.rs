@@ -9,7 +9,7 @@ use stateright::Model;
 use crate::{
     decrees::{Cluster, DecreePlan, Event},
     explore::recorded::record,
-    observer::{Observer, Witness, monitor::Monitor},
+    observer::{Observer, Witness, Witnesses, monitor::Monitor},
     property::Property,
     world::{World, action::Action, plan::WorldPlan},
 };
@@ -42,7 +42,7 @@ impl<S: State> Model for ClusterModel<S> {
             if !monitor.visit() {
                 return;
             }
-            monitor.observe(|observer| state.note_witnesses(observer));
+            monitor.observe(|tally| state.add_to(tally));
         }
         state.actions(actions);
     }
@@ -146,6 +146,19 @@ pub trait State: Clone + fmt::Debug + fmt::Display + Eq + Hash + Send + Sync + '
     /// Reports the witnesses that describe a state and not a step.
     fn note_witnesses(&self, _observer: &mut dyn Observer) {}
 
+    /// Whether a property requires anything of this state, so that it does not hold vacuously.
+    fn meets_premise(&self, property: Property) -> bool;
+
+    /// Adds the state's witnesses to a tally, and the premises that the tally still lacks.
+    fn add_to(&self, tally: &mut Witnesses) {
+        self.note_witnesses(tally);
+        for &property in Self::PROPERTIES {
+            if !tally.exercised().contains(property) && self.meets_premise(property) {
+                tally.exercise(property.into());
+            }
+        }
+    }
+
     /// Returns an id for an action that is the same in every state in which it is enabled.
     fn action_id(&self, action: Self::Action) -> u64;
 }
@@ -171,10 +184,15 @@ impl State for World {
         self.violation()
     }
 
+    fn meets_premise(&self, property: Property) -> bool {
+        self.meets_premise(property)
+    }
+
     fn note_witnesses(&self, observer: &mut dyn Observer) {
         if self.is_finished() && self.is_quiet() {
             observer.note(Witness::Quiet);
         }
+        self.note_excused_losses(observer);
     }
 
     fn action_id(&self, action: Action) -> u64 {
@@ -201,6 +219,10 @@ impl State for Cluster {
 
     fn violation(&self) -> Option<Property> {
         self.violation()
+    }
+
+    fn meets_premise(&self, property: Property) -> bool {
+        self.meets_premise(property)
     }
 
     fn action_id(&self, event: Event) -> u64 {

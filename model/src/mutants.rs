@@ -18,6 +18,9 @@ pub struct Caught {
 /// The mutants that the data model catches, in rule order. If several presets catch a mutant, the
 /// one with the shortest trace comes first.
 pub const CAUGHT: &[Caught] = &[
+    caught(Mutant::OwnerListedTwice, "owner-and-fallback", Property::OwnersAreDistinct),
+    caught(Mutant::PlacementIgnoresZones, "ring-zones", Property::OwnersSpanZones),
+    caught(Mutant::HashDependsOnNode, "owner-and-fallback", Property::PlacementIsAgreed),
     caught(Mutant::CounterPerKey, "forgetful", Property::DotNamesOneValue),
     caught(Mutant::ExtendAfterRestart, "restart", Property::DotNamesOneValue),
     caught(Mutant::ExtendOwnFromMerge, "old-copy", Property::DotNamesOneValue),
@@ -55,6 +58,8 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::FallbackNotfoundCounts, "strict-read", Property::AnswersAreTrue),
     caught(Mutant::DeleteHintUnconditionally, "hints", Property::AcknowledgedIsDurable),
     caught(Mutant::OwedLeftWhenUnchanged, "suspect-differently", Property::AcknowledgementsAreTrue),
+    caught(Mutant::UnstoredHintAcked, "hint-full-owner", Property::AcknowledgementsAreTrue),
+    caught(Mutant::DeadOwnerBlocksHints, "hint-backlog", Property::HintsCanEnd),
     caught(Mutant::ExpireHints, "hints", Property::AcknowledgedIsDurable),
     caught(Mutant::HandoffSkipsOwned, "hint-beside-records", Property::HintsCanEnd),
     caught(Mutant::HintSentOnce, "hint-lost", Property::HintsCanEnd),

@@ -55,8 +55,8 @@ pub struct Config {
     pub anti_entropy_batch: usize,
     /// Pause between two rotations over all trees and partners, in milliseconds.
     pub anti_entropy_rest_ms: u32,
-    /// Whether equal trees are remembered, and skipped until they change. The model disables this,
-    /// because it adds states, and a rotation would recheck its only tree anyway.
+    /// Whether equal trees are remembered, and skipped until they change. Most exhaustive presets
+    /// disable this, because it adds states, and a rotation would recheck their only tree anyway.
     pub anti_entropy_skips_equal: bool,
     /// Timeout for a partner's response in an anti-entropy exchange, in milliseconds.
     pub anti_entropy_timeout_ms: u32,
@@ -169,6 +169,9 @@ impl Config {
     pub fn limit_mut(&mut self, name: &str) -> Option<&mut usize> {
         match name {
             "handoff-page" => Some(&mut self.handoff_page),
+            "backup-page" => Some(&mut self.backup_page),
+            "catch-up-parallel" => Some(&mut self.catch_up_parallel),
+            "anti-entropy-batch" => Some(&mut self.anti_entropy_batch),
             "first-source" => Some(&mut self.first_source),
             "first-fallback" => Some(&mut self.first_fallback),
             "read-all-one-in" => Some(&mut self.read_all_one_in),

@@ -111,6 +111,12 @@ pub(crate) fn drops_hint<S: Storage>(
     first && record.object.digest(&key.key) == digest
 }
 
+/// For `dead-owner-blocks-hints`: returns whether a handoff pass ends at this unsent record (H2).
+pub(crate) fn ends_pass<S: Storage>(env: &Env<'_, S>, key: &RecordKey) -> bool {
+    env.mutant(Mutant::DeadOwnerBlocksHints)
+        && matches!(env.storage.read(key), Stored::Found(Record { hint_targets: Some(_), .. }))
+}
+
 /// For `ack-counts-for-covered`: returns the key's other in-flight writes whose version vectors
 /// this write covers.
 pub(crate) fn covered_writes<S, R>(

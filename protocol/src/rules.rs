@@ -34,6 +34,12 @@ macro_rules! mutants {
 }
 
 mutants! {
+    /// At bootstrap, the last partition's owner list wraps around to its first owner.
+    OwnerListedTwice = "owner-listed-twice" of "P1",
+    /// At bootstrap, replicas are placed as if all nodes were in one zone.
+    PlacementIgnoresZones = "placement-ignores-zones" of "P1",
+    /// A key's partition depends on the node that computes it, as with a per-process hash seed.
+    HashDependsOnNode = "hash-depends-on-node" of "P2",
     /// A coordinator without a local record restarts its actor's counter at one (Riak's kv679).
     CounterPerKey = "counter-per-key" of "V1",
     /// A coordinator reuses an actor of its previous incarnation.
@@ -116,6 +122,10 @@ mutants! {
     OwnerAddressOwesNobody = "owner-address-owes-nobody" of "H1",
     /// Hint targets are not reset after a view change.
     OwedWithoutView = "owed-without-view" of "H1",
+    /// An owner acknowledges a hint that it had no space to store.
+    UnstoredHintAcked = "unstored-hint-acked" of "H1",
+    /// A pass of hinted handoff ends at the first hint that has to wait for a suspected owner.
+    DeadOwnerBlocksHints = "dead-owner-blocks-hints" of "H2",
     /// A hint is dropped when it could not be delivered for a while.
     ExpireHints = "expire-hints" of "H2",
     /// Hinted handoff skips the partitions that the node owns for any bucket.

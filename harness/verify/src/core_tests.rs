@@ -1,5 +1,5 @@
 //! The tests of `protocol/`. Golden transcripts change with correct changes too, so they are
-//! listed for review and do not fail.
+//! listed for review, and fail only a refactoring.
 
 use std::{
     fs,
@@ -15,13 +15,43 @@ use crate::{
 
 /// The CPU time that may pass between the results of two tests.
 const MAX_CPU: Duration = Duration::from_secs(300);
+/// The directory of the golden transcripts.
+const SCRIPTS: &str = "protocol/tests/scripts";
+
+/// Returns the failure of a refactoring whose transcripts were regenerated since a commit.
+pub(crate) fn regenerated(
+    repository: &Repository,
+    commit: &str,
+) -> anyhow::Result<Option<Failure>> {
+    let diff = ["diff", "--no-color", "--no-ext-diff", "--diff-filter=M", commit, "--", SCRIPTS];
+    let diff = repository.git(&diff)?;
+    // Added lines may be new cases, so only removed ones count, and no comments.
+    let is_removed = |line: &str| {
+        line.strip_prefix('-').is_some_and(|text| !text.is_empty() && !text.starts_with(['-', '#']))
+    };
+    let changed = diff.split("\ndiff ").filter(|file| file.lines().any(is_removed)).count();
+    Ok(judge_transcripts(changed, true).err())
+}
+
+/// Returns the remark on a number of changed transcripts, or the failure that they are.
+fn judge_transcripts(changed: usize, is_refactoring: bool) -> Result<String, Failure> {
+    let remark = format!("{} changed", counted(changed, "transcript"));
+    if is_refactoring && changed > 0 {
+        return Err(Failure { kind: Kind::Difference, what: format!("{remark} in {SCRIPTS}") });
+    }
+    Ok(remark)
+}
 
 /// Builds and runs the tests, and returns a summary or the first failure.
-pub(crate) fn run(repository: &Repository) -> anyhow::Result<Result<String, Failure>> {
+pub(crate) fn run(
+    repository: &Repository,
+    is_refactoring: bool,
+) -> anyhow::Result<Result<String, Failure>> {
     let failed = |what| Ok(Err(Failure { kind: Kind::Test, what }));
     say!("tests     building those of protocol/");
     let mut cargo = repository.cargo();
-    cargo.args(["test", "--quiet", "--no-run", "--package", "cartwheel-protocol", "--tests"]);
+    cargo.args(["test", "--quiet", "--no-run", "--tests"]);
+    cargo.args(["--package", "cartwheel-protocol", "--package", "cartwheel-atomic"]);
     cargo.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
     let built = cargo.output()?;
     if !built.status.success() {
@@ -50,14 +80,14 @@ pub(crate) fn run(repository: &Repository) -> anyhow::Result<Result<String, Fail
         return Ok(Ok(format!("{passed} tests pass")));
     }
     names.sort();
-    let transcripts = counted(names.len(), "transcript");
-    say!("review    {transcripts} changed:");
+    say!("review    these transcripts changed:");
     for name in &names {
-        say!("            protocol/tests/scripts/{}", name.display());
+        say!("            {SCRIPTS}/{}", name.display());
     }
-    say!("          compare: diff -u protocol/tests/scripts {} | grep -v ^Only", review.display());
+    say!("          compare: diff -u {SCRIPTS} {} | grep -v ^Only", review.display());
     say!("          accept:  UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol scripts");
-    Ok(Ok(format!("{passed} tests pass; {transcripts} changed")))
+    let judged = judge_transcripts(names.len(), is_refactoring);
+    Ok(judged.map(|remark| format!("{passed} tests pass; {remark}")))
 }
 
 /// Returns the number of tests that passed, or gives `print` the output and returns what failed.
@@ -84,6 +114,13 @@ mod tests {
     fn result_of(script: &str) -> Result<usize, String> {
         let shell = Process::spawn(Command::new("sh").args(["-c", script])).expect("a shell");
         run_executable(shell, |_| {})
+    }
+
+    #[test]
+    fn a_changed_transcript_fails_only_a_refactoring() {
+        assert_eq!(judge_transcripts(1, true).map_err(|it| it.kind), Err(Kind::Difference));
+        assert!(judge_transcripts(1, false).is_ok());
+        assert!(judge_transcripts(0, true).is_ok());
     }
 
     #[test]

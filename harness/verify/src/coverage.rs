@@ -1,7 +1,8 @@
 //! Line coverage of the core under the model and the simulator.
 //!
 //! Counters slow the core down, so the exploration itself has none. A second, instrumented build
-//! of both programs samples the presets, drawn presets and simulated clusters.
+//! repeats its jobs, beginning with those that differed from the baseline, until every changed line
+//! is reached or the time is up.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,36 +10,55 @@ use std::{
     ops::RangeInclusive,
     path::{Path, PathBuf},
     process::{Command, Stdio},
+    slice,
+    sync::Mutex,
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, ensure};
 
-use crate::repository::{CORE, Repository, empty_directory};
+use crate::{
+    job::{Job, Outcome, Record, Reply, Request},
+    process::Worker,
+    repository::{CORE, PACKAGE, Repository, empty_directory},
+    verdict::{Failure, Verdict, counted},
+};
 
-const MODEL: &str = "cartwheel-model";
-const SIMULATOR: &str = "cartwheel-simulate";
-/// The number of steps through each preset, for each second of the time budget.
-const STEPS_PER_SECOND: u64 = 400;
-/// The number of drawn presets for each second of the time budget.
-const DRAWS_PER_SECOND: u64 = 25;
-/// More seeds than the simulator can run in a second.
-const MAX_SEEDS_PER_SECOND: u64 = 100;
-/// The exit code of the model after random paths, which leave a preset incomplete.
-const INCOMPLETE: i32 = 2;
+/// The time after which the counters are first read. Each further round takes twice as long.
+const FIRST_ROUND: Duration = Duration::from_secs(1);
+/// The time after which a repeated search is cut short.
+const MAX_SEARCH: Duration = Duration::from_secs(2);
 /// The number of unreached changed lines that are printed.
 const MAX_LISTED: usize = 40;
 
 /// The numbers of lines, from 1, by the path of their file below the root of the workspace.
 type Lines = BTreeMap<String, BTreeSet<usize>>;
 
-/// The lines whose coverage is reported.
-pub(crate) enum Scope<'a> {
-    /// All lines of the core.
-    All,
-    /// Those that were added or changed since this commit.
-    ChangedSince(&'a str),
+/// The parameters of a measurement.
+pub(crate) struct Measurement<'a> {
+    pub(crate) repository: &'a Repository,
+    /// The commit since which lines count as changed, if there is a baseline.
+    pub(crate) commit: Option<&'a str>,
+    /// Whether the coverage of the whole core is printed too.
+    pub(crate) reports_all: bool,
+    /// The jobs to repeat, in this order.
+    pub(crate) jobs: &'a [Job],
+    pub(crate) threads: usize,
+    pub(crate) within: Duration,
+}
+
+/// What is known about the changed lines that are executable and not exempt.
+#[derive(Debug, Eq, PartialEq)]
+pub(crate) enum Reach {
+    /// There are no such lines.
+    NoLines,
+    /// All of this many were reached.
+    All(usize),
+    /// These were not reached, each given as its path and number.
+    Missed(Vec<(String, usize)>),
+    /// Nothing was measured. The text says how to change that.
+    NotMeasured(String),
 }
 
 /// LLVM's tools, in the major version of rustc's LLVM. Others may misread its profiles.
@@ -54,29 +74,124 @@ struct Coverage {
     files: BTreeMap<String, BTreeMap<usize, bool>>,
 }
 
-/// Measures and prints the coverage, and returns a summary for the verdict. The model and the
-/// simulator each run for about the time of `budget`. Without LLVM's tools, [`Scope::All`] is an
-/// error, and otherwise the summary says that nothing was measured.
-pub(crate) fn report(
-    repository: &Repository,
-    scope: &Scope<'_>,
-    seed: u32,
-    budget: Duration,
-) -> anyhow::Result<String> {
-    let tools = Tools::find(repository);
-    let Scope::ChangedSince(commit) = scope else {
-        return Ok(tools?.measure(repository, seed, budget)?.report_all());
-    };
-    let changed = changed_lines(repository, commit)?;
-    if changed.values().all(BTreeSet::is_empty) {
-        return Ok("no line was added or changed".to_owned());
-    }
-    match tools {
-        Ok(tools) => tools.measure(repository, seed, budget)?.report_changes(repository, &changed),
-        Err(reason) => {
-            say!("coverage  skipped: {reason:#}");
-            Ok("coverage skipped".to_owned())
+impl Reach {
+    /// Returns what becomes of a verdict. If `is_only_evidence`, the comparison with the baseline
+    /// cannot show that the change was exercised, so a pass needs reached lines.
+    pub(crate) fn judge(&self, mut verdict: Verdict, is_only_evidence: bool) -> Verdict {
+        match self {
+            Self::NoLines => verdict.add("no changed line to measure"),
+            Self::All(lines) => {
+                verdict.add(&format!("{lines} of {lines} executable changed lines reached"))
+            }
+            Self::Missed(lines) => {
+                let count = counted(lines.len(), "changed line");
+                let advice = "extend a generator, add a preset or raise --time-limit";
+                verdict = verdict.doubt(&format!("{count} NOT reached ({advice})"));
+            }
+            Self::NotMeasured(remedy) => verdict.add(&format!(
+                "coverage NOT measured, so some changed lines may never have run ({remedy})"
+            )),
         }
+        if is_only_evidence && matches!(self, Self::NoLines | Self::NotMeasured(_)) {
+            return verdict.doubt("the differences may come from your model or simulator");
+        }
+        verdict
+    }
+}
+
+impl Measurement<'_> {
+    /// Measures and prints the coverage. The instrumented build also checks for overflows, so a job
+    /// can fail here. Missing tools are an error only if the whole core was asked for.
+    pub(crate) fn run(&self) -> anyhow::Result<Result<Reach, Failure>> {
+        let changed = self.commit.map(|commit| changed_lines(self.repository, commit));
+        let changed = changed.transpose()?.unwrap_or_default();
+        if !self.reports_all && changed.values().all(BTreeSet::is_empty) {
+            return Ok(Ok(Reach::NoLines));
+        }
+        let tools = match Tools::find(self.repository) {
+            Ok(tools) => tools,
+            Err(reason) if self.reports_all => return Err(reason),
+            Err(reason) => return Ok(Ok(Reach::NotMeasured(format!("{reason:#}")))),
+        };
+        if self.jobs.is_empty() {
+            return Ok(Ok(Reach::NotMeasured("raise --time-limit".to_owned())));
+        }
+        say!("coverage  building the model and the simulator with counters");
+        let binary = build(self.repository)?;
+        let profiles = self.repository.work.join("profiles");
+        let mut jobs = self.jobs.iter();
+        let mut coverage = Coverage::default();
+        let mut left = self.within;
+        let mut round = FIRST_ROUND;
+        loop {
+            empty_directory(&profiles)?;
+            if let Some(failure) = self.repeat(&mut jobs, &binary, &profiles, round.min(left))? {
+                return Ok(Err(failure));
+            }
+            coverage.add(&tools.export(&binary, &profiles)?)?;
+            coverage.remove_exempt(self.repository)?;
+            left = left.saturating_sub(round);
+            round *= 2;
+            let is_open = self.reports_all || matches!(coverage.reach(&changed), Reach::Missed(_));
+            if !is_open || left.is_zero() || jobs.len() == 0 {
+                break;
+            }
+        }
+        say!("coverage  repeated {} of {} jobs", self.jobs.len() - jobs.len(), self.jobs.len());
+        if self.reports_all {
+            coverage.report_all();
+        }
+        let reach = coverage.reach(&changed);
+        if let Reach::Missed(lines) = &reach {
+            self.report_missed(lines)?;
+        }
+        Ok(Ok(reach))
+    }
+
+    /// Repeats at least one job, and more until `within` has passed. Returns a failure, if any.
+    fn repeat(
+        &self,
+        jobs: &mut slice::Iter<'_, Job>,
+        binary: &Path,
+        profiles: &Path,
+        within: Duration,
+    ) -> anyhow::Result<Option<Failure>> {
+        let started = Instant::now();
+        let jobs = Mutex::new(jobs);
+        let next = || jobs.lock().expect("no thread panics").next();
+        let work = || {
+            let mut worker = Worker::instrumented(binary, profiles);
+            while let Some(job) = next() {
+                let record = Record::Nothing;
+                match worker.ask(&Request::Run { job: job.clone(), record, within: MAX_SEARCH })? {
+                    Ok(Reply::Ran(Outcome { failure: Some(failure), .. })) | Err(failure) => {
+                        return Ok(Some(failure.of(format!("in a debug build, {job}"))));
+                    }
+                    Ok(Reply::Ran(_)) if started.elapsed() >= within => break,
+                    Ok(Reply::Ran(_)) => {}
+                    Ok(reply) => return Err(reply.unexpected()),
+                }
+            }
+            worker.finish().map(|()| None)
+        };
+        thread::scope(|scope| {
+            let threads: Vec<_> = (0..self.threads).map(|_| scope.spawn(work)).collect();
+            let mut results = threads.into_iter().map(|it| it.join().expect("no thread panics"));
+            results.find_map(Result::transpose).transpose()
+        })
+    }
+
+    fn report_missed(&self, lines: &[(String, usize)]) -> anyhow::Result<()> {
+        say!("coverage  these changed lines were not reached:");
+        for (path, number) in lines.iter().take(MAX_LISTED) {
+            let source = read(self.repository, path)?;
+            let text = source.lines().nth(number - 1).unwrap_or_default();
+            say!("            {path}:{number}: {}", text.trim());
+        }
+        if lines.len() > MAX_LISTED {
+            say!("            and {} more; --coverage lists all", lines.len() - MAX_LISTED);
+        }
+        Ok(())
     }
 }
 
@@ -109,58 +224,13 @@ impl Tools {
         Ok(Self { profdata, cov: find("llvm-cov", "LLVM_COV")? })
     }
 
-    /// Builds the instrumented programs, and runs each for about the time of `budget`.
-    fn measure(
-        &self,
-        repository: &Repository,
-        seed: u32,
-        budget: Duration,
-    ) -> anyhow::Result<Coverage> {
-        say!("coverage  building and running the model and the simulator with counters");
-        let target = repository.work.join("coverage");
-        build(repository, &target)?;
-        let seconds = budget.as_secs().max(1);
-        let steps = seconds * STEPS_PER_SECOND;
-        let draws = seconds * DRAWS_PER_SECOND;
-        let model = [
-            format!("check --seed {seed} --steps {steps}"),
-            format!("check --seed {seed} --drawn {draws}"),
-        ];
-        let end = u64::from(seed) + seconds * MAX_SEEDS_PER_SECOND;
-        let simulator = [format!("--seeds {seed}..{end} --time-limit {seconds}s")];
-        let run = |program, runs: &[String]| self.profile(&target, program, runs);
-        let (model, simulator) = thread::scope(|scope| {
-            let model = scope.spawn(|| run(MODEL, &model));
-            let simulator = run(SIMULATOR, &simulator);
-            (model.join().expect("profiling does not panic"), simulator)
-        });
-        let mut coverage = Coverage::default();
-        coverage.add(&model?)?;
-        coverage.add(&simulator?)?;
-        coverage.files.retain(|path, _| !path.ends_with("/mutants.rs"));
-        ensure!(!coverage.files.is_empty(), "the profiles have no counters of {CORE}");
-        for (path, lines) in &mut coverage.files {
-            let exempt = exempt_lines(&read(repository, path)?);
-            lines.retain(|line, _| !exempt.contains(line));
-        }
-        Ok(coverage)
-    }
-
-    /// Runs a program once for each command line, and returns its line counts in lcov's format.
-    fn profile(&self, target: &Path, program: &str, runs: &[String]) -> anyhow::Result<String> {
-        let binary = target.join("debug").join(program);
-        let directory = target.join("profiles").join(program);
-        empty_directory(&directory)?;
-        let merged = directory.join("merged.profdata");
+    /// Returns the line counts of all profiles in a directory, in lcov's format.
+    fn export(&self, binary: &Path, profiles: &Path) -> anyhow::Result<String> {
+        let merged = profiles.join("merged.profdata");
         let mut merge = Command::new(&self.profdata);
         merge.args(["merge", "--sparse", "--output"]).arg(&merged);
-        for (number, arguments) in runs.iter().enumerate() {
-            let profile = directory.join(format!("{number}.profraw"));
-            let mut command = Command::new(&binary);
-            // Counters are not atomic, so each process explores on one thread.
-            command.args(arguments.split(' ')).args(["--jobs", "1"]).current_dir(&directory);
-            output_of(command.env("LLVM_PROFILE_FILE", &profile), &[0, INCOMPLETE])?;
-            merge.arg(profile);
+        for profile in fs::read_dir(profiles)? {
+            merge.arg(profile?.path());
         }
         output(&mut merge)?;
         let mut export = Command::new(&self.cov);
@@ -175,7 +245,8 @@ impl Coverage {
         let mut file = None;
         for record in lcov.lines() {
             if let Some(path) = record.strip_prefix("SF:") {
-                let path = path.rfind(CORE).map(|at| path[at..].to_owned());
+                let start = CORE.iter().find_map(|directory| path.rfind(directory));
+                let path = start.map(|at| path[at..].to_owned());
                 file = path.map(|path| self.files.entry(path).or_default());
             } else if let Some(counted) = record.strip_prefix("DA:")
                 && let Some(lines) = &mut file
@@ -187,36 +258,39 @@ impl Coverage {
         Ok(())
     }
 
-    /// Prints the changed lines that were not reached, and returns a summary.
-    fn report_changes(&self, repository: &Repository, changed: &Lines) -> anyhow::Result<String> {
-        let mut executable = 0;
-        let mut unreached = Vec::new();
-        for (path, lines) in &self.files {
-            let Some(changed) = changed.get(path) else { continue };
-            let source = read(repository, path)?;
-            for (text, number) in source.lines().zip(1..).filter(|(_, at)| changed.contains(at)) {
-                let Some(is_reached) = lines.get(&number) else { continue };
-                executable += 1;
-                if !is_reached {
-                    unreached.push(format!("{path}:{number}: {}", text.trim()));
+    /// Removes the lines that need not be reached.
+    fn remove_exempt(&mut self, repository: &Repository) -> anyhow::Result<()> {
+        self.files.retain(|path, _| !path.ends_with("/mutants.rs"));
+        ensure!(!self.files.is_empty(), "the profiles have no counters of the core");
+        for (path, lines) in &mut self.files {
+            let exempt = exempt_lines(&read(repository, path)?);
+            lines.retain(|line, _| !exempt.contains(line));
+        }
+        Ok(())
+    }
+
+    /// Returns which of the changed lines were reached.
+    fn reach(&self, changed: &Lines) -> Reach {
+        let mut reached = 0;
+        let mut missed = Vec::new();
+        for (path, numbers) in changed {
+            for number in numbers {
+                match self.files.get(path).and_then(|lines| lines.get(number)) {
+                    Some(true) => reached += 1,
+                    Some(false) => missed.push((path.clone(), *number)),
+                    None => {}
                 }
             }
         }
-        let summary = match unreached.len() {
-            0 if executable == 0 => "no changed line is executable".to_owned(),
-            0 => format!("{executable} of {executable} changed lines reached"),
-            count => format!("{count} of {executable} changed lines NOT reached"),
-        };
-        say!("coverage  {summary}");
-        unreached.iter().take(MAX_LISTED).for_each(|line| say!("            {line}"));
-        if unreached.len() > MAX_LISTED {
-            say!("            and {} more; --coverage lists all", unreached.len() - MAX_LISTED);
+        match reached {
+            _ if !missed.is_empty() => Reach::Missed(missed),
+            0 => Reach::NoLines,
+            _ => Reach::All(reached),
         }
-        Ok(summary)
     }
 
-    /// Prints a table of all files with their unreached lines, and returns a summary.
-    fn report_all(&self) -> String {
+    /// Prints a table of all files with their unreached lines.
+    fn report_all(&self) {
         say!("\n| file | lines | reached | not reached |\n| --- | ---: | ---: | --- |");
         for (path, lines) in self.files.iter().filter(|(_, lines)| !lines.is_empty()) {
             let text = |range: RangeInclusive<usize>| match range.into_inner() {
@@ -228,23 +302,24 @@ impl Coverage {
             say!("| {path} | {} | {share:.0} % | {} |", lines.len(), ranges.join(" "));
         }
         let all = self.files.values().flat_map(BTreeMap::values);
-        format!("{:.1} % of {} lines of {CORE} reached", percent_reached(all.clone()), all.count())
+        let share = percent_reached(all.clone());
+        say!("\ncoverage  {share:.1} % of the core's {} lines reached", all.count());
     }
 }
 
 /// Returns the lines of the core that were added or changed since a commit.
 fn changed_lines(repository: &Repository, commit: &str) -> anyhow::Result<Lines> {
     let format = ["--unified=0", "--no-prefix", "--relative", "--no-color", "--no-ext-diff"];
-    let diff = repository.git(&[&["diff"], &format[..], &[commit, "--", CORE]].concat())?;
+    let diff = repository.git(&[&["diff"], &format[..], &[commit, "--"], &CORE].concat())?;
     let mut changed = added_lines(&diff).context("git printed a malformed diff")?;
-    let untracked = repository.git(&["ls-files", "--others", "--exclude-standard", "--", CORE])?;
-    for path in untracked.lines().filter(|path| path.ends_with(".rs")) {
+    for path in repository.untracked_files(&CORE)?.iter().filter(|path| path.ends_with(".rs")) {
         changed.insert(path.to_owned(), (1..=read(repository, path)?.lines().count()).collect());
     }
     Ok(changed)
 }
 
-/// Returns the lines that a diff without context adds, or `None` if it is malformed.
+/// Returns the lines that a diff without context adds, or `None` if it is malformed. A deletion
+/// counts as a change of the lines before and after it.
 fn added_lines(diff: &str) -> Option<Lines> {
     let mut added = Lines::new();
     let mut path = "";
@@ -254,15 +329,17 @@ fn added_lines(diff: &str) -> Option<Lines> {
         } else if line.starts_with("@@ ") {
             let range = line.split(' ').nth(2)?.strip_prefix('+')?;
             let (first, count) = range.split_once(',').unwrap_or((range, "1"));
-            let lines = (first.parse::<usize>().ok()?..).take(count.parse().ok()?);
+            let count: usize = if count == "0" { 2 } else { count.parse().ok()? };
+            let lines = (first.parse::<usize>().ok()?..).take(count);
             added.entry(path.to_owned()).or_default().extend(lines);
         }
     }
     Some(added)
 }
 
-/// Returns the lines that do not count: those with only punctuation, implementations of `Display`
-/// and `Debug`, and the branches of named mutants. The source must be formatted by rustfmt.
+/// Returns the lines that a correct core need not reach: those with only punctuation, panics,
+/// implementations of `Display` and `Debug`, and the branches of named mutants. The source must be
+/// formatted by rustfmt.
 fn exempt_lines(source: &str) -> BTreeSet<usize> {
     let mut exempt = BTreeSet::new();
     // The indentation of the line that opens the current exempt block.
@@ -273,8 +350,12 @@ fn exempt_lines(source: &str) -> BTreeSet<usize> {
         block = block.filter(|opening| indentation > *opening);
         let is_formatting = text.contains("Display for ") || text.contains("Debug for ");
         let is_mutant = is_mutant_branch(text);
+        let statement = text.split_once(" => ").map_or(text, |(_, arm)| arm);
         if block.is_some() || !text.contains(char::is_alphanumeric) {
             exempt.insert(number);
+        } else if statement.starts_with("unreachable!(") || statement.starts_with("panic!(") {
+            exempt.insert(number);
+            block = Some(indentation);
         } else if is_mutant || (is_formatting && text.starts_with("impl")) {
             block = Some(indentation);
         }
@@ -284,7 +365,7 @@ fn exempt_lines(source: &str) -> BTreeSet<usize> {
 
 /// Whether a line opens a block that runs only under a named mutant.
 fn is_mutant_branch(text: &str) -> bool {
-    let Some((before, _)) = text.split_once(".mutant(") else { return false };
+    let Some((before, _)) = text.split_once("(Mutant::") else { return false };
     let is_negated = before.contains("!(") || before.rsplit(' ').take(1).any(|w| w.contains('!'));
     !is_negated && !text.contains("||") && text.ends_with('{')
 }
@@ -300,14 +381,16 @@ fn percent_reached<'a>(lines: impl Iterator<Item = &'a bool> + Clone) -> f64 {
     100.0 * lines.clone().filter(|is_reached| **is_reached).count() as f64 / lines.count() as f64
 }
 
-/// Builds the model and the simulator with counters, and with little optimization to save time.
-fn build(repository: &Repository, target: &Path) -> anyhow::Result<()> {
+/// Builds a worker with counters, and with little optimization to save time. Returns its binary.
+fn build(repository: &Repository) -> anyhow::Result<PathBuf> {
+    let target = repository.work.join("coverage");
     let mut cargo = repository.cargo();
     cargo.env("RUSTC_WORKSPACE_WRAPPER", repository.root.join("harness/verify/instrument"));
-    cargo.args(["build", "--quiet", "--bins", "-p", "cartwheel-model", "-p", "cartwheel-campaign"]);
+    cargo.args(["build", "--quiet", "--package", PACKAGE]);
     cargo.args(["--config", "profile.dev.debug=false"]);
     cargo.args(["--config", "profile.dev.package.cartwheel-model.opt-level=1"]);
-    output(cargo.arg("--target-dir").arg(target)).map(drop)
+    output(cargo.arg("--target-dir").arg(&target))?;
+    Ok(target.join("debug").join(PACKAGE))
 }
 
 /// Returns the major version in the output of `rustc -vV` or of an LLVM tool's `--version`.
@@ -322,17 +405,11 @@ fn read(repository: &Repository, path: &str) -> anyhow::Result<String> {
 
 /// Returns the standard output of a command. If it fails, the error has all of its output.
 fn output(command: &mut Command) -> anyhow::Result<String> {
-    output_of(command, &[0])
-}
-
-/// Like [`output`], for a command that succeeds with any of these exit codes.
-fn output_of(command: &mut Command, successes: &[i32]) -> anyhow::Result<String> {
     let done = command.stdin(Stdio::null()).output();
     let done = done.with_context(|| format!("cannot start {}", command.get_program().display()))?;
     let text = String::from_utf8_lossy(&done.stdout).into_owned();
     let errors = String::from_utf8_lossy(&done.stderr);
-    let is_success = done.status.code().is_some_and(|code| successes.contains(&code));
-    ensure!(is_success, "{command:?} failed:\n{text}{errors}");
+    ensure!(done.status.success(), "{command:?} failed:\n{text}{errors}");
     Ok(text)
 }
 
@@ -341,7 +418,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_reached_if_either_program_reaches_it() -> anyhow::Result<()> {
+    fn a_line_is_reached_if_any_round_reaches_it() -> anyhow::Result<()> {
         let mut coverage = Coverage::default();
         coverage.add("SF:/r/protocol/src/a.rs\nDA:1,0\nDA:2,7\nDA:3,0\nDA:5,0\nDA:6,1\nDA:7,0")?;
         coverage.add("SF:/r/protocol/src/a.rs\nDA:1,1\nDA:2,0\nSF:/r/model/src/a.rs\nDA:3,1")?;
@@ -351,15 +428,40 @@ mod tests {
     }
 
     #[test]
+    fn one_unreached_line_makes_a_pass_unknown() -> anyhow::Result<()> {
+        let path = "protocol/atomic/src/a.rs";
+        let mut coverage = Coverage::default();
+        coverage.add(&format!("SF:/r/{path}\nDA:1,5\nDA:2,0"))?;
+        let code = |lines: [usize; 2]| {
+            let reach = coverage.reach(&[(path.to_owned(), lines.into())].into());
+            reach.judge(Verdict::Passed(String::new()), false).code()
+        };
+        assert_eq!(code([1, 2]), 2);
+        assert_eq!(code([1, 3]), 0);
+        Ok(())
+    }
+
+    #[test]
+    fn missing_coverage_is_reported_and_is_no_evidence() {
+        let passed = || Verdict::Passed(String::new());
+        let missing = Reach::NotMeasured("the remedy".to_owned());
+        let line = missing.judge(passed(), false).to_string();
+        assert!(line.contains("NOT measured") && line.contains("the remedy"), "{line}");
+        assert_eq!(missing.judge(passed(), true).code(), 2);
+        assert_eq!(Reach::NoLines.judge(passed(), true).code(), 2);
+        assert_eq!(Reach::All(1).judge(passed(), true).code(), 0);
+    }
+
+    #[test]
     fn hunks_give_the_added_lines() {
         let diff = "+++ a.rs\n@@ -1 +1 @@\n@@ -4,2 +3,0 @@\n+++ b.rs\n@@ -7,0 +8,2 @@ fn f() {";
-        let expected = [("a.rs".to_owned(), [1].into()), ("b.rs".to_owned(), [8, 9].into())];
+        let expected = [("a.rs".to_owned(), [1, 3, 4].into()), ("b.rs".to_owned(), [8, 9].into())];
         assert_eq!(added_lines(diff), Some(expected.into()));
         assert_eq!(added_lines("@@ -1 +x @@"), None);
     }
 
     #[test]
-    fn mutant_branches_and_formatting_are_exempt() {
+    fn mutant_branches_formatting_and_panics_are_exempt() {
         let source = "\
 if env.mutant(Mutant::A) {
     exempt();
@@ -371,8 +473,11 @@ if env.mutant(Mutant::A) {
 impl fmt::Display for A {
     exempt();
 }
-counted();";
-        assert_eq!(exempt_lines(source), [2, 7, 9, 10].into());
+None => unreachable!(
+    exempt
+),
+let Some(a) = counted() else { panic!() };";
+        assert_eq!(exempt_lines(source), [2, 7, 9, 10, 11, 12, 13].into());
     }
 
     #[test]

@@ -29,6 +29,8 @@ pub(crate) struct Exploration {
     /// The binary of the workers.
     pub(crate) binary: PathBuf,
     pub(crate) baseline: Option<Baseline>,
+    /// The subjects of the changed files.
+    pub(crate) subjects: Vec<String>,
     pub(crate) seed: u32,
     pub(crate) within: Duration,
     pub(crate) jobs: usize,
@@ -57,12 +59,15 @@ fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
 }
 
 impl Exploration {
-    /// Explores, prints what was found, and returns the verdict.
-    pub(crate) fn run(&self) -> anyhow::Result<Verdict> {
-        let catalogue = match Worker::new(&self.binary).ask(&Request::List)? {
+    /// Explores and prints what was found. Returns the verdict, and the jobs that passed.
+    pub(crate) fn run(&self) -> anyhow::Result<(Verdict, Vec<Job>)> {
+        let list = Request::List { subjects: self.subjects.clone() };
+        let catalogue = match Worker::new(&self.binary).ask(&list)? {
             Ok(Reply::Listed(catalogue)) => catalogue,
             Ok(reply) => return Err(reply.unexpected()),
-            Err(failure) => return Ok(Verdict::Failed(failure.of("reading the presets"))),
+            Err(failure) => {
+                return Ok((Verdict::Failed(failure.of("reading the presets")), Vec::new()));
+            }
         };
         let progress = Mutex::new(Progress {
             schedule: Schedule::new(self.seed, catalogue),
@@ -86,19 +91,17 @@ impl Exploration {
         if self.baseline.is_some() {
             report_differences(&progress.schedule);
         }
-        let Some((job, failure)) = progress.failure else {
+        let verdict = if let Some((job, failure)) = progress.failure {
+            if let Some(job) = job {
+                self.report_failure(&job, &failure)?;
+            }
+            Verdict::Failed(failure)
+        } else {
             let is_compared = self.baseline.is_some();
-            return Ok(verdict(
-                &progress.schedule,
-                progress.doubt,
-                is_compared,
-                self.is_refactoring,
-            ));
+            verdict(&progress.schedule, progress.doubt, is_compared, self.is_refactoring)
         };
-        if let Some(job) = job {
-            self.report_failure(&job, &failure)?;
-        }
-        Ok(Verdict::Failed(failure))
+        // A job that was not compared says nothing about a refactoring.
+        Ok((verdict, progress.schedule.into_finished(self.is_refactoring)))
     }
 
     /// Runs tasks on this thread's workers until the exploration is over.
@@ -172,7 +175,7 @@ impl Exploration {
     fn report_failure(&self, job: &Job, failure: &Failure) -> anyhow::Result<()> {
         say!("\n{}", failure.what);
         say!("Repeat: {}", self.command(job)?);
-        if !self.explains {
+        if !self.explains || matches!(job, Job::Atomic(_)) {
             return Ok(());
         }
         let mut worker = Worker::new(&self.binary);
@@ -218,6 +221,9 @@ impl Exploration {
             let seed = Seed { number: seed, future };
             return Ok(format!("{CARGO} cartwheel-campaign -- --seed {seed}"));
         }
+        if let Job::Atomic(name) = job {
+            return Ok(format!("{CARGO} cartwheel-model -- atomic {name}"));
+        }
         let preset = job.preset().expect("scheduled jobs have a seed or a preset");
         let mut command = format!("{CARGO} cartwheel-model -- check ");
         if preset.name.starts_with("drawn-") {
@@ -252,10 +258,13 @@ impl Progress {
 
 fn explored(schedule: &Schedule) -> String {
     let count = |lane| schedule.tally(lane).finished;
+    let focus = match schedule.focus_presets() {
+        0 => String::new(),
+        all => format!("{} of {all} subject presets, ", count(Lane::Focus)),
+    };
     format!(
-        "{} of {} searches, {}, {}, {}",
-        count(Lane::Searches),
-        schedule.searches(),
+        "{focus}{} searches, {}, {}, {}",
+        count(Lane::Searches) + count(Lane::Probes),
         counted(count(Lane::Walks) + count(Lane::DeeperWalks), "walk"),
         counted(count(Lane::Drawn), "drawn preset"),
         counted(count(Lane::Seeds) + count(Lane::Futures), "simulation"),

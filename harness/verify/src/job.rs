@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::verdict::Failure;
 
 /// The version of the protocol, which a worker prints as its first line.
-pub(crate) const VERSION: &str = "cartwheel-verify worker 1";
+pub(crate) const VERSION: &str = "cartwheel-verify worker 2";
 
 /// A preset with its text, so that a baseline explores the same one whatever its own files say.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -35,6 +35,8 @@ pub(crate) enum Job {
     Simulate { seed: u64, future: Option<Fork> },
     /// A shrunk simulated cluster.
     Replay(Box<Scenario>),
+    /// Every state of the atomic register's preset of this name. Its steps are not recorded.
+    Atomic(String),
 }
 
 /// What a worker records about a job.
@@ -52,8 +54,8 @@ pub(crate) enum Record {
 /// A request to a worker.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) enum Request {
-    /// List the built-in presets.
-    List,
+    /// List the built-in presets for a change that concerns these subjects.
+    List { subjects: Vec<String> },
     /// Draw a preset.
     Draw { seed: u64, number: u64 },
     /// Run a job. An exhaustive search is cut short after `within`.
@@ -84,10 +86,13 @@ pub(crate) enum Reply {
 /// The built-in presets.
 #[derive(Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Catalogue {
-    /// All presets, for random paths.
+    /// All presets, for random paths. Those of the changed subjects come first.
     pub(crate) all: Vec<PresetText>,
-    /// The exhaustive searches of the fast presets and their variants, each with an estimate of
-    /// its number of states.
+    /// The exhaustive searches of the changed subjects, each with its approximate number of states.
+    pub(crate) focus: Vec<(Job, u64)>,
+    /// Partial searches of those subjects' large presets, the largest last.
+    pub(crate) probes: Vec<Job>,
+    /// The searches of the other subjects and of variants, each with its cost in states.
     pub(crate) searches: Vec<(Job, u64)>,
 }
 
@@ -121,13 +126,13 @@ impl Reply {
 }
 
 impl Job {
-    /// Returns the preset, unless the job is a simulation.
+    /// Returns the preset, if the job explores the data model or the membership model.
     pub(crate) fn preset(&self) -> Option<&PresetText> {
         match self {
             Self::Exhaust { preset, .. }
             | Self::Walk { preset, .. }
             | Self::Path { preset, .. } => Some(preset),
-            Self::Simulate { .. } | Self::Replay(_) => None,
+            Self::Simulate { .. } | Self::Replay(_) | Self::Atomic(_) => None,
         }
     }
 
@@ -155,6 +160,7 @@ impl fmt::Display for Job {
                 write!(f, "simulator seed {}", Seed { number: *seed, future: *future })
             }
             Self::Replay(scenario) => write!(f, "simulator seed {}, shrunk", scenario.seed),
+            Self::Atomic(name) => write!(f, "atomic preset {name}"),
         }
     }
 }

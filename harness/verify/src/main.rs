@@ -7,6 +7,7 @@
 //! | module | contents |
 //! | --- | --- |
 //! | [`repository`] | git, and the cached build of the baseline |
+//! | [`subjects`] | which presets a changed file concerns |
 //! | [`schedule`] | which job runs next |
 //! | [`explore`] | the threads that run jobs, and the verdict of the exploration |
 //! | [`compare`] | the baseline's results, and the first step that differs |
@@ -30,6 +31,7 @@ mod job;
 mod process;
 mod repository;
 mod schedule;
+mod subjects;
 mod verdict;
 mod worker;
 
@@ -44,9 +46,9 @@ use clap::Parser;
 
 use crate::{
     compare::Baseline,
-    coverage::Scope,
+    coverage::{Measurement, Reach},
     explore::Exploration,
-    repository::{NoBaseline, Repository},
+    repository::{Build, CORE, NoBaseline, Repository},
     verdict::Verdict,
 };
 
@@ -75,10 +77,10 @@ struct Args {
     /// Do not compare with a baseline
     #[arg(long, conflicts_with_all = ["baseline", "refactor"])]
     no_baseline: bool,
-    /// Fail if anything behaves differently from the baseline
+    /// Fail if any step or golden transcript differs from the baseline
     #[arg(long)]
     refactor: bool,
-    /// Explore for this long; builds and tests take extra time
+    /// Explore for this long; builds, tests and coverage take extra time
     #[arg(long, alias = "within", default_value = "2m", value_name = "DURATION")]
     #[arg(value_parser = cartwheel_args::parse_duration)]
     time_limit: Duration,
@@ -91,7 +93,7 @@ struct Args {
     /// Print the line coverage of the whole core, not only of the changed lines
     #[arg(long, conflicts_with = "no_coverage")]
     coverage: bool,
-    /// Do not list the changed lines that neither the model nor the simulator reaches
+    /// Do not require that the model or the simulator reaches every changed line
     #[arg(long)]
     no_coverage: bool,
     /// Skip the core's tests
@@ -147,10 +149,43 @@ fn verify(args: &Args) -> anyhow::Result<Verdict> {
             say!("baseline  none: {reason}");
         }
     }
+    let mut verdict = check(args, &repository, baseline.as_ref().ok(), seed)?;
+    match baseline {
+        _ if matches!(verdict, Verdict::Failed(_)) => {}
+        Err(NoBaseline::Unavailable(reason)) => {
+            verdict = verdict.doubt(&format!("not compared, because {reason}"));
+        }
+        Err(NoBaseline::NotNeeded(reason)) => verdict.add(&format!("not compared ({reason})")),
+        Ok(_) => {}
+    }
+    Ok(verdict)
+}
+
+/// Runs the checks up to the first failure. Those that are likely to fail soon come first.
+fn check(
+    args: &Args,
+    repository: &Repository,
+    baseline: Option<&Build>,
+    seed: u32,
+) -> anyhow::Result<Verdict> {
+    let commit = baseline.map(|build| build.commit.as_str());
+    if args.refactor
+        && let Some(commit) = commit
+        && let Some(failure) = core_tests::regenerated(repository, commit)?
+    {
+        return Ok(Verdict::Failed(failure));
+    }
+    let changed = commit.map(|commit| repository.changed_files(commit, &CORE)).transpose()?;
+    let subjects = subjects::of(&changed.unwrap_or_default());
+    let subjects: Vec<String> = subjects.into_iter().map(str::to_owned).collect();
+    if !subjects.is_empty() {
+        say!("subjects  {}", subjects.join(", "));
+    }
     let processors = || thread::available_parallelism().map_or(1, usize::from);
     let exploration = Exploration {
         binary: std::env::current_exe()?,
-        baseline: baseline.as_ref().ok().map(Baseline::open).transpose()?,
+        baseline: baseline.map(Baseline::open).transpose()?,
+        subjects,
         seed,
         within: args.time_limit,
         jobs: args.jobs.map_or_else(processors, usize::from),
@@ -158,37 +193,33 @@ fn verify(args: &Args) -> anyhow::Result<Verdict> {
         explains: !args.no_explain,
         failures: repository.work.join("failures"),
     };
-    let mut verdict = exploration.run()?;
+    let (mut verdict, jobs) = exploration.run()?;
     if let Verdict::Failed(_) = verdict {
         return Ok(verdict);
-    }
-    let scope = match &baseline {
-        _ if args.coverage => Some(Scope::All),
-        Ok(build) if !args.no_coverage => Some(Scope::ChangedSince(&build.commit)),
-        Ok(_) | Err(_) => None,
-    };
-    if let Some(scope) = scope {
-        verdict.add(&coverage::report(&repository, &scope, seed, args.time_limit / 4)?);
     }
     if args.no_tests {
         verdict.add("tests skipped");
     } else {
-        match core_tests::run(&repository)? {
+        match core_tests::run(repository, args.refactor)? {
             Ok(summary) => verdict.add(&summary),
             Err(failure) => return Ok(Verdict::Failed(failure)),
         }
     }
-    Ok(match baseline {
-        Err(NoBaseline::Unavailable(reason)) => {
-            verdict.doubt(&format!("not compared, because {reason}"))
-        }
-        Err(NoBaseline::NotNeeded(reason)) => {
-            verdict.add(&format!("not compared ({reason})"));
-            verdict
-        }
-        Ok(build) if !args.refactor && repository.have_explorers_changed(&build.commit)? => {
-            verdict.doubt("the model or the simulator changed too, which may cause the differences")
-        }
-        Ok(_) => verdict,
-    })
+    let measurement = Measurement {
+        repository,
+        commit,
+        reports_all: args.coverage,
+        jobs: &jobs,
+        threads: exploration.jobs,
+        within: args.time_limit / 2,
+    };
+    let reach = if args.no_coverage {
+        Ok(Reach::NotMeasured("omit --no-coverage".to_owned()))
+    } else if args.no_baseline && !args.coverage {
+        Ok(Reach::NotMeasured("omit --no-baseline".to_owned()))
+    } else {
+        measurement.run()?
+    };
+    let is_only_evidence = !args.refactor && baseline.is_some_and(|it| !it.has_same_explorers);
+    Ok(reach.map_or_else(Verdict::Failed, |reach| reach.judge(verdict, is_only_evidence)))
 }

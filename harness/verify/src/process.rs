@@ -15,7 +15,7 @@ use anyhow::{Context as _, ensure};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 use crate::{
-    job::{Reply, Request, VERSION},
+    job::{Job, Reply, Request, VERSION},
     verdict::{Failure, Kind},
 };
 
@@ -23,6 +23,8 @@ use crate::{
 pub(crate) const MAX_MEMORY_BYTES: u64 = 2 << 30;
 /// The interval at which limits are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The most that coverage counters and less optimization are expected to slow a worker down.
+const INSTRUMENTED_SLOWDOWN: u32 = 10;
 
 /// A child whose output is read line by line. Dropping it kills it.
 pub(crate) struct Process {
@@ -97,17 +99,38 @@ impl Drop for Process {
 /// A worker process, which is started on demand and again after a failure.
 pub(crate) struct Worker<'a> {
     binary: &'a Path,
+    /// The directory for coverage profiles, if the binary is instrumented.
+    profiles: Option<&'a Path>,
     process: Option<Process>,
 }
 
 impl<'a> Worker<'a> {
     pub(crate) const fn new(binary: &'a Path) -> Self {
-        Self { binary, process: None }
+        Self { binary, profiles: None, process: None }
+    }
+
+    /// Returns a worker that writes its coverage profile to a directory in [`Self::finish`].
+    pub(crate) const fn instrumented(binary: &'a Path, profiles: &'a Path) -> Self {
+        Self { binary, profiles: Some(profiles), process: None }
+    }
+
+    /// Lets the process exit normally, and waits for it.
+    pub(crate) fn finish(self) -> anyhow::Result<()> {
+        let Some(mut process) = self.process else { return Ok(()) };
+        // Waiting closes the standard input, which ends a worker.
+        let status = process.child.wait()?;
+        ensure!(status.success(), "an idle worker ended with {status}");
+        Ok(())
     }
 
     /// Starts a process. It is an error if that speaks another version of the protocol.
-    pub(crate) fn start(binary: &Path) -> anyhow::Result<Process> {
-        let mut process = Process::spawn(Command::new(binary).arg("--worker"))?;
+    pub(crate) fn start(&self) -> anyhow::Result<Process> {
+        let binary = self.binary;
+        let mut command = Command::new(binary);
+        if let Some(profiles) = self.profiles {
+            command.env("LLVM_PROFILE_FILE", profiles.join("%p.profraw"));
+        }
+        let mut process = Process::spawn(command.arg("--worker"))?;
         let greeting = process.next_line(Duration::from_secs(10)).ok().flatten();
         ensure!(greeting.as_deref() == Some(VERSION), "{} is not a {VERSION}", binary.display());
         Ok(process)
@@ -115,15 +138,18 @@ impl<'a> Worker<'a> {
 
     /// Returns the reply to a request, or the panic, hang or death that prevented one.
     pub(crate) fn ask(&mut self, request: &Request) -> anyhow::Result<Result<Reply, Failure>> {
-        let mut process = self.process.take().map_or_else(|| Self::start(self.binary), Ok)?;
+        let mut process = self.process.take().map_or_else(|| self.start(), Ok)?;
         let input = process.child.stdin.as_mut().expect("the input is piped");
         let line = serde_json::to_string(request)? + "\n";
         input.write_all(line.as_bytes()).context("an idle worker has died")?;
-        // Sound jobs report or end within a second or two.
-        let max_cpu = match request {
-            Request::List | Request::Draw { .. } | Request::Run { .. } => Duration::from_secs(20),
-            Request::Explain { .. } => Duration::from_secs(90),
-        };
+        let mut max_cpu = Duration::from_secs(match request {
+            Request::Explain { .. } | Request::Run { job: Job::Atomic(_), .. } => 90,
+            // Other sound jobs report or end within a second or two.
+            Request::List { .. } | Request::Draw { .. } | Request::Run { .. } => 20,
+        });
+        if self.profiles.is_some() {
+            max_cpu *= INSTRUMENTED_SLOWDOWN;
+        }
         loop {
             let line = match process.next_line(max_cpu) {
                 Ok(line) => line.context("a worker ended without a reply")?,

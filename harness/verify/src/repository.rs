@@ -1,11 +1,15 @@
 //! The repository: git, and the cached build of the baseline.
 //!
+//! A difference in behaviour must be the core's. If the model or the simulator has changed too, the
+//! baseline is therefore the old core under the working tree's model and simulator.
+//!
 //! Everything is written under `target/verify`. The working tree and git's index are only read.
 
 use std::{
     env,
     ffi::OsStr,
     fs::{self, File},
+    hash::{DefaultHasher, Hash, Hasher},
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -15,11 +19,31 @@ use anyhow::{Context as _, bail, ensure};
 use crate::process::Worker;
 
 /// The name of this crate and of its binary.
-const PACKAGE: &str = env!("CARGO_PKG_NAME");
-/// The directory whose changes are compared with the baseline.
-pub(crate) const CORE: &str = "protocol/src";
-/// The directories of the code that drives the core. The baseline runs its own version of them.
-const EXPLORERS: [&str; 3] = ["model/src", "model/simulator/src", "harness/campaign/src"];
+pub(crate) const PACKAGE: &str = env!("CARGO_PKG_NAME");
+/// The directories whose changes are compared with the baseline.
+pub(crate) const CORE: [&str; 2] = ["protocol/src", "protocol/atomic/src"];
+/// The code that drives the core, as git pathspecs. Presets reach the baseline as text.
+const EXPLORERS: [&str; 6] = [
+    "model/src",
+    "model/properties/src",
+    "model/simulator/src",
+    "harness/campaign/src",
+    ":!model/src/presets/drawn",
+    ":!model/src/presets/files.rs",
+];
+/// Everything besides the core that a worker is built from.
+const WORKER_SOURCES: [&str; 7] = [
+    "Cargo.lock",
+    "Cargo.toml",
+    "checker",
+    "harness/campaign",
+    "harness/verify",
+    "model",
+    "protocol/args",
+];
+
+/// Files that replace those of a commit, by path. A deleted file has no contents.
+type Overlay = Vec<(String, Option<Vec<u8>>)>;
 
 /// The source tree that is verified.
 pub(crate) struct Repository {
@@ -33,6 +57,8 @@ pub(crate) struct Repository {
 pub(crate) struct Build {
     pub(crate) commit: String,
     pub(crate) binary: PathBuf,
+    /// Whether its model and simulator are those of the working tree.
+    pub(crate) has_same_explorers: bool,
 }
 
 /// The reason why nothing is compared.
@@ -48,8 +74,9 @@ impl Repository {
     /// Finds the workspace that contains the current directory.
     pub(crate) fn find() -> anyhow::Result<Self> {
         let current = env::current_dir()?;
-        let root = current.ancestors().find(|directory| directory.join(CORE).is_dir());
-        let root = root.with_context(|| format!("no directory above this one has {CORE}"))?;
+        let [core, _] = CORE;
+        let root = current.ancestors().find(|directory| directory.join(core).is_dir());
+        let root = root.with_context(|| format!("no directory above this one has {core}"))?;
         let target = env::var_os("CARGO_TARGET_DIR");
         let target = target.map_or_else(|| root.join("target"), |target| current.join(target));
         Ok(Self { root: root.to_owned(), work: target.join("verify") })
@@ -79,22 +106,50 @@ impl Repository {
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
-    /// Whether anything under `path` differs from a commit.
-    fn has_changed(&self, commit: &str, path: &str) -> anyhow::Result<bool> {
-        let changed = self.git(&["diff", "--name-only", commit, "--", path])?;
-        let new = self.git(&["ls-files", "--others", "--exclude-standard", "--", path])?;
-        Ok(!changed.is_empty() || !new.is_empty())
+    /// Returns the files under `paths` that git does not know yet.
+    pub(crate) fn untracked_files(&self, paths: &[&str]) -> anyhow::Result<Vec<String>> {
+        self.files(&["ls-files", "--others", "--exclude-standard"], paths)
     }
 
-    /// Whether the model or the simulator differs from a commit's, so that a difference in
-    /// behaviour does not show that a change of the core was exercised.
-    pub(crate) fn have_explorers_changed(&self, commit: &str) -> anyhow::Result<bool> {
-        for directory in EXPLORERS {
-            if self.has_changed(commit, directory)? {
-                return Ok(true);
-            }
+    /// Returns the files under `paths` that were changed, added or deleted since a commit.
+    pub(crate) fn changed_files(
+        &self,
+        commit: &str,
+        paths: &[&str],
+    ) -> anyhow::Result<Vec<String>> {
+        let diff = ["diff", "--name-only", "--no-renames", "--relative", commit];
+        Ok([self.files(&diff, paths)?, self.untracked_files(paths)?].concat())
+    }
+
+    fn files(&self, command: &[&str], paths: &[&str]) -> anyhow::Result<Vec<String>> {
+        let listed = self.git(&[command, &["-z", "--"], paths].concat())?;
+        Ok(listed.split_terminator('\0').map(str::to_owned).collect())
+    }
+
+    fn has_changed(&self, commit: &str, paths: &[&str]) -> anyhow::Result<bool> {
+        Ok(!self.changed_files(commit, paths)?.is_empty())
+    }
+
+    /// Returns what gives a commit the working tree's model and simulator.
+    fn overlay(&self, commit: &str) -> anyhow::Result<Overlay> {
+        let read = |path: String| {
+            let file = self.root.join(&path);
+            let contents = file.exists().then(|| fs::read(file)).transpose();
+            let contents = contents.with_context(|| format!("cannot read {path}"))?;
+            Ok((path, contents))
+        };
+        self.changed_files(commit, &WORKER_SOURCES)?.into_iter().map(read).collect()
+    }
+
+    /// Returns the path at which the binary of a baseline is cached.
+    fn cached(&self, commit: &str, overlay: &Overlay) -> PathBuf {
+        let mut name = commit.to_owned();
+        if !overlay.is_empty() {
+            let mut hasher = DefaultHasher::new();
+            overlay.hash(&mut hasher);
+            name += &format!("-{:016x}", hasher.finish());
         }
-        Ok(false)
+        self.work.join("baselines").join(name).join(PACKAGE)
     }
 
     /// Returns the build of a revision, and builds it if it is not cached. Unless `is_required`,
@@ -111,16 +166,18 @@ impl Repository {
         let Ok(commit) = self.git(&["rev-parse", "--verify", "--end-of-options", &commit]) else {
             bail!("--baseline {revision} is not a commit; give a branch, a tag or a commit id");
         };
-        let binary = self.work.join("baselines").join(&commit).join(PACKAGE);
-        // Cargo has just built this binary, so on a clean tree it is the baseline's.
+        let has_core_changed = self.has_changed(&commit, &CORE)?;
+        let overlay = self.overlay(&commit)?;
+        let binary = self.cached(&commit, &overlay);
+        // Cargo has just built this binary, so it is a baseline's as long as the core is unchanged.
         let own = env::current_exe()?;
         let is_fresh = env::var_os("CARGO_PKG_NAME").is_some_and(|name| name == PACKAGE)
             && own.parent().and_then(Path::file_name) == Some(OsStr::new("quick"));
-        if is_fresh && !binary.exists() && !self.has_changed(&commit, ".")? {
+        if is_fresh && !binary.exists() && !self.has_changed(&commit, &["protocol"])? {
             install(&own, &binary)?;
         }
-        if !is_required && !self.has_changed(&commit, CORE)? {
-            let reason = format!("{CORE} is the same as in {revision}; see --baseline");
+        if !is_required && !has_core_changed {
+            let reason = format!("the core is the same as in {revision}; see --baseline");
             return Ok(Err(NoBaseline::NotNeeded(reason)));
         }
         let unavailable = |reason| Ok(Err(NoBaseline::Unavailable(format!("{revision} {reason}"))));
@@ -129,24 +186,51 @@ impl Repository {
         if !lock_file.is_ok_and(|text| text.contains(&format!("name = \"{PACKAGE}\""))) {
             return unavailable("predates cargo verify".to_owned());
         }
-        if !binary.exists()
-            && let Err(error) = self.build(&commit, &binary)
-        {
-            return unavailable(format!("cannot be built: {error:#}"));
+        let has_same_explorers = !self.has_changed(&commit, &EXPLORERS)?;
+        if has_core_changed && (!has_same_explorers || binary.exists()) {
+            match self.build(&commit, &overlay) {
+                Ok(binary) => return Ok(Ok(Build { commit, binary, has_same_explorers: true })),
+                Err(error) => say!("baseline  cannot use your model and simulator: {error:#}"),
+            }
         }
-        if Worker::start(&binary).is_err() {
+        let binary = match self.build(&commit, &Overlay::new()) {
+            Ok(binary) => binary,
+            Err(error) => return unavailable(format!("cannot be built: {error:#}")),
+        };
+        if Worker::new(&binary).start().is_err() {
             return unavailable("has an incompatible version of cargo verify".to_owned());
         }
-        Ok(Ok(Build { commit, binary }))
+        Ok(Ok(Build { commit, binary, has_same_explorers }))
     }
 
-    /// Builds a commit. All baselines share a target directory, but not with the working tree:
-    /// Cargo could mistake one tree's artifacts for the other's.
-    fn build(&self, commit: &str, binary: &Path) -> anyhow::Result<()> {
-        say!("baseline  building {commit:.12}; this takes a few minutes, once for each commit");
+    /// Builds a commit unless it is cached, and returns its binary. All baselines share a target
+    /// directory, but not with the working tree: Cargo could mistake one tree's artifacts for the
+    /// other's.
+    fn build(&self, commit: &str, overlay: &Overlay) -> anyhow::Result<PathBuf> {
+        let binary = self.cached(commit, overlay);
+        if binary.exists() {
+            return Ok(binary);
+        }
+        let with = if overlay.is_empty() { "" } else { " with your model and simulator" };
+        say!("baseline  building {commit:.12}{with}; this takes a few minutes, once");
         fs::create_dir_all(&self.work)?;
         let lock = File::create(self.work.join("build.lock"))?;
         lock.lock()?;
+        let source = self.export(commit, overlay)?;
+        let target = self.work.join("build");
+        let mut cargo = self.cargo();
+        cargo.args(["build", "--quiet", "--profile", "quick", "--package", PACKAGE]);
+        cargo.arg("--target-dir").arg(&target).current_dir(&source).stdin(Stdio::null());
+        let log = self.work.join("build.log");
+        cargo.stderr(File::create(&log)?);
+        ensure!(cargo.status()?.success(), "cargo failed; see {}", log.display());
+        fs::remove_dir_all(&source)?;
+        install(&target.join("quick").join(PACKAGE), &binary)?;
+        Ok(binary)
+    }
+
+    /// Writes the source of a baseline, and returns its directory.
+    fn export(&self, commit: &str, overlay: &Overlay) -> anyhow::Result<PathBuf> {
         let source = self.work.join("source");
         empty_directory(&source)?;
         let archive = source.join("source.tar");
@@ -154,13 +238,16 @@ impl Repository {
         // With -m the files are newer than every earlier build.
         let status = Command::new("tar").arg("-xmf").arg(&archive).current_dir(&source).status();
         ensure!(status.context("tar cannot be started")?.success(), "tar failed");
-        let target = self.work.join("build");
-        let mut cargo = self.cargo();
-        cargo.args(["build", "--quiet", "--profile", "quick", "--package", PACKAGE]);
-        cargo.arg("--target-dir").arg(&target).current_dir(&source).stdin(Stdio::null());
-        ensure!(cargo.status()?.success(), "cargo failed");
-        fs::remove_dir_all(&source)?;
-        install(&target.join("quick").join(PACKAGE), binary)
+        for (path, contents) in overlay {
+            let file = source.join(path);
+            fs::create_dir_all(file.parent().expect("the file is in a directory"))?;
+            let replaced = match contents {
+                Some(contents) => fs::write(&file, contents),
+                None => fs::remove_file(&file),
+            };
+            replaced.with_context(|| format!("cannot replace {}", file.display()))?;
+        }
+        Ok(source)
     }
 }
 
@@ -188,31 +275,83 @@ mod tests {
     #[test]
     fn watched_directories_exist() -> anyhow::Result<()> {
         let root = Repository::find()?.root;
-        for directory in EXPLORERS {
-            assert!(root.join(directory).is_dir(), "{directory} has moved");
+        for path in [&CORE[..], &EXPLORERS, &WORKER_SOURCES].concat() {
+            assert!(root.join(path.trim_start_matches(":!")).exists(), "{path} has moved");
         }
         Ok(())
+    }
+
+    fn init(root: &Path) -> Option<Repository> {
+        let repository = Repository { work: root.join("target"), root: root.to_owned() };
+        if repository.git(&["init"]).is_err() {
+            say!("skipped: git is not installed");
+            return None;
+        }
+        Some(repository)
+    }
+
+    fn write(repository: &Repository, path: &str, text: &str) -> anyhow::Result<()> {
+        let file = repository.root.join(path);
+        fs::create_dir_all(file.parent().context("no directory")?)?;
+        Ok(fs::write(file, text)?)
+    }
+
+    fn commit(repository: &Repository) -> anyhow::Result<()> {
+        repository.git(&["add", "--all"])?;
+        let author = ["-c", "user.name=a", "-c", "user.email=a@example.com"];
+        let commit = ["commit", "--allow-empty", "--no-gpg-sign", "--message", "first"];
+        repository.git(&[&author[..], &commit].concat()).map(drop)
     }
 
     #[test]
     fn a_missing_baseline_has_a_reason() -> anyhow::Result<()> {
         let directory = tempfile::tempdir()?;
-        let root = directory.path().to_owned();
-        let repository = Repository { work: root.join("target"), root };
-        if repository.git(&["init"]).is_err() {
-            say!("skipped: git is not installed");
-            return Ok(());
-        }
+        let Some(repository) = init(directory.path()) else { return Ok(()) };
         let reason = || repository.baseline("HEAD", false).map(Result::err);
         assert!(matches!(reason()?, Some(NoBaseline::Unavailable(_))));
-        let author = ["-c", "user.name=a", "-c", "user.email=a@example.com"];
-        let commit = ["commit", "--allow-empty", "--no-gpg-sign", "--message", "first"];
-        repository.git(&[&author[..], &commit].concat())?;
+        commit(&repository)?;
         assert!(matches!(reason()?, Some(NoBaseline::NotNeeded(_))));
-        empty_directory(&repository.root.join(CORE))?;
-        fs::write(repository.root.join(CORE).join("new.rs"), "")?;
+        write(&repository, "protocol/atomic/src/new.rs", "")?;
         assert_eq!(reason()?, Some(NoBaseline::Unavailable("HEAD predates cargo verify".into())));
         assert!(repository.baseline("no-such-branch", false).is_err());
+        Ok(())
+    }
+
+    #[test]
+    fn the_baseline_has_the_old_core_and_the_new_generators() -> anyhow::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let Some(repository) = init(directory.path()) else { return Ok(()) };
+        write(&repository, "protocol/src/lib.rs", "old")?;
+        write(&repository, "model/src/deleted.rs", "old")?;
+        commit(&repository)?;
+        write(&repository, "protocol/src/lib.rs", "new")?;
+        write(&repository, "model/src/presets/drawn/flat.rs", "new")?;
+        assert!(!repository.has_changed("HEAD", &EXPLORERS)?);
+        let earlier = repository.cached("HEAD", &repository.overlay("HEAD")?);
+        write(&repository, "harness/campaign/src/draw.rs", "new")?;
+        assert!(repository.has_changed("HEAD", &EXPLORERS)?);
+        fs::remove_file(repository.root.join("model/src/deleted.rs"))?;
+
+        let overlay = repository.overlay("HEAD")?;
+        assert_ne!(repository.cached("HEAD", &overlay), earlier);
+        let source = repository.export("HEAD", &overlay)?;
+        assert_eq!(fs::read_to_string(source.join("protocol/src/lib.rs"))?, "old");
+        assert_eq!(fs::read_to_string(source.join("harness/campaign/src/draw.rs"))?, "new");
+        assert!(!source.join("model/src/deleted.rs").exists());
+        Ok(())
+    }
+
+    #[test]
+    fn a_regenerated_transcript_is_noticed_but_a_new_comment_is_not() -> anyhow::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let Some(repository) = init(directory.path()) else { return Ok(()) };
+        let script = "protocol/tests/scripts/put";
+        write(&repository, script, "# Old.\nok\n")?;
+        commit(&repository)?;
+        write(&repository, script, "# New.\nok\n")?;
+        assert!(crate::core_tests::regenerated(&repository, "HEAD")?.is_none());
+        write(&repository, script, "# Old.\nfailed\n")?;
+        assert!(crate::core_tests::regenerated(&repository, "HEAD")?.is_some());
         Ok(())
     }
 }

@@ -1,8 +1,11 @@
 //! The schedule: which job runs next.
 //!
 //! Jobs come from several *lanes*, each with a share of the time. The lane that is furthest behind
-//! its share goes next, and every lane begins with its cheapest jobs, so the first seconds sample
+//! its share goes next, and every lane begins with cheap jobs, so the first seconds sample
 //! all explorers.
+//!
+//! The [subjects](crate::subjects) of the changed files have two lanes of their own. One exhausts
+//! their presets from the smallest up, and the other searches a part of each from the largest down.
 //!
 //! The comparison with the baseline steers the rest. A preset or seed that behaves differently
 //! exercises the change, so it is explored again and more deeply. Where most jobs differ, fresh
@@ -23,6 +26,8 @@ const FIRST_STEPS: u64 = 1_500;
 const MAX_STEPS: u64 = 48_000;
 /// How many times larger a differing preset may be and still be searched before another.
 const DIFFERING_BONUS: u64 = 30;
+/// The size of the largest search that is repeated in the baseline.
+const MAX_COMPARED_STATES: u64 = 50_000;
 /// The number of comparisons after which a lane's rate of differences is trusted.
 const MIN_COMPARED: u64 = 12;
 /// Differences are common if one in this many jobs has one.
@@ -33,7 +38,9 @@ const SEEDS_PER_RUN: u64 = 1_000_000;
 /// A source of jobs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Lane {
-    /// Exhaustive searches of the fast presets and their variants.
+    /// Exhaustive searches of the changed subjects' presets.
+    Focus,
+    /// Exhaustive searches of the other presets, and of variants.
     Searches,
     /// Random paths through all built-in presets, longer in each pass.
     Walks,
@@ -45,10 +52,20 @@ pub(crate) enum Lane {
     DeeperWalks,
     /// Seeds that differ, with other delays and losses from just before the difference.
     Futures,
+    /// Partial searches of the changed subjects' large presets.
+    Probes,
 }
 
-const LANES: [Lane; 6] =
-    [Lane::Searches, Lane::Walks, Lane::Drawn, Lane::Seeds, Lane::DeeperWalks, Lane::Futures];
+const LANES: [Lane; 8] = [
+    Lane::Focus,
+    Lane::Searches,
+    Lane::Walks,
+    Lane::Drawn,
+    Lane::Seeds,
+    Lane::DeeperWalks,
+    Lane::Futures,
+    Lane::Probes,
+];
 
 /// The next thing to do.
 #[derive(Debug)]
@@ -63,6 +80,7 @@ pub(crate) enum Task {
 pub(crate) struct Tally {
     started: u64,
     spent: Duration,
+    longest: Duration,
     pub(crate) finished: u64,
     pub(crate) compared: u64,
     pub(crate) differed: u64,
@@ -73,6 +91,10 @@ pub(crate) struct Schedule {
     seed: u64,
     catalogue: Catalogue,
     tallies: [Tally; LANES.len()],
+    /// The size of the search that was scheduled last.
+    last_search_states: u64,
+    /// The finished jobs, each with whether it differs if it was compared.
+    finished: Vec<(Job, Option<bool>)>,
     deeper_walks: VecDeque<(PresetText, u64)>,
     futures: VecDeque<(u64, Fork)>,
     /// The names of the built-in presets that differ, themselves or in a variant.
@@ -84,6 +106,13 @@ pub(crate) struct Schedule {
 }
 
 impl Tally {
+    /// Returns the time spent, with an estimate for the running jobs. Without that, every thread
+    /// would join a lane while its first long job runs.
+    fn committed(self) -> Duration {
+        let running = (self.started - self.finished) as u32;
+        self.spent + self.longest.max(Duration::from_secs(1)) * running
+    }
+
     fn differs_commonly(self) -> bool {
         self.compared >= MIN_COMPARED && self.differed * COMMON >= self.compared
     }
@@ -95,6 +124,8 @@ impl Schedule {
             seed: seed.into(),
             catalogue,
             tallies: Default::default(),
+            last_search_states: 0,
+            finished: Vec::new(),
             deeper_walks: VecDeque::new(),
             futures: VecDeque::new(),
             differing_presets: BTreeSet::new(),
@@ -107,9 +138,16 @@ impl Schedule {
         self.tallies[lane as usize]
     }
 
-    /// Returns the number of exhaustive searches, finished or not.
-    pub(crate) const fn searches(&self) -> u64 {
-        self.tally(Lane::Searches).started + self.catalogue.searches.len() as u64
+    /// Returns the number of presets of the changed subjects, exhausted or not.
+    pub(crate) const fn focus_presets(&self) -> u64 {
+        self.tally(Lane::Focus).started + self.catalogue.focus.len() as u64
+    }
+
+    /// Returns the finished jobs, beginning with those that differ from the baseline.
+    pub(crate) fn into_finished(mut self, only_compared: bool) -> Vec<Job> {
+        self.finished.retain(|(_, differs)| differs.is_some() || !only_compared);
+        self.finished.sort_by_key(|(_, differs)| *differs != Some(true));
+        self.finished.into_iter().map(|(job, _)| job).collect()
     }
 
     /// Whether any job has differed from the baseline.
@@ -117,16 +155,18 @@ impl Schedule {
         self.tallies.iter().any(|tally| tally.differed > 0)
     }
 
-    /// Whether comparing the next job of a lane is worth its cost.
+    /// Whether comparing the job that a lane has just been given is worth its cost.
     pub(crate) fn should_compare(&self, lane: Lane) -> bool {
         let tally = self.tally(lane);
         match lane {
-            Lane::Searches => !self.has_difference(),
+            Lane::Focus | Lane::Searches => {
+                !self.has_difference() && self.last_search_states <= MAX_COMPARED_STATES
+            }
             Lane::Walks => {
                 tally.started <= self.catalogue.all.len() as u64 || !self.has_difference()
             }
             Lane::Drawn | Lane::Seeds => !tally.differs_commonly(),
-            Lane::DeeperWalks | Lane::Futures => false,
+            Lane::DeeperWalks | Lane::Futures | Lane::Probes => false,
         }
     }
 
@@ -136,15 +176,19 @@ impl Schedule {
         let is_unaffected = match lane {
             Lane::Searches => self.differing_presets.is_empty(),
             Lane::Walks | Lane::Drawn | Lane::Seeds => tally.differed == 0,
-            Lane::DeeperWalks | Lane::Futures => false,
+            Lane::Focus | Lane::DeeperWalks | Lane::Futures | Lane::Probes => false,
         };
         let share = match lane {
+            Lane::Focus if self.catalogue.focus.is_empty() => 0,
+            Lane::Probes if self.catalogue.probes.is_empty() => 0,
             Lane::Searches if self.catalogue.searches.is_empty() => 0,
             Lane::DeeperWalks if self.deeper_walks.is_empty() => 0,
             Lane::Futures if self.futures.is_empty() => 0,
             Lane::Walks if tally.started >= self.catalogue.all.len() as u64 => 2,
-            Lane::Futures => 4,
-            Lane::Searches | Lane::Walks | Lane::Drawn | Lane::Seeds | Lane::DeeperWalks => 6,
+            Lane::Searches if !self.catalogue.focus.is_empty() => 3,
+            Lane::DeeperWalks | Lane::Futures | Lane::Probes => 4,
+            Lane::Focus | Lane::Searches | Lane::Walks | Lane::Drawn => 6,
+            Lane::Seeds => 10,
         };
         if is_unaffected && self.has_difference() { share / 2 } else { share }
     }
@@ -154,14 +198,15 @@ impl Schedule {
         let open = LANES.into_iter().filter(|lane| self.share(*lane) > 0);
         let used = |lane: &Lane| {
             let tally = self.tally(*lane);
-            (tally.spent / self.share(*lane), tally.started)
+            (tally.committed() / self.share(*lane), tally.started)
         };
         let lane = open.min_by_key(used).expect("there are always more seeds");
         let number = self.tally(lane).started;
         self.tallies[lane as usize].started += 1;
         let first = self.seed * SEEDS_PER_RUN;
         let job = match lane {
-            Lane::Searches => self.next_search(),
+            Lane::Focus | Lane::Searches => self.next_search(lane),
+            Lane::Probes => self.catalogue.probes.pop().expect("the lane is open"),
             Lane::Walks => {
                 let count = self.catalogue.all.len() as u64;
                 let preset = self.catalogue.all[(number % count) as usize].clone();
@@ -184,14 +229,18 @@ impl Schedule {
         (lane, Task::Run(job))
     }
 
-    fn next_search(&mut self) -> Job {
+    fn next_search(&mut self, lane: Lane) -> Job {
+        let Catalogue { focus, searches, .. } = &mut self.catalogue;
+        let searches = if lane == Lane::Focus { focus } else { searches };
         let cost = |index: &usize| {
-            let (job, states) = &self.catalogue.searches[*index];
+            let (job, states) = &searches[*index];
             let differs = job.preset().is_some_and(|it| self.differing_presets.contains(&it.name));
-            if differs { *states } else { states * DIFFERING_BONUS }
+            if differs { *states } else { states.saturating_mul(DIFFERING_BONUS) }
         };
-        let cheapest = (0..self.catalogue.searches.len()).min_by_key(cost);
-        self.catalogue.searches.swap_remove(cheapest.expect("the lane is open")).0
+        let cheapest = (0..searches.len()).min_by_key(cost);
+        let (job, states) = searches.swap_remove(cheapest.expect("the lane is open"));
+        self.last_search_states = states;
+        job
     }
 
     /// Returns the first job for a drawn preset. Many short walks find more than a few long ones.
@@ -201,8 +250,10 @@ impl Schedule {
 
     /// Accounts for a finished job; `differs` is `None` if it was not compared.
     pub(crate) fn finish(&mut self, lane: Lane, job: &Job, took: Duration, differs: Option<bool>) {
+        self.finished.push((job.clone(), differs));
         let tally = &mut self.tallies[lane as usize];
         tally.spent += took;
+        tally.longest = tally.longest.max(took);
         tally.finished += 1;
         tally.compared += u64::from(differs.is_some());
         if differs != Some(true) {
@@ -245,7 +296,10 @@ mod tests {
     fn jobs_of(wanted: Lane, differs: impl Fn(&str) -> bool) -> (Schedule, Vec<String>) {
         let search = |name, states| (Job::Exhaust { preset: preset(name), max_states: 1 }, states);
         let searches = vec![search("large", 30), search("small", 10), search("medium", 20)];
-        let mut schedule = Schedule::new(1, Catalogue { all: vec![preset("large")], searches });
+        let focus = vec![search("huge", u64::MAX), search("tiny", 1)];
+        let probes = vec![focus[0].0.clone()];
+        let all = vec![preset("large")];
+        let mut schedule = Schedule::new(1, Catalogue { all, focus, probes, searches });
         let mut jobs = Vec::new();
         for _ in 0..200 {
             let (lane, task) = schedule.next();
@@ -270,9 +324,18 @@ mod tests {
     }
 
     #[test]
+    fn large_presets_of_a_changed_subject_are_probed_and_exhausted_but_not_compared() {
+        let (schedule, jobs) = jobs_of(Lane::Focus, |_| false);
+        assert_eq!(jobs, ["preset tiny", "preset huge"]);
+        assert_eq!(schedule.tally(Lane::Focus).compared, 1);
+        assert_eq!(schedule.tally(Lane::Probes).finished, 1);
+    }
+
+    #[test]
     fn a_rare_difference_is_explored_again() {
-        let (_, jobs) = jobs_of(Lane::DeeperWalks, |name| name == "preset drawn-5");
-        assert!(jobs.len() > 50 && jobs.iter().all(|name| name == "preset drawn-5"), "{jobs:?}");
+        let (schedule, jobs) = jobs_of(Lane::DeeperWalks, |name| name == "preset drawn-5");
+        assert!(jobs.len() > 35 && jobs.iter().all(|name| name == "preset drawn-5"), "{jobs:?}");
+        assert_eq!(schedule.into_finished(true)[0].to_string(), "preset drawn-5");
     }
 
     #[test]

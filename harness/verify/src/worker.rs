@@ -1,7 +1,7 @@
 //! The worker: the only part of this crate that runs the core.
 
 use std::{
-    fs, io,
+    fmt, fs, io,
     panic::{self, AssertUnwindSafe, catch_unwind},
     path::Path,
     process,
@@ -13,14 +13,15 @@ use std::{
 use anyhow::{Context as _, bail};
 use cartwheel_campaign::simulate::{self, Seed, Shrinking, play, play_recorded};
 use cartwheel_model::{
-    cli::{fast_presets, fast_variants, growth_limit, shrunk, write_counterexample},
+    atomic,
+    cli::{fast_variants, growth_limit, shrunk, write_counterexample},
     counterexample::replay::Scenario,
     explore::{
         Limits, Report, Verdict, exhaust_recorded, random_walks_recorded,
         recorded::{described_step, record_path},
         shortest,
     },
-    presets::{Preset, drawn::draw},
+    presets::{Preset, Subject, drawn::draw},
     property::Behaviour,
 };
 use cartwheel_protocol::rules::Rules;
@@ -28,6 +29,7 @@ use cartwheel_protocol::rules::Rules;
 use crate::{
     job::{Catalogue, Job, Outcome, PresetText, Record, Reply, Request, VERSION},
     process::MAX_MEMORY_BYTES,
+    subjects::ATOMIC,
     verdict::{Failure, Kind},
 };
 
@@ -35,6 +37,14 @@ use crate::{
 const SHRINK_WITHIN: Duration = Duration::from_secs(10);
 /// About how many times more states a variant has than its preset.
 const VARIANT_GROWTH: u64 = 30;
+/// Presets of up to this many states are searched before any variant, of which there are many.
+const VARIANT_PENALTY: u64 = 10_000;
+/// The number of states after which the partial search of a large preset stops.
+const PROBE_STATES: u64 = 400_000;
+/// Presets of more states than this are large: a search from the smallest up may not reach them.
+const LARGE_STATES: u64 = 250_000;
+/// The size of the largest atomic preset that is checked. That search cannot be interrupted.
+const MAX_ATOMIC_STATES: u64 = 500_000;
 
 /// The first panic of the current request. The simulator catches panics and drops their location.
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
@@ -77,8 +87,9 @@ fn send(reply: &Reply) {
 
 fn answer(request: Request) -> anyhow::Result<Reply> {
     Ok(match request {
-        Request::List => Reply::Listed(catalogue()),
+        Request::List { subjects } => Reply::Listed(catalogue(&subjects)),
         Request::Draw { seed, number } => Reply::Drawn(text_of(&draw(seed, number))),
+        Request::Run { job: Job::Atomic(name), .. } => Reply::Ran(run_atomic(&name)?),
         Request::Run { job, record, within } => Reply::Ran(run(&job, record, within)?),
         Request::Explain { job, directory } => {
             fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
@@ -87,7 +98,9 @@ fn answer(request: Request) -> anyhow::Result<Reply> {
                     explain_simulation(Seed { number: seed, future }, &directory)?
                 }
                 Job::Exhaust { .. } | Job::Walk { .. } => explain_preset(&job, &directory)?,
-                Job::Path { .. } | Job::Replay(_) => bail!("{job} is shrunk already"),
+                Job::Path { .. } | Job::Replay(_) | Job::Atomic(_) => {
+                    bail!("{job} is shrunk already")
+                }
             }
         }
     })
@@ -102,20 +115,34 @@ fn read(preset: &PresetText) -> anyhow::Result<Preset> {
     Preset::read(&preset.name, &preset.text, &[]).map_err(anyhow::Error::msg)
 }
 
-fn catalogue() -> Catalogue {
-    let mut searches = Vec::new();
-    for preset in fast_presets() {
+fn catalogue(subjects: &[String]) -> Catalogue {
+    let is_changed = |subject: &str| subjects.iter().any(|name| name == subject);
+    let is_focus =
+        |preset: &Preset| Subject::of(&preset.name).is_some_and(|it| is_changed(it.name));
+    let mut catalogue = Catalogue::default();
+    let mut presets: Vec<&Preset> = Preset::all().iter().collect();
+    presets.sort_by_key(|preset| (!is_focus(preset), preset.states));
+    for preset in presets {
+        catalogue.all.push(text_of(preset));
+        let search = |max_states| Job::Exhaust { preset: text_of(preset), max_states };
         let max_states = growth_limit(&Scenario { preset: preset.clone(), mutant: None });
-        let max_states = max_states.expect("a fast preset declares its states");
-        let job = Job::Exhaust { preset: text_of(preset), max_states };
-        searches.push((job, preset.states.unwrap_or_default()));
+        let states = preset.states.unwrap_or(u64::MAX);
+        let list = if is_focus(preset) { &mut catalogue.focus } else { &mut catalogue.searches };
+        list.push((search(max_states.unwrap_or(u64::MAX)), states));
+        if is_focus(preset) && preset.states.is_some_and(|states| states > LARGE_STATES) {
+            catalogue.probes.push(search(PROBE_STATES));
+        }
+    }
+    for preset in atomic::PRESETS.iter().filter(|preset| preset.states <= MAX_ATOMIC_STATES) {
+        let list = if is_changed(ATOMIC) { &mut catalogue.focus } else { &mut catalogue.searches };
+        list.push((Job::Atomic(preset.name.to_owned()), preset.states));
     }
     for (variant, max_states) in fast_variants() {
         let states = Preset::named(&variant.name).and_then(|preset| preset.states);
-        let states = states.map_or(max_states, |states| states * VARIANT_GROWTH);
-        searches.push((Job::Exhaust { preset: text_of(&variant), max_states }, states));
+        let cost = VARIANT_PENALTY + states.map_or(max_states, |states| states * VARIANT_GROWTH);
+        catalogue.searches.push((Job::Exhaust { preset: text_of(&variant), max_states }, cost));
     }
-    Catalogue { all: Preset::all().iter().map(text_of).collect(), searches }
+    catalogue
 }
 
 /// Returns limits that stop a growing search before the worker counts as out of memory.
@@ -137,11 +164,13 @@ fn run(job: &Job, record: Record, within: Duration) -> anyhow::Result<Outcome> {
         if let Some(behaviour) = &behaviour {
             outcome.description = described_step(&preset.plan, Rules::sound(), behaviour);
         }
-        if let (Job::Exhaust { .. }, Some(report)) = (job, &report) {
+        if let (Job::Exhaust { max_states, .. }, Some(report)) = (job, &report) {
             is_whole = !matches!(report.verdict, Verdict::Incomplete(_));
             outcome.is_late = !is_whole && report.elapsed >= within;
-            // Variants are expected to outgrow their limit at times.
-            if text.settings.is_empty() && !outcome.is_late {
+            // Probes are expected to reach their limit, and variants do at times.
+            let limit = growth_limit(&Scenario { preset: preset.clone(), mutant: None });
+            let is_probe = limit.is_some_and(|limit| limit > *max_states);
+            if text.settings.is_empty() && !is_probe && !outcome.is_late {
                 outcome.doubt = doubt(&preset, report);
             }
         }
@@ -169,6 +198,25 @@ fn run(job: &Job, record: Record, within: Duration) -> anyhow::Result<Outcome> {
         Some(_) | None => {}
     }
     Ok(outcome)
+}
+
+/// Checks a preset of the atomic register. A violation includes its trace, which is a shortest one.
+fn run_atomic(name: &str) -> anyhow::Result<Outcome> {
+    let preset = atomic::Preset::named(name).with_context(|| format!("no atomic preset {name}"))?;
+    let mut outcome = Outcome::default();
+    match atomic::check(preset, preset.config()).verdict {
+        atomic::Verdict::Holds => {}
+        atomic::Verdict::Violated(trace) => {
+            let what = format!("has a history that is not linearizable\n\n{trace}\n");
+            outcome.failure = Some(Failure { kind: Kind::Violation, what });
+        }
+        atomic::Verdict::Vacuous(missing) => outcome.doubt = Some(vacuous(missing.join("; "))),
+    }
+    Ok(outcome)
+}
+
+fn vacuous(missing: impl fmt::Display) -> String {
+    format!("is vacuous, because this never happened: {missing}")
 }
 
 /// Runs a job of the model. Following a given path checks nothing, and so has no report.
@@ -200,7 +248,9 @@ fn explore(
             record_path(plan, rules, indices, behaviour?);
             None
         }
-        Job::Simulate { .. } | Job::Replay(_) => unreachable!("{job} has no preset"),
+        Job::Simulate { .. } | Job::Replay(_) | Job::Atomic(_) => {
+            unreachable!("{job} has no preset")
+        }
     }
 }
 
@@ -208,7 +258,7 @@ fn scenario_of(job: &Job) -> simulate::Scenario {
     match job {
         Job::Simulate { seed, future } => Seed { number: *seed, future: *future }.scenario(),
         Job::Replay(scenario) => (**scenario).clone(),
-        Job::Exhaust { .. } | Job::Walk { .. } | Job::Path { .. } => {
+        Job::Exhaust { .. } | Job::Walk { .. } | Job::Path { .. } | Job::Atomic(_) => {
             unreachable!("{job} is no simulation")
         }
     }
@@ -219,7 +269,7 @@ fn doubt(preset: &Preset, report: &Report) -> Option<String> {
     match report.verdict {
         Verdict::Complete => {
             let missing = preset.shows.iter().find(|it| report.witnesses.count(**it) == 0)?;
-            Some(format!("is vacuous, because this never happened: {missing}"))
+            Some(vacuous(missing))
         }
         Verdict::Incomplete(limit) => {
             let declared = preset.states.unwrap_or_default();

@@ -165,6 +165,17 @@ impl Decrees {
         ))
     }
 
+    /// Whether any change has required a node to catch up.
+    pub fn has_awaited_shards(&self) -> bool {
+        self.awaited.values().any(|nodes| !nodes.is_empty())
+    }
+
+    /// Whether a view has followed a completed reap round.
+    pub fn has_view_after_round(&self) -> bool {
+        let newest = self.carried.keys().next_back();
+        self.rounds.iter().any(|(round, unfit)| unfit.is_empty() && Some(round) < newest)
+    }
+
     /// The first property that was violated.
     pub fn violated(&self) -> Option<Property> {
         self.violated.as_ref().map(|(property, _)| *property)

@@ -11,6 +11,7 @@ pub mod claims;
 mod decrees;
 mod ledger;
 mod property;
+mod set;
 
 pub use behaviour::Behaviour;
 pub use decrees::{
@@ -18,3 +19,4 @@ pub use decrees::{
 };
 pub use ledger::{Copies, Ledger, Violation};
 pub use property::Property;
+pub use set::PropertySet;

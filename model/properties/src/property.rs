@@ -32,15 +32,25 @@ pub enum Property {
     StrictReadsSeeStrictWrites,
     /// In a quiet cluster, all owners store the same objects.
     OwnersAreEqualWhenQuiet,
-    /// Once faults and requests stop, hinted handoff can deliver every hint.
+    /// Once faults and requests stop, hinted handoff delivers every hint to its live owners, even
+    /// if other nodes stay down.
     HintsCanEnd,
-    /// Once faults and requests stop, anti-entropy makes all owners converge.
+    /// Once faults and requests stop, anti-entropy makes the live owners converge, even if other
+    /// nodes stay down.
     OwnersConverge,
     /// Two owners whose trees are complete and equal hold the same objects.
     EqualTreesMeanEqualCopies,
     /// Once faults and requests stop, every detected corrupt record is eventually repaired,
     /// provided that enough other owners have an intact copy.
     RepairCanEnd,
+    /// Every partition has N distinct owners, or all members if there are fewer. Its preference
+    /// list continues with each other member once.
+    OwnersAreDistinct,
+    /// The owners of every partition are in N zones, or in all zones if there are fewer.
+    OwnersSpanZones,
+    /// A node uses the partition, the owners and the fallbacks that its view assigns to a key, so
+    /// nodes with the same view agree on them.
+    PlacementIsAgreed,
     /// No record, reply or table outgrows its limit.
     LimitsHold,
     /// A request with another key's context is refused.
@@ -119,11 +129,13 @@ pub enum Property {
     NodesStayListed,
     /// A node suspects a peer after a timeout or a closed connection, and not after a response.
     SuspicionFollowsEvidence,
+    /// No command of a newer wire version reaches an older node, or is decided while one is listed.
+    UpgradesWait,
 }
 
 impl Property {
     /// The properties that the replica model checks, in reporting order.
-    pub const OF_WORLDS: [Self; 28] = [
+    pub const OF_WORLDS: [Self; 31] = [
         Self::AcknowledgedIsDurable,
         Self::NothingFromNowhere,
         Self::DotNamesOneValue,
@@ -137,6 +149,9 @@ impl Property {
         Self::OwnersConverge,
         Self::EqualTreesMeanEqualCopies,
         Self::RepairCanEnd,
+        Self::OwnersAreDistinct,
+        Self::OwnersSpanZones,
+        Self::PlacementIsAgreed,
         Self::LimitsHold,
         Self::ForeignContextsAreRefused,
         Self::AcknowledgementsAreTrue,
@@ -179,7 +194,7 @@ impl Property {
     ];
 
     /// The properties of claims, which the simulator checks. Some are in [`Self::OF_WORLDS`] too.
-    pub const OF_CLAIMS: [Self; 8] = [
+    pub const OF_CLAIMS: [Self; 9] = [
         Self::CaughtUpHoldsStrictWrites,
         Self::QuorumsShareAView,
         Self::VerdictsAreTrue,
@@ -188,6 +203,7 @@ impl Property {
         Self::AcceptedChangesAreKept,
         Self::NodesStayListed,
         Self::SuspicionFollowsEvidence,
+        Self::UpgradesWait,
     ];
 
     /// Returns the name used in reports and replay files.
@@ -206,6 +222,9 @@ impl Property {
             Self::OwnersConverge => "anti-entropy converges",
             Self::EqualTreesMeanEqualCopies => "equal trees mean equal copies",
             Self::RepairCanEnd => "repair completes",
+            Self::OwnersAreDistinct => "N distinct owners",
+            Self::OwnersSpanZones => "owners span zones",
+            Self::PlacementIsAgreed => "nodes agree on placement",
             Self::LimitsHold => "limits hold",
             Self::ForeignContextsAreRefused => "foreign contexts are refused",
             Self::HeldIsAcknowledged => "replicated writes are acknowledged",
@@ -238,6 +257,7 @@ impl Property {
             Self::AcceptedChangesAreKept => "accepted changes are kept",
             Self::NodesStayListed => "nodes stay listed until forgotten",
             Self::SuspicionFollowsEvidence => "suspicion follows evidence",
+            Self::UpgradesWait => "upgrades wait for every node",
         }
     }
 
@@ -257,12 +277,15 @@ impl Property {
                 "A strict read returns every strict write that was acknowledged before it began."
             }
             Self::OwnersAreEqualWhenQuiet => "In an idle cluster, all owners have equal copies.",
-            Self::HintsCanEnd => "Every hint can eventually be handed off (rules H1 to H3).",
-            Self::OwnersConverge => "Owners converge by comparing their Merkle trees.",
+            Self::HintsCanEnd => "Every hint eventually reaches its live owners (rules H1 to H3).",
+            Self::OwnersConverge => "Live owners converge by comparing their Merkle trees.",
             Self::EqualTreesMeanEqualCopies => {
                 "Owners whose Merkle trees are equal have equal copies (rule V5)."
             }
             Self::RepairCanEnd => "Every corrupt record can be repaired (rule W1).",
+            Self::OwnersAreDistinct => "Every partition has N distinct owners (rule P1).",
+            Self::OwnersSpanZones => "Owners are in as many zones as possible (rule P1).",
+            Self::PlacementIsAgreed => "Nodes with the same view place a key alike (rule P2).",
             Self::LimitsHold => "No record, reply or table outgrows its limit.",
             Self::ForeignContextsAreRefused => "Another key's context is refused (rule V7).",
             Self::HeldIsAcknowledged => "A write that every owner holds is acknowledged.",
@@ -314,6 +337,7 @@ impl Property {
             Self::AcceptedChangesAreKept => {
                 "A node keeps an accepted change until it is applied, withdrawn or redundant."
             }
+            Self::UpgradesWait => "A new command waits until every node supports it (rule U1).",
             Self::NodesStayListed => "A node that may hold data is listed until it is forgotten.",
             Self::SuspicionFollowsEvidence => {
                 "A node suspects a peer that failed to respond, until the peer responds."

@@ -1,13 +1,13 @@
 //! Simulated hosts: a disk, and the volatile state of the process that runs on it.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
 use cartwheel_properties::claims::stages_own_forget;
 use cartwheel_protocol::{
-    Replica, SyncToken, Timer,
+    FreeSpace, Replica, SyncToken, Timer, TreeId,
     bucket::{Bucket, Spread},
     id::{AddId, Incarnation, NodeId},
     key::{Partition, RecordKey},
@@ -49,8 +49,10 @@ pub(crate) struct Host {
     pub(crate) process: Option<Process>,
     /// The events queued while the process is paused; `None` if it is not paused.
     pub(crate) deferred: Option<Vec<Event>>,
-    /// Whether the disk is short of space.
-    pub(crate) is_full: bool,
+    /// The free space of the disk.
+    pub(crate) space: FreeSpace,
+    /// Whether the node supports only the oldest wire version.
+    pub(crate) has_old_binary: bool,
     /// Whether the disk's syncs never complete.
     pub(crate) is_hung: bool,
     /// How far the wall clock is ahead, in milliseconds.
@@ -96,6 +98,8 @@ pub(crate) struct Shard {
     pub(crate) view: Option<Arc<View>>,
     /// The last epoch in which the shard caught up.
     pub(crate) caught_up: Option<Epoch>,
+    /// The partners with which each tree was found equal in this view, and not written since.
+    pub(crate) equal: BTreeSet<(TreeId, NodeId)>,
 }
 
 /// A sync token that waits for an fsync.
@@ -153,7 +157,8 @@ impl Host {
             copy: None,
             process: None,
             deferred: None,
-            is_full: false,
+            space: FreeSpace::Ample,
+            has_old_binary: false,
             is_hung: false,
             clock_ms: 0,
             shards,

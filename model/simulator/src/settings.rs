@@ -85,6 +85,14 @@ pub struct Adversary {
     pub command_ppm: u64,
     /// Whether those commands also change a bucket's spread.
     pub changes_spread: bool,
+    /// Whether they include addresses, restores and upgrades, and sometimes come in bursts.
+    pub uses_all_commands: bool,
+    /// Whether the nodes start with the oldest wire version, and are upgraded one by one.
+    pub upgrades: bool,
+    /// The probability per gossip period that a node's free disk space gets a random level.
+    pub fill_ppm: u64,
+    /// The probability per gossip period that a node gets a request of any kind and size.
+    pub request_ppm: u64,
     /// Whether the operator immediately accepts data loss for every corrupt record and removed
     /// node. Within the fault budget, this must not lose any write.
     pub accepts_losses: bool,
@@ -105,6 +113,9 @@ impl fmt::Display for Adversary {
             (self.damage_ppm > 0, "corrupts records"),
             (self.change_ppm > 0, "changes weights"),
             (self.command_ppm > 0, "issues and withdraws operator commands"),
+            (self.upgrades, "upgrades nodes"),
+            (self.fill_ppm > 0, "fills disks"),
+            (self.request_ppm > 0, "sends unusual requests"),
             (self.accepts_losses, "accepts losses"),
             (self.hangs_disks, "hangs the disks of removed nodes"),
         ];
@@ -150,6 +161,8 @@ pub struct Settings {
     pub disk: DiskSpeed,
     /// Faults that are aimed at steps of the protocol.
     pub adversary: Option<Adversary>,
+    /// Whether clones of the cluster must make progress while a minority stays down.
+    pub tries_outages: bool,
     /// Whether every message is round-tripped through its wire encoding.
     pub encodes: bool,
     /// The wall clock at the beginning, in microseconds since 1970.
@@ -233,9 +246,15 @@ impl Settings {
             zone_latency: ZoneLatency::default(),
             disk: DiskSpeed::SOUND,
             adversary: None,
+            tries_outages: false,
             encodes: false,
             // 2026-01-01.
             epoch_us: 1_767_225_600_000_000,
         }
+    }
+
+    /// Whether the cluster goes through a rolling upgrade.
+    pub(crate) fn upgrades(&self) -> bool {
+        self.adversary.is_some_and(|adversary| adversary.upgrades)
     }
 }

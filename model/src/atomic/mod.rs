@@ -23,7 +23,8 @@ pub use presets::{PRESETS, Preset, preset_catching};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use world::{Action, Witness, World};
 
-const LINEARIZABLE: &str = "the history is linearizable";
+/// The name of the model's only property.
+pub(crate) const LINEARIZABLE: &str = "the history is linearizable";
 
 /// The result of checking one preset.
 #[derive(Debug)]

@@ -14,6 +14,8 @@ pub struct Preset {
     pub name: &'static str,
     /// What the preset contains, in one line.
     pub summary: &'static str,
+    /// The approximate number of states. `cargo verify` checks small presets first.
+    pub states: u64,
     /// The operations that each client runs one after another, at most eight in all. Each has the
     /// number of rounds after which it gives up, at most three.
     clients: &'static [&'static [(Operation, u8)]],
@@ -37,6 +39,7 @@ pub(super) struct Planned {
 const NO_FAULTS: Preset = Preset {
     name: "",
     summary: "",
+    states: 0,
     clients: &[],
     failed_gets: 0,
     unknown_puts: 0,
@@ -49,6 +52,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "retries",
         summary: "two writers with three rounds each",
+        states: 210_000,
         clients: &[&[(Append(b'a'), 3)], &[(Append(b'b'), 3)]],
 
         witnesses: &[Siblings, AllWritten, OwnWriteFound, GivesUpUnknown, GivesUpUnavailable],
@@ -57,6 +61,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "forgotten-write",
         summary: "a retry is overtaken by more writes than a record lists",
+        states: 73_000,
         clients: &[&[(Append(b'a'), 2)], &[(Append(b'b'), 2), (Append(b'c'), 2)]],
         kept_writes: 2,
         witnesses: &[AllWritten, OwnWriteFound, OwnWriteForgotten],
@@ -65,6 +70,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "failed-gets",
         summary: "two writers that retry; two gets fail",
+        states: 81_000,
         clients: &[&[(Append(b'a'), 2)], &[(Append(b'b'), 2)]],
         failed_gets: 2,
         witnesses: &[AllWritten, OwnWriteFound, GivesUpUnknown, GivesUpUnavailable],
@@ -73,6 +79,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "unknown-puts",
         summary: "two writers that retry; two puts time out",
+        states: 320_000,
         clients: &[&[(Append(b'a'), 2)], &[(Append(b'b'), 2)]],
         unknown_puts: 2,
         witnesses: &[Siblings, AllWritten, OwnWriteFound, GivesUpUnknown],
@@ -81,6 +88,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "locks",
         summary: "two clients compete for a lock and retry; a get fails and a put times out",
+        states: 240_000,
         clients: &[&[(Lock(b'a'), 2)], &[(Lock(b'b'), 2)]],
         failed_gets: 1,
         unknown_puts: 1,
@@ -90,6 +98,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "lock-then-read",
         summary: "a client tries a contended lock, then reads it; a put times out",
+        states: 6_400,
         clients: &[&[(Lock(b'a'), 1)], &[(Lock(b'b'), 1), (Read, 1)]],
         unknown_puts: 1,
         witnesses: &[ConditionFailed, ReadRound],
@@ -98,6 +107,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "reads",
         summary: "one writer and a client that reads twice; a get fails and a put times out",
+        states: 160_000,
         clients: &[&[(Append(b'a'), 2)], &[(Read, 2), (Read, 1)]],
         failed_gets: 1,
         unknown_puts: 1,
@@ -107,6 +117,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "deletion",
         summary: "a lock is taken and deleted while a rival tries it; a put times out",
+        states: 87_000,
         clients: &[&[(Lock(b'a'), 1), (Delete, 1)], &[(Lock(b'b'), 2)]],
         unknown_puts: 1,
         witnesses: &[AllWritten, ConditionFailed, OwnWriteFound],
@@ -115,6 +126,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "three-writers",
         summary: "three writers, one of which retries",
+        states: 1_000_000,
         clients: &[&[(Append(b'a'), 2)], &[(Append(b'b'), 1)], &[(Append(b'c'), 1)]],
 
         witnesses: &[Siblings, AllWritten, OwnWriteFound, GivesUpUnknown, GivesUpUnavailable],
@@ -123,6 +135,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "two-locks-one-reader",
         summary: "two clients compete for a lock while a third reads",
+        states: 23_000,
         clients: &[&[(Lock(b'a'), 1)], &[(Lock(b'b'), 1)], &[(Read, 1)]],
 
         witnesses: &[Siblings, ConditionFailed, ReadRound],
@@ -131,6 +144,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "two-readers",
         summary: "one writer and two readers; a put times out",
+        states: 17_000,
         clients: &[&[(Append(b'a'), 1)], &[(Read, 1)], &[(Read, 1)]],
         unknown_puts: 1,
         witnesses: &[ReadRound, MarkedRead, GivesUpUnknown],

@@ -1,7 +1,9 @@
 //! Liveness of background work: from a world at rest, hinted handoff, anti-entropy and the repair
-//! of corrupt records run to completion.
+//! of corrupt records run to completion. The first two must also complete among the other nodes if
+//! any one node goes down for good.
 
-use cartwheel_protocol::{Input, Timer, id::NodeId, key::RecordKey};
+use cartwheel_properties::claims::handoff_targets;
+use cartwheel_protocol::{FreeSpace, Input, Timer, id::NodeId, key::RecordKey};
 
 use crate::world::{World, action::Action, disk::Cell, host::Host};
 
@@ -11,45 +13,106 @@ use crate::world::{World, action::Action, disk::Cell, host::Host};
 const ROUNDS: usize = 3;
 
 impl World {
-    /// Whether background work alone would hand off all hints. Vacuously true if an owner is lost,
-    /// has a corrupt record or has a stale view, because hints wait for that owner.
-    pub(super) fn hints_can_end(&self) -> bool {
-        let may_have_hints = self.has_hints() || self.setup.plan.trees;
-        !may_have_hints
-            || !self.is_at_rest()
-            || !self.is_intact()
-            || !self.after_background().has_hints()
-    }
-
-    /// Whether background work alone would make the live owners converge. Vacuously true while a
-    /// node suspects a peer, because anti-entropy skips suspected peers, and during a layout
-    /// change, because a new owner's Merkle trees are compared only afterwards.
-    pub(super) fn owners_converge(&self) -> bool {
-        let trusts = |host: &Host| host.suspects == 0;
-        let is_readable = |host: &Host| host.is_lost || host.disk.is_intact();
-        let is_required = self.setup.plan.trees
-            && self.newest().next().is_none()
-            && self.is_at_rest()
-            && self.hosts().all(is_readable);
-        !is_required
-            || !self.hosts().all(trusts)
-            || self.clone().reaches(Self::owners_are_equal, Self::hand_off_and_compare)
-    }
-
-    /// Whether no disk is lost and every record can be read.
-    fn is_intact(&self) -> bool {
-        let is_sound = |host: &Host| {
-            !host.is_lost && host.disk.durable().all(|(_, cell)| cell.record().is_some())
-        };
-        self.hosts().all(is_sound)
-    }
-
-    /// Returns the world after running only hinted handoff and anti-entropy.
-    pub(crate) fn after_background(&self) -> Self {
-        let mut world = self.clone();
+    /// Returns a world in which background work has run its course and left a hint for a live node.
+    pub(crate) fn stuck_handoff(&self) -> Option<Self> {
+        if !self.must_hand_off() {
+            return None;
+        }
+        let mut world = self.with_free_space();
         // A page may have nothing but keys of another bucket.
         for _ in 0..ROUNDS * (1 + self.setup.other_keys.len()) {
             world.hand_off_and_compare();
+        }
+        if !world.is_handed_off() {
+            return Some(world);
+        }
+        self.stuck_in_outage(Self::is_handed_off, |world| world.fire_everywhere(Timer::Handoff))
+    }
+
+    /// Whether hinted handoff must complete from this world.
+    pub(super) fn must_hand_off(&self) -> bool {
+        let is_readable = |host: &Host| host.disk.durable().all(|(_, of)| of.record().is_some());
+        self.is_at_rest()
+            && (self.setup.plan.trees || self.has_hints())
+            && self.hosts().all(is_readable)
+    }
+
+    /// Whether anti-entropy must converge from this world. It need not while a node suspects a live
+    /// peer, because it skips suspected peers, or during a layout change, because a new owner's
+    /// Merkle trees are compared only afterwards.
+    pub(super) fn must_converge(&self) -> bool {
+        let is_readable = |host: &Host| host.is_lost || host.disk.is_intact();
+        let is_trusted = |(host, at): (&Host, u8)| {
+            host.is_lost || !self.hosts().any(|other| other.does_suspect(at))
+        };
+        self.setup.plan.trees
+            && self.newest().next().is_none()
+            && self.is_at_rest()
+            && self.hosts().all(is_readable)
+            && self.hosts().zip(0..).all(is_trusted)
+    }
+
+    /// Returns a world in which background work has run its course and live owners still differ.
+    pub(crate) fn stuck_anti_entropy(&self) -> Option<Self> {
+        if !self.must_converge() {
+            return None;
+        }
+        let mut world = self.with_free_space();
+        if !world.reaches(Self::owners_are_equal, Self::hand_off_and_compare) {
+            return Some(world);
+        }
+        self.stuck_in_outage(Self::owners_are_equal, Self::hand_off_and_compare)
+    }
+
+    /// Takes each node down in turn, with and without the others suspecting it. Returns the first
+    /// world in which repeating `step` does not reach the goal.
+    fn stuck_in_outage(&self, goal: fn(&Self) -> bool, step: fn(&mut Self)) -> Option<Self> {
+        if goal(self) {
+            return None;
+        }
+        for down in 0..self.hosts.len() {
+            let mut unnoticed = self.with_free_space();
+            unnoticed.wipe(down, &mut ());
+            if goal(&unnoticed) {
+                continue;
+            }
+            let mut noticed = unnoticed.clone();
+            let suspicion = Input::Suspect { node: self.setup.nodes[down], suspected: true };
+            for at in (0..self.hosts.len()).filter(|at| unnoticed.hosts[*at].is_up()) {
+                noticed.input(at, suspicion.clone(), &mut ());
+            }
+            for mut world in [noticed, unnoticed] {
+                if !world.reaches(goal, step) {
+                    return Some(world);
+                }
+            }
+        }
+        None
+    }
+
+    /// Whether every remaining hint waits only for nodes that are lost.
+    pub(super) fn is_handed_off(&self) -> bool {
+        !(0..self.hosts.len()).any(|at| self.holds_a_deliverable_hint(at))
+    }
+
+    /// Whether a node holds a hint for which no lost node is an excuse.
+    pub(crate) fn holds_a_deliverable_hint(&self, at: usize) -> bool {
+        let Some(view) = self.view_of(at) else { return self.holds_a_hint(at) };
+        let is_live = |node: &NodeId| !self.hosts[self.setup.index(*node)].is_lost;
+        self.setup.keys.iter().any(|key| {
+            let record = self.hosts[at].disk.durable_cell(key).and_then(Cell::record);
+            record.filter(|_| !self.setup.owns_in(at, view, key)).is_some_and(|record| {
+                let targets = handoff_targets(self.setup.nodes[at], view, key, record);
+                targets.is_empty() || targets.iter().any(is_live)
+            })
+        })
+    }
+
+    /// Returns a copy of the world in which no disk is too full for background work.
+    fn with_free_space(&self) -> Self {
+        let mut world = self.clone();
+        for at in (0..self.hosts.len()).filter(|at| self.hosts[*at].refuses_merges()) {
+            world.input(at, Input::Space(FreeSpace::Ample), &mut ());
         }
         world
     }
@@ -57,7 +120,7 @@ impl World {
     /// Hands off as many hints as possible, then runs one anti-entropy step. Anti-entropy runs last
     /// so that a record that it leaves on a non-owner is detected.
     fn hand_off_and_compare(&mut self) {
-        self.reaches(|world| !world.has_hints(), |world| world.fire_everywhere(Timer::Handoff));
+        self.reaches(Self::is_handed_off, |world| world.fire_everywhere(Timer::Handoff));
         self.fire_everywhere(Timer::AntiEntropy);
     }
 
@@ -99,10 +162,14 @@ impl World {
 
     /// Whether continued repair, catch-up and view bumps would finish every catch-up and repair
     /// every corrupt record that is intact on enough other owners.
-    pub(super) fn repair_can_end(&self) -> bool {
+    /// Returns `None` if no repair is due, or if the plan has too few view bumps to tell.
+    pub(super) fn repair_ends(&self) -> Option<bool> {
+        if !self.waits_for_background() {
+            return None;
+        }
         let repairable: Vec<(usize, &RecordKey)> = self.repairable().collect();
-        if repairable.is_empty() || !self.waits_for_background() {
-            return true;
+        if repairable.is_empty() {
+            return None;
         }
         let has_ended = |world: &Self| {
             let is_repaired = |(at, key): &(usize, &RecordKey)| {
@@ -110,8 +177,9 @@ impl World {
             };
             repairable.iter().all(is_repaired) && !world.waits_for_a_live_source()
         };
-        let mut world = self.clone();
-        world.reaches(has_ended, Self::repair) || world.lacks_a_view()
+        let mut world = self.with_free_space();
+        let ends = world.reaches(has_ended, Self::repair);
+        (ends || !world.lacks_a_view()).then_some(ends)
     }
 
     /// Whether a node is still catching up although all of its possible sources are intact.
@@ -145,7 +213,7 @@ impl World {
                 !host.is_lost && host.disk.durable_cell(key).is_none_or(Cell::is_intact)
             };
             let sound = others.iter().filter(is_sound).count();
-            let owns = self.setup.owns_in(at, newest);
+            let owns = self.setup.owns_in(at, newest, key);
             owns && sound > 0 && sound >= quorum.min(others.len())
         };
         let hosts = self.hosts().enumerate();
@@ -161,7 +229,7 @@ impl World {
 
     /// Returns the world after running only repair, catch-up and view bumps.
     pub(crate) fn after_repair(&self) -> Self {
-        let mut world = self.clone();
+        let mut world = self.with_free_space();
         world.reaches(|_| false, Self::repair);
         world
     }

@@ -19,6 +19,7 @@ use cartwheel_protocol::{
 
 use crate::{
     budget::Budget,
+    observer::Observer,
     property::Property,
     world::{
         World,
@@ -44,7 +45,9 @@ impl World {
                 let all_zones = (0..self.hosts.len()).map(|at| self.setup.plan.zone(at));
                 let most = all_zones.collect::<BTreeSet<u8>>().len().min(nodes.into());
                 // A node that may have forwarded the write relays a response from any view.
-                let coordinates = self.setup.views.iter().all(|view| self.setup.owns_in(at, view));
+                let key = self.record_key(op);
+                let coordinates =
+                    self.setup.views.iter().all(|view| self.setup.owns_in(at, view, key));
                 let view = self.view_of(at).filter(|_| coordinates);
                 let is_spread = self.promised_spread() == Spread::Zone
                     || view.is_some_and(|view| self.spread_in(view) == Spread::Zone);
@@ -76,7 +79,9 @@ impl World {
         } else {
             return;
         };
-        if self.keeps_writes(holder) && self.count_holders(op, |node| node == holder) == 0 {
+        if self.keeps_writes(holder, self.record_key(op))
+            && self.count_holders(op, |node| node == holder) == 0
+        {
             let why = format!(
                 "{} acknowledges {op} because {} fills a slot, but that node's disk lacks it.",
                 self.setup.nodes[at], self.setup.nodes[holder]
@@ -85,10 +90,10 @@ impl World {
         }
     }
 
-    /// Whether a node must still hold every write that was ever durable on its disk.
-    fn keeps_writes(&self, at: usize) -> bool {
+    /// Whether a node must still hold every write of a key that was ever durable on its disk.
+    fn keeps_writes(&self, at: usize, key: &RecordKey) -> bool {
         let mut views = (0..=self.newest_number()).map(|number| self.view(number));
-        views.all(|view| self.setup.owns_in(at, view))
+        views.all(|view| self.setup.owns_in(at, view, key))
             && !self.ghost.has_lost(at as u8)
             && !self.may_forget_writes()
     }
@@ -99,9 +104,9 @@ impl World {
     }
 
     /// Checks that a shard's report is true.
-    pub(crate) fn check_report(&mut self, at: usize, report: &Report) {
+    pub(crate) fn check_report(&mut self, at: usize, report: &Report, observer: &mut dyn Observer) {
         if let Report::CaughtUp(view) = report {
-            self.check_caught_up(at, *view);
+            self.check_caught_up(at, *view, observer);
         } else if let Report::Compared { tree, with, outcome: Compared::Equal } = report {
             self.check_equal(at, *tree, *with);
         }
@@ -109,23 +114,25 @@ impl World {
 
     /// Checks that an owner that has caught up durably holds every acknowledged strict write (rule
     /// L3). The exception is a write from the joint view, which a quorum of the next owners holds.
-    fn check_caught_up(&mut self, at: usize, view: ViewId) {
+    fn check_caught_up(&mut self, at: usize, view: ViewId, observer: &mut dyn Observer) {
         let newest = self.newest();
         let node = self.setup.nodes[at];
-        let partition = self.setup.keys[0].partition;
         let n = self.setup.bucket.n;
-        let Some(next) = newest.next_owners(partition, n) else { return };
-        let present = newest.owners(partition, n);
-        let is_due =
-            next.contains(&node) && (!present.contains(&node) || next.len() < present.len());
-        if !is_due || view.epoch() != newest.id().epoch() || self.may_forget_writes() {
+        if view.epoch() != newest.id().epoch() || self.may_forget_writes() {
             return;
         }
         let is_missing = |op: &Op| {
-            let key = &self.setup.keys[usize::from(self.key_of(*op))];
+            let key = self.record_key(*op);
+            let Some(next) = newest.next_owners(key.partition, n) else { return false };
+            let present = newest.owners(key.partition, n);
+            let is_due =
+                next.contains(&node) && (!present.contains(&node) || next.len() < present.len());
             let is_next = |other: usize| next.contains(&self.setup.nodes[other]);
-            self.hosts[at].disk.durable_cell(key).is_none_or(Cell::is_intact)
-                && self.count_holders(*op, |other| other == at) == 0
+            if !is_due || !self.hosts[at].disk.durable_cell(key).is_none_or(Cell::is_intact) {
+                return false;
+            }
+            observer.exercise(Property::CaughtUpHoldsStrictWrites.into());
+            self.count_holders(*op, |other| other == at) == 0
                 && self.count_holders(*op, is_next) < self.write_quorum(*op).into()
         };
         let promised = self.acknowledged().filter(|write| self.ghost.lost_since(write) == 0);
@@ -142,9 +149,8 @@ impl World {
     fn check_equal(&mut self, at: usize, tree: TreeId, with: NodeId) {
         let partner = self.setup.index(with);
         let has_happened = |kind| self.left(kind) < self.setup.plan.budgets.left(kind);
-        if tree != (TreeId { partition: self.setup.keys[0].partition, n: self.setup.bucket.n })
+        if tree.n != self.setup.bucket.n
             || [Budget::Crash, Budget::Copy, Budget::Reap].into_iter().any(has_happened)
-            || !self.keeps_writes(partner)
         {
             return;
         }
@@ -153,7 +159,9 @@ impl World {
             record.map_or_else(Object::new, |record| record.object.clone())
         };
         let lacks = |key: &&RecordKey| {
-            !claims::includes(&object(partner, key), &object(at, key), &self.setup.bucket)
+            key.partition == tree.partition
+                && self.keeps_writes(partner, key)
+                && !claims::includes(&object(partner, key), &object(at, key), &self.setup.bucket)
         };
         if let Some(key) = self.setup.keys.iter().find(lacks) {
             let node = self.setup.nodes[at];
@@ -175,7 +183,8 @@ impl World {
     }
 
     /// Checks that a node whose disk was restored from an outdated copy may not serve (rule I3).
-    pub(crate) fn check_rolled_back(&mut self, at: usize) {
+    pub(crate) fn check_rolled_back(&mut self, at: usize, observer: &mut dyn Observer) {
+        observer.exercise(Property::OnlyCurrentStoresServe.into());
         if !self.hosts[at].is_lost {
             let why = format!("{} may serve from an outdated copy.", self.setup.nodes[at]);
             self.ghost.make_mut().violate(Property::OnlyCurrentStoresServe, why);

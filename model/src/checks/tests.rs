@@ -160,10 +160,10 @@ fn an_addition_in_two_forms_is_detected() {
 #[test]
 fn a_strict_read_that_misses_a_strict_write_is_detected() {
     let world = done(Kind::Register, &[put()]);
-    let missed = world.check_strict_read(0, op(0).bit(), &Object::new());
+    let missed = world.check_strict_read(0, op(0).bit(), &Object::new(), &mut ());
     assert_eq!(missed.map(|(property, _)| property), Some(Property::StrictReadsSeeStrictWrites));
     let seen = object(vec![(dot(1), value(0))], &[]);
-    assert_eq!(world.check_strict_read(0, op(0).bit(), &seen), None);
+    assert_eq!(world.check_strict_read(0, op(0).bit(), &seen, &mut ()), None);
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn a_replaced_value_that_is_back_is_detected() {
     let write = world.ghost.make_mut().write_mut(op(1)).expect("it was invoked");
     write.removes = VersionVector::from_dots([replaced]);
     let both = object(vec![(dot(1), value(0)), (dot(2), value(1))], &[]);
-    let violated = world.check_strict_read(0, op(1).bit(), &both);
+    let violated = world.check_strict_read(0, op(1).bit(), &both, &mut ());
     assert_eq!(violated.map(|(property, _)| property), Some(Property::NoResurrectedSibling));
 }
 
@@ -200,9 +200,9 @@ fn a_cancelled_addition_that_is_back_is_detected() {
     let cancel = Task::new(TaskKind::Cancel(op(0)), &[0]).strict();
     let world = done(Kind::Cart, &[Task::new(TaskKind::Add, &[0]), cancel]);
     let back = object(vec![(dot(1), addition(0, 1))], &[]);
-    let violated = world.check_strict_read(0, op(1).bit(), &back);
+    let violated = world.check_strict_read(0, op(1).bit(), &back, &mut ());
     assert_eq!(violated.map(|(property, _)| property), Some(Property::CancelledStaysCancelled));
-    assert_eq!(world.check_strict_read(0, op(1).bit(), &Object::new()), None);
+    assert_eq!(world.check_strict_read(0, op(1).bit(), &Object::new(), &mut ()), None);
 }
 
 #[test]
@@ -441,14 +441,40 @@ fn a_response_that_differs_from_the_record_is_detected() {
 }
 
 #[test]
+fn an_owner_that_stands_in_for_another_owner_is_detected() {
+    let plan = WorldPlan::new(3, 1, Kind::Register).client(Script::new([put()]));
+    let mut world = World::new(&plan, Rules::sound());
+    let mut request = FirstInput(None);
+    world.apply(Action::Invoke { client: 0, at: 0 }, &mut request);
+    let request = request.0.expect("the coordinator gets the request");
+    let for_n2 = world.network.packets().iter().find(|packet| packet.to == world.node(1));
+    let message = &for_n2.expect("the write is replicated").message;
+    let sent_to = |at| {
+        let send = Effect::Send { to: world.node(at), message: message.clone() };
+        let checked = world.hosts[0].check_claims(&world.setup, world.newest(), &request, &[send]);
+        checked.err().map(|violation| violation.property)
+    };
+    assert_eq!([1, 2, 3].map(sent_to), [None, Some(Property::PlacementIsAgreed), None]);
+}
+
+/// Keeps the first input that any node handles.
+struct FirstInput(Option<Input>);
+
+impl Observer for FirstInput {
+    fn input(&mut self, _: NodeId, input: &Input) {
+        self.0.get_or_insert_with(|| input.clone());
+    }
+}
+
+#[test]
 fn equal_trees_of_unequal_copies_are_detected() {
     let mut world = done(Kind::Register, &[]);
     let tree = TreeId { partition: world.setup.keys[0].partition, n: 2 };
     let equal = Report::Compared { tree, with: world.node(1), outcome: Compared::Equal };
-    world.check_report(0, &equal);
+    world.check_report(0, &equal, &mut ());
     assert_eq!(world.violation(), None);
     store(&mut world, object(Vec::new(), &[AddId(1)]));
-    world.check_report(0, &equal);
+    world.check_report(0, &equal, &mut ());
     assert_eq!(world.violation(), Some(Property::AnswersAreTrue));
 }
 

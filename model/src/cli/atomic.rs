@@ -8,7 +8,7 @@ use clap::Args;
 
 use super::{Error, Outcome};
 use crate::{
-    atomic::{PRESETS, Preset, Verdict, check, preset_catching},
+    atomic::{LINEARIZABLE, PRESETS, Preset, Verdict, check, preset_catching},
     suggest::suggest,
 };
 
@@ -21,7 +21,7 @@ use crate::{
 Exit codes: 0 every history is linearizable (with --mutant: the mutant is caught), 1 otherwise,
 254 bad arguments.")]
 pub struct AtomicArgs {
-    /// Preset names, as shown by `model list` [default: all, or the one that catches --mutant]
+    /// Preset names, from `model list atomic` [default: all, or the one that catches --mutant]
     pub presets: Vec<String>,
     /// Break one rule and expect a violation (needs a build with `--features mutants`)
     #[arg(long, value_name = "NAME")]
@@ -60,12 +60,16 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
             outcome = Outcome::Violated;
         }
     }
+    // The premise is a preset's witnesses, without which it is vacuous.
+    if outcome == Outcome::Holds && mutant.is_none() {
+        writeln!(out, "\nProperties exercised:\n  ✓ {LINEARIZABLE}")?;
+    }
     Ok(outcome)
 }
 
-/// Writes the atomic register's part of `model list`.
+/// Writes the output of `model list atomic`.
 pub(super) fn list(out: &mut dyn Write) -> io::Result<()> {
-    writeln!(out, "\nPresets of `model atomic`:\n  {:24} purpose", "name")?;
+    writeln!(out, "Presets of `model atomic`:\n  {:24} purpose", "name")?;
     for preset in PRESETS {
         writeln!(out, "  {:24} {}", preset.name, preset.summary)?;
     }
@@ -88,6 +92,6 @@ fn mutant_named(name: &str) -> Result<Mutant, String> {
 }
 
 fn unknown(kind: &str, name: &str, names: impl Iterator<Item = &'static str>) -> String {
-    let hint = suggest(name, names, "`cartwheel model list` shows them all");
+    let hint = suggest(name, names, "`cartwheel model list atomic` shows them all");
     format!("unknown {kind} `{name}` of the atomic register; {hint}")
 }

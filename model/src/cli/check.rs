@@ -19,16 +19,16 @@ use super::{
 };
 use crate::{
     counterexample::{
-        Counterexample,
+        Counterexample, legend,
         replay::{self, Scenario},
     },
     explore::{Limits, Report, Verdict},
     mutants::Caught,
-    presets::{ErrorMessage, Plan, Preset},
-    property::Property,
+    presets::{ErrorMessage, Plan, Preset, Subject},
     report::{
         self, Table,
         rules::{self, Figures},
+        ticks::Ticks,
     },
 };
 
@@ -36,16 +36,13 @@ use crate::{
 const FAST_STATES: u64 = 4_000_000;
 /// The lowest value of [`growth_limit`].
 const MIN_GROWTH_LIMIT: u64 = 200_000;
-/// The key to the notation of a narrated counterexample.
-const LEGEND: &str =
-    "c1.1 is client 1's first request and the value it writes; [n1:1] is a vector clock.";
 
 impl Check {
     /// The explorations that the arguments ask for, the smallest first.
     fn scenarios(&self) -> Result<Vec<Scenario>, ErrorMessage> {
         let mutant = self.mutant.as_deref().map(mutant_named).transpose()?;
         let names: Vec<&str> = match mutant.and_then(Caught::of) {
-            _ if !self.presets.is_empty() => self.presets.iter().map(String::as_str).collect(),
+            _ if !self.presets.is_empty() => self.named_presets(),
             Some(caught) => vec![caught.preset],
             None if self.fast => fast_presets().iter().map(|preset| preset.name.as_str()).collect(),
             None => Preset::all().iter().map(|preset| preset.name.as_str()).collect(),
@@ -62,6 +59,21 @@ impl Check {
             Some(Err(no_mutants)) => Err(no_mutants.to_string()),
             Some(Ok(_)) | None => Ok(all),
         }
+    }
+
+    /// The presets that the arguments name. A subject stands for its presets, the smallest first.
+    fn named_presets(&self) -> Vec<&str> {
+        let mut names = Vec::new();
+        for name in &self.presets {
+            if let Some(subject) = Subject::named(name) {
+                let mut presets: Vec<&Preset> = subject.presets().collect();
+                presets.sort_by_key(|preset| preset.states.unwrap_or(u64::MAX));
+                names.extend(presets.iter().map(|preset| preset.name.as_str()));
+            } else {
+                names.push(name);
+            }
+        }
+        names
     }
 
     /// Whether it explores the presets of this crate as they are, and drawn ones as well.
@@ -84,7 +96,7 @@ impl Check {
 }
 
 /// Returns the presets of `--fast`, the smallest first.
-pub fn fast_presets() -> Vec<&'static Preset> {
+fn fast_presets() -> Vec<&'static Preset> {
     let mut presets: Vec<&Preset> = Preset::all().iter().collect();
     presets.sort_by_key(|preset| preset.states.unwrap_or(u64::MAX));
     let mut total = 0_u64;
@@ -117,6 +129,7 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
     let mut worst = Outcome::Holds;
     let mut explored = 0;
     let mut violations = Vec::new();
+    let mut ticks = Ticks::default();
     let table = Table::begin(&scenarios, out)?;
     out.flush()?;
     explore_all(check, &scenarios, |event| {
@@ -128,6 +141,7 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
             RunEvent::Done { at, report } => {
                 let scenario = &scenarios[at];
                 explored += 1;
+                ticks.add(scenario, &report);
                 worst = worst.max(report::outcome(scenario, &report));
                 table.row(scenario, &report, out)?;
                 write_details(check, scenario, &report, out)?;
@@ -153,37 +167,30 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
         }
     }
     if worst == Outcome::Holds && check.mutant.is_none() {
-        write_properties(&scenarios, check.verbose, out)?;
+        ticks.write_properties(check.verbose, out)?;
+    }
+    if violations.is_empty() {
+        ticks.write_losses(out)?;
     }
     let total = scenarios.len();
     let elapsed = begun.elapsed();
-    let verdict = match worst {
-        Outcome::Holds if check.mutant.is_some() => "the mutant is caught",
-        Outcome::Holds => "all properties hold",
-        Outcome::Violated if check.mutant.is_some() => "the mutant is not caught as declared",
-        Outcome::Violated => "NOT all properties hold",
-        Outcome::Incomplete => "incomplete",
-    };
+    let verdict = verdict(check, worst, &ticks, !violations.is_empty());
     writeln!(out, "\n{explored} of {total} presets, {elapsed:.1?}: {verdict}")?;
     violations.iter().try_for_each(|line| writeln!(out, "{line}"))?;
     Ok(worst)
 }
 
-/// Writes the names of the properties that were checked, and their meanings if `verbose`.
-fn write_properties(scenarios: &[Scenario], verbose: bool, out: &mut dyn Write) -> io::Result<()> {
-    let mut properties: Vec<Property> = Vec::new();
-    for property in scenarios.iter().flat_map(|scenario| scenario.preset.properties()) {
-        if !properties.contains(&property) {
-            properties.push(property);
-        }
+/// Returns the verdict on all runs. `is_violated` is set if one of them has a counterexample.
+fn verdict(check: &Check, worst: Outcome, ticks: &Ticks, is_violated: bool) -> &'static str {
+    match worst {
+        Outcome::Holds if check.mutant.is_some() => "the mutant is caught",
+        Outcome::Holds if ticks.has_losses() => "no violation found, but an excused loss occurred",
+        Outcome::Holds => "no violation found",
+        Outcome::Violated if check.mutant.is_some() => "the mutant is not caught as declared",
+        Outcome::Violated if is_violated => "a property is violated",
+        Outcome::Violated => "a check is vacuous",
+        Outcome::Incomplete => "incomplete",
     }
-    properties.sort_by_key(|property| !Property::OPT_IN.contains(property));
-    writeln!(out, "\nProperties checked:")?;
-    if verbose {
-        return properties.iter().try_for_each(|one| writeln!(out, "  ✓ {one}: {}", one.meaning()));
-    }
-    let ticked = properties.iter().map(|property| format!(" ✓ {property}"));
-    writeln!(out, "{}", report::wrap(ticked, " "))
 }
 
 /// Writes what the table row leaves out: witnesses, the limit reached, or the counterexample.
@@ -240,7 +247,7 @@ pub fn write_counterexample(
         writeln!(out, "{found:#}\n")?;
     } else {
         if let Plan::World(_) = preset.plan {
-            writeln!(out, "{LEGEND}\n")?;
+            writeln!(out, "{}\n", legend(&found.to_string()))?;
         }
         writeln!(out, "{found}\n")?;
     }

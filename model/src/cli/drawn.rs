@@ -68,7 +68,7 @@ pub(super) fn check_drawn(
     let (verdict, outcome) = match (&violation, mutant) {
         (Some(_), Some(_)) => ("the mutant is caught", Outcome::Holds),
         (None, Some(_)) => ("the mutant is not caught", Outcome::Violated),
-        (Some(_), None) => ("NOT all properties hold", Outcome::Violated),
+        (Some(_), None) => ("a property is violated", Outcome::Violated),
         (None, None) => ("no violation found", Outcome::Holds),
     };
     writeln!(out, "{verdict}")?;

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::narrate::headline;
 use crate::world::{World, action::Action};
 
 const COLUMN: usize = 200;
@@ -32,7 +33,7 @@ pub(crate) fn draw(start: &World, actions: &[Action]) -> String {
     let mut world = start.clone();
     for (row, action) in actions.iter().enumerate() {
         let y = TOP + ROW * (row + 1);
-        let label = format!("{}. {}", row + 1, escaped(&world.line(*action)));
+        let label = format!("{}. {}", row + 1, escaped(&headline(&world, *action)));
         match action {
             Action::Deliver(index) | Action::Duplicate(index) | Action::Drop(index) => {
                 let packet = &world.network().packets()[usize::from(*index)];

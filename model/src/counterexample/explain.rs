@@ -15,10 +15,12 @@ use cartwheel_protocol::{
 use super::{
     Explanation,
     narrate::{has, keys, list, message, node_name, record, request_of},
+    notation::readable,
 };
 use crate::{
     observer::Observer,
     property::Property,
+    report::wrap,
     world::{
         World,
         action::Action,
@@ -53,17 +55,34 @@ const PREDICATES: &[(Property, Facts)] = &[
 pub(super) fn explain(start: &World, actions: &[Action], property: Property) -> Explanation {
     let mut end = start.clone();
     actions.iter().for_each(|action| end.apply(*action, &mut ()));
-    let in_step = end.ghost.why.as_ref().filter(|_| end.ghost.violated == Some(property));
-    let mut why = in_step.map(|why| end.setup.renamed(why)).or_else(|| {
-        let (_, facts) = PREDICATES.iter().find(|(known, _)| *known == property)?;
-        facts(&end)
-    });
+    let mut why = facts(&end, property);
     let is_named = |op: &Op| why.as_ref().is_some_and(|why| why.contains(&op.to_string()));
     let subjects: Vec<Op> = end.ghost.writes().map(|write| write.op).filter(is_named).collect();
     if let Some(why) = &mut why {
         why.extend(subjects.iter().map(|op| format!("\n{}", history(start, actions, *op))));
     }
     Explanation { why, state: state(&end), subjects }
+}
+
+/// States the facts by which a world violates a property.
+fn facts(world: &World, property: Property) -> Option<String> {
+    let in_step = world.ghost.why.as_ref().filter(|_| world.ghost.violated == Some(property));
+    in_step.map(|why| readable(world, why)).or_else(|| {
+        let (_, facts) = PREDICATES.iter().find(|(known, _)| *known == property)?;
+        facts(world)
+    })
+}
+
+/// Describes a world without its path: its state, its acknowledged writes and its violation.
+pub(crate) fn overview(world: &World) -> String {
+    let mut lines = state(world);
+    let acknowledged = world.acknowledged().map(|write| write.op);
+    lines.extend(acknowledged.map(|op| format!("acknowledged: {op} ({})", world.task(op).kind)));
+    if let Some(property) = world.violation() {
+        lines.push(format!("violated: {property}"));
+        lines.extend(facts(world, property).map(|why| wrap(why.split(' '), "")));
+    }
+    lines.join("\n")
 }
 
 /// Describes each node, message in flight and pending request in a line.
@@ -74,20 +93,29 @@ fn state(world: &World) -> Vec<String> {
         let to = node_name(world.setup.index(packet.to));
         format!("in flight: {} from {from} to {to}", message(world, packet.to, &packet.message))
     }));
-    lines.extend(pending(world).map(|op| format!("pending: {op} ({})", world.task(op).kind)));
+    lines.extend(world.pending().map(|op| format!("pending: {op} ({})", world.task(op).kind)));
     lines
 }
 
 /// `n3 (not an owner, down) has {c1.1} [n1:1] as a hint for n2`
 fn node_state(world: &World, at: usize) -> String {
     let host = &world.hosts[at];
-    let owns = world.setup.owns_in(at, world.newest());
-    let mut notes = vec![if owns { "owner" } else { "not an owner" }.to_owned()];
+    let owns = |key: &&RecordKey| world.setup.owns_in(at, world.newest(), key);
+    let owned: Vec<&RecordKey> = world.setup.keys.iter().filter(owns).collect();
+    let mut notes = vec![match owned.len() {
+        0 => "not an owner".to_owned(),
+        count if count == world.setup.keys.len() => "owner".to_owned(),
+        _ => format!("owner of {}", list(owned.iter().map(|key| key.key.to_string()))),
+    }];
     if !host.is_up() {
         notes.push(if host.is_lost { "disk lost" } else { "down" }.to_owned());
     }
     if let Some(view) = world.view_of(at).filter(|_| world.newest_number() > 0) {
         notes.push(world.setup.renamed(&format!("in {}", view.id())));
+    }
+    let suspected = nodes(world, |other| host.does_suspect(other as u8));
+    if !suspected.is_empty() {
+        notes.push(format!("suspects {}", names(&suspected)));
     }
     let records: Vec<String> = keys(world)
         .filter(|key| host.disk.cell(key).or(host.disk.durable_cell(key)).is_some())
@@ -99,16 +127,6 @@ fn node_state(world: &World, at: usize) -> String {
         .collect();
     let records = if records.is_empty() { "nothing".to_owned() } else { records.join("; ") };
     format!("{} ({}) has {records}", node_name(at), notes.join(", "))
-}
-
-/// Returns the requests whose clients wait for a reply.
-fn pending(world: &World) -> impl Iterator<Item = Op> {
-    let clients = world.clients.iter().zip(0..);
-    clients.filter_map(|(state, client)| Some(Op { client, step: state.current.as_ref()?.step }))
-}
-
-fn key_of(world: &World, op: Op) -> &RecordKey {
-    &world.setup.keys[usize::from(world.key_of(op))]
 }
 
 /// Returns the positions of the nodes that satisfy a condition.
@@ -149,7 +167,7 @@ impl Observer for Acknowledgements {
 /// Describes which nodes acknowledged a write, which store it at the end, and which steps removed
 /// copies.
 fn history(start: &World, actions: &[Action], op: Op) -> String {
-    let key = key_of(start, op);
+    let key = start.record_key(op);
     let mut world = start.clone();
     let mut seen = Acknowledgements::default();
     let mut acknowledgement = None;
@@ -194,7 +212,7 @@ fn history(start: &World, actions: &[Action], op: Op) -> String {
 
 /// `After step 4 it is durable on n1, and unsynced on n2.`
 fn holders(world: &World, op: Op, last_step: usize) -> String {
-    let key = key_of(world, op);
+    let key = world.record_key(op);
     let merged = nodes(world, |at| has(world, op, key, world.hosts[at].disk.durable_cell(key)));
     let unsynced = nodes(world, |at| {
         !merged.contains(&at) && has(world, op, key, world.hosts[at].disk.cell(key))
@@ -255,7 +273,7 @@ fn resurrected_value(world: &World) -> Option<String> {
         let has_both = |at| world.resurrects_at(at, op) && world.count_holders(op, |n| n == at) > 0;
         let at = (0..world.hosts.len()).find(|at| has_both(*at))?;
         let is_removed = |id: &u128| world.ghost.dots_of(*id).any(|dot| write.removes.covers(dot));
-        let old = durable_entries(world, at, key_of(world, op)).into_iter().find(is_removed)?;
+        let old = durable_entries(world, at, world.record_key(op)).into_iter().find(is_removed)?;
         let node = node_name(at);
         Some(format!("{node} has merged {op}, which removed {0}, but stores {0}.", write_name(old)))
     })
@@ -264,7 +282,7 @@ fn resurrected_value(world: &World) -> Option<String> {
 fn resurrected_addition(world: &World) -> Option<String> {
     world.acknowledged().find_map(|write| {
         let op = write.op;
-        let additions = world.owner_copies(key_of(world, op)).next()?;
+        let additions = world.owner_copies(world.record_key(op)).next()?;
         let mut ids = additions.entries().iter().map(|(_, entry)| id_of(entry));
         let old = write_name(ids.find(|id| world.undoes_cancel(write, AddId(*id)))?);
         Some(format!("The cluster is quiescent, and its owners store {old}, which {op} cancelled."))
@@ -290,9 +308,9 @@ fn reaped_entry(world: &World) -> Option<String> {
 
 /// `n1 has {c1.1} [n1:1], but n2 has nothing`: two owners whose durable objects differ.
 fn divergence(world: &World) -> Option<String> {
-    let owners =
-        nodes(world, |at| world.setup.owns_in(at, world.newest()) && !world.hosts[at].is_lost);
     world.setup.keys.iter().find_map(|key| {
+        let owns = |at| world.setup.owns_in(at, world.newest(), key);
+        let owners = nodes(world, |at| owns(at) && !world.hosts[at].is_lost);
         let copies: Vec<_> = world.owner_copies(key).collect();
         let other = copies.iter().position(|copy| *copy != copies[0])?;
         Some(format!(
@@ -329,19 +347,26 @@ fn hidden_divergence(world: &World) -> Option<String> {
     ))
 }
 
-/// The start of a sentence about [`World::after_background`].
-const BACKGROUND: &str = "The model then ran several rounds of hinted handoff and anti-entropy \
-                          without faults. Afterwards";
+/// Returns the start of a sentence about the background work that led from `world` to `after`.
+fn background(world: &World, after: &World) -> String {
+    let down = nodes(world, |at| after.hosts[at].is_lost && !world.hosts[at].is_lost);
+    let faults = match down.first() {
+        Some(at) => format!("while {} stayed down", node_name(*at)),
+        None => "without faults".to_owned(),
+    };
+    format!("The model then ran several rounds of hinted handoff and anti-entropy {faults}")
+}
 
 fn lasting_divergence(world: &World) -> Option<String> {
-    Some(format!("{BACKGROUND} {}.", divergence(&world.after_background())?))
+    let after = world.stuck_anti_entropy()?;
+    Some(format!("{}. Afterwards {}.", background(world, &after), divergence(&after)?))
 }
 
 fn lasting_hints(world: &World) -> Option<String> {
-    let after = world.after_background();
-    let holders = nodes(&after, |at| after.holds_a_hint(at));
-    let records = records_where(&after, |at, _| holders.contains(&at));
-    Some(format!("{BACKGROUND} a copy is still not handed off: {}.", records.join("; ")))
+    let after = world.stuck_handoff()?;
+    let records = records_where(&after, |at, _| after.holds_a_deliverable_hint(at)).join("; ");
+    let background = background(world, &after);
+    Some(format!("{background}. Afterwards a copy is still not handed off: {records}."))
 }
 
 fn unrepaired_corruption(world: &World) -> Option<String> {
@@ -357,17 +382,13 @@ fn unrepaired_corruption(world: &World) -> Option<String> {
 }
 
 fn unacknowledged_write(world: &World) -> Option<String> {
-    let op = pending(world).find(|op| {
-        let copies = world.owner_copies(key_of(world, *op));
-        let holders = copies.filter(|copy| world.ghost.accounts_for(copy, op.id())).count();
-        holders >= usize::from(world.setup.bucket.n)
-    })?;
+    let op = world.pending().find(|op| world.is_at_all_owners(*op))?;
     Some(format!("Every owner has {op} and no message is in flight, but its client has no reply."))
 }
 
 fn unanswered_request(world: &World) -> Option<String> {
     let op =
-        pending(world).find(|op| world.has_quorum(*op) && !world.eventually_complete(&[*op]))?;
+        world.pending().find(|op| world.has_quorum(*op) && !world.eventually_complete(&[*op]))?;
     Some(format!(
         "Enough nodes are up for the quorum of {op}: {}. The model then fired all fallback timers \
          several times without faults, and the request got no reply.",

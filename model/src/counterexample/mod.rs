@@ -4,12 +4,14 @@
 mod chart;
 mod explain;
 mod narrate;
+mod notation;
 pub mod replay;
 
 use std::{fmt, iter};
 
 use serde_json::json;
 
+pub(crate) use self::{explain::overview, narrate::crash_line, notation::legend};
 use crate::{
     decrees::{Cluster, Event},
     model::State,
@@ -51,24 +53,43 @@ pub struct Step {
     pub is_routine: bool,
 }
 
+impl Step {
+    /// Applies an enabled action and describes it. `subjects` is as in [`Describe::narrate`].
+    pub(crate) fn take<S: Describe>(state: &mut S, action: S::Action, subjects: &[Op]) -> Self {
+        let mut enabled = Vec::new();
+        state.actions(&mut enabled);
+        let index = enabled.iter().position(|other| *other == action);
+        Self {
+            action: state.label(action),
+            index: index.expect("the action was enabled"),
+            narration: state.narrate(action, subjects),
+            is_routine: S::is_routine(action),
+            effects: state.apply_traced(action),
+        }
+    }
+
+    /// Returns a line for the action, then its consequences. With `verbose`, these are all inputs
+    /// and effects in the protocol's exact notation.
+    pub(crate) fn lines(&self, verbose: bool) -> Vec<&str> {
+        match self.narration.as_ref().filter(|_| !verbose) {
+            Some(lines) => lines.iter().map(String::as_str).collect(),
+            None => iter::once(&self.action).chain(&self.effects).map(String::as_str).collect(),
+        }
+    }
+
+    /// Returns [`Self::lines`] as an item of a numbered list.
+    pub(crate) fn numbered(&self, number: usize, verbose: bool) -> String {
+        format!("{number:>3}. {}", self.lines(verbose).join("\n       "))
+    }
+}
+
 impl Counterexample {
     /// Replays `actions` from the initial state and describes each step.
     pub(crate) fn new<S: Describe>(start: &S, actions: &[S::Action], property: Property) -> Self {
         let Explanation { why, state: summary, subjects } = start.explain(actions, property);
         let mut state = start.clone();
-        let mut steps = Vec::new();
-        for action in actions {
-            let mut enabled = Vec::new();
-            state.actions(&mut enabled);
-            let index = enabled.iter().position(|other| other == action);
-            steps.push(Step {
-                action: state.label(*action),
-                index: index.expect("the action was enabled"),
-                narration: state.narrate(*action, &subjects),
-                is_routine: S::is_routine(*action),
-                effects: state.apply_traced(*action),
-            });
-        }
+        let steps =
+            actions.iter().map(|action| Step::take(&mut state, *action, &subjects)).collect();
         let why = why.unwrap_or_else(|| format!("Expected: {}", property.meaning()));
         let diagram = start.diagram(actions);
         Self { property, why, state: summary, steps, end: state.to_string(), diagram }
@@ -88,14 +109,17 @@ impl Counterexample {
 
     /// The counterexample as JSON: `property`, `why`, `steps` with `action` and `effects`, `end`.
     pub fn json(&self, preset: &str) -> String {
-        let step = |step: &Step| json!({"action": step.action, "effects": step.effects});
+        let step = |step: &Step| {
+            let lines = step.lines(false);
+            json!({"action": lines[0], "effects": lines[1..]})
+        };
         let steps: Vec<_> = self.steps.iter().map(step).collect();
         let value = json!({
             "preset": preset,
             "property": self.property.name(),
             "why": self.why,
             "steps": steps,
-            "end": self.end.lines().collect::<Vec<_>>(),
+            "end": self.state,
         });
         format!("{value:#}\n")
     }
@@ -108,16 +132,11 @@ impl fmt::Display for Counterexample {
         let last = self.steps.len();
         let mut hidden = Vec::new();
         for (step, number) in self.steps.iter().zip(1..) {
-            let lines: Vec<&String> = match step.narration.as_ref().filter(|_| !f.alternate()) {
-                Some(lines) if step.is_routine && lines.len() == 1 && number < last => {
-                    hidden.push(number.to_string());
-                    continue;
-                }
-                Some(lines) => lines.iter().collect(),
-                None => iter::once(&step.action).chain(&step.effects).collect(),
-            };
-            writeln!(f, "{number:>3}. {}", lines[0])?;
-            lines[1..].iter().try_for_each(|line| writeln!(f, "       {line}"))?;
+            if !f.alternate() && step.is_routine && step.lines(false).len() == 1 && number < last {
+                hidden.push(number.to_string());
+            } else {
+                writeln!(f, "{}", step.numbered(number, f.alternate()))?;
+            }
         }
         if !hidden.is_empty() {
             let note = "Hidden steps (timers and syncs that store and send nothing):";
@@ -149,6 +168,11 @@ pub(crate) trait Describe: State {
     /// Returns the text of an action, which is unique among those enabled in this state.
     fn label(&self, action: Self::Action) -> String;
 
+    /// Returns the text of an action in the readable notation.
+    fn headline(&self, action: Self::Action) -> String {
+        self.label(action)
+    }
+
     /// Applies an action and returns its inputs and effects, one line each.
     fn apply_traced(&mut self, action: Self::Action) -> Vec<String>;
 
@@ -175,6 +199,10 @@ pub(crate) trait Describe: State {
 impl Describe for World {
     fn label(&self, action: Action) -> String {
         self.line(action)
+    }
+
+    fn headline(&self, action: Action) -> String {
+        narrate::headline(self, action)
     }
 
     fn apply_traced(&mut self, action: Action) -> Vec<String> {

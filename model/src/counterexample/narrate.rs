@@ -4,6 +4,8 @@
 //! A value is named after the task that wrote it, so `{c1.1} [n1:1]` is the first write of client 1
 //! with its vector clock. `check --verbose` prints every input and effect instead.
 
+use std::fmt;
+
 use cartwheel_protocol::{
     Effect, MESSAGE_KINDS, Message, Report,
     id::{AddId, NodeId},
@@ -14,15 +16,10 @@ use cartwheel_protocol::{
     view::View,
 };
 
+use super::notation::readable;
 use crate::{
     observer::Observer,
-    world::{
-        World,
-        action::Action,
-        client::{Op, write_name},
-        disk::Cell,
-        ghost::id_of,
-    },
+    world::{World, action::Action, client::Op, disk::Cell, ghost::id_of},
 };
 
 /// The effects of one step, each with its node.
@@ -106,7 +103,16 @@ pub(super) fn node_name(at: impl Into<usize>) -> String {
     format!("n{}", at.into() + 1)
 }
 
-fn headline(world: &World, action: Action) -> String {
+/// Describes a crash that `keep` unsynced writes survive.
+pub(crate) fn crash_line(node: impl fmt::Display, keep: u8) -> String {
+    match keep {
+        0 => format!("{node} crashes"),
+        _ => format!("{node} crashes, and keeps {keep} of its unsynced writes"),
+    }
+}
+
+/// Describes an enabled action without its consequences.
+pub(super) fn headline(world: &World, action: Action) -> String {
     match action {
         Action::Invoke { client, at } => {
             let op = Op { client, step: world.clients[usize::from(client)].begun };
@@ -126,7 +132,7 @@ fn headline(world: &World, action: Action) -> String {
             let kind = timer.split(' ').next().unwrap_or_default();
             format!("the {kind} timer of {} fires", node_name(at))
         }
-        Action::Crash { node, .. } => format!("{} crashes", node_name(node)),
+        Action::Crash { node, keep } => crash_line(node_name(node), keep),
         Action::DropSent(at) => format!("the messages in flight from {} are lost", node_name(at)),
         Action::Restart(at) => format!("{} restarts", node_name(at)),
         Action::Wipe(at) => format!("{} loses its disk", node_name(at)),
@@ -164,16 +170,20 @@ pub(super) fn message(world: &World, to: NodeId, message: &Message) -> String {
 
 /// `the owners in v1.1 are n1 and n2, changing to n2 and n3`
 fn new_view(world: &World, view: &View) -> String {
-    let partition = world.setup.keys[0].partition;
-    let n = world.setup.bucket.n;
-    let layouts = [Some(view.owners(partition, n)), view.next_owners(partition, n)];
-    let names = |owners: &[NodeId]| list(owners.iter().map(NodeId::to_string));
-    let owners: Vec<String> = layouts.into_iter().flatten().map(names).collect();
-    world.setup.renamed(&format!(
-        "the owners in {} are {}",
-        view.id(),
-        owners.join(", changing to ")
-    ))
+    let setup = &world.setup;
+    let n = setup.bucket.n;
+    let owners = |key: &RecordKey| {
+        let layouts = [Some(view.owners(key.partition, n)), view.next_owners(key.partition, n)];
+        let names = |owners: &[NodeId]| list(owners.iter().map(NodeId::to_string));
+        layouts.into_iter().flatten().map(names).collect::<Vec<_>>().join(", changing to ")
+    };
+    let owners = if setup.partitions().count() == 1 {
+        owners(&setup.keys[0])
+    } else {
+        let of_key = |key: &RecordKey| format!("{} for {}", owners(key), key.key);
+        setup.keys.iter().map(of_key).collect::<Vec<_>>().join("; ")
+    };
+    setup.renamed(&format!("the owners in {} are {owners}", view.id()))
 }
 
 /// Describes how a step changed a node's record of a key, if it did.
@@ -250,9 +260,7 @@ fn effect(world: &World, action: Action, node: NodeId, effect: &Effect) -> Optio
         | Effect::Sync(_)
         | Effect::SetTimer { .. }
         | Effect::CancelTimer(_) => None,
-        Effect::Report(report) => {
-            Some(format!("{node} reports: {}", world.setup.renamed(&report.to_string())))
-        }
+        Effect::Report(report) => Some(format!("{node} reports: {}", readable(world, report))),
     }
 }
 
@@ -267,7 +275,7 @@ fn answered(world: &World, action: Action, at: usize, number: u64, response: &Re
             format!("{node} answers {op} with {}", object(world, found))
         }
         Response::Held { .. } | Response::Refused(_) => {
-            format!("{node} answers {op}: {}", world.setup.renamed(&response.to_string()))
+            format!("{node} answers {op}: {}", readable(world, response))
         }
     }
 }
@@ -293,10 +301,5 @@ fn object(world: &World, object: &Object) -> String {
     if *object == Object::default() {
         return "nothing".into();
     }
-    let live = object.entries().iter().map(|(_, entry)| write_name(id_of(entry)));
-    let cancelled = object.cancelled().iter().map(|id| format!("cancelled {}", write_name(id.0)));
-    let contents: Vec<String> = live.chain(cancelled).collect();
-    let dots = object.seen().dots().iter();
-    let clock: Vec<String> = dots.map(|dot| world.setup.dot_name(*dot)).collect();
-    format!("{{{}}} [{}]", contents.join(", "), world.setup.renamed(&clock.join(" ")))
+    readable(world, object)
 }

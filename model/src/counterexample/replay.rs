@@ -6,8 +6,7 @@ use std::fmt;
 use cartwheel_protocol::rules::{Mutant, NoMutants, Rules};
 
 use crate::{
-    counterexample::Counterexample,
-    observer::Lines,
+    counterexample::{Counterexample, Step},
     presets::{ErrorMessage, Plan, Preset},
     property::Property,
     world::{World, action::Action},
@@ -155,17 +154,12 @@ impl Replay {
         Ok(path)
     }
 
-    /// Applies the actions one by one. `on_line` receives each action, then its inputs and effects.
-    pub fn run(&self, on_line: &mut dyn FnMut(&str)) -> Result<World, ReplayError> {
+    /// Applies the actions one by one, and passes the description of each to `on_step`.
+    pub fn run(&self, on_step: &mut dyn FnMut(Step)) -> Result<World, ReplayError> {
         let mut found = None;
         let world = self.follow(&mut |world, action| {
-            let line = world.line(action);
-            let mut lines = Lines::default();
             found = found.or_else(|| world.violation());
-            world.apply(action, &mut lines);
-            on_line(&line);
-            let lines = lines.into_vec();
-            lines.iter().for_each(|line| on_line(&format!("  {}", world.setup().renamed(line))));
+            on_step(Step::take(world, action, &[]));
         })?;
         let found = found.or_else(|| world.violation());
         if found != self.expected {

@@ -12,7 +12,7 @@ use cartwheel_protocol::{
 };
 
 use super::{Cluster, host::Host};
-use crate::{hashed::fingerprint, property::Property};
+use crate::{hashed::fingerprint, observer::Observer, property::Property};
 
 /// The number of proposal rounds within which a vote must terminate.
 const ROUNDS: usize = 4;
@@ -37,6 +37,39 @@ impl Cluster {
         self.ghost.violated() == Some(property)
             || self.violation_in_state(property).is_some()
             || (needs_gossip && self.violated_after_gossip() == Some(property))
+    }
+
+    /// Whether this state meets the premise of a property. Where the premise is an event, the step
+    /// that checks it calls [`Observer::exercise`] instead.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a test requires a premise for each")]
+    pub(crate) fn meets_premise(&self, property: Property) -> bool {
+        let setup = self.setup();
+        let first = setup.view.id();
+        let new_views =
+            || self.hosts().map(|host| &host.saved.view).filter(|view| view.id() > first);
+        let is_changed =
+            || new_views().any(|view| view.id().layout > first.layout && view.next().is_none());
+        match property {
+            Property::OneViewANumber => new_views()
+                .any(|view| new_views().filter(|other| other.id() == view.id()).count() > 1),
+            Property::NobodyGoesBack => new_views().next().is_some(),
+            Property::RoundsAreKept => self.ghost.has_view_after_round(),
+            Property::VotesCanEnd => {
+                (self.is_idle() || self.must_gossip())
+                    && self.hosts().any(|host| host.saved.accepted.is_some())
+            }
+            Property::SettledStaysSettled => is_changed(),
+            Property::GossipIsEnough => self.must_gossip() && self.differing_member().is_some(),
+            Property::ChangesWaitForShards => self.ghost.has_awaited_shards() && is_changed(),
+            Property::ChangesAreSeen => setup.reports && is_changed(),
+            Property::WantedViewsCome => {
+                self.must_gossip()
+                    && setup.nodes.iter().any(|node| self.ghost.wanted_above(*node).is_some())
+            }
+            Property::FloorsAreOfThePast => new_views().any(|view| view.reaped().floor.is_some()),
+            Property::DrainedIsEmpty => setup.shards > 1 && new_views().next().is_some(),
+            _ => false,
+        }
     }
 
     /// States the facts that violate a property, or returns `None` if it holds.
@@ -66,6 +99,28 @@ impl Cluster {
         self.setup().nodes.iter().copied().zip(self.hosts())
     }
 
+    /// Whether all members are up, and no message, save or report is pending.
+    fn is_idle(&self) -> bool {
+        let rests =
+            |host: &Host| host.is_up() && host.tail.is_empty() && host.unreported.is_empty();
+        self.packets().is_empty() && self.hosts().all(rests)
+    }
+
+    /// Whether gossip alone must bring the members up to date.
+    fn must_gossip(&self) -> bool {
+        self.setup().gossip && self.hosts().all(Host::is_up)
+    }
+
+    /// Returns the position of a member whose gossip state differs from that of the first.
+    fn differing_member(&self) -> Option<usize> {
+        let progress = |host: &Host| {
+            let rows = host.membership.iter().flat_map(|membership| membership.rows());
+            rows.map(|row| (row.node, row.status, row.view, row.caught_up)).collect::<Vec<_>>()
+        };
+        let known: Vec<_> = self.hosts().map(progress).collect();
+        known.iter().position(|rows| *rows != known[0])
+    }
+
     /// Describes a member that gossips progress which one of its shards has not reported.
     fn unreported_progress(&self) -> Option<String> {
         self.members().find_map(|(node, host)| {
@@ -86,9 +141,7 @@ impl Cluster {
     /// Describes a member of an idle cluster that has voted and does not plan to propose, not even
     /// when it gossips next.
     fn abandoned_vote(&self) -> Option<String> {
-        let rests =
-            |host: &Host| host.is_up() && host.tail.is_empty() && host.unreported.is_empty();
-        if !self.packets().is_empty() || !self.hosts().all(rests) {
+        if !self.is_idle() {
             return None;
         }
         let mut voters = self.members().filter(|(_, host)| host.saved.accepted.is_some());
@@ -122,7 +175,7 @@ impl Cluster {
     /// Returns the property that would be violated if every message in flight were lost and all
     /// members kept running. Applies only to presets with gossip.
     fn violated_after_gossip(&self) -> Option<Property> {
-        if !self.setup().gossip || !self.hosts().all(Host::is_up) {
+        if !self.must_gossip() {
             return None;
         }
         let key = fingerprint(self);
@@ -142,12 +195,7 @@ impl Cluster {
         let mut cluster = self.clone();
         cluster.lose_messages();
         cluster.gossip_everywhere();
-        let progress = |host: &Host| {
-            let rows = host.membership.iter().flat_map(|membership| membership.rows());
-            rows.map(|row| (row.node, row.status, row.view, row.caught_up)).collect::<Vec<_>>()
-        };
-        let known: Vec<_> = cluster.hosts().map(progress).collect();
-        if let Some(other) = known.iter().position(|rows| *rows != known[0]) {
+        if let Some(other) = cluster.differing_member() {
             let knows = |at: usize| {
                 let rows = cluster.hosts[at].membership.iter().flat_map(|member| member.rows());
                 let rows: Vec<String> = rows.map(ToString::to_string).collect();
@@ -202,8 +250,19 @@ impl Cluster {
     }
 
     /// Checks the state that a member is about to persist.
-    pub(super) fn check_save(&mut self, at: usize, after: &PersistentState) {
+    pub(super) fn check_save(
+        &mut self,
+        at: usize,
+        after: &PersistentState,
+        observer: &mut dyn Observer,
+    ) {
         let before = self.hosts[at].newest_save();
+        if self.hosts[at].has_promised() {
+            let is_decided = after.view.id().epoch() > before.view.id().epoch();
+            let property =
+                if is_decided { Property::VotesAreLeftBehind } else { Property::BallotsGoUp };
+            observer.exercise(property.into());
+        }
         if let Some(property) = violated_by(before, after) {
             let why = describe_save(self.setup().nodes[at], before, after);
             self.ghost.make_mut().violate(property, why);

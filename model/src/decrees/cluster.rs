@@ -175,9 +175,9 @@ impl Cluster {
         self.step(at, MemberInput::Message { from, message }, observer);
         let rows = |host: &Host| host.membership.as_ref().map(|of| known_rows(of.rows()));
         let before = before.and_then(|host| rows(&host));
-        if let Some((now, before)) = rows(&self.hosts[at]).zip(before)
-            && let Some(why) = lost_knowledge(packet.to, &now, &before)
-        {
+        let Some((now, before)) = rows(&self.hosts[at]).zip(before) else { return };
+        observer.exercise(Property::KnowledgeGrows.into());
+        if let Some(why) = lost_knowledge(packet.to, &now, &before) {
             self.ghost.make_mut().violate(Property::KnowledgeGrows, why);
         }
     }
@@ -303,7 +303,7 @@ impl Cluster {
                     self.send(Packet { from: id, to, message }, observer);
                 }
                 MemberEffect::Save { saved, token } => {
-                    self.check_save(at, &saved);
+                    self.check_save(at, &saved, observer);
                     self.hosts[at].make_mut().tail.push(PendingSave { saved, token });
                 }
                 MemberEffect::View(view) => self.install_view(at, &view, observer),
@@ -329,6 +329,9 @@ impl Cluster {
 
     /// Puts a message in flight, unless the same one is in flight already.
     fn send(&mut self, packet: Packet, observer: &mut dyn Observer) {
+        if matches!(packet.message, MemberMessage::Promise(..) | MemberMessage::Accepted(..)) {
+            observer.exercise(Property::AcknowledgementsAreTrue.into());
+        }
         if let MemberMessage::Accept(after, ballot, proposal) = &packet.message {
             self.check_majority(*after, *ballot);
             let differs = |host: &Host| {

@@ -3,7 +3,7 @@
 use std::hash::{Hash, Hasher};
 
 use super::Cluster;
-use crate::{budget::Budget, hashed::FoldHasher};
+use crate::{budget::Budget, counterexample::crash_line, hashed::FoldHasher};
 
 /// One step of a cluster. Nodes are numbered from zero, messages by their position in
 /// [`Cluster::packets`].
@@ -73,14 +73,17 @@ impl Cluster {
     pub fn line(&self, event: Event) -> String {
         let node = |at: u8| self.setup().nodes[usize::from(at)];
         match event {
-            Event::Deliver(index) => format!("deliver {}", *self.packets()[usize::from(index)]),
-            Event::Sync(at) => format!("sync {}", node(at)),
+            Event::Deliver(index) => {
+                let packet = &self.packets()[usize::from(index)];
+                format!("{} receives {} from {}", packet.to, packet.message, packet.from)
+            }
+            Event::Sync(at) => format!("{} syncs its disk", node(at)),
             Event::Propose(at) => format!("{} proposes", node(at)),
             Event::Report(at) => format!("the shards of {} report", node(at)),
             Event::Bump(at) => format!("{} raises the view", node(at)),
             Event::Reap(at) => format!("{} begins a reap round", node(at)),
-            Event::Crash { node: at, keep } => format!("crash {} keep {keep}", node(at)),
-            Event::Restart(at) => format!("restart {}", node(at)),
+            Event::Crash { node: at, keep } => crash_line(node(at), keep),
+            Event::Restart(at) => format!("{} restarts", node(at)),
         }
     }
 

@@ -120,8 +120,8 @@ impl Host {
 }
 
 impl fmt::Display for Packet {
-    /// `n1→n3 Prepare v1 b1/n1`
+    /// `Prepare v1 b1/n1 from n1 to n3`
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}→{} {}", self.from, self.to, self.message)
+        write!(f, "{} from {} to {}", self.message, self.from, self.to)
     }
 }

@@ -10,7 +10,7 @@ use cartwheel_protocol::rules::Rules;
 use stateright::{Model, Path};
 
 use crate::{
-    counterexample::Describe,
+    counterexample::{Describe, Step},
     decrees::Cluster,
     model::{HasProperties, always_properties},
     presets::Plan,
@@ -52,7 +52,7 @@ impl<S: Describe> Model for Labelled<S> {
     fn actions(&self, state: &S, actions: &mut Vec<Self::Action>) {
         let mut enabled = Vec::new();
         state.actions(&mut enabled);
-        let label = |action| LabelledAction { action, label: state.label(action) };
+        let label = |action| LabelledAction { action, label: state.headline(action) };
         actions.extend(enabled.into_iter().map(label));
     }
 
@@ -64,8 +64,8 @@ impl<S: Describe> Model for Labelled<S> {
 
     fn format_step(&self, state: &S, labelled: Self::Action) -> Option<String> {
         let mut next = state.clone();
-        let effects = next.apply_traced(labelled.action);
-        Some(format!("{}\n\n{next}", effects.join("\n")))
+        let step = Step::take(&mut next, labelled.action, &[]);
+        Some(format!("{}\n\n{next:?}", step.lines(false).join("\n  ")))
     }
 
     fn as_svg(&self, path: Path<S, Self::Action>) -> Option<String> {
@@ -83,5 +83,22 @@ impl<S: Describe> HasProperties for Labelled<S> {
 
     fn holds(&self, state: &S, property: Property) -> bool {
         !state.breaks(property)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::presets::Preset;
+
+    #[test]
+    fn actions_steps_and_states_have_the_notation_of_traces() {
+        let preset = Preset::named("lost-disk").expect("an example");
+        let model = Labelled(World::new(preset.world(), Rules::sound()));
+        let (action, next) = model.next_steps(&model.0).remove(0);
+        assert_eq!(model.format_action(&action), "client 1 sends c1.1 (put) to n1");
+        let step = model.format_step(&model.0, action).expect("the action is enabled");
+        assert!(step.contains("n1 now has {c1.1} [n1:1]"), "{step}");
+        assert!(format!("{next:#?}").starts_with("n1 (owner) has {c1.1} [n1:1]"), "{next:#?}");
     }
 }

@@ -91,7 +91,7 @@ fn walk<S: Describe>(
             if !seen.insert(fingerprint(&state)) {
                 continue;
             }
-            state.note_witnesses(&mut witnesses);
+            state.add_to(&mut witnesses);
             if let Some(property) = state.violation() {
                 let found = Counterexample::new(start, &path, property);
                 verdict = Verdict::Violated(Box::new(found));

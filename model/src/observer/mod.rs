@@ -4,7 +4,7 @@
 pub(crate) mod monitor;
 mod witness;
 
-use cartwheel_properties::describe_saved;
+use cartwheel_properties::{PropertySet, describe_saved};
 use cartwheel_protocol::{Effect, Input, id::NodeId, membership::MemberEffect};
 
 pub use self::witness::{Witness, Witnesses};
@@ -26,6 +26,9 @@ pub trait Observer {
 
     /// Called when a witness occurs.
     fn note(&mut self, _witness: Witness) {}
+
+    /// Called when a step meets the premise of these properties.
+    fn exercise(&mut self, _properties: PropertySet) {}
 }
 
 /// The observer that ignores everything.
@@ -34,6 +37,10 @@ impl Observer for () {}
 impl Observer for Witnesses {
     fn note(&mut self, witness: Witness) {
         self.count_one(witness);
+    }
+
+    fn exercise(&mut self, properties: PropertySet) {
+        self.exercised |= properties;
     }
 }
 
@@ -59,7 +66,7 @@ impl Observer for Lines {
 
     fn member_effect(&mut self, at: NodeId, effect: &MemberEffect) {
         let text = match effect {
-            MemberEffect::Send { to, message } => format!("sends {to} {message}"),
+            MemberEffect::Send { to, message } => format!("sends {message} to {to}"),
             MemberEffect::Save { saved, token: _ } => format!("saves {}", describe_saved(saved)),
             MemberEffect::View(view) => format!("gives its shards {}", view.id()),
             // Members do not suspect each other here, and time does not pass.

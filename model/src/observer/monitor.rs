@@ -14,7 +14,7 @@ use std::{
 
 use cartwheel_properties::Behaviour;
 
-use crate::observer::{Observer, Witnesses};
+use crate::observer::Witnesses;
 
 /// The state that the threads of one checker run share.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl Monitor {
     }
 
     /// Calls `step` with this thread's tally.
-    pub(crate) fn observe(self: &Arc<Self>, step: impl FnOnce(&mut dyn Observer)) {
+    pub(crate) fn observe(self: &Arc<Self>, step: impl FnOnce(&mut Witnesses)) {
         TALLY.with_borrow_mut(|local| {
             local.take_if(|local| !Arc::ptr_eq(&local.monitor, self));
             let new = || ThreadTally { monitor: Arc::clone(self), tally: Witnesses::default() };

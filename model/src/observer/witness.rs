@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use cartwheel_properties::PropertySet;
+
 /// A coverage event, which shows that an exploration exercises a particular behaviour.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Witness {
@@ -17,6 +19,8 @@ pub enum Witness {
     FallbackRead,
     /// A hint was delivered and dropped.
     HintDelivered,
+    /// A node stored one key as an owner and another as a fallback.
+    OwnerAndFallback,
     /// A crash lost an unsynced write.
     CrashLost,
     /// An unsynced write survived a crash.
@@ -27,6 +31,10 @@ pub enum Witness {
     Restarted,
     /// A non-empty disk was wiped.
     DiskLost,
+    /// An acknowledged write was lost, which is excused because W or more disks or records were.
+    LostWithDisks,
+    /// An acknowledged write was lost, which is excused because the bucket uses last-write-wins.
+    LostToLastWrite,
     /// A disk was rolled back to an earlier state.
     RolledBack,
     /// A record was corrupted.
@@ -111,18 +119,21 @@ pub enum Witness {
 
 impl Witness {
     /// All witnesses, in reporting order.
-    pub const ALL: [Self; 51] = [
+    pub const ALL: [Self; 54] = [
         Self::Acknowledged,
         Self::FallbackCounted,
         Self::Siblings,
         Self::StrictReadAfterWrite,
         Self::FallbackRead,
         Self::HintDelivered,
+        Self::OwnerAndFallback,
         Self::CrashLost,
         Self::CrashKept,
         Self::CrashDroppedSent,
         Self::Restarted,
         Self::DiskLost,
+        Self::LostWithDisks,
+        Self::LostToLastWrite,
         Self::RolledBack,
         Self::Corrupt,
         Self::ViewBumped,
@@ -174,11 +185,14 @@ impl Witness {
             Self::StrictReadAfterWrite => "a strict read follows a strict write",
             Self::FallbackRead => "a fallback answers a read",
             Self::HintDelivered => "a hint is delivered",
+            Self::OwnerAndFallback => "a node is both owner and fallback",
             Self::CrashLost => "a crash loses a batch",
             Self::CrashKept => "a crash keeps a batch",
             Self::CrashDroppedSent => "a crash takes sent messages with it",
             Self::Restarted => "a node restarts",
             Self::DiskLost => "a disk is lost",
+            Self::LostWithDisks => "an acknowledged write is lost with W or more disks",
+            Self::LostToLastWrite => "last-write-wins discards an acknowledged write",
             Self::RolledBack => "a disk is put back to an earlier state",
             Self::Corrupt => "a record is damaged",
             Self::ViewBumped => "a view is raised",
@@ -238,29 +252,38 @@ impl fmt::Display for Witness {
     }
 }
 
-/// Number of times that each witness was seen.
+/// Number of times that each witness was seen, and the properties whose premises occurred.
 #[derive(Clone, Debug)]
-pub struct Witnesses([u64; Witness::ALL.len()]);
+pub struct Witnesses {
+    counts: [u64; Witness::ALL.len()],
+    pub(super) exercised: PropertySet,
+}
 
 impl Default for Witnesses {
     fn default() -> Self {
-        Self([0; Witness::ALL.len()])
+        Self { counts: [0; Witness::ALL.len()], exercised: PropertySet::default() }
     }
 }
 
 impl Witnesses {
     /// Number of times that a witness was seen.
     pub fn count(&self, witness: Witness) -> u64 {
-        self.0[witness as usize]
+        self.counts[witness as usize]
+    }
+
+    /// The properties whose premises occurred.
+    pub fn exercised(&self) -> PropertySet {
+        self.exercised
     }
 
     /// Counts one occurrence of a witness.
     pub(super) fn count_one(&mut self, witness: Witness) {
-        self.0[witness as usize] += 1;
+        self.counts[witness as usize] += 1;
     }
 
     /// Adds the counts of another thread.
     pub(crate) fn add(&mut self, other: &Self) {
-        self.0.iter_mut().zip(&other.0).for_each(|(mine, other)| *mine += other);
+        self.counts.iter_mut().zip(&other.counts).for_each(|(mine, other)| *mine += other);
+        self.exercised |= other.exercised;
     }
 }

@@ -11,11 +11,13 @@
 //! shows: w is met by a fallback
 //! ```
 //!
-//! `docs/reference/presets.md` documents the format. The files in `model/presets` must pass, and
-//! those in `model/examples` fail on purpose; both are compiled into the binary. `check` also
-//! accepts the path of any other file, and [`drawn`] generates more.
+//! `docs/reference/presets.md` documents the format. The files in `model/presets`, which has a
+//! directory for each [`Subject`], must pass, and those in `model/examples` fail on purpose. Both
+//! are compiled into the binary. `check` also accepts the path of any other file, and [`drawn`]
+//! generates more.
 
 pub mod drawn;
+mod files;
 mod read;
 mod tasks;
 mod validate;
@@ -23,6 +25,8 @@ mod write;
 
 use std::{fs, io, sync::LazyLock};
 
+use self::files::File;
+pub use self::files::Subject;
 use crate::{
     decrees::DecreePlan, observer::Witness, property::Property, suggest::suggest,
     world::plan::WorldPlan,
@@ -60,218 +64,30 @@ pub enum Plan {
 /// The reason why a preset cannot be read, as a sentence.
 pub type ErrorMessage = String;
 
-macro_rules! files {
-    ($directory:literal: $($name:literal)*) => {
-        &[$(($name, include_str!(concat!("../../", $directory, "/", $name, ".preset"))),)*]
-    };
-}
+static ALL: LazyLock<Vec<Preset>> =
+    LazyLock::new(|| read_all(Subject::all().iter().flat_map(|subject| subject.files)));
+static NIGHTLY: LazyLock<Vec<Preset>> = LazyLock::new(|| read_all(files::NIGHTLY));
+static EXAMPLES: LazyLock<Vec<Preset>> = LazyLock::new(|| read_all(files::EXAMPLES));
 
-/// The files in `model/presets`, by theme: requests, fallbacks, carts, trees, changes, corruption,
-/// reap rounds, votes.
-const FILES: &[(&str, &str)] = files!["presets":
-    "owners-crash"
-    "restart"
-    "duplicates"
-    "siblings"
-    "large-object"
-    "large-cart"
-    "repair"
-    "read-write"
-    "read-write-three"
-    "forward"
-    "foreign"
-    "strict-read"
-    "strict-quorum"
-    "overload"
-    "owners-storm"
-    "delete"
-    "replaced"
-    "hints"
-    "late-owner"
-    "fallback-crash"
-    "fallback-wipe"
-    "suspect-differently"
-    "forgetful"
-    "old-copy"
-    "three-and-fallback"
-    "owes-all"
-    "two-silent"
-    "zones"
-    "zone-hint"
-    "late-zone"
-    "spare-fallback"
-    "outrun-fallback"
-    "read-fallback"
-    "spared-owner-damage"
-    "spared-owner"
-    "zone-in-vain"
-    "spread-change"
-    "hint-lost"
-    "wipe-and-crash"
-    "cart-retry"
-    "cart-context"
-    "cart-bound"
-    "few-siblings"
-    "full-cart"
-    "full-cart-forward"
-    "second-fallback"
-    "cart-clients"
-    "foreign-cart"
-    "cart-replica"
-    "cart-hint"
-    "cart-trees"
-    "cart-change"
-    "cart-batch"
-    "recover"
-    "anti-entropy"
-    "other-keys"
-    "anti-entropy-fallback"
-    "anti-entropy-lost"
-    "replace"
-    "other-quorums"
-    "other-sizes"
-    "leave"
-    "behind"
-    "bucket-deleted"
-    "bucket-deleted-read"
-    "bucket-deleted-trees"
-    "bucket-spared"
-    "unseen"
-    "shrink-and-grow"
-    "amend"
-    "amend-barrier"
-    "leave-amid-pass"
-    "drained-read"
-    "drained-suspect"
-    "drain-slow-disk"
-    "replace-raise"
-    "large-object-change"
-    "large-object-raise"
-    "large-object-reap"
-    "hint-raise"
-    "trees-raise"
-    "trees-deeper"
-    "trees-rebuild"
-    "trees-reap"
-    "trees-reap-write"
-    "damage-again"
-    "one-mark"
-    "reap-amid-raises"
-    "replace-reap"
-    "reap-slow-verdict"
-    "reap-of-two-and-join"
-    "reap-and-join"
-    "large-object-replace"
-    "large-object-read"
-    "forward-raise"
-    "former-owner-stands-in"
-    "drained-then-raise"
-    "drained-then-change"
-    "dead-owner"
-    "change-crash"
-    "drain"
-    "hint-across"
-    "stale-settlement"
-    "moved-owner"
-    "leave-with-hints"
-    "forward-change"
-    "forward-read-twice"
-    "grow-and-shrink"
-    "grow-to-four"
-    "read-before-join"
-    "write-before-join"
-    "replace-of-three"
-    "unseen-of-three"
-    "settle-three"
-    "put-back"
-    "damage"
-    "damage-and-write"
-    "damage-then-write"
-    "damage-twice"
-    "damage-crash"
-    "damage-change"
-    "damage-leave"
-    "damage-joiner"
-    "damage-dead-owner"
-    "damage-dead-owner-read"
-    "accept-loss"
-    "accept-loss-after-write"
-    "reap"
-    "reap-late-verdict"
-    "reap-restart"
-    "reap-memory"
-    "reap-crash"
-    "reap-drain"
-    "reap-cart"
-    "reap-clock"
-    "reads-in-a-row"
-    "taken-back"
-    "hint-beside-records"
-    "tombstone-change"
-    "two-deletes"
-    "reap-two-pages"
-    "cart-damage"
-    "trees-change"
-    "trees-wipe"
-    "reap-beside-damage"
-    "reap-after-repair"
-    "last-write"
-    "last-write-trees"
-    "last-write-change"
-    "last-write-reap"
-    "two-sources"
-    "anywhere"
-    "damage-of-two"
-    "last-write-damage"
-    "cart-reap"
-    "trees-crash"
-    "delete-elsewhere"
-    "delete-then-put"
-    "catch-up-pages"
-    "trees-of-two-left"
-    "reap-some"
-    "other-source"
-    "two-proposers"
-    "voter-crash"
-    "raised-vote"
-    "one-change"
-    "two-shards"
-    "two-saves"
-    "proposer-crash"
-    "gossip"
-    "raise-amid-change"
-    "reap-between-votes"
-    "three-ballots"
-    "reap-vote"
-    "reap-future"
-];
-
-/// The files in `model/examples`, the simplest first.
-const EXAMPLE_FILES: &[(&str, &str)] = files!["examples":
-    "lww-loses-a-write"
-    "stale-read"
-    "sloppy-stale-read"
-    "lost-disk"
-    "clock-truncation"
-];
-
-static ALL: LazyLock<Vec<Preset>> = LazyLock::new(|| read_all(FILES));
-static EXAMPLES: LazyLock<Vec<Preset>> = LazyLock::new(|| read_all(EXAMPLE_FILES));
-
-fn read_all(files: &[(&str, &str)]) -> Vec<Preset> {
-    let read = |(name, text): &(&str, &str)| {
+fn read_all(files: impl IntoIterator<Item = &'static File>) -> Vec<Preset> {
+    let read = |File { name, text }: &File| {
         Preset::read(name, text, &[]).unwrap_or_else(|message| panic!("{name}: {message}"))
     };
-    files.iter().map(read).collect()
+    files.into_iter().map(read).collect()
 }
 
 /// The largest number of states of presets that every test run explores.
 const MAX_QUICK_STATES: u64 = 45_000;
 
 impl Preset {
-    /// The built-in presets in which all properties must hold.
+    /// The presets of all subjects, in which all properties must hold.
     pub fn all() -> &'static [Self] {
         &ALL
+    }
+
+    /// The built-in presets that belong to no subject, and are checked only by name.
+    pub fn nightly() -> &'static [Self] {
+        &NIGHTLY
     }
 
     /// The built-in presets that violate a property on purpose, because of their configuration.
@@ -279,9 +95,13 @@ impl Preset {
         &EXAMPLES
     }
 
+    fn built_in() -> impl Iterator<Item = &'static Self> {
+        Self::all().iter().chain(Self::nightly()).chain(Self::examples())
+    }
+
     /// The built-in preset or example of that name.
     pub fn named(name: &str) -> Option<&'static Self> {
-        ALL.iter().chain(Self::examples()).find(|preset| preset.name == name)
+        Self::built_in().find(|preset| preset.name == name)
     }
 
     /// The preset of that name, or in the file at that path, with further lines such as `crash=2`.
@@ -303,6 +123,11 @@ impl Preset {
         let preset = Self::read(name, text, settings)?;
         validate::validate(&preset.plan, &read::lines(text, settings)?)?;
         Ok(preset)
+    }
+
+    /// The text of its file.
+    pub(crate) fn text(&self) -> &str {
+        &self.text
     }
 
     /// Returns the value of the file's last line with this key.
@@ -351,8 +176,12 @@ fn unreadable(name: &str, error: &io::Error) -> ErrorMessage {
     if error.kind() != io::ErrorKind::NotFound || name.contains(['/', '.']) {
         return format!("cannot read {name}: {error}");
     }
-    let names = ALL.iter().chain(Preset::examples()).map(|preset| preset.name.as_str());
-    let hint = suggest(name, names, "`cartwheel model list` shows all presets");
+    if Subject::named(name).is_some() {
+        return format!("`{name}` is a subject; `cartwheel model list {name}` shows its presets");
+    }
+    let presets = Preset::built_in().map(|preset| preset.name.as_str());
+    let names = Subject::all().iter().map(|subject| subject.name).chain(presets);
+    let hint = suggest(name, names, "`cartwheel model list` shows what can be checked");
     format!("no preset or file is named `{name}`; {hint}")
 }
 
@@ -362,28 +191,46 @@ mod tests {
 
     use super::*;
 
+    fn entries(directory: &str) -> BTreeSet<String> {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
+        let entries = fs::read_dir(path).expect("the directory is there");
+        let names = entries.map(|entry| entry.expect("it can be listed").file_name());
+        names.map(|name| name.to_string_lossy().into()).collect()
+    }
+
     #[test]
     fn every_preset_file_is_compiled_in() {
-        for (directory, presets) in [("presets", Preset::all()), ("examples", Preset::examples())] {
-            let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
-            let files = fs::read_dir(dir).expect("the directory is there");
-            let names = files.map(|file| file.expect("it can be listed").file_name());
-            let found: BTreeSet<String> = names.map(|name| name.to_string_lossy().into()).collect();
-            let known = presets.iter().map(|preset| format!("{}.preset", preset.name));
-            assert_eq!(found, known.collect(), "see FILES and EXAMPLE_FILES");
+        let check = |directory: &str, files: &[File]| {
+            let known = files.iter().map(|file| format!("{}.preset", file.name));
+            assert_eq!(entries(directory), known.collect(), "see model/src/presets/files.rs");
+        };
+        check("examples", files::EXAMPLES);
+        check("presets/nightly", files::NIGHTLY);
+        for subject in Subject::all() {
+            check(&format!("presets/{}", subject.name), subject.files);
+        }
+        let directories = Subject::all().iter().map(|subject| subject.name).chain(["nightly"]);
+        assert_eq!(entries("presets"), directories.map(String::from).collect());
+    }
+
+    #[test]
+    fn names_of_subjects_and_presets_are_distinct() {
+        let mut names: BTreeSet<&str> = Subject::all().iter().map(|subject| subject.name).collect();
+        for preset in Preset::built_in() {
+            assert!(names.insert(&preset.name), "{} is used twice", preset.name);
         }
     }
 
     #[test]
     fn every_built_in_preset_is_consistent() {
-        for preset in Preset::all().iter().chain(Preset::examples()) {
+        for preset in Preset::built_in() {
             assert_eq!(Preset::find(&preset.name, &[]).err(), None);
         }
     }
 
     #[test]
     fn presets_round_trip_through_text() {
-        for preset in Preset::all().iter().chain(Preset::examples()) {
+        for preset in Preset::built_in() {
             let text = preset.to_string();
             let again = Preset::read(&preset.name, &text, &[]).expect("it was written so");
             assert_eq!(format!("{:?}", again.plan), format!("{:?}", preset.plan), "{text}");

@@ -173,10 +173,11 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           other-keys keys partitions trees slow-disks slow client client-goes-on \
                           begins-after away decree decreed behind suspects may-suspect lossy \
                           crashing losing deeper-trees reaper require expect why shows states \
+                          skip-equal distant backup-page catch-up-parallel anti-entropy-batch \
                           handoff-page first-source first-fallback read-all-one-in max-siblings \
                           max-cart-entries max-loss-requests tree-page reap-page max-marks \
                           repair-parallel max-pending max-replied max-object-bytes \
-                          large-object-bytes page-bytes";
+                          large-object-bytes page-bytes key-owners";
 
 /// Returns the error for a key that is neither among `keys` nor a budget.
 fn unknown(key: &str, keys: &str) -> ErrorMessage {
@@ -213,7 +214,13 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         "other-keys" => plan.others.keys = line.number()?,
         "keys" => plan.keys = line.number()?,
         "partitions" => plan.partitions = line.number()?,
+        "key-owners" => {
+            let owners = line.value.split(',').map(|value| Line { value, ..*line }.nodes());
+            plan.key_owners = owners.collect::<Result<_, _>>()?;
+            plan.keys = u8::try_from(plan.key_owners.len()).unwrap_or(u8::MAX);
+        }
         "trees" => plan.trees = line.flag()?,
+        "skip-equal" => plan.skips_equal = line.flag()?,
         "slow-disks" => plan.slow_disks = line.flag()?,
         "slow" => plan.slow = line.nodes()?,
         "begins-after" => plan.begins_after = Some(Words::of(line.value).op()?),
@@ -223,6 +230,7 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         "lossy" => plan.lossy = line.nodes()?,
         "crashing" => plan.crashing = line.nodes()?,
         "losing" => plan.losing = line.nodes()?,
+        "distant" => plan.distant = line.nodes()?,
         "deeper-trees" => plan.deeper_trees = line.nodes()?,
         "suspects" => plan.suspicions.push(suspicion(line)?),
         "may-suspect" => plan.possible_suspicions.push(suspicion(line)?),

@@ -15,7 +15,8 @@ use crate::{
         plan::{
             OtherBuckets, WorldPlan,
             decrees::PlannedCommand,
-            setup::{NoLayout, bucket, choose_nodes, other_bucket},
+            ring::{NoLayout, Ring},
+            setup::{bucket, other_bucket},
         },
     },
 };
@@ -43,6 +44,7 @@ pub(super) fn validate(plan: &Plan, lines: &[Line<'_>]) -> Result<(), ErrorMessa
             check_sizes(plan, lines)?;
             check_quorums(plan, lines)?;
             check_references(plan.nodes(), &plan.clients, lines)?;
+            check_key_owners(plan, lines)?;
             check_clients(plan, lines)?;
             check_layouts(plan, lines)?;
             check_warm_up(plan, lines)
@@ -88,7 +90,7 @@ fn check_sizes(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
     lines.ensure(nodes <= MAX_NODES, &["owners", "fallbacks", "outsiders"], &why)?;
 
     let why = format!("expected 1 to {MAX_KEYS} keys");
-    lines.ensure((1..=MAX_KEYS).contains(&plan.keys), &["keys"], &why)?;
+    lines.ensure((1..=MAX_KEYS).contains(&plan.keys), &["keys", "key-owners"], &why)?;
     lines.ensure(plan.others.keys <= MAX_KEYS, &["other-keys"], &why)?;
     lines.ensure([1, 2, 4].contains(&plan.partitions), &["partitions"], "expected 1, 2 or 4")?;
 
@@ -147,6 +149,20 @@ fn check_references(nodes: u8, clients: &[Script], lines: Lines<'_>) -> Result<(
         }
     }
     Ok(())
+}
+
+fn check_key_owners(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
+    let count = plan.key_owners.len();
+    let why = format!("expected {count}, the number of keys in `key-owners`");
+    lines.ensure(count == 0 || count == usize::from(plan.keys), &["keys"], &why)?;
+
+    let members = plan.initial_members();
+    let n = usize::from(plan.owners.min(members));
+    let is_valid = |owners: &Vec<u8>| {
+        owners.len() == n && (0..members).filter(|at| owners.contains(at)).count() == n
+    };
+    let why = format!("each key in `key-owners` needs {n} distinct owners from n1 to n{members}");
+    lines.ensure(plan.key_owners.iter().all(is_valid), &["key-owners"], &why)
 }
 
 fn task_of(clients: &[Script], op: Op) -> Option<&Task> {
@@ -213,13 +229,24 @@ fn check_layouts(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
                drained yet";
     lines.ensure(!gives_up, &["decreed"], why)?;
 
-    match choose_nodes(plan, &bucket(plan)) {
+    let keys = [
+        "owners",
+        "fallbacks",
+        "members",
+        "partitions",
+        "spread",
+        "zones",
+        "other-owners",
+        "key-owners",
+    ];
+    match Ring::choose(plan) {
         Ok(_) => Ok(()),
+        Err(NoLayout::Refused(why)) => {
+            Err(lines.blame(&keys, &format!("the cluster cannot be bootstrapped: {why}")))
+        }
         Err(NoLayout::AtStart) => {
-            let keys =
-                ["owners", "fallbacks", "members", "partitions", "spread", "zones", "other-owners"];
-            let why = "the model finds no layout with n1, n2 and so on as the key's preference \
-                       list; try fewer nodes, or other zones or partitions";
+            let why = "no ring gives the keys their owners, which are n1 to nN unless \
+                       `key-owners` names them; try more partitions, or owners in distinct zones";
             Err(lines.blame(&keys, why))
         }
         Err(NoLayout::AtDecree(number)) => {

@@ -61,6 +61,10 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         value.map_or(Ok(()), |value| writeln!(f, "{key}: {value}"))?;
     }
     plan.required.iter().try_for_each(|property| writeln!(f, "require: {property}"))?;
+    if !plan.key_owners.is_empty() {
+        let owners: Vec<String> = plan.key_owners.iter().map(|of| Nodes(of).to_string()).collect();
+        writeln!(f, "key-owners: {}", owners.join(", "))?;
+    }
     if !plan.zones.is_empty() {
         let zones: Vec<String> = plan.zones.iter().map(u8::to_string).collect();
         writeln!(f, "zones: {}", zones.join(" "))?;
@@ -70,6 +74,7 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         ("conflict: last-write-wins", plan.conflict == Conflict::LastWriteWins),
         ("spread: zone", plan.spread == Spread::Zone),
         ("trees: yes", plan.trees),
+        ("skip-equal: yes", plan.skips_equal),
         ("slow-disks: yes", plan.slow_disks),
     ];
     for (line, _) in flags.into_iter().filter(|(_, is_set)| *is_set) {
@@ -112,6 +117,7 @@ fn write_places(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     write_nodes("lossy", &plan.lossy, f)?;
     write_nodes("crashing", &plan.crashing, f)?;
     write_nodes("losing", &plan.losing, f)?;
+    write_nodes("distant", &plan.distant, f)?;
     write_nodes("deeper-trees", &plan.deeper_trees, f)
 }
 

@@ -1,6 +1,7 @@
 //! Reports: the outcome of a run, the table of results per preset, and the table of [`rules`].
 
 pub mod rules;
+pub(crate) mod ticks;
 
 use std::{
     io::{self, Write},
@@ -121,8 +122,10 @@ pub(crate) fn configuration(plan: &WorldPlan) -> String {
     if let Some(entries) = plan.clock_entries {
         text += &format!(", vector clocks truncated to {entries}");
     }
-    let fallbacks = plan.owners..plan.members.min(plan.owners + plan.fallbacks);
-    if !fallbacks.is_empty() {
+    let fallbacks = plan.owners..plan.initial_members();
+    if !plan.key_owners.is_empty() {
+        text += &format!("; {} members, {} partitions", plan.initial_members(), plan.partitions);
+    } else if !fallbacks.is_empty() {
         text += "; fallbacks:";
         text.extend(fallbacks.map(|at| format!(" n{}", at + 1)));
     }

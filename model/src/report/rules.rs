@@ -21,6 +21,8 @@ pub struct Rule {
 
 /// Every rule, in the order of `docs/reference/rules.md`.
 pub const RULES: &[Rule] = &[
+    rule("P1", "a partition has N distinct owners, in as many zones as possible"),
+    rule("P2", "a key's placement depends only on the view"),
     rule("V1", "a dot is never reused"),
     rule("V2", "a vector clock has no gaps"),
     rule("V3", "the whole merged object is replicated"),
@@ -147,7 +149,8 @@ mod tests {
     use super::*;
     use crate::mutants::CAUGHT;
 
-    const DESIGNED: &str = "V1 V2 V3 V4 V5 V6 V7 C1 D1 Q1 Q2 Q3 H1 H2 H3 F1 T1 W1 L0 L1 L2 L3 L4";
+    const DESIGNED: &str =
+        "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 D1 Q1 Q2 Q3 H1 H2 H3 F1 T1 W1 L0 L1 L2 L3 L4";
 
     #[test]
     fn every_rule_and_every_mutant_is_in_the_table() {

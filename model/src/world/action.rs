@@ -3,7 +3,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use cartwheel_protocol::Timer;
+use cartwheel_protocol::{FreeSpace, Timer};
 
 use crate::{
     budget::Budget,
@@ -70,7 +70,7 @@ pub enum Action {
     Copy(u8),
     /// A disk is restored from its earlier copy.
     PutBack(u8),
-    /// The free space of a disk falls below its reserve.
+    /// The free space of a disk goes to its next level: short, critical, and ample again.
     Fill(u8),
     /// The next planned decree is made; decrees are numbered from one.
     Decree(u8),
@@ -129,7 +129,11 @@ impl World {
             Action::Wipe(at) => format!("wipe {}", node(at)),
             Action::Copy(at) => format!("copy the disk of {}", node(at)),
             Action::PutBack(at) => format!("put the copy of {} back", node(at)),
-            Action::Fill(at) => format!("fill the disk of {}", node(at)),
+            Action::Fill(at) => match self.hosts[usize::from(at)].next_space() {
+                FreeSpace::Short => format!("fill the disk of {}", node(at)),
+                FreeSpace::Critical => format!("fill the disk of {} completely", node(at)),
+                FreeSpace::Ample => format!("free the disk of {}", node(at)),
+            },
             Action::Decree(view) => {
                 let leads_to = self.setup().decreed_views[usize::from(view)];
                 format!("decree {}", self.view(leads_to).id())
@@ -159,6 +163,10 @@ impl World {
             Action::Deliver(index) => (0_u8, packet(index)).hash(&mut hasher),
             Action::Duplicate(index) => (1_u8, packet(index)).hash(&mut hasher),
             Action::Drop(index) => (2_u8, packet(index)).hash(&mut hasher),
+            // Freeing a disk must not inherit the priority of filling it.
+            Action::Fill(at) => {
+                (4_u8, at, self.hosts[usize::from(at)].refuses_merges()).hash(&mut hasher);
+            }
             Action::Invoke { .. }
             | Action::Retry { .. }
             | Action::Sync(_)
@@ -171,7 +179,6 @@ impl World {
             | Action::Wipe(_)
             | Action::Copy(_)
             | Action::PutBack(_)
-            | Action::Fill(_)
             | Action::Decree(_)
             | Action::Adopt { .. }
             | Action::Reap(_)
@@ -266,7 +273,8 @@ impl World {
         self.view_of(at).is_some_and(|view| {
             let reports =
                 !self.setup.plan.decrees.is_empty() && !view.is_member(self.setup.nodes[at]);
-            let owns = self.setup.owns_in(at, view) && self.setup.plan.partitions == 1;
+            let owns = self.setup.plan.partitions == 1
+                && self.setup.owns_in(at, view, &self.setup.keys[0]);
             !owns && (!host.disk.is_empty() || reports)
         })
     }
@@ -310,7 +318,7 @@ impl World {
         if may_lose && host.copy.is_none() && self.left(Budget::Copy) > 0 {
             actions.push(Action::Copy(node));
         }
-        if host.is_up() && !host.is_full && may_lose && self.left(Budget::Fill) > 0 {
+        if host.is_up() && may_lose && self.left(Budget::Fill) > 0 {
             actions.push(Action::Fill(node));
         }
         if host.copy.is_some() && !host.is_lost {

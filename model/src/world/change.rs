@@ -202,7 +202,7 @@ impl World {
 
     /// Checks a shard's report and applies its cluster-wide consequences.
     pub(crate) fn report(&mut self, at: usize, report: &Report, observer: &mut dyn Observer) {
-        self.check_report(at, report);
+        self.check_report(at, report, observer);
         match report {
             Report::CaughtUp(view) => {
                 let must = |view: u8| &self.setup.must_catch_up[usize::from(view)];

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use cartwheel_protocol::{
-    Config, Replica, Timer,
+    Config, FreeSpace, Replica, Timer,
     id::{Incarnation, NodeId},
     membership::{IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, Progress, Run},
     rules::Rules,
@@ -33,8 +33,8 @@ pub struct Host {
     pub(crate) view: Option<u8>,
     /// The index of the persisted view, which the node restarts with.
     pub(crate) saved_view: Option<u8>,
-    /// Clients' writes are refused until the process restarts.
-    pub(crate) is_full: bool,
+    /// The free disk space, which is ample again after a restart.
+    pub(crate) space: FreeSpace,
     /// A disk snapshot, which may be restored.
     pub(crate) copy: Option<Copy>,
     /// The cumulative progress that the shards have reported, which survives crashes.
@@ -67,7 +67,7 @@ impl Host {
             is_lost: false,
             view: None,
             saved_view: None,
-            is_full: false,
+            space: FreeSpace::Ample,
             copy: None,
             progress: Progress::default(),
             wants_above: None,
@@ -91,7 +91,7 @@ impl Host {
         self.suspects = 0;
         self.requests = 0;
         self.view = None;
-        self.is_full = false;
+        self.space = FreeSpace::Ample;
         self.wants_above = None;
         self.round_request = None;
     }
@@ -144,6 +144,20 @@ impl Host {
     /// The disk.
     pub fn disk(&self) -> &Disk {
         &self.disk
+    }
+
+    /// The free space after the next `fill`: a disk fills up in two steps, and is then cleared.
+    pub(crate) fn next_space(&self) -> FreeSpace {
+        match self.space {
+            FreeSpace::Ample => FreeSpace::Short,
+            FreeSpace::Short => FreeSpace::Critical,
+            FreeSpace::Critical => FreeSpace::Ample,
+        }
+    }
+
+    /// Whether the disk is too full for data from peers.
+    pub(crate) fn refuses_merges(&self) -> bool {
+        self.space == FreeSpace::Critical
     }
 
     /// Whether it suspects the node with this number.

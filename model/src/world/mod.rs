@@ -24,8 +24,9 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Effect, FreeSpace, Input, Message, Timer,
+    Effect, Input, Message, Timer,
     id::{AddId, NodeId},
+    latency::Latency,
     rules::Rules,
 };
 
@@ -42,9 +43,13 @@ use self::{
 };
 use crate::{
     budget::{Budget, Budgets},
+    counterexample::overview,
     hashed::Hashed,
     observer::{Observer, Witness},
 };
+
+/// The response time of a distant node in milliseconds, about the longest that can be measured.
+const DISTANT_MS: u32 = 999;
 
 /// A state of the data model. Unchanged parts are shared with the previous state.
 #[derive(Clone, Eq, Hash, PartialEq)]
@@ -186,7 +191,8 @@ impl World {
             Action::PutBack(at) => self.put_back(usize::from(at), observer),
             Action::Fill(at) => {
                 self.spend(Budget::Fill);
-                self.input(usize::from(at), Input::Space(FreeSpace::Short), observer);
+                let space = self.hosts[usize::from(at)].next_space();
+                self.input(usize::from(at), Input::Space(space), observer);
             }
             Action::Decree(_) => self.decree(observer),
             Action::Adopt { node, view } => self.adopt(usize::from(node), view, observer),
@@ -264,6 +270,18 @@ impl World {
             }
             self.install_view(at, view, observer);
         }
+        if !self.setup.plan.distant.is_empty() {
+            self.measure_peers(at);
+        }
+    }
+
+    /// Gives a node its peers' latencies, which decide whom it asks first.
+    fn measure_peers(&mut self, at: usize) {
+        for peer in (0..self.hosts.len() as u8).filter(|peer| usize::from(*peer) != at) {
+            let ms = if self.setup.plan.distant.contains(&peer) { DISTANT_MS } else { 1 };
+            let latency = Latency { read_ms: ms, write_ms: ms };
+            self.input(at, Input::Latency { node: self.node(peer), latency }, &mut ());
+        }
     }
 
     fn suspect(&mut self, node: u8, other: u8, suspected: bool, observer: &mut dyn Observer) {
@@ -285,7 +303,8 @@ impl World {
         }
     }
 
-    fn wipe(&mut self, at: usize, observer: &mut dyn Observer) {
+    /// Loses a disk, and with it the node.
+    pub(crate) fn wipe(&mut self, at: usize, observer: &mut dyn Observer) {
         if self.hosts[at].disk.durable().next().is_some() {
             observer.note(Witness::DiskLost);
         }
@@ -303,7 +322,7 @@ impl World {
         let is_behind = self.hosts[at].make_mut().put_back(rules);
         if is_behind {
             observer.note(Witness::RolledBack);
-            self.check_rolled_back(at);
+            self.check_rolled_back(at, observer);
             self.count_loss(at);
         }
         if self.hosts[at].is_lost {
@@ -385,12 +404,16 @@ impl World {
                         Effect::Sync(_) | Effect::SetTimer { .. } | Effect::CancelTimer(_) => {}
                     }
                 }
+                Act::TrueClaims(properties) => observer.exercise(*properties),
                 Act::FalseClaim(violation) => self.note_false_claim(violation),
                 Act::Write(written) => {
                     observer.write(id, &written.batch);
                     self.check_written(at, written, observer);
                 }
             }
+        }
+        if turn.host.refuses_merges() {
+            self.mark_dirty();
         }
     }
 
@@ -404,7 +427,7 @@ impl World {
 }
 
 impl fmt::Display for World {
-    /// One line for each node, message and client.
+    /// One line for each node, message and client, in the protocol's exact notation.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = String::new();
         self.describe(&mut text)?;
@@ -451,7 +474,8 @@ impl World {
 }
 
 impl fmt::Debug for World {
+    /// The state in the readable notation. The Explorer shows this form.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
+        f.write_str(&overview(self))
     }
 }

@@ -2,8 +2,9 @@
 //! have converged.
 
 use cartwheel_protocol::{
-    Timer,
+    Sum, Timer, TreeId,
     id::AddId,
+    key::RecordKey,
     object::{Entry, Object},
     version::Dot,
 };
@@ -34,7 +35,7 @@ impl World {
         let is_intact = |host: &Host| host.is_lost || host.disk.is_intact();
         let newest = self.newest();
         let are_equal = if self.setup.plan.trees {
-            self.trees_agree()
+            self.setup.keys.iter().all(|key| self.trees_agree(key))
         } else {
             !self.ghost.dirty && !self.setup.plan.may_leave_rest_unsent()
         };
@@ -51,15 +52,13 @@ impl World {
         (0..self.hosts.len()).any(|at| self.holds_a_hint(at))
     }
 
-    /// Whether the trees of all live owners are complete and the same.
-    fn trees_agree(&self) -> bool {
+    /// Whether all live owners of a key have complete and equal trees of its partition.
+    pub(crate) fn trees_agree(&self, key: &RecordKey) -> bool {
         let newest = self.newest();
         let hosts = self.hosts().enumerate();
-        let owners = hosts.filter(|(at, host)| self.setup.owns_in(*at, newest) && !host.is_lost);
-        let mut trees = owners.map(|(_, host)| {
-            let complete = host.replica.as_ref().filter(|replica| replica.trees_left() == 0);
-            complete.map(|replica| replica.trees().collect::<Vec<_>>())
-        });
+        let owners =
+            hosts.filter(|(at, host)| self.setup.owns_in(*at, newest, key) && !host.is_lost);
+        let mut trees = owners.map(|(_, host)| complete_trees(host, key));
         let first = trees.next().flatten();
         first.is_some() && trees.all(|other| other == first)
     }
@@ -85,33 +84,32 @@ impl World {
 
     /// Whether every two owners with complete and equal trees read the same objects.
     pub(crate) fn equal_trees_mean_equal_copies(&self) -> bool {
-        if !self.setup.plan.trees {
-            return true;
-        }
+        !self.setup.plan.trees || self.setup.keys.iter().all(|key| self.trees_reflect(key))
+    }
+
+    /// Whether every two owners with complete and equal trees read the same object for a key.
+    fn trees_reflect(&self, key: &RecordKey) -> bool {
         let newest = self.newest();
-        let objects = |host: &Host| -> Vec<Object> {
-            let cells = self.setup.keys.iter().map(|key| host.disk.cell(key));
-            let records = cells.map(|cell| cell.and_then(|cell| cell.record()));
-            records.map(|record| record.map(|r| r.object.clone()).unwrap_or_default()).collect()
+        let object = |host: &Host| -> Object {
+            let record = host.disk.cell(key).and_then(|cell| cell.record());
+            record.map(|record| record.object.clone()).unwrap_or_default()
         };
-        let hosts = self.hosts().enumerate().filter(|(at, _)| self.setup.owns_in(*at, newest));
-        let complete = hosts.filter_map(|(_, host)| {
-            let replica = host.replica.as_ref().filter(|replica| replica.trees_left() == 0)?;
-            host.disk.is_intact().then(|| (replica.trees().collect::<Vec<_>>(), host))
-        });
+        let hosts = self.hosts().enumerate().filter(|(at, _)| self.setup.owns_in(*at, newest, key));
+        let intact = hosts.filter(|(_, host)| host.disk.is_intact());
+        let complete = intact.filter_map(|(_, host)| Some((complete_trees(host, key)?, host)));
         let owners: Vec<_> = complete.collect();
         owners.windows(2).all(|pair| {
             let [(one, first), (other, second)] = pair else { return true };
-            one.is_empty() || one != other || objects(first) == objects(second)
+            one.is_empty() || one != other || object(first) == object(second)
         })
     }
 
     /// Whether a node durably stores a record that it does not own and so must hand off, regardless
     /// of the record's hint targets.
     pub(crate) fn holds_a_hint(&self, at: usize) -> bool {
-        let owns = self.view_of(at).is_some_and(|view| self.setup.owns_in(at, view));
+        let owns = |key| self.view_of(at).is_some_and(|view| self.setup.owns_in(at, view, key));
         let bucket = &self.setup.bucket.name;
-        !owns && self.hosts[at].disk.durable().any(|(key, _)| key.key.bucket == *bucket)
+        self.hosts[at].disk.durable().any(|(key, _)| !owns(key) && key.key.bucket == *bucket)
     }
 
     /// Whether nothing is in progress: every live node runs and has the newest view, everything
@@ -136,4 +134,10 @@ impl World {
             && self.all_are_up_to_date()
             && self.hosts().all(rests)
     }
+}
+
+/// Returns the roots of a node's trees of a key's partition, once all of its trees are complete.
+fn complete_trees(host: &Host, key: &RecordKey) -> Option<Vec<(TreeId, Sum)>> {
+    let replica = host.replica.as_ref().filter(|replica| replica.trees_left() == 0)?;
+    Some(replica.trees().filter(|(tree, _)| tree.partition == key.partition).collect())
 }

@@ -6,8 +6,8 @@
 
 use std::{cell::RefCell, collections::HashMap, hash::BuildHasherDefault, rc::Rc};
 
-use cartwheel_properties::{Violation, claims};
-use cartwheel_protocol::{Effect, FreeSpace, Input, Report, SyncToken, view::View};
+use cartwheel_properties::{Property, PropertySet, Violation, claims};
+use cartwheel_protocol::{Effect, Input, Report, SyncToken, view::View};
 
 use crate::{
     hashed::{Hashed, IdentityHasher, fingerprint},
@@ -47,6 +47,8 @@ pub(crate) enum Act {
     Effect(Effect),
     /// The process wrote to its disk.
     Write(Written),
+    /// The process made true claims, which exercise these properties.
+    TrueClaims(PropertySet),
     /// The process claimed something that its disk contradicts.
     FalseClaim(Violation),
 }
@@ -174,28 +176,40 @@ impl Host {
             let written = Written { batch, drops_hint, forgets_cancel, repairs_record, reaped };
             acts.push(Act::Write(written));
         }
-        acts.extend(claimed.and_then(Result::err).map(Act::FalseClaim));
+        match claimed {
+            Some(Err(violation)) => acts.push(Act::FalseClaim(violation)),
+            Some(Ok(exercised)) if !exercised.is_empty() => acts.push(Act::TrueClaims(exercised)),
+            Some(Ok(_)) | None => {}
+        }
     }
 
     /// Checks the claims of the step in progress, and the backup pages if they may have changed.
+    /// Returns the properties that the step exercises.
     pub(crate) fn check_claims(
         &self,
         setup: &Setup,
         view: &View,
         input: &Input,
         effects: &[Effect],
-    ) -> Result<(), Violation> {
-        let Some(replica) = &self.replica else { return Ok(()) };
+    ) -> Result<PropertySet, Violation> {
+        let Some(replica) = &self.replica else { return Ok(PropertySet::default()) };
         let node = replica.id();
         let storage = &self.disk;
         let written = &storage.overwritten();
         let durable = &|key: &_| storage.read_durable(key);
-        claims::Step { node, view, input, effects, written, storage, durable }.check()?;
+        let step = claims::Step { node, view, input, effects, written, storage, durable };
+        step.check()?;
+        let mut exercised = step.exercised();
         if written.is_empty() && storage.is_intact() && !matches!(input, Input::View(_)) {
-            return Ok(());
+            return Ok(exercised);
         }
         let read = |query: &_| replica.copies(storage, query).expect("the replica has a view");
-        claims::check_backup(node, view, storage, setup.keys[0].partition, read)
+        let check = |partition| claims::check_backup(node, view, storage, partition, read);
+        setup.partitions().try_for_each(check)?;
+        if !written.is_empty() {
+            exercised |= Property::BackupsAreComplete;
+        }
+        Ok(exercised)
     }
 
     /// Updates the model's bookkeeping of a node for an input.
@@ -210,7 +224,7 @@ impl Host {
             Input::Timeout(timer) => {
                 self.timers.remove(timer);
             }
-            Input::Space(space) => self.is_full = *space != FreeSpace::Ample,
+            Input::Space(space) => self.space = *space,
             Input::Abandon { .. }
             | Input::Latency { .. }
             | Input::Message { .. }

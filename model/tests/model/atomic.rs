@@ -8,6 +8,7 @@ use crate::{refusal, run_model};
 fn small_presets_are_linearizable() {
     let (outcome, output) = run_model(&["atomic", "lock-then-read", "two-readers"]);
     assert_eq!((outcome, output.matches("holds").count()), (Outcome::Holds, 2), "{output}");
+    assert!(output.contains("✓ the history is linearizable"), "{output}");
 }
 
 #[test]
@@ -38,5 +39,5 @@ fn a_mutant_that_survives_fails_the_command() {
     let words = ["atomic", "lock-then-read", "--mutant", "retry-applied-twice"];
     let (outcome, output) = run_model(&words);
     assert_eq!(outcome, Outcome::Violated, "{output}");
-    assert!(output.contains("NOT CAUGHT"), "{output}");
+    assert!(output.contains("NOT CAUGHT") && !output.contains('✓'), "{output}");
 }

@@ -73,8 +73,7 @@ fn a_write_survives_exactly_w_minus_one_lost_disks() {
 fn opt_in_properties_are_checked_only_on_request() {
     let (outcome, said) = check("last-write", &[]);
     assert_eq!(outcome, Outcome::Holds, "{said}");
-    assert!(said.contains("✓ acknowledged is durable"), "{said}");
-    assert!(!said.contains("no acknowledged write is lost"), "{said}");
+    assert!(!said.contains("✓ no acknowledged write is lost"), "{said}");
     let (outcome, said) = check("last-write", &["require=no acknowledged write is lost"]);
     assert_eq!(outcome, Outcome::Violated, "{said}");
 }

@@ -9,6 +9,7 @@ mod examples;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod presets;
+mod ticks;
 mod validation;
 
 use cartwheel_model::cli::{Args, Error, Outcome, run};

@@ -48,7 +48,12 @@ fn every_mutant_is_caught_as_declared() {
             regenerate(entry, &report);
         }
         match report.verdict {
-            Verdict::Violated(found) if found.property == entry.property => None,
+            Verdict::Violated(found) if found.property == entry.property => {
+                let trace = found.to_string();
+                let exact = ["seen [", "@i", "i11.", "i12.", "i21.", "=milk", " owes "];
+                let left = exact.iter().find(|notation| trace.contains(**notation))?;
+                Some(format!("{}: the trace has the exact notation `{left}`", entry.mutant))
+            }
             Verdict::Violated(found) => Some(format!("{}: {}", entry.mutant, found.property)),
             Verdict::Complete => Some(format!("{}: not caught", entry.mutant)),
             Verdict::Incomplete(limit) => Some(format!("{}: {limit}", entry.mutant)),

@@ -22,7 +22,10 @@ fn an_inconsistent_preset_is_an_error_that_names_the_line() {
         (world, "client: get at n1 quorum 3", "line 3: client: `get at n1 quorum 3`: a quorum"),
         (world, "client: get at n1 key 1", "line 3: client: `get at n1 key 1`: keys are"),
         (world, "decree: finish\ndecree: abort", "line 3: decree: this change is not possible"),
-        (world, "spread: zone", "line 3: spread: the model finds no layout"),
+        (world, "spread: zone", "line 3: spread: the cluster cannot be bootstrapped"),
+        (world, "key-owners: n1 n1", "line 3: key-owners: each key in `key-owners` needs 2"),
+        (world, "key-owners: n1 n2\nkeys: 2", "line 4: keys: expected 1"),
+        (world, "fallbacks: 1\nkey-owners: n1 n2, n2 n3", "line 4: key-owners: no ring gives"),
         (world, "other-w: 1", "line 3: other-w: this needs an `other-owners` line"),
         (world, "away: n2\nbegins-after: c1.1", "line 4: begins-after: c1.1 cannot finish"),
         (
@@ -37,6 +40,18 @@ fn an_inconsistent_preset_is_an_error_that_names_the_line() {
         fs::write(&file, format!("{start}\n{rest}\n")).expect("written");
         let message = refusal(&["check", file.to_str().expect("a path of letters")]);
         assert!(message.contains(expected), "{rest}: {message}");
+    }
+}
+
+#[test]
+fn small_rings_with_three_owners_are_accepted() {
+    for settings in [
+        ["partitions=4", "fallbacks=0"],
+        ["partitions=4", "fallbacks=1"],
+        ["partitions=4", "fallbacks=2"],
+        ["zones=0 1 2 0", "spread=zone"],
+    ] {
+        assert_eq!(Preset::find("default-cart", &settings.map(String::from)).err(), None);
     }
 }
 

@@ -6,8 +6,8 @@ use cartwheel_protocol::{
     id::{Incarnation, NodeId},
     layout::{Command, Member},
     membership::{
-        LastSeenIncarnation, MemberConfig, MemberEffect, MemberInput, MemberMessage, Membership,
-        PersistentState, Row, Run,
+        Contacts, LastSeenIncarnation, MemberConfig, MemberEffect, MemberInput, MemberMessage,
+        Membership, PersistentState, Row, Run,
     },
     rules::Rules,
 };
@@ -137,4 +137,15 @@ fn node_stops_when_peers_have_seen_a_newer_incarnation() {
         let told = |effect: &MemberEffect| matches!(effect, MemberEffect::Displaced(_));
         assert_eq!(effects.iter().any(told), stops, "start {start}");
     }
+}
+
+#[test]
+fn unlisted_nodes_are_remembered_and_dialled_back_up_to_the_limits() {
+    let mut contacts = Contacts::new(NodeId(0));
+    let remembered = Contacts::MAX_ANNOUNCED as u64;
+    let dialled = (1..=remembered + 1).filter(|node| contacts.greeted(NodeId(*node), "h:1".into()));
+    assert_eq!(dialled.count(), Contacts::MAX_DIALLED_BACK);
+    assert!(contacts.closed(NodeId(1)));
+    assert!(!contacts.heard_from(NodeId(remembered + 1)));
+    assert!(contacts.heard_from(NodeId(remembered)));
 }

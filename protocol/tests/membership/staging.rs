@@ -128,6 +128,16 @@ fn old_change_is_dropped_only_if_the_settled_list_is_full() {
     }
 }
 
+#[test]
+fn a_full_node_keeps_its_staged_changes_and_takes_no_more() {
+    let mut node = after_twenty_layouts(0);
+    for id in 0..=Staged::MAX as u128 {
+        let staged = change(id, 20, Command::Weight(NodeId(1), 2));
+        node.step(MemberInput::Stage(staged), &mut Vec::new());
+    }
+    assert!(node.staged().map(|staged| staged.id).eq(0..Staged::MAX as u128));
+}
+
 /// Creates a node in the joint view that applies `command`.
 fn during(command: Command) -> Membership {
     let cluster = in_two_zones();

@@ -40,6 +40,9 @@ const SIZES: [(&str, &[usize]); 7] = [
 ];
 /// Byte limits of a page that are small enough for a few carts to exceed.
 const PAGE_BYTES: (&str, &[usize]) = ("page-bytes", &[1, 200, 400, 800, 2_000]);
+/// Limits on concurrent background work, with values that a few partitions exceed.
+const BATCHES: [(&str, &[usize]); 2] =
+    [("catch-up-parallel", &[1, 2, 8]), ("anti-entropy-batch", &[3, 8, 64])];
 /// The core's peer selection settings, each with the values to choose from.
 const CHOICES: [(&str, &[usize]); 3] =
     [("first-source", &[1, 2]), ("first-fallback", &[1, 2]), ("read-all-one-in", &[2, 4, 16])];
@@ -93,7 +96,38 @@ impl Scenario {
             scenario.use_registers(&mut Rng::of(seed, STREAM + 3));
         }
         scenario.maybe_separate_zones(&mut Rng::of(seed, STREAM + 5));
+        scenario.draw_extremes(&mut Rng::of(seed, STREAM + 6));
         scenario
+    }
+
+    /// Adds the inputs and sizes that ordinary clusters and workloads lack. The tests in
+    /// `coverage.rs` fail if the core has one that no seed produces.
+    fn draw_extremes(&mut self, rng: &mut Rng) {
+        let Self { cluster, schedule, .. } = self;
+        cluster.limits.extend(draw_limits(&BATCHES, rng));
+        // A scenario without an adversary must stay writable.
+        let Some(adversary) = &mut cluster.adversary else { return };
+        if rng.chance(0.25) {
+            adversary.fill_ppm = rng.between(30_000, 300_000);
+        }
+        // A throttled link would take minutes for the largest objects.
+        if !adversary.hangs_disks && (adversary.command_ppm > 0 || rng.chance(0.2)) {
+            adversary.request_ppm = 2_000 * u64::from(cluster.gossip_every_ms);
+        }
+        if adversary.command_ppm > 0 {
+            adversary.uses_all_commands = true;
+            adversary.upgrades = rng.chance(0.7);
+        }
+        // Large clusters are slow to simulate, so their runs are short.
+        let large = if cluster.reaping.is_some() { 0.4 } else { 0.15 };
+        if schedule.faults.is_empty() && rng.chance(large) {
+            schedule.time_limit_ms = 3_000;
+            if cluster.reaping.is_some() {
+                cluster.partitions = 256;
+            } else {
+                schedule.nodes = 18;
+            }
+        }
     }
 
     /// Puts the zones of half of the scenarios apart, by up to the width of an ocean.
@@ -225,6 +259,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         partitions: 1 << rng.between(1, 5),
         shards: rng.between(1, 3) as u16,
         shards_vary: rng.chance(0.3),
+        tries_outages: true,
         encodes: rng.chance(0.1),
         gossip_every_ms: rng.between(100, 500) as u32,
         suspect_after: rng.between(3, 10) as u32,

@@ -15,6 +15,8 @@ use super::{
 
 /// The number of lines of a trace that are shown.
 const MAX_LINES: usize = 30;
+/// The number of characters of a line that are shown. A value may have a million.
+const MAX_COLUMNS: usize = 2_000;
 /// The number of forks that are run from each candidate time.
 const FORKS: u64 = 10;
 /// The number of bisection steps.
@@ -24,8 +26,9 @@ const BISECTION_STEPS: u32 = 7;
 pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
     let mut report = String::new();
     let mut line = |head: &str, text: &str| {
+        let rest = if text.chars().nth(MAX_COLUMNS).is_some() { "…" } else { "" };
         // Writing to a string cannot fail.
-        let _ = writeln!(report, "  {head:<8} {text}");
+        let _ = writeln!(report, "  {head:<8} {text:.MAX_COLUMNS$}{rest}");
     };
     line("failure", &failure.to_string());
     if let Kind::Violation(property) = failure.kind {

@@ -29,4 +29,6 @@ pub use seeds::{Batch, Seed, Summary, play_batch};
 pub use shrink::{Shrinking, drop_parts};
 
 #[cfg(test)]
+mod coverage;
+#[cfg(test)]
 mod tests;

@@ -139,7 +139,7 @@ pub(super) fn play_in_future(scenario: &Scenario, rules: Rules, fork: (u64, u64)
     play_with(scenario, settings, |_| {})
 }
 
-fn play_with(
+pub(super) fn play_with(
     scenario: &Scenario,
     settings: Settings,
     prepare: impl FnOnce(&mut SimulatedCluster),

@@ -76,6 +76,9 @@ pub struct ClusterPlan {
     pub shards_vary: bool,
     /// Whether messages are encoded and decoded.
     pub encodes: bool,
+    /// Whether clones of the cluster must make progress while a minority stays down.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tries_outages: bool,
     /// The gossip period, in milliseconds.
     pub gossip_every_ms: u32,
     /// The number of periods without a heartbeat after which a node is suspected.
@@ -202,6 +205,7 @@ impl Scenario {
             shards: cluster.shards.max(1),
             shards_vary: cluster.shards_vary,
             encodes: cluster.encodes,
+            tries_outages: cluster.tries_outages,
             measures_latency: cluster.measures_latency,
             futures: self.future.iter().map(|future| (future.from_us, future.number)).collect(),
             gossip_every_ms: cluster.gossip_every_ms,

@@ -9,27 +9,53 @@
 //! | a copy, a hint or a page of catch-up | it is exactly what is stored |
 //! | a read's response | it includes the replica's copy that completed its quorum |
 //! | a message's view, *adopted* | it is the shard's view |
+//! | a view is adopted | every partition has N distinct owners, spread over the zones |
+//! | a message's partition and slot | they are those that the view gives the key |
 //! | *drained* | the node is not a member, and its storage is empty |
 //! | *fit* in a reap round | an owner stores the listed versions, a non-owner nothing |
 //! | an addition is accepted, a cancellation reaped | its id is above, or not above, the floor |
+//! | a digest | it depends on every part of its object |
 //! | the pages of a backup | they hold every record, and count the corrupt ones |
 //! | a promise, a vote, a view for the shards | it is on disk |
 
 mod backup;
+mod digest;
 mod members;
+mod ring;
 mod step;
 
 use cartwheel_protocol::{
+    id::NodeId,
     key::{Key, Partition, RecordKey},
-    record::{Storage, Stored},
+    record::{Record, Storage, Stored},
+    view::View,
 };
 
 pub use self::{
     backup::check_backup,
+    digest::check_digest,
     members::{check_member_effect, stages_own_forget},
     step::{Step, includes},
 };
 use crate::{Property, Violation};
+
+/// Returns the nodes to which `holder` must still hand off a record in `view` (rule H1): none if it
+/// owns the key, and all owners unless the record has targets from this view.
+pub fn handoff_targets(
+    holder: NodeId,
+    view: &View,
+    key: &RecordKey,
+    record: &Record,
+) -> Vec<NodeId> {
+    let bucket = view.bucket(&key.key.bucket);
+    let Some(bucket) = bucket.filter(|bucket| !view.owns(holder, key.partition, bucket.n)) else {
+        return Vec::new();
+    };
+    match record.hint_targets.as_ref().filter(|targets| targets.view == view.id()) {
+        Some(targets) => targets.owners.to_vec(),
+        None => view.all_owners(key.partition, bucket.n).collect(),
+    }
+}
 
 /// Returns a violation of `property` unless `holds` is true. `why` builds the message.
 fn require(holds: bool, property: Property, why: impl FnOnce() -> String) -> Result<(), Violation> {

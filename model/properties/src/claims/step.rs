@@ -12,12 +12,13 @@ use cartwheel_protocol::{
     view::{View, ViewId},
 };
 
-use super::{records_after, require};
+use super::{records_after, require, ring};
 use crate::{
     Property::{
-        AcknowledgementsAreTrue, AnswersAreTrue, DrainedIsEmpty, FloorsBind, VerdictsAreTrue,
+        AcknowledgementsAreTrue, AnswersAreTrue, DrainedIsEmpty, FloorsBind, PlacementIsAgreed,
+        VerdictsAreTrue,
     },
-    Violation,
+    PropertySet, Violation,
 };
 
 /// One step of a shard, after it has run.
@@ -47,9 +48,16 @@ impl<S: Storage> Step<'_, S> {
     /// # Errors
     /// Returns the first false claim as a violation.
     pub fn check(&self) -> Result<(), Violation> {
+        // A view bump leaves the layouts as they are.
+        if matches!(self.input, Input::View(_)) && self.view.id().bump.number == 0 {
+            ring::check_view(self.view)?;
+        }
         for effect in self.effects {
             match effect {
-                Effect::Send { message, .. } => self.check_message(message, self.durable)?,
+                Effect::Send { to, message } => {
+                    ring::check_route(self.view, self.input, self.node, *to, message)?;
+                    self.check_message(message, self.durable)?;
+                }
                 // The message is sent after the fsync, so check it against unsynced writes too.
                 Effect::Sync(SyncToken::Acknowledge { message, .. }) => {
                     self.check_message(message, &|key| self.storage.read(key))?;
@@ -60,6 +68,32 @@ impl<S: Storage> Step<'_, S> {
             }
         }
         self.written.iter().try_for_each(|(key, before)| self.check_floor(key, before))
+    }
+
+    /// Returns the properties that the step exercises, because it makes a claim about its records.
+    pub fn exercised(&self) -> PropertySet {
+        let mut exercised = PropertySet::default();
+        for effect in self.effects {
+            if let Effect::Send { message, .. } = effect {
+                match message.content() {
+                    Some(Content::Write { .. } | Content::Read(_)) => {
+                        exercised |= PlacementIsAgreed
+                    }
+                    Some(Content::WriteHeld { .. } | Content::HintHeld { .. }) => {
+                        exercised |= AcknowledgementsAreTrue;
+                    }
+                    Some(Content::Hint { .. } | Content::Copy(_) | Content::Page { .. }) => {
+                        exercised |= AnswersAreTrue;
+                    }
+                    None => {}
+                }
+            } else if *effect == Effect::Report(Report::Drained(self.view.id())) {
+                exercised |= DrainedIsEmpty;
+            } else if *effect == Effect::Report(Report::Judged { fit: true }) {
+                exercised |= VerdictsAreTrue;
+            }
+        }
+        exercised
     }
 
     /// The content of the message that the step handles.

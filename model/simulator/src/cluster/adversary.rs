@@ -6,7 +6,7 @@
 //! core. It pauses while the cluster is expected to become quiet.
 
 use cartwheel_protocol::{
-    ReplicationPath,
+    FreeSpace, ReplicationPath,
     id::NodeId,
     key::RecordKey,
     layout::Command,
@@ -26,6 +26,8 @@ use crate::{
 const MAX_STRIKE_DELAY_US: u64 = 20_000;
 /// One in this many crashes after a vote becomes a cluster-wide power loss.
 const POWER_LOSS_ONE_IN: u64 = 2;
+/// The probability per gossip period that an old node is upgraded.
+const UPGRADE_PER_PERIOD: f64 = 0.05;
 /// The timeout of an `AcceptLoss` request, in milliseconds.
 const ACCEPT_LOSS_TIMEOUT_MS: u32 = 2_000;
 /// The first id of the adversary's changes, chosen not to collide with the ids of operators.
@@ -49,6 +51,12 @@ impl Cluster {
             return;
         }
         (0..self.hosts.len()).for_each(|host| self.release_withheld(host, 1.0));
+        for host in 0..self.hosts.len() {
+            self.upgrade(host);
+            if self.settings.adversary.is_some_and(|adversary| adversary.fill_ppm > 0) {
+                self.set_space(host, FreeSpace::Ample);
+            }
+        }
         // Restart nodes with corrupt records: the background scan would take many minutes to find
         // those that no client reads.
         for host in 0..self.hosts.len() {
@@ -175,6 +183,28 @@ impl Cluster {
         self.maybe_strike(run, adversary.change_ppm, Strike::Change);
     }
 
+    /// Randomly fills or frees a node's disk, sends it a request or upgrades it. It is called once
+    /// per gossip period.
+    pub(super) fn maybe_disturb(&mut self, host: usize) {
+        let Some(adversary) = self.adversary() else { return };
+        let mut rng = Self::random_at(&self.settings, self.now_us, Purpose::Period, host as u64);
+        self.settle();
+        if rng.below(1_000_000) < adversary.fill_ppm {
+            let space = match rng.below(6) {
+                0 => FreeSpace::Short,
+                1 | 2 => FreeSpace::Critical,
+                _ => FreeSpace::Ample,
+            };
+            self.set_space(host, space);
+        }
+        if rng.below(1_000_000) < adversary.request_ppm {
+            self.send_unusual_request(host, &mut rng);
+        }
+        if rng.chance(UPGRADE_PER_PERIOD) {
+            self.upgrade(host);
+        }
+    }
+
     fn maybe_strike(&mut self, of: Run, chance_ppm: u64, strike: Strike) {
         let mut rng = self.random(Purpose::Strike, of.host as u64);
         if rng.below(1_000_000) < chance_ppm {
@@ -200,7 +230,7 @@ impl Cluster {
         self.counts.strikes += u64::from(struck);
     }
 
-    fn restart(&mut self, host: usize) -> bool {
+    pub(super) fn restart(&mut self, host: usize) -> bool {
         let is_responsive = self.hosts[host].is_responsive();
         if is_responsive {
             self.crash(host);

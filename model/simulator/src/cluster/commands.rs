@@ -5,22 +5,25 @@
 //! adversary pauses, it cleans up as an operator would, and the cluster must then become quiet.
 
 use cartwheel_protocol::{
-    bucket::{Bucket, BucketName, Spread},
+    bucket::{Bucket, BucketName, RestoreId, Spread},
+    format::Formats,
     id::Zone,
     layout::{Command, Member},
     membership::{Disposition, Membership, Staged, StagedChange},
     view::View,
 };
 
-use super::{Cluster, Purpose};
+use super::{Cluster, Purpose, upgrades::is_new};
 use crate::{host::member, rng::Rng};
 
 /// No random changes are added at a node that already has this many staged.
 const MAX_STAGED: usize = 6;
+/// The number of changes in a burst, which is more than one decree can take.
+const BURST: u64 = 30;
 /// The lowest host number of a joiner that never starts. No such host exists.
 const FIRST_DEAD_JOINER: usize = 1 << 20;
-/// The bucket that random commands create and modify. No client uses it.
-const SPARE_BUCKET: &str = "spare";
+/// The bucket that random commands create and modify. No workload uses it.
+pub(super) const SPARE_BUCKET: &str = "spare";
 
 impl Cluster {
     /// Stages a few random changes at a node, or cleans up if the adversary is paused.
@@ -40,12 +43,14 @@ impl Cluster {
             }
             changes.retain(|_| rng.chance(0.3));
             if staged.len() < MAX_STAGED {
-                let count = rng.between(1, 3);
+                let is_burst = self.uses_all_commands() && rng.chance(0.1);
+                let count = if is_burst { BURST } else { rng.between(1, 3) };
                 changes.extend(
                     (0..count).filter_map(|_| self.random_change(&view, &staged, &mut rng)),
                 );
             }
         }
+        changes.retain(|change| !(self.hosts[host].has_old_binary && is_new(change)));
         let is_withdrawn = |id| staged.iter().any(|of| of.change == StagedChange::Withdraw(id));
         for change in changes {
             if staged.iter().all(|staged| staged.change != change || is_withdrawn(staged.id)) {
@@ -54,6 +59,10 @@ impl Cluster {
                 self.counts.strikes += u64::from(is_accepted);
             }
         }
+    }
+
+    fn uses_all_commands(&self) -> bool {
+        self.settings.adversary.is_some_and(|adversary| adversary.uses_all_commands)
     }
 
     /// Generates a random change; `None` if the chosen kind does not apply.
@@ -66,14 +75,15 @@ impl Cluster {
         let template = self.settings.buckets.first()?;
         let quorum = |rng: &mut Rng| rng.between(1, template.n.into()) as u8;
         let changes_spread = self.settings.adversary.is_some_and(|of| of.changes_spread);
-        let command = match (rng.below(10), dead) {
+        let kinds = if self.uses_all_commands() { 14 } else { 10 };
+        let command = match (rng.below(kinds), dead) {
             (0, _) => Command::Weight(node, 1 << rng.below(3)),
             (1, _) => {
                 // Only two nodes change zones, so that removing a dead joiner never empties one.
                 let node = self.hosts[rng.below(2) as usize].id();
                 Command::Zone(node, Zone(format!("z{}", rng.between(1, 2)).into()))
             }
-            (2, _) if newest.bucket(&name).is_none() => {
+            (2 | 10 | 11, _) if newest.bucket(&name).is_none() => {
                 Command::BucketCreate(Bucket { name, ..template.clone() })
             }
             (2, _) if changes_spread && rng.chance(0.5) => {
@@ -88,6 +98,12 @@ impl Cluster {
             (3, Some(dead)) => Command::Leave(dead),
             (4, Some(dead)) => Command::Remove(dead),
             (5, Some(dead)) => Command::Forget(dead),
+            (10, _) => Command::BucketSpread { name, spread: Spread::Zone },
+            (11, _) => {
+                Command::BucketRestore { name, restore: RestoreId::new(rng.below(2) as u32) }
+            }
+            (12, _) => Command::Upgrade(Formats::SUPPORTED.newest),
+            (13, Some(dead)) => Command::Address(dead, format!("nowhere:{}", rng.below(9)).into()),
             _ => {
                 let open = staged.iter().chain(view.change().commands.iter());
                 let commands = open.filter(|of| matches!(of.change, StagedChange::Change { .. }));

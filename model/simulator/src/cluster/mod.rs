@@ -2,8 +2,8 @@
 //!
 //! The other modules extend [`Cluster`] by concern: `steps` executes the core's effects, `links`
 //! and `peers` model the network, `nodes` and `adversary` inject faults, `operator` runs
-//! administrative commands, `commands` adds random ones, and `checks`, `quiet` and `entry_trace`
-//! observe the result.
+//! administrative commands, `commands`, `requests` and `upgrades` add random inputs, and `checks`,
+//! `quiet` and `entry_trace` observe the result.
 
 mod adversary;
 mod checks;
@@ -15,8 +15,10 @@ mod nodes;
 mod operator;
 mod peers;
 mod quiet;
+mod requests;
 pub mod scripted;
 mod steps;
+mod upgrades;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -26,17 +28,19 @@ use std::{
 use cartwheel_properties::{Behaviour, Decrees, Ledger, Violation};
 use cartwheel_protocol::{
     Effect, Input, ReplicationPath,
+    format::Formats,
     id::NodeId,
     key::Partitions,
     layout::{Layout, LayoutError, Member},
     membership::{MemberEffect, MemberInput, MemberTimer, PersistentState},
+    record::Stored,
     request::{Operation, Request},
     shard_of,
     view::{View, ViewId},
 };
 
 use self::{
-    checks::{Listings, Probes, Rounds},
+    checks::{Listings, Outages, Probes, Rounds},
     entry_trace::Watch,
     links::{Traffic, Wire},
     scripted::Part,
@@ -77,6 +81,7 @@ pub struct Cluster {
     trace: u64,
     /// The recording of every step, if one was requested.
     behaviour: Option<Behaviour>,
+    observer: Option<fn(Observed<'_>)>,
     pub(crate) counts: Counts,
     traffic: Traffic,
     unexpected_errors: Vec<String>,
@@ -93,9 +98,23 @@ pub struct Cluster {
     pub(crate) listings: Listings,
     pub(crate) rounds: Rounds,
     pub(crate) probes: Probes,
+    outages: Outages,
     /// The newest view that a shard of each node has ever adopted.
     pub(crate) adopted: BTreeMap<NodeId, ViewId>,
     pub(crate) violation: Option<Violation>,
+}
+
+/// A value that passes between the simulator and the core.
+#[derive(Clone, Copy, Debug, Hash)]
+pub enum Observed<'a> {
+    /// An input of a shard.
+    Input(&'a Input),
+    /// An effect of a shard.
+    Effect(&'a Effect),
+    /// A record that a shard has read and then replaced.
+    Stored(&'a Stored),
+    /// An input of membership.
+    MemberInput(&'a MemberInput),
 }
 
 /// Event and fault counters, which show whether a run actually exercised its faults.
@@ -176,6 +195,7 @@ pub(crate) enum Purpose {
     Start,
     Strike,
     Proposer,
+    Period,
 }
 
 impl Cluster {
@@ -195,9 +215,14 @@ impl Cluster {
         let members: Vec<Member> = zones.map(|(host, zone)| member(host, 0, *zone)).collect();
         let partitions: Partitions = settings.partitions;
         let layout = Layout::form(members.clone(), partitions, settings.buckets.clone())?;
-        let saved = Arc::new(PersistentState::new(Arc::new(View::new(Arc::new(layout)))));
+        let mut view = View::new(Arc::new(layout));
+        if settings.upgrades() {
+            view = view.with_wire_version(Formats::SUPPORTED.oldest);
+        }
+        let saved = Arc::new(PersistentState::new(Arc::new(view)));
         let hosts = members.into_iter().zip(&settings.zones).map(|(member, zone)| {
             let mut host = Host::new(member, *zone, settings.shards);
+            host.has_old_binary = settings.upgrades();
             host.disk.begin_step();
             host.disk.save(saved.clone());
             host.disk.sync(1);
@@ -221,6 +246,7 @@ impl Cluster {
             last_random: (0, 0),
             trace: 0,
             behaviour: None,
+            observer: None,
             counts: Counts::default(),
             traffic: Traffic::default(),
             unexpected_errors: Vec::new(),
@@ -235,6 +261,7 @@ impl Cluster {
             listings: Listings::default(),
             rounds: Rounds::default(),
             probes: Probes::default(),
+            outages: Outages::default(),
             adopted: BTreeMap::new(),
             violation: None,
         })
@@ -253,6 +280,11 @@ impl Cluster {
     /// Records every further step of the core in `behaviour`.
     pub fn record(&mut self, behaviour: Behaviour) {
         self.behaviour = Some(behaviour);
+    }
+
+    /// Shows every further input, effect and storage result to `observer`.
+    pub fn observe(&mut self, observer: fn(Observed<'_>)) {
+        self.observer = Some(observer);
     }
 
     /// The recording that [`Cluster::record`] began.
@@ -276,6 +308,7 @@ impl Cluster {
         while self.outcomes.is_empty() && self.violation.is_none() {
             let Some(event) = self.advance(until_us) else { return };
             self.handle(event);
+            self.maybe_check_progress();
         }
     }
 
@@ -375,6 +408,7 @@ impl Cluster {
                     self.step_member(of.host, MemberInput::Timeout(timer));
                     if timer == MemberTimer::Gossip {
                         self.maybe_issue_commands(of.host);
+                        self.maybe_disturb(of.host);
                     }
                 }
             }

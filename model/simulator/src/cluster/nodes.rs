@@ -1,6 +1,6 @@
 //! Node lifecycle and faults: starts, crashes, pauses, lost or corrupt disks, and clock skew.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use cartwheel_protocol::{
     FreeSpace, Input, Replica,
@@ -79,8 +79,8 @@ impl Cluster {
         let known: Vec<LastSeenIncarnation> = known.iter().cloned().collect();
         let known = known.into_iter().map(|known| FollowUp::Member(host, MemberInput::Met(known)));
         self.follow_ups.extend(known);
-        if self.hosts[host].is_full {
-            self.notify_shards(host, &Input::Space(FreeSpace::Short));
+        if self.hosts[host].space != FreeSpace::Ample {
+            self.notify_shards(host, &Input::Space(self.hosts[host].space));
         }
         let soon = self.random(Purpose::Start, host as u64).below(20_000);
         self.events.add(self.now_us + soon, Event::Seeds { of: run });
@@ -113,6 +113,7 @@ impl Cluster {
             timers: BTreeMap::new(),
             view: None,
             caught_up: None,
+            equal: BTreeSet::new(),
         };
         at.process = Some(Process {
             run,
@@ -245,8 +246,11 @@ impl Cluster {
 
     /// Fills a disk up to its reserve, or frees space on it.
     pub fn set_full(&mut self, host: usize, is_full: bool) {
-        self.hosts[host].is_full = is_full;
-        let space = if is_full { FreeSpace::Short } else { FreeSpace::Ample };
+        self.set_space(host, if is_full { FreeSpace::Short } else { FreeSpace::Ample });
+    }
+
+    pub(super) fn set_space(&mut self, host: usize, space: FreeSpace) {
+        self.hosts[host].space = space;
         self.notify_shards(host, &Input::Space(space));
         self.settle();
     }

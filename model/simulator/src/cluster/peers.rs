@@ -76,6 +76,7 @@ impl Cluster {
             process.connected.insert(listener.node, to);
         }
         self.time_handshake(from, to);
+        self.report_wire_version(from, listener.node);
         let opened = MemberInput::Evidence(Evidence::Opened(listener.node));
         self.follow_ups.push_back(FollowUp::Member(from, opened));
         self.greeted(to, dialer);
@@ -153,6 +154,9 @@ impl Cluster {
         };
         if must_dial {
             self.dial_contacts(of.host);
+        }
+        if let Evidence::Closed(node) = evidence {
+            self.report_wire_version(of.host, node);
         }
         self.step_member(of.host, MemberInput::Evidence(evidence));
     }

@@ -11,7 +11,7 @@ use cartwheel_protocol::{
 };
 
 use super::{
-    Cluster, FollowUp, Purpose, RequestOutcome,
+    Cluster, FollowUp, Observed, Purpose, RequestOutcome,
     adversary::{RELEASE_AT_REAP, RELEASE_AT_VIEW},
     scripted::{NodeEffect, Part},
 };
@@ -53,6 +53,11 @@ impl Cluster {
                 behaviour.write(at.id(), key, record);
             }
             behaviour.end_step(self.now_us);
+        }
+        if let Some(observe) = self.observer {
+            observe(Observed::Input(&input));
+            effects.iter().map(Observed::Effect).for_each(observe);
+            at.disk.written().for_each(|(_, before, _)| observe(Observed::Stored(before)));
         }
         self.check_step(host, shard, &input, &effects);
         let node = self.hosts[host].id();
@@ -183,6 +188,9 @@ impl Cluster {
         let run = process.run;
         let mut effects = std::mem::take(&mut self.member_effects);
         let traced = self.member_trace.is_some().then(|| input.clone());
+        if let Some(observe) = self.observer {
+            observe(Observed::MemberInput(&input));
+        }
         process.membership.step(input, &mut effects);
         if let Some(input) = traced {
             self.trace_member_step(host, &input, &effects);
@@ -203,6 +211,9 @@ impl Cluster {
         }
         self.member_effects = effects;
         self.check_accepted(host);
+        if self.settings.upgrades() {
+            self.record_violation(self.check_wire_version(host));
+        }
         if let Some(evidence) = evidence {
             self.check_suspicion(host, evidence);
         }

@@ -41,7 +41,7 @@ const LIMITS: [(&str, u32, &[usize]); 17] = [
 ];
 
 /// Each fault, and the percentage of presets that allow it.
-const FAULTS: [(Budget, u32); 11] = [
+const FAULTS: [(Budget, u32); 10] = [
     (Budget::Crash, 30),
     (Budget::Damage, 40),
     (Budget::Drop, 30),
@@ -52,7 +52,6 @@ const FAULTS: [(Budget, u32); 11] = [
     (Budget::Deadline, 15),
     (Budget::Wipe, 8),
     (Budget::Copy, 4),
-    (Budget::Fill, 5),
 ];
 
 /// Each kind of background work, and its largest budget. With small pages a pass takes many steps.
@@ -214,9 +213,14 @@ impl Draft<'_> {
         if self.chance(25) {
             self.draw_overlapping_quorums(["strict-r", "strict-w"], owners);
         }
-        // In the model's layouts n1 owns every second partition.
-        if members == 2 * owners {
-            self.maybe(35, "partitions", |draft| *draft.rng.pick(&[2, 4]));
+        if members > owners && self.chance(25) {
+            let partitions = *self.rng.pick(&[2, 4]);
+            self.line("partitions", partitions);
+            // The owners of consecutive keys are one node apart, as on a classic ring.
+            let of_key = |key| (key..key + owners).map(|at| node(at % members)).collect::<Vec<_>>();
+            let lists: Vec<String> =
+                (0..keys).map(|key| of_key(key % partitions).join(" ")).collect();
+            self.maybe(70, "key-owners", |_| lists.join(", "));
         }
         if self.chance(15) {
             // Layouts spread the owners over zones, so only the other nodes' zones are free.
@@ -374,6 +378,7 @@ impl Draft<'_> {
         for (fault, percent) in FAULTS {
             self.maybe(percent, fault.name(), |draft| 1 + draft.rng.weighted(&[80, 20]));
         }
+        self.maybe(15, Budget::Fill.name(), |draft| 1 + draft.rng.weighted(&[20, 40, 40]));
         self.maybe(20, "slow-disks", |_| "yes");
         for (key, percent) in [("losing", 75), ("crashing", 60), ("lossy", 40), ("slow", 50)] {
             self.maybe(percent, key, Self::some_nodes);
@@ -391,6 +396,8 @@ impl Draft<'_> {
     /// Generates limits and the budgets of background work.
     fn draw_settings(&mut self) {
         self.maybe(30, "trees", |_| "yes");
+        self.maybe(30, "distant", Self::some_nodes);
+        self.line("skip-equal", "yes");
         self.maybe(15, "deeper-trees", Self::node);
         for (work, max) in BACKGROUND {
             self.maybe(90, work.name(), |draft| draft.up_to(max));

@@ -36,10 +36,14 @@ use Theme::{
 /// The main themes, each with its weight and the themes that affect the same records, of which up
 /// to two are added.
 const THEMES: [(usize, Theme, &[Theme]); 11] = [
-    (17, Change, &[Crash, Crash, Pages, Quorums, Hints, Retry, Damage, Reap, Wipe, Trees]),
+    (17, Change, &[Crash, Crash, Pages, Quorums, Hints, Retry, Damage, Reap, Wipe, Trees, Fill]),
     (13, Reap, &[Retry, Retry, Hints, Crash, Duplicate, Pages, Damage, Change, NonOwners]),
-    (12, Hints, &[Crash, Wipe, Retry, Silence, Change, Reap, Trees, Quorums, Zones, Duplicate]),
-    (10, Damage, &[Crash, Change, Hints, Quorums, Pages, Drop, Retry, Reap, Wipe]),
+    (
+        12,
+        Hints,
+        &[Crash, Wipe, Retry, Silence, Change, Reap, Trees, Quorums, Zones, Duplicate, Fill],
+    ),
+    (10, Damage, &[Crash, Change, Hints, Quorums, Pages, Drop, Retry, Reap, Wipe, Fill]),
     (10, Trees, &[Wipe, Drop, Crash, Retry, Damage, Pages, Change, Hints, Quorums]),
     (10, NonOwners, &[Duplicate, Duplicate, Silence, Change, Retry, Fill, Limits, Crash]),
     (9, Retry, &[Crash, Drop, Hints, Trees, Change, Reap, Duplicate, Deadline, Limits, Damage]),
@@ -234,9 +238,9 @@ impl<'a> Draft<'a> {
         } else if self.rng.random_ratio(8, 100) {
             self.line("slow-disks", "yes");
         }
-        for (theme, budget) in [(Wipe, "wipe"), (OldCopy, "copy"), (Fill, "fill")] {
+        for (theme, budget, count) in [(Wipe, "wipe", 1), (OldCopy, "copy", 1), (Fill, "fill", 3)] {
             if self.has(theme) {
-                self.line(budget, 1);
+                self.line(budget, count);
             }
         }
         let mut bumps = if self.has(Reap) { self.keys } else { 0 };
@@ -252,6 +256,7 @@ impl<'a> Draft<'a> {
         }
         if self.has(Trees) {
             self.line("trees", "yes");
+            self.line("skip-equal", "yes");
             let count = 1 + self.rng.random_range(0..2);
             self.line("anti-entropy", count);
         }

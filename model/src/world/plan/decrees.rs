@@ -5,6 +5,7 @@ use std::{fmt, sync::Arc};
 use cartwheel_protocol::{
     bucket::{RestoreId, Spread},
     id::{NodeId, Zone},
+    key::Partition,
     layout::{Command, Layout, Member},
     membership::{Decree, Staged, StagedChange, outcome},
     view::View,
@@ -54,7 +55,7 @@ pub enum PlannedCommand {
 pub struct PlannedDecree {
     /// The commands that start a layout change or amend the one in progress; `None` finishes it.
     pub(crate) commands: Option<Vec<PlannedCommand>>,
-    /// The expected owners of the keys in the next layout, in any order; empty for no expectation.
+    /// The expected owners of the first key in the next layout, in any order; empty for any.
     pub(crate) owners: Vec<u8>,
     /// The operation that must finish before the decree is made.
     pub(crate) after: Option<Op>,
@@ -112,24 +113,32 @@ pub(crate) fn member(id: NodeId, zone: u8) -> Member {
     Member { id, name: name.clone(), address: name, zone, weight: 1 }
 }
 
-/// The first view, followed by the one that each of a plan's decrees leads to.
+/// The first view, followed by the one that each of a plan's decrees leads to. `partition` is that
+/// of the first key.
 ///
 /// Errors: the position of the first decree that is not possible or leads to unexpected owners.
 pub(crate) fn planned_views(
     plan: &WorldPlan,
     first: Arc<View>,
     nodes: &[NodeId],
+    partition: Partition,
 ) -> Result<Vec<Arc<View>>, usize> {
     let mut views = vec![first];
     for number in 0..plan.decrees.len() {
-        let after = view_after(plan, number, &views[number], nodes).ok_or(number)?;
+        let after = view_after(plan, number, &views[number], nodes, partition).ok_or(number)?;
         views.push(Arc::new(after));
     }
     Ok(views)
 }
 
 /// The view that the decree at this position leads to, if it has the owners that the plan expects.
-fn view_after(plan: &WorldPlan, number: usize, before: &View, nodes: &[NodeId]) -> Option<View> {
+fn view_after(
+    plan: &WorldPlan,
+    number: usize,
+    before: &View,
+    nodes: &[NodeId],
+    partition: Partition,
+) -> Option<View> {
     let planned = &plan.decrees[number];
     let Some(commands) = &planned.commands else { return outcome(before, &Decree::Finish) };
     let stage = |(position, command): (usize, &PlannedCommand)| Staged {
@@ -141,7 +150,6 @@ fn view_after(plan: &WorldPlan, number: usize, before: &View, nodes: &[NodeId]) 
     let decree = Decree::Joint { commands, withdrawn: Arc::from([]), reaped: before.reaped() };
     let after = outcome(before, &decree)?;
     let next: &Layout = after.next()?;
-    let partition = next.partitions().iter().next()?;
     let mut owners: Vec<NodeId> = next.owners(partition).take(usize::from(plan.owners)).collect();
     owners.sort_unstable();
     let mut expected: Vec<NodeId> =

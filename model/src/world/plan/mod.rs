@@ -1,9 +1,10 @@
 //! Plans: the cluster to check, the scripts of its clients, and the faults that may occur.
 //!
-//! A plan is the parsed form of a preset. [`decrees`] describes its layout changes, and [`setup`]
-//! derives the node ids, keys and views that all states share.
+//! A plan is the parsed form of a preset. [`decrees`] describes its layout changes, `ring` finds
+//! node ids that give its keys their owners, and [`setup`] derives what all states share.
 
 pub mod decrees;
+pub(crate) mod ring;
 pub mod setup;
 mod warmup;
 
@@ -16,13 +17,13 @@ use crate::{
     world::client::{Op, Script},
 };
 
-/// A small cluster with its clients and its faults. Nodes are numbered from zero in the order of
-/// the key's preference list: first the owners, then the fallbacks, then the outsiders.
+/// A small cluster with its clients and its faults. Nodes are numbered from zero: the members,
+/// then the outsiders. Unless the plan names the owners of each key, they are the first members.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct WorldPlan {
     /// The replication factor N.
     pub(crate) owners: u8,
-    /// Number of fallbacks: nodes that own nothing.
+    /// Number of fallbacks: the members beyond N.
     pub(crate) fallbacks: u8,
     /// The maximum number of owners and fallbacks that are initial members.
     pub(crate) members: u8,
@@ -51,8 +52,11 @@ pub struct WorldPlan {
     pub(crate) required: Vec<Property>,
     /// Two additional buckets that no client uses, whose names sort before and after the main one.
     pub(crate) others: OtherBuckets,
-    /// Number of partitions. All keys are in the first; its first owner owns every second one.
+    /// Number of partitions.
     pub(crate) partitions: u8,
+    /// The initial owners of each key, in any order, which select its partition. If this is empty,
+    /// all keys are in the first partition.
+    pub(crate) key_owners: Vec<Vec<u8>>,
     /// Number of cancelled add_ids that a cart remembers.
     pub(crate) cancelled_bound: u32,
     /// Number of keys that clients use.
@@ -85,6 +89,11 @@ pub struct WorldPlan {
     pub(crate) losing: Vec<u8>,
     /// The nodes whose Merkle trees are one level deeper, since the depth is a per-node setting.
     pub(crate) deeper_trees: Vec<u8>,
+    /// Whether anti-entropy skips trees that it found equal, as real nodes do. It adds states.
+    pub(crate) skips_equal: bool,
+    /// The nodes to which all others have measured a long latency. If there is none, nothing is
+    /// measured.
+    pub(crate) distant: Vec<u8>,
     pub(crate) reaper: Option<Reaper>,
 }
 
@@ -145,6 +154,7 @@ impl WorldPlan {
             required: Vec::new(),
             others: OtherBuckets::default(),
             partitions: 1,
+            key_owners: Vec::new(),
             cancelled_bound: Bucket::CANCELLED_BOUND,
             keys: 1,
             limits: Vec::new(),
@@ -161,6 +171,8 @@ impl WorldPlan {
             crashing: Vec::new(),
             losing: Vec::new(),
             deeper_trees: Vec::new(),
+            skips_equal: false,
+            distant: Vec::new(),
             reaper: None,
         }
     }
@@ -202,7 +214,12 @@ impl WorldPlan {
 
     /// The number of nodes: the members at the start, and the outsiders.
     pub(crate) fn nodes(&self) -> u8 {
-        self.members.min(self.owners + self.fallbacks) + self.outsiders
+        self.initial_members() + self.outsiders
+    }
+
+    /// The number of members at the start.
+    pub(crate) fn initial_members(&self) -> u8 {
+        self.members.min(self.owners + self.fallbacks)
     }
 
     /// The minimum quorums of strict requests. These must overlap, so they default to the bucket's

@@ -5,12 +5,10 @@ use std::sync::Arc;
 use cartwheel_protocol::{
     Config,
     bucket::{Bucket, BucketName, Kind},
-    id::{ClusterId, Incarnation, NodeId},
-    key::{Key, Partition, Partitions, RecordKey},
-    layout::Layout,
+    id::{ClusterId, NodeId},
+    key::{Key, Partition, RecordKey},
     membership::nodes_to_catch_up,
     rules::Rules,
-    version::{Actor, Dot},
     view::{View, ViewId},
 };
 
@@ -18,7 +16,7 @@ use crate::{
     budget::Budget,
     world::plan::{
         Quorums, WorldPlan,
-        decrees::{member, planned_views},
+        ring::{Ring, first_view},
     },
 };
 
@@ -39,22 +37,13 @@ pub struct Setup {
     pub(crate) bucket: Bucket,
     /// The keys, each with its partition.
     pub(crate) keys: Vec<RecordKey>,
-    /// The keys of another bucket in the same partition.
+    /// The keys of another bucket in the first key's partition.
     pub(crate) other_keys: Vec<RecordKey>,
-    /// All nodes, in the order of the preference list, which is also that of their ids.
+    /// All nodes, in the order of their numbers, which is also that of their ids.
     pub(crate) nodes: Vec<NodeId>,
 }
 
 const CLUSTER: ClusterId = ClusterId(1);
-
-/// The reason why no node ids fit a plan. A later variant means that the search got further.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum NoLayout {
-    /// No first layout has the nodes in the order of the plan.
-    AtStart,
-    /// The decree at this position never leads to the expected layout.
-    AtDecree(usize),
-}
 
 /// Views in ascending order, and the positions of those that were decreed.
 struct Views {
@@ -91,27 +80,23 @@ impl Setup {
     /// The setup of a plan whose replicas follow these rules.
     pub fn new(plan: &WorldPlan, rules: Rules) -> Self {
         let bucket = bucket(plan);
-        let name = bucket.name.clone();
-        let (nodes, decreed) = choose_nodes(plan, &bucket).expect("the plan was checked");
+        let Ring { nodes, partitions, views: mut decreed } =
+            Ring::choose(plan).expect("the plan was checked");
+        // The ids are chosen under sound rules, so that the search cannot avoid a mutant. If the
+        // core itself refuses the mutant's layout, no node ever sees it.
+        if let Ok(view) = first_view(plan, &nodes, rules) {
+            decreed[0] = Arc::new(view);
+        }
         let views = with_bumps(&decreed, &nodes, plan.budgets.left(Budget::Raise));
-        let first = &views.all[0];
-        let keys = |bucket: BucketName, count: u8| -> Vec<RecordKey> {
-            let names = (b'k'..=b'z').chain(b'a'..b'k').map(|n| Key::new(bucket.clone(), [n]));
-            let placed = names.map(|key| first.place(key));
-            let here = placed.filter(|key| key.partition == Partition(0));
-            let mut keys: Vec<RecordKey> = here.take(count.into()).collect();
-            // Presets number their keys in scan order.
-            keys.sort_unstable();
-            keys
-        };
-        let other_keys = keys(other_bucket(plan, "a").name, plan.others.keys);
-        let keys = keys(name, plan.keys);
+        let keys = keys_in(&decreed[0], &bucket.name, &partitions);
+        let other_partitions = vec![partitions[0]; plan.others.keys.into()];
+        let other_keys = keys_in(&decreed[0], &other_bucket(plan, "a").name, &other_partitions);
         let mut config = Config::new(CLUSTER);
         // The model has no time: these intervals only switch anti-entropy on or off and disable
         // scheduled partition scans.
         config.anti_entropy_every_ms = u32::from(plan.trees);
         config.anti_entropy_batch = 1;
-        config.anti_entropy_skips_equal = false;
+        config.anti_entropy_skips_equal = plan.skips_equal;
         config.anti_entropy_doublings = 0;
         config.retransmit_doublings = 0;
         config.tree_rescan_every_ms = 0;
@@ -120,7 +105,7 @@ impl Setup {
         for (name, value) in &plan.limits {
             *config.limit_mut(name).expect("the preset was read") = *value;
         }
-        config.backup_page = config.handoff_page.min(2);
+        config.backup_page = config.backup_page.min(config.handoff_page).min(2);
         config.clock_entries = plan.clock_entries.map(usize::from);
         config.rules = rules;
         Self {
@@ -133,17 +118,6 @@ impl Setup {
             keys,
             other_keys,
             nodes,
-        }
-    }
-
-    /// Returns an entry of a vector clock as text for [`Self::renamed`]. A node's first actor is
-    /// named after the node; later ones keep their full name, such as `i12.1` for the first actor
-    /// in the second incarnation of n1.
-    pub(crate) fn dot_name(&self, dot: Dot) -> String {
-        let first_actor = |node: &NodeId| Actor { incarnation: Incarnation(node.0 * 16 + 1), n: 1 };
-        match self.nodes.iter().find(|node| first_actor(node) == dot.actor) {
-            Some(node) => format!("{node}:{}", dot.counter),
-            None => dot.to_string(),
         }
     }
 
@@ -203,10 +177,16 @@ impl Setup {
         self.other_keys.iter().filter(owns).cloned().collect()
     }
 
-    /// Whether a node owns the keys in some layout of a view.
-    pub(crate) fn owns_in(&self, at: usize, view: &View) -> bool {
-        let partition = self.keys[0].partition;
-        view.owns(self.nodes[at], partition, self.bucket.n)
+    /// Whether a node owns a key of the clients in some layout of a view.
+    pub(crate) fn owns_in(&self, at: usize, view: &View, key: &RecordKey) -> bool {
+        view.owns(self.nodes[at], key.partition, self.bucket.n)
+    }
+
+    /// The partitions of the keys, each once.
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = Partition> {
+        let has_key =
+            |partition: &Partition| self.keys.iter().any(|key| key.partition == *partition);
+        self.views[0].partitions().iter().filter(has_key)
     }
 }
 
@@ -226,48 +206,19 @@ fn with_bumps(decreed_views: &[Arc<View>], nodes: &[NodeId], bumps: u8) -> Views
     Views { all, decreed }
 }
 
-/// Chooses node ids that make traces easy to read, and gives the views that they lead to: the
-/// preference list ascends with the ids, and each change makes those nodes owners that the plan
-/// expects. The first fitting choice is taken.
-pub(crate) fn choose_nodes(
-    plan: &WorldPlan,
-    bucket: &Bucket,
-) -> Result<(Vec<NodeId>, Vec<Arc<View>>), NoLayout> {
-    let partitions = Partitions::new(plan.partitions.into()).expect("the plan was checked");
-    let members = plan.members.min(plan.owners + plan.fallbacks);
-    let expects_owners = plan.decrees.iter().any(|decree| !decree.owners.is_empty());
-    let mut furthest = NoLayout::AtStart;
-    for ids in (0_u32..1 << 15).filter(|ids| ids.count_ones() == u32::from(plan.nodes())) {
-        let nodes: Vec<NodeId> =
-            (0..15).filter(|bit| ids >> bit & 1 == 1).map(|bit| NodeId(bit + 1)).collect();
-        let first = &nodes[..usize::from(members)];
-        let listed = first.iter().enumerate().map(|(at, id)| member(*id, plan.zone(at)));
-        let buckets = [other_bucket(plan, "a"), bucket.clone(), other_bucket(plan, "c")];
-        // Anti-entropy runs into the keys of "a" only when it seeks in an empty bucket that sorts
-        // before them.
-        let name = BucketName::new("0").expect("a valid bucket name");
-        let empty = (plan.others.keys > 0).then(|| Bucket { name, ..bucket.clone() });
-        let buckets = empty.into_iter().chain(buckets).filter(|bucket| bucket.n > 0);
-        let layout = Layout::form(listed, partitions, buckets).map_err(|_| furthest)?;
-        let view = View::new(Arc::new(layout));
-        let owns = |partition| view.owns(first[0], partition, bucket.n);
-        let others = plan.others.owners;
-        if others > 0 && !first.starts_with(view.owners(Partition(0), others)) {
-            continue;
-        }
-        if view.layout().preference_list(Partition(0), bucket.n) != first
-            || partitions.iter().any(|partition| owns(partition) != (partition.0 % 2 == 0))
-        {
-            continue;
-        }
-        match planned_views(plan, Arc::new(view), &nodes) {
-            Ok(views) => return Ok((nodes, views)),
-            // Other ids would change the owners, but cannot make an invalid command valid.
-            Err(number) if !expects_owners => return Err(NoLayout::AtDecree(number)),
-            Err(number) => furthest = furthest.max(NoLayout::AtDecree(number)),
-        }
-    }
-    Err(furthest)
+/// Returns a distinct key of the bucket for each of these partitions. Keys that share a partition
+/// are in scan order.
+fn keys_in(view: &View, bucket: &BucketName, partitions: &[Partition]) -> Vec<RecordKey> {
+    let key = |(at, partition): (usize, &Partition)| {
+        let count = |among: &[Partition]| among.iter().filter(|one| *one == partition).count();
+        let letters = (b'k'..=b'z').chain(b'a'..b'k').chain(b'A'..=b'Z');
+        let names = letters.map(|name| Key::new(bucket.clone(), [name]));
+        let here = names.map(|key| view.place(key)).filter(|key| key.partition == *partition);
+        let mut keys: Vec<RecordKey> = here.take(count(partitions)).collect();
+        keys.sort_unstable();
+        keys.swap_remove(count(&partitions[..at]))
+    };
+    partitions.iter().enumerate().map(key).collect()
 }
 
 #[cfg(test)]
@@ -282,6 +233,17 @@ mod tests {
         let [first, _, last] = setup.nodes[..] else { panic!("there are three") };
         let text = format!("{first}→{last} in flight {}", Incarnation(last.0 * 16 + 2));
         assert_eq!(setup.renamed(&text), "n1→n3 in flight i32");
+    }
+
+    #[test]
+    fn every_partition_has_enough_keys() {
+        let plan = WorldPlan { partitions: 4, ..WorldPlan::new(3, 1, Kind::Register) };
+        let view = &Setup::new(&plan, Rules::sound()).views[0];
+        for bucket in [bucket(&plan), other_bucket(&plan, "a")] {
+            for partition in view.partitions().iter() {
+                assert!(keys_in(view, &bucket.name, &[partition; 3]).is_sorted_by(|a, b| a < b));
+            }
+        }
     }
 
     #[test]

@@ -22,6 +22,7 @@ use crate::{
         layout::{Layout, LayoutHash, sizes_of},
         step::assignments::{AssignableNode, Assignments},
     },
+    rules::{Mutant, Rules},
 };
 
 /// How thoroughly a step places replicas.
@@ -47,6 +48,19 @@ impl Layout {
         partitions: Partitions,
         buckets: impl IntoIterator<Item = Bucket>,
     ) -> Result<Self, LayoutError> {
+        Self::form_with_rules(members, partitions, buckets, Rules::sound())
+    }
+
+    /// Like [`Layout::form`], with rules that may include a mutant.
+    ///
+    /// # Errors
+    /// Those of [`Layout::form`].
+    pub fn form_with_rules(
+        members: impl IntoIterator<Item = Member>,
+        partitions: Partitions,
+        buckets: impl IntoIterator<Item = Bucket>,
+        rules: Rules,
+    ) -> Result<Self, LayoutError> {
         let empty = Self {
             number: 0,
             hash: LayoutHash(0),
@@ -65,7 +79,7 @@ impl Layout {
         for member in members {
             draft.join(member)?;
         }
-        let layout = draft.finish(&empty, Placement::Balanced)?;
+        let layout = draft.finish(&empty, Placement::Balanced, rules)?;
         layout.check_zones(&empty)?;
         Ok(layout)
     }
@@ -100,7 +114,7 @@ impl Layout {
         for command in commands {
             draft.apply(command)?;
         }
-        draft.finish(self, placement)
+        draft.finish(self, placement, Rules::sound())
     }
 
     /// Checks that the owners span as many zones as `before` had (up to `n`), and as many as each
@@ -301,8 +315,13 @@ impl Draft {
         Ok(())
     }
 
-    /// Assigns all replicas.
-    fn finish(self, before: &Layout, placement: Placement) -> Result<Layout, LayoutError> {
+    /// Assigns all replicas (P1).
+    fn finish(
+        self,
+        before: &Layout,
+        placement: Placement,
+        rules: Rules,
+    ) -> Result<Layout, LayoutError> {
         if self.members.is_empty() {
             return Err(LayoutError::NoMembers);
         }
@@ -314,7 +333,7 @@ impl Draft {
         }
         let members: Vec<Member> = self.members.into_values().collect();
         let buckets: Vec<Bucket> = self.buckets.into_values().collect();
-        let mut table = empty_assignments(&members, before.partitions, &sizes_of(&buckets));
+        let mut table = empty_assignments(&members, before.partitions, &sizes_of(&buckets), rules);
         keep_assignments(&mut table, &members, before, &self.successors);
         let is_new = |(_, member): &(usize, &Member)| !self.successors.contains_key(&member.id);
         let newcomers = members.iter().enumerate().filter(is_new).map(|(at, _)| at as u16);
@@ -331,6 +350,12 @@ impl Draft {
                 Placement::Trial => table.fill_rest(),
             }
         }
+        let width = table.width();
+        let mut owners = table.into_rows();
+        if rules.mutant(Mutant::OwnerListedTwice) {
+            let end = owners.len();
+            owners[end - 1] = owners[end - width];
+        }
         let layout = Layout {
             number: before.number + 1,
             hash: LayoutHash(0),
@@ -338,8 +363,8 @@ impl Draft {
             members: members.into(),
             draining: self.draining.into_values().collect(),
             buckets: buckets.into(),
-            width: table.width() as u8,
-            owners: table.into_rows().into(),
+            width: width as u8,
+            owners: owners.into(),
         };
         Ok(layout.with_hash())
     }
@@ -351,10 +376,18 @@ fn check_weight(id: NodeId, weight: u32) -> Result<(), LayoutError> {
 }
 
 /// Creates an empty assignment table for these members.
-fn empty_assignments(members: &[Member], partitions: Partitions, sizes: &[u8]) -> Assignments {
+fn empty_assignments(
+    members: &[Member],
+    partitions: Partitions,
+    sizes: &[u8],
+    rules: Rules,
+) -> Assignments {
     let mut zones: Vec<&Zone> = members.iter().map(|member| &member.zone).collect();
     zones.sort_unstable();
     zones.dedup();
+    if rules.mutant(Mutant::PlacementIgnoresZones) {
+        zones.drain(..zones.len() - 1);
+    }
     let nodes = members.iter().map(|member| AssignableNode {
         id: member.id,
         weight: member.weight,

@@ -103,14 +103,14 @@ impl Listings {
             StagedChange::Withdraw(id) => settled.contains(id),
             // The change in progress may finish or be aborted, so check both layouts.
             StagedChange::Change { command, .. } => {
-                view.layouts().all(|layout| self.is_redundant(layout, command))
+                view.layouts().all(|layout| self.is_redundant(view, layout, command))
             }
         };
         settled.contains(&staged.id) || may_have_expired || is_redundant
     }
 
     /// Whether `command` would have no effect on `layout`, or its node has permanently left.
-    fn is_redundant(&self, layout: &Layout, command: &Command) -> bool {
+    fn is_redundant(&self, view: &View, layout: &Layout, command: &Command) -> bool {
         let has_left = |node: &NodeId| {
             self.forgotten.contains(node) || layout.draining().iter().any(|of| of.id == *node)
         };
@@ -119,8 +119,7 @@ impl Listings {
             Command::Join(new) => has_joined(&new.id),
             Command::Leave(node) | Command::Remove(node) => has_left(node),
             Command::Replace { old, new } => has_left(old) || has_joined(&new.id),
-            // A simulated cluster starts with the newest wire version.
-            Command::Upgrade(_) => true,
+            Command::Upgrade(version) => view.wire_version() >= *version,
             Command::Forget(node) => self.forgotten.contains(node) || !layout.lists(*node),
             Command::Weight(node, weight) => {
                 has_left(node) || layout.member(*node).is_some_and(|of| of.weight == *weight)

@@ -4,29 +4,31 @@
 
 use cartwheel_properties::{
     Property, Violation,
-    claims::{Step, check_backup},
+    claims::{Step, check_backup, check_digest},
 };
 use cartwheel_protocol::{
-    CopyQuery, Effect, Input,
+    Compared, CopyQuery, Effect, Input, Report,
     id::NodeId,
     key::RecordKey,
+    object::Object,
     record::{Record, Stored},
     shard_of,
     view::ViewId,
 };
 
+use super::object_of;
 use crate::{
     cluster::Cluster,
     disk::ShardDisk,
     host::{Shard, Write},
 };
 
-/// One in this many writing steps also checks the backup pages of the written partition.
-const BACKUP_ONE_IN: u64 = 64;
+/// One in this many writing steps also checks the record's digest and its backup pages.
+const AUDIT_ONE_IN: u64 = 64;
 
 impl Cluster {
     /// Checks the claims of a shard's last step against its storage, and periodically checks its
-    /// backup pages too (rule I5).
+    /// backup pages (rule I5) and digests too.
     pub(crate) fn check_step(
         &mut self,
         host: usize,
@@ -46,16 +48,58 @@ impl Cluster {
         let written = at.disk.written().map(|(key, before, _)| (key.clone(), before.clone()));
         let mut written: Vec<(RecordKey, Stored)> = written.collect();
         written.reverse();
-        let is_backup_due = at.disk.step().is_multiple_of(BACKUP_ONE_IN);
+        let is_audit_due = at.disk.step().is_multiple_of(AUDIT_ONE_IN);
         let storage = &ShardDisk { disk: &mut at.disk, shard, shards: process.shards.len() as u16 };
         let durable = &|key: &RecordKey| storage.disk.durable(key).clone();
         let mut checked =
             Step { node, view, input, effects, written: &written, storage, durable }.check();
-        if let Some((key, _)) = written.first().filter(|_| is_backup_due) {
+        if let Some((key, _)) = written.first().filter(|_| is_audit_due) {
             let read = |query: &CopyQuery| replica.copies(storage, query).expect("it has a view");
             checked = checked.and_then(|()| check_backup(node, view, storage, key.partition, read));
+            if let Stored::Found(Record { object, .. }) = storage.disk.record(key) {
+                checked = checked.and_then(|()| check_digest(&key.key, object, Object::digest));
+            }
         }
+        let checked = checked.and(self.check_equal_pairs(host, shard, input, effects));
         self.record_violation(checked);
+    }
+
+    /// Checks that anti-entropy skips no more pairs of trees than it has found equal in this view
+    /// and not written since. Its rechecks would hide a wrongly skipped pair, by repairing it late.
+    fn check_equal_pairs(
+        &mut self,
+        host: usize,
+        shard: u16,
+        input: &Input,
+        effects: &[Effect],
+    ) -> Result<(), Violation> {
+        let at = &mut self.hosts[host];
+        let Some(process) = &mut at.process else { return Ok(()) };
+        let Shard { replica, view, equal, .. } = &mut process.shards[usize::from(shard)];
+        for (key, before, after) in at.disk.written() {
+            let bucket = view.as_ref().and_then(|view| view.bucket(&key.key.bucket));
+            if let Some(bucket) = bucket.filter(|_| object_of(before) != object_of(after)) {
+                equal.retain(|(tree, _)| tree.partition != key.partition || tree.n != bucket.n);
+            }
+        }
+        for effect in effects {
+            let Effect::Report(report) = effect else { continue };
+            if let Report::Compared { tree, with, outcome: Compared::Equal } = report {
+                equal.insert((*tree, *with));
+            } else if let Report::Adopted(_) = report {
+                equal.clear();
+            }
+        }
+        if replica.equal_exchanges() <= equal.len() {
+            return Ok(());
+        }
+        let why = format!(
+            "{} counts {} pairs of trees as equal, but only {} are known to be, after {input}",
+            at.member.name,
+            replica.equal_exchanges(),
+            equal.len()
+        );
+        Err(Violation { property: Property::AnswersAreTrue, about: None, why })
     }
 
     /// Checks that a node which asks to be forgotten stores nothing, in any shard (rule H3).
@@ -146,6 +190,16 @@ mod tests {
 
     use super::*;
     use crate::Settings;
+
+    #[test]
+    fn a_pair_that_was_not_found_equal_must_not_be_skipped() {
+        let mut cluster = Cluster::new(Settings::new(1, 3)).expect("the layout forms");
+        cluster.run_until(5_000_000);
+        assert_eq!(cluster.violation(), None);
+        cluster.hosts[0].process.as_mut().expect("it runs").shards[0].equal.pop_first();
+        cluster.run_until(6_000_000);
+        assert_eq!(cluster.violation().map(|of| of.property), Some(Property::AnswersAreTrue));
+    }
 
     #[test]
     fn a_node_has_not_drained_while_any_shard_stores_a_record() {

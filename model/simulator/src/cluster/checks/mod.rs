@@ -2,11 +2,12 @@
 //!
 //! This file checks durability, and replica convergence once the cluster is quiet. The submodules
 //! check the claims that nodes make, their identity, write availability, reap rounds, membership
-//! changes and agreement on views.
+//! changes, agreement on views, and progress during an outage.
 
 mod changes;
 mod claims;
 mod identity;
+mod progress;
 mod quorums;
 mod rounds;
 mod views;
@@ -25,7 +26,9 @@ use cartwheel_protocol::{
     view::ViewId,
 };
 
-pub(crate) use self::{changes::Listings, quorums::Probes, rounds::Rounds, views::Known};
+pub(crate) use self::{
+    changes::Listings, progress::Outages, quorums::Probes, rounds::Rounds, views::Known,
+};
 use super::{Cluster, entry_trace::shows};
 use crate::host::{Host, Write, with_node_names};
 

@@ -1,0 +1,353 @@
+//! Tests of the generators: seeds produce every variant of the core's inputs and storage results,
+//! and cross its size thresholds.
+//!
+//! Both lists come from the core's source, so a new variant or threshold fails these tests until a
+//! generator produces it, or a table here says what covers it instead.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet, HashSet},
+    fs,
+    hash::{Hash, Hasher},
+    path::{Path, PathBuf},
+};
+
+use cartwheel_simulator::{
+    Observed,
+    protocol::{
+        Input, format::encode_record, membership::MemberInput, record::Stored, rules::Rules,
+    },
+};
+
+use super::{Scenario, play::play_with};
+
+/// The number of seeds that must produce everything.
+const MAX_SEEDS: u64 = 600;
+/// The seeds that are tried first, to save time. The test prints what each seed contributes.
+const FIRST_SEEDS: &[u64] = &[141, 114, 53, 50, 36, 35, 21, 19, 16];
+/// The types whose variants must occur, with those of all types nested in them. A response or a
+/// report counts when a shard emits it, because only some of them are passed on as inputs.
+const ROOTS: [&str; 3] = ["Input", "MemberInput", "Stored"];
+/// The model's generator of presets.
+const FLAT: &str = "model/src/presets/drawn/flat.rs";
+/// The variants that are left to that generator, each with the word that produces it.
+const IN_THE_MODEL: [(&str, &str); 4] = [
+    ("Refusal::Overloaded", "max-pending"),
+    ("Refusal::TooManySiblings", "max-siblings"),
+    ("Refusal::TooFewZones", "spread"),
+    ("SyncToken::LossAccepted", "accept-loss"),
+];
+
+/// The evidence that a threshold is crossed.
+enum Crossed {
+    /// A seed produces this variant.
+    Variant(&'static str),
+    /// This measure of a seed reaches the constant's value.
+    Measure(&'static str),
+    /// It is too large to simulate, and this file of `protocol` tests it.
+    Test(&'static str),
+}
+
+use Crossed::{Measure, Test, Variant};
+
+/// The core's constants of type `usize`, as `file::NAME`.
+const THRESHOLDS: &[(&str, Crossed)] = &[
+    ("limits::MAX_KEY", Variant("Refusal::KeyTooLong")),
+    ("limits::MAX_VALUE", Variant("Refusal::ValueTooLong")),
+    ("limits::MAX_SKU", Variant("Refusal::SkuLength")),
+    ("limits::MAX_ADDITIONS", Variant("Refusal::TooManyAdditions")),
+    ("limits::MAX_SIBLINGS", Variant("Refusal::TooManySiblings")),
+    ("bucket::MAX_CART_ENTRIES", Variant("Refusal::CartFull")),
+    ("object::MAX_HASHED_AT_ONCE", Measure("bytes of a record")),
+    ("progress::SMALL_CLUSTER", Measure("peers during a change")),
+    ("selection::MAX_COMMANDS", Measure("commands of a change")),
+    ("reaping::MAX_PARTITIONS", Measure("partitions while reaping")),
+    ("runs::MAX", Measure("starts of a node")),
+    ("view::MAX_SETTLED", Test("tests/membership/staging.rs")),
+    ("staged::MAX", Test("tests/membership/staging.rs")),
+    ("contacts::MAX_ANNOUNCED", Test("tests/membership/addresses.rs")),
+    ("contacts::MAX_DIALLED_BACK", Test("tests/membership/addresses.rs")),
+    ("bucket::MAX_LEN", Test("tests/protocol/limits.rs")),
+    ("layout::MAX_MEMBERS", Test("tests/protocol/limits.rs")),
+];
+
+/// The constants that no size is compared with, by prefix: lengths in encodings, the effort of the
+/// layout search, read-ahead, sampling, and a bound that only a faulty peer exceeds.
+const NO_THRESHOLDS: [&str; 11] = [
+    "size::FIXED",
+    "context::CHECKSUM_BYTES",
+    "order::SECOND_PASSES",
+    "balance::",
+    "pages::MIN_READ",
+    "pages::MAX_READ",
+    "config::NODE_READ_ALL_ONE_IN",
+    "mod::WINDOW",
+    "coordinators::MIN_ROUND_TRIPS",
+    "coordinators::MIN_RESPONSES",
+    "mod::MAX_SUMS",
+];
+
+#[test]
+#[ignore = "slow: simulates clusters until everything has occurred"]
+#[expect(clippy::print_stdout, reason = "the output updates `FIRST_SEEDS`")]
+fn seeds_produce_every_variant_and_cross_every_threshold() {
+    let core = Core::read();
+    let mut variants = core.variants();
+    variants.retain(|variant| IN_THE_MODEL.iter().all(|(name, _)| name != variant));
+    let mut sizes = BTreeMap::new();
+    for (name, crossed) in THRESHOLDS {
+        if let Measure(measure) = crossed {
+            sizes.insert(*measure, evaluate(&core.constants[*name]));
+        }
+    }
+    for seed in FIRST_SEEDS.iter().copied().chain(0..MAX_SEEDS) {
+        let mut scenario = Scenario::draw(seed);
+        scenario.cluster.tries_outages = false;
+        let played = play_with(&scenario, scenario.settings(Rules::sound()), |cluster| {
+            cluster.simulation_mut().observe(|value| SEEN.with_borrow_mut(|seen| seen.add(value)));
+        });
+        assert_eq!(played.failure, None, "cartwheel simulate --seeds {seed}..{}", seed + 1);
+        let missing = variants.len() + sizes.len();
+        SEEN.with_borrow_mut(|seen| {
+            for (root, text) in seen.samples.drain(..) {
+                for variant in core.constructors_in(root, &text) {
+                    variants.remove(variant);
+                }
+            }
+            sizes.retain(|measure, size| seen.largest.get(measure) < Some(size));
+        });
+        println!("seed {seed} adds {}", missing - variants.len() - sizes.len());
+        if variants.is_empty() && sizes.is_empty() {
+            return;
+        }
+    }
+    panic!("{MAX_SEEDS} seeds lack the variants {variants:?} and sizes {sizes:?}: extend draw.rs");
+}
+
+#[test]
+fn every_size_constant_is_accounted_for() {
+    let core = Core::read();
+    let is_threshold = |name: &&str| !NO_THRESHOLDS.iter().any(|other| name.starts_with(other));
+    let found = core.constants.keys().map(String::as_str).filter(is_threshold);
+    let listed: BTreeSet<&str> = THRESHOLDS.iter().map(|(name, _)| *name).collect();
+    assert_eq!(found.collect::<BTreeSet<_>>(), listed);
+    for (name, crossed) in THRESHOLDS {
+        match crossed {
+            Variant(variant) => assert!(core.variants().contains(variant), "{name}"),
+            Test(file) => assert!(repository().join("protocol").join(file).exists(), "{name}"),
+            Measure(_) => {}
+        }
+    }
+}
+
+#[test]
+fn every_configurable_size_is_varied() {
+    let flat = read(&repository().join(FLAT));
+    let is_in_model = |name: &str| flat.contains(&format!("\"{name}\""));
+    assert!(IN_THE_MODEL.iter().all(|(_, line)| is_in_model(line)));
+    let config = read(&repository().join("protocol/src/config.rs"));
+    let fields = config.lines().filter_map(|line| line.strip_prefix("    pub "));
+    for field in fields.filter_map(|field| field.strip_suffix(": usize,")) {
+        let name = field.replace('_', "-");
+        let is_varied = |seed| {
+            let mut drawn = Scenario::draw(seed).settings(Rules::sound()).core;
+            let mut default = cartwheel_simulator::protocol::Config::new(drawn.cluster);
+            drawn.limit_mut(&name) != default.limit_mut(&name)
+        };
+        assert!(is_in_model(&name) || (0..50).any(is_varied), "no generator varies {name}");
+    }
+}
+
+#[test]
+fn nested_variants_are_required_and_told_apart() {
+    let core = Core::read();
+    for variant in ["FreeSpace::Critical", "ReadResult::Corrupt", "Command::Upgrade"] {
+        assert!(core.variants().contains(variant), "{variant}");
+    }
+    assert_eq!(core.constructors_in("Input", "Space(Short)"), ["Input::Space", "FreeSpace::Short"]);
+    assert_eq!(core.constructors_in("Input", "Timeout(Reap)"), ["Input::Timeout", "Timer::Reap"]);
+}
+
+thread_local!(static SEEN: RefCell<Seen> = RefCell::default());
+
+/// What the core has been given so far.
+#[derive(Default)]
+struct Seen {
+    shapes: HashSet<u64>,
+    /// The type and the `Debug` form of one value of each new shape.
+    samples: Vec<(&'static str, String)>,
+    largest: BTreeMap<&'static str, usize>,
+}
+
+impl Seen {
+    fn add(&mut self, value: Observed<'_>) {
+        if let Observed::Input(Input::View(view)) = value {
+            if view.next().is_some() {
+                // A measure reaches the threshold if the size exceeds it.
+                self.measure("peers during a change", view.listed().len().saturating_sub(2));
+                self.measure("commands of a change", view.change().commands.len());
+            } else if view.page().is_some() {
+                self.measure("partitions while reaping", view.partitions().count() as usize - 1);
+            }
+        } else if let Observed::MemberInput(MemberInput::Met(peer)) = value {
+            self.measure("starts of a node", (peer.run.start as usize).saturating_sub(1));
+        }
+        let mut shape = Shape::default();
+        value.hash(&mut shape);
+        if !self.shapes.insert(shape.finish()) {
+            return;
+        }
+        if let Observed::Stored(Stored::Found(record)) = value {
+            self.measure("bytes of a record", encode_record(record).len());
+        }
+        self.samples.push(match value {
+            Observed::Input(input) => ("Input", format!("{input:?}")),
+            Observed::Effect(effect) => ("Effect", format!("{effect:?}")),
+            Observed::Stored(stored) => ("Stored", format!("{stored:?}")),
+            Observed::MemberInput(input) => ("MemberInput", format!("{input:?}")),
+        });
+    }
+
+    fn measure(&mut self, measure: &'static str, size: usize) {
+        let largest = self.largest.entry(measure).or_default();
+        *largest = size.max(*largest);
+    }
+}
+
+/// A hash of a value's first enum discriminants, which a derived `Hash` writes as `isize`.
+/// Formatting every value would take minutes.
+#[derive(Default)]
+struct Shape {
+    hash: u64,
+    discriminants: usize,
+}
+
+impl Hasher for Shape {
+    fn write(&mut self, _: &[u8]) {}
+
+    fn write_isize(&mut self, discriminant: isize) {
+        const MAX_DISCRIMINANTS: usize = 12;
+        self.discriminants += 1;
+        if self.discriminants <= MAX_DISCRIMINANTS {
+            self.hash = self.hash.wrapping_mul(37).wrapping_add(discriminant as u64 + 1);
+        }
+    }
+
+    fn finish(&self) -> u64 {
+        self.hash
+    }
+}
+
+/// The declarations of the core, read from its rustfmt-formatted source.
+#[derive(Default)]
+struct Core {
+    /// The types of the fields of each `Struct` and each `Enum::Variant`.
+    constructors: BTreeMap<String, Vec<String>>,
+    /// The expression of each constant of type `usize`.
+    constants: BTreeMap<String, String>,
+}
+
+impl Core {
+    fn read() -> Self {
+        let mut core = Self::default();
+        let mut paths = vec![repository().join("protocol/src")];
+        while let Some(path) = paths.pop() {
+            if path.is_file() {
+                let file = path.file_stem().expect("a file has a name").to_string_lossy();
+                core.add_file(&file, &read(&path));
+            } else if !path.ends_with("tests") {
+                let entries = fs::read_dir(path).expect("the directory exists");
+                paths.extend(entries.map(|entry| entry.expect("it can be listed").path()));
+            }
+        }
+        core
+    }
+
+    fn add_file(&mut self, file: &str, text: &str) {
+        let mut open_enum = None;
+        let mut constructor = None;
+        let lines = text.lines().take_while(|line| *line != "mod tests {");
+        for line in lines.filter(|line| !line.trim_start().starts_with(['/', '#'])) {
+            let words = line.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+            let mut names = words.filter(|word| word.starts_with(char::is_uppercase));
+            if let Some((_, value)) = line.split_once(": usize = ")
+                && line.contains("const ")
+                && let Some(name) = names.next()
+            {
+                self.constants.insert(format!("{file}::{name}"), value.to_owned());
+            }
+            if line.starts_with(|letter| letter != ' ') {
+                // Private types may share a name with those of the interface.
+                let name = names.next().filter(|_| line.starts_with("pub"));
+                open_enum = name.filter(|_| line.contains("enum "));
+                constructor = name.filter(|_| line.contains("struct ")).map(str::to_owned);
+            } else if let Some(name) = open_enum
+                && line.chars().nth(4).is_some_and(char::is_uppercase)
+            {
+                constructor = names.next().map(|variant| format!("{name}::{variant}"));
+            }
+            if let Some(constructor) = &constructor {
+                let fields = self.constructors.entry(constructor.clone()).or_default();
+                fields.extend(names.map(str::to_owned));
+            }
+        }
+    }
+
+    /// Returns the variants of all enums that are reachable from [`ROOTS`].
+    fn variants(&self) -> BTreeSet<&str> {
+        let mut reached = BTreeSet::new();
+        let mut types = ROOTS.to_vec();
+        while let Some(name) = types.pop() {
+            for (constructor, fields) in &self.constructors {
+                if constructor.split("::").next() == Some(name) && reached.insert(&**constructor) {
+                    types.extend(fields.iter().map(String::as_str));
+                }
+            }
+        }
+        reached.retain(|constructor| constructor.contains("::"));
+        reached
+    }
+
+    /// Returns the constructors in the `Debug` form of a value of type `root`. A variant's name is
+    /// looked up among the field types of the enclosing constructor.
+    fn constructors_in(&self, root: &str, text: &str) -> Vec<&str> {
+        let root = vec![root.to_owned()];
+        let mut found = Vec::new();
+        let mut scopes = vec![&root];
+        for piece in text.split_inclusive(['(', '{', ')', '}', ',', ']']) {
+            let mut types = *scopes.last().expect("the brackets are balanced");
+            let mut words = piece.split(|letter: char| !letter.is_alphanumeric());
+            let known = words.find(|word| word.starts_with(char::is_uppercase)).and_then(|word| {
+                let variants = types.iter().map(|name| format!("{name}::{word}"));
+                let mut names = variants.chain([word.to_owned()]);
+                names.find_map(|name| self.constructors.get_key_value(&name))
+            });
+            if let Some((constructor, fields)) = known {
+                found.push(constructor.as_str());
+                types = fields;
+            }
+            if piece.ends_with(['(', '{']) {
+                scopes.push(types);
+            } else if piece.ends_with([')', '}']) {
+                scopes.pop();
+            }
+        }
+        found
+    }
+}
+
+/// Evaluates `1_024;` or `4 << 10;`.
+fn evaluate(expression: &str) -> usize {
+    let expression = expression.replace(['_', ';'], "");
+    let (base, shift) = expression.split_once(" << ").unwrap_or((&expression, "0"));
+    let number = |text: &str| text.parse::<usize>().expect("a number, or one that is shifted");
+    number(base) << number(shift)
+}
+
+fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+fn read(path: &Path) -> String {
+    fs::read_to_string(path).expect("the source can be read")
+}

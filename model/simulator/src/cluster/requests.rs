@@ -1,0 +1,104 @@
+//! Unusual requests: the adversary sends every kind of operation, with sizes from zero to just over
+//! the limits, to a few keys that no workload uses.
+//!
+//! The workloads' objects are small and their requests valid. These requests are in no history, but
+//! the checks of claims, durability and convergence apply to them as to any other.
+
+use cartwheel_protocol::{
+    bucket::{Bucket, BucketName, Kind, RestoreId},
+    id::{AddId, Incarnation, PutId},
+    key::Key,
+    limits::{MAX_ADDITIONS, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
+    object::{Addition, Entry, Object, Value},
+    request::{Operation, Request},
+    version::{Actor, Dot, VersionVector},
+};
+
+use super::{Cluster, commands::SPARE_BUCKET};
+use crate::rng::Rng;
+
+/// The probability of each kind of mistake in a request.
+const MISTAKE: f64 = 0.06;
+/// The timeout of a request, in milliseconds.
+const TIMEOUT_MS: u32 = 500;
+/// The lowest id of an entry. It is above those of the workloads, and above every reap floor.
+const FIRST_ID: u128 = 1 << 127;
+
+impl Cluster {
+    /// Sends a random request to the node on `host`.
+    pub(super) fn send_unusual_request(&mut self, host: usize, rng: &mut Rng) {
+        let Some(bucket) = rng.pick(&self.settings.buckets) else { return };
+        let name = if rng.chance(0.2) {
+            BucketName::new(SPARE_BUCKET).expect("a valid name")
+        } else {
+            bucket.name.clone()
+        };
+        let key_bytes = if rng.chance(0.2) { size(MAX_KEY, rng) } else { 1 };
+        let strict = rng.chance(0.3);
+        // The fault budget assumes the bucket's quorums, so any other write quorum is invalid.
+        let invalid = [if strict { bucket.strict_w - 1 } else { 0 }, bucket.n + 1];
+        let request = Request {
+            key: Key::new(name, vec![b'x'; key_bytes]),
+            operation: operation(bucket, self.requests, rng),
+            quorum: rng.pick(&invalid).copied().filter(|_| rng.chance(MISTAKE)),
+            strict,
+            timeout_ms: TIMEOUT_MS,
+        };
+        self.request(host, request);
+    }
+}
+
+/// Generates an operation. `number` makes its ids unique.
+fn operation(bucket: &Bucket, number: u64, rng: &mut Rng) -> Operation {
+    let id = FIRST_ID + (u128::from(number) << 16);
+    let is_cart = (bucket.kind == Kind::Cart) != rng.chance(MISTAKE);
+    match rng.below(10) {
+        0 | 1 => Operation::Get,
+        2 => Operation::AcceptLoss,
+        3 => {
+            let dot = Dot { actor: Actor { incarnation: Incarnation(0), n: number }, counter: 1 };
+            let entry = match bucket.kind {
+                Kind::Cart => Entry::Addition(small_addition(id)),
+                Kind::Register => {
+                    Entry::Value(Value { put_id: PutId(id), time_us: 0, bytes: [].into() })
+                }
+            };
+            let seen = VersionVector::from_dots((!rng.chance(MISTAKE)).then_some(dot));
+            let object = Object::from_parts(seen, vec![(dot, entry)], Vec::new());
+            Operation::Restore { restore: RestoreId::new(rng.chance(MISTAKE).into()), object }
+        }
+        _ if is_cart => change(bucket, id, rng),
+        _ => {
+            let value = vec![b'v'; size(MAX_VALUE, rng)].into();
+            Operation::Put { context: None, put_id: PutId(id), time_us: 0, value }
+        }
+    }
+}
+
+/// Generates a cart change that is unusual in one respect, with ids from `id` on.
+fn change(bucket: &Bucket, id: u128, rng: &mut Rng) -> Operation {
+    let mut add = vec![small_addition(id)];
+    let mut cancel = Vec::new();
+    match rng.below(4) {
+        0 => add[0].sku = "s".repeat(size(MAX_SKU, rng)).into(),
+        1 => add[0].quantity = size(MAX_QUANTITY as usize, rng) as u32,
+        2 => add = (id..).take(size(MAX_ADDITIONS, rng)).map(small_addition).collect(),
+        // These ids are never added, so that a cart may evict them without a resurrection (C1).
+        _ => cancel.extend((id + 1..).take(size(bucket.cancelled_bound as usize, rng)).map(AddId)),
+    }
+    Operation::Change { cancel: cancel.into(), add: add.into(), context: None }
+}
+
+fn small_addition(id: u128) -> Addition {
+    Addition { add_id: AddId(id), sku: "s".into(), quantity: 1 }
+}
+
+/// Returns the limit, one more, or a smaller size. All orders of magnitude are equally likely, so
+/// the sizes also cross thresholds that the generator does not know of.
+fn size(limit: usize, rng: &mut Rng) -> usize {
+    match rng.below(12) {
+        0 => limit,
+        1 | 2 => limit + 1,
+        _ => (rng.below(limit as u64) >> rng.below(limit.ilog2().into())) as usize,
+    }
+}

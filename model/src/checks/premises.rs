@@ -1,0 +1,134 @@
+//! Premises: the situation in which a property requires something. A run in which it never occurs
+//! satisfies the property vacuously, and gets no tick for it.
+//!
+//! A premise is evaluated in every state until it has occurred, so its cheapest condition comes
+//! first. The result goes to the observer, and is no part of the state.
+
+use cartwheel_protocol::{key::RecordKey, version::VersionVector, view::View};
+
+use crate::{
+    observer::{Observer, Witness},
+    property::Property,
+    world::{World, ghost::InvokedWrite, reap::ReapedEntries},
+};
+
+impl World {
+    /// Whether this state meets the premise of a property.
+    pub(crate) fn meets_premise(&self, property: Property) -> bool {
+        let plan = &self.setup.plan;
+        let is_promised = |write: &InvokedWrite| self.disks_left(write) > 0;
+        let is_entry = |write: &InvokedWrite| self.task(write.op).kind.is_entry();
+        let is_quiet = || self.network.packets().is_empty() && self.is_quiet();
+        let keys = || self.setup.keys.iter();
+        match property {
+            Property::AcknowledgedIsDurable => self.acknowledged().any(is_promised),
+            Property::NoAcknowledgedWriteIsLost => self.acknowledged().any(is_entry),
+            Property::NothingFromNowhere => self.ghost.dot_count() > 0,
+            Property::DotNamesOneValue => self.ghost.dot_count() > 1,
+            Property::CancelledStaysCancelled => {
+                is_quiet()
+                    && self
+                        .acknowledged()
+                        .any(|write| self.has_cancelled(write) && is_promised(write))
+            }
+            Property::NoResurrectedSibling => self
+                .acknowledged()
+                .any(|write| write.removes != VersionVector::default() && is_promised(write)),
+            Property::ReapedStaysReaped => self.ghost.reaped != ReapedEntries::default(),
+            Property::OwnersAreEqualWhenQuiet => {
+                is_quiet() && keys().any(|key| self.is_replicated(key))
+            }
+            Property::HintsCanEnd => self.must_hand_off() && !self.is_handed_off(),
+            Property::OwnersConverge => {
+                self.must_converge() && self.is_handed_off() && !self.owners_are_equal()
+            }
+            Property::EqualTreesMeanEqualCopies => {
+                plan.trees
+                    && self.hosts().all(|host| host.disk.is_intact())
+                    && keys().any(|key| self.is_replicated(key) && self.trees_agree(key))
+            }
+            Property::RepairCanEnd => self.repair_ends().is_some(),
+            Property::OwnersAreDistinct => plan.owners > 1,
+            Property::OwnersSpanZones => {
+                plan.owners > 1 && !plan.zones.is_empty() && has_several_zones(self.newest())
+            }
+            Property::HeldIsAcknowledged => {
+                self.has_all_responses()
+                    && self.acknowledged().any(|write| self.is_at_all_owners(write.op))
+            }
+            Property::QuorumsAreFound => !self.stalled_requests().is_empty(),
+            Property::OneReplyPerRequest => {
+                is_quiet() && self.clients.iter().any(|client| client.begun > 0)
+            }
+            // These premises are events. The step that checks one calls `Observer::exercise`.
+            Property::AddShownOnce
+            | Property::StrictReadsSeeStrictWrites
+            | Property::ReadsSeeAcknowledgedWrites
+            | Property::PlacementIsAgreed
+            | Property::LimitsHold
+            | Property::ForeignContextsAreRefused
+            | Property::AcknowledgementsAreTrue
+            | Property::AnswersAreTrue
+            | Property::DrainedIsEmpty
+            | Property::BackupsAreComplete
+            | Property::CaughtUpHoldsStrictWrites
+            | Property::VerdictsAreTrue
+            | Property::FloorsBind
+            | Property::OnlyCurrentStoresServe => false,
+            // The data model does not check these.
+            Property::OneViewANumber
+            | Property::NobodyGoesBack
+            | Property::KnowledgeGrows
+            | Property::RoundsAreKept
+            | Property::VotesCanEnd
+            | Property::VotesAreLeftBehind
+            | Property::BallotsGoUp
+            | Property::SettledStaysSettled
+            | Property::GossipIsEnough
+            | Property::ChangesWaitForShards
+            | Property::WantedViewsCome
+            | Property::ChangesAreSeen
+            | Property::FloorsAreOfThePast
+            | Property::QuorumsShareAView
+            | Property::AcceptedChangesAreKept
+            | Property::NodesStayListed
+            | Property::SuspicionFollowsEvidence
+            | Property::UpgradesWait => false,
+        }
+    }
+
+    /// Notes each acknowledged write that is lost in a way that the configuration excuses.
+    pub(crate) fn note_excused_losses(&self, observer: &mut dyn Observer) {
+        if self.ghost.losses() == 0 && !self.ghost.last_write_wins {
+            return;
+        }
+        for write in self.acknowledged() {
+            let excuse = if self.disks_left(write) == 0 {
+                Witness::LostWithDisks
+            } else if self.ghost.last_write_wins {
+                Witness::LostToLastWrite
+            } else {
+                continue;
+            };
+            if self.is_lost(write.op) {
+                observer.note(excuse);
+            }
+        }
+    }
+
+    /// Whether a write has cancelled an addition that was stored and must not reappear.
+    pub(super) fn has_cancelled(&self, write: &InvokedWrite) -> bool {
+        let mut stored =
+            write.cancels.iter().filter(|id| self.ghost.dots_of(id.0).next().is_some());
+        stored.any(|id| self.undoes_cancel(write, *id))
+    }
+
+    /// Whether several live owners store a key.
+    fn is_replicated(&self, key: &RecordKey) -> bool {
+        self.owner_copies(key).filter(|copy| !copy.is_new()).count() > 1
+    }
+}
+
+fn has_several_zones(view: &View) -> bool {
+    view.layout().members().windows(2).any(|pair| pair[0].zone != pair[1].zone)
+}

@@ -1,0 +1,280 @@
+//! The built-in preset files, grouped by subject.
+
+use super::Preset;
+
+/// A part of the protocol, whose presets are in the directory `model/presets/NAME`.
+#[derive(Debug)]
+pub struct Subject {
+    /// Its name on the command line.
+    pub name: &'static str,
+    /// What its presets check, in a few words.
+    pub about: &'static str,
+    pub(super) files: &'static [File],
+}
+
+/// A preset file that is compiled into the binary.
+#[derive(Debug)]
+pub(super) struct File {
+    pub(super) name: &'static str,
+    pub(super) text: &'static str,
+}
+
+impl Subject {
+    /// All subjects, in reading order.
+    pub const fn all() -> &'static [Self] {
+        SUBJECTS
+    }
+
+    /// Returns the subject of that name.
+    pub fn named(name: &str) -> Option<&'static Self> {
+        SUBJECTS.iter().find(|subject| subject.name == name)
+    }
+
+    /// Returns the subject of the built-in preset of that name.
+    pub fn of(preset: &str) -> Option<&'static Self> {
+        SUBJECTS.iter().find(|subject| subject.files.iter().any(|file| file.name == preset))
+    }
+
+    /// Returns its presets.
+    pub fn presets(&self) -> impl Iterator<Item = &'static Preset> + use<> {
+        self.files.iter().map(|file| Preset::named(file.name).expect("every file is read"))
+    }
+}
+
+macro_rules! files {
+    ($directory:expr => $($name:literal)*) => {
+        &[$(File {
+            name: $name,
+            text: include_str!(concat!("../../", $directory, "/", $name, ".preset")),
+        },)*]
+    };
+}
+
+macro_rules! subjects {
+    ($($subject:literal: $about:literal [$($name:literal)*])*) => {
+        &[$(Subject {
+            name: $subject,
+            about: $about,
+            files: files![concat!("presets/", $subject) => $($name)*],
+        },)*]
+    };
+}
+
+const SUBJECTS: &[Subject] = subjects! {
+    "ring": "Partitions, preference lists, zones and forwarding" [
+        "owner-and-fallback"
+        "ring-zones"
+        "ring-join"
+        "ring-leave"
+        "forward"
+        "zones"
+        "late-zone"
+        "zone-in-vain"
+        "spread-change"
+        "other-sizes"
+        "forward-raise"
+        "moved-owner"
+        "forward-read-twice"
+        "taken-back"
+        "anywhere"
+    ]
+    "quorums": "Sloppy and strict reads and writes, and read repair" [
+        "owners-crash"
+        "duplicates"
+        "repair"
+        "read-write"
+        "read-write-three"
+        "strict-read"
+        "strict-quorum"
+        "overload"
+        "owners-storm"
+        "late-owner"
+        "two-silent"
+        "spare-fallback"
+        "outrun-fallback"
+        "read-fallback"
+        "spared-owner"
+        "wipe-and-crash"
+        "recover"
+        "read-before-join"
+        "write-before-join"
+        "reads-in-a-row"
+    ]
+    "vector-clocks": "Dots, siblings, contexts and deletes" [
+        "restart"
+        "siblings"
+        "foreign"
+        "delete"
+        "replaced"
+        "forgetful"
+        "old-copy"
+        "few-siblings"
+        "last-write"
+        "delete-elsewhere"
+        "delete-then-put"
+    ]
+    "hinted-handoff": "Fallbacks store hints and deliver them to the owners" [
+        "default-cart"
+        "hints"
+        "fallback-crash"
+        "fallback-wipe"
+        "suspect-differently"
+        "three-and-fallback"
+        "owes-all"
+        "zone-hint"
+        "hint-lost"
+        "second-fallback"
+        "cart-hint"
+        "leave-amid-pass"
+        "hint-raise"
+        "former-owner-stands-in"
+        "hint-across"
+        "stale-settlement"
+        "leave-with-hints"
+        "settle-three"
+        "hint-beside-records"
+    ]
+    "carts": "Additions, retries and removals" [
+        "cart-retry"
+        "cart-context"
+        "cart-bound"
+        "full-cart"
+        "full-cart-forward"
+        "cart-clients"
+        "foreign-cart"
+        "cart-replica"
+        "cart-batch"
+    ]
+    "large-objects": "Delta replication" [
+        "large-object"
+        "large-cart"
+        "large-object-change"
+        "large-object-raise"
+        "large-object-reap"
+        "large-object-replace"
+        "large-object-read"
+    ]
+    "merkle-trees": "Anti-entropy between owners" [
+        "cart-trees"
+        "anti-entropy"
+        "other-keys"
+        "trees-skip-equal"
+        "anti-entropy-fallback"
+        "anti-entropy-lost"
+        "bucket-deleted-trees"
+        "trees-raise"
+        "trees-deeper"
+        "trees-rebuild"
+        "two-deletes"
+        "trees-change"
+        "trees-wipe"
+        "last-write-trees"
+        "trees-crash"
+        "trees-of-two-left"
+    ]
+    "rebalancing": "Catch-up and draining while the ring changes" [
+        "cart-change"
+        "replace"
+        "other-quorums"
+        "leave"
+        "behind"
+        "unseen"
+        "shrink-and-grow"
+        "amend"
+        "amend-barrier"
+        "drained-read"
+        "drained-suspect"
+        "drain-slow-disk"
+        "replace-raise"
+        "drained-then-raise"
+        "drained-then-change"
+        "dead-owner"
+        "change-crash"
+        "drain"
+        "forward-change"
+        "grow-and-shrink"
+        "grow-to-four"
+        "replace-of-three"
+        "unseen-of-three"
+        "tombstone-change"
+        "last-write-change"
+        "two-sources"
+        "catch-up-pages"
+        "other-source"
+    ]
+    "corruption": "Corrupt records and rolled-back disks" [
+        "spared-owner-damage"
+        "damage-again"
+        "one-mark"
+        "put-back"
+        "damage"
+        "damage-and-write"
+        "damage-then-write"
+        "damage-twice"
+        "damage-crash"
+        "damage-change"
+        "damage-leave"
+        "damage-joiner"
+        "damage-dead-owner"
+        "damage-dead-owner-read"
+        "accept-loss"
+        "accept-loss-after-write"
+        "cart-damage"
+        "damage-of-two"
+        "last-write-damage"
+    ]
+    "garbage-collection": "Reaping of tombstones and deleted buckets" [
+        "bucket-deleted"
+        "bucket-deleted-read"
+        "bucket-spared"
+        "trees-reap"
+        "trees-reap-write"
+        "reap-amid-raises"
+        "replace-reap"
+        "reap-slow-verdict"
+        "reap-of-two-and-join"
+        "reap-and-join"
+        "reap"
+        "reap-late-verdict"
+        "reap-restart"
+        "reap-memory"
+        "reap-crash"
+        "reap-drain"
+        "reap-cart"
+        "reap-clock"
+        "reap-two-pages"
+        "reap-beside-damage"
+        "reap-after-repair"
+        "last-write-reap"
+        "cart-reap"
+        "reap-some"
+    ]
+    "membership": "Gossip, and Paxos on ring layouts" [
+        "two-proposers"
+        "voter-crash"
+        "raised-vote"
+        "one-change"
+        "two-shards"
+        "two-saves"
+        "proposer-crash"
+        "gossip"
+        "raise-amid-change"
+        "reap-between-votes"
+        "three-ballots"
+        "reap-vote"
+        "reap-future"
+    ]
+};
+
+/// The presets that belong to no subject, and are checked only by name.
+pub(super) const NIGHTLY: &[File] =
+    files!["presets/nightly" => "default-cart-large" "hint-backlog" "hint-full-owner"];
+
+/// The presets that fail on purpose, the simplest first.
+pub(super) const EXAMPLES: &[File] = files!["examples" =>
+    "lww-loses-a-write"
+    "stale-read"
+    "sloppy-stale-read"
+    "lost-disk"
+    "clock-truncation"
+];

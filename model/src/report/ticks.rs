@@ -1,0 +1,94 @@
+//! Ticks: which properties the runs of a command exercised, and which losses they excused.
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Write},
+};
+
+use super::wrap;
+use crate::{
+    counterexample::replay::Scenario,
+    explore::Report,
+    observer::Witness,
+    property::{Property, PropertySet},
+};
+
+/// The property that excuses losses.
+const DURABILITY: Property = Property::AcknowledgedIsDurable;
+
+/// The summary of several runs.
+#[derive(Default)]
+pub(crate) struct Ticks {
+    /// The properties that were evaluated, in reporting order.
+    checked: Vec<Property>,
+    /// Those that a run has exercised. A run that loses a write earns no tick for [`DURABILITY`].
+    earned: PropertySet,
+    /// The scenarios in which each kind of excused loss occurred.
+    losses: BTreeMap<Witness, Vec<String>>,
+}
+
+impl Ticks {
+    /// Adds the result of a run.
+    pub(crate) fn add(&mut self, scenario: &Scenario, report: &Report) {
+        let mut has_loss = false;
+        for loss in [Witness::LostWithDisks, Witness::LostToLastWrite] {
+            if report.witnesses.count(loss) > 0 {
+                has_loss = true;
+                self.losses.entry(loss).or_default().push(scenario.to_string());
+            }
+        }
+        for property in scenario.preset.properties() {
+            if has_loss && property == DURABILITY {
+                continue;
+            }
+            if !self.checked.contains(&property) {
+                self.checked.push(property);
+            }
+            if report.witnesses.exercised().contains(property) {
+                self.earned |= property;
+            }
+        }
+        self.checked.sort_by_key(|property| (!Property::OPT_IN.contains(property), *property));
+    }
+
+    /// Whether any run lost an acknowledged write.
+    pub(crate) fn has_losses(&self) -> bool {
+        !self.losses.is_empty()
+    }
+
+    /// Writes the ticks, and counts the other properties. `verbose` lists all with their meanings.
+    pub(crate) fn write_properties(&self, verbose: bool, out: &mut dyn Write) -> io::Result<()> {
+        let (earned, others): (Vec<Property>, Vec<Property>) =
+            self.checked.iter().partition(|property| self.earned.contains(**property));
+        writeln!(out, "\nProperties exercised:")?;
+        if earned.is_empty() {
+            writeln!(out, "  none")?;
+        } else if verbose {
+            earned.iter().try_for_each(|one| writeln!(out, "  ✓ {one}: {}", one.meaning()))?;
+        } else {
+            writeln!(out, "{}", wrap(earned.iter().map(|one| format!(" ✓ {one}")), " "))?;
+        }
+        if others.is_empty() {
+            Ok(())
+        } else if verbose {
+            writeln!(out, "Not exercised:")?;
+            others.iter().try_for_each(|one| writeln!(out, "  – {one}: {}", one.meaning()))
+        } else {
+            writeln!(out, "Not exercised: {} more, which --verbose lists", others.len())
+        }
+    }
+
+    /// Writes the excused losses, if there are any, and how to get a trace of one.
+    pub(crate) fn write_losses(&self, out: &mut dyn Write) -> io::Result<()> {
+        if !self.has_losses() {
+            return Ok(());
+        }
+        writeln!(out)?;
+        for (loss, scenarios) in &self.losses {
+            let text = format!("Excused loss: {loss} ({}).", scenarios.join(", "));
+            writeln!(out, "{}", wrap(text.split(' '), ""))?;
+        }
+        let strict = Property::NoAcknowledgedWriteIsLost;
+        writeln!(out, "The configuration allows this. For a trace, add --set 'require={strict}'")
+    }
+}
