@@ -16,7 +16,7 @@ use crate::{
 /// The lists besides those of the subjects, each with its description.
 const OTHER_LISTS: [(&str, &str); 4] = [
     ("examples", "Presets that fail on purpose, to show a counterexample"),
-    ("nightly", "Presets that are checked only by name; the first takes minutes"),
+    ("nightly", "Presets that take minutes, and are checked only by name"),
     ("mutants", "Deliberate bugs, each with the preset and the property that catch it"),
     ("atomic", "The presets and mutants of `model atomic`"),
 ];

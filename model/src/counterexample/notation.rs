@@ -40,6 +40,7 @@ pub(crate) fn legend(trace: &str) -> String {
 fn rewrite(exact: &str) -> String {
     let text = rewrite_objects(exact)
         .replace(" owes n", " as a hint for n")
+        .replace(" owes 0", "")
         .replace(" damaged, found in", ", marked as corrupt in")
         .replace("damaged", "corrupt");
     let mut rewritten = String::new();

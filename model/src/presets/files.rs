@@ -133,6 +133,8 @@ const SUBJECTS: &[Subject] = subjects! {
         "leave-with-hints"
         "settle-three"
         "hint-beside-records"
+        "hint-backlog"
+        "hint-full-owner"
     ]
     "carts": "Additions, retries and removals" [
         "cart-retry"
@@ -267,8 +269,7 @@ const SUBJECTS: &[Subject] = subjects! {
 };
 
 /// The presets that belong to no subject, and are checked only by name.
-pub(super) const NIGHTLY: &[File] =
-    files!["presets/nightly" => "default-cart-large" "hint-backlog" "hint-full-owner"];
+pub(super) const NIGHTLY: &[File] = files!["presets/nightly" => "default-cart-large"];
 
 /// The presets that fail on purpose, the simplest first.
 pub(super) const EXAMPLES: &[File] = files!["examples" =>
