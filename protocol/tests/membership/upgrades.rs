@@ -69,9 +69,8 @@ impl Node {
 fn old_and_disconnected_nodes_are_named_including_draining_ones() {
     assert_eq!(
         Node::start([Some(1), None, Some(1)]).dispositions(&[upgrade()]),
-        [
-            "needs wire version 2 on every node; upgrade n2, n4; not connected, so possibly older: n3"
-        ]
+        ["needs wire version 2 on every node; upgrade n2, n4; \
+             not connected, so possibly older: n3"]
     );
 }
 
