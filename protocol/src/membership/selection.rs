@@ -10,7 +10,7 @@ use crate::{
     id::NodeId,
     layout::{
         Command, Layout, LayoutError, PartitionCount, Placement, Plan, Staged, StagedChange,
-        view::View,
+        view::{Change, View},
     },
     membership::{
         change::{check_last_command, declares_loss_only, next_layout},
@@ -22,6 +22,9 @@ use crate::{
 
 /// The maximum number of commands in one layout change.
 const MAX_COMMANDS: usize = 8;
+/// The maximum number of withdrawals in one layout change. Each settles two ids, and a view must
+/// have room for the ids of the last [`Staged::TOO_OLD`] changes.
+const MAX_WITHDRAWALS: usize = (Change::MAX_SETTLED / Staged::TOO_OLD as usize - MAX_COMMANDS) / 2;
 
 /// Whether and when a staged change will be applied.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -135,8 +138,9 @@ pub(crate) fn next_change(view: &View, staged: &[Staged], suspected: &[NodeId]) 
     if staged.is_empty() {
         return None;
     }
-    let Selection { commands, withdrawn, .. } =
+    let Selection { commands, mut withdrawn, .. } =
         Selector::new(view, view.layout(), suspected).select(staged);
+    withdrawn.truncate(2 * MAX_WITHDRAWALS);
     let is_due = !commands.is_empty() || !withdrawn.is_empty();
     let reaped = view.reaped();
     is_due.then(|| Decree::Joint { commands: commands.into(), withdrawn: withdrawn.into(), reaped })
@@ -243,12 +247,10 @@ pub(crate) fn amendment(view: &View, staged: &[Staged], suspected: &[NodeId]) ->
     view.next()?;
     let unsettled = || staged.iter().filter(|staged| !is_settled(view, staged));
     let applied = &view.change().commands;
-    let is_in_progress = |id| applied.iter().any(|staged| staged.id == id);
     // A withdrawal of a change that has not started is settled later, in the next single view.
-    let is_withdrawn = |id| unsettled().any(|staged| staged.withdrawn() == Some(id));
-    let withdrawals = unsettled()
-        .filter_map(|staged| Some((staged.id, staged.withdrawn()?)))
-        .filter(|(_, id)| is_in_progress(*id));
+    let withdrawal = |id| unsettled().find(|staged| staged.withdrawn() == Some(id));
+    let is_withdrawn = |id| withdrawal(id).is_some();
+    let withdrawals = applied.iter().filter_map(|of| Some((withdrawal(of.id)?.id, of.id)));
     let (withdrawals, withdrawn): (Vec<u128>, Vec<u128>) = withdrawals.unzip();
     let below_quorum = Plan::below_quorum(view.layout(), suspected);
     let additions = unsettled().filter(|staged| {

@@ -52,6 +52,21 @@ fn a_joiner_that_knows_one_seed_becomes_a_member() {
 }
 
 #[test]
+fn a_flood_of_withdrawals_does_not_evict_the_change_that_is_decided_with_them() {
+    with_seeds(0..3, |seed, rules| {
+        let mut cluster = cluster(seed, rules, 3);
+        cluster.stage(1, change(1, 1, Command::Weight(NodeId(1), 3)));
+        for id in 100..300 {
+            cluster.stage(1, withdraw(id, 2));
+        }
+        cluster.wait(LONG, "nothing is staged", Members::is_settled)?;
+        let settled = cluster.view(1).expect("a view").change().settled.clone();
+        assert!(settled.contains(&1) && settled.contains(&2), "{settled:?}");
+        Ok(())
+    });
+}
+
+#[test]
 fn concurrent_joins_both_complete() {
     with_seeds(SEEDS, |seed, rules| {
         let mut cluster = cluster(seed, rules, 3);

@@ -64,6 +64,7 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("reaping::MAX_PARTITIONS", Measure("partitions while reaping")),
     ("runs::MAX", Measure("starts of a node")),
     ("view::MAX_SETTLED", Test("tests/membership/staging.rs")),
+    ("selection::MAX_WITHDRAWALS", Test("tests/membership/changes.rs")),
     ("staged::MAX", Test("tests/membership/staging.rs")),
     ("contacts::MAX_ANNOUNCED", Test("tests/membership/addresses.rs")),
     ("contacts::MAX_DIALLED_BACK", Test("tests/membership/addresses.rs")),
