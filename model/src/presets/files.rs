@@ -96,6 +96,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "spared-owner"
         "wipe-and-crash"
         "recover"
+        "own-copy-refused"
         "read-before-join"
         "write-before-join"
         "reads-in-a-row"

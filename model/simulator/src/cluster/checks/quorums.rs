@@ -12,7 +12,7 @@ use std::{
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
-    Effect, Input, Replica, SyncToken, Timer,
+    Effect, FreeSpace, Input, Replica, SyncToken, Timer,
     id::{Incarnation, NodeId, RequestId},
     key::RecordKey,
     record::Record,
@@ -73,6 +73,10 @@ impl Cluster {
     /// write to probe.
     fn probe(&self, host: usize, number: u64) -> Option<Result<(), Violation>> {
         let at = &self.hosts[host];
+        // A full disk may refuse the coordinator's own copy, which is half of this quorum (H2).
+        if at.space == FreeSpace::Critical {
+            return None;
+        }
         let process = at.process.as_ref().filter(|_| self.settings.core.fallbacks)?;
         let write = process.writes.get(&number).filter(|of| !of.is_strict && of.quorum == 2)?;
         let view = at.view_of(write.key.partition)?;
