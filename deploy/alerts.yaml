@@ -46,6 +46,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Hinted handoff has not finished for an hour. Restore or remove the owner.
+      # This assumes the default of one run per day. max_over_time() bridges restarts.
+      - alert: CartwheelReapOverdue
+        expr: time() - max_over_time(cartwheel_reap_completed_timestamp_seconds[1h]) > 86400
+        for: 2d
+        labels: { severity: warning }
+        annotations:
+          summary: Garbage collection has not completed for days. Run `cartwheel reap --show`.
       - alert: CartwheelDiskFilling
         expr: cartwheel_free_bytes < cartwheel_store_bytes + cartwheel_free_space_reserve_bytes
         for: 15m

@@ -60,6 +60,11 @@ pub(crate) fn warning(text: impl std::fmt::Display) {
 
 /// Prints a failure on standard error.
 pub(crate) fn error(failure: &Failure) {
+    error_to(stderr(), failure);
+}
+
+/// Prints a failure with a single write to `out`, which leads to standard error.
+pub(crate) fn error_to(mut out: impl Write, failure: &Failure) {
     let label = if colours_stderr() { "\u{1b}[1;31merror\u{1b}[0m" } else { "error" };
-    let _ = writeln!(stderr(), "{label}: {failure}");
+    let _ = out.write_all(format!("{label}: {failure}\n").as_bytes());
 }

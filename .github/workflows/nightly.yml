@@ -18,7 +18,7 @@ jobs:
         stage:
           [verify, simulator, mutants, campaigns, items, cas, item_model, clients, atomic_clients,
            memory, scale, fuzz, benchmarks, docs, drills, kernel, hosts, power, upgrade, targets,
-           overloaded, deployments, manifests, dist, presets, controls, zones]
+           overloaded, deployments, manifests, dist, presets, controls, zones, bursts]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -8,6 +8,7 @@
 pub mod bench;
 pub mod campaign;
 pub mod cluster;
+mod crowd;
 pub mod dev;
 mod options;
 mod orphans;

@@ -88,13 +88,18 @@ const COUNTERS: &[(&str, &str)] = &[
     ("cartwheel_exchanges_total", "Anti-entropy exchanges of Merkle trees, by outcome"),
     ("cartwheel_repaired_keys_total", "Keys that anti-entropy found to differ between replicas"),
     ("cartwheel_reap_rounds_total", "Garbage collection rounds completed by this node"),
-    ("cartwheel_reap_given_up_total", "Garbage collection rounds abandoned"),
+    ("cartwheel_reap_given_up_total", "Pages in which garbage collection skipped keys"),
     ("cartwheel_reaped_total", "Data freed on this node by garbage collection, by kind"),
     ("cartwheel_undecodable_total", "Connections closed because of undecodable data"),
     ("cartwheel_connections_refused_total", "RPC connections refused or with a failed handshake"),
     (
         "cartwheel_http_connections_refused_total",
-        "HTTP connections refused at the connection limit",
+        "HTTP connections evicted at the connection limit",
+    ),
+    ("cartwheel_log_lines_dropped_total", "Log lines lost because standard error hung or failed"),
+    (
+        "cartwheel_slow_readers_closed_total",
+        "Connections closed because they did not read their responses while memory was short",
     ),
     ("cartwheel_overloaded_requests_total", "Client requests refused as overloaded"),
     ("cartwheel_overloaded_batches_total", "Batches of peer messages dropped as overloaded"),
@@ -124,7 +129,11 @@ const GAUGES: &[(&str, &str)] = &[
     ),
     ("cartwheel_problems", "Problems that need an operator, which `cartwheel status` describes"),
     ("cartwheel_connections", "Open connections from peers and clients"),
-    ("cartwheel_suspected", "Peers currently suspected by the failure detector"),
+    ("cartwheel_suspected", "Suspected peers that are disconnected or silent for 5 s"),
+    (
+        "cartwheel_reap_completed_timestamp_seconds",
+        "Unix time of the node's last complete garbage collection run, or 0",
+    ),
     ("cartwheel_pending", "Requests in flight"),
     ("cartwheel_background_allowance", "Speed of background work, as a fraction of full speed"),
     ("cartwheel_foreground_seconds", "95th percentile of recent latency, by kind"),
@@ -158,7 +167,7 @@ fn describe() {
 }
 
 /// Kind of a client's request.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(crate) enum RequestKind {
     Get,
     GetLocal,

@@ -43,6 +43,12 @@ pub(crate) fn admit<S: Storage>(
     if !env.view.lists(from.node) && !is_forwarding {
         return false;
     }
+    // A peer in an older view must not take a purged record for "not found" (T1).
+    let is_deleted = body.key().is_some_and(|key| env.view.is_deleted(&key.bucket));
+    if is_deleted && !is_forwarding && !env.mutant(Mutant::DeletedBucketServes) {
+        env.send(from.node, partition, Body::Outdated);
+        return false;
+    }
     let is_older = env.view.is_fenced(from.view) && body.carries_object();
     if is_older && !env.mutant(Mutant::ReapTakesOlderObjects) {
         // The object predates a reap round and could resurrect deleted data (T1).

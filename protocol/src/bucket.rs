@@ -106,6 +106,11 @@ impl BucketName {
         &self.0
     }
 
+    /// Returns a bound above this name that skips no valid name: `-` is the least character.
+    pub(crate) fn successor(&self) -> Self {
+        Self([self.as_str(), "-"].concat().into())
+    }
+
     /// Returns a lower bound that sorts before every valid name.
     pub(crate) fn least() -> Self {
         Self(Arc::from(""))
@@ -121,9 +126,8 @@ impl Spread {
 }
 
 impl Bucket {
-    /// Returns whether the bucket was deleted. A deleted bucket stays in the layout, so that reap
-    /// rounds can find its owners and a new bucket with the same name cannot expose leftover
-    /// records.
+    /// Returns whether the bucket was deleted. A deleted bucket stays in the layout, so that every
+    /// node purges it and a new bucket with the same name cannot expose leftover records.
     pub fn is_deleted(&self) -> bool {
         self.restore == Some(RestoreId::NEVER)
     }

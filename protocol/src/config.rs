@@ -44,14 +44,14 @@ pub struct Config {
     /// Preference-list index of the first owner to catch up from. Tests vary it, because
     /// correctness must not depend on the choice.
     pub first_source: usize,
-    /// Timeout after which catch-up tries other sources, in milliseconds.
+    /// Timeout after which catch-up tries other sources and a barrier resends, in milliseconds.
     pub catch_up_retry_ms: u32,
     /// Rate limit for each of catch-up and hinted handoff, in bytes per second.
     pub move_bytes_per_s: u32,
     /// Pause between batches of anti-entropy exchanges, and between the pages of one exchange, in
     /// milliseconds. 0 disables anti-entropy and Merkle trees.
     pub anti_entropy_every_ms: u32,
-    /// Number of Merkle roots that are compared concurrently.
+    /// Number of Merkle roots that are compared concurrently, and of a barrier's tasks per batch.
     pub anti_entropy_batch: usize,
     /// Pause between two rotations over all trees and partners, in milliseconds.
     pub anti_entropy_rest_ms: u32,
@@ -87,9 +87,11 @@ pub struct Config {
     pub max_cart_entries: usize,
     /// Maximum number of objects in one reap round.
     pub reap_page: usize,
-    /// Number of failed reap rounds after which a page is skipped.
+    /// Number of failed reap rounds after which the rest of a page is skipped. Isolating one key
+    /// of a full page takes up to eight.
     pub reap_tries: u8,
-    /// Number of requests for a view bump or a verdict before a reap round is abandoned.
+    /// Number of retry intervals that a reap run waits for a view bump, a verdict or a suspected
+    /// node before it ends.
     pub reap_waits: u8,
     /// Retry interval for a reap round's view bump and verdicts, in milliseconds.
     pub reap_retry_ms: u32,
@@ -152,7 +154,7 @@ impl Config {
             max_siblings: MAX_SIBLINGS,
             max_cart_entries: Bucket::MAX_CART_ENTRIES,
             reap_page: 64,
-            reap_tries: 4,
+            reap_tries: 16,
             reap_waits: 10,
             reap_retry_ms: 500,
             max_pending: 4_096,

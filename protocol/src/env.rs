@@ -15,6 +15,7 @@ use crate::{
     repair::{
         anti_entropy::trees::Trees,
         corruption::{loss_requests::LossRequests, marks::Marks},
+        hints::StoredHints,
     },
     requests::{
         reply_to::{Receiver, ReplyTo},
@@ -42,6 +43,7 @@ pub(crate) struct Env<'a, S> {
     pub(crate) marks: &'a mut Marks,
     pub(crate) loss_requests: &'a mut LossRequests,
     pub(crate) storage: &'a mut S,
+    pub(crate) stored_hints: &'a mut StoredHints,
     pub(crate) trees: &'a mut Trees,
     pub(crate) effects: &'a mut Effects,
 }

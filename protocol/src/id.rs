@@ -58,6 +58,11 @@ impl AddId {
         (self.0 >> 80) as u64
     }
 
+    /// Returns the lowest id with this timestamp, in milliseconds since the Unix epoch.
+    pub const fn first_at(time_ms: u64) -> Self {
+        Self((time_ms as u128) << 80)
+    }
+
     /// Returns the 56 bits after the timestamp, which are random in a UUIDv7. A client that retries
     /// an operation under new ids keeps these bits equal to link the attempts; zero means unlinked
     /// (rule T1).

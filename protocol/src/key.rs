@@ -152,6 +152,11 @@ impl RecordKey {
         Self { partition, key: Key::start_of(BucketName::least(), 0) }
     }
 
+    /// Returns the bound at which a scan resumes to skip the rest of this key's bucket.
+    pub(crate) fn after_bucket(&self) -> Self {
+        Self { partition: self.partition, key: Key::start_of(self.key.bucket.successor(), 0) }
+    }
+
     /// Returns the smallest bound above this key, for resuming a scan. It must not be sent to
     /// peers.
     pub(crate) fn successor(self) -> Self {

@@ -138,6 +138,10 @@ mutants! {
     TreesWithFallbacks = "trees-with-fallbacks" of "H3",
     /// A removed node discards its records instead of handing them off.
     RemovedNodeDiscards = "removed-node-discards" of "H3",
+    /// A barrier compares the owners without handing off hints first.
+    BarrierSkipsHints = "barrier-skips-hints" of "B1",
+    /// A barrier sends records to their owners, but does not wait for the acknowledgements.
+    BarrierIgnoresAcks = "barrier-ignores-acks" of "B1",
     /// After a timeout, the forwarder of a register put coordinates it again.
     RecoordinateOnForward = "recoordinate-on-forward" of "F1",
     /// A request that is retried locally after a forwarding timeout may be reported as a definite
@@ -153,9 +157,11 @@ mutants! {
     ReapKeepsWritesInMemory = "reap-keeps-writes-in-memory" of "T1",
     /// After a reap round begins, a write continues with a stored copy that does not include it.
     ReapSwapsWrite = "reap-swaps-write" of "T1",
-    /// A deleted bucket's records are dropped in one round, without becoming tombstones first.
-    ReapsLiveEntries = "reaps-live-entries" of "T1",
-    /// Requests to a deleted bucket continue while it is reaped.
+    /// A bucket is purged while its deletion can still be aborted.
+    PurgeBeforeFinish = "purge-before-finish" of "T1",
+    /// Anti-entropy and catch-up merge objects of a deleted bucket.
+    DeletedBucketMerges = "deleted-bucket-merges" of "T1",
+    /// Requests to a deleted bucket continue while it is purged.
     DeletedBucketServes = "deleted-bucket-serves" of "T1",
     /// A reap round ignores draining nodes.
     ReapForgetsDraining = "reap-forgets-draining" of "T1",
@@ -163,6 +169,8 @@ mutants! {
     ReapWithoutFloor = "reap-without-floor" of "T1",
     /// A reap round begins without checking its floor against the other nodes' clocks.
     FloorWithoutClock = "floor-without-clock" of "T1",
+    /// A reap floor may be as late as the slowest clock, whatever the minimum age.
+    FloorIgnoresAge = "floor-ignores-age" of "T1",
     /// Objects that were sent before a reap round are accepted.
     ReapTakesOlderObjects = "reap-takes-older-objects" of "T1",
     /// A reap verdict counts for any round in the same epoch.

@@ -5,7 +5,7 @@ use core::fmt;
 
 use crate::{
     id::{AddId, NodeId, RequestId},
-    key::Key,
+    key::{Key, Partition},
     latency::Latency,
     layout::{
         reap_page::ReapPage,
@@ -13,6 +13,7 @@ use crate::{
     },
     merkle::TreeId,
     message::Message,
+    repair::barrier::PassScope,
     requests::request::{Request, Response},
     versions::object::Object,
 };
@@ -67,12 +68,29 @@ pub enum Input {
     Space(FreeSpace),
     /// Starts a reap run over the partitions whose first owner is this node (T1), unless one is in
     /// progress. [`Report::ReapEnded`] reports its end.
-    Reap {
-        /// The newest cancelled add_id that may be reaped; `None` keeps all. Additions with ids up
-        /// to a reaped one are refused afterwards, so it must be older than any id that a client
-        /// may still send.
-        bound: Option<AddId>,
-    },
+    Reap(ReapRun),
+    /// Requests a pass of a [`crate::Barrier`] (B1).
+    Barrier(PassScope),
+}
+
+/// The parameters of a reap run.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct ReapRun {
+    /// The newest cancelled add_id that may be reaped; `None` keeps all. Additions with ids up to a
+    /// reaped one are refused afterwards, so it must be older than any id that a client may still
+    /// send.
+    pub bound: Option<AddId>,
+    /// How old a reaped add_id must also be by the slowest node's clock, in milliseconds.
+    pub min_age_ms: u64,
+    /// The partition at which the run starts or resumes.
+    pub from: Partition,
+}
+
+impl ReapRun {
+    /// Returns a run over all partitions, without a minimum age.
+    pub fn up_to(bound: Option<AddId>) -> Self {
+        Self { bound, min_age_ms: 0, from: Partition(0) }
+    }
 }
 
 /// The level of free disk space, from the most to the least (H2).
@@ -121,7 +139,8 @@ pub enum Effect {
         /// Whether this is a pause between pages of background work, which the driver may extend
         /// while request latency is high (paper §6.5). True for [`Timer::Handoff`] and
         /// [`Timer::Recover`] within a pass, [`Timer::CatchUp`] between pages, [`Timer::Trees`]
-        /// within a scan, and [`Timer::AntiEntropy`] between exchanges or pages.
+        /// within a scan, [`Timer::AntiEntropy`] between exchanges or pages, and
+        /// [`Timer::Barrier`] between batches.
         yields: bool,
     },
     /// Cancel the timer if it is set.
@@ -159,6 +178,8 @@ pub enum SyncToken {
         /// The acknowledgement.
         message: Message,
     },
+    /// The barrier pass with this number has pushed all its records (B1).
+    Barrier(u64),
 }
 
 /// The named timers of a replica. A stale timer is a no-op.
@@ -178,8 +199,10 @@ pub enum Timer {
     AntiEntropy,
     /// The next corruption scan or repair attempt is due.
     Recover,
-    /// The next page of a reap run is due, or a round's view bump or verdicts are overdue.
+    /// The next page of a purge or reap run is due, or something that the run awaits is overdue.
     Reap,
+    /// The next batch of a barrier pass is due, or the current one has timed out.
+    Barrier,
 }
 
 /// An event that a replica reports to its node.
@@ -210,6 +233,8 @@ pub enum Report {
         page: Arc<ReapPage>,
         /// The newest cancelled add_id of the page.
         floor: Option<AddId>,
+        /// How far the view's floor must stay behind the slowest clock, in milliseconds.
+        min_age_ms: u64,
     },
     /// The shard's verdict in a reap round. This and the following reports are for metrics and
     /// status.
@@ -217,15 +242,18 @@ pub enum Report {
         /// Whether the shard agreed that the page is safe to reap.
         fit: bool,
     },
-    /// The amount of data that a reap round has freed at this owner.
+    /// The amount of data that a reap round or a purge has freed at this node.
     Reaped(Freed),
     /// A reap run has ended.
     ReapEnded {
         /// The reason.
         end: ReapEnd,
+        /// The partition at which an interrupted run can be resumed.
+        partition: Partition,
         /// The number of finished rounds.
         rounds: u32,
-        /// The number of pages skipped after repeated negative verdicts, timeouts or view changes.
+        /// The number of pages in which keys were skipped, because their replicas differ or the
+        /// view kept changing.
         given_up: u32,
     },
     /// An anti-entropy exchange has ended.
@@ -305,11 +333,12 @@ impl fmt::Display for Input {
             Self::Latency { node, latency: Latency { read_ms, write_ms } } => {
                 write!(f, "{node} reads in {read_ms} ms and writes in {write_ms} ms")
             }
+            Self::Barrier(scope) => write!(f, "barrier pass over {scope}"),
             Self::Space(FreeSpace::Ample) => f.write_str("space free"),
             Self::Space(FreeSpace::Short) => f.write_str("space short"),
             Self::Space(FreeSpace::Critical) => f.write_str("space critical"),
-            Self::Reap { bound: Some(bound) } => write!(f, "reap up to {bound}"),
-            Self::Reap { bound: None } => f.write_str("reap"),
+            Self::Reap(ReapRun { bound: Some(bound), .. }) => write!(f, "reap up to {bound}"),
+            Self::Reap(ReapRun { bound: None, .. }) => f.write_str("reap"),
         }
     }
 }
@@ -337,6 +366,7 @@ impl fmt::Display for SyncToken {
                 write!(f, "merged {tree} of {source} in {view}")
             }
             Self::Drained(view) => write!(f, "drained in {view}"),
+            Self::Barrier(pass) => write!(f, "barrier pass {pass}"),
             Self::LossAccepted(request) => write!(f, "loss accepted {request}"),
             Self::Judged(view) => write!(f, "judged in {view}"),
             Self::Acknowledge { to, message } => write!(f, "→ {to} {message}"),
@@ -353,6 +383,7 @@ impl fmt::Display for Timer {
             Self::CatchUp => f.write_str("catch-up"),
             Self::Trees => f.write_str("trees"),
             Self::AntiEntropy => f.write_str("anti-entropy"),
+            Self::Barrier => f.write_str("barrier"),
             Self::Recover => f.write_str("recover"),
             Self::Reap => f.write_str("reap"),
         }
@@ -370,13 +401,13 @@ impl fmt::Display for Report {
             Self::Drained(view) => write!(f, "drained in {view}"),
             Self::ComparedAll(view) => write!(f, "all trees compared in {view}"),
             Self::Corrupt(view) => write!(f, "damage found in {view}"),
-            Self::Reap { view, page, floor: None } => write!(f, "reap {page} above {view}"),
-            Self::Reap { view, page, floor: Some(floor) } => {
+            Self::Reap { view, page, floor: None, .. } => write!(f, "reap {page} above {view}"),
+            Self::Reap { view, page, floor: Some(floor), .. } => {
                 write!(f, "reap {page} above {view}, up to {floor}")
             }
             Self::Judged { fit } => write!(f, "{}fit", if *fit { "" } else { "not " }),
             Self::Reaped(freed) => write!(f, "reaped {freed}"),
-            Self::ReapEnded { end, rounds, given_up } => {
+            Self::ReapEnded { end, rounds, given_up, .. } => {
                 write!(f, "reaping ended: {end}, {rounds} rounds, {given_up} pages given up")
             }
             Self::Compared { tree, with, outcome } => {

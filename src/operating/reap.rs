@@ -1,6 +1,6 @@
 //! `cartwheel reap`: garbage-collects tombstones, one node at a time, and reports the space freed.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use cartwheel_args::{duration_in, format_duration};
 use cartwheel_client::{
@@ -37,7 +37,7 @@ out with `member remove` (`member forget` if it is draining).
 Additions older than the reaped ones are refused afterwards, so --older-than must exceed the time
 for which clients retry. Nodes also reap once a day by themselves (see `serve --reap-every`).
 
-Exit codes: 0 done, 1 a node did not finish, 2 timed out.")]
+Exit codes: 0 done, 1 a node did not finish or had to skip all its garbage, 2 timed out.")]
 pub(crate) struct ReapArgs {
     /// Minimum age of the removed cart items to drop
     #[arg(long, default_value = "1d", value_name = "DURATION",
@@ -135,11 +135,16 @@ impl Reaper<'_> {
     ) -> Result<ReapSeen, Failure> {
         let within = self.args.target.timeout;
         let name = &row.name;
-        let up_to = made_before(SystemTime::now(), self.args.older_than);
         // The nodes before it may have had nothing to reap, and then have not found out that it is
         // away.
         let away = ReapSeen { end: Some(ReapEnd::Away(row.node)), ..ReapSeen::default() };
-        match self.client.reap_at(&row.address, Some(up_to), within).await {
+        let begin = async {
+            // The node derives the minimum age from `up_to`, so a fast clock here must not count.
+            let clock = UNIX_EPOCH + self.client.clock_at(&row.address, within).await?;
+            let up_to = made_before(clock.min(SystemTime::now()), self.args.older_than);
+            self.client.reap_at(&row.address, Some(up_to), within).await
+        };
+        match begin.await {
             Err(Error::Unreachable(_)) => return Ok(away),
             begun => begun.map_err(failure)?.map_err(|why| {
                 Failure::new(Exit::Failed, format!("{name} could not start reaping: {why}"))
@@ -188,7 +193,7 @@ impl Reaper<'_> {
     fn summary(&self, seen: &ReapSeen) -> String {
         let ReapSeen { rounds, given_up, .. } = seen;
         let end = seen.end.map_or("not started".to_owned(), |end| self.end_text(end));
-        format!("{end}; {rounds} rounds, {given_up} pages skipped")
+        format!("{end}; {rounds} rounds, {given_up} pages with skipped keys")
     }
 
     fn end_text(&self, end: ReapEnd) -> String {
@@ -238,13 +243,18 @@ impl Reaper<'_> {
             output::line(format!("freed on all nodes: {freed}"));
             if runs.iter().any(|(_, seen)| seen.given_up > 0) {
                 output::line(
-                    "pages are skipped when replicas differ or a client writes; retry after \
-                     `cartwheel wait`",
+                    "keys are skipped while their replicas differ; retry after `cartwheel wait`",
                 );
             }
         }
         match stopped {
-            None => Ok(Exit::Done),
+            None => match runs.iter().find(|(_, seen)| !seen.is_complete()) {
+                None => Ok(Exit::Done),
+                Some((row, _)) => {
+                    let why = format!("{} had to skip all the garbage that it found", row.name);
+                    Err(Failure::new(Exit::Failed, why))
+                }
+            },
             Some((row, seen)) => {
                 let end = seen.end.map_or("not started".to_owned(), |end| self.end_text(end));
                 let why = format!("stopped at {}: {end} (see `cartwheel help reap`)", row.name);

@@ -9,7 +9,7 @@ use std::{
 
 use cartwheel_backup::{
     BackupDir, BackupError,
-    restore::{self, Restore, Tables, system_records},
+    restore::{self, Mode, Outcome, Restore, Tables, Written, system_records},
 };
 use cartwheel_client::{Client, catalogue::SYSTEM_BUCKET};
 use cartwheel_gateway::{
@@ -28,7 +28,7 @@ use crate::{
 /// Arguments of `cartwheel restore`.
 #[derive(clap::Args)]
 #[command(after_long_help = "Examples:
-  cartwheel restore /backups/monday --with-access-keys
+  cartwheel restore /backups/monday --merge --with-access-keys
   cartwheel restore /backups/monday --table Orders --as Orders-monday
   cartwheel restore /backups/monday --bucket carts --as carts-monday
   cartwheel restore --abort
@@ -37,6 +37,9 @@ A restore verifies the backup and the cluster before it changes anything, and ne
 A table needs a free name, and is invisible until it is complete. A bucket must be new or empty, and
 is closed to clients until it is complete. After an interruption, repeat the command or abort it.
 Counters and fencing tokens return to their saved values; advance them before clients reconnect.
+
+With --merge, a bucket of carts or sibling registers may have data, and keeps it. What was removed
+or overwritten after the backup may come back. A merge can be repeated, but not aborted.
 
 Exit codes: 0 done, 1 refused or corrupt, 2 restored from a backup that may lack writes, 254 bad
 arguments, 255 the cluster is unreachable.")]
@@ -53,6 +56,9 @@ pub(crate) struct Args {
     /// Restore the bucket or table under this name [default: its name in the backup]
     #[arg(long = "as", value_name = "NAME", requires = "only")]
     as_name: Option<String>,
+    /// Merge into buckets that already have carts or sibling registers; cannot be aborted
+    #[arg(long, conflicts_with_all = ["table", "abort"])]
+    merge: bool,
     /// Also restore the access keys, and list them; with `--bucket system`, restore nothing else
     #[arg(long)]
     with_access_keys: bool,
@@ -68,8 +74,10 @@ type Names = BTreeMap<String, String>;
 
 /// What a restore has written.
 struct Restored {
-    records: u64,
+    written: Written,
     buckets: Vec<String>,
+    /// Those of the buckets into which the backup was merged.
+    merged: Vec<String>,
     access_keys: BTreeMap<String, KeyOutcome>,
 }
 
@@ -92,15 +100,17 @@ async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
     let tables = TableRestore::plan(&client, &saved, &tables, args.table.is_none()).await;
     let tables = tables.map_err(|error| not_started(&table_failure(error)))?;
     let keys = TableKeys(&tables);
-    let plan = Restore::plan(&client, &dir, &buckets, &keys, args.target.timeout).await;
+    let mode = if args.merge { Mode::Merge } else { Mode::Fill };
+    let plan = Restore::plan(&client, &dir, &buckets, &keys, mode, args.target.timeout).await;
     let access_keys = args.with_access_keys.then_some(&saved);
     let mut plan = plan.map_err(|error| not_started(&failure(error)))?;
+    let can_abort = plan.merged_buckets().is_empty();
     plan.close().await.map_err(|error| {
         let is_refused = matches!(error, BackupError::Refused(_));
-        if is_refused { failure(error) } else { unfinished(&failure(error)) }
+        if is_refused { failure(error) } else { unfinished(&failure(error), can_abort) }
     })?;
-    let restored =
-        fill(&client, plan, &tables, access_keys).await.map_err(|why| unfinished(&why))?;
+    let restored = fill(&client, plan, &tables, access_keys).await;
+    let restored = restored.map_err(|why| unfinished(&why, can_abort))?;
     report(args, &saved, &tables, &restored)?;
     let mut at_risk = dir.manifest().buckets_at_risk();
     at_risk.retain(|name| args.bucket.as_deref().is_none_or(|only| only == *name));
@@ -157,7 +167,7 @@ async fn fill(
 ) -> Result<Restored, Failure> {
     tables.reserve().await.map_err(table_failure)?;
     let mut shown = Progress::new("partitions");
-    let records = tokio::select! {
+    let written = tokio::select! {
         written = plan.write(|at| show(&mut shown, at)) => written.map_err(failure)?,
         aborted = tables.keep_reserved() => return Err(table_failure(aborted)),
     };
@@ -166,17 +176,19 @@ async fn fill(
         None => BTreeMap::new(),
     };
     tables.publish().await.map_err(table_failure)?;
+    let merged = plan.merged_buckets();
     let committed = plan.commit().await.map_err(failure)?;
     let buckets = committed.open().await.map_err(failure)?;
-    Ok(Restored { records, buckets, access_keys })
+    Ok(Restored { written, buckets, merged, access_keys })
 }
 
 fn report(
     args: &Args,
     saved: &SavedCatalogue,
     tables: &TableRestore<'_>,
-    Restored { records, buckets, access_keys }: &Restored,
+    Restored { written, buckets, merged, access_keys }: &Restored,
 ) -> Result<(), Failure> {
+    let Written { records, skipped } = written;
     let omitted_keys = saved.access_keys().len() - access_keys.len();
     let access_keys =
         access_keys.iter().map(|(id, outcome)| (id, &saved.access_keys()[id], outcome));
@@ -188,6 +200,8 @@ fn report(
         return output::json(&json!({
             "records": records,
             "buckets": buckets,
+            "merged_buckets": merged,
+            "skipped_keys": skipped.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "tables": tables.names(),
             "kept_tables": tables.kept(),
             "access_keys": access_keys.collect::<Vec<_>>(),
@@ -198,7 +212,16 @@ fn report(
         "records restored: {records} (a backup's count also includes deleted and internal records)"
     ));
     for name in buckets {
-        output::line(format_args!("bucket {name}: restored"));
+        let outcome = match merged.contains(name) {
+            true => "merged; what was removed or overwritten after the backup may be back",
+            false => "restored",
+        };
+        output::line(format_args!("bucket {name}: {outcome}"));
+    }
+    for key in skipped {
+        output::line(format_args!(
+            "key {key}: not restored; the cluster's atomic register keeps its value"
+        ));
     }
     for name in tables.names() {
         output::line(format_args!("table {name}: restored"));
@@ -232,11 +255,33 @@ async fn abort(target: &Target) -> Result<Exit, Failure> {
         restore::abort(&client, target.timeout).await.map_err(failure).map_err(|why| {
             Failure::new(why.exit, format!("{why}; the abort is unfinished: repeat the command"))
         })?;
-    let (buckets, committed): (Vec<_>, Vec<_>) =
-        outcomes.keys().partition(|name| outcomes[*name] == restore::Outcome::Aborted);
-    if target.json {
-        output::json(&json!({ "buckets": buckets, "kept_buckets": committed, "tables": tables }))?;
+    report_abort(target, &outcomes, &tables)?;
+    let merging = buckets_with(&outcomes, Outcome::Merge);
+    if merging.is_empty() {
         return Ok(Exit::Done);
+    }
+    let why = format!(
+        "a merge cannot be aborted; repeat `cartwheel restore --merge` with the same backup to \
+         finish it and open {}",
+        merging.join(", ")
+    );
+    Err(Failure::new(Exit::Failed, why))
+}
+
+fn report_abort(
+    target: &Target,
+    outcomes: &BTreeMap<String, Outcome>,
+    tables: &[String],
+) -> Result<(), Failure> {
+    let buckets = buckets_with(outcomes, Outcome::Aborted);
+    let committed = buckets_with(outcomes, Outcome::Committed);
+    if target.json {
+        return output::json(&json!({
+            "buckets": buckets,
+            "kept_buckets": committed,
+            "merging_buckets": buckets_with(outcomes, Outcome::Merge),
+            "tables": tables,
+        }));
     }
     for name in &committed {
         output::line(format_args!(
@@ -246,21 +291,28 @@ async fn abort(target: &Target) -> Result<Exit, Failure> {
     for name in &buckets {
         output::line(format_args!("bucket {name}: aborted; the restored records were deleted"));
     }
-    for name in &tables {
+    for name in tables {
         output::line(format_args!("table {name}: aborted; the next sweep deletes its items"));
     }
     if outcomes.is_empty() && tables.is_empty() {
         output::line("no restore is unfinished");
     }
-    Ok(Exit::Done)
+    Ok(())
+}
+
+fn buckets_with(outcomes: &BTreeMap<String, Outcome>, outcome: Outcome) -> Vec<&str> {
+    outcomes.keys().filter(|name| outcomes[*name] == outcome).map(String::as_str).collect()
 }
 
 fn not_started(failure: &Failure) -> Failure {
     Failure::new(failure.exit, format!("nothing was changed: {failure}"))
 }
 
-fn unfinished(failure: &Failure) -> Failure {
-    let advice = "repeat the command, or run `cartwheel restore --abort`";
+fn unfinished(failure: &Failure, can_abort: bool) -> Failure {
+    let advice = match can_abort {
+        true => "repeat the command, or run `cartwheel restore --abort`",
+        false => "repeat the command",
+    };
     Failure::new(failure.exit, format!("{failure}; the restore is unfinished: {advice}"))
 }
 

@@ -6,6 +6,7 @@ use cartwheel_client::{TARPC_LOG_FILTER, catalogue::CatalogueCopy};
 use cartwheel_node::{
     Router, Site, SweepShare,
     config::{Allowed, Audience, Flags, NodeConfig, NodeOption, Unit, member_line},
+    log,
 };
 use cartwheel_protocol::{id::Zone, layout::Member};
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, error::ErrorKind};
@@ -61,7 +62,8 @@ impl clap::Args for Args {
   cartwheel serve --config node.toml --http 127.0.0.1:7480 --atomic-prefix Locks
 
 A new cluster is bootstrapped once with `cartwheel init`. To listen on a non-loopback address, a
-node needs a certificate: see `cartwheel help cert`. CARTWHEEL_LOG sets the log level.",
+node needs a certificate: see `cartwheel help cert`. CARTWHEEL_LOG sets the log level, and
+`--log-format json` writes the log as JSON lines.",
         );
         command.args(NodeOption::ALL.iter().map(flag))
     }
@@ -207,15 +209,50 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     }
     let config =
         NodeConfig::from_layers(args.config.as_deref(), flags).map_err(Failure::arguments)?;
-    let levels = log_levels()?;
-    let log = fmt::layer().with_writer(std::io::stderr).with_ansi(output::colours_stderr());
-    tracing_subscriber::registry().with(log).with(levels).init();
-    let ended = cartwheel_node::run(config, Some(Arc::new(gateway)), Some(Arc::new(sweep)));
-    let reason = ended.map_err(|error| {
-        if error.is_configuration() { Failure::arguments(error) } else { Failure::crashed(error) }
-    })?;
-    tracing::info!("{reason}");
-    Ok(Exit::Done)
+    let is_json = config.log_format == "json";
+    start_logging(is_json)?;
+    let _close_log = CloseLog;
+    let failure = match cartwheel_node::run(config, Some(Arc::new(gateway)), Some(Arc::new(sweep)))
+    {
+        Ok(reason) => {
+            tracing::info!("{reason}");
+            return Ok(Exit::Done);
+        }
+        Err(error) if error.is_configuration() => Failure::arguments(error),
+        Err(error) => Failure::crashed(error),
+    };
+    // The caller would print the failure itself, and wait for standard error.
+    if is_json {
+        tracing::error!("{failure}");
+    } else {
+        output::error_to(log::writer(), &failure);
+    }
+    Ok(failure.exit)
+}
+
+/// Sends events and panics to standard error, without ever waiting for it.
+fn start_logging(is_json: bool) -> Result<(), Failure> {
+    let registry = tracing_subscriber::registry().with(log_levels()?);
+    let lines = fmt::layer().with_writer(log::writer());
+    if is_json {
+        registry.with(lines.json().flatten_event(true)).init();
+    } else {
+        registry.with(lines.with_ansi(output::colours_stderr())).init();
+    }
+    // A panic is reported even if the log is turned off.
+    if tracing::enabled!(target: "cartwheel_node", tracing::Level::ERROR) {
+        std::panic::set_hook(Box::new(log::panic_hook));
+    }
+    Ok(())
+}
+
+/// Writes the rest of the log when it is dropped, even after a panic.
+struct CloseLog;
+
+impl Drop for CloseLog {
+    fn drop(&mut self) {
+        log::close();
+    }
 }
 
 /// Sweeps a node's share of the DynamoDB items, whether or not the node has an HTTP port.

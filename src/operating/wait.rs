@@ -1,4 +1,4 @@
-//! `cartwheel wait`: waits until the cluster has converged.
+//! `cartwheel wait`: waits until all earlier writes are durable on all their owners.
 
 use std::time::{Duration, Instant};
 
@@ -22,8 +22,9 @@ const MAX_SHOWN: usize = 2;
 #[command(after_help = "Example:
   cartwheel wait --timeout 5m
 
-The cluster has converged when all nodes agree on the layout, no request or membership change is in
-progress, all hints have been delivered, and anti-entropy finds the replicas identical.
+Success means that every write that was acknowledged before this command began is durable on all its
+owners. Clients may go on writing, unless a node runs version 0.1.0. A pending layout change, a
+draining or unreachable node, a corrupt record and an owner without disk space all delay it.
 
 Exit codes: 0 converged, 2 timed out.")]
 pub(crate) struct Args {
@@ -54,7 +55,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
                 last_shown = summary;
             }
         };
-        let ended = client.quiet(remaining(), report).await;
+        let ended = client.barrier(remaining(), report).await;
         let waits_for = ended.as_ref().err().map(|not| not.waits_for.clone()).unwrap_or_default();
         if as_json {
             output::json(&json!({ "quiet": ended.is_ok(), "waits_for": waits_for }))?;

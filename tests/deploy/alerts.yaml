@@ -51,6 +51,19 @@ tests:
           - { labels: '{alertname="CartwheelRequestsFailing"}', value: 1 }
           - { labels: '{alertname="CartwheelOverloaded"}', value: 1 }
           - { labels: '{alertname="CartwheelDroppingMessages"}', value: 1 }
+  # Garbage collection completes after one day, and never again.
+  - interval: 30m
+    input_series:
+      - series: 'cartwheel_reap_completed_timestamp_seconds'
+        values: 0x47 86400x150
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 95h
+        exp_samples: []
+      - expr: *firing
+        eval_time: 97h
+        exp_samples:
+          - { labels: '{alertname="CartwheelReapOverdue"}', value: 1 }
   # A disk fills up.
   - interval: 1m
     input_series:

@@ -3,6 +3,7 @@ set -Eeuo pipefail
 shopt -s inherit_errexit
 trap 'code=$?; echo "failed at ${BASH_SOURCE[0]##*/}:$LINENO: $BASH_COMMAND" >&2; exit $code' ERR
 trap 'find . -maxdepth 1 -name "*.log" -exec tail --verbose --lines 15 {} +' EXIT
+source "$(dirname "${BASH_SOURCE[0]}")/shoppers.sh"
 
 # Runs the guides' block that is fenced as "sh recipe NAME", in this shell.
 recipe() {
@@ -74,7 +75,7 @@ set_up() {
     populate
 }
 
-# Creates two access keys, a table and the first data.
+# Creates two access keys, a table and the first data, and starts the shoppers.
 populate() {
     recipe access-key >access-key.txt
     shop_key=$(sed -n 's/.*AWS_.*=//p' access-key.txt | paste --serial --delimiters :)
@@ -83,8 +84,10 @@ populate() {
         "TableName": "shop-orders", "BillingMode": "PAY_PER_REQUEST",
         "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
         "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}]}' >/dev/null
+    start_shoppers
     write_additions first
     write_items first
+    await_shoppers "${shoppers[@]}"
 }
 
 # A curl glob for enough carts that every node owns some.

@@ -164,6 +164,13 @@ fn node_does_not_start_with_a_foreign_key_or_ca() {
 }
 
 #[test]
+fn node_does_not_start_with_the_certificate_of_an_operator() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (code, said) = cartwheel(&["serve", "--tls", &certificate(dir.path(), "admin", "ann")]);
+    assert!(code == 254 && said.contains("a node's certificate"), "{code}: {said}");
+}
+
+#[test]
 fn expiry_of_the_issuing_ca_is_reported_and_that_of_others_in_the_bundle_is_not() {
     let ca = |not_after| {
         let mut params = CertificateParams::default();

@@ -30,6 +30,8 @@ mod quorums;
 mod reaping;
 mod reference;
 mod refusals;
+mod resources;
+mod responses;
 mod restores;
 mod running;
 mod salvage;

@@ -1,38 +1,22 @@
 //! `cartwheel reap`: tombstones are garbage-collected, and an unreachable node is reported.
 
-use std::time::Instant;
-
-use serde_json::{Deserializer, Value};
+use serde_json::Value;
 
 use crate::{
     cluster::{TestCluster, run},
     command::cartwheel,
     refusals::{Row, check},
-    running::MAX_WAIT,
 };
 
 fn records(said: &Value) -> u64 {
     said["freed"]["records"].as_u64().unwrap_or_else(|| panic!("no records in {said}"))
 }
 
-/// Has all nodes reap, and returns the number of records that this freed. If the machine stands
-/// still for a moment, a node is suspected although it is there, which ends the run: it is
-/// repeated.
+/// Has all nodes reap, and returns the number of records that this freed.
 fn reaped(node: &str, arguments: &[&str]) -> u64 {
-    let began = Instant::now();
-    let mut freed = 0;
-    loop {
-        let (code, said) = cartwheel(&[&["reap", "--json", "--node", node], arguments].concat());
-        // The report of what was freed comes before the reason for the end.
-        let report = Deserializer::from_str(&said).into_iter::<Value>().next();
-        let report = report.and_then(Result::ok);
-        freed += records(&report.unwrap_or_else(|| panic!("{code}, and no report:\n{said}")));
-        if code == 0 {
-            return freed;
-        }
-        assert!(code == 1 && said.contains("is unreachable"), "{code}: {said}");
-        assert!(began.elapsed() < MAX_WAIT, "no run comes through:\n{said}");
-    }
+    let (code, said) = cartwheel(&[&["reap", "--json", "--node", node], arguments].concat());
+    assert_eq!(code, 0, "{said}");
+    records(&serde_json::from_str(&said).expect("a report"))
 }
 
 #[test]

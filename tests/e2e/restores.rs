@@ -1,10 +1,10 @@
-//! Restores (rule I6): verification first, aborts, single tables, and access keys.
+//! Restores (rule I6): verification first, aborts, merges, single tables, and access keys.
 
 use std::{collections::BTreeMap, fs, path::Path, pin::pin};
 
 use cartwheel_backup::{
     BackupDir,
-    restore::{Restore, Tables, abort, system_records},
+    restore::{Mode, Restore, Tables, abort, system_records},
 };
 use cartwheel_client::{Client, Options};
 use cartwheel_gateway::{SavedCatalogue, TableRestore};
@@ -72,7 +72,12 @@ impl Tables for TableKeys<'_> {
 
 /// Restores both built-in buckets and the table `Orders`, but stops after the last write and calls
 /// `meanwhile`. Returns whether the table could be published afterwards.
-async fn interrupt_restore(client: &Client, backup: &str, meanwhile: impl FnOnce()) -> bool {
+async fn interrupt_restore(
+    client: &Client,
+    backup: &str,
+    mode: Mode,
+    meanwhile: impl FnOnce(),
+) -> bool {
     let names = |names: &[&str]| -> BTreeMap<String, String> {
         names.iter().map(|name| ((*name).to_owned(), (*name).to_owned())).collect()
     };
@@ -82,8 +87,9 @@ async fn interrupt_restore(client: &Client, backup: &str, meanwhile: impl FnOnce
     let tables = TableRestore::plan(client, &saved, &names(&["Orders"]), true).await;
     let tables = tables.expect("the name is free");
     let keys = TableKeys(&tables);
-    let plan = Restore::plan(client, &dir, &names(&["carts", "default"]), &keys, MAX_WAIT).await;
-    let mut plan = plan.expect("the buckets are empty");
+    let buckets = names(&["carts", "default"]);
+    let plan = Restore::plan(client, &dir, &buckets, &keys, mode, MAX_WAIT).await;
+    let mut plan = plan.expect("the buckets can take the backup");
     plan.close().await.expect("they close");
     tables.reserve().await.expect("the name is reserved");
     plan.write(|_| ()).await.expect("the records are written");
@@ -118,7 +124,7 @@ async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() 
     assert!(run(&new, "restore --abort").contains("no restore is unfinished"));
 
     // Tuesday's restore leaves a cancellation of the addition that Monday's has.
-    let is_published = interrupt_restore(&client, &tuesday, || {
+    let is_published = interrupt_restore(&client, &tuesday, Mode::Fill, || {
         let gateway = http(&new, 1);
         assert_eq!(ask(gateway, "ListTables", &json!({}))["TableNames"], json!([]));
         let (_, answer) = send(gateway, "Scan", 1, &json!({ "TableName": "Orders" }));
@@ -137,16 +143,81 @@ async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() 
     assert!(run(&new, "sweep").contains("and 1 keys of dropped tables"));
 
     // The tombstones of an abort do not hide a later restore of the same backup.
-    interrupt_restore(&client, &monday, || drop(run(&new, "restore --abort"))).await;
+    interrupt_restore(&client, &monday, Mode::Fill, || drop(run(&new, "restore --abort"))).await;
     // Repeating the command finishes an interrupted restore.
     let finish = || drop(run(&new, &format!("restore {monday}")));
-    assert!(!interrupt_restore(&client, &monday, finish).await, "the table has a new id");
+    assert!(
+        !interrupt_restore(&client, &monday, Mode::Fill, finish).await,
+        "the table has a new id"
+    );
     assert_eq!(colours().await.expect("the bucket is open").values, [b"red"]);
     let cart = client.cart_with("ann", Options::bucket("carts").strict()).show().await;
     assert_eq!(cart.expect("the bucket is open").items[0].additions.len(), 1);
     assert!(!run(&new, "cart show bo --strict").contains("tea"));
     run(&new, "sweep");
     assert_eq!(scan(&new, "Orders"), json!([order]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let atomic = |client: &Client| client.atomic(Options::default().within(MAX_WAIT));
+    let old = TestCluster::start_with_gateways().await;
+    let order = put_order(&old);
+    run(&old, "cart add ann milk");
+    run(&old, "put colour red");
+    // The second update gives the backup's lock a higher ballot than the new cluster's.
+    let locks = atomic(&connect(&old).await);
+    locks.compare_and_swap(b"lock", None, Some(b"ann")).await.expect("it is free");
+    locks.compare_and_swap(b"lock", Some(b"ann"), Some(b"bo")).await.expect("ann has it");
+    locks.compare_and_swap(b"other", None, Some(b"bo")).await.expect("it is free");
+    let monday = back_up(&old, dir.path(), "monday");
+    old.nodes.stop().await;
+
+    let new = TestCluster::start_with_gateways().await;
+    let client = connect(&new).await;
+    let locks = atomic(&client);
+    run(&new, "cart add ann tea --strict");
+    run(&new, "put colour green --strict");
+    locks.compare_and_swap(b"lock", None, Some(b"cy")).await.expect("it is free");
+    assert_refused(&new, &format!("restore {monday}"), "with --merge");
+
+    interrupt_restore(&client, &monday, Mode::Merge, || ()).await;
+    assert_refused(&new, "restore --abort", "a merge cannot be aborted");
+    assert_eq!(client.refresh().await.expect("a layout").restores.len(), 2, "both stay closed");
+    let said = run(&new, &format!("restore {monday} --merge"));
+    assert!(said.contains("bucket carts: merged") && said.contains("may be back"), "{said}");
+    assert!(said.contains("lock: not restored") && !said.contains("other: not"), "{said}");
+
+    let cart = client.cart_with("ann", Options::bucket("carts").strict()).show().await;
+    let cart = cart.expect("the bucket is open");
+    let items: Vec<_> = cart.items.iter().map(|item| (&*item.sku, item.quantity)).collect();
+    assert_eq!(items, [("milk", 1), ("tea", 1)]);
+    let colours = client.get(b"colour", &Options::default().strict()).await;
+    let mut colours = colours.expect("the bucket is open").values;
+    colours.sort_unstable();
+    assert_eq!(colours, [&b"green"[..], b"red"]);
+    assert_eq!(locks.get(b"lock").await.expect("it is read").value, Some(b"cy".to_vec()));
+    assert_eq!(locks.get(b"other").await.expect("it is read").value, Some(b"bo".to_vec()));
+    assert_eq!(scan(&new, "Orders"), json!([order]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merge_keeps_removals_doubles_nothing_and_refuses_last_write_wins() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = TestCluster::start(3).await;
+    run(&cluster, "bucket create latest --conflict last-write-wins");
+    run(&cluster, "wait");
+    run(&cluster, "put colour red --bucket latest");
+    run(&cluster, "cart add ann milk --strict");
+    run(&cluster, "cart add ann tea --strict");
+    let monday = back_up(&cluster, dir.path(), "monday");
+    run(&cluster, "cart remove ann milk --strict");
+    let before = run(&cluster, "cart show ann --strict");
+
+    assert_refused(&cluster, &format!("restore {monday} --merge"), "last-write-wins bucket");
+    run(&cluster, &format!("restore {monday} --merge --bucket carts"));
+    assert_eq!(run(&cluster, "cart show ann --strict"), before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -181,7 +252,7 @@ async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
     let keys = TableKeys(&tables);
     let write_as = async |bucket: &str| {
         let names = [("carts".to_owned(), bucket.to_owned())].into();
-        let plan = Restore::plan(&client, &backup, &names, &keys, MAX_WAIT).await;
+        let plan = Restore::plan(&client, &backup, &names, &keys, Mode::Fill, MAX_WAIT).await;
         let mut plan = plan.expect("the bucket is new");
         plan.close().await.expect("it closes");
         plan.write(|_| ()).await.expect("the cart is written");
@@ -244,7 +315,7 @@ async fn a_restore_notices_layout_changes_that_overlap_it() {
     let keys = TableKeys(&tables);
     let close = async |bucket: &str| {
         let names = [("carts".to_owned(), bucket.to_owned())].into();
-        let mut plan = Restore::plan(&client, &backup, &names, &keys, MAX_WAIT).await?;
+        let mut plan = Restore::plan(&client, &backup, &names, &keys, Mode::Fill, MAX_WAIT).await?;
         plan.close().await.map(|()| plan)
     };
     let is_closing = async |bucket: &str| {
@@ -379,7 +450,7 @@ async fn backups_during_an_unfinished_restore_contain_the_tables_of_the_closed_b
     let node = cluster.nodes.addresses()[0].to_string();
     ask(http(&cluster, 0), "CreateTable", &schema("Other"));
     ask(http(&cluster, 0), "PutItem", &json!({ "TableName": "Other", "Item": order }));
-    interrupt_restore(&connect(&cluster).await, &monday, || ()).await;
+    interrupt_restore(&connect(&cluster).await, &monday, Mode::Fill, || ()).await;
     let assert_at_risk = |(code, said): (i32, String)| {
         assert!(code == 2 && said.contains("closed for a restore: default"), "{code}: {said}");
     };

@@ -174,7 +174,7 @@ fn corrupt_files_lose_nothing() {
 #[ignore = "slow: runs a live campaign"]
 fn reap_rounds_among_other_faults_lose_nothing() {
     let store = tempfile::tempdir().expect("a directory");
-    // A run ends at once where a node is suspected at that moment, so each node has several.
+    // A run skips keys that are being written, so each node has several.
     let nodes = ["n3", "n1", "n4", "n2", "n5"].repeat(6);
     let reap = json!({ "kind": "reap", "nodes": nodes, "older_than_s": 2 });
     let kill = json!({ "kind": "kill", "node": "n2" });

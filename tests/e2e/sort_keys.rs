@@ -107,7 +107,7 @@ async fn a_sweep_deletes_what_has_long_expired_and_deleted_tables_and_nothing_el
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_is_listed_in_pages_deleted_and_reaped() {
+async fn a_bucket_is_listed_in_pages_deleted_and_purged() {
     let cluster = TestCluster::start(3).await;
     run(&cluster, "bucket create notes");
     run(&cluster, "wait");
@@ -122,7 +122,8 @@ async fn a_bucket_is_listed_in_pages_deleted_and_reaped() {
     run(&cluster, "bucket delete notes --with-all-keys");
     run(&cluster, "wait");
     assert!(!run(&cluster, "bucket list").contains("notes"));
-    let reaped = run(&cluster, "reap");
-    assert!(reaped.contains("9 records"), "three keys at three owners: {reaped}");
+    run(&cluster, "reap");
+    let freed = run(&cluster, "reap --show");
+    assert_eq!(freed.matches("freed 3 records").count(), 3, "three keys at each owner: {freed}");
     assert!(run(&cluster, "get kept").contains("yes"));
 }

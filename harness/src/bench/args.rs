@@ -94,6 +94,10 @@ pub struct BenchArgs {
         help = format!("Measure before, during and after one fault, for --time-limit each: {}",
             during::supported()))]
     pub(super) during: Option<&'static Nemesis>,
+    /// Measure goodput and recovery on large carts, up to 5 × capacity
+    #[arg(long, help_heading = "Comparisons", conflicts_with_all = ["against", "against_peers",
+        "gateway", "during", "operation", "rate", "keys", "value_size", "bucket", "r", "w"])]
+    pub overload: bool,
 }
 
 impl BenchArgs {

@@ -3,13 +3,15 @@
 //! By default it starts a cluster of processes and measures puts and gets, one [`Row`] each;
 //! `--against` uses a running cluster instead. `compare` alternates the same load between
 //! Cartwheel, its gateway and the `peers` etcd and Redis, and `during` measures around a fault.
-//! All modes issue `requests` from the closed or open loop in `load`.
+//! These modes issue `requests` from the closed or open loop in `load`. `overload` offers more than
+//! the cluster can serve, without a limit on the number of clients.
 
 mod args;
 mod compare;
 mod during;
 mod load;
 mod messages;
+mod overload;
 mod peers;
 mod report;
 mod requests;
@@ -25,6 +27,7 @@ use futures::future::join;
 
 pub use args::{BenchArgs, Operation};
 pub use during::{FaultReport, Phase};
+pub use overload::{OverloadReport, OverloadStep};
 pub use report::{Comparison, Report, Row};
 
 use crate::{
@@ -70,6 +73,12 @@ async fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<
     if args.against_peers || args.gateway {
         let comparisons = compare::measure(args, binary, dir).await?;
         return Ok(Report { comparisons, ..Report::new(args) });
+    }
+    if args.overload {
+        let cluster = ProcessCluster::start(&cluster_spec(args, binary, dir)).await?;
+        let measured = overload::measure(args, &cluster).await;
+        cluster.stop().await;
+        return Ok(Report { overload: Some(measured?), ..Report::new(args) });
     }
     if let Some(nemesis) = args.during {
         let fault = during::draw(args, nemesis)?;

@@ -5,7 +5,7 @@ use std::{fmt::Write as _, time::Duration};
 use serde::Serialize;
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
-use crate::bench::{BenchArgs, FaultReport, Operation, load::Measured};
+use crate::bench::{BenchArgs, FaultReport, Operation, OverloadReport, load::Measured};
 
 /// All measurements of one run, and the arguments that matter for them.
 #[derive(Clone, Debug, Serialize)]
@@ -26,6 +26,8 @@ pub struct Report {
     pub comparisons: Vec<Comparison>,
     /// The measurements around the fault of `--during`.
     pub during: Option<FaultReport>,
+    /// The measurements of `--overload`, to which `keys` and `value_bytes` do not apply.
+    pub overload: Option<OverloadReport>,
 }
 
 /// Throughput and latencies of one operation.
@@ -73,22 +75,27 @@ impl Report {
             rows: Vec::new(),
             comparisons: Vec::new(),
             during: None,
+            overload: None,
         }
     }
 
     /// A table with a line for each measurement.
     pub fn table(&self) -> String {
+        let nodes = self.nodes.map_or("a running cluster".to_owned(), |n| format!("{n} nodes"));
+        let machine = format!("clients and nodes share {} processors", self.processors);
+        if let Some(overload) = &self.overload {
+            return format!("{}{nodes}; {machine}", overload.table());
+        }
         let mut table = match &self.during {
             Some(during) => during.table(),
             None if self.comparisons.is_empty() => self.table_of_rows(),
             None => comparison_table(&self.comparisons),
         };
-        let nodes = self.nodes.map_or("a running cluster".to_owned(), |n| format!("{n} nodes"));
         // Writing to a string cannot fail.
         let _ = write!(
             table,
-            "{nodes}, {} keys, values of {} bytes; clients and nodes share {} processors",
-            self.keys, self.value_bytes, self.processors
+            "{nodes}, {} keys, values of {} bytes; {machine}",
+            self.keys, self.value_bytes
         );
         table
     }

@@ -97,6 +97,9 @@ impl Explained for cart::Results {
         if available.status == property::Status::Holds && writable.sloppy_count > 0 {
             let percent = 100 * writable.sloppy_judged_count / writable.sloppy_count;
             available.sentence += &format!(", including {percent}% of the sloppy writes");
+            if let Some(after) = writable.after_overload {
+                available.sentence += &format!(" and {} after overload", after.ok_count);
+            }
         }
         properties.push(available);
         properties

@@ -19,6 +19,7 @@ const SUBJECTS: &[(&str, &[&str])] = &[
     ("src/repair/corruption", &["corruption"]),
     ("src/repair/hint_targets.rs", &["hinted-handoff"]),
     ("src/repair/hints.rs", &["hinted-handoff", "rebalancing"]),
+    ("src/repair/purge.rs", &["garbage-collection"]),
     ("src/repair/reaping.rs", &["garbage-collection"]),
     ("src/repair", &["rebalancing", "corruption"]),
     ("src/requests/forward.rs", &["ring", "quorums"]),

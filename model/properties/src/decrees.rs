@@ -12,7 +12,7 @@ use cartwheel_protocol::{
     id::NodeId,
     key::Partition,
     layout::Layout,
-    membership::{CLOCK_MARGIN_MS, PersistentState, Row, Run, Staged, Status, nodes_to_catch_up},
+    membership::{PersistentState, Row, Run, Staged, Status, nodes_to_catch_up},
     reap_page::Reaped,
     view::{Change, Epoch, View, ViewId},
 };
@@ -220,9 +220,9 @@ impl Decrees {
         last.flat_map(|(_, outcome)| &*outcome.change.commands).any(|staged| staged.id == id)
     }
 
-    /// Checks a view that `node` installs in its shards. `now_ms` is the time of the slowest clock.
-    /// Returns whether this completes a reap round, that is, all listed nodes are now fit.
-    pub fn view_installed(&mut self, node: NodeId, view: &View, now_ms: u64) -> bool {
+    /// Checks a view that `node` installs in its shards. `latest_ms` is the slowest clock minus the
+    /// minimum age. Returns whether this completes a reap round: all listed nodes are now fit.
+    pub fn view_installed(&mut self, node: NodeId, view: &View, latest_ms: u64) -> bool {
         let id = view.id();
         if !self.outcomes.contains_key(&id.epoch()) {
             self.check_finish(view);
@@ -250,12 +250,11 @@ impl Decrees {
                 self.rounds.entry(id).or_insert_with(|| view.listed().into_iter().collect());
             completed = unfit.remove(&node) && unfit.is_empty();
         }
-        let latest_ms = now_ms.saturating_add(CLOCK_MARGIN_MS);
         if let Some(floor) = view.reaped().floor.filter(|floor| floor.time_ms() > latest_ms) {
             let why = format!(
-                "{node} installs {id}, whose reap floor is {} ms ahead of the slowest clock; the \
-                 margin is {CLOCK_MARGIN_MS} ms.",
-                floor.time_ms() - now_ms
+                "{node} installs {id}, whose reap floor is {} ms ahead of the slowest clock minus \
+                 the minimum age.",
+                floor.time_ms() - latest_ms
             );
             self.violate(Property::FloorsAreOfThePast, why);
         }

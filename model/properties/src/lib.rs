@@ -17,6 +17,6 @@ pub use behaviour::Behaviour;
 pub use decrees::{
     Decrees, KnownRow, describe_save, describe_saved, known_rows, lost_knowledge, violated_by,
 };
-pub use ledger::{Copies, Ledger, Violation};
+pub use ledger::{Copies, EarlierWrites, Ledger, Violation};
 pub use property::Property;
 pub use set::PropertySet;

@@ -25,7 +25,8 @@ pub enum Property {
     /// No strict read returns a value that an earlier acknowledged strict put replaced. Every
     /// acknowledged removal stays durable on W disks, less those lost since its invocation.
     NoResurrectedSibling,
-    /// A reaped entry is not live on any member, and is never written again.
+    /// A reaped entry is not live on any member, and is never written again. A node that has purged
+    /// a deleted bucket stores nothing of it.
     ReapedStaysReaped,
     /// A strict read returns the effects of every strict write that was acknowledged before it
     /// began.
@@ -62,6 +63,9 @@ pub enum Property {
     QuorumsAreFound,
     /// Each request gets exactly one reply, at the latest when the cluster is quiet.
     OneReplyPerRequest,
+    /// When a barrier completes, every write that was acknowledged before it began is durable on
+    /// all its owners.
+    BarriersHold,
     /// Some copy of every acknowledged write exists until a client that has read it removes it.
     /// Unlike [`Self::AcknowledgedIsDurable`], this excuses neither lost disks nor last-write-wins.
     NoAcknowledgedWriteIsLost,
@@ -95,7 +99,7 @@ pub enum Property {
     /// A change finishes only after enough old owners have adopted it to intersect every strict
     /// read quorum.
     ChangesAreSeen,
-    /// A reap floor is never ahead of the slowest clock by more than the clock margin.
+    /// A reap floor is never ahead of the slowest clock minus the minimum age.
     FloorsAreOfThePast,
     /// A node that acknowledges a write, a hint or a ballot has it on disk, and a coordinator
     /// counts only such nodes.
@@ -135,7 +139,7 @@ pub enum Property {
 
 impl Property {
     /// The properties that the replica model checks, in reporting order.
-    pub const OF_WORLDS: [Self; 31] = [
+    pub const OF_WORLDS: [Self; 32] = [
         Self::AcknowledgedIsDurable,
         Self::NothingFromNowhere,
         Self::DotNamesOneValue,
@@ -162,6 +166,7 @@ impl Property {
         Self::VerdictsAreTrue,
         Self::FloorsBind,
         Self::OnlyCurrentStoresServe,
+        Self::BarriersHold,
         Self::HeldIsAcknowledged,
         Self::QuorumsAreFound,
         Self::OneReplyPerRequest,
@@ -169,10 +174,10 @@ impl Property {
         Self::ReadsSeeAcknowledgedWrites,
     ];
 
-    /// The replica properties that only some configurations provide. The model checks them in
-    /// presets that name them in a `require` line.
+    /// The replica properties that only some configurations provide, or that are costly to check.
+    /// The model checks them in presets that name them in a `require` line.
     pub const OPT_IN: &[Self] =
-        &[Self::NoAcknowledgedWriteIsLost, Self::ReadsSeeAcknowledgedWrites];
+        &[Self::NoAcknowledgedWriteIsLost, Self::ReadsSeeAcknowledgedWrites, Self::BarriersHold];
 
     /// The properties that the membership model checks, in reporting order.
     pub const OF_DECREES: [Self; 15] = [
@@ -194,7 +199,8 @@ impl Property {
     ];
 
     /// The properties of claims, which the simulator checks. Some are in [`Self::OF_WORLDS`] too.
-    pub const OF_CLAIMS: [Self; 9] = [
+    pub const OF_CLAIMS: [Self; 10] = [
+        Self::BarriersHold,
         Self::CaughtUpHoldsStrictWrites,
         Self::QuorumsShareAView,
         Self::VerdictsAreTrue,
@@ -227,6 +233,7 @@ impl Property {
             Self::PlacementIsAgreed => "nodes agree on placement",
             Self::LimitsHold => "limits hold",
             Self::ForeignContextsAreRefused => "foreign contexts are refused",
+            Self::BarriersHold => "barriers cover earlier writes",
             Self::HeldIsAcknowledged => "replicated writes are acknowledged",
             Self::QuorumsAreFound => "a live quorum answers",
             Self::OneReplyPerRequest => "one reply per request",
@@ -288,6 +295,7 @@ impl Property {
             Self::PlacementIsAgreed => "Nodes with the same view place a key alike (rule P2).",
             Self::LimitsHold => "No record, reply or table outgrows its limit.",
             Self::ForeignContextsAreRefused => "Another key's context is refused (rule V7).",
+            Self::BarriersHold => "After a barrier, earlier writes are on all owners (rule B1).",
             Self::HeldIsAcknowledged => "A write that every owner holds is acknowledged.",
             Self::QuorumsAreFound => "Every request completes while a quorum of nodes is up.",
             Self::OneReplyPerRequest => "Every request gets one reply.",
@@ -317,7 +325,9 @@ impl Property {
             Self::ChangesAreSeen => {
                 "A change finishes only when every strict read must observe it (rule L3)."
             }
-            Self::FloorsAreOfThePast => "No reap floor is later than every clock (rule T1).",
+            Self::FloorsAreOfThePast => {
+                "A reap floor has the minimum age by every clock (rule T1)."
+            }
             Self::AcknowledgementsAreTrue => {
                 "A node acknowledges or counts in a quorum only after fsync (rules D1, H1, Q1)."
             }

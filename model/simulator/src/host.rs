@@ -7,9 +7,9 @@ use std::{
 
 use cartwheel_properties::claims::stages_own_forget;
 use cartwheel_protocol::{
-    FreeSpace, Replica, SyncToken, Timer, TreeId,
+    FreeSpace, ReapRun, Replica, SyncToken, Timer, TreeId,
     bucket::{Bucket, Spread},
-    id::{AddId, Incarnation, NodeId},
+    id::{Incarnation, NodeId},
     key::{Partition, RecordKey},
     latency::Stopwatch,
     layout::{Command, Member},
@@ -83,7 +83,7 @@ pub(crate) struct Process {
     /// The pending writes that the node coordinates as an owner.
     pub(crate) writes: BTreeMap<u64, Write>,
     /// The garbage collection in progress, if any.
-    pub(crate) reaping: Option<Reaping>,
+    pub(crate) reaping: Option<ReapRun>,
     /// The number of reap rounds that were completed.
     pub(crate) rounds: u64,
 }
@@ -107,12 +107,6 @@ pub(crate) struct Shard {
 pub(crate) enum PendingSync {
     Shard(u16, SyncToken),
     Member(MemberSyncToken),
-}
-
-/// A garbage collection pass, which visits the shards in order.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Reaping {
-    pub(crate) bound: Option<AddId>,
 }
 
 /// A pending client write that an owner coordinates.

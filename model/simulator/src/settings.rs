@@ -163,6 +163,8 @@ pub struct Settings {
     pub adversary: Option<Adversary>,
     /// Whether clones of the cluster must make progress while a minority stays down.
     pub tries_outages: bool,
+    /// Whether barriers run all the time, and are checked against the disks.
+    pub runs_barriers: bool,
     /// Whether every message is round-tripped through its wire encoding.
     pub encodes: bool,
     /// The wall clock at the beginning, in microseconds since 1970.
@@ -247,6 +249,7 @@ impl Settings {
             disk: DiskSpeed::SOUND,
             adversary: None,
             tries_outages: false,
+            runs_barriers: false,
             encodes: false,
             // 2026-01-01.
             epoch_us: 1_767_225_600_000_000,

@@ -109,9 +109,11 @@ fn same_seed_gives_same_trace() {
 }
 
 #[test]
-fn reaping_a_deleted_bucket_leaves_other_buckets_intact() {
+fn purging_a_deleted_bucket_leaves_other_buckets_intact() {
     let name = BucketName::new("old").expect("a valid name");
     let old = |id: u128| Key::new(name.clone(), [id as u8 % 8]);
+    let copies =
+        |cluster: &mut Cluster| (0..8).map(|id| holders(cluster, &old(id)).len()).sum::<usize>();
     for seed in 0..20 {
         let mut settings = rough(seed);
         settings.buckets.push(Bucket::new(name.clone(), Kind::Cart, 3));
@@ -122,6 +124,7 @@ fn reaping_a_deleted_bucket_leaves_other_buckets_intact() {
             let delete =
                 Command::BucketRestore { name: name.clone(), restore: Some(RestoreId::NEVER) };
             match id {
+                9 => assert!(copies(&mut cluster) > 0, "seed {seed}: nothing was written"),
                 10 => cluster.crash(1),
                 20 => cluster.stage(0, 1, delete).expect("it is staged"),
                 30 => cluster.start(1),
@@ -137,18 +140,7 @@ fn reaping_a_deleted_bucket_leaves_other_buckets_intact() {
         settle(&mut cluster);
         let refused = RequestOutcome::Response(Response::Refused(Refusal::UnknownBucket));
         assert_eq!(call(&mut cluster, 1, add(old(0), 99)), refused, "seed {seed}");
-        let copies = |cluster: &mut Cluster| {
-            (0..8).map(|id| holders(cluster, &old(id)).len()).sum::<usize>()
-        };
-        assert!(copies(&mut cluster) > 0, "seed {seed}: nothing was written");
-        for run in 0.. {
-            if copies(&mut cluster) == 0 {
-                break;
-            }
-            assert!(run < 100, "seed {seed}: records are left");
-            cluster.reap(run % 5, None);
-            settle(&mut cluster);
-        }
+        assert_eq!(copies(&mut cluster), 0, "seed {seed}: records are left");
         let holds_all = |copy: &Object| {
             kept.iter().all(|id| copy.additions().iter().any(|one| one.add_id.0 == *id))
         };

@@ -34,10 +34,13 @@ impl World {
             Property::NoResurrectedSibling => self
                 .acknowledged()
                 .any(|write| write.removes != VersionVector::default() && is_promised(write)),
-            Property::ReapedStaysReaped => self.ghost.reaped != ReapedEntries::default(),
+            Property::ReapedStaysReaped => {
+                self.ghost.reaped != ReapedEntries::default() || self.is_deleted()
+            }
             Property::OwnersAreEqualWhenQuiet => {
                 is_quiet() && keys().any(|key| self.is_replicated(key))
             }
+            Property::BarriersHold => plan.checks(property) && self.after_barrier().is_some(),
             Property::HintsCanEnd => self.must_hand_off() && !self.is_handed_off(),
             Property::OwnersConverge => {
                 self.must_converge() && self.is_handed_off() && !self.owners_are_equal()

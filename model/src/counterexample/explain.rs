@@ -45,6 +45,7 @@ const PREDICATES: &[(Property, Facts)] = &[
     (Property::EqualTreesMeanEqualCopies, hidden_divergence),
     (Property::OwnersConverge, lasting_divergence),
     (Property::HintsCanEnd, lasting_hints),
+    (Property::BarriersHold, World::missed_by_barrier),
     (Property::RepairCanEnd, unrepaired_corruption),
     (Property::HeldIsAcknowledged, unacknowledged_write),
     (Property::QuorumsAreFound, unanswered_request),
@@ -290,6 +291,9 @@ fn resurrected_addition(world: &World) -> Option<String> {
 }
 
 fn reaped_entry(world: &World) -> Option<String> {
+    if let Some(at) = world.holder_after_purge() {
+        return Some(format!("{} stores a record of a bucket that it has purged.", node_name(at)));
+    }
     let reaped = &world.ghost.reaped;
     let is_reaped = |id: &u128| {
         reaped.cancelled.contains(&AddId(*id))

@@ -27,6 +27,13 @@ use crate::{
     property::Property,
 };
 
+/// The minimum age of reaped cancellations: one day.
+const MIN_AGE_MS: u64 = 86_400_000;
+/// The wall clock of every member but the first.
+const CLOCK_MS: u64 = 2 * MIN_AGE_MS;
+/// The first member's wall clock, if it has peers.
+const FAST_CLOCK_MS: u64 = 4 * MIN_AGE_MS;
+
 /// A state of the membership model. Unchanged parts are shared with the previous state.
 #[derive(Clone, Eq, Hash, PartialEq)]
 pub struct Cluster {
@@ -133,7 +140,7 @@ impl Cluster {
                 self.spend(Budget::Reap);
                 let page = self.setup.page.clone();
                 let floor = Some(self.setup.floor);
-                let reap = |view| Report::Reap { view, page, floor };
+                let reap = |view| Report::Reap { view, page, floor, min_age_ms: MIN_AGE_MS };
                 self.report_from_shard(usize::from(at), reap, observer);
             }
             Event::Crash { node, keep } => {
@@ -316,7 +323,9 @@ impl Cluster {
                     self.hosts[at].make_mut().propose_is_set = true;
                 }
                 MemberEffect::ReadClock { asker } => {
-                    self.step(at, MemberInput::Clock { asker, now_ms: 0 }, observer);
+                    let is_fast = at == 0 && self.hosts.len() > 1;
+                    let now_ms = if is_fast { FAST_CLOCK_MS } else { CLOCK_MS };
+                    self.step(at, MemberInput::Clock { asker, now_ms }, observer);
                 }
                 // The choice is a backoff duration, which is irrelevant because the model has no
                 // time.
@@ -371,7 +380,7 @@ impl Cluster {
         {
             self.ghost.make_mut().violate(Property::ChangesAreSeen, why);
         }
-        let completed = self.ghost.make_mut().view_installed(node, view, 0);
+        let completed = self.ghost.make_mut().view_installed(node, view, CLOCK_MS - MIN_AGE_MS);
         if completed {
             observer.note(Witness::RoundCompleted);
         }

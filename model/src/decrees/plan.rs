@@ -42,7 +42,7 @@ pub struct DecreePlan {
     pub raising: Vec<u8>,
     /// The member whose shard may begin a reap round, within the budget.
     pub reaper: Option<u8>,
-    /// The floor of the reap round. Every member's wall clock reads zero.
+    /// The floor that the reap round requests. The members' clocks allow one day after the epoch.
     pub floor: AddId,
     /// How often each kind of event may happen.
     pub budgets: Budgets,

@@ -136,6 +136,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "hint-beside-records"
         "hint-backlog"
         "hint-full-owner"
+        "barrier"
     ]
     "carts": "Additions, retries and removals" [
         "cart-retry"
@@ -246,6 +247,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "reap-cart"
         "reap-clock"
         "reap-two-pages"
+        "reap-busy-key"
         "reap-beside-damage"
         "reap-after-repair"
         "last-write-reap"

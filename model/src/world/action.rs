@@ -256,6 +256,7 @@ impl World {
                     | Timer::CatchUp
                     | Timer::AntiEntropy
                     | Timer::Trees
+                    | Timer::Barrier
                     | Timer::Reap => true,
                 };
                 if budget_of(*timer).is_none_or(|budget| self.left(budget) > 0) && matters {
@@ -344,6 +345,8 @@ pub(crate) const fn budget_of(timer: Timer) -> Option<Budget> {
         Timer::AntiEntropy => Some(Budget::AntiEntropy),
         // This timer is set only until the trees are complete.
         Timer::Trees => None,
+        // Only a check sets this timer, in its own copy of the world.
+        Timer::Barrier => None,
         Timer::Recover => Some(Budget::Recover),
         Timer::Reap => Some(Budget::Reap),
     }

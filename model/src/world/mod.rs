@@ -24,7 +24,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Effect, Input, Message, Timer,
+    Effect, Input, Message, ReapRun, Timer,
     id::{AddId, NodeId},
     latency::Latency,
     rules::Rules,
@@ -200,7 +200,7 @@ impl World {
                 self.spend(Budget::Reap);
                 let up_to = self.setup.plan.reaper.and_then(|reaper| reaper.up_to);
                 let bound = Some(up_to.map_or(AddId(u128::MAX), Op::add_id));
-                self.input(usize::from(at), Input::Reap { bound }, observer);
+                self.input(usize::from(at), Input::Reap(ReapRun::up_to(bound)), observer);
             }
             Action::Bump(at) => {
                 self.spend(Budget::Raise);

@@ -82,6 +82,24 @@ impl World {
         })
     }
 
+    /// Whether a node's view has the bucket as deleted.
+    pub(crate) fn knows_of_deletion(&self, at: usize) -> bool {
+        self.view_of(at).is_some_and(|view| view.is_deleted(&self.setup.bucket.name))
+    }
+
+    /// Returns a running node that has purged the deleted bucket, and yet stores an object of it.
+    pub(crate) fn holder_after_purge(&self) -> Option<usize> {
+        self.hosts().enumerate().position(|(at, host)| {
+            let mut records =
+                self.setup.keys.iter().filter_map(|key| host.disk.cell(key)?.record());
+            self.decreed > 0
+                && self.knows_of_deletion(at)
+                && host.is_up()
+                && !is_purging(host)
+                && records.any(|record| !record.object.is_new())
+        })
+    }
+
     /// Whether every two owners with complete and equal trees read the same objects.
     pub(crate) fn equal_trees_mean_equal_copies(&self) -> bool {
         !self.setup.plan.trees || self.setup.keys.iter().all(|key| self.trees_reflect(key))
@@ -133,7 +151,12 @@ impl World {
             && self.clients.iter().all(|client| client.current.is_none())
             && self.all_are_up_to_date()
             && self.hosts().all(rests)
+            && !self.hosts().any(is_purging)
     }
+}
+
+fn is_purging(host: &Host) -> bool {
+    host.replica.as_ref().is_some_and(|replica| replica.is_purging())
 }
 
 /// Returns the roots of a node's trees of a key's partition, once all of its trees are complete.

@@ -229,6 +229,7 @@ impl Host {
             | Input::Latency { .. }
             | Input::Message { .. }
             | Input::Synced(_)
+            | Input::Barrier(_)
             | Input::Reap { .. } => {}
         }
     }
@@ -244,7 +245,7 @@ impl Host {
             Report::Corrupt(view) => {
                 self.wants_above = self.wants_above.max(setup.number_of(*view));
             }
-            Report::Reap { view: above, page, floor } => {
+            Report::Reap { view: above, page, floor, .. } => {
                 self.round_request =
                     Some(RoundRequest { above: *above, page: page.clone(), floor: *floor });
             }

@@ -7,7 +7,7 @@
 //!
 //! * [`cluster`] backs up a live cluster by reading every node, hints included.
 //! * [`stores`] backs up the stores of stopped nodes.
-//! * [`restore`] writes a backup into new or empty buckets, and the items of tables under new keys.
+//! * [`restore`] writes or merges a backup into buckets, and the items of tables under new keys.
 //! * [`dir`] and [`part`] implement the directory and the file format.
 
 pub mod cluster;

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The time limit of one node while there are others to try.
-const ONE_NODE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const ONE_NODE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One node's response to [`Client::survey`].
 #[derive(Clone, Debug)]
@@ -203,7 +203,8 @@ impl Client {
 
     /// Starts *reaping* (garbage collection of tombstones) on the node at `address`, for the
     /// partitions of which it is the first owner. Cancelled add_ids up to `up_to` are collected
-    /// too.
+    /// too. The node takes the age of `up_to` by its own clock as the minimum age, and collects
+    /// only ids that are as old by every node's clock.
     ///
     /// Returns once the run has started, or with a [`ReapError`] if it did not; poll
     /// [`Client::reaping_at`]. With TLS this requires an admin certificate.

@@ -64,8 +64,8 @@ pub enum AtomicError {
     /// The condition did not hold for this value, which was current. Nothing has changed.
     #[error("condition failed at version {}", .0.version)]
     ConditionFailed(Versioned),
-    /// No round finished in time, for lack of a strict quorum or because of contention. Nothing has
-    /// changed, and it is safe to retry.
+    /// No round finished in time, for lack of a strict quorum or because of contention or overload.
+    /// Nothing has changed, and it is safe to retry.
     #[error("the atomic register is unavailable and was not changed ({0})")]
     Unavailable(Error),
     /// The update may have taken effect, or may do so later. Repeating it may apply it twice.
@@ -178,6 +178,9 @@ impl Atomic {
                 AtomicError::Unavailable(cause.unwrap_or(Error::Contended))
             }
             Failure::Unknown(cause) => AtomicError::Unknown(cause.unwrap_or(Error::Contended)),
+            Failure::Rejected(cause @ Error::Refused(Refusal::Overloaded)) => {
+                AtomicError::Unavailable(cause)
+            }
             Failure::Rejected(cause) => AtomicError::Rejected(cause),
         })
     }
@@ -237,6 +240,8 @@ impl Store for Register {
         match error {
             // Rival promises have filled the key. The next round reads them, and so replaces them.
             Error::Refused(Refusal::TooManySiblings(_)) => true,
+            // A new round would bypass the retry budget.
+            Error::Refused(Refusal::Overloaded) => false,
             Error::Refused(refusal) => refusal.is_node_specific(),
             Error::Unavailable { .. }
             | Error::Unknown(_)

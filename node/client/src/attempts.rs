@@ -5,11 +5,14 @@
 //! which cancels them. No hedge is sent while a response is arriving, because two large responses
 //! would share the link. A register write is sent to one node at a time, and fails over only if it
 //! definitely was not started (rule F1).
+//!
+//! Hedges and retries draw on the client's [`RetryBudget`] (rule O3). An operation that finds it
+//! empty backs off. If it was refused for overload and many such operations wait already, it fails.
 
 use std::{
     future::{Future, poll_fn},
     pin::{Pin, pin},
-    sync::Arc,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::Poll,
     time::{Duration, Instant},
 };
@@ -17,9 +20,15 @@ use std::{
 use cartwheel_protocol::{
     latency::hedge_delay,
     request::{Refusal, Request, Response},
-    requests::retry::Outcome,
+    requests::{
+        budget::{AttemptEnd, AttemptLog, RetryBudget},
+        retry::{Backoff, Outcome},
+    },
 };
-use tokio::time::sleep;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::sleep,
+};
 
 use crate::{
     client::Client,
@@ -29,6 +38,32 @@ use crate::{
     service::{LocalNode, RequestError},
     values::{Options, Target},
 };
+
+/// The maximum number of operations that back off after a refusal for overload. A few callers thus
+/// outlast a shortage, whereas a crowd is refused at once.
+const MAX_BACKING_OFF: usize = 64;
+
+/// The limits on retries, which all operations of a client share.
+pub(crate) struct RetryLimits {
+    budget: Mutex<RetryBudget<String>>,
+    /// The origin of the times in `budget`.
+    started: Instant,
+    backing_off: Semaphore,
+}
+
+impl RetryLimits {
+    pub(crate) fn new() -> Self {
+        Self {
+            budget: Mutex::default(),
+            started: Instant::now(),
+            backing_off: Semaphore::new(MAX_BACKING_OFF),
+        }
+    }
+
+    fn budget(&self) -> MutexGuard<'_, RetryBudget<String>> {
+        self.budget.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// The result of an operation.
 pub(crate) type OperationResult = Result<Response, Error>;
@@ -77,7 +112,11 @@ pub(crate) struct Attempts<'a> {
     /// How long to wait for the latest attempt before also trying the next node.
     hedge_delay: Duration,
     /// The factor of the hedge delay, which doubles after each round over all nodes.
-    backoff: u32,
+    hedge_factor: u32,
+    backoff: Backoff,
+    /// The operation's place among the [`MAX_BACKING_OFF`].
+    permit: Option<SemaphorePermit<'a>>,
+    log: AttemptLog<String>,
     running: Running<'a>,
     /// The destinations of the running attempts.
     asked: Vec<Asked>,
@@ -92,7 +131,10 @@ impl<'a> Attempts<'a> {
             deadline: Instant::now() + options.timeout,
             timeout: options.timeout,
             hedge_delay: client.config.hedge_delay,
-            backoff: 1,
+            hedge_factor: 1,
+            backoff: Backoff::default(),
+            permit: None,
+            log: AttemptLog::new(&request),
             running: Running::default(),
             asked: Vec::new(),
             outcome: Outcome::new(&request, matches!(options.target, Target::Only(_))),
@@ -102,7 +144,6 @@ impl<'a> Attempts<'a> {
 
     /// Asks nodes until one answers or the time is over.
     pub(crate) async fn execute(mut self) -> OperationResult {
-        let mut pause = Duration::from_millis(5);
         loop {
             if let Some(end) = self.try_candidates().await {
                 return end;
@@ -110,11 +151,10 @@ impl<'a> Attempts<'a> {
             if !self.can_fail_over() || self.left().is_zero() {
                 return self.give_up().await;
             }
-            if let Some(end) = self.pause(pause.min(self.left())).await {
+            if let Some(end) = self.back_off().await {
                 return end;
             }
-            pause = (pause * 2).min(Duration::from_millis(200));
-            self.backoff = self.backoff.saturating_mul(2);
+            self.hedge_factor = self.hedge_factor.saturating_mul(2);
             if self.routes().may_refresh()
                 && let Some(end) = self.refresh().await
             {
@@ -139,31 +179,57 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Asks one node after the other. A read that a node has not answered goes on there, unless
-    /// its connection was discarded; a cart operation is sent again, for its copies may have been
-    /// lost on the way.
+    /// Asks one node after the other, as the budget allows.
     ///
     /// The operation ends if every node is short of disk space, which a pause would not change.
     async fn try_candidates(&mut self) -> Option<OperationResult> {
         let refused_before = self.outcome.disk_full_refusals();
-        let mut candidates = 0;
-        for address in self.routes().candidates(&self.request.key, self.target) {
-            candidates += 1;
-            let asked = Asked { generation: self.routes().generation(&address), address };
-            if self.outcome.is_read() && self.asked.contains(&asked) {
-                continue;
+        let mut untried = self.routes().candidates(&self.request.key, self.target);
+        let candidates = untried.len();
+        loop {
+            untried.retain(|address| self.is_worth_asking(address));
+            if untried.is_empty() {
+                break;
             }
             if self.left().is_zero() {
                 return None;
             }
-            self.start(asked);
-            if let Some(end) = self.wait().await {
-                return Some(end);
+            let end = match untried.iter().position(|address| self.admit(address)) {
+                Some(at) => {
+                    let address = untried.remove(at);
+                    self.start(Asked { generation: self.routes().generation(&address), address });
+                    self.wait().await
+                }
+                None => self.back_off().await,
+            };
+            if end.is_some() {
+                return end;
             }
         }
         let refused = self.outcome.disk_full_refusals() - refused_before;
         let are_all_full = refused > 0 && refused == candidates && self.running.0.is_empty();
         are_all_full.then(|| Err(Error::of_failure(self.outcome.give_up())))
+    }
+
+    /// A read that a node has not answered goes on there, unless its connection was discarded; a
+    /// cart operation is sent again, for its copies may have been lost on the way. An overload is
+    /// not passed to non-owners, which would forward it past the owners' queues.
+    fn is_worth_asking(&self, address: &str) -> bool {
+        let routes = self.routes();
+        let is_there =
+            |at: &Asked| at.address == address && at.generation == routes.generation(address);
+        if self.outcome.is_read() && self.asked.iter().any(is_there) {
+            return false;
+        }
+        !self.log.has_met_overload()
+            || routes.directory().is_none_or(|directory| {
+                directory.owners(&self.request.key).iter().any(|owner| owner.address == address)
+            })
+    }
+
+    fn admit(&mut self, address: &String) -> bool {
+        let limits = &self.client.retry_limits;
+        limits.budget().admit(&mut self.log, address, self.hedge_delay, limits.started.elapsed())
     }
 
     fn start(&mut self, asked: Asked) {
@@ -173,7 +239,7 @@ impl<'a> Attempts<'a> {
         let client = self.client;
         let expected = self.routes().expected(&asked.address, &request.operation);
         let delay = hedge_delay(expected.response, client.config.hedge_delay, self.timeout);
-        self.hedge_delay = delay.saturating_mul(self.backoff).min(self.timeout.max(delay));
+        self.hedge_delay = delay.saturating_mul(self.hedge_factor).min(self.timeout.max(delay));
         let connect_timeout = if self.can_fail_over() { self.hedge_delay.min(left) } else { left };
         let timeout = left + client.config.grace + expected.round_trip;
         self.asked.push(asked.clone());
@@ -207,9 +273,16 @@ impl<'a> Attempts<'a> {
         self.record(ended)
     }
 
-    /// Waits between two rounds: for the attempts that are in progress, or a while.
-    async fn pause(&mut self, pause: Duration) -> Option<OperationResult> {
+    /// Waits a while, or until an attempt in progress ends.
+    async fn back_off(&mut self) -> Option<OperationResult> {
+        let pause = self.backoff.next_pause(rand::random()).min(self.left());
         if self.running.0.is_empty() {
+            if self.log.has_met_overload() && self.permit.is_none() {
+                let Ok(permit) = self.client.retry_limits.backing_off.try_acquire() else {
+                    return Some(Err(self.fail(Error::Refused(Refusal::Overloaded))));
+                };
+                self.permit = Some(permit);
+            }
             sleep(pause).await;
             return None;
         }
@@ -233,27 +306,36 @@ impl<'a> Attempts<'a> {
         if let Some(at) = self.asked.iter().position(|running| *running == asked) {
             self.asked.swap_remove(at);
         }
+        let limits = &self.client.retry_limits;
+        let now = limits.started.elapsed();
+        limits.budget().record(&mut self.log, asked.address, end_of(&attempt), now);
         let end = match attempt {
             Attempt::Answered(response) => self.outcome.record_response(response),
             Attempt::Rejected(rejected) => match refusal(rejected) {
                 Ok(refusal) => self.outcome.record_response(Response::Refused(refusal)),
-                Err(error) => {
-                    return Some(Err(self.outcome.ambiguity().map_or(error, Error::Unknown)));
-                }
+                Err(error) => return Some(Err(self.fail(error))),
             },
             Attempt::NotSent(why) => self.outcome.record_not_sent(why),
             Attempt::Silent(why) => self.outcome.record_silence(why),
         };
-        end.map(|end| end.map_err(Error::of_failure))
+        end.map(|end| end.map_err(|failure| self.fail(Error::of_failure(failure))))
     }
 
-    /// Notes that no node has answered in time. Whatever others say, a write may take effect there.
-    fn note_silence(&mut self) {
+    /// Returns the error that ends the operation. The outcome of a write is unknown if any attempt
+    /// may take effect, including those that are now abandoned.
+    fn fail(&mut self, error: Error) -> Error {
+        if !self.running.0.is_empty() {
+            self.outcome.record_silence(format!("timed out after {:?}", self.hedge_delay));
+        }
+        self.outcome.ambiguity().map_or(error, Error::Unknown)
+    }
+
+    /// Notes for routing that no node has answered in time.
+    fn note_silence(&self) {
         let why = format!("timed out after {:?}", self.hedge_delay);
         for Asked { address, .. } in &self.asked {
             self.routes().mark_failed(address, &why);
         }
-        self.outcome.record_silence(why);
     }
 
     /// Whether other nodes may be tried. If not, nothing is gained by giving up on a slow one.
@@ -267,6 +349,15 @@ impl<'a> Attempts<'a> {
 
     fn routes(&self) -> &'a Arc<Routes> {
         self.client.routes()
+    }
+}
+
+fn end_of(attempt: &Attempt) -> AttemptEnd {
+    match attempt {
+        Attempt::Answered(response) => AttemptEnd::of(response),
+        Attempt::Rejected(RequestError::Overloaded) => AttemptEnd::Overloaded,
+        Attempt::NotSent(_) => AttemptEnd::NotSent,
+        Attempt::Rejected(_) | Attempt::Silent(_) => AttemptEnd::Other,
     }
 }
 

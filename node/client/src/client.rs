@@ -14,7 +14,7 @@ use cartwheel_rpc::ids::new_put_id;
 use futures::{FutureExt, future::BoxFuture};
 
 use crate::{
-    attempts::{Attempts, OperationResult},
+    attempts::{Attempts, OperationResult, RetryLimits},
     connection::Connecting,
     error::Error,
     route::Routes,
@@ -54,10 +54,11 @@ impl Default for ClientConfig {
 /// A handle to a Cartwheel cluster.
 ///
 /// The client keeps one multiplexed connection per node and reconnects on demand. Cloning is cheap,
-/// and clones share the connections and the cached layout.
+/// and clones share the connections, the cached layout and the retry budget.
 #[derive(Clone)]
 pub struct Client {
     routes: Arc<Routes>,
+    pub(crate) retry_limits: Arc<RetryLimits>,
     pub(crate) config: ClientConfig,
 }
 
@@ -97,7 +98,7 @@ impl Client {
         );
         let within = config.connecting.connect + config.connecting.handshake;
         routes.refresh(within.max(Duration::from_secs(5))).await.map_err(Error::Unreachable)?;
-        Ok(Self { routes, config })
+        Ok(Self { routes, retry_limits: Arc::new(RetryLimits::new()), config })
     }
 
     /// Returns the cached layout, which may be out of date. Requests refresh it in the background

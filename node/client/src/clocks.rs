@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
 
-use crate::{client::Client, connection::Connection, service::MemberEntry};
+use crate::{client::Client, connection::Connection, error::Error, service::MemberEntry};
 
 /// A reading of one node's wall clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -39,6 +39,14 @@ impl Client {
             }
             join_all(members.into_iter().map(|member| self.clock_of(member, timeout))).await
         })
+    }
+
+    /// Returns the wall clock of the node at `address`, as the time since the Unix epoch.
+    ///
+    /// # Errors
+    /// Returns [`Error::Unreachable`] if the node does not respond.
+    pub async fn clock_at(&self, address: &str, timeout: Duration) -> Result<Duration, Error> {
+        self.call_at(address, timeout, async |connection| connection.clock(timeout).await).await
     }
 
     async fn clock_of(&self, member: &MemberEntry, timeout: Duration) -> Option<ClockReading> {

@@ -7,6 +7,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
+    BarrierStatus, PassScope,
     format::{self, Formats},
     id::{AddId, ClusterId, NodeId},
     limits::{MAX_ADDITIONS, MAX_KEY, MAX_SKU},
@@ -282,6 +283,21 @@ impl Connection {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<ListPage, CopyError>, Closed>> {
         boxed_call(timeout, |context| self.api.list(context, query))
+    }
+
+    /// Polls this node for a barrier. Returns `None` if the node is too old to have that call (U1).
+    pub(crate) fn barrier(
+        &self,
+        request: Option<PassScope>,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Option<Vec<BarrierStatus>>, Closed>> {
+        const WIRE_VERSION: u8 = 2;
+        Box::pin(async move {
+            if self.welcome.format < WIRE_VERSION {
+                return Ok(None);
+            }
+            boxed_call(timeout, move |context| self.api.barrier(context, request)).await.map(Some)
+        })
     }
 
     /// Returns this node's wall clock, as the time since the Unix epoch.

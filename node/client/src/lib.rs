@@ -41,8 +41,10 @@
 //!
 //! # Errors and retries
 //!
-//! The client retries until [`Options::timeout`] expires. A write that fails with
-//! [`Error::Unknown`] may still take effect; after any other error nothing has changed.
+//! The client retries with jittered backoff until [`Options::timeout`] expires. Hedges and retries
+//! draw on a budget that all its clones share, and failover from a dead node is free. If many
+//! operations are refused with [`Refusal::Overloaded`], most fail at once: send fewer. A write that
+//! fails with [`Error::Unknown`] may still take effect; after any other error nothing has changed.
 //!
 //! | operation | retried by the client | after [`Error::Unknown`] |
 //! | --- | --- | --- |
@@ -56,7 +58,7 @@
 //! # Administration
 //!
 //! [`Client`] also reports the cluster's state ([`Client::members`]), changes its layout
-//! ([`Client::stage`]) and waits for convergence ([`Client::quiet`]). The wire types that these
+//! ([`Client::stage`]) and waits for replication ([`Client::barrier`]). The wire types that these
 //! methods use are re-exported from `cartwheel-rpc`.
 //!
 //! # Logging
@@ -67,6 +69,7 @@
 mod admin;
 mod atomic;
 mod attempts;
+mod barrier;
 mod bootstrap;
 mod cart;
 mod client;

@@ -8,7 +8,7 @@ use std::{
 use tokio::time::sleep;
 
 use crate::{
-    admin::{NodeReport, left},
+    admin::{NodeReport, ONE_NODE_TIMEOUT, left},
     client::Client,
     members::{Disposition, ShardSeen},
 };
@@ -22,7 +22,7 @@ const PAUSE_PER_MEMBER: Duration = Duration::from_millis(10);
 /// without a hint: the first of them may have begun before.
 const QUIET_PASSES: u64 = 2;
 
-/// The error of [`Client::quiet`]: the cluster did not converge in time.
+/// The error of [`Client::barrier`] and [`Client::quiet`]: the cluster did not converge in time.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("not converged within {within:?}: {}", waits_for.join("; "))]
 pub struct NotQuiet {
@@ -42,6 +42,8 @@ impl Client {
     /// - If anti-entropy is enabled, all owners have compared their Merkle trees since their last
     ///   write and found them equal.
     ///
+    /// A cluster with clients is never quiet; see [`Client::barrier`].
+    ///
     /// `report` is called with the pending activities whenever they change.
     ///
     /// # Errors
@@ -55,7 +57,7 @@ impl Client {
         let mut passes = BTreeMap::new();
         let mut reported = Vec::new();
         loop {
-            let waits_for = match self.survey(left(deadline).min(Duration::from_secs(5))).await {
+            let waits_for = match self.survey(left(deadline).min(ONE_NODE_TIMEOUT)).await {
                 Ok(reports) => waits_for(&reports, &mut passes),
                 Err(error) => vec![error.to_string()],
             };
@@ -66,22 +68,24 @@ impl Client {
                 report(&waits_for);
                 reported = waits_for;
             }
-            let members = self.directory().map_or(0, |directory| directory.members.len());
-            let pause = MIN_PAUSE.max(PAUSE_PER_MEMBER * members as u32);
-            sleep(pause.min(left(deadline))).await;
+            sleep(self.poll_pause().min(left(deadline))).await;
             if left(deadline).is_zero() {
                 // No survey without time to answer: it would only say that nobody did.
                 return Err(NotQuiet { within, waits_for: reported });
             }
         }
     }
+
+    /// Returns the pause between two polls of all nodes.
+    pub(crate) fn poll_pause(&self) -> Duration {
+        let members = self.directory().map_or(0, |directory| directory.members.len());
+        MIN_PAUSE.max(PAUSE_PER_MEMBER * members as u32)
+    }
 }
 
-/// Returns a sentence for each thing that is not quiet. `passes` holds, for each shard, the number
-/// of its completed hand-off passes when everything else was quiet for the first time.
-fn waits_for(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -> Vec<String> {
+/// Returns a sentence for each unreachable node, pending layout change and sign of corruption.
+pub(crate) fn obstacles(reports: &[NodeReport]) -> Vec<String> {
     let mut waits = Vec::new();
-    let mut views: Vec<&str> = Vec::new();
     for NodeReport { row, members } in reports {
         let name = &row.name;
         let members = match members {
@@ -95,7 +99,6 @@ fn waits_for(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -
             waits.push(format!("{name} has no view"));
             continue;
         };
-        views.push(&view.id);
         if let Some(next) = view.next {
             let must = members.rows.iter().filter(|row| row.must_catch_up).count();
             let has = members.rows.iter().filter(|row| row.has_caught_up).count();
@@ -108,6 +111,32 @@ fn waits_for(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -
         {
             waits.push(format!("staged: {} ({})", change.text, change.why));
         }
+        let unrepaired: u64 = members.shards.iter().map(|shard| shard.unrepaired).sum();
+        if unrepaired > 0 {
+            waits.push(format!("{name} has {unrepaired} corrupt records to repair"));
+        }
+        if members.shards.iter().any(|shard| shard.is_scanning_for_corruption) {
+            waits.push(format!("{name} is scanning for corrupt records"));
+        }
+    }
+    if reports.is_empty() {
+        waits.push("no node has a layout yet".to_owned());
+    }
+    waits.sort_unstable();
+    waits.dedup();
+    waits
+}
+
+/// Returns a sentence for each thing that is not quiet. `passes` holds, for each shard, the number
+/// of its completed hand-off passes when everything else was quiet for the first time.
+fn waits_for(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -> Vec<String> {
+    let mut waits = obstacles(reports);
+    let mut views: Vec<&str> = Vec::new();
+    for NodeReport { row, members } in reports {
+        let name = &row.name;
+        let Ok(members) = members else { continue };
+        let Some(view) = &members.view else { continue };
+        views.push(&view.id);
         let own = members.rows.iter().find(|row| row.node == members.node);
         if own.is_some_and(|own| own.view.as_ref() != Some(&view.id)) {
             waits.push(format!("a shard of {name} has not adopted {} yet", view.id));
@@ -141,15 +170,9 @@ fn busy(name: &str, shards: &[ShardSeen]) -> Vec<String> {
         (sum(|shard| shard.pending), "has", "requests in flight"),
         (sum(|shard| shard.unsynced), "has", "steps not yet durable"),
         (sum(|shard| shard.catching_up), "is catching up on", "partitions"),
-        (sum(|shard| shard.unrepaired), "has", "corrupt records to repair"),
     ];
     let counts = counts.into_iter().filter(|(count, ..)| *count > 0);
-    let mut waits: Vec<_> =
-        counts.map(|(count, has, what)| format!("{name} {has} {count} {what}")).collect();
-    if shards.iter().any(|shard| shard.is_scanning_for_corruption) {
-        waits.push(format!("{name} is scanning for corrupt records"));
-    }
-    waits
+    counts.map(|(count, has, what)| format!("{name} {has} {count} {what}")).collect()
 }
 
 /// The nodes whose trees are not known to equal those of all other owners.

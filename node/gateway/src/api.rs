@@ -10,16 +10,18 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use cartwheel_client::{Client, ClientConfig, Connecting, Tls, service::LocalNode};
-use futures::FutureExt;
+use futures::{FutureExt, TryFutureExt};
 use serde::Deserialize;
 use serde_json::Value as Json;
 
 use crate::{
     Gateway,
     access::{self, Caller, Right},
+    body::Refusable,
     call::Call,
     error::{ApiError, JSON, Kind, Result},
     fields::Operation,
+    output::{Output, to_body},
     tables::name_in_arn,
 };
 
@@ -33,7 +35,7 @@ pub(crate) async fn dynamodb(
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let target = text("x-amz-target").unwrap_or_default();
     match gateway.answer(&caller, target, text("amz-sdk-invocation-id"), &body).await {
-        Ok(answer) => ([(CONTENT_TYPE, JSON)], answer).into_response(),
+        Ok(answer) => answer,
         Err(error) => error.into_response(),
     }
 }
@@ -54,7 +56,7 @@ impl Gateway {
         target: &str,
         invocation: Option<&str>,
         body: &[u8],
-    ) -> Result<Bytes> {
+    ) -> Result<Response> {
         let operation = Operation::from_target(target)?;
         let mut request: Json = serde_json::from_slice(body)
             .map_err(|error| ApiError::new(Kind::Serialization, error.to_string()))?;
@@ -67,38 +69,41 @@ impl Gateway {
         self.await_first_poll().await;
         // Without boxing, every request would move a future as large as the largest operation's.
         let answering = match operation {
-            Operation::CreateTable => self.create_table(request).boxed(),
-            Operation::DeleteTable => self.delete_table(request).boxed(),
-            Operation::DescribeTable => self.describe_table(request).boxed(),
-            Operation::ListTables => self.list_tables(request, caller).boxed(),
+            Operation::CreateTable => self.create_table(request).map_ok(Output::from).boxed(),
+            Operation::DeleteTable => self.delete_table(request).map_ok(Output::from).boxed(),
+            Operation::DescribeTable => self.describe_table(request).map_ok(Output::from).boxed(),
+            Operation::ListTables => self.list_tables(request, caller).map_ok(Output::from).boxed(),
             Operation::GetItem => call.get_item(request).boxed(),
             Operation::PutItem => call.put_item(request).boxed(),
             Operation::DeleteItem => call.delete_item(request).boxed(),
             Operation::UpdateItem => call.update_item(request).boxed(),
             Operation::Query => call.query(request).boxed(),
             Operation::Scan => call.scan(request).boxed(),
-            Operation::UpdateTimeToLive => self.update_time_to_live(request).boxed(),
-            Operation::DescribeTimeToLive => self.describe_time_to_live(request).boxed(),
+            Operation::UpdateTimeToLive => {
+                self.update_time_to_live(request).map_ok(Output::from).boxed()
+            }
+            Operation::DescribeTimeToLive => {
+                self.describe_time_to_live(request).map_ok(Output::from).boxed()
+            }
             Operation::BatchGetItem => call.batch_get(request).boxed(),
             Operation::BatchWriteItem => call.batch_write(request).boxed(),
-            Operation::UpdateTable => self.update_table(request).boxed(),
-            Operation::TagResource => self.tag_resource(request).boxed(),
-            Operation::UntagResource => self.untag_resource(request).boxed(),
-            Operation::ListTagsOfResource => self.list_tags(request).boxed(),
+            Operation::UpdateTable => self.update_table(request).map_ok(Output::from).boxed(),
+            Operation::TagResource => self.tag_resource(request).map_ok(Output::from).boxed(),
+            Operation::UntagResource => self.untag_resource(request).map_ok(Output::from).boxed(),
+            Operation::ListTagsOfResource => self.list_tags(request).map_ok(Output::from).boxed(),
             Operation::DescribeContinuousBackups | Operation::UpdateContinuousBackups => {
-                self.describe_continuous_backups(request).boxed()
+                self.describe_continuous_backups(request).map_ok(Output::from).boxed()
             }
         };
         let mut answer = answering.await?;
         if let Some(in_detail) = in_detail {
             let mut consumed = call.into_consumed(in_detail);
             let is_batch = matches!(operation, Operation::BatchGetItem | Operation::BatchWriteItem);
-            answer["ConsumedCapacity"] =
+            answer.metadata["ConsumedCapacity"] =
                 if is_batch { consumed.into() } else { consumed.pop().into() };
         }
-        let text = answer.to_string();
-        // A write has taken effect, so its response, which is one item at most, is never refused.
-        if operation.right() == Right::Read { self.bodies.respond(text) } else { Ok(text.into()) }
+        let refusable = (operation.right() == Right::Read).then_some(Extension(Refusable));
+        Ok(([(CONTENT_TYPE, JSON)], refusable, to_body(&answer)).into_response())
     }
 
     /// The client of the cluster, connected when it is first needed.

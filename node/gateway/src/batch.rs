@@ -6,18 +6,19 @@ use std::{
 };
 
 use futures::future::join_all;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use crate::{
     api::parse,
-    call::Call,
+    call::{Call, MAX_CONCURRENCY},
     error::{ApiError, Kind, Result},
     items::{Returns, Write},
-    operations::Reading,
+    operations::{Reading, projected},
+    output::{Output, Text, to_text},
     storage::ItemWrite,
-    tables::Place,
-    value::{Attributes, check_item},
+    tables::{Place, Table},
+    value::{Attributes, bytes_of, check_item},
 };
 
 /// The most items of a `BatchGetItem`.
@@ -31,7 +32,7 @@ struct BatchGetItem {
     request_items: BTreeMap<String, KeysOfTable>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct KeysOfTable {
     keys: Vec<Attributes>,
@@ -42,33 +43,79 @@ struct KeysOfTable {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct BatchWriteItem {
-    request_items: BTreeMap<String, Vec<WriteRequest>>,
+    request_items: BTreeMap<String, Vec<WriteRequest<Attributes>>>,
 }
 
-#[derive(Debug, Deserialize)]
-enum WriteRequest {
+/// A write of a batch, which owns or borrows its attributes.
+#[derive(Debug, Deserialize, PartialEq, Serialize)]
+pub(crate) enum WriteRequest<A> {
     #[serde(rename_all = "PascalCase")]
-    PutRequest { item: Attributes },
+    PutRequest { item: A },
     #[serde(rename_all = "PascalCase")]
-    DeleteRequest { key: Attributes },
+    DeleteRequest { key: A },
 }
 
 impl Call<'_> {
-    pub(crate) async fn batch_get(&self, request: Json) -> Result<Json> {
+    /// Reads items until the response is full, and lists the other keys as unprocessed.
+    pub(crate) async fn batch_get(&self, request: Json) -> Result<Output> {
         let BatchGetItem { request_items } = parse(request)?;
         check_count(request_items.values().map(|of| of.keys.len()).sum(), MAX_GETS)?;
         let mut responses = BTreeMap::new();
+        let mut unprocessed = BTreeMap::new();
+        let mut room_bytes = self.gateway.bodies.max_batch_bytes();
         for (name, KeysOfTable { keys, reading }) in request_items {
             let table = self.gateway.table(&name).await?;
             let places = keys.iter().map(|key| table.place(key)).collect::<Result<Vec<_>>>()?;
             check_distinct(places.iter())?;
-            responses.insert(name, self.find(&table, &places, &reading).await?);
+            let (items, keys) = self.find(&table, &places, &reading, &mut room_bytes).await?;
+            if !keys.is_empty() {
+                unprocessed.insert(name.clone(), KeysOfTable { keys, reading });
+            }
+            responses.insert(name, items);
         }
-        Ok(json!({ "Responses": responses, "UnprocessedKeys": {} }))
+        let metadata = json!({ "UnprocessedKeys": unprocessed });
+        Ok(Output { metadata, responses: Some(responses), ..Output::default() })
+    }
+
+    /// Reads the records of `places`, each once, until their items have used up `room_bytes`.
+    /// Returns the projections of those items, and the keys in the remaining records.
+    async fn find(
+        &self,
+        table: &Table,
+        places: &[Place],
+        reading: &Reading,
+        room_bytes: &mut usize,
+    ) -> Result<(Vec<Text>, Vec<Attributes>)> {
+        let paths = reading.paths()?;
+        let is_strict = reading.consistent_read;
+        let mut unread: BTreeMap<&[u8], Vec<&Place>> = BTreeMap::new();
+        for place in places {
+            unread.entry(&place.record).or_default().push(place);
+        }
+        let mut items = Vec::new();
+        while *room_bytes > 0 && !unread.is_empty() {
+            let keys: Vec<_> = unread.keys().take(MAX_CONCURRENCY).copied().collect();
+            for record in self.fetch_all(table, &keys, is_strict).await? {
+                let (_, places) = unread.pop_first().expect("the first records were fetched");
+                let sort_keys: Vec<_> = places.iter().map(|place| place.sort.as_ref()).collect();
+                for item in record.find(&sort_keys).await? {
+                    self.count_read(table, item.as_ref().map_or(0, bytes_of), is_strict);
+                    let Some(item) = item else { continue };
+                    let text = to_text(&projected(item, paths.as_deref()));
+                    self.hold(text.get().len())?;
+                    *room_bytes = room_bytes.saturating_sub(text.get().len());
+                    items.push(text);
+                }
+                if *room_bytes == 0 {
+                    break;
+                }
+            }
+        }
+        Ok((items, unread.into_values().flatten().map(|place| place.key.clone()).collect()))
     }
 
     /// Validates all writes before it begins one. A batch is not atomic.
-    pub(crate) async fn batch_write(&self, request: Json) -> Result<Json> {
+    pub(crate) async fn batch_write(&self, request: Json) -> Result<Output> {
         let BatchWriteItem { request_items } = parse(request)?;
         check_count(request_items.values().map(Vec::len).sum(), MAX_WRITES)?;
         let id = self.write_id();
@@ -93,7 +140,8 @@ impl Call<'_> {
         check_distinct(writes.iter().map(|write| &write.place))?;
         let results = join_all(self.write_all(&writes)).await;
         let errors = results.into_iter().map(Result::err);
-        Ok(json!({ "UnprocessedItems": unprocessed(&writes, errors)? }))
+        let unprocessed_items = Some(to_text(&unprocessed(&writes, errors)?));
+        Ok(Output { unprocessed_items, ..Output::default() })
     }
 }
 
@@ -105,21 +153,21 @@ impl Call<'_> {
 pub(crate) fn unprocessed(
     writes: &[Arc<ItemWrite>],
     errors: impl IntoIterator<Item = Option<ApiError>>,
-) -> Result<BTreeMap<&str, Vec<Json>>> {
-    let mut requests: BTreeMap<&str, Vec<Json>> = BTreeMap::new();
+) -> Result<BTreeMap<&str, Vec<WriteRequest<&Attributes>>>> {
+    let mut requests: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     let mut failed = 0;
     for (write, error) in writes.iter().zip(errors) {
         let Some(error) = error else { continue };
         failed += 1;
         let may_resend = error.kind == Kind::Throttled
-            || error.kind == Kind::Internal && !write.table.is_atomic();
+            || matches!(error.kind, Kind::Internal | Kind::Overloaded) && !write.table.is_atomic();
         if failed == writes.len() || !may_resend {
             return Err(error);
         }
         let request = if let Write::Put(item) = &write.write {
-            json!({ "PutRequest": { "Item": item } })
+            WriteRequest::PutRequest { item }
         } else {
-            json!({ "DeleteRequest": { "Key": write.place.key } })
+            WriteRequest::DeleteRequest { key: &write.place.key }
         };
         requests.entry(&write.table.name).or_default().push(request);
     }

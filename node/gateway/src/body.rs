@@ -1,4 +1,4 @@
-//! Request bodies: limits, gzip, and memory accounting (rule G7).
+//! HTTP bodies: limits, gzip, and memory accounting (rule G7).
 //!
 //! A body passes two stages, and waits for memory before each. It is first *received* as it was
 //! sent, because a signature covers those bytes. Once its sender is authenticated it is *decoded*:
@@ -9,18 +9,25 @@
 //! Senders that are not authenticated yet have a separate pool and a short deadline, so they cannot
 //! delay the others.
 //!
-//! The response to a read can be far larger than its request, and stays in memory until the client
-//! has read it. It counts against the second pool, but is refused instead of waiting for it.
+//! A response can be far larger than its request, and stays in memory until the client has read it.
+//! It counts against the second pool, but cannot wait for it. A read is refused instead. A write
+//! has taken effect, so its response *overdraws* the pool, and further writes that return items are
+//! refused before they start. Every shortage lets the node disconnect its slow readers.
 
 use std::{
     io::{self, Read},
-    sync::Arc,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
 use axum::{
-    body::{Body, BodyDataStream, Bytes, HttpBody},
+    body::{Body, BodyDataStream, Bytes, HttpBody, to_bytes},
     http::{Method, header::CONTENT_ENCODING, request::Parts},
+    response::Response,
 };
 use cartwheel_client::service::LocalNode;
 use flate2::bufread::MultiGzDecoder;
@@ -51,6 +58,9 @@ const UNKNOWN_SENDER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The same for an authenticated sender.
 const KNOWN_SENDER_TIMEOUT: Duration = Duration::from_secs(50);
 
+/// The interval at which a request that waits for memory reports the shortage.
+const REPORT_EVERY: Duration = Duration::from_millis(500);
+
 /// The copies of a body's text: as received, parsed, applied to an item, and encoded for the store.
 const TEXT_COPIES: usize = 4;
 /// The memory for a parsed JSON object: a B-tree node, which has room for eleven entries.
@@ -58,12 +68,14 @@ const OBJECT_BYTES: usize = 800;
 /// The memory for any parsed JSON value, including spare capacity in the list that contains it.
 const VALUE_BYTES: usize = 128;
 
-/// The memory that a gateway has for request bodies.
+/// The memory that a gateway has for the bodies of requests and responses.
 #[derive(Debug)]
 pub(crate) struct Bodies {
     from_unknown: Pool,
     from_known: Pool,
     decoded: Pool,
+    /// The bytes of unsent responses for which `decoded` had no room.
+    overdrawn: Arc<AtomicUsize>,
     unknown_sender_timeout: Duration,
 }
 
@@ -87,10 +99,29 @@ pub(crate) struct Reservation {
     _in_node_budget: Option<Box<dyn Send + Sync>>,
 }
 
+/// An extension of a response: its request has changed nothing, so an error may replace it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Refusable;
+
+/// The memory of a response, which grows while its items are collected.
+#[derive(Default)]
+pub(crate) struct Collected {
+    bytes: usize,
+    reserved_bytes: usize,
+    reservations: Vec<Reservation>,
+}
+
+/// Memory beyond the pool, which is counted until this is dropped.
+struct Overdraft {
+    bytes: usize,
+    total: Arc<AtomicUsize>,
+    _in_node_budget: Option<Box<dyn Send + Sync>>,
+}
+
 /// A response that has not been sent completely.
-struct Unsent {
-    text: String,
-    _reservation: Reservation,
+struct Unsent<M> {
+    bytes: Bytes,
+    _memory: M,
 }
 
 #[derive(Debug)]
@@ -127,6 +158,7 @@ impl Bodies {
             from_unknown: pool(1),
             from_known: pool(1),
             decoded: pool(6),
+            overdrawn: Arc::default(),
             unknown_sender_timeout: UNKNOWN_SENDER_TIMEOUT,
         }
     }
@@ -174,7 +206,13 @@ impl Bodies {
         shape.check()?;
         let mut reservation = None;
         if shape.memory_bytes() > SMALL_DECODED_BYTES {
-            reservation = Some(self.decoded.reserve(shape.memory_bytes()).await?);
+            let mut reserving = pin!(self.decoded.reserve(shape.memory_bytes()));
+            while reservation.is_none() {
+                match timeout(REPORT_EVERY, &mut reserving).await {
+                    Ok(reserved) => reservation = Some(reserved?),
+                    Err(_) => self.decoded.report_shortage(),
+                }
+            }
         }
         if !is_gzip {
             return Ok(Buffered { bytes: body.bytes, reservation });
@@ -184,28 +222,82 @@ impl Bodies {
         Ok(Buffered { bytes: inflated.into(), reservation })
     }
 
-    /// Reserves the memory of a response until the returned bytes are dropped.
+    /// Returns the size at which a batch read leaves its remaining keys unprocessed.
+    pub(crate) fn max_batch_bytes(&self) -> usize {
+        MAX_BYTES.min(self.decoded.bytes / 4)
+    }
+
+    /// Adds `bytes` to the memory of a response.
     ///
     /// # Errors
-    /// [`Kind::Throttled`] if that memory is in use.
-    pub(crate) fn respond(&self, mut text: String) -> Result<Bytes> {
-        if text.len() <= SMALL_BYTES {
-            return Ok(text.into());
-        }
-        text.shrink_to_fit();
+    /// [`Kind::Overloaded`] if that memory is in use.
+    pub(crate) fn collect(&self, collected: &mut Collected, bytes: usize) -> Result<()> {
         // On a small node, a response that exceeds the pool must still be possible.
-        let bytes = text.len().min(self.decoded.bytes / 2);
-        let reservation = self.decoded.try_reserve(bytes).ok_or_else(|| {
-            let why = "the node has no memory for this response now; retry, or raise its --memory";
-            ApiError::new(Kind::Throttled, why)
-        })?;
-        Ok(Bytes::from_owner(Unsent { text, _reservation: reservation }))
+        let total = (collected.bytes + bytes).min(self.decoded.bytes / 2);
+        let missing = total - collected.reserved_bytes;
+        if missing > SMALL_BYTES {
+            let reservation = self.decoded.try_reserve(missing).ok_or_else(|| self.refuse())?;
+            collected.reservations.push(reservation);
+            collected.reserved_bytes = total;
+        }
+        collected.bytes = total;
+        Ok(())
+    }
+
+    /// Admits a write whose response may contain an item.
+    ///
+    /// # Errors
+    /// [`Kind::Overloaded`] while responses overdraw the pool by more than an eighth.
+    pub(crate) fn admit_returning_write(&self) -> Result<()> {
+        if self.overdrawn.load(Ordering::Relaxed) > self.decoded.bytes / 8 {
+            return Err(self.refuse());
+        }
+        Ok(())
+    }
+
+    /// Counts the body of a response until it is dropped.
+    ///
+    /// # Errors
+    /// [`Kind::Overloaded`] if the response is [`Refusable`] and the memory is in use.
+    pub(crate) async fn respond(&self, response: Response) -> Result<Response> {
+        if response.body().size_hint().lower() <= SMALL_BYTES as u64 {
+            return Ok(response);
+        }
+        let (head, body) = response.into_parts();
+        // Every route responds with a single buffer, which this does not copy.
+        let bytes = to_bytes(body, usize::MAX).await.map_err(|_| ApiError::bug())?;
+        let mut collected = Collected::default();
+        let counted = match self.collect(&mut collected, bytes.len()) {
+            Ok(()) => Bytes::from_owner(Unsent { bytes, _memory: collected }),
+            Err(error) if head.extensions.get::<Refusable>().is_some() => return Err(error),
+            Err(_) => Bytes::from_owner(Unsent { _memory: self.overdraw(bytes.len()), bytes }),
+        };
+        Ok(Response::from_parts(head, counted.into()))
+    }
+
+    fn overdraw(&self, bytes: usize) -> Overdraft {
+        self.overdrawn.fetch_add(bytes, Ordering::Relaxed);
+        let counted = self.decoded.node.as_ref().and_then(|node| node.count_body(bytes));
+        Overdraft { bytes, total: self.overdrawn.clone(), _in_node_budget: counted }
+    }
+
+    /// Reports a shortage, and returns the error for the client.
+    fn refuse(&self) -> ApiError {
+        self.decoded.report_shortage();
+        let why = "the node has no memory for this response now; retry, or raise its --memory";
+        ApiError::new(Kind::Overloaded, why)
     }
 }
 
-impl AsRef<[u8]> for Unsent {
+impl Drop for Overdraft {
+    fn drop(&mut self) {
+        self.total.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+impl<M> AsRef<[u8]> for Unsent<M> {
     fn as_ref(&self) -> &[u8] {
-        self.text.as_bytes()
+        &self.bytes
     }
 }
 
@@ -228,6 +320,12 @@ impl Pool {
     fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         let permit = self.free.clone().try_acquire_many_owned(bytes.try_into().ok()?);
         permit.ok().map(|permit| self.count(permit))
+    }
+
+    fn report_shortage(&self) {
+        if let Some(node) = &self.node {
+            node.report_memory_shortage();
+        }
     }
 
     fn count(&self, permit: OwnedSemaphorePermit) -> Reservation {
@@ -342,7 +440,7 @@ fn too_long(limit: usize) -> ApiError {
 mod tests {
     use std::io::Write;
 
-    use axum::http::Request;
+    use axum::{Extension, http::Request, response::IntoResponse};
     use flate2::{Compression, write::GzEncoder};
     use futures::{FutureExt, stream};
 
@@ -415,12 +513,41 @@ mod tests {
     #[test]
     fn unread_responses_are_limited_by_the_budget() {
         let bodies = Bodies::new(8 * MIB, None);
-        let respond = |bytes| bodies.respond(" ".repeat(bytes)).map_err(|error| error.kind);
+        let respond = |bytes| {
+            let response = (Extension(Refusable), " ".repeat(bytes)).into_response();
+            let result = bodies.respond(response).now_or_never().expect("it never waits");
+            result.map_err(|error| error.kind)
+        };
         let unread: Vec<_> = (0..6).map(|_| respond(MIB).expect("it fits")).collect();
-        assert_eq!(respond(MIB).err(), Some(Kind::Throttled));
+        assert_eq!(respond(MIB).err(), Some(Kind::Overloaded));
         assert!(respond(SMALL_BYTES).is_ok());
         drop(unread);
         assert!(respond(9 * MIB).is_ok());
+    }
+
+    #[tokio::test]
+    async fn write_is_refused_before_it_starts_and_never_afterwards() {
+        let bodies = Bodies::new(8 * MIB, None);
+        let mut unread = Vec::new();
+        for _ in 0..7 {
+            assert!(bodies.admit_returning_write().is_ok());
+            unread.push(bodies.respond(" ".repeat(MIB).into_response()).await.expect("a write"));
+        }
+        assert!(bodies.admit_returning_write().is_err());
+        drop(unread);
+        assert!(bodies.admit_returning_write().is_ok());
+    }
+
+    #[test]
+    fn small_items_count_while_they_are_collected() {
+        let bodies = Bodies::new(8 * MIB, None);
+        let collect = || {
+            let mut collected = Collected::default();
+            (0..2_500).try_for_each(|_| bodies.collect(&mut collected, 1_000)).map(|()| collected)
+        };
+        let results = [collect(), collect(), collect()];
+        assert_eq!(results.map(|result| result.is_ok()), [true, true, false]);
+        assert!(collect().is_ok());
     }
 
     #[tokio::test]

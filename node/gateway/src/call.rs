@@ -1,4 +1,4 @@
-//! The context of one DynamoDB request: its idempotency id and its consumed capacity.
+//! The context of one DynamoDB request: its idempotency id, consumed capacity and memory.
 
 use std::{
     collections::BTreeMap,
@@ -6,21 +6,24 @@ use std::{
 };
 
 use cartwheel_client::Client;
-use futures::TryFutureExt;
+use futures::{TryFutureExt, future::join_all};
 use ring::digest::{Context, SHA256};
 use serde_json::{Value as Json, json};
 use uuid::Uuid;
 
 use crate::{
     Gateway,
-    error::Result,
+    body::Collected,
+    error::{Kind, Result},
     expression::Condition,
     items::{Returns, Write, Written},
-    storage::{ItemWrite, Storage},
+    storage::{Fetched, ItemWrite, Storage},
     tables::{Place, Table},
     value::bytes_of,
 };
 
+/// The maximum number of records that a request reads at once.
+pub(crate) const MAX_CONCURRENCY: usize = 32;
 /// The bytes of one read capacity unit.
 const READ_UNIT: usize = 4_096;
 /// The bytes of one write capacity unit.
@@ -35,6 +38,8 @@ pub(crate) struct Call<'a> {
     body: &'a [u8],
     /// Capacity units by table.
     consumed: Mutex<BTreeMap<String, f64>>,
+    /// The memory of the records and items that a batch or a scan has read.
+    collected: Mutex<Collected>,
 }
 
 /// The id of one write of an item: the same in every retry. All its bits are random.
@@ -55,7 +60,14 @@ impl<'a> Call<'a> {
         invocation: Option<&'a str>,
         body: &'a [u8],
     ) -> Self {
-        Self { gateway, client, invocation, body, consumed: Mutex::default() }
+        Self {
+            gateway,
+            client,
+            invocation,
+            body,
+            consumed: Mutex::default(),
+            collected: Mutex::default(),
+        }
     }
 
     /// Returns a reader of the table's items at the current time.
@@ -66,6 +78,37 @@ impl<'a> Call<'a> {
             table,
             now: self.gateway.now(),
         }
+    }
+
+    /// Counts `bytes` against the memory budget until the request ends.
+    pub(crate) fn hold(&self, bytes: usize) -> Result<()> {
+        let mut collected = self.collected.lock().unwrap_or_else(PoisonError::into_inner);
+        self.gateway.bodies.collect(&mut collected, bytes)
+    }
+
+    /// Reads records concurrently, and counts their memory.
+    pub(crate) async fn fetch_all(
+        &self,
+        table: &'a Table,
+        keys: &[&'a [u8]],
+        is_strict: bool,
+    ) -> Result<Vec<Fetched<'a>>> {
+        let storage = self.storage(table);
+        let fetch = |at: usize| async move {
+            let record = storage.fetch(keys[at], is_strict).await?;
+            self.hold(record.bytes()).map(|()| record)
+        };
+        let results = join_all((0..keys.len()).map(fetch)).await;
+        let is_any_served = results.iter().any(Result::is_ok);
+        let mut records = Vec::new();
+        for (at, result) in results.into_iter().enumerate() {
+            records.push(match result {
+                // These reads alone can overload a small node, and would do so at every retry.
+                Err(error) if error.kind == Kind::Overloaded && is_any_served => fetch(at).await?,
+                result => result?,
+            });
+        }
+        Ok(records)
     }
 
     /// Prepares a write at the current time.

@@ -18,7 +18,7 @@ use serde_json::{Value as Json, json};
 use crate::{
     Gateway,
     access::{self, Right},
-    plain::{Answer, Failure},
+    plain::{Answer, Failure, ReadAnswer},
 };
 
 /// The time within which a node answers, or is shown as silent.
@@ -86,7 +86,7 @@ pub(crate) async fn copies(
     State(gateway): State<Arc<Gateway>>,
     Extension(caller): access::Authenticated,
     Path((bucket, key)): Path<(String, String)>,
-) -> Result<Answer, Failure> {
+) -> Result<ReadAnswer<Json>, Failure> {
     caller.check_bucket(Right::Read, &bucket)?;
     let client = gateway.client().await?;
     let ring = client.refresh().await?;
@@ -105,7 +105,7 @@ pub(crate) async fn copies(
         is_listed.then_some(copy)
     });
     let copies: Vec<Json> = join_all(copies).await.into_iter().flatten().collect();
-    Ok(Answer(
+    Ok(ReadAnswer(
         json!({ "partition": client.partition_of(&bucket, key.as_bytes()), "copies": copies }),
     ))
 }

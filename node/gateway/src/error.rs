@@ -4,13 +4,19 @@
 use std::borrow::Cow;
 
 use axum::{
-    http::{StatusCode, header::CONTENT_TYPE},
+    http::{
+        HeaderName, StatusCode,
+        header::{CONTENT_TYPE, RETRY_AFTER},
+    },
     response::{IntoResponse, Response},
 };
-use cartwheel_client::Error as ClientError;
+use cartwheel_client::{Error as ClientError, Refusal};
 use serde_json::json;
 
-use crate::value::Attributes;
+use crate::{
+    output::{Output, to_body},
+    value::Attributes,
+};
 
 /// Media type of requests and responses.
 pub(crate) const JSON: &str = "application/x-amz-json-1.0";
@@ -57,6 +63,9 @@ pub(crate) enum Kind {
     CollectionFull,
     /// Too many writes wait for one key. Clients repeat the request by themselves, with backoff.
     Throttled,
+    /// The nodes are shedding load, or a restore has closed the bucket. Clients repeat the request
+    /// by themselves, with backoff.
+    Overloaded,
     /// The cluster did not answer in time. Clients repeat the request by themselves.
     Internal,
 }
@@ -88,8 +97,23 @@ impl ApiError {
 /// an addition has the same id.
 impl From<ClientError> for ApiError {
     fn from(error: ClientError) -> Self {
-        Self::new(Kind::Internal, error.to_string())
+        Self::new(Kind::of_cause(&error), error.to_string())
     }
+}
+
+impl Kind {
+    /// Returns the kind of a failure that an error of the cluster has caused.
+    pub(crate) fn of_cause(cause: &ClientError) -> Self {
+        let is_temporary =
+            matches!(cause, ClientError::Refused(Refusal::Overloaded | Refusal::Closed));
+        if is_temporary { Self::Overloaded } else { Self::Internal }
+    }
+}
+
+/// Returns the header that tells a client how many seconds to back off, if `status` calls for it.
+pub(crate) fn retry_after(status: StatusCode) -> Option<[(HeaderName, &'static str); 1]> {
+    matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS)
+        .then_some([(RETRY_AFTER, "1")])
 }
 
 impl IntoResponse for ApiError {
@@ -112,14 +136,16 @@ impl IntoResponse for ApiError {
             Kind::ConditionalCheckFailed => (400, DYNAMODB, "ConditionalCheckFailedException"),
             Kind::CollectionFull => (400, DYNAMODB, "ItemCollectionSizeLimitExceededException"),
             Kind::Throttled => (400, DYNAMODB, "ProvisionedThroughputExceededException"),
+            Kind::Overloaded => (503, DYNAMODB, "ServiceUnavailable"),
             Kind::Internal => (500, DYNAMODB, "InternalServerError"),
         };
-        let mut body = json!({ "__type": format!("{space}#{name}"), "message": self.message });
-        if !self.item.is_empty() {
-            body["Item"] = json!(self.item);
-        }
+        let body = Output {
+            metadata: json!({ "__type": format!("{space}#{name}"), "message": self.message }),
+            item: (!self.item.is_empty()).then_some(self.item),
+            ..Output::default()
+        };
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        (status, [(CONTENT_TYPE, JSON)], body.to_string()).into_response()
+        (status, retry_after(status), [(CONTENT_TYPE, JSON)], to_body(&body)).into_response()
     }
 }
 

@@ -33,6 +33,7 @@ mod fields;
 mod items;
 mod mutants;
 mod operations;
+mod output;
 mod plain;
 mod scan;
 mod storage;
@@ -81,7 +82,7 @@ pub struct Site {
     pub needs_keys: bool,
     /// A table that it creates without a mode tag is atomic if its name has one of these prefixes.
     pub atomic_prefixes: Vec<String>,
-    /// The memory for request bodies, in bytes. Requests wait while it is used up.
+    /// The memory for the bodies of requests and responses, in bytes.
     pub body_budget_bytes: usize,
     /// The file in which it keeps its copy of tables and access keys.
     pub catalogue_file: PathBuf,

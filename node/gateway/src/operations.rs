@@ -2,9 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use futures::future::try_join_all;
-use serde::Deserialize;
-use serde_json::{Value as Json, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
 
 use crate::{
     api::parse,
@@ -12,7 +11,8 @@ use crate::{
     conditional::WriteExpressions,
     error::{ApiError, INVALID, Result},
     expression::{Condition, Path, Scope, project, projection},
-    items::{ReturnValues, Returns, Write, Written},
+    items::{OnFailure, ReturnValues, Returns, Write, Written},
+    output::Output,
     tables::{Place, Table},
     value::{Attributes, bytes_of, check_item},
 };
@@ -27,14 +27,16 @@ struct GetItem {
 }
 
 /// The fields with which gets say how they read.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Reading {
     #[serde(default)]
-    consistent_read: bool,
+    pub(crate) consistent_read: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
     projection_expression: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     attributes_to_get: Option<Vec<String>>,
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     expression_attribute_names: BTreeMap<String, String>,
 }
 
@@ -62,44 +64,18 @@ struct WriteByKey {
 }
 
 impl Call<'_> {
-    pub(crate) async fn get_item(&self, request: Json) -> Result<Json> {
+    pub(crate) async fn get_item(&self, request: Json) -> Result<Output> {
         let GetItem { table_name, key, reading } = parse(request)?;
         let table = self.gateway.table(&table_name).await?;
-        let found = self.find(&table, &[table.place(&key)?], &reading).await?.pop();
-        Ok(found.map_or_else(|| json!({}), |item| json!({ "Item": item })))
+        let place = table.place(&key)?;
+        let paths = reading.paths()?;
+        let record = self.storage(&table).fetch(&place.record, reading.consistent_read).await?;
+        let item = record.find(&[place.sort.as_ref()]).await?.pop().flatten();
+        self.count_read(&table, item.as_ref().map_or(0, bytes_of), reading.consistent_read);
+        Ok(Output { item: item.map(|item| projected(item, paths.as_deref())), ..Output::default() })
     }
 
-    /// Returns the projections of those items at `places` that exist. Each record is read once.
-    pub(crate) async fn find(
-        &self,
-        table: &Table,
-        places: &[Place],
-        reading: &Reading,
-    ) -> Result<Vec<Attributes>> {
-        let mut scope = Scope::new(reading.expression_attribute_names.clone(), BTreeMap::new());
-        let text = &reading.projection_expression;
-        let names = &reading.attributes_to_get;
-        let paths = wanted_paths(text.as_deref(), names.as_deref(), &mut scope)?;
-        scope.finish()?;
-        let mut sort_keys: BTreeMap<&[u8], Vec<_>> = BTreeMap::new();
-        for place in places {
-            sort_keys.entry(&place.record).or_default().push(place.sort.as_ref());
-        }
-        let is_strict = reading.consistent_read;
-        let storage = self.storage(table);
-        let reads = sort_keys.iter().map(|(record, keys)| storage.find(record, keys, is_strict));
-        let mut items = Vec::new();
-        for item in try_join_all(reads).await?.into_iter().flatten() {
-            self.count_read(table, item.as_ref().map_or(0, bytes_of), is_strict);
-            items.extend(item.map(|item| match &paths {
-                Some(paths) => project(&item, paths),
-                None => item,
-            }));
-        }
-        Ok(items)
-    }
-
-    pub(crate) async fn put_item(&self, request: Json) -> Result<Json> {
+    pub(crate) async fn put_item(&self, request: Json) -> Result<Output> {
         let PutItem { table_name, item, returns, expressions } = parse(request)?;
         check_returned(returns.values)?;
         check_item(&item)?;
@@ -110,7 +86,7 @@ impl Call<'_> {
         Ok(returned(returns.values, written, &[]))
     }
 
-    pub(crate) async fn delete_item(&self, request: Json) -> Result<Json> {
+    pub(crate) async fn delete_item(&self, request: Json) -> Result<Output> {
         let WriteByKey { table_name, key, returns, expressions } = parse(request)?;
         check_returned(returns.values)?;
         let table = self.gateway.table(&table_name).await?;
@@ -120,7 +96,7 @@ impl Call<'_> {
         Ok(returned(returns.values, written, &[]))
     }
 
-    pub(crate) async fn update_item(&self, request: Json) -> Result<Json> {
+    pub(crate) async fn update_item(&self, request: Json) -> Result<Output> {
         let WriteByKey { table_name, key, returns, expressions } = parse(request)?;
         let table = self.gateway.table(&table_name).await?;
         let place = table.place(&key)?;
@@ -142,8 +118,30 @@ impl Call<'_> {
         condition: Option<Condition>,
         returns: Returns,
     ) -> Result<Written> {
+        if returns.values != ReturnValues::None || matches!(returns.on_failure, OnFailure::AllOld) {
+            self.gateway.bodies.admit_returning_write()?;
+        }
         let writes = [self.item_write(table, place, write, condition, returns, self.write_id())];
         self.write_all(&writes).remove(0).await
+    }
+}
+
+impl Reading {
+    /// Returns the paths of the projection, if there is one.
+    pub(crate) fn paths(&self) -> Result<Option<Vec<Path>>> {
+        let mut scope = Scope::new(self.expression_attribute_names.clone(), BTreeMap::new());
+        let text = self.projection_expression.as_deref();
+        let paths = wanted_paths(text, self.attributes_to_get.as_deref(), &mut scope)?;
+        scope.finish()?;
+        Ok(paths)
+    }
+}
+
+/// Returns the attributes of an item that are at `paths`, or all of them.
+pub(crate) fn projected(item: Attributes, paths: Option<&[Path]>) -> Attributes {
+    match paths {
+        Some(paths) => project(&item, paths),
+        None => item,
     }
 }
 
@@ -172,7 +170,7 @@ fn check_returned(wanted: ReturnValues) -> Result<()> {
     }
 }
 
-fn returned(wanted: ReturnValues, Written { old, new }: Written, updated: &[Path]) -> Json {
+fn returned(wanted: ReturnValues, Written { old, new }: Written, updated: &[Path]) -> Output {
     let attributes = match wanted {
         ReturnValues::None => Attributes::new(),
         ReturnValues::AllOld => old,
@@ -180,5 +178,5 @@ fn returned(wanted: ReturnValues, Written { old, new }: Written, updated: &[Path
         ReturnValues::UpdatedOld => project(&old, updated),
         ReturnValues::UpdatedNew => project(&new, updated),
     };
-    if attributes.is_empty() { json!({}) } else { json!({ "Attributes": attributes }) }
+    Output { attributes: (!attributes.is_empty()).then_some(attributes), ..Output::default() }
 }

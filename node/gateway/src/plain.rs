@@ -16,17 +16,18 @@ use axum::{
     },
     response::{IntoResponse, Response},
 };
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::{display::Base64Display, engine::general_purpose::STANDARD};
 use cartwheel_client::{
     Addition, Context, Error, Item, Options, Refusal, Written, add_id_text, parse_add_id,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value as Json, json};
 
 use crate::{
     Gateway,
     access::{Caller, Right},
-    error::{ApiError, Kind},
+    body::Refusable,
+    error::{ApiError, Kind, retry_after},
 };
 
 /// A request that failed, with its status.
@@ -35,7 +36,11 @@ pub(crate) struct Failure(StatusCode, String);
 
 /// An answer in JSON.
 #[derive(Debug)]
-pub(crate) struct Answer(pub(crate) Json);
+pub(crate) struct Answer<T = Json>(pub(crate) T);
+
+/// The answer to a read, which is refused if the node has no memory for it.
+#[derive(Debug)]
+pub(crate) struct ReadAnswer<T>(pub(crate) T);
 
 type Result<T> = std::result::Result<T, Failure>;
 type Shared = State<Arc<Gateway>>;
@@ -49,6 +54,32 @@ struct NewItem {
     quantity: u32,
     /// The addition's id: with the same one it may be repeated, and counts once.
     add_id: Option<String>,
+}
+
+#[derive(Serialize)]
+struct ShownCart {
+    items: Vec<ShownItem>,
+}
+
+#[derive(Serialize)]
+struct ShownItem {
+    add_ids: Vec<String>,
+    quantity: u64,
+    sku: String,
+}
+
+#[derive(Serialize)]
+struct ShownRegister {
+    context: String,
+    values: Vec<ShownValue>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum ShownValue {
+    Text(String),
+    #[serde(serialize_with = "in_base64")]
+    Base64(Vec<u8>),
 }
 
 /// The bucket of the carts that these routes show.
@@ -69,14 +100,14 @@ pub(crate) async fn show_cart(
     State(gateway): Shared,
     Extension(caller): Authenticated,
     Path(cart): Path<String>,
-) -> Result<Answer> {
+) -> Result<impl IntoResponse> {
     caller.check_bucket(Right::Read, CARTS)?;
     let shown = gateway.client().await?.cart(cart).show().await?;
-    let item = |Item { sku, quantity, additions }: &Item| {
-        let ids = additions.iter().map(|addition| add_id_text(addition.add_id));
-        json!({ "sku": sku, "quantity": quantity, "add_ids": ids.collect::<Vec<_>>() })
+    let item = |Item { sku, quantity, additions }| {
+        let add_ids = additions.iter().map(|addition| add_id_text(addition.add_id)).collect();
+        ShownItem { add_ids, quantity, sku }
     };
-    Ok(Answer(json!({ "items": shown.items.iter().map(item).collect::<Vec<_>>() })))
+    Ok(ReadAnswer(ShownCart { items: shown.items.into_iter().map(item).collect() }))
 }
 
 pub(crate) async fn add_item(
@@ -124,16 +155,16 @@ pub(crate) async fn get_key(
     State(gateway): Shared,
     Extension(caller): Authenticated,
     Path((bucket, key)): Path<(String, String)>,
-) -> Result<Answer> {
+) -> Result<impl IntoResponse> {
     caller.check_bucket(Right::Read, &bucket)?;
     let client = gateway.client().await?;
     let found = client.get(key.as_bytes(), &Options::bucket(bucket)).await?;
-    let value = |bytes: &Vec<u8>| match str::from_utf8(bytes) {
-        Ok(text) => json!({ "text": text }),
-        Err(_) => json!({ "base64": STANDARD.encode(bytes) }),
+    let value = |bytes| match String::from_utf8(bytes) {
+        Ok(text) => ShownValue::Text(text),
+        Err(error) => ShownValue::Base64(error.into_bytes()),
     };
-    let values: Vec<Json> = found.values.iter().map(value).collect();
-    Ok(Answer(json!({ "values": values, "context": found.context.to_string() })))
+    let values = found.values.into_iter().map(value).collect();
+    Ok(ReadAnswer(ShownRegister { context: found.context.to_string(), values }))
 }
 
 pub(crate) async fn put_key(
@@ -178,6 +209,10 @@ fn written(Written { slots, nodes, zones }: Written) -> Json {
     json!({ "slots": slots, "nodes": nodes, "zones": zones })
 }
 
+fn in_base64<S: Serializer>(bytes: &[u8], serializer: S) -> std::result::Result<S::Ok, S::Error> {
+    serializer.collect_str(&Base64Display::new(bytes, &STANDARD))
+}
+
 fn bad_request(why: &str) -> Failure {
     Failure(StatusCode::BAD_REQUEST, why.to_owned())
 }
@@ -186,7 +221,11 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let status = match &error {
             Error::Refused(
-                Refusal::Overloaded | Refusal::NotReady | Refusal::Corrupt | Refusal::DiskFull,
+                Refusal::Overloaded
+                | Refusal::NotReady
+                | Refusal::Corrupt
+                | Refusal::DiskFull
+                | Refusal::Closed,
             ) => StatusCode::SERVICE_UNAVAILABLE,
             Error::Refused(_)
             | Error::CorruptContext
@@ -217,6 +256,7 @@ impl From<ApiError> for Failure {
             | Kind::InUse
             | Kind::ConditionalCheckFailed
             | Kind::CollectionFull
+            | Kind::Overloaded
             | Kind::Internal => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self(status, error.message.into_owned())
@@ -227,19 +267,48 @@ impl IntoResponse for Failure {
     fn into_response(self) -> Response {
         let challenge = [(WWW_AUTHENTICATE, "Basic realm=\"cartwheel\"")];
         let challenge = (self.0 == StatusCode::UNAUTHORIZED).then_some(challenge);
-        (self.0, challenge, Answer(json!({ "error": self.1 }))).into_response()
+        let body = Answer(json!({ "error": self.1 }));
+        (self.0, challenge, retry_after(self.0), body).into_response()
     }
 }
 
-impl IntoResponse for Answer {
+impl<T: Serialize> IntoResponse for Answer<T> {
     fn into_response(self) -> Response {
-        ([(CONTENT_TYPE, "application/json")], format!("{}\n", self.0)).into_response()
+        let mut text = serde_json::to_vec(&self.0).expect("the maps of an answer have string keys");
+        text.push(b'\n');
+        ([(CONTENT_TYPE, "application/json")], text.into_boxed_slice()).into_response()
+    }
+}
+
+impl<T: Serialize> IntoResponse for ReadAnswer<T> {
+    fn into_response(self) -> Response {
+        (Extension(Refusable), Answer(self.0)).into_response()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn overload_is_a_503_with_retry_after_in_both_apis() {
+        let overloaded = || Error::Refused(Refusal::Overloaded);
+        let plain = Failure::from(overloaded()).into_response();
+        let dynamodb = ApiError::from(overloaded()).into_response();
+        for response in [plain, dynamodb] {
+            assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
+            assert_eq!(response.headers()["retry-after"], "1");
+        }
+        assert!(!bad_request("invalid").into_response().headers().contains_key("retry-after"));
+    }
+
+    #[test]
+    fn closed_bucket_is_a_503_in_both_apis() {
+        let closed = || Error::Refused(Refusal::Closed);
+        let plain = Failure::from(closed()).into_response();
+        let dynamodb = ApiError::from(closed()).into_response();
+        assert_eq!([plain.status(), dynamodb.status()], [StatusCode::SERVICE_UNAVAILABLE; 2]);
+    }
 
     #[test]
     fn refusal_that_a_retry_can_overcome_is_not_a_bad_request() {

@@ -4,22 +4,20 @@
 use std::{cmp::Ordering, collections::BTreeMap, ops::Range};
 
 use cartwheel_client::Options;
-use futures::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::{
     api::parse,
-    call::Call,
+    call::{Call, MAX_CONCURRENCY},
     error::{ApiError, Result},
-    expression::{Condition, ConditionalOperator, Legacy, Path, Scope, condition, project},
-    operations::wanted_paths,
+    expression::{Condition, ConditionalOperator, Legacy, Path, Scope, condition},
+    operations::{projected, wanted_paths},
+    output::{Output, Text, to_text},
     tables::{Place, Table},
     value::{Attributes, Value, bytes_of},
 };
 
-/// The maximum number of records that are read at once.
-const MAX_CONCURRENCY: usize = 32;
 /// The most bytes of a page's items.
 const MAX_BYTES: usize = 1 << 20;
 /// The maximum number of records that a page reads. Without it, a long run of tiny, deleted or
@@ -70,7 +68,7 @@ struct Selection {
 /// A page in the making.
 #[derive(Default)]
 struct Page {
-    items: Vec<Attributes>,
+    items: Vec<Text>,
     count: usize,
     scanned: usize,
     records: usize,
@@ -80,7 +78,7 @@ struct Page {
 }
 
 impl Call<'_> {
-    pub(crate) async fn query(&self, request: Json) -> Result<Json> {
+    pub(crate) async fn query(&self, request: Json) -> Result<Output> {
         let (request, selection, key) = read(parse(request)?)?;
         let key = key.ok_or(ApiError::invalid("A query needs a KeyConditionExpression"))?;
         let table = self.gateway.table(&request.table_name).await?;
@@ -106,7 +104,7 @@ impl Call<'_> {
         Ok(page.answer(&selection))
     }
 
-    pub(crate) async fn scan(&self, request: Json) -> Result<Json> {
+    pub(crate) async fn scan(&self, request: Json) -> Result<Output> {
         let (request, selection, _) = read(parse(request)?)?;
         let table = self.gateway.table(&request.table_name).await?;
         let page = self.scan_page(&table, &request, &selection).await?;
@@ -133,16 +131,19 @@ impl Call<'_> {
         }
         let mut page = Page::default();
         while let Some(listed) = listing.next_page().await? {
-            let storage = self.storage(table);
             for records in listed.chunks(MAX_CONCURRENCY.min(selection.limit)) {
                 // A sloppy read could miss a listed record (rule G6), and the listing has needed
                 // the owners anyway.
-                let read = records.iter().map(|of| storage.items(&of.key, true));
-                for (record, mut items) in records.iter().zip(try_join_all(read).await?) {
+                let keys: Vec<&[u8]> = records.iter().map(|record| &*record.key).collect();
+                let fetched = self.fetch_all(table, &keys, true).await?;
+                for (record, fetched) in records.iter().zip(fetched) {
+                    let mut items = fetched.items().await?;
                     if let Some(after) = after.as_ref().filter(|after| after.record == record.key) {
                         items.retain(|item| table.sort_key(item) > after.sort);
                     }
+                    let before = page.items.len();
                     page.add_record(&record.key, items, table, selection)?;
+                    self.hold(page.items[before..].iter().map(|item| item.get().len()).sum())?;
                     if page.last.is_some() {
                         return Ok(page);
                     }
@@ -244,23 +245,18 @@ impl Page {
         }
         self.count += 1;
         if !selection.counts_only {
-            self.items.push(match &selection.paths {
-                Some(paths) => project(&item, paths),
-                None => item,
-            });
+            self.items.push(to_text(&projected(item, selection.paths.as_deref())));
         }
         Ok(())
     }
 
-    fn answer(self, selection: &Selection) -> Json {
-        let mut answer = json!({ "Count": self.count, "ScannedCount": self.scanned });
-        if !selection.counts_only {
-            answer["Items"] = json!(self.items);
-        }
+    fn answer(self, selection: &Selection) -> Output {
+        let mut metadata = json!({ "Count": self.count, "ScannedCount": self.scanned });
         if let Some(last) = self.last {
-            answer["LastEvaluatedKey"] = json!(last);
+            metadata["LastEvaluatedKey"] = json!(last);
         }
-        answer
+        let items = (!selection.counts_only).then_some(self.items);
+        Output { metadata, items, ..Output::default() }
     }
 }
 

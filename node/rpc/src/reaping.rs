@@ -41,8 +41,8 @@ pub struct ReapSeen {
     pub permille: Option<u32>,
     /// The number of completed rounds in the current or last run.
     pub rounds: u64,
-    /// The number of pages that this run skipped, because a replica repeatedly differed or did not
-    /// respond, or the view changed.
+    /// The number of pages in which this run skipped keys, because their replicas differ or the
+    /// view kept changing.
     pub given_up: u64,
     /// Why the last run ended.
     pub end: Option<ReapEnd>,
@@ -79,9 +79,16 @@ pub struct Freed {
 /// Returns the smallest add_id with the timestamp `now - ago`, in milliseconds. All ids generated
 /// earlier are smaller.
 pub fn made_before(now: SystemTime, ago: Duration) -> AddId {
-    const TIME_AT_BIT: u32 = 80;
     let then = now.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(ago);
-    AddId(then.as_millis() << TIME_AT_BIT)
+    AddId::first_at(then.as_millis() as u64)
+}
+
+impl ReapSeen {
+    /// Returns whether the last run is complete: it covered all partitions, and did not have to
+    /// skip all the garbage that it found.
+    pub fn is_complete(&self) -> bool {
+        self.end == Some(ReapEnd::Done) && (self.given_up == 0 || self.rounds > 0)
+    }
 }
 
 impl From<CoreEnd> for ReapEnd {

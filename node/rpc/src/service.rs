@@ -8,6 +8,7 @@
 use std::{fmt, iter, pin::Pin, time::Duration};
 
 use cartwheel_protocol::{
+    BarrierStatus, PassScope,
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
     id::{ClusterId, NodeId},
     key::{Key, Partition, Partitions},
@@ -65,6 +66,9 @@ pub trait ClientApi {
     /// Waits until the node's gateway, if it has one, has stored these revisions of the catalogue.
     /// Returns the cluster state as the node sees it afterwards.
     async fn confirm(revisions: Vec<Revision>) -> Result<Members, ConfirmError>;
+    /// Requests a barrier pass of every shard, if a scope is given, and then returns the status of
+    /// each; none if the node is not serving. Requires wire version 2.
+    async fn barrier(request: Option<PassScope>) -> Vec<BarrierStatus>;
 }
 
 /// The future returned by [`LocalNode::request`].
@@ -84,9 +88,12 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
     /// Executes one request. Dropping the future does not cancel a write.
     fn request(&self, request: Request) -> LocalResponse;
 
-    /// Counts the memory of an HTTP request's body against the node's budget, until the result is
+    /// Counts the memory of an HTTP body against the node's budget, until the result is
     /// dropped. Returns `None` while the node is not serving.
     fn count_body(&self, bytes: usize) -> Option<Box<dyn Send + Sync>>;
+
+    /// Reports that an HTTP body has found no memory, so that the node disconnects slow readers.
+    fn report_memory_shortage(&self);
 }
 
 /// An extension of an HTTP request: an earlier request on its connection has succeeded.
@@ -249,7 +256,7 @@ pub struct Status {
     pub is_draining: bool,
     /// The active mutant (a deliberately broken protocol rule), in test builds that have them.
     pub mutant: Option<String>,
-    /// The ids of the peers that the failure detector suspects, sorted.
+    /// The ids of the suspected peers that are disconnected or have been silent for 5 s, sorted.
     pub suspected: Vec<u64>,
     /// The ids of the connected peers, sorted.
     pub connected: Vec<u64>,

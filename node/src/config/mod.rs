@@ -18,7 +18,7 @@ use cartwheel_protocol::{
     id::ClusterId,
     rules::{HAS_MUTANTS, Mutant, NoMutants, Rules},
 };
-use cartwheel_rpc::tls::Tls;
+use cartwheel_rpc::tls::{Role, Tls};
 
 pub use self::{
     allowed::Allowed,
@@ -134,7 +134,7 @@ impl NodeConfig {
     /// Loads the node's TLS certificate, if one is configured.
     ///
     /// # Errors
-    /// Fails if the certificate files are missing or invalid.
+    /// Fails if the certificate files are missing or invalid, or are not a node's.
     pub(crate) fn certificate(&self) -> Result<Option<Tls>, ConfigError> {
         if self.tls.as_os_str().is_empty() {
             return Ok(None);
@@ -142,7 +142,12 @@ impl NodeConfig {
         let read = Tls::read(&self.tls);
         let hint = "`cartwheel cert` creates a directory with tls.crt, tls.key and ca.crt";
         let refused = |error| ConfigError::Invalid(format!("--tls: {error}; {hint}"));
-        read.map(Some).map_err(refused)
+        let tls = read.map_err(refused)?;
+        if tls.role() != Role::Node {
+            let allowed = "a node's certificate, which `cartwheel cert node` creates";
+            return Err(ConfigError::not_allowed("tls", self.tls.display(), allowed));
+        }
+        Ok(Some(tls))
     }
 
     /// Returns whether HTTP requests must authenticate with an access key.

@@ -162,8 +162,13 @@ node_options! {
         /// of older additions are then refused.
         reap_older_than_s as "reap_older_than": u32 = 86_400, Amount(Seconds, 1, 10 * YEAR_S);
     }
+    Experts "Logging" {
+        /// Format of the log on standard error: text, or json for one object per line.
+        log_format: String = "text".to_owned(), OneOf(&["text", "json"]);
+    }
     Experts "Tuning" {
-        /// Maximum number of open connections.
+        /// Maximum number of client connections on each port. It is lowered to fit the limit of
+        /// open files.
         connections: usize = 4_096, Number(1, 1_000_000);
         /// How long a graceful shutdown waits for requests in flight.
         drain_ms as "drain": u32 = 2_000, Amount(Millis, 0, 10 * MINUTE_MS);

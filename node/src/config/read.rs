@@ -63,6 +63,12 @@ impl NodeConfig {
             let allowed = format!("at most half of memory, which is {}", size(self.memory_mib));
             return Err(ConfigError::not_allowed("cache", size(self.cache_mib()), allowed));
         }
+        if let Some(http) = self.http
+            && self.advertise == Some(http.to_string())
+        {
+            let allowed = "an address that leads to --listen, not that of --http";
+            return Err(ConfigError::not_allowed("advertise", http, allowed));
+        }
         let listens = [("listen", Some(self.listen)), ("http", self.http)];
         for (name, address) in listens {
             let is_exposed = address.is_some_and(|address| !address.ip().is_loopback());

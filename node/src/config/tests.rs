@@ -46,6 +46,12 @@ fn invalid_value_error_names_option_and_allowed_values() {
 }
 
 #[test]
+fn http_port_cannot_be_advertised() {
+    let error = refused("http = '127.0.0.1:7480'\nadvertise = '127.0.0.1:7480'");
+    assert!(error.contains("leads to --listen"), "{error}");
+}
+
+#[test]
 fn unknown_option_gets_a_suggestion() {
     assert_eq!(refused("sharts = 3"), "unknown option 'sharts'; did you mean 'shards'?");
     assert_eq!(refused("memory_mib = 3"), "unknown option 'memory_mib'; did you mean 'memory'?");

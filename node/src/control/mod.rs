@@ -12,6 +12,7 @@ mod dialer;
 mod inbox;
 mod incarnations;
 pub(crate) mod outbound;
+mod reachability;
 mod reaping;
 mod seeds;
 mod snapshot;
@@ -33,7 +34,7 @@ use cartwheel_protocol::{
     id::{AddId, NodeId},
     membership::{
         Evidence, LastSeenIncarnation, MemberEffect, MemberEffects, MemberInput, MemberSyncToken,
-        MemberTimer, Membership, PersistentState,
+        MemberTimer, Membership, PersistentState, RowDigest,
     },
     view::{Epoch, View},
 };
@@ -54,6 +55,7 @@ pub(crate) use self::{
     sweeping::Sweeper,
 };
 use self::{
+    reachability::Reachability,
     reaping::{Job, ReapOrder, ShardRun},
     staging::Allowed,
     suspicions::Suspicions,
@@ -65,7 +67,7 @@ use crate::{
         Router, ShardStatus,
         pool::{FailStop, Writer, panic_message},
     },
-    store::metadata,
+    store::metadata::{self, ReapTime},
     transport::Incarnations,
 };
 
@@ -98,6 +100,7 @@ pub(crate) struct Control {
     pending_syncs: VecDeque<(u64, MemberSyncToken)>,
     effects: MemberEffects,
     suspicions: Suspicions,
+    reachability: Reachability,
     /// Peers with a conflicting layout, and the epoch of the conflict, so that each is logged once.
     disagreeing: BTreeMap<NodeId, Epoch>,
     /// Time of the last view change.
@@ -120,6 +123,7 @@ impl Control {
             pending_syncs: VecDeque::new(),
             effects: MemberEffects::new(),
             suspicions: Suspicions::new(),
+            reachability: Reachability::default(),
             disagreeing: BTreeMap::new(),
             changed: Instant::now(),
             has_stopped: false,
@@ -173,6 +177,7 @@ impl Control {
                     self.step(MemberInput::WireVersion { node, version });
                 }
                 self.step(MemberInput::Evidence(evidence));
+                self.publish_lasting_suspicions();
                 if let Evidence::Closed(node) = evidence
                     && self.parts.dialer.contacts.closed(node)
                 {
@@ -184,14 +189,24 @@ impl Control {
                 if self.parts.dialer.contacts.heard_from(from) {
                     self.dial();
                 }
+                let own_row_at_peer = message.row_digest(self.parts.me);
                 self.step(MemberInput::Message { from, message });
+                if let Some(at_peer) = own_row_at_peer {
+                    self.check_reachability(at_peer);
+                }
                 self.update_incarnations();
             }
-            ControlEvent::Report { shard, report: Report::ReapEnded { end, rounds, given_up } } => {
-                let ended = ShardRun { shard, end: end.into(), rounds, given_up };
-                let next = self.parts.reaping.shard_ended(&ended);
-                self.order_reap(next);
-                self.save_schedule();
+            ControlEvent::Report {
+                shard,
+                report: Report::ReapEnded { end, partition, rounds, given_up },
+            } => {
+                self.shard_reaped(&ShardRun {
+                    shard,
+                    end: end.into(),
+                    partition,
+                    rounds,
+                    given_up,
+                });
             }
             ControlEvent::Report { shard, report } => {
                 self.step(MemberInput::Report { shard, report });
@@ -252,6 +267,16 @@ impl Control {
         }
     }
 
+    fn check_reachability(&mut self, at_peer: RowDigest) {
+        if self.reachability.is_confirmed() {
+            return;
+        }
+        if let Some(own) = self.parts.membership.rows().find(|row| row.node == self.parts.me) {
+            self.reachability.observe(own.digest(), at_peer);
+        }
+        self.publish();
+    }
+
     fn fire_due(&mut self) {
         let now = Instant::now();
         for timer in [MemberTimer::Gossip, MemberTimer::Propose] {
@@ -260,6 +285,7 @@ impl Control {
                 self.announce_commits();
                 self.update_incarnations();
                 self.step(MemberInput::Timeout(timer));
+                self.publish_lasting_suspicions();
             }
         }
         if self.parts.reaping.next().is_some_and(|at| at <= now) {
@@ -278,7 +304,7 @@ impl Control {
     fn save_schedule(&mut self) {
         if let Some(due_in) = self.parts.reaping.take_unsaved_delay() {
             let due = self.parts.router.clock().since_1970() + due_in;
-            self.commit(metadata::write_reap_due(due));
+            self.commit(metadata::write_reap_time(ReapTime::Due, due));
         }
     }
 
@@ -300,15 +326,27 @@ impl Control {
         if !self.is_member() {
             return Err(ReapError::NoMember);
         }
-        let order = self.parts.reaping.begin(up_to)?;
+        let order = self.parts.reaping.begin(up_to, self.parts.router.clock().now())?;
         self.order_reap(Some(order));
         Ok(())
     }
 
+    /// Continues the reap run with the next shard, or records its end.
+    fn shard_reaped(&mut self, ended: &ShardRun) {
+        let next = self.parts.reaping.shard_ended(ended);
+        self.order_reap(next);
+        self.save_schedule();
+        if self.parts.reaping.state().is_complete() {
+            let now = self.parts.router.clock().since_1970();
+            Reaping::export_completion(now);
+            self.commit(metadata::write_reap_time(ReapTime::Completed, now));
+        }
+    }
+
     /// Sends the reap command, if any, to its shard.
     fn order_reap(&self, order: Option<ReapOrder>) {
-        if let Some(ReapOrder { shard, up_to }) = order {
-            self.parts.router.send(shard, Input::Reap { bound: up_to });
+        if let Some(ReapOrder { shard, run }) = order {
+            self.parts.router.send(shard, Input::Reap(run));
         }
     }
 
@@ -415,10 +453,24 @@ impl Control {
         }
     }
 
-    /// Publishes a new membership snapshot, and logs any change in this node's status.
-    fn publish(&self) {
+    /// Publishes the suspicions that are no longer brief.
+    fn publish_lasting_suspicions(&mut self) {
+        if !self.parts.membership.suspected().is_empty() {
+            self.publish();
+        }
+    }
+
+    /// Publishes a new membership snapshot without brief suspicions, and logs any change in this
+    /// node's status.
+    fn publish(&mut self) {
         let Parts { me, membership, snapshot, .. } = &self.parts;
-        let now = Snapshot::new(*me, membership);
+        let members = membership.view().map(|view| view.layout().members());
+        if matches!(members, Some([only]) if only.id == *me) {
+            self.reachability.confirm();
+        }
+        let is_reachable = self.reachability.is_confirmed();
+        let mut now = Snapshot { is_reachable, ..Snapshot::new(*me, membership) };
+        now.suspected.retain(|node| !self.suspicions.is_brief(*node, Instant::now()));
         self.suspicions.count(now.suspected.len());
         let before = snapshot.send_replace(now.clone()).standing;
         if before == now.standing {

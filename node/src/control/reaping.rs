@@ -5,16 +5,17 @@
 //! scheduled run therefore waits until the view has been stable for a while.
 //!
 //! A scheduled run follows a sweep, whose tombstones it collects. The time at which it is due is
-//! saved, and advances only when both have completed, so restarts neither postpone nor skip it.
+//! saved, and advances only when both have completed, so restarts neither postpone nor skip it. If
+//! a silent node or a layout change interrupts it, it resumes at the same shard and partition.
 
 use std::{
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant, SystemTime},
 };
 
-use cartwheel_protocol::id::AddId;
+use cartwheel_protocol::{ReapRun, id::AddId, key::Partition};
 use cartwheel_rpc::reaping::{Freed, ReapEnd, ReapError, ReapSeen, made_before};
-use metrics::{Counter, counter};
+use metrics::{Counter, counter, gauge};
 
 use crate::{config::NodeConfig, shard::ShardStatus};
 
@@ -57,6 +58,8 @@ pub(crate) struct Reaping {
     /// Whether `next` is the due time of a new period and still has to be persisted.
     is_unsaved: bool,
     run: Option<Run>,
+    /// The rest of the scheduled run, if it was interrupted.
+    interrupted: Option<ReapOrder>,
     begun: u64,
     /// Number of rounds in the current or last run.
     rounds: u64,
@@ -67,9 +70,8 @@ pub(crate) struct Reaping {
 
 /// A reap run in progress.
 struct Run {
-    up_to: Option<AddId>,
-    /// The shard that is currently reaping.
-    shard: u16,
+    /// The command of the shard that is currently reaping.
+    order: ReapOrder,
     is_scheduled: bool,
 }
 
@@ -83,20 +85,31 @@ pub(super) enum Job {
 }
 
 /// A command that starts reaping on one shard.
-#[derive(Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct ReapOrder {
     pub(super) shard: u16,
-    /// The highest cancelled add id that may be collected.
-    pub(super) up_to: Option<AddId>,
+    pub(super) run: ReapRun,
+}
+
+impl ReapOrder {
+    /// Returns the first command of a run that collects cancelled add ids up to `bound`. The age of
+    /// `bound` by this node's wall clock is the minimum age by all other clocks.
+    fn first(bound: Option<AddId>, clock: SystemTime) -> Self {
+        let now_ms = made_before(clock, Duration::ZERO).time_ms();
+        let min_age_ms = bound.map_or(0, |bound| now_ms.saturating_sub(bound.time_ms()));
+        Self { shard: 0, run: ReapRun { min_age_ms, ..ReapRun::up_to(bound) } }
+    }
 }
 
 /// The result of one shard's part of a reap run.
 pub(super) struct ShardRun {
     pub(super) shard: u16,
     pub(super) end: ReapEnd,
+    /// The partition at which it ended.
+    pub(super) partition: Partition,
     /// Number of rounds.
     pub(super) rounds: u32,
-    /// Number of abandoned rounds.
+    /// Number of pages in which keys were skipped.
     pub(super) given_up: u32,
 }
 
@@ -123,12 +136,18 @@ impl Reaping {
             swept: None,
             is_unsaved: true,
             run: None,
+            interrupted: None,
             begun: 0,
             rounds: 0,
             given_up: 0,
             end: None,
             counters,
         }
+    }
+
+    /// Exports the Unix time of the last complete run.
+    pub(crate) fn export_completion(at: Duration) {
+        gauge!("cartwheel_reap_completed_timestamp_seconds").set(at.as_secs() as f64);
     }
 
     /// Returns when [`Reaping::begin_scheduled`] should next be called.
@@ -148,9 +167,16 @@ impl Reaping {
         self.run.is_some()
     }
 
-    /// Starts a manual run. Fails if a run is already in progress.
-    pub(super) fn begin(&mut self, up_to: Option<AddId>) -> Result<ReapOrder, ReapError> {
-        if self.run.is_some() { Err(ReapError::UnderWay) } else { Ok(self.start(up_to, false)) }
+    /// Starts a manual run, which covers all partitions. Fails if a run is already in progress.
+    pub(super) fn begin(
+        &mut self,
+        up_to: Option<AddId>,
+        clock: SystemTime,
+    ) -> Result<ReapOrder, ReapError> {
+        if self.run.is_some() {
+            return Err(ReapError::UnderWay);
+        }
+        Ok(self.start(ReapOrder::first(up_to, clock), false))
     }
 
     /// Begins the next scheduled job if it is due, the view is stable and this node is a member.
@@ -175,7 +201,9 @@ impl Reaping {
         if self.swept.is_none() {
             return Some(Job::Sweep);
         }
-        Some(Job::Reap(self.start(Some(made_before(clock, schedule.older_than)), true)))
+        let first = ReapOrder::first(Some(made_before(clock, schedule.older_than)), clock);
+        let order = self.interrupted.take().unwrap_or(first);
+        Some(Job::Reap(self.start(order, true)))
     }
 
     /// Records the end of the scheduled sweep. The reap run follows even an incomplete sweep.
@@ -197,28 +225,31 @@ impl Reaping {
         self.next = Some(Instant::now() + delay.min(every));
     }
 
-    fn start(&mut self, up_to: Option<AddId>, is_scheduled: bool) -> ReapOrder {
+    fn start(&mut self, order: ReapOrder, is_scheduled: bool) -> ReapOrder {
         (self.rounds, self.given_up, self.end) = (0, 0, None);
         self.begun += 1;
-        self.run = Some(Run { up_to, shard: 0, is_scheduled });
+        self.run = Some(Run { order, is_scheduled });
         tracing::info!(run = self.begun, is_scheduled, "reap run started");
-        ReapOrder { shard: 0, up_to }
+        order
     }
 
     /// Records a shard's result. Returns the command for the next shard if the run continues.
     pub(super) fn shard_ended(&mut self, ended: &ShardRun) -> Option<ReapOrder> {
-        let ShardRun { shard, end, rounds, given_up } = *ended;
-        let run = self.run.as_mut().filter(|run| run.shard == shard)?;
+        let ShardRun { shard, end, partition, rounds, given_up } = *ended;
+        let run = self.run.as_mut().filter(|run| run.order.shard == shard)?;
         self.rounds += u64::from(rounds);
         self.given_up += u64::from(given_up);
         let [all, abandoned] = &self.counters;
         all.increment(rounds.into());
         abandoned.increment(given_up.into());
         if end == ReapEnd::Done && usize::from(shard) + 1 < self.shards.len() {
-            run.shard += 1;
-            return Some(ReapOrder { shard: run.shard, up_to: run.up_to });
+            run.order.shard += 1;
+            run.order.run.from = Partition(0);
+            return Some(run.order);
         }
         if let Some(schedule) = self.schedule.filter(|_| run.is_scheduled) {
+            run.order.run.from = partition;
+            self.interrupted = (end != ReapEnd::Done).then_some(run.order);
             self.schedule_next(schedule.every, end);
         }
         (self.run, self.end) = (None, Some(end));
@@ -233,7 +264,7 @@ impl Reaping {
         let freed = self.shards.iter().map(|shard| shard.freed.sums());
         ReapSeen {
             runs: self.begun,
-            permille: self.run.as_ref().map(|run| self.permille(run.shard)),
+            permille: self.run.as_ref().map(|run| self.permille(run.order.shard)),
             rounds: self.rounds,
             given_up: self.given_up,
             end: self.end,
@@ -276,18 +307,20 @@ mod tests {
     }
 
     fn ended(shard: u16, end: ReapEnd, rounds: u32, given_up: u32) -> ShardRun {
-        ShardRun { shard, end, rounds, given_up }
+        ShardRun { shard, end, partition: Partition(9), rounds, given_up }
     }
 
     #[test]
     fn a_run_goes_from_shard_to_shard_and_ends_with_the_last() {
         let mut reaping = unscheduled(2);
-        let up_to = Some(AddId(7));
-        assert_eq!(reaping.begin(up_to), Ok(ReapOrder { shard: 0, up_to }));
-        assert_eq!(reaping.begin(None), Err(ReapError::UnderWay));
+        let clock = SystemTime::now();
+        let bound = Some(made_before(clock, Duration::from_secs(7)));
+        let run = ReapRun { bound, min_age_ms: 7_000, from: Partition(0) };
+        assert_eq!(reaping.begin(bound, clock), Ok(ReapOrder { shard: 0, run }));
+        assert_eq!(reaping.begin(None, SystemTime::now()), Err(ReapError::UnderWay));
         assert_eq!(
             reaping.shard_ended(&ended(0, ReapEnd::Done, 2, 0)),
-            Some(ReapOrder { shard: 1, up_to })
+            Some(ReapOrder { shard: 1, run })
         );
         assert_eq!(reaping.state().permille, Some(500));
         assert_eq!(reaping.shard_ended(&ended(1, ReapEnd::Done, 1, 1)), None);
@@ -299,10 +332,10 @@ mod tests {
     #[test]
     fn unavailable_node_ends_the_run_and_the_next_starts_fresh() {
         let mut reaping = unscheduled(2);
-        assert!(reaping.begin(None).is_ok());
+        assert!(reaping.begin(None, SystemTime::now()).is_ok());
         assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Away(3), 4, 0)), None);
         assert_eq!(reaping.state().end, Some(ReapEnd::Away(3)));
-        assert!(reaping.begin(None).is_ok());
+        assert!(reaping.begin(None, SystemTime::now()).is_ok());
         assert_eq!((reaping.state().end, reaping.state().rounds), (None, 0));
     }
 
@@ -337,6 +370,30 @@ mod tests {
             assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Done, 0, 0)), None);
             assert_eq!(is_due_within(&reaping, SWEEP_AGAIN_AFTER), !is_complete);
             assert_eq!(reaping.take_unsaved_delay().is_some(), is_complete);
+        }
+    }
+
+    #[test]
+    fn interrupted_scheduled_run_resumes_at_its_shard_and_partition() {
+        let position = |order: ReapOrder| (order.shard, order.run.from.0);
+        let mut reaping = scheduled(None);
+        reaping.shards.resize_with(3, Arc::default);
+        reaping.sweep_ended(true);
+        assert!(matches!(next_job(&mut reaping), Some(Job::Reap(_))));
+        assert!(reaping.shard_ended(&ended(0, ReapEnd::Done, 0, 0)).is_some());
+        assert_eq!(reaping.shard_ended(&ended(1, ReapEnd::Away(3), 0, 0)), None);
+        let Some(Job::Reap(resumed)) = next_job(&mut reaping) else { panic!("it is not resumed") };
+        assert_eq!(position(resumed), (1, 9));
+        assert_eq!(reaping.shard_ended(&ended(1, ReapEnd::Done, 0, 0)).map(position), Some((2, 0)));
+    }
+
+    #[test]
+    fn run_that_skips_all_its_garbage_is_not_complete() {
+        let mut reaping = unscheduled(1);
+        for (rounds, given_up, is_complete) in [(0, 0, true), (5, 1, true), (0, 1, false)] {
+            assert!(reaping.begin(None, SystemTime::now()).is_ok());
+            assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Done, rounds, given_up)), None);
+            assert_eq!(reaping.state().is_complete(), is_complete);
         }
     }
 

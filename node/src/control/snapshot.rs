@@ -32,6 +32,8 @@ pub(crate) struct Snapshot {
     pub(crate) suspected: Vec<NodeId>,
     /// The address of each node's newest incarnation, including this node (rule I2).
     pub(crate) addresses: BTreeMap<NodeId, Arc<str>>,
+    /// Whether this run has exchanged gossip at its advertised address, or was the only member.
+    pub(crate) is_reachable: bool,
 }
 
 impl Snapshot {
@@ -55,8 +57,19 @@ impl Snapshot {
         suspected.retain(|node| !is_gone(node));
         let mut addresses = membership.addresses();
         addresses.extend(row.map(|row| (me, row.label.address.clone())));
-        Self { view, standing, suspected, addresses }
+        Self { view, standing, suspected, addresses, is_reachable: false }
     }
+
+    /// Returns whether a layout change is under way in a cluster that is too small for a quorum.
+    pub(crate) fn awaits_members(&self) -> bool {
+        self.view.as_deref().is_some_and(awaits_members)
+    }
+}
+
+fn awaits_members(view: &View) -> bool {
+    let members = view.layout().members().len();
+    let mut buckets = view.layout().buckets().iter().filter(|bucket| !bucket.is_deleted());
+    view.next().is_some() && buckets.any(|bucket| usize::from(bucket.r.max(bucket.w)) > members)
 }
 
 /// Builds the `members` response: all members, their views, and this node's shard status.
@@ -198,6 +211,20 @@ mod tests {
         let name = "n".into();
         let address = "127.0.0.1:1".into();
         Member { id: NodeId(id), name, address, zone: Zone("z1".into()), weight: 1 }
+    }
+
+    #[test]
+    fn only_a_cluster_below_its_quorums_awaits_a_joining_member() {
+        for (members, expected) in [(1, true), (2, false)] {
+            let partitions = Partitions::new(16).expect("a power of two");
+            let layout = Layout::form((1..=members).map(member), partitions, Bucket::built_in());
+            let before = View::new(Arc::new(layout.expect("a layout")));
+            let next = before.layout().step(&[Command::Join(member(9))], false);
+            let next = Arc::new(next.expect("it may join"));
+            let joint = before.joint(1, next, Change::default(), before.reaped());
+            assert!(!awaits_members(&before));
+            assert_eq!(awaits_members(&joint), expected);
+        }
     }
 
     #[test]

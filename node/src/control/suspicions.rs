@@ -1,9 +1,15 @@
-//! Failure detector metrics: counts suspicions and false positives.
+//! Suspicions as operators see them: counts false positives, and tells brief from lasting ones.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
 
 use cartwheel_protocol::{id::NodeId, membership::Evidence};
 use metrics::{Counter, Gauge, counter, gauge};
+
+/// How long a connected peer must be suspected before the node's status reports it.
+const LASTING: Duration = Duration::from_secs(5);
 
 /// Counts suspicions. A suspicion is *false* if it is withdrawn and the connection stayed open
 /// throughout: the peer was alive, but briefly slow, paused or unreachable. If the connection was
@@ -11,8 +17,8 @@ use metrics::{Counter, Gauge, counter, gauge};
 pub(super) struct Suspicions {
     /// Disconnected peers.
     lost: BTreeSet<NodeId>,
-    /// Suspected peers whose connection has stayed open since the suspicion began.
-    unproven: BTreeSet<NodeId>,
+    /// Suspected peers whose connection has stayed open since the suspicion began, and that time.
+    unproven: BTreeMap<NodeId, Instant>,
     all: Counter,
     wrong: Counter,
     now: Gauge,
@@ -22,7 +28,7 @@ impl Suspicions {
     pub(super) fn new() -> Self {
         Self {
             lost: BTreeSet::new(),
-            unproven: BTreeSet::new(),
+            unproven: BTreeMap::new(),
             all: counter!("cartwheel_suspicions_total"),
             wrong: counter!("cartwheel_false_suspicions_total"),
             now: gauge!("cartwheel_suspected"),
@@ -49,13 +55,18 @@ impl Suspicions {
         if suspected {
             self.all.increment(1);
             if !self.lost.contains(&node) {
-                self.unproven.insert(node);
+                self.unproven.insert(node, Instant::now());
             }
             return false;
         }
-        let was_wrong = self.unproven.remove(&node);
+        let was_wrong = self.unproven.remove(&node).is_some();
         self.wrong.increment(u64::from(was_wrong));
         was_wrong
+    }
+
+    /// Returns whether a suspected peer is still connected, and may just be slow for a moment.
+    pub(super) fn is_brief(&self, node: NodeId, now: Instant) -> bool {
+        self.unproven.get(&node).is_some_and(|since| now < *since + LASTING)
     }
 
     /// Sets the number of peers that are suspected now.
@@ -69,6 +80,17 @@ mod tests {
     use super::*;
 
     const PEER: NodeId = NodeId(2);
+
+    #[test]
+    fn suspicion_is_brief_until_it_lasts_or_the_connection_is_lost() {
+        let before = Instant::now();
+        let mut suspicions = Suspicions::new();
+        suspicions.changed(PEER, true);
+        assert!(suspicions.is_brief(PEER, before));
+        assert!(!suspicions.is_brief(PEER, Instant::now() + LASTING));
+        suspicions.connection(Evidence::Closed(PEER));
+        assert!(!suspicions.is_brief(PEER, before));
+    }
 
     #[test]
     fn suspicion_is_false_only_if_the_connection_stayed_open() {

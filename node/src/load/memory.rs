@@ -6,10 +6,16 @@
 //! of load cannot starve another. An empty queue always admits one item, because an object can be
 //! larger than any limit.
 //!
-//! The gateway accounts for HTTP request bodies including all their copies. It limits them to half
+//! The gateway accounts for HTTP bodies including all their copies. It limits them to half
 //! of the non-cache budget, which leaves memory for the storage requests that they cause.
+//!
+//! A response counts until it is written to its socket. Its size is unknown when its request is
+//! admitted, so a large response to a read is refused afterwards if responses have used up their
+//! share. Small requests are still served then, and the shortage evicts slow readers.
 
 use std::{sync::Arc, time::Duration};
+
+use tokio::sync::watch;
 
 use crate::{config::NodeConfig, engine::Engine, sync::Gate};
 
@@ -21,6 +27,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The maximum number of in-memory copies of queued or in-flight data.
 const COPIES: usize = 4;
+/// The size from which a response counts. A smaller one takes no more than its request's state.
+const COUNTED_RESPONSE_BYTES: usize = 1 << 10;
+/// The size from which a response can be refused.
+const LARGE_RESPONSE_BYTES: usize = 16 << 10;
+/// The copies of a response while it is encoded or framed.
+const RESPONSE_COPIES: usize = 2;
 
 /// A category of buffered data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -29,7 +41,8 @@ pub(crate) enum Part {
     Requests,
     /// Peers' messages queued for the shards.
     Messages,
-    /// Objects held by coordinated requests, including requests that have already responded.
+    /// Objects held by coordinated requests, including those that have already responded, and
+    /// requests that wait for a hot key.
     InFlight,
     /// Steps queued for the disk.
     Commits,
@@ -37,7 +50,7 @@ pub(crate) enum Part {
     Peers,
     /// Responses that clients have not received yet.
     Responses,
-    /// Bodies of HTTP requests, with everything that is parsed or copied from them.
+    /// Bodies of HTTP requests and responses, with everything that is parsed or copied from them.
     Bodies,
 }
 
@@ -70,6 +83,7 @@ pub(crate) struct Memory {
     cache_bytes: usize,
     waiting_limit: usize,
     parts: [Arc<Gate>; Part::ALL.len()],
+    shortages: watch::Sender<()>,
 }
 
 /// A guard that counts bytes against the budget until it is dropped.
@@ -84,7 +98,8 @@ impl Memory {
     pub(crate) fn new(budget_bytes: usize, cache_bytes: usize) -> Self {
         let waiting_limit = budget_bytes.saturating_sub(cache_bytes) / COPIES;
         let gate = |(part, _): (Part, _)| Arc::new(Gate::new(waiting_limit / part.divisor()));
-        Self { budget_bytes, cache_bytes, waiting_limit, parts: Part::ALL.map(gate) }
+        let shortages = watch::Sender::new(());
+        Self { budget_bytes, cache_bytes, waiting_limit, parts: Part::ALL.map(gate), shortages }
     }
 
     /// Creates the budget that a configuration describes.
@@ -125,13 +140,55 @@ impl Memory {
         Reservation { part, bytes }
     }
 
-    /// Returns whether another client request may be admitted.
+    /// Counts a response of `bytes`, unless it is tiny, until the guard is dropped.
+    pub(crate) fn hold_response(&self, bytes: usize) -> Option<Reservation> {
+        let is_counted = bytes >= COUNTED_RESPONSE_BYTES;
+        is_counted.then(|| self.hold(Part::Responses, RESPONSE_COPIES * bytes))
+    }
+
+    /// Returns whether a response of `bytes` may be sent, and reports a shortage otherwise.
+    pub(crate) fn admit_response(&self, bytes: usize) -> bool {
+        // An object can be larger than any limit, and a busy node always has some responses.
+        let needed = (RESPONSE_COPIES * bytes).min(self.waiting_limit / 4 * 3);
+        let fits = bytes < LARGE_RESPONSE_BYTES
+            || self.part(Part::Responses).in_use() + needed <= self.waiting_limit;
+        if !fits {
+            self.report_shortage();
+        }
+        fits
+    }
+
+    /// Returns whether another client request may be admitted, and reports a shortage otherwise.
     pub(crate) fn has_room(&self) -> bool {
         let waiting = Part::ALL.iter().map(|&(part, _)| {
             let bytes = self.part(part).in_use();
-            if part == Part::Bodies { bytes / COPIES } else { bytes }
+            match part {
+                Part::Bodies => bytes / COPIES,
+                // Within their limit, responses leave half of the room to other requests.
+                Part::Responses => bytes - bytes.min(self.waiting_limit) / RESPONSE_COPIES,
+                Part::Requests | Part::Messages | Part::InFlight | Part::Commits | Part::Peers => {
+                    bytes
+                }
+            }
         });
-        waiting.sum::<usize>() <= self.waiting_limit
+        let has_room = waiting.sum::<usize>() <= self.waiting_limit;
+        if !has_room {
+            self.report_shortage();
+        }
+        has_room
+    }
+
+    /// Reports that a request was refused or delayed for lack of memory.
+    pub(crate) fn report_shortage(&self) {
+        if !self.shortages.is_closed() {
+            self.shortages.send_replace(());
+        }
+    }
+
+    /// Returns a future that is ready once a shortage has been reported after this call.
+    pub(crate) fn next_shortage(&self) -> impl Future<Output = ()> {
+        let mut shortages = self.shortages.subscribe();
+        async move { shortages.changed().await.expect("the future borrows the sender") }
     }
 }
 
@@ -175,21 +232,36 @@ mod tests {
     fn http_bodies_use_at_most_half_of_the_limit() {
         let memory = Memory::new(500 * MIB, 100 * MIB);
         let _bodies = memory.hold(Part::Bodies, memory.body_limit());
-        let _responses = memory.hold(Part::Responses, 50 * MIB);
+        let _messages = memory.hold(Part::Peers, 50 * MIB);
         assert!(memory.has_room());
         let _object = memory.hold(Part::InFlight, MIB);
         assert!(!memory.has_room());
     }
 
     #[test]
+    fn unread_responses_block_only_large_responses() {
+        let memory = Memory::new(500 * MIB, 100 * MIB);
+        let mut unread = Vec::new();
+        while unread.len() < 100 && memory.admit_response(MIB) {
+            unread.push(memory.hold_response(MIB));
+        }
+        assert_eq!(unread.len(), 50);
+        let _objects = memory.hold(Part::InFlight, 50 * MIB);
+        assert!(memory.has_room());
+        assert!(memory.admit_response(LARGE_RESPONSE_BYTES - 1));
+        unread.truncate(1);
+        assert!(memory.admit_response(500 * MIB), "no object is too large to be read");
+    }
+
+    #[test]
     fn all_parts_count_against_one_limit_until_released() {
         let memory = Memory::new(500 * MIB, 100 * MIB);
-        let response = memory.hold(Part::Responses, 60 * MIB);
+        let pages = memory.hold(Part::Peers, 60 * MIB);
         assert!(memory.part(Part::Messages).enter(40 * MIB));
         assert!(memory.has_room());
         let object = memory.hold(Part::InFlight, MIB);
         assert!(!memory.has_room(), "a quarter of what the cache leaves");
-        drop((response, object));
+        drop((pages, object));
         assert!(memory.has_room());
         assert!(!memory.part(Part::Messages).enter(20 * MIB), "it has a limit of its own");
     }

@@ -60,10 +60,10 @@ use crate::{
     },
     store::{
         Store,
-        metadata::{read_reap_due, write_membership},
+        metadata::{ReapTime, read_reap_time, write_membership},
         tree_file::TreeFile,
     },
-    system::clock::WallClock,
+    system::{clock::WallClock, log},
     transport::{Identity, Limits, TcpPeers},
 };
 
@@ -160,7 +160,9 @@ impl Node {
             fail_stop: fail_stop(options.on_failure),
         };
         watch_stalls(&space, &config, common.fail_stop.clone())?;
-        let reap_due = read_reap_due(store.engine.as_ref())?;
+        let reap_due = read_reap_time(store.engine.as_ref(), ReapTime::Due)?;
+        let reaped = read_reap_time(store.engine.as_ref(), ReapTime::Completed)?;
+        Reaping::export_completion(reaped.unwrap_or_default());
         let outbound = |id| ShardOutbound::new(id, peers.clone(), control.clone());
         let wake = move || woken.notify(ControlEvent::Durable);
         let shards = inboxes.start(&common, &config, outbound, wake)?;
@@ -369,7 +371,7 @@ impl Starting {
             mutant: config.mutant.clone(),
             seeds: config.seed.clone(),
             router: router.clone(),
-            snapshot: snapshot_now,
+            snapshot: snapshot_now.clone(),
             control: control.clone(),
             peers: peers.clone(),
             shards: shards.statuses(),
@@ -388,7 +390,10 @@ impl Starting {
         tasks.spawn(http::upkeep().boxed());
         tasks.spawn(space.watch().boxed());
         tasks.spawn(watch_cache(store.engine.clone(), config.cache_mib()).boxed());
-        tasks.spawn(throttle.watch(move || router.in_flight()).boxed());
+        // Requests that stall for lack of members must not throttle the join that they wait for.
+        let in_flight =
+            move || if snapshot_now.borrow().awaits_members() { 0 } else { router.in_flight() };
+        tasks.spawn(throttle.watch(in_flight).boxed());
         let view = handle.view_text();
         tracing::info!(
             node = %handle.id(), name = handle.name(), %incarnation, %address, %cluster, view,
@@ -434,6 +439,7 @@ fn fail_stop(given: Option<OnFailure>) -> FailStop {
         Some(given) => Arc::from(given),
         None => Arc::new(|reason| {
             tracing::error!(reason, "the node stops: nothing more is acknowledged");
+            log::close();
             std::process::exit(EXIT_FAIL_STOP)
         }),
     }

@@ -6,13 +6,13 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Node, Options};
 use crate::{
-    config::NodeConfig,
+    config::{ConfigError, NodeConfig},
     control::Sweep,
     error::NodeError,
     server::http::Routes,
     startup::replacement::{Predecessor, can_auto_replace, replace},
     store::{served_cluster, store_id},
-    system::process,
+    system::{descriptors::Descriptors, process},
 };
 
 /// Repeated signals within this window are ignored, because some supervisors forward a signal
@@ -38,7 +38,7 @@ impl fmt::Display for ExitReason {
 /// Runs a node until SIGTERM or SIGINT. A second signal at least a second later stops it without
 /// waiting for requests or the disk. `routes` are added to the HTTP port, and `sweep` runs before
 /// each scheduled reap. Logs go to the caller's tracing subscriber, which should filter
-/// `tarpc=error`. Sets the process's umask to 077.
+/// `tarpc=error` and write to [`crate::log::writer`]. Sets the process's umask to 077.
 ///
 /// If the store fails or stalls, or a shard panics, the process ends with
 /// [`EXIT_FAIL_STOP`](crate::EXIT_FAIL_STOP).
@@ -46,7 +46,7 @@ impl fmt::Display for ExitReason {
 /// # Errors
 /// Fails if the node cannot start or cannot write its clean-shutdown marker.
 pub fn run(
-    config: NodeConfig,
+    mut config: NodeConfig,
     routes: Option<Routes>,
     sweep: Option<Sweep>,
 ) -> Result<ExitReason, NodeError> {
@@ -56,7 +56,7 @@ pub fn run(
         process::die_with_parent().map_err(system("die_with_parent"))?;
     }
     process::keep_files_private();
-    process::allow_open_files(config.connections);
+    config.connections = affordable_connections(config.connections)?;
     let runtime = match config.io_threads {
         1 => tokio::runtime::Builder::new_current_thread().enable_all().build(),
         threads => tokio::runtime::Builder::new_multi_thread()
@@ -93,6 +93,32 @@ pub fn run(
     // Blocking tasks, such as opening the store or a DNS lookup, must not delay the exit.
     runtime.shutdown_background();
     ended
+}
+
+/// Raises the limit of open files as far as allowed, because a login shell often passes on a
+/// fraction of it. Returns how many of the `configured` connections fit.
+fn affordable_connections(configured: usize) -> Result<usize, ConfigError> {
+    if let Err(error) = rlimit::increase_nofile_limit(u64::MAX) {
+        tracing::warn!(%error, "cannot raise the limit of open files");
+    }
+    let descriptors = Descriptors::of_process();
+    let limit = descriptors.limit;
+    if limit < Descriptors::MIN {
+        let name = "the limit of open files (ulimit -n)";
+        return Err(ConfigError::not_allowed(
+            name,
+            limit,
+            format!("at least {}", Descriptors::MIN),
+        ));
+    }
+    let connections = configured.min(descriptors.connections());
+    if connections < configured {
+        tracing::warn!(
+            "the limit of {limit} open files allows {connections} connections per port instead of \
+             {configured}; raise it (ulimit -n), or lower --connections"
+        );
+    }
+    Ok(connections)
 }
 
 /// Starts the node. If the store was rolled back and the cluster agrees to replace it, sets the

@@ -1,46 +1,42 @@
 //! Client connections: serves concurrent data requests and administrative calls.
 
-use std::{
-    pin::Pin,
-    sync::Arc,
-    task::{self, Poll},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
+    BarrierStatus, PassScope,
     format::{self, DecodeError},
     id::AddId,
     request::{Operation, Request},
 };
 use cartwheel_rpc::{
     catalogue::{ConfirmError, Revision, SYSTEM_BUCKET},
-    codec::{Bytes, EncodedResponse, Frames, Keeper},
+    codec::{Bytes, EncodedResponse, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
     listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
-    service::{ClientApi, Directory, RequestError, Status},
+    service::{ClientApi, ClientApiRequest, Directory, RequestError, Status},
     stream::Stream,
     tls::Role,
 };
-use futures::{
-    FutureExt, StreamExt, TryStreamExt,
-    future::{BoxFuture, ready},
-};
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use tarpc::{
+    ServerError,
     context::Context,
-    server::{BaseChannel, Channel},
+    server::{BaseChannel, Channel, Serve},
 };
-use tokio::{
-    runtime::Handle,
-    sync::{OwnedSemaphorePermit, watch},
-};
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
-use super::{Common, NodeService, Stage, clamped, refusals::Sender, responses::Responses};
+use super::{
+    Common, NodeService, Stage, clamped,
+    refusals::Sender,
+    responses::{Counted, Responses},
+    slow_readers,
+};
 use crate::shard::Reply;
 
-/// Serves a client until its connection ends.
+/// Serves a client until its connection ends, which abandons its calls.
 pub(super) async fn serve<S: NodeService>(
     stream: Stream,
     caller: Caller,
@@ -49,16 +45,26 @@ pub(super) async fn serve<S: NodeService>(
     stages: watch::Receiver<Stage>,
     service: Arc<S>,
 ) {
-    let transport = Responses::over(Frames::of_acceptor(welcome.format).over(stream));
+    let (stream, watchdog) = slow_readers::watch(stream);
+    let transport = Responses::over(stream, welcome.format);
     let channel = BaseChannel::with_defaults(transport.map_ok(clamped(MAX_WAIT)));
     let from = caller.from;
     let link = ClientLink { caller, common, stages, service };
-    let serve = link.clone().serve();
-    channel
+    let memory = link.service.memory();
+    let serving = channel
         .requests()
-        .scan((), |(), next| ready(link.common.valid_request(from, next)))
-        .for_each_concurrent(MAX_IN_FLIGHT, |request| request.execute(serve.clone()))
-        .await;
+        .map(|next| link.common.valid_request(from, next).ok_or(()))
+        .try_for_each_concurrent(MAX_IN_FLIGHT, |request| {
+            request.execute(Counting(link.clone())).map(Ok)
+        });
+    tokio::select! {
+        biased;
+        // `valid_request` has reported the error.
+        _ = serving => {}
+        () = watchdog.evicted(|| Some(memory)) => {
+            tracing::debug!("a client reads its responses too slowly and is disconnected");
+        }
+    }
 }
 
 /// Maximum calls in flight per connection, including those whose responses the client has not read.
@@ -131,21 +137,10 @@ impl<S: NodeService> ClientLink<S> {
 
 impl<S: NodeService> ClientApi for ClientLink<S> {
     async fn request(self, _: Context, request: Bytes) -> Result<EncodedResponse, RequestError> {
-        let (request, permit) = self.admit(&request.0)?;
-        let service = self.service;
-        if request.operation.is_read() {
-            // This future is dropped if the client cancels, for example because another node was
-            // faster.
-            let reply = service.handle(request).await;
-            drop(permit);
-            return Ok(encode_reply(reply));
-        }
-        let work = async move {
-            let reply = service.handle(request).await;
-            drop(permit);
-            reply
-        };
-        Ok(encode_reply(DetachOnDrop(Some(work.boxed())).await))
+        let (request, _permit) = self.admit(&request.0)?;
+        // This future is dropped if the client cancels, for example because another node was
+        // faster.
+        Ok(encode_reply(self.service.handle(request).await))
     }
 
     async fn directory(self, _: Context) -> Option<Directory> {
@@ -198,6 +193,10 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
         self.service.list(query).await
     }
 
+    async fn barrier(self, _: Context, request: Option<PassScope>) -> Vec<BarrierStatus> {
+        self.service.barrier(request).await
+    }
+
     async fn clock(self, _: Context) -> Duration {
         self.service.clock()
     }
@@ -211,28 +210,17 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
     }
 }
 
-/// A write that continues in a separate task if its client cancels. Until it completes, it counts
-/// against the request limit and delays a graceful shutdown.
-struct DetachOnDrop(Option<BoxFuture<'static, Reply>>);
+/// A handler whose responses count against the memory budget.
+struct Counting<S>(ClientLink<S>);
 
-impl Future for DetachOnDrop {
-    type Output = Reply;
+impl<S: NodeService> Serve for Counting<S> {
+    type Req = ClientApiRequest;
+    type Resp = Counted;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Reply> {
-        let mut work = self.0.take().expect("polled after completion");
-        let polled = work.poll_unpin(cx);
-        self.0 = polled.is_pending().then_some(work);
-        polled
-    }
-}
-
-impl Drop for DetachOnDrop {
-    fn drop(&mut self) {
-        if let Some(work) = self.0.take()
-            && let Ok(runtime) = Handle::try_current()
-        {
-            runtime.spawn(work);
-        }
+    async fn serve(self, context: Context, request: Self::Req) -> Result<Counted, ServerError> {
+        let service = self.0.service.clone();
+        let response = self.0.serve().serve(context, request).await?;
+        Ok(Counted::new(response, service.memory()))
     }
 }
 

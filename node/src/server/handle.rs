@@ -7,7 +7,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Message,
+    BarrierStatus, Message, PassScope,
     id::{AddId, ClusterId, Incarnation, NodeId},
     membership::{LastSeenIncarnation, MemberMessage},
     request::Request,
@@ -29,7 +29,7 @@ use crate::{
     control::{ControlEvent, ControlInbox, Snapshot},
     engine::{Engine, EngineKind},
     load::{
-        memory::Part,
+        memory::{Memory, Part},
         space::{Measured, Space},
         stall,
         throttle::{Foreground, Throttle},
@@ -98,8 +98,9 @@ impl NodeHandle {
         self.snapshot.borrow().clone()
     }
 
-    /// Checks that the node has a valid certificate and has finished its own joining or replacement
-    /// (rule I7). A later layout change does not matter, unless it has taken this node out.
+    /// Checks that the node has a valid certificate, has finished its own joining or replacement,
+    /// and has been reachable since it started (rule I7). A later layout change does not matter,
+    /// unless it has taken this node out.
     ///
     /// # Errors
     /// Returns why the node is not ready, as a phrase that follows the node's name.
@@ -107,11 +108,18 @@ impl NodeHandle {
         if let Some(tls) = &self.tls {
             tls.check_validity().map_err(|error| format!("cannot use {error}"))?;
         }
-        let Snapshot { view, standing, .. } = self.snapshot();
+        let Snapshot { view, standing, addresses, is_reachable, .. } = self.snapshot();
         // A joining node is in the next layout only, until the change has finished.
         let has_joined = view.is_some_and(|view| view.layout().member(self.id()).is_some());
         let why = match standing {
-            Standing::Member if has_joined => return Ok(()),
+            Standing::Member if has_joined && is_reachable => return Ok(()),
+            Standing::Member if has_joined && self.peers.connected().is_empty() => {
+                "has not reached another node yet"
+            }
+            Standing::Member if has_joined => {
+                let address = addresses.get(&self.id()).map_or("its address", |address| address);
+                return Err(format!("waits for another node to reach it at {address}"));
+            }
             Standing::Member => "is joining, and is still fetching its data",
             Standing::NoView => "is waiting for the layout from another node",
             Standing::Joining => "is not a member yet; see `cartwheel member list`",
@@ -228,6 +236,10 @@ impl NodeService for NodeHandle {
         self.router.request(request)
     }
 
+    fn memory(&self) -> &Memory {
+        self.router.memory()
+    }
+
     fn deliver(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Overloaded> {
         if self.router.deliver(from, messages) { Ok(()) } else { Err(Overloaded) }
     }
@@ -301,6 +313,10 @@ impl NodeService for NodeHandle {
 
     fn clock(&self) -> Duration {
         self.router.clock().since_1970()
+    }
+
+    async fn barrier(&self, request: Option<PassScope>) -> Vec<BarrierStatus> {
+        self.router.barrier(request).await.unwrap_or_default()
     }
 
     async fn confirm(&self, revisions: Vec<Revision>) -> Result<(), ConfirmError> {

@@ -18,6 +18,7 @@ mod refusals;
 mod responses;
 #[cfg(test)]
 pub(crate) mod scripted;
+mod slow_readers;
 #[cfg(test)]
 mod tests;
 
@@ -32,7 +33,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    Message,
+    BarrierStatus, Message, PassScope,
     id::{AddId, NodeId},
     membership::{LastSeenIncarnation, MemberMessage},
     request::Request,
@@ -64,14 +65,19 @@ use self::{
     refusals::{Refusals, Sender},
 };
 use crate::{
+    load::memory::Memory,
     shard::Reply,
+    system::descriptors::Descriptors,
     transport::{Identity, Limits},
 };
 
 /// The node behind the server: it handles requests, messages and gossip.
 pub(crate) trait NodeService: Send + Sync + 'static {
-    /// Executes a client request. Writes run to completion even if the client disconnects.
+    /// Executes a client request. Dropping the future cancels it, except for a started write.
     fn handle(&self, request: Request) -> impl Future<Output = Reply> + Send;
+
+    /// Returns the memory budget, against which responses count.
+    fn memory(&self) -> &Memory;
 
     /// Queues a peer's messages in order, without blocking.
     fn deliver(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Overloaded>;
@@ -106,6 +112,12 @@ pub(crate) trait NodeService: Send + Sync + 'static {
 
     /// Returns a page of the keys that the node itself stores.
     fn list(&self, query: ListQuery) -> impl Future<Output = Result<ListPage, CopyError>> + Send;
+
+    /// Requests a barrier pass, if a scope is given, and returns the status of all shards or none.
+    fn barrier(
+        &self,
+        request: Option<PassScope>,
+    ) -> impl Future<Output = Vec<BarrierStatus>> + Send;
 
     /// Returns the node's wall clock, as the time since the Unix epoch.
     fn clock(&self) -> Duration;
@@ -264,16 +276,24 @@ async fn accept<S: NodeService>(
     service: Arc<S>,
 ) {
     let mut draining = stages.clone();
+    // The handshake refuses clients above the limit, so only peers can keep a spare connection.
+    let spare = Descriptors::of_process().spare_connections();
+    let room = Arc::new(Semaphore::new(common.limits.connections + spare));
     loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+        let next = async {
+            let permit = room.clone().acquire_owned().await.expect("it is never closed");
+            (permit, listener.accept().await)
+        };
+        let (permit, accepted) = tokio::select! {
+            next = next => next,
             _ = draining.wait_for(|stage| *stage >= Stage::Draining) => return,
         };
         match accepted {
             Ok((stream, from)) => {
                 let common = common.clone();
                 let service = service.clone();
-                tokio::spawn(serve(stream, from, common, stages.clone(), service).boxed());
+                let serving = serve(stream, from, common, stages.clone(), service);
+                tokio::spawn(serving.map(|()| drop(permit)).boxed());
             }
             Err(error) => {
                 // Probably out of file descriptors; wait for other connections to close.
@@ -348,9 +368,6 @@ async fn serve<S: NodeService>(
     let _: std::task::Poll<()> = futures::poll!(serving);
 }
 
-/// Extra connections above the limit that are reserved for peers, so clients cannot starve them.
-const RESERVED_FOR_PEERS: usize = 1_024;
-
 impl Common {
     fn respond(&self, hello: &Hello, open: usize) -> HelloResponse {
         match (self.admit(hello, open), &hello.kind) {
@@ -387,8 +404,7 @@ impl Common {
         {
             return Err(Refused::OtherLayout { ours, theirs: Some(theirs) });
         }
-        let kept = if is_peer { RESERVED_FOR_PEERS } else { 0 };
-        if open > self.limits.connections + kept {
+        if !is_peer && open > self.limits.connections {
             let max = u32::try_from(self.limits.connections).unwrap_or(u32::MAX);
             return Err(Refused::TooManyConnections(max));
         }

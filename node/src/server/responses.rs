@@ -2,19 +2,61 @@
 //! is written to the socket, and responses that are ready together share one write.
 
 use std::{
+    io,
     pin::Pin,
     task::{Context, Poll, ready},
 };
 
 use bytes::BytesMut;
 use cartwheel_rpc::{
-    codec::{FrameError, Keeper, Transport},
+    codec::{self, FrameError, Keeper},
+    copies::CopyError,
     service::{ClientApiRequest, ClientApiResponse},
+    stream::Stream as Socket,
 };
 use futures::{Sink, Stream};
+use postcard::ser_flavors::Size;
+use serde::Serialize;
 use tarpc::{ClientMessage, Response};
+use tokio_util::codec::Framed;
 
-type Frames = Transport<ClientMessage<ClientApiRequest>, Response<ClientApiResponse>>;
+use super::slow_readers::Watched;
+use crate::load::memory::Memory;
+
+/// A write buffer that has held more than this is freed once it is empty.
+const MAX_KEPT_BYTES: usize = 32 << 10;
+
+type Frames =
+    Framed<Watched<Socket>, codec::Frames<ClientMessage<ClientApiRequest>, Response<Counted>>>;
+
+/// The response to any call, with its memory reservation.
+#[derive(Serialize)]
+#[serde(transparent)]
+pub(super) struct Counted {
+    response: ClientApiResponse,
+    #[serde(skip)]
+    keeper: Option<Keeper>,
+}
+
+impl Counted {
+    /// Reserves the memory of a response. A large page that does not fit is refused as busy.
+    pub(super) fn new(mut response: ClientApiResponse, memory: &Memory) -> Self {
+        if let ClientApiResponse::Request(Ok(reply)) = &mut response {
+            // Its shard has reserved the memory.
+            let keeper = reply.keeper.take();
+            return Self { response, keeper };
+        }
+        let bytes = postcard::serialize_with_flavor(&response, Size::default())
+            .expect("counting the bytes of a response cannot fail");
+        if matches!(response, ClientApiResponse::Copies(_)) && !memory.admit_response(bytes) {
+            return Self::new(ClientApiResponse::Copies(Err(CopyError::Busy)), memory);
+        }
+        if matches!(response, ClientApiResponse::List(_)) && !memory.admit_response(bytes) {
+            return Self::new(ClientApiResponse::List(Err(CopyError::Busy)), memory);
+        }
+        Self { response, keeper: memory.hold_response(bytes).map(|held| Box::new(held) as Keeper) }
+    }
+}
 
 /// The transport of one client's connection.
 pub(super) struct Responses {
@@ -24,18 +66,23 @@ pub(super) struct Responses {
     /// Whether a response was added since the last `poll_flush`. tarpc flushes after every
     /// response.
     has_grown: bool,
+    /// Whether the write buffer has exceeded [`MAX_KEPT_BYTES`].
+    is_enlarged: bool,
 }
 
 impl Responses {
-    pub(super) fn over(frames: Frames) -> Self {
-        Self { frames, unwritten: Vec::new(), has_grown: false }
+    pub(super) fn over(stream: Watched<Socket>, format: u8) -> Self {
+        let frames = Framed::new(stream, codec::Frames::of_acceptor(format));
+        Self { frames, unwritten: Vec::new(), has_grown: false, is_enlarged: false }
     }
 
     /// Frees the memory reservations and the enlarged write buffer once the buffer is flushed.
     fn release(&mut self) {
         let buffer = self.frames.write_buffer_mut();
-        if !self.unwritten.is_empty() && buffer.is_empty() {
-            *buffer = BytesMut::new();
+        if buffer.is_empty() {
+            if std::mem::take(&mut self.is_enlarged) {
+                *buffer = BytesMut::new();
+            }
             self.unwritten.clear();
         }
     }
@@ -45,11 +92,13 @@ impl Stream for Responses {
     type Item = Result<ClientMessage<ClientApiRequest>, FrameError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        Pin::new(&mut self.frames).poll_next(cx)
+        // After a plain end of the stream, tarpc would finish calls for which nobody waits.
+        let closed = || Err(io::Error::from(io::ErrorKind::ConnectionAborted).into());
+        Pin::new(&mut self.frames).poll_next(cx).map(|next| Some(next.unwrap_or_else(closed)))
     }
 }
 
-impl Sink<Response<ClientApiResponse>> for Responses {
+impl Sink<Response<Counted>> for Responses {
     type Error = FrameError;
 
     fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
@@ -60,13 +109,15 @@ impl Sink<Response<ClientApiResponse>> for Responses {
 
     fn start_send(
         mut self: Pin<&mut Self>,
-        mut response: Response<ClientApiResponse>,
+        mut response: Response<Counted>,
     ) -> Result<(), FrameError> {
-        if let Ok(ClientApiResponse::Request(Ok(reply))) = &mut response.message {
-            self.unwritten.extend(reply.keeper.take());
+        if let Ok(counted) = &mut response.message {
+            self.unwritten.extend(counted.keeper.take());
         }
         self.has_grown = true;
-        Pin::new(&mut self.frames).start_send(response)
+        Pin::new(&mut self.frames).start_send(response)?;
+        self.is_enlarged |= self.frames.write_buffer().len() > MAX_KEPT_BYTES;
+        Ok(())
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
@@ -95,23 +146,25 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
+    use crate::{load::memory::Part, server::slow_readers};
 
     /// Opens a connection that accepts small writes while the returned listener is alive.
     async fn connect() -> (Responses, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let stream = TcpStream::connect(listener.local_addr().expect("its address")).await;
-        let frames = cartwheel_rpc::codec::Frames::of_acceptor(1);
-        (Responses::over(frames.over(stream.expect("a connection"))), listener)
+        let (stream, _) = slow_readers::watch(stream.expect("a connection").into());
+        (Responses::over(stream, 1), listener)
     }
 
     #[tokio::test]
     async fn response_counts_against_memory_until_written() {
+        let memory = Memory::new(1 << 20, 0);
         let (mut responses, _listener) = connect().await;
         let counted = Arc::new(());
         let response =
             || Ok(EncodedResponse { bytes: vec![7], keeper: Some(Box::new(counted.clone())) });
         for request_id in 0..3 {
-            let message = ClientApiResponse::Request(response());
+            let message = Counted::new(ClientApiResponse::Request(response()), &memory);
             responses.feed(Response { request_id, message: Ok(message) }).await.expect("buffered");
         }
         assert_eq!(Arc::strong_count(&counted) - 1, 3);
@@ -119,11 +172,22 @@ mod tests {
         assert_eq!(Arc::strong_count(&counted) - 1, 0);
     }
 
+    #[test]
+    fn responses_to_other_calls_count_too() {
+        let memory = Memory::new(1 << 20, 0);
+        let large = || ClientApiResponse::List(Err(CopyError::Invalid(" ".repeat(100_000))));
+        let _unread = Counted::new(large(), &memory);
+        assert!(memory.part(Part::Responses).in_use() > 100_000);
+        let refused = Counted::new(large(), &memory).response;
+        assert!(matches!(refused, ClientApiResponse::List(Err(CopyError::Busy))));
+    }
+
     #[tokio::test]
     async fn responses_are_flushed_when_no_more_arrive() {
+        let memory = Memory::new(1 << 20, 0);
         let (mut responses, _listener) = connect().await;
         for request_id in 0..3 {
-            let message = Ok(ClientApiResponse::Directory(None));
+            let message = Ok(Counted::new(ClientApiResponse::Directory(None), &memory));
             responses.feed(Response { request_id, message }).await.expect("buffered");
             assert!(poll!(responses.flush()).is_pending());
         }

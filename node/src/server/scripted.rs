@@ -4,12 +4,12 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{
-    Message,
+    BarrierStatus, Message, PassScope,
     format::Formats,
     id::{AddId, ClusterId, NodeId},
     layout::LayoutHash,
@@ -29,6 +29,7 @@ use tokio::{net::TcpListener, sync::Notify};
 
 use super::{NodeService, Overloaded, Server};
 use crate::{
+    load::memory::Memory,
     shard::Reply,
     transport::{Identity, Limits},
 };
@@ -55,8 +56,9 @@ pub(crate) struct Node {
     pub(crate) delivered: Mutex<Vec<(NodeId, Message)>>,
     pub(crate) gossip: Mutex<Vec<(NodeId, MemberMessage)>>,
     pub(crate) rejects_batches: Mutex<bool>,
-    /// The number of [`Act::When`] requests that have completed.
-    pub(crate) held: Mutex<usize>,
+    /// The seeds in the status, with which a test makes that response large.
+    pub(crate) seeds: Mutex<Vec<String>>,
+    memory: OnceLock<Memory>,
 }
 
 impl Node {
@@ -78,10 +80,13 @@ impl NodeService for Node {
             Act::Silence => std::future::pending().await,
             Act::When(told, response) => {
                 told.notified().await;
-                *self.held.lock().unwrap() += 1;
                 response.into()
             }
         }
+    }
+
+    fn memory(&self) -> &Memory {
+        self.memory.get_or_init(|| Memory::new(64 << 20, 0))
     }
 
     fn deliver(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Overloaded> {
@@ -134,6 +139,10 @@ impl NodeService for Node {
         Duration::ZERO
     }
 
+    async fn barrier(&self, _: Option<PassScope>) -> Vec<BarrierStatus> {
+        Vec::new()
+    }
+
     async fn confirm(&self, _: Vec<Revision>) -> Result<(), ConfirmError> {
         Ok(())
     }
@@ -143,7 +152,8 @@ impl NodeService for Node {
     }
 
     fn status(&self) -> Status {
-        Status { name: "fake".into(), ..Status::default() }
+        let seeds = self.seeds.lock().unwrap().clone();
+        Status { name: "fake".into(), seeds, ..Status::default() }
     }
 }
 

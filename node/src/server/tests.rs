@@ -197,6 +197,29 @@ async fn a_batch_that_cannot_be_decoded_is_refused_and_the_connection_ends() {
 }
 
 #[tokio::test]
+async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
+    use futures::SinkExt;
+
+    use super::NodeService;
+
+    let cluster = Cluster::start(&Limits::default()).await;
+    let stream = greet(&cluster.addresses[0], Kind::Client).await;
+    let mut wire = Frames::<(), _>::of_dialler(1).over(stream);
+    // These responses exceed the buffers of both sockets.
+    *cluster.nodes[0].seeds.lock().unwrap() = vec![" ".repeat(1 << 20)];
+    for id in 0..32 {
+        let message = ClientApiRequest::Status {};
+        let request = tarpc::Request { context: context::current(), id, message };
+        wire.send(tarpc::ClientMessage::Request(request)).await.unwrap();
+    }
+    let memory = cluster.nodes[0].memory();
+    until("the responses use up the memory", || !memory.has_room()).await;
+    until("the memory is free again", || memory.has_room()).await;
+    let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
+    until("the connection is closed", || counts().connections == 0).await;
+}
+
+#[tokio::test]
 async fn corrupt_requests_are_refused_before_dispatch() {
     let cluster = Cluster::start(&Limits::default()).await;
     let stream = greet(&cluster.addresses[0], Kind::Client).await;
@@ -245,27 +268,21 @@ async fn requests_above_the_limit_are_refused_as_overloaded() {
 }
 
 #[tokio::test]
-async fn write_completes_after_its_client_disconnects() {
-    let mut cluster = Cluster::start(&Limits::default()).await;
+async fn write_is_abandoned_when_its_client_disconnects() {
+    let cluster = Cluster::start(&Limits::default()).await;
     let node = cluster.nodes[0].clone();
-    let release = Arc::new(Notify::new());
-    node.will([Act::When(release.clone(), WRITTEN)]);
+    node.will([Act::Silence]);
     let connection = Connection::open(&cluster.addresses[0], &Connecting::default()).await.unwrap();
     let request = Request { operation: Operation::Delete { context: None }, ..get(5_000) };
-    // The server keeps the connection until the call's deadline, which must be shorter than the
-    // wait below.
-    let timeout = Duration::from_secs(5);
+    let timeout = Duration::from_secs(3_600);
     tokio::select! {
         answered = connection.request(&request, timeout) => panic!("{answered:?}"),
         () = until("the request is in flight", || node.requests().len() == 1) => {}
     }
     drop(connection);
-    let server = cluster.servers[0].take().unwrap();
-    until("the connection is closed", || server.counter().counts().connections == 0).await;
-    assert_eq!(server.counter().counts().requests, 1, "the write is still in flight");
-    release.notify_one();
-    assert!(server.shutdown(Duration::from_secs(5)).await, "and ends in time");
-    assert_eq!(*node.held.lock().unwrap(), 1, "the write completed");
+    let counter = cluster.servers[0].as_ref().unwrap().counter();
+    until("it is abandoned", || counter.counts().requests == 0).await;
+    assert_eq!(counter.counts().undecodable, 0);
 }
 
 #[tokio::test]

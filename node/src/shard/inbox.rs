@@ -14,15 +14,14 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    CopyPage, CopyQuery, Input, Message, format,
+    BarrierStatus, CopyPage, CopyQuery, Input, Message, format,
     id::NodeId,
-    request::Request,
     view::{View, ViewId},
 };
 use cartwheel_rpc::listing::ListQuery;
 use tokio::sync::oneshot;
 
-use super::{Reply, listing::ShardPage};
+use super::{Call, listing::ShardPage};
 use crate::{
     load::memory::{Memory, Part},
     sync::{Gate, Wakeup},
@@ -34,8 +33,8 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// Event for a shard.
 pub(crate) enum ShardEvent {
-    /// A client request. The response is sent to `reply`.
-    Request { request: Request, reply: oneshot::Sender<Reply>, bytes: usize },
+    /// A client request.
+    Request { call: Call, bytes: usize },
     /// A client has stopped waiting for one of the shard's reads.
     Abandoned,
     /// A batch of messages from a peer, with its arrival time.
@@ -44,13 +43,15 @@ pub(crate) enum ShardEvent {
     Connected { node: NodeId, round_trip: Duration },
     /// A new view.
     View(Arc<View>),
-    /// A locally generated input: a suspicion, a change in free disk space, or a reap command.
+    /// A locally generated input: a suspicion, a change in free disk space, or a command.
     Input(Input),
     /// A backup's request for a page of records. The reply is `None` before the first view.
     Copies { query: CopyQuery, reply: oneshot::Sender<Option<CopyPage>> },
     /// A request for a page of keys. The reply includes the shard's view id, and is `None` before
     /// the first view.
     List { query: Arc<ListQuery>, reply: oneshot::Sender<Option<(ViewId, ShardPage)>> },
+    /// A request for the state of barrier passes. The reply is `None` before the first view.
+    BarrierStatus(oneshot::Sender<Option<BarrierStatus>>),
     /// The committer has made more of the shard's steps durable.
     Durable,
     /// Stops the shard. Events that are still queued are discarded, as in a crash.
@@ -136,16 +137,12 @@ pub(crate) fn inbox(requests: usize, messages: usize, memory: &Memory) -> (Inbox
 
 impl Inbox {
     /// Queues a client's request, unless the queue is full.
-    pub(crate) fn request(
-        &self,
-        request: Request,
-        reply: oneshot::Sender<Reply>,
-    ) -> Result<(), Refused> {
-        let bytes = format::request_size_hint(&request);
+    pub(crate) fn request(&self, call: Call) -> Result<(), Refused> {
+        let bytes = format::request_size_hint(&call.request);
         if !self.gates.requests.enter(1, bytes) {
             return Err(Refused::Full);
         }
-        self.send(ShardEvent::Request { request, reply, bytes })
+        self.send(ShardEvent::Request { call, bytes })
     }
 
     /// Queues a peer's messages, unless the queue is full.
@@ -185,6 +182,11 @@ impl InboxReceiver {
         self.gates.has_stopped.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of queued requests.
+    pub(crate) fn waiting_requests(&self) -> usize {
+        self.gates.requests.number.in_use()
+    }
+
     /// Returns the next event, blocking until the deadline `until`. Returns `None` on timeout.
     pub(crate) fn receive(
         &self,
@@ -222,6 +224,7 @@ impl InboxReceiver {
             | ShardEvent::Input(_)
             | ShardEvent::Copies { .. }
             | ShardEvent::List { .. }
+            | ShardEvent::BarrierStatus(_)
             | ShardEvent::Durable
             | ShardEvent::Stop => {}
         }
@@ -231,7 +234,12 @@ impl InboxReceiver {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_protocol::{bucket::BucketName, id::PutId, key::Key, request::Operation};
+    use cartwheel_protocol::{
+        bucket::BucketName,
+        id::PutId,
+        key::Key,
+        request::{Operation, Request},
+    };
 
     use super::*;
 
@@ -242,25 +250,23 @@ mod tests {
         Memory::new(16 * BYTES, 0)
     }
 
-    fn get() -> Request {
+    fn call(operation: Operation) -> Call {
         let bucket = BucketName::new("default").expect("a name");
         let key = Key::new(bucket, &b"k"[..]);
-        Request { key, operation: Operation::Get, quorum: None, strict: false, timeout_ms: 1 }
+        let request = Request { key, operation, quorum: None, strict: false, timeout_ms: 1 };
+        Call { request, reply: oneshot::channel().0, arrived: Instant::now() }
     }
 
     #[test]
     fn full_inbox_refuses_requests_but_accepts_notifications() {
         let (inbox, receiver) = inbox(1, 1, &memory());
-        let (reply, _reply_rx) = oneshot::channel();
-        assert_eq!(inbox.request(get(), reply), Ok(()));
-        let (reply, _reply_rx) = oneshot::channel();
-        assert_eq!(inbox.request(get(), reply), Err(Refused::Full));
+        assert_eq!(inbox.request(call(Operation::Get)), Ok(()));
+        assert_eq!(inbox.request(call(Operation::Get)), Err(Refused::Full));
         assert_eq!(inbox.notify(ShardEvent::Durable), Ok(()));
         assert_eq!(inbox.waiting(), (1, 0));
         assert!(matches!(receiver.receive_more(), Some(ShardEvent::Request { .. })));
         assert!(matches!(receiver.receive_more(), Some(ShardEvent::Durable)));
-        let (reply, _reply_rx) = oneshot::channel();
-        assert_eq!(inbox.request(get(), reply), Ok(()), "there is room again");
+        assert_eq!(inbox.request(call(Operation::Get)), Ok(()), "there is room again");
     }
 
     #[test]
@@ -269,7 +275,7 @@ mod tests {
         let ask = |bytes: usize| {
             let value = vec![7; bytes].into();
             let operation = Operation::Put { context: None, put_id: PutId(1), time_us: 0, value };
-            inbox.request(Request { operation, ..get() }, oneshot::channel().0)
+            inbox.request(call(operation))
         };
         assert_eq!(ask(2 * BYTES), Ok(()), "the inbox is empty");
         assert_eq!(ask(1), Err(Refused::Full));
@@ -283,8 +289,7 @@ mod tests {
     fn stopped_shard_refuses_events() {
         let (inbox, receiver) = inbox(1, 1, &memory());
         drop(receiver);
-        let (reply, _reply_rx) = oneshot::channel();
-        assert_eq!(inbox.request(get(), reply), Err(Refused::Stopped));
+        assert_eq!(inbox.request(call(Operation::Get)), Err(Refused::Stopped));
         assert_eq!(inbox.notify(ShardEvent::Durable), Err(Refused::Stopped));
     }
 

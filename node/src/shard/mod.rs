@@ -2,15 +2,16 @@
 //!
 //! [`pool`] starts the threads, and the [`Router`] queues requests and messages in their inboxes.
 //! In each *turn* a shard waits for an event, handles up to about [`TURN_INPUTS`] queued inputs,
-//! fires due timers, and then sends its messages to peers and its writes to the committer. The
-//! inbox is handled before the timers, because after a stall a timer may be overdue while the
-//! response that it waits for is already queued.
+//! fires due timers, starts requests that have waited in the [`request_queue`], and then sends its
+//! messages to peers and its writes to the committer. The inbox is handled before the timers,
+//! because after a stall a timer may be overdue while the response that it waits for is already
+//! queued.
 //!
 //! Each input is one step of the replica and one atomic batch of writes. All waiting happens in
 //! [`Shard::run`], and all state changes happen in [`Shard::step`].
 //!
-//! **Invariant:** this module never inspects a message body or decides anything about a request;
-//! the core does. Only sending to the committer may block.
+//! **Invariant:** this module never inspects a message body or decides anything about a request
+//! that has started; the core does. Only sending to the committer may block.
 
 mod cache;
 mod exchanges;
@@ -21,23 +22,24 @@ mod listing;
 mod page_queue;
 pub(crate) mod pool;
 mod reply;
+mod request_queue;
 mod router;
 mod status;
 mod storage;
 mod timers;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     ops::ControlFlow,
     sync::{Arc, atomic::Ordering},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use cartwheel_protocol::{
     Effect, Input, KeptTrees, Message, Priority, Replica, Report, SyncToken, Timer,
     id::NodeId,
     latency::Stopwatch,
-    request::{Refusal, Request, Response},
+    request::{Refusal, Response},
 };
 use tokio::sync::oneshot;
 
@@ -49,7 +51,11 @@ pub(crate) use self::{
     status::ShardStatus,
     storage::{ShardStorage, shard_of},
 };
-use self::{page_queue::PageQueue, timers::Timers};
+use self::{
+    page_queue::PageQueue,
+    request_queue::{Call, RequestQueue, Start},
+    timers::Timers,
+};
 use crate::{
     committer::{Commit, CommitSender, ShardId, Watermarks},
     load::{
@@ -61,6 +67,9 @@ use crate::{
 
 /// Maximum inputs per turn, which bounds how long messages and writes stay buffered.
 const TURN_INPUTS: usize = 128;
+/// Maximum waiting requests started per turn. Each causes several inputs, so more would let hot
+/// keys fill the inbox faster than it drains.
+const TURN_STARTS: usize = 16;
 /// Buffered write bytes that trigger a flush before the end of the turn. The input limit alone is
 /// not enough, because each input may write a whole object.
 const TURN_BYTES: usize = 1 << 20;
@@ -107,10 +116,9 @@ pub(crate) struct Shard<O> {
     stopwatch: Stopwatch,
     /// The origin of the stopwatch's times.
     started: Instant,
-    /// Client requests in flight, by request number.
-    replies: BTreeMap<u64, PendingRequest>,
-    /// The next request number. Numbers are unique across all shards of this incarnation.
-    next_number: u64,
+    requests: RequestQueue,
+    /// Whether a client has abandoned a read in this turn.
+    has_abandoned_reads: bool,
     /// Requested fsyncs that have not completed, in step order.
     pending_syncs: VecDeque<PendingSync>,
     /// Queued page requests from peers.
@@ -126,15 +134,8 @@ pub(crate) struct Shard<O> {
     effects: Vec<Effect>,
     /// Number of hints sent in the current handoff pass.
     handed_over: u64,
-    /// Start time of the current turn.
+    /// When the current turn began, or last considered a request.
     now: Instant,
-}
-
-/// A client's request in flight.
-struct PendingRequest {
-    reply: oneshot::Sender<Reply>,
-    kind: RequestKind,
-    began: Instant,
 }
 
 /// An fsync that the core is waiting for.
@@ -150,12 +151,12 @@ struct PendingSync {
 impl<O: Outbound> Shard<O> {
     pub(crate) fn new(parts: Parts<O>) -> Self {
         Self {
-            next_number: u64::from(parts.id.0),
+            requests: RequestQueue::new(parts.id, parts.shards, parts.memory.clone()),
             parts,
             timers: Timers::default(),
             stopwatch: Stopwatch::default(),
             started: Instant::now(),
-            replies: BTreeMap::new(),
+            has_abandoned_reads: false,
             pending_syncs: VecDeque::new(),
             page_queue: PageQueue::default(),
             commits: Vec::new(),
@@ -172,7 +173,9 @@ impl<O: Outbound> Shard<O> {
     pub(crate) fn run(mut self) -> KeptTrees {
         loop {
             self.now = Instant::now();
-            let until = self.timers.next().into_iter().chain(self.page_queue.next()).min();
+            let due =
+                [self.timers.next(), self.page_queue.next(), self.requests.next_due(self.now)];
+            let until = due.into_iter().flatten().min();
             let Ok(first) = self.parts.receiver.receive(self.now, until) else { break };
             self.now = Instant::now();
             if self.run_turn(first) == ControlFlow::Break(()) {
@@ -187,7 +190,7 @@ impl<O: Outbound> Shard<O> {
         let mut inputs = 0;
         let flow = self.handle_queued(first, &mut inputs);
         if flow == ControlFlow::Continue(()) {
-            inputs += self.fire_due() + self.serve_page();
+            inputs += self.abandon_reads() + self.fire_due() + self.start_due() + self.serve_page();
         }
         if self.end_turn(inputs) == ControlFlow::Break(()) { ControlFlow::Break(()) } else { flow }
     }
@@ -198,9 +201,11 @@ impl<O: Outbound> Shard<O> {
         mut first: Option<ShardEvent>,
         inputs: &mut usize,
     ) -> ControlFlow<()> {
-        while *inputs < TURN_INPUTS
-            && let Some(event) = first.take().or_else(|| self.parts.receiver.receive_more())
-        {
+        while *inputs < TURN_INPUTS {
+            let Some(event) = first.take().or_else(|| self.parts.receiver.receive_more()) else {
+                self.requests.inbox_emptied();
+                break;
+            };
             let Some(steps) = self.handle(event) else { return ControlFlow::Break(()) };
             *inputs += steps;
         }
@@ -226,11 +231,14 @@ impl<O: Outbound> Shard<O> {
             return None;
         }
         match event {
-            ShardEvent::Request { request, reply, .. } => {
-                self.request(request, reply);
+            ShardEvent::Request { call, .. } => {
+                self.admit(call);
                 Some(1)
             }
-            ShardEvent::Abandoned => Some(self.abandon_reads()),
+            ShardEvent::Abandoned => {
+                self.has_abandoned_reads = true;
+                Some(0)
+            }
             ShardEvent::Messages { from, messages, at, .. } => {
                 let count = messages.len();
                 for message in messages {
@@ -270,6 +278,11 @@ impl<O: Outbound> Shard<O> {
                 let _ = reply.send(page);
                 Some(1)
             }
+            ShardEvent::BarrierStatus(reply) => {
+                // The caller may have disconnected.
+                let _ = reply.send(self.parts.replica.barrier_status());
+                Some(1)
+            }
             ShardEvent::Durable => Some(self.complete_syncs()),
             ShardEvent::Stop => None,
         }
@@ -280,33 +293,52 @@ impl<O: Outbound> Shard<O> {
         self.has_failed || self.parts.receiver.has_stopped()
     }
 
-    fn request(&mut self, request: Request, reply: oneshot::Sender<Reply>) {
-        if request.operation.is_read() && reply.is_closed() {
-            return;
+    /// Passes a client's request from the inbox to the request queue.
+    fn admit(&mut self, call: Call) {
+        self.advance_clock();
+        let backlog = self.parts.receiver.waiting_requests();
+        if let Some(start) = self.requests.admit(call, backlog, self.now) {
+            self.start(start);
         }
-        if !self.parts.memory.has_room() {
-            // Earlier requests have used up the memory that was free when this one was queued.
-            let refused = Response::Refused(Refusal::Overloaded);
-            let kind = RequestKind::of(&request.operation);
-            self.parts.metrics.record_response(kind, &refused, Duration::ZERO);
-            return self.parts.outbound.reply(reply, refused.into());
-        }
-        let number = self.next_number;
-        self.next_number += u64::from(self.parts.shards);
-        let kind = RequestKind::of(&request.operation);
-        self.replies.insert(number, PendingRequest { reply, kind, began: self.now });
-        self.step(Input::Request { number, request });
     }
 
-    /// Cancels the reads whose clients have stopped waiting, and returns their number. Writes are
-    /// never cancelled.
+    /// Starts the waiting requests that are due, and returns their number. Refuses all that were
+    /// shed in this turn.
+    fn start_due(&mut self) -> usize {
+        let mut started = 0;
+        while started < TURN_STARTS && self.requests.next_due(self.now).is_some() {
+            self.advance_clock();
+            let Some(start) = self.requests.start_due(self.now) else { break };
+            self.start(start);
+            started += 1;
+        }
+        for call in self.requests.end_turn() {
+            self.answer(call, Response::Refused(Refusal::Overloaded));
+        }
+        started
+    }
+
+    /// Reads the clock, because a deadline may have passed during a slow turn.
+    fn advance_clock(&mut self) {
+        self.now = self.now.max(Instant::now());
+    }
+
+    fn start(&mut self, Start { number, request }: Start) {
+        if !self.parts.memory.has_room() {
+            // Earlier requests have used up the memory that was free when this one was queued.
+            return self.reply(number, Response::Refused(Refusal::Overloaded));
+        }
+        self.step(Input::Request { number, request });
+        self.requests.record_size(number, self.parts.storage.read_bytes(), self.now);
+    }
+
+    /// Cancels the reads whose clients have stopped waiting, and returns their number.
     fn abandon_reads(&mut self) -> usize {
-        let is_abandoned = |(number, waiting): (&u64, &PendingRequest)| {
-            (waiting.kind.is_read() && waiting.reply.is_closed()).then_some(*number)
-        };
-        let abandoned: Vec<u64> = self.replies.iter().filter_map(is_abandoned).collect();
+        if !std::mem::take(&mut self.has_abandoned_reads) {
+            return 0;
+        }
+        let abandoned = self.requests.abandon_reads();
         for number in &abandoned {
-            self.replies.remove(number);
             self.step(Input::Abandon { number: *number });
         }
         abandoned.len()
@@ -488,11 +520,18 @@ impl<O: Outbound> Shard<O> {
     }
 
     fn reply(&mut self, number: u64, response: Response) {
-        let Some(PendingRequest { reply, kind, began }) = self.replies.remove(&number) else {
-            unreachable!("the core replied to request {number}, which is not in flight");
-        };
-        self.parts.metrics.record_response(kind, &response, began.elapsed());
-        self.parts.outbound.reply(reply, Reply::counted(response, &self.parts.memory));
+        let calls = self.requests.finish(number, &response);
+        let responses = std::iter::repeat_n(response, calls.len());
+        for (call, response) in calls.into_iter().zip(responses) {
+            self.answer(call, response);
+        }
+    }
+
+    fn answer(&mut self, Call { request, reply, arrived }: Call, response: Response) {
+        let kind = RequestKind::of(&request.operation);
+        let counted = Reply::counted(response, &self.parts.memory);
+        self.parts.metrics.record_response(kind, &counted.response, arrived.elapsed());
+        self.parts.outbound.reply(reply, counted);
     }
 
     /// Flushes the turn's messages and writes, and publishes the shard's status.

@@ -1,12 +1,11 @@
 //! Replies: responses on their way to a client, accounted in the memory budget.
 
-use cartwheel_protocol::{format, request::Response};
+use cartwheel_protocol::{
+    format,
+    request::{Refusal, Response},
+};
 
-use crate::load::memory::{Memory, Part, Reservation};
-
-/// Minimum size of a response that counts against the memory budget, in bytes. Smaller responses
-/// are bounded by the limit on requests in flight.
-const COUNTED_FROM: usize = 16 << 10;
+use crate::load::memory::{Memory, Reservation};
 
 /// A response with its memory reservation, which is held until the response has been sent.
 #[derive(Debug)]
@@ -16,12 +15,14 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    /// Wraps a response. A large one reserves twice its size, because encoding and sending each
-    /// need a second copy.
+    /// Reserves the memory of a response, or replaces it by a refusal if it is large and does not
+    /// fit. Only reads have large responses, so the refusal hides no effect.
     pub(crate) fn counted(response: Response, memory: &Memory) -> Self {
         let bytes = format::response_size_hint(&response);
-        let memory = (bytes >= COUNTED_FROM).then(|| memory.hold(Part::Responses, 2 * bytes));
-        Self { response, memory }
+        if !memory.admit_response(bytes) {
+            return Response::Refused(Refusal::Overloaded).into();
+        }
+        Self { response, memory: memory.hold_response(bytes) }
     }
 }
 

@@ -4,12 +4,15 @@
 //! effect, and peer messages are dropped, which the protocol treats as message loss.
 
 use std::{
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{
-    CopyPage, CopyQuery, Input, Message,
+    BarrierStatus, CopyPage, CopyQuery, Input, Message, PassScope,
     bucket::BucketName,
     id::NodeId,
     key::{Partition, Partitions},
@@ -24,7 +27,7 @@ use cartwheel_rpc::{
 use metrics::{Counter, counter};
 use tokio::sync::oneshot;
 
-use super::{Inbox, Refused, Reply, ShardEvent, shard_of};
+use super::{Call, Inbox, Refused, Reply, ShardEvent, shard_of};
 use crate::{
     load::{
         memory::Memory,
@@ -57,6 +60,8 @@ pub(crate) struct Router {
     clock: WallClock,
     /// Requests in flight.
     drain: Drain,
+    /// Number of requests refused as overloaded, here or by a shard.
+    overloaded: AtomicU64,
     received: Counter,
     dropped_requests: Counter,
     dropped_messages: Counter,
@@ -76,6 +81,7 @@ impl Router {
             partitions: OnceLock::new(),
             clock,
             drain: Drain::new(),
+            overloaded: AtomicU64::new(0),
             received: counter!("cartwheel_messages_received_total"),
             dropped_requests: dropped("requests"),
             dropped_messages: dropped("messages"),
@@ -87,8 +93,22 @@ impl Router {
         &self.memory
     }
 
-    /// Sends a client request to its shard and waits for the reply.
-    pub(crate) async fn request(&self, mut request: Request) -> Reply {
+    /// Sends a client request to its shard and waits for the reply. Dropping the future cancels a
+    /// read, and a write that has not started.
+    pub(crate) async fn request(&self, request: Request) -> Reply {
+        let reply = self.dispatch(request).await;
+        if matches!(reply.response, Response::Refused(Refusal::Overloaded)) {
+            self.overloaded.fetch_add(1, Ordering::Relaxed);
+        }
+        reply
+    }
+
+    /// Returns the number of requests that were refused as overloaded.
+    pub(crate) fn overloaded(&self) -> u64 {
+        self.overloaded.load(Ordering::Relaxed)
+    }
+
+    async fn dispatch(&self, mut request: Request) -> Reply {
         let refused = |refusal| Reply::from(Response::Refused(refusal));
         let Some(_request) = self.drain.enter() else {
             return refused(Refusal::NotReady);
@@ -103,10 +123,10 @@ impl Router {
             return refused(Refusal::Overloaded);
         }
         let partition = partitions.of(&request.key);
-        let began = Instant::now();
+        let arrived = Instant::now();
         let is_read = request.operation.is_read();
         let (reply, receiver) = oneshot::channel();
-        match self.inbox(partition).request(request, reply) {
+        match self.inbox(partition).request(Call { request, reply, arrived }) {
             Ok(()) => {}
             Err(Refused::Full) => {
                 self.dropped_requests.increment(1);
@@ -122,7 +142,7 @@ impl Router {
         // Definite refusals are fast under any load, so they would skew the latency samples.
         if !matches!(&reply.response, Response::Refused(refusal) if refusal.is_definite()) {
             let kind = if is_read { Foreground::Read } else { Foreground::Write };
-            self.throttle.observe(kind, began.elapsed());
+            self.throttle.observe(kind, arrived.elapsed());
         }
         reply
     }
@@ -187,6 +207,21 @@ impl Router {
             keys.truncate(PAGE_KEYS);
         }
         Ok(ListPage { node: node.0, view, keys, next })
+    }
+
+    /// Requests a barrier pass of every shard, if a scope is given, and then returns their
+    /// statuses. Returns `None` if a shard has stopped or has no view.
+    pub(crate) async fn barrier(&self, request: Option<PassScope>) -> Option<Vec<BarrierStatus>> {
+        if let Some(scope) = request {
+            self.broadcast(&Input::Barrier(scope));
+        }
+        let mut statuses = Vec::new();
+        for inbox in &self.inboxes {
+            let (reply, receiver) = oneshot::channel();
+            inbox.notify(ShardEvent::BarrierStatus(reply)).ok()?;
+            statuses.push(receiver.await.ok()??);
+        }
+        Some(statuses)
     }
 
     /// Routes a peer's messages to their shards, preserving the order within each shard. Returns

@@ -7,7 +7,10 @@
 //! The core's [`Storage`] trait is infallible, so the node halts (fail-stop) if the engine cannot
 //! read or cannot list its keys.
 
-use std::{cell::RefCell, collections::BTreeSet};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+};
 
 use bytes::Bytes;
 use cartwheel_protocol::{
@@ -47,6 +50,8 @@ pub(crate) struct ShardStorage {
     shards: u16,
     /// Whether the current step has written.
     has_written: bool,
+    /// Size of the last record that the latest step read past the cache, which has no large ones.
+    read_bytes: Cell<usize>,
     /// Length of the largest version vector written so far. It is monitored because only reap
     /// rounds prune entries (rule V6).
     clock_entries: usize,
@@ -78,6 +83,7 @@ impl ShardStorage {
             shard,
             shards,
             has_written: false,
+            read_bytes: Cell::new(0),
             clock_entries: 0,
             hints: HintCount::new(me).into(),
             corrupt,
@@ -98,6 +104,7 @@ impl ShardStorage {
 
     /// Passes the input of a new step to the hint counter and the key trace.
     pub(crate) fn begin_step(&mut self, input: &Input) {
+        self.read_bytes.set(0);
         self.hints.get_mut().begin_step(input);
         self.key_trace.iter_mut().for_each(|key_trace| key_trace.begin(input));
     }
@@ -105,6 +112,11 @@ impl ShardStorage {
     /// Returns the sequence number of the current step.
     pub(crate) fn step(&self) -> u64 {
         self.overlay.step()
+    }
+
+    /// Returns the size of the record that the latest step has read. It may be 0 for a small one.
+    pub(crate) fn read_bytes(&self) -> usize {
+        self.read_bytes.get()
     }
 
     /// Returns whether the current step has written.
@@ -240,6 +252,7 @@ impl Storage for ShardStorage {
         match self.overlay.read(&bytes) {
             Ok(None) => Stored::Absent,
             Ok(Some(sealed)) => {
+                self.read_bytes.set(sealed.len());
                 let stored = self.open(&bytes, &sealed);
                 if stored != Stored::Corrupt {
                     self.cache.borrow_mut().set(&bytes, Some(&sealed));

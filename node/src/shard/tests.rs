@@ -9,7 +9,7 @@ use cartwheel_protocol::{
     key::{Key, Partitions},
     layout::{Command as LayoutCommand, Layout, Member},
     object::Addition,
-    request::Operation,
+    request::{Operation, Request},
     view::{Change, View},
 };
 use metrics::Counter;
@@ -97,6 +97,8 @@ impl TestNode {
             metrics: ShardMetrics::new(),
         });
         let mut this = Self { shard, inbox, output, _committer: committer };
+        // The shard's clock stands still while it is ahead of the real one.
+        this.shard.now += Duration::from_secs(3_600);
         this.inject(ShardEvent::View(view.clone()));
         this
     }
@@ -111,9 +113,15 @@ impl TestNode {
         assert_eq!(self.shard.run_turn(None), ControlFlow::Continue(()));
     }
 
-    fn request(&mut self, request: Request) -> oneshot::Receiver<Reply> {
+    fn queue(&self, request: Request) -> oneshot::Receiver<Reply> {
         let (reply, reply_rx) = oneshot::channel();
-        self.inbox.request(request, reply).expect("there is room");
+        let call = Call { request, reply, arrived: self.shard.now };
+        self.inbox.request(call).expect("there is room");
+        reply_rx
+    }
+
+    fn request(&mut self, request: Request) -> oneshot::Receiver<Reply> {
+        let reply_rx = self.queue(request);
         self.turn();
         reply_rx
     }
@@ -237,4 +245,60 @@ fn page_requests_are_throttled_and_client_requests_are_not() {
         served += source.sent().len();
     }
     assert_eq!(served, requests.len(), "each page is served once");
+}
+
+fn add(id: u128, quantity: u32) -> Request {
+    let add = [Addition { add_id: AddId(id), sku: "milk".into(), quantity }].into();
+    request("carts", "k", Operation::Change { cancel: [].into(), add, context: None })
+}
+
+#[test]
+fn expired_and_abandoned_writes_are_not_started() {
+    let mut node = TestNode::new(1, &view(3));
+    let mut expired = node.queue(Request { timeout_ms: 1, ..add(1, 1) });
+    drop(node.queue(add(2, 1)));
+    node.shard.now += Duration::from_millis(1);
+    node.turn();
+    let response = expired.try_recv().expect("a reply").response;
+    assert_eq!(response, Response::Refused(Refusal::Overloaded));
+    assert_eq!(node.shard.parts.replica.pending(), 0);
+}
+
+#[test]
+fn deadline_counts_from_arrival() {
+    let mut node = TestNode::new(1, &view(3));
+    let mut reply_rx = node.queue(add(1, 1));
+    node.shard.now += Duration::from_secs(4);
+    node.turn();
+    assert!(reply_rx.try_recv().is_err(), "it has one second left");
+    node.shard.now += Duration::from_secs(1);
+    node.turn();
+    let response = reply_rx.try_recv().expect("a reply").response;
+    assert!(matches!(response, Response::Refused(Refusal::Unavailable { .. })), "{response}");
+}
+
+#[test]
+fn waiting_additions_share_changes_and_keep_their_own_results() {
+    const INVALID: u128 = 23;
+    let mut node = TestNode::new(1, &view(3));
+    let addition = |id| Request { quorum: Some(1), ..add(id, u32::from(id != INVALID)) };
+    let replies: Vec<_> = (1..=60).map(|id| (id, node.queue(addition(id)))).collect();
+    node.turn();
+    while node.shard.requests.next_due(node.shard.now).is_some() {
+        node.turn();
+        node.sync();
+    }
+    for (id, mut reply_rx) in replies {
+        let expected = match id {
+            INVALID => Response::Refused(Refusal::Quantity(0)),
+            _ => Response::Written { slots: 1, nodes: 1, zones: 1 },
+        };
+        assert_eq!(reply_rx.try_recv().expect("a reply").response, expected);
+    }
+    let changes = node.sent().iter().filter(|(to, _)| *to == NodeId(2)).count();
+    assert!(changes < 15, "{changes} changes were replicated");
+    let mut reply_rx = node.request(request("carts", "k", Operation::GetLocal));
+    let response = reply_rx.try_recv().expect("a reply").response;
+    let Response::Held { object, .. } = &response else { panic!("{response}") };
+    assert_eq!(object.additions().len(), 59);
 }

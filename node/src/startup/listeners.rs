@@ -31,12 +31,10 @@ use crate::{
         http::{self, Pages, Routes, Site, local::OwnNode},
     },
     store::CATALOGUE,
-    system::{clock::WallClock, durable},
+    system::{clock::WallClock, descriptors::Descriptors, durable},
     transport::Limits,
 };
 
-/// Maximum open connections during startup. Excess connections are closed immediately.
-const MAX_CONNECTIONS: usize = 256;
 /// Delay before retrying a failed `accept` or `bind`.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -81,7 +79,8 @@ impl Listeners {
         let mut http_address = None;
         if let Some(address) = config.http {
             let (socket, address) = listen(None, address, "http").await?;
-            tasks.spawn(http::serve(socket, tls.clone(), pages.clone()).boxed());
+            let serving = http::serve(socket, tls.clone(), pages.clone(), config.connections);
+            tasks.spawn(serving.boxed());
             http_address = Some(address);
         }
         let needs_keys = config.needs_keys();
@@ -159,7 +158,7 @@ pub(crate) async fn answer_probes(config: &NodeConfig, tls: Option<Tls>, why: &s
             }
             sleep(RETRY_DELAY).await;
         };
-        http::serve(socket, tls, pages).await;
+        http::serve(socket, tls, pages, config.connections).await;
     }
     std::future::pending().await
 }
@@ -186,7 +185,7 @@ async fn listen(
 /// Answers each handshake and closes the connection, while the node is not serving yet.
 /// Runs until dropped; calls of `decide` that are in progress then still complete.
 pub(crate) async fn answer_handshakes(listeners: &Listeners, decide: Decide) -> Infallible {
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let room = Arc::new(Semaphore::new(Descriptors::of_process().spare_connections()));
     loop {
         match listeners.listener.accept().await {
             Ok((stream, from)) => {

@@ -1,5 +1,5 @@
 //! Node metadata in the engine: the persistent membership state, this store's incarnations, the
-//! last seen incarnations of other nodes (rule I3), and the time of the next scheduled reap.
+//! last seen incarnations of other nodes (rule I3), and the times of the last and next reap runs.
 
 use std::time::Duration;
 
@@ -22,6 +22,8 @@ const OWN_INCARNATIONS: &[u8] = &[2];
 const PEER_INCARNATIONS: &[u8] = &[3];
 /// Key of the time at which the next scheduled reap is due.
 const REAP_DUE: &[u8] = &[3, 0];
+/// Key of the time of the last complete reap run.
+const REAP_COMPLETED: &[u8] = &[3, 1];
 
 const _: () = assert!(KEY[0] > STEP_PREFIX, "metadata must sort after the committer's keys");
 
@@ -104,24 +106,46 @@ pub(crate) fn write_peer_incarnations(
     (Bytes::from_static(PEER_INCARNATIONS), Some(sealed))
 }
 
-/// Reads the Unix time of the next scheduled reap; `None` if none is scheduled. If the value is
-/// corrupt, the reap is due immediately.
+/// A persisted time of garbage collection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReapTime {
+    /// When the next scheduled run is due.
+    Due,
+    /// When the last complete run ended.
+    Completed,
+}
+
+impl ReapTime {
+    fn key(self) -> &'static [u8] {
+        match self {
+            Self::Due => REAP_DUE,
+            Self::Completed => REAP_COMPLETED,
+        }
+    }
+}
+
+/// Reads a Unix time; `None` if it was never written. A corrupt value reads as zero, so that a run
+/// is overdue.
 ///
 /// # Errors
 /// Fails if the read fails.
-pub(crate) fn read_reap_due(engine: &dyn Engine) -> Result<Option<Duration>, EngineError> {
-    let Some(sealed) = engine.read(REAP_DUE)? else { return Ok(None) };
-    let bytes = checksum::open(REAP_DUE, &sealed).ok();
+pub(crate) fn read_reap_time(
+    engine: &dyn Engine,
+    which: ReapTime,
+) -> Result<Option<Duration>, EngineError> {
+    let Some(sealed) = engine.read(which.key())? else { return Ok(None) };
+    let bytes = checksum::open(which.key(), &sealed).ok();
     let Some(bytes) = bytes.and_then(|bytes| bytes.as_ref().try_into().ok()) else {
-        tracing::warn!("the time of the next scheduled reap is corrupt; it is due now");
+        tracing::warn!(?which, "a saved reap time is corrupt; a run counts as overdue");
         return Ok(Some(Duration::ZERO));
     };
     Ok(Some(Duration::from_secs(u64::from_be_bytes(bytes))))
 }
 
-/// Returns the engine write that persists the Unix time of the next scheduled reap.
-pub(crate) fn write_reap_due(due: Duration) -> (Bytes, Option<Bytes>) {
-    (Bytes::from_static(REAP_DUE), Some(checksum::seal(REAP_DUE, &due.as_secs().to_be_bytes())))
+/// Returns the engine write that persists a Unix time.
+pub(crate) fn write_reap_time(which: ReapTime, time: Duration) -> (Bytes, Option<Bytes>) {
+    let sealed = checksum::seal(which.key(), &time.as_secs().to_be_bytes());
+    (Bytes::from_static(which.key()), Some(sealed))
 }
 
 fn read_incarnations(

@@ -1,6 +1,8 @@
-//! Operating system interfaces: the wall [`clock`], [`durable`] file writes, and [`process`]
-//! limits.
+//! Operating system interfaces: the wall [`clock`], [`durable`] file writes, the [`log`], file
+//! [`descriptors`] and other [`process`] limits.
 
 pub(crate) mod clock;
+pub(crate) mod descriptors;
 pub(crate) mod durable;
+pub mod log;
 pub(crate) mod process;

@@ -1,4 +1,4 @@
-//! Process settings: death with the parent process, the umask, and limits of files and memory.
+//! Process settings: death with the parent process, the umask, and the memory limit.
 
 use std::{
     fs, io,
@@ -40,27 +40,6 @@ pub(crate) fn keep_files_private() {
     use rustix::{fs::Mode, process::umask};
 
     umask(Mode::RWXG | Mode::RWXO);
-}
-
-/// File descriptors other than those of clients' connections: peers, the store's files, logs.
-const OTHER_FILES: u64 = 2_048;
-
-/// Raises this process's limit of open files as far as allowed, and warns if it is too low for the
-/// configured connections. The limit that a login shell passes on is often a fraction of the
-/// allowed one.
-pub(crate) fn allow_open_files(connections: usize) {
-    let needed = connections as u64 + OTHER_FILES;
-    match rlimit::increase_nofile_limit(u64::MAX) {
-        Ok(allowed) if allowed < needed => tracing::warn!(
-            allowed,
-            needed,
-            connections,
-            "this process may open fewer files than its connections need: raise the limit, or \
-             allow fewer connections"
-        ),
-        Ok(_) => {}
-        Err(error) => tracing::warn!(%error, needed, "cannot raise the limit of open files"),
-    }
 }
 
 /// Memory of the machine, or the limit of this process's cgroups where that is less.

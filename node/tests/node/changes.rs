@@ -171,8 +171,12 @@ async fn a_fourth_node_joins_by_a_seed_while_carts_are_written() {
     let fourth = cluster.join("n4", &[1]).await;
     is_member(&client, id(&cluster, fourth)).await;
     writers.go_on_for(50).await;
+    let barriers = [client.clone(), client.clone()]
+        .map(|caller| tokio::spawn(async move { caller.barrier(2 * TIMEOUT, |_| {}).await }));
+    for barrier in barriers {
+        barrier.await.expect("no panic").expect("concurrent barriers complete under traffic");
+    }
     let acknowledged = writers.end().await;
-    quiet(&client).await;
     assert_eq!(client.refresh().await.expect("a layout").members.len(), 4);
     all_are_there(&client, &cluster, &[0, 1, 2, 3], &acknowledged).await;
     // The view is persisted, so the node restarts without seeds and with all other nodes down.

@@ -224,7 +224,10 @@ async fn strict_read(client: &Client, number: usize) -> Option<Vec<Vec<u8>>> {
             Some(object.values().iter().map(|value| value.bytes.to_vec()).collect())
         }
         Ok(Ok(Ok(Response::Refused(
-            Refusal::Unavailable { .. } | Refusal::Corrupt | Refusal::NotReady,
+            Refusal::Unavailable { .. }
+            | Refusal::Corrupt
+            | Refusal::NotReady
+            | Refusal::Overloaded,
         )))) => None,
         Ok(Ok(Ok(
             other @ (Response::Held { .. } | Response::Written { .. } | Response::Refused(_)),

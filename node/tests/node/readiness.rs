@@ -58,6 +58,33 @@ async fn node_is_ready_from_the_end_of_its_join_until_it_has_left() {
 }
 
 #[tokio::test]
+async fn restarted_node_is_ready_once_a_peer_has_reached_its_advertised_address() {
+    let any_port = Some(SocketAddr::from(([127, 0, 0, 1], 0)));
+    let with_http = |_, config: &mut NodeConfig| config.http = any_port;
+    let mut cluster = Cluster::start_with(2, EngineKind::Fjall, with_http).await;
+    let http = |node: &Node| node.http_address().expect("it has an HTTP port");
+    probe(http(cluster.node(0)), 200, "is ready").await;
+    cluster.kill(1).await;
+    cluster.wait_for("the other node is alone", |status| status.connected.is_empty()).await;
+    probe(http(cluster.node(0)), 200, "is ready").await;
+
+    let (closed, _port) = reserve();
+    cluster.configs[1].advertise = Some(closed.to_string());
+    cluster.restart(1).await.expect("the node starts");
+    probe(http(cluster.node(1)), 503, &format!("to reach it at {closed}")).await;
+
+    cluster.kill(0).await;
+    cluster.kill(1).await;
+    cluster.configs[1].advertise = None;
+    cluster.restart(1).await.expect("the node starts");
+    probe(http(cluster.node(1)), 503, "has not reached another node").await;
+    cluster.restart(0).await.expect("the node starts");
+    for node in 0..2 {
+        probe(http(cluster.node(node)), 200, "is ready").await;
+    }
+}
+
+#[tokio::test]
 async fn node_that_asks_for_its_replacement_is_alive_and_not_ready() {
     let mut cluster = Cluster::start(1, EngineKind::Fjall).await;
     cluster.kill(0).await;

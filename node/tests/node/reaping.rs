@@ -45,23 +45,9 @@ async fn reaps(client: &Client, up_to: Option<AddId>) -> ReapSeen {
     ended(client).await
 }
 
-/// Returns whether a reap completed. Callers retry one that an unreachable node aborted, because a
-/// node may be suspected briefly on a busy machine.
-fn is_complete(seen: &ReapSeen) -> bool {
-    assert!(matches!(seen.end, Some(ReapEnd::Done | ReapEnd::Away(_))), "{seen:?}");
-    seen.end == Some(ReapEnd::Done)
-}
-
-/// Repeats a reap until it completes. All nodes must be up.
+/// Runs a reap to its end. All nodes must be up.
 async fn reap_completely(client: &Client, up_to: Option<AddId>) {
-    let began = Instant::now();
-    loop {
-        let seen = reaps(client, up_to).await;
-        if is_complete(&seen) {
-            return;
-        }
-        assert!(began.elapsed() < TIMEOUT, "no run is completed: {seen:?}");
-    }
+    assert_eq!(reaps(client, up_to).await.end, Some(ReapEnd::Done));
 }
 
 async fn clients(cluster: &Cluster) -> [Client; 3] {
@@ -87,15 +73,10 @@ async fn reap_removes_tombstones_on_all_replicas_and_keeps_live_data() {
         delete(&clients[number % 3], &format!("k{number}")).await;
     }
     // Concurrent reaps abort each other's rounds. Neither may free live data, and both must end.
-    let began = Instant::now();
-    loop {
-        assert_eq!(clients[0].reap(None).await, Ok(()));
-        assert_eq!(clients[1].reap(None).await, Ok(()));
-        let together = [ended(&clients[0]).await, ended(&clients[1]).await];
-        if together.each_ref().map(is_complete) == [true, true] {
-            break;
-        }
-        assert!(began.elapsed() < TIMEOUT, "they are not completed: {together:?}");
+    assert_eq!(clients[0].reap(None).await, Ok(()));
+    assert_eq!(clients[1].reap(None).await, Ok(()));
+    for client in &clients[..2] {
+        assert_eq!(ended(client).await.end, Some(ReapEnd::Done));
     }
 
     let began = Instant::now();

@@ -41,7 +41,7 @@ pub struct Reapable {
 /// The part of an object that a reap round drops.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum ReapScope {
-    /// The whole object: nothing in it is live, or its bucket is deleted.
+    /// The whole object: nothing in it is live.
     Whole,
     /// Obsolete metadata only: cancelled add ids at or below the floor whose operations have no
     /// live attempt, and the version-vector entries of these actors (sorted) if they have no live

@@ -229,6 +229,11 @@ impl View {
         self.present.layout.bucket(name)
     }
 
+    /// Whether the change that deletes a bucket has finished.
+    pub fn is_deleted(&self, name: &BucketName) -> bool {
+        self.bucket(name).is_some_and(Bucket::is_deleted)
+    }
+
     /// The owners of a partition in the older layout, for buckets with this `n`: fewer than `n` if
     /// there are fewer members. Sloppy requests count their slots (L4).
     pub fn owners(&self, partition: Partition, n: u8) -> &[NodeId] {

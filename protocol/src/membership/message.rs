@@ -6,6 +6,7 @@ use core::fmt;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
+    id::NodeId,
     layout::{
         LayoutHash, Staged,
         view::{View, ViewId},
@@ -71,6 +72,15 @@ pub enum MemberMessage {
 }
 
 impl MemberMessage {
+    /// Returns the digest of the sender's copy of a node's row, if the message has one.
+    pub fn row_digest(&self, node: NodeId) -> Option<RowDigest> {
+        let (Self::Gossip { digest, .. } | Self::GossipOk { wants: Some(digest), .. }) = self
+        else {
+            return None;
+        };
+        digest.row_digests.iter().find(|row| row.node == node).copied()
+    }
+
     /// The wire version that the receiver must support (U1).
     pub fn wire_version(&self) -> u8 {
         match self {

@@ -37,7 +37,7 @@ pub use self::{
     contacts::Contacts,
     decree::{Ballot, Decree, Proposal, Vote},
     detector::Evidence,
-    machine::{CLOCK_MARGIN_MS, MemberConfig, Membership, OldNodes},
+    machine::{MemberConfig, Membership, OldNodes},
     message::{GossipDigest, MemberMessage},
     roster::{Beat, Label, Row, RowDigest, Status},
     runs::{

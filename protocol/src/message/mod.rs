@@ -56,7 +56,7 @@ pub(crate) enum Body {
     GetOk { request: RequestId, result: ReadResult },
     /// Read repair: delivers the merged object to a stale owner. There is no response.
     Repair { key: Key, object: Object },
-    /// Hinted handoff: delivers a hint to one of its targets.
+    /// Hinted handoff: delivers a hint to one of its targets. Barriers also use it.
     Handoff { key: Key, object: Object, digest: Digest },
     /// Acknowledges that the hint with `digest` is durable. `owner` is true if the sender owns the
     /// key.
@@ -112,8 +112,8 @@ pub(crate) enum Body {
         #[serde(deserialize_with = "sorted_items")]
         items: Arc<[Reapable]>,
     },
-    /// Rejects an object that was sent in a view from before a reap round. The receiver must adopt
-    /// the newer view and retransmit.
+    /// Rejects an object that was sent in a view from before a reap round, or a message about a
+    /// deleted bucket. The receiver must adopt the newer view before it retransmits.
     Outdated,
     /// A message about a large object, which carries only the entries that the receiver lacks.
     Delta(DeltaBody),

@@ -3,19 +3,23 @@
 //!
 //! * `hints.rs` and `hint_targets.rs`: hinted handoff from fallbacks and former owners.
 //! * `anti_entropy/`: Merkle-tree exchange between owners.
+//! * `barrier/`: replication of all earlier writes, on request.
 //! * `catch_up.rs`: data transfer to new owners during a layout change.
 //! * `corruption/`: repair of corrupt records from other owners.
 //! * `reaping.rs`: garbage collection of tombstones and old version-vector entries.
+//! * `purge.rs`: removal of the records of deleted buckets.
 //! * `copies.rs`: scans for backups.
 //! * `pages.rs`: paging and rate limiting for all of these.
 //!
 //! Read repair belongs to the read path, in `requests/get.rs`.
 
 pub(crate) mod anti_entropy;
+pub(crate) mod barrier;
 pub(crate) mod catch_up;
 pub(crate) mod copies;
 pub(crate) mod corruption;
 pub(crate) mod hint_targets;
 pub(crate) mod hints;
 pub(crate) mod pages;
+pub(crate) mod purge;
 pub(crate) mod reaping;

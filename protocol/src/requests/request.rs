@@ -189,7 +189,8 @@ pub enum Refusal {
         owners: u8,
     },
     /// An addition's id is this one or older. Cancellations that old may have been reaped, so the
-    /// addition could be a late copy of a cancelled one (T1). Retry it under a new id.
+    /// addition could be a late copy of a cancelled one (T1). An earlier attempt may have taken
+    /// effect, in which case a retry under a new id adds the item twice.
     TooOld(AddId),
     /// The bucket is closed while it is being restored.
     Closed,
@@ -423,7 +424,7 @@ impl fmt::Display for Refusal {
             Self::TooOld(floor) => write!(
                 f,
                 "the add_id is too old: {floor} and all before it may have been reaped; retry \
-                 with a new add_id"
+                 with a new add_id only if the cart lacks this one"
             ),
             Self::Closed => f.write_str(CLOSED),
             Self::OtherRestore => f.write_str(OTHER_RESTORE),

@@ -15,6 +15,10 @@ pub const HEDGE_DELAY: Duration = Duration::from_millis(100);
 /// Minimum time that a client waits beyond the request timeout, so that the node's *unavailable*
 /// response can arrive.
 pub const GRACE: Duration = Duration::from_millis(250);
+/// The mean of the first pause of a [`Backoff`].
+const MIN_BACKOFF: Duration = Duration::from_millis(5);
+/// The mean of its longest pauses.
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The state of one operation across its attempts at different nodes.
 ///
@@ -61,6 +65,20 @@ pub enum Ambiguity {
     Silence(String),
 }
 
+/// Exponential backoff with jitter, so that operations that failed together do not retry together.
+#[derive(Debug, Default)]
+pub struct Backoff {
+    mean: Duration,
+}
+
+impl Backoff {
+    /// Returns the next pause. `jitter`, from 0 to 1, selects from half to 1.5 times its mean.
+    pub fn next_pause(&mut self, jitter: f64) -> Duration {
+        self.mean = (self.mean * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
+        self.mean.mul_f64(0.5 + jitter)
+    }
+}
+
 impl Outcome {
     /// Starts an operation. With `single_node` it is never repeated on another node.
     pub fn new(request: &Request, single_node: bool) -> Self {
@@ -80,14 +98,19 @@ impl Outcome {
             let ambiguity = Ambiguity::Unavailable { have, need };
             return self.record_ambiguity(ambiguity, Failure::Unavailable { have, need });
         }
-        self.last = Failure::Refused(refusal);
+        // A last attempt may be shed for lack of time, which must not hide why the others failed.
+        if refusal != Refusal::Overloaded || matches!(self.last, Failure::Unreachable(_)) {
+            self.last = Failure::Refused(refusal);
+        }
         self.disk_full_refusals += usize::from(refusal == Refusal::DiskFull);
         (!refusal.is_node_specific()).then(|| Err(self.give_up()))
     }
 
     /// Records that the request was not sent. Another node may always be tried.
     pub fn record_not_sent(&mut self, why: String) -> Option<Result<Response, Failure>> {
-        self.last = Failure::Unreachable(why);
+        if self.last != Failure::Refused(Refusal::Overloaded) {
+            self.last = Failure::Unreachable(why);
+        }
         None
     }
 

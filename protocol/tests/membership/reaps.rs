@@ -7,8 +7,8 @@ use cartwheel_protocol::{
     id::{AddId, NodeId},
     key::{Key, Partition},
     membership::{
-        Ballot, Decree, MemberEffect, MemberInput, MemberMessage, Membership, PersistentState,
-        Proposal, Vote,
+        Ballot, Decree, MemberEffect, MemberInput, MemberMessage, MemberTimer, Membership,
+        PersistentState, Proposal, Vote,
     },
     object::Digest,
     reap_page::{ReapPage, ReapScope, Reapable, Reaped},
@@ -27,17 +27,11 @@ fn page() -> Arc<ReapPage> {
     Arc::new(ReapPage { partition: Partition(0), items: [item].into() })
 }
 
-fn request_floor(cluster: &mut Members, node: u64, view: ViewId, floor: AddId) {
-    let report = Report::Reap { view, page: page(), floor: Some(floor) };
-    cluster.report(node, report);
-}
-
-/// Regression: a node whose clock was ten years ahead reaped a cart, after which the cluster
-/// refused every addition as too old.
+/// Regression: a node whose clock was two days ahead reaped a cart, after which the cluster refused
+/// retries that were seconds old.
 #[test]
-fn floor_is_bounded_by_the_slowest_clock() {
+fn floor_is_at_most_the_slowest_clock_minus_the_minimum_age() {
     const HOUR_MS: u64 = 3_600_000;
-    let floor = |hours: u64| AddId(u128::from(hours * HOUR_MS) << 80);
     let floor_at = |c: &Members, node| c.view(node).and_then(|view| view.reaped().floor);
     with_seeds(0..20, |seed, rules| {
         let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
@@ -45,14 +39,31 @@ fn floor_is_bounded_by_the_slowest_clock() {
             cluster.set_clock(node, hours * HOUR_MS);
         }
         cluster.run(2_000)?;
-        let view = cluster.view_id(1).expect("the node has a view");
-        request_floor(&mut cluster, 1, view, floor(15));
-        cluster.run(5_000)?;
-        assert_eq!(floor_at(&cluster, 1), None, "n3's clock is five hours behind it");
-        request_floor(&mut cluster, 1, view, floor(10));
-        let begins = |c: &Members| floor_at(c, 2) == Some(floor(10));
-        cluster.wait(10_000, "a round starts with a floor in the past", begins)
+        for (wanted, allowed) in [(5, 5), (9, 8)] {
+            let view = cluster.view_id(1).expect("the node has a view");
+            let before = floor_at(&cluster, 1);
+            let floor = Some(AddId::first_at(wanted * HOUR_MS));
+            cluster.report(1, Report::Reap { view, page: page(), floor, min_age_ms: 2 * HOUR_MS });
+            cluster.wait(10_000, "a round starts", |c| floor_at(c, 1) != before)?;
+            assert_eq!(floor_at(&cluster, 1).map(|floor| floor.time_ms() / HOUR_MS), Some(allowed));
+        }
+        Ok(())
     });
+}
+
+#[test]
+fn round_starts_although_the_clocks_are_read_in_different_gossip_periods() {
+    let (mut node, view) = first_of_three();
+    let floor = Some(AddId::first_at(5));
+    let report = Report::Reap { view: view.id(), page: page(), floor, min_age_ms: 0 };
+    step(&mut node, MemberInput::Report { shard: 0, report });
+    let mut effects = step(&mut node, MemberInput::Clock { asker: NodeId(1), now_ms: 9 });
+    for from in [NodeId(2), NodeId(3)] {
+        step(&mut node, MemberInput::Timeout(MemberTimer::Gossip));
+        effects = step(&mut node, MemberInput::Message { from, message: MemberMessage::Clock(9) });
+    }
+    let (saved, _) = saves(&effects).pop().expect("the view is bumped");
+    assert_eq!(saved.view.reaped().floor, floor);
 }
 
 /// Requests a reap round in `view`. If one starts, returns the state to persist and the input that
@@ -61,7 +72,7 @@ fn request_round(
     node: &mut Membership,
     view: ViewId,
 ) -> Option<(Arc<PersistentState>, MemberInput)> {
-    let report = Report::Reap { view, page: page(), floor: FLOOR };
+    let report = Report::Reap { view, page: page(), floor: FLOOR, min_age_ms: 0 };
     let effects = step(node, MemberInput::Report { shard: 0, report });
     saves(&effects).pop().map(|(saved, token)| (saved, MemberInput::Synced(token)))
 }

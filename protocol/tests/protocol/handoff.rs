@@ -3,18 +3,21 @@
 //! owned partitions. A pass that wrapped around there would report a hint as pending forever, and
 //! would probe a suspected owner only once.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use cartwheel_protocol::{
     Config, Effect, Effects, Input, Replica, Timer,
+    bucket::{Bucket, BucketName, Kind},
     id::{ClusterId, Incarnation, NodeId},
-    key::RecordKey,
+    key::{Partitions, RecordKey},
+    layout::Layout,
     record::{Record, Storage},
     request::Request,
+    view::View,
 };
 
 use crate::support::{
-    layouts::view,
+    layouts::{member, view},
     listing::Listing,
     requests::{key, put, sloppy},
 };
@@ -105,4 +108,51 @@ fn pass_skips_owned_partitions() {
     let listed = storage.take_listed();
     let owned = listed.iter().find(|key| view.owns(ME, key.partition, 3));
     assert_eq!(owned, None, "an owned record was scanned");
+}
+
+/// A bucket with N = 1, whose name is the next after that of the stored records.
+const SMALL: &str = "default-";
+
+/// Starts one of three members, which owns all of its records and suspects the other two.
+fn member_with_a_small_bucket() -> (Replica, Listing, Arc<View>) {
+    let small = Bucket::new(BucketName::new(SMALL).expect("a name"), Kind::Register, 1);
+    let buckets: Vec<_> = Bucket::built_in().into_iter().chain([small]).collect();
+    let layout = Layout::form((1..=3).map(member), Partitions::new(16).expect("2^4"), buckets);
+    let view = Arc::new(View::new(Arc::new(layout.expect("a layout"))));
+    let config = Config { handoff_page: 1, ..Config::new(ClusterId(7)) };
+    let mut replica = Replica::new(ME, Incarnation(2), config);
+    let mut records = stored_alone();
+    replica.step(&mut records, Input::View(view.clone()), &mut Effects::new());
+    for node in [2, 3].map(NodeId) {
+        replica.step(&mut records, Input::Suspect { node, suspected: true }, &mut Effects::new());
+    }
+    (replica, Listing::of(records), view)
+}
+
+#[test]
+fn pass_skips_owned_buckets_and_does_not_rescan_a_store_without_hints() {
+    let (mut replica, mut storage, _) = member_with_a_small_bucket();
+    complete_pass(&mut replica, &mut storage).expect("it ends");
+    let listed = storage.take_listed();
+    assert!(!listed.is_empty());
+    assert!(listed.is_sorted_by(|a, b| a.partition < b.partition), "one record per partition");
+    complete_pass(&mut replica, &mut storage).expect("it ends");
+    assert_eq!(storage.take_listed(), []);
+}
+
+#[test]
+fn hint_is_handed_off_whenever_it_is_written() {
+    for pages_before in 0..KEYS {
+        let (mut replica, mut storage, view) = member_with_a_small_bucket();
+        for _ in 0..pages_before {
+            hand_off_page(&mut replica, &mut storage);
+        }
+        let keys = (0..KEYS).map(|number| view.place(key(SMALL, format!("k{number}"))));
+        let hint = keys.filter(|key| !view.owns(ME, key.partition, 1)).min().expect("a key");
+        let request = sloppy(hint.key, put(1, *b"v"));
+        replica.step(&mut storage, Input::Request { number: 1, request }, &mut Effects::new());
+        complete_pass(&mut replica, &mut storage).expect("it ends");
+        let next = complete_pass(&mut replica, &mut storage).expect("it ends");
+        assert_eq!(next.sent, 1, "written after {pages_before} pages");
+    }
 }

@@ -2,6 +2,7 @@
 //! types, and clusters of replicas with a simulated network, disks and timers.
 
 mod backoff;
+mod barriers;
 mod catching_up;
 mod exchange_reads;
 mod former_owners;
@@ -15,6 +16,7 @@ mod metadata;
 mod misplaced_messages;
 mod no_std;
 mod pages;
+mod reap_runs;
 mod restoring;
 mod script_runner;
 mod scripts;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use cartwheel_protocol::{
-    Config, Effects, Input, Replica, Timer,
+    Config, Effects, Input, ReapRun, Replica, Timer,
     id::{ClusterId, Incarnation, NodeId},
     request::Request,
     view::View,
@@ -76,8 +76,11 @@ fn listed_by_step(
 fn background_scans_respect_the_page_byte_limit() {
     for timer in [Timer::Recover, Timer::Reap, Timer::Trees] {
         let (mut replica, mut storage) = restarted_alone();
-        let first =
-            if timer == Timer::Reap { Input::Reap { bound: None } } else { Input::Timeout(timer) };
+        let first = if timer == Timer::Reap {
+            Input::Reap(ReapRun::up_to(None))
+        } else {
+            Input::Timeout(timer)
+        };
         let steps = listed_by_step(&mut replica, &mut storage, first, timer);
         assert!(steps.iter().all(|listed| *listed <= MAX_PAGE_RECORDS), "{timer}: {steps:?}");
         let min_steps = KEYS.div_ceil(FULL);

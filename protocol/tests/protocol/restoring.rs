@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use cartwheel_protocol::{
-    Config, CopyQuery, Effect, Effects, Input, Replica, Report,
+    Config, CopyQuery, Effect, Effects, Input, ReapRun, Replica, Report,
     bucket::{BucketName, RestoreId},
     id::{AddId, ClusterId, Incarnation, NodeId, PutId},
     key::{Partition, RecordKey},
@@ -73,7 +73,7 @@ fn restored(restore: RestoreId) -> Operation {
 
 /// Starts reaping, and returns whether the replica requests a round.
 fn reaps(replica: &mut Replica, disk: &mut Disk) -> bool {
-    let effects = step(replica, disk, Input::Reap { bound: None });
+    let effects = step(replica, disk, Input::Reap(ReapRun::up_to(None)));
     effects.iter().any(|effect| matches!(effect, Effect::Report(Report::Reap { .. })))
 }
 
@@ -132,7 +132,7 @@ fn reaping_skips_a_closed_bucket() {
 }
 
 #[test]
-fn deleted_bucket_refuses_requests_cannot_reopen_and_is_reaped() {
+fn deleted_bucket_refuses_requests_cannot_reopen_and_is_purged() {
     let first = Arc::new(View::new(Arc::new(layout([1], 1))));
     let (mut replica, mut disk) = started(&first);
     execute(&mut replica, &mut disk, put(5, b"live".to_vec()));
@@ -148,7 +148,7 @@ fn deleted_bucket_refuses_requests_cannot_reopen_and_is_reaped() {
     for command in [again, Command::BucketRestore { name, restore: None }] {
         assert!(deleted.layout().step(&[command], false).is_err());
     }
-    assert!(reaps(&mut replica, &mut disk));
+    assert!(!reaps(&mut replica, &mut disk) && disk.is_empty(), "it needs no round");
 }
 
 #[test]

@@ -37,7 +37,7 @@
 use std::collections::BTreeMap;
 
 use cartwheel_protocol::{
-    FreeSpace, Input, Timer,
+    FreeSpace, Input, ReapRun, Timer,
     bucket::Spread,
     context::Context,
     id::{AddId, NodeId, Zone},
@@ -111,7 +111,7 @@ impl Runner {
             "reap" => {
                 let node = parse_node(args)?;
                 let bound = parse_option(args, "bound")?.map(AddId);
-                lines(self.cluster()?.step(node, Input::Reap { bound }))
+                lines(self.cluster()?.step(node, Input::Reap(ReapRun::up_to(bound))))
             }
             "wipe" => {
                 self.cluster()?.wipe(parse_node(args)?);

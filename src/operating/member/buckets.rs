@@ -20,7 +20,7 @@ use crate::{
   cartwheel bucket create sessions --conflict last-write-wins -n 2
   cartwheel bucket set orders -r 1 -w 3
   cartwheel bucket set carts --spread zone && cartwheel wait
-  cartwheel bucket delete orders --with-all-keys && cartwheel reap")]
+  cartwheel bucket delete orders --with-all-keys")]
 pub(crate) struct BucketArgs {
     #[command(subcommand)]
     command: BucketCommand,
@@ -64,7 +64,7 @@ enum BucketCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Delete a bucket permanently; `reap` frees its space, and its name cannot be reused
+    /// Delete a bucket permanently and free its space; its name cannot be reused
     Delete {
         /// Bucket name
         name: String,

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::{RECONNECT_NS, RECOVERY_NS};
+use super::{OVERLOAD_RECOVERY_NS, RECONNECT_NS, RECOVERY_NS};
 use crate::history::{Event, Value};
 
 /// The faults of links, whose values end in a map from each receiver to its senders. A slow or
@@ -17,12 +17,16 @@ const INTERRUPTIONS: [&str; 3] = ["start-partition", "start-zone-cut", "pause"];
 const CLIENT_CUT: &str = "start-client-cut";
 /// The event that starts a clock skew.
 const CLOCK_SKEW: &str = "skew-clocks";
+/// The event that starts a burst of requests.
+const OVERLOAD: &str = "start-overload";
+/// The event that starts garbage collection, which bumps the view but takes no node down.
+const REAP: &str = "reap";
 /// The event that takes a zone away for good.
 const ZONE_GONE: &str = "zone-destroy";
 /// The event that starts empty nodes in its place.
 const ZONE_REPLACED: &str = "after-zone-destroy";
 /// Transient faults, as pairs of start and end events.
-const TRANSIENT: [(&str, &str); 18] = [
+const TRANSIENT: [(&str, &str); 19] = [
     ("kill", "start"),
     ("pause", "resume"),
     ("start-partition", "stop-partition"),
@@ -36,7 +40,8 @@ const TRANSIENT: [(&str, &str); 18] = [
     ("zone-kill", "zone-start"),
     ("power-off", "power-on"),
     ("fill-disk", "free-disk"),
-    ("reap", "after-reap"),
+    (REAP, "after-reap"),
+    (OVERLOAD, "stop-overload"),
     ("start-command", "stop-command"),
     ("start-impostor", "stop-impostor"),
     (CLOCK_SKEW, "restore-clocks"),
@@ -88,6 +93,8 @@ pub(super) struct Faults {
     pub(super) moved: BTreeSet<Node>,
     /// The start time of the active `zone-destroy` fault.
     pub(super) zone_gone_since: Option<i64>,
+    /// Whether any burst has begun.
+    pub(super) has_had_overload: bool,
 }
 
 #[derive(Debug)]
@@ -113,8 +120,9 @@ pub(super) struct Disturbance {
     down: BTreeSet<Node>,
     cut_from_clients: BTreeSet<Node>,
     cut: BTreeSet<(Node, Node)>,
-    pub(super) may_change_layout: bool,
+    pub(super) may_change_view: bool,
     pub(super) has_clock_skew: bool,
+    pub(super) has_overload: bool,
     /// Whether a client that fails over finds a sloppy quorum, once that has been computed.
     pub(super) has_coordinator: OnceLock<bool>,
 }
@@ -154,6 +162,7 @@ impl Faults {
         match f {
             "join" | "leave" | "remove" | "replace" => self.uncertain_members.extend(nodes(value)),
             "readdress" => self.moved.extend(nodes(value)),
+            OVERLOAD => self.has_had_overload = true,
             _ => {}
         }
         let is_in = |table: &[(&str, &str)]| table.iter().any(|(begin, _)| *begin == f);
@@ -201,10 +210,12 @@ impl Faults {
             match &fault.links {
                 Some(links) => all.cut.extend(links),
                 None if fault.f == CLIENT_CUT => all.cut_from_clients.extend(nodes),
+                None if fault.f == REAP => all.may_change_view = true,
                 None => all.down.extend(nodes),
             }
-            all.may_change_layout |= fault.lasts;
+            all.may_change_view |= fault.lasts;
             all.has_clock_skew |= fault.f == CLOCK_SKEW;
+            all.has_overload |= fault.f == OVERLOAD;
         }
         let all = Arc::new(all);
         self.cached = Some((time, all.clone()));
@@ -221,7 +232,8 @@ impl Fault {
 
     /// Returns the end of the fault's recovery period.
     fn recovered(&self) -> i64 {
-        self.ended.map_or(i64::MAX, |ended| ended.saturating_add(RECOVERY_NS))
+        let period = if self.f == OVERLOAD { OVERLOAD_RECOVERY_NS } else { RECOVERY_NS };
+        self.ended.map_or(i64::MAX, |ended| ended.saturating_add(period))
     }
 }
 

@@ -12,8 +12,8 @@
 //!   contacted node.
 //!
 //! A register put cannot fail over, so every node that it can go through must have had a quorum.
-//! A judged write that failed or has an unknown outcome is a violation, unless it was refused by a
-//! limit such as overload.
+//! A judged write that failed or has an unknown outcome is a violation. A refusal for overload is
+//! excused only during a burst and for [`OVERLOAD_RECOVERY_NS`] after it.
 //!
 //! A failed write is also not judged if it overlaps a [`Stall`] of the machine that the harness has
 //! measured. Such writes are counted separately.
@@ -45,6 +45,8 @@ pub const RECOVERY_NS: i64 = 5_000_000_000;
 /// How long sloppy quorums may take to use a node again after a partition or a pause, in
 /// nanoseconds. A connection attempt times out after 1 s, and the next follows within 0.5 s.
 pub const RECONNECT_NS: i64 = 2_000_000_000;
+/// How long after a burst a node may still refuse writes for overload, in nanoseconds.
+pub const OVERLOAD_RECOVERY_NS: i64 = 3_000_000_000;
 /// The event that records a [`Stall`].
 pub const STALL: &str = "stall";
 /// The recovery time after a stall, as a multiple of its duration. It is capped at [`RECOVERY_NS`].
@@ -70,6 +72,19 @@ pub struct Writable {
     pub refused: Vec<Refused>,
     /// The number of failed writes that were not judged because of a stall, by its cause.
     pub stalled: BTreeMap<String, u64>,
+    /// The evidence of recovery from overload; `None` if the history has no burst.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after_overload: Option<AfterOverload>,
+}
+
+/// The writes that had a quorum and began when the cluster should have recovered from a burst.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct AfterOverload {
+    /// The number that were acknowledged.
+    pub ok_count: u64,
+    /// The number that were not, whether or not the machine stalled.
+    pub failed_count: u64,
 }
 
 /// A period in which the machine kept the harness or a node from running. It is the value of a
@@ -130,10 +145,25 @@ impl Writable {
         self.zone_gone_judged_count += u64::from(is_zone_gone);
     }
 
-    /// Returns invalid if a judged write was not acknowledged, and unknown if no write was judged.
+    /// Returns why the history does not show a recovery from its bursts, although it has no
+    /// violation. A cluster that stays overloaded stalls its own machine, so a stall is no excuse.
+    pub fn recovery_doubt(&self) -> Option<&'static str> {
+        let after = self.after_overload.filter(|_| self.refused_count == 0)?;
+        if after.failed_count > 0 {
+            Some("recovery from overload is unproven: later writes failed in a stall")
+        } else if after.ok_count == 0 {
+            Some("recovery from overload is unproven: no later write could be judged")
+        } else {
+            None
+        }
+    }
+
+    /// Returns invalid if a judged write was not acknowledged, and unknown if no write was judged
+    /// or a recovery is in doubt.
     pub fn verdict(&self) -> Verdict {
         match (self.refused_count, self.judged_count) {
             (0, 0) => Verdict::Unknown,
+            (0, _) if self.recovery_doubt().is_some() => Verdict::Unknown,
             (0, _) => Verdict::Valid,
             _ => Verdict::Invalid,
         }
@@ -174,6 +204,7 @@ struct WritableChecker {
     /// The writes that failed despite a quorum. They are judged at the end, because a stall is
     /// recorded after the failures that it causes.
     failed: Vec<FailedWrite>,
+    after_overload: AfterOverload,
     found: Writable,
 }
 
@@ -213,7 +244,12 @@ impl WritableChecker {
             return;
         }
         let is_zone_gone = self.faults.zone_gone_since.is_some_and(|since| since <= invoked);
-        if event.event_type == EventType::Ok {
+        let is_ok = event.event_type == EventType::Ok;
+        if self.faults.has_had_overload && !during.has_overload {
+            self.after_overload.ok_count += u64::from(is_ok);
+            self.after_overload.failed_count += u64::from(!is_ok);
+        }
+        if is_ok {
             self.found.count_judged(is_sloppy, is_zone_gone);
             return;
         }
@@ -233,7 +269,8 @@ impl WritableChecker {
 
     /// Judges the failed writes that no stall explains.
     fn finish(self) -> Writable {
-        let Self { mut stalls, failed, mut found, .. } = self;
+        let Self { faults, mut stalls, failed, after_overload, mut found, .. } = self;
+        found.after_overload = faults.has_had_overload.then_some(after_overload);
         stalls.sort_by_key(|stall| stall.from);
         for FailedWrite { invoked, completed, is_sloppy, is_zone_gone, refused } in failed {
             let begun = &stalls[..stalls.partition_point(|stall| stall.from <= completed)];
@@ -260,7 +297,8 @@ impl WritableChecker {
 /// judged instead. If a node was also slow, the client sees an unknown outcome, not the refusal.
 fn is_excused(write: &Event, during: &Disturbance) -> bool {
     match ErrorKind::of(write) {
-        Some(ErrorKind::Overloaded | ErrorKind::TooManySiblings) => true,
+        Some(ErrorKind::TooManySiblings) => true,
+        Some(ErrorKind::Overloaded) => during.has_overload,
         Some(ErrorKind::TooOld) => during.has_clock_skew,
         Some(ErrorKind::Unreachable | ErrorKind::Unanswered) | None => {
             during.has_clock_skew && write.event_type == EventType::Info

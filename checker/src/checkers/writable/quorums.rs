@@ -52,8 +52,7 @@ impl Quorums {
         let can_coordinate =
             |node| sloppy.is_some_and(|quorum| quorum.can_coordinate(node, faults, during));
         if self.has_registers {
-            let Some(via) = write.extra(VIA).map(nodes).filter(|_| !during.may_change_layout)
-            else {
+            let Some(via) = write.extra(VIA).map(nodes).filter(|_| !during.may_change_view) else {
                 // The put may have gone through any node.
                 return has_owners && during.named.is_empty();
             };

@@ -102,11 +102,35 @@ fn stall_at_another_time_excuses_nothing() {
     assert!(is_violation(&[(9, STALL, Value::Nil)], None), "a malformed stall");
 }
 
+/// A burst that ends at this second.
+fn burst(end: i64) -> Vec<Step> {
+    vec![(1, "start-overload", Value::Int(9_000)), (end, "stop-overload", Value::Int(9_000))]
+}
+
 #[test]
-fn overload_rejection_is_not_judged() {
+fn overload_is_excused_only_until_three_seconds_after_a_burst() {
     let failed = add(EventType::Fail, 11 * S, None).with_error("overloaded");
-    assert!(!is_judged(&[], with(failed.clone(), ERROR_KIND, "overloaded")));
-    assert!(is_judged(&[], failed), "a message excuses nothing");
+    let shed = || with(failed.clone(), ERROR_KIND, "overloaded");
+    assert!(!is_judged(&burst(20), shed()));
+    assert!(!is_judged(&burst(7), shed()));
+    assert!(is_judged(&burst(6), shed()), "the cluster has not recovered");
+    assert!(is_judged(&[], shed()), "there was no burst");
+    assert!(is_judged(&burst(20), timed_out(None)), "a burst excuses no timeout");
+    assert!(is_judged(&burst(20), failed), "a message excuses nothing");
+}
+
+#[test]
+fn recovery_needs_later_writes_of_which_none_has_failed() {
+    let ok = || add(EventType::Ok, 11 * S, None);
+    assert_eq!(check_write(&burst(6), ok(), &Quorums::DEFAULT).verdict(), Verdict::Valid);
+    assert_eq!(check_write(&burst(7), ok(), &Quorums::DEFAULT).verdict(), Verdict::Unknown);
+    let stalled = refused(&[burst(6), vec![stall(1_000, 19_000)]].concat(), None, 1);
+    assert!(stalled.recovery_doubt().is_some_and(|doubt| doubt.contains("stall")));
+}
+
+#[test]
+fn reap_does_not_excuse_a_sloppy_write() {
+    assert!(is_judged(&[(9, "reap", names("n1 n2 n3 n4 n5"))], timed_out(None)));
 }
 
 #[test]

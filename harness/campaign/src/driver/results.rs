@@ -182,6 +182,8 @@ impl<C: Check> Results<C> {
         let mut missing = run.final_phase.missing.clone();
         if missing.is_empty() {
             missing = evidence::missing_evidence(plan, &run, check.totals().acknowledged);
+            let doubt = always_writable.as_ref().and_then(Writable::recovery_doubt);
+            missing.extend(doubt.map(str::to_owned));
         }
         let sla = plan.sla.map(|sla| sla.judge(&run.samples));
         let doubts: Vec<_> = unexpected_errors.iter().chain(&missing).cloned().collect();

@@ -57,4 +57,5 @@ nemeses! {
     disk::rollback: Rollback;
     process::upgrade: Upgrade;
     disk::power: Power;
+    cluster::overload: Overload;
 }

@@ -97,6 +97,8 @@ impl Scenario {
         }
         scenario.maybe_separate_zones(&mut Rng::of(seed, STREAM + 5));
         scenario.draw_extremes(&mut Rng::of(seed, STREAM + 6));
+        // Barriers repair replicas, so in every seed they would hide the bugs of other repairs.
+        scenario.cluster.runs_barriers = Rng::of(seed, STREAM + 7).chance(0.2);
         scenario
     }
 
@@ -260,6 +262,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         shards: rng.between(1, 3) as u16,
         shards_vary: rng.chance(0.3),
         tries_outages: true,
+        runs_barriers: false,
         encodes: rng.chance(0.1),
         gossip_every_ms: rng.between(100, 500) as u32,
         suspect_after: rng.between(3, 10) as u32,

@@ -79,6 +79,9 @@ pub struct ClusterPlan {
     /// Whether clones of the cluster must make progress while a minority stays down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tries_outages: bool,
+    /// Whether barriers run all the time, and are checked against the disks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub runs_barriers: bool,
     /// The gossip period, in milliseconds.
     pub gossip_every_ms: u32,
     /// The number of periods without a heartbeat after which a node is suspected.
@@ -206,6 +209,7 @@ impl Scenario {
             shards_vary: cluster.shards_vary,
             encodes: cluster.encodes,
             tries_outages: cluster.tries_outages,
+            runs_barriers: cluster.runs_barriers,
             measures_latency: cluster.measures_latency,
             futures: self.future.iter().map(|future| (future.from_us, future.number)).collect(),
             gossip_every_ms: cluster.gossip_every_ms,

@@ -120,8 +120,9 @@ impl Shrinking {
 
     /// Tries to simplify the cluster, one setting at a time.
     fn simplify_cluster(&mut self) {
-        let simpler: [fn(&mut Scenario); 25] = [
+        let simpler: [fn(&mut Scenario); 26] = [
             |scenario| scenario.cluster.tries_outages = false,
+            |scenario| scenario.cluster.runs_barriers = false,
             |scenario| scenario.cluster.adversary = None,
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.fill_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.request_ppm = 0),

@@ -153,6 +153,9 @@ impl<S: Storage> Step<'_, S> {
                 require(!is_corrupt(&self.storage.read(&key)), AnswersAreTrue, || {
                     format!("{node} sends {message}, and its record is corrupt")
                 })?;
+                require(!self.view.is_deleted(&key.key.bucket), AnswersAreTrue, || {
+                    format!("{node} sends {message}, and its bucket is deleted")
+                })?;
                 self.check_copy(message, &key, copy)
             }
             (Content::Page { n, after, until, objects }, _) => {

@@ -27,9 +27,11 @@ use cartwheel_protocol::{
     view::ViewId,
 };
 
+pub use self::barrier::EarlierWrites;
 use self::strict::{Acknowledged, Effect};
 use crate::Property;
 
+mod barrier;
 mod holders;
 mod strict;
 

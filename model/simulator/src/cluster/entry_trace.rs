@@ -216,6 +216,7 @@ impl Watch {
             Input::View(_) => true,
             Input::Timeout(_)
             | Input::Synced(_)
+            | Input::Barrier(_)
             | Input::Reap { .. }
             | Input::Suspect { .. }
             | Input::Latency { .. }

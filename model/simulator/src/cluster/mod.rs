@@ -40,7 +40,7 @@ use cartwheel_protocol::{
 };
 
 use self::{
-    checks::{Listings, Outages, Probes, Rounds},
+    checks::{Barriers, Listings, Outages, Probes, Rounds},
     entry_trace::Watch,
     links::{Traffic, Wire},
     scripted::Part,
@@ -67,6 +67,8 @@ pub struct Cluster {
     part: Part,
     /// The number of reap rounds for which all nodes were fit.
     pub(crate) fit_rounds: u64,
+    /// The lowest minimum age of the reap runs so far.
+    min_age_ms: Option<u64>,
     /// Queued inputs caused by the current event.
     follow_ups: VecDeque<FollowUp>,
     effects: Vec<Effect>,
@@ -99,6 +101,7 @@ pub struct Cluster {
     pub(crate) rounds: Rounds,
     pub(crate) probes: Probes,
     outages: Outages,
+    barriers: Barriers,
     /// The newest view that a shard of each node has ever adopted.
     pub(crate) adopted: BTreeMap<NodeId, ViewId>,
     pub(crate) violation: Option<Violation>,
@@ -237,6 +240,7 @@ impl Cluster {
             wires: BTreeMap::new(),
             part,
             fit_rounds: 0,
+            min_age_ms: None,
             follow_ups: VecDeque::new(),
             effects: Vec::new(),
             member_effects: Vec::new(),
@@ -262,6 +266,7 @@ impl Cluster {
             rounds: Rounds::default(),
             probes: Probes::default(),
             outages: Outages::default(),
+            barriers: Barriers::default(),
             adopted: BTreeMap::new(),
             violation: None,
         })
@@ -308,6 +313,7 @@ impl Cluster {
         while self.outcomes.is_empty() && self.violation.is_none() {
             let Some(event) = self.advance(until_us) else { return };
             self.handle(event);
+            self.maybe_poll_barrier();
             self.maybe_check_progress();
         }
     }

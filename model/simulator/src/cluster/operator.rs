@@ -3,15 +3,13 @@
 use std::sync::Arc;
 
 use cartwheel_protocol::{
-    Input,
-    id::AddId,
+    Input, ReapRun,
     layout::Command,
     membership::{Disposition, MemberInput, Membership, Staged, StagedChange},
     view::View,
 };
 
 use super::{Cluster, FollowUp};
-use crate::host::Reaping;
 
 impl Cluster {
     /// Returns the newest view of any running node.
@@ -68,9 +66,8 @@ impl Cluster {
         self.newest_view().is_some_and(is_in_progress) || self.memberships().any(is_staged)
     }
 
-    /// Starts garbage collection on `host`, including cancelled additions up to `bound`. Returns
-    /// whether it started.
-    pub fn reap(&mut self, host: usize, bound: Option<AddId>) -> bool {
+    /// Starts garbage collection on `host`. Returns whether it started.
+    pub fn reap(&mut self, host: usize, run: ReapRun) -> bool {
         let me = self.hosts[host].id();
         if !self.hosts[host].is_responsive() {
             return false;
@@ -80,8 +77,9 @@ impl Cluster {
         if !is_member || process.reaping.is_some() {
             return false;
         }
-        process.reaping = Some(Reaping { bound });
-        self.follow_ups.push_back(FollowUp::Shard(host, 0, Input::Reap { bound }));
+        process.reaping = Some(run);
+        self.min_age_ms = Some(run.min_age_ms.min(self.min_age_ms.unwrap_or(u64::MAX)));
+        self.follow_ups.push_back(FollowUp::Shard(host, 0, Input::Reap(run)));
         self.settle();
         true
     }

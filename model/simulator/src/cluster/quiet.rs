@@ -98,7 +98,7 @@ fn is_unsettled(host: &Host, process: &Process, newest: &View) -> Option<String>
         Some(format!("{name} is running but is not a member"))
     } else if host.disk.saved().is_some_and(|saved| saved.accepted.is_some()) {
         Some(format!("{name} has an undecided vote"))
-    } else if process.reaping.is_some() {
+    } else if process.reaping.is_some() || replicas().any(|replica| replica.is_purging()) {
         Some(format!("{name} is reaping"))
     } else if replicas().any(|replica| replica.pending() > 0) {
         Some(format!("{name} has pending requests"))

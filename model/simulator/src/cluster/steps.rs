@@ -18,7 +18,7 @@ use super::{
 use crate::{
     disk::ShardDisk,
     event::{Envelope, Event, Run},
-    host::{PendingSync, Reaping},
+    host::PendingSync,
 };
 
 impl Cluster {
@@ -170,10 +170,10 @@ impl Cluster {
         let Some(process) = &mut self.hosts[host].process else { return };
         process.rounds += rounds;
         let next = shard + 1;
-        let bound = process.reaping.take().and_then(|reaping| reaping.bound);
-        if end == ReapEnd::Done && usize::from(next) < process.shards.len() {
-            process.reaping = Some(Reaping { bound });
-            self.follow_ups.push_back(FollowUp::Shard(host, next, Input::Reap { bound }));
+        let continues = end == ReapEnd::Done && usize::from(next) < process.shards.len();
+        process.reaping = process.reaping.filter(|_| continues);
+        if let Some(run) = process.reaping {
+            self.follow_ups.push_back(FollowUp::Shard(host, next, Input::Reap(run)));
         }
     }
 

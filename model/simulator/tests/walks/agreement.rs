@@ -228,7 +228,7 @@ fn request_reap_round(cluster: &mut Members, node: u64) {
     let item = Reapable { key: key("default", "k"), digest: Digest(1), scope: ReapScope::Whole };
     let page = ReapPage { partition: Partition(0), items: [item].into() }.into();
     let floor = Some(AddId(cluster.random.below(1_000).into()));
-    cluster.report(node, Report::Reap { view, page, floor });
+    cluster.report(node, Report::Reap { view, page, floor, min_age_ms: 0 });
 }
 
 /// Returns the seeds to run: `default` of them, unless `MEMBERSHIP_SEEDS` sets the number.

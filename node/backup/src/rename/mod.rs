@@ -7,9 +7,9 @@
 //! could reuse a restored actor for the next write to the key. The restored version vector would
 //! already cover the new dot, and the next merge would drop an acknowledged write.
 //!
-//! Each live entry therefore gets its own actor, with an incarnation that no node ever had. The key
-//! had no entries, so the version vector need not cover older writes. For the same reason, a large
-//! object can be split into chunks that each fit into a request.
+//! Each live entry therefore gets its own actor, with an incarnation that no node ever had. The
+//! version vector covers nothing else, so it replaces no entry that the key already has. For the
+//! same reason, a large object can be split into chunks that each fit into a request.
 //!
 //! In a closed bucket the incarnation follows from the restore's id, which the layout stores. A
 //! resumed restore thus produces the same dots, and an abort can tell which dots to remove. A

@@ -1,9 +1,13 @@
-//! Restore of a backup (rules I5 and I6). It never merges into a key that has a value.
+//! Restore of a backup (rules I5 and I6). It never overwrites a value.
 //!
 //! *Plain records* keep their keys, so their bucket must be new or empty. It is closed first: the
 //! layout records which restore is filling it, nodes refuse all other requests, and reap rounds
 //! skip it. Every record is merged in as a strict write, the restore commits, and the bucket is
 //! opened. An interrupted restore can be repeated (it is idempotent), or aborted until it commits.
+//!
+//! A *merge* ([`Mode::Merge`]) takes the same steps in a bucket that has data. The restored dots
+//! are concurrent with all others, so a key ends with the entries of both sides. A merge cannot be
+//! aborted, because the backup's cancellations may already have removed additions of the bucket.
 //!
 //! *Items* of tables get keys that no client knows yet (see [`Tables`]), so their bucket stays in
 //! use. Nobody reads, deletes or sweeps those keys, and a reap round takes only cancellations from
@@ -24,7 +28,7 @@ use std::{
 };
 
 use cartwheel_client::{
-    Client, Error,
+    AtomicRecord, Client, Error,
     catalogue::SYSTEM_BUCKET,
     new_change_id,
     service::{BucketEntry, Directory},
@@ -33,7 +37,7 @@ use cartwheel_protocol::{
     bucket::RestoreId,
     id::{AddId, Incarnation},
     key::Key,
-    object::Object,
+    object::{Entry, Object},
 };
 
 pub use self::outcome::Outcome;
@@ -56,8 +60,28 @@ const ANOTHER_NAME: &str = "restore it under another name: --bucket BUCKET --as 
 /// The key of a register, and the values of its siblings.
 pub type Register = (Vec<u8>, Vec<Vec<u8>>);
 
-/// Cancelled add_ids by bucket and key.
-type Cancelled = BTreeMap<(String, Arc<[u8]>), Vec<AddId>>;
+/// A bucket of the cluster, and a key in it.
+type TargetKey = (String, Arc<[u8]>);
+
+/// How a restore treats the plain records that a bucket already has.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Mode {
+    /// The bucket must be new or empty.
+    Fill,
+    /// Carts and sibling registers are merged with the backup's. A last-write-wins bucket must
+    /// still be new or empty.
+    Merge,
+}
+
+/// The result of [`Restore::write`].
+#[derive(Debug)]
+pub struct Written {
+    /// The number of restored records.
+    pub records: u64,
+    /// The backup's keys that a merge left out, because the cluster has an atomic register there.
+    /// The higher ballot would win, and could overwrite an acknowledged update.
+    pub skipped: Vec<Key>,
+}
 
 /// What a restore needs to know about tables, whose items share buckets with plain records.
 pub trait Tables {
@@ -80,8 +104,17 @@ pub struct Restore<'a> {
     timeout: Duration,
     /// The buckets to close and fill, by their names in the backup.
     targets: BTreeMap<String, Target>,
-    /// The cancellations that the closed buckets already had.
-    cancelled: Cancelled,
+    existing: Existing,
+}
+
+/// What the closed buckets had before the restore, as far as it affects the writes.
+#[derive(Default)]
+struct Existing {
+    /// The cancelled add_ids in buckets that are filled. They must not hide restored additions,
+    /// whereas in a merge they are removals that stay in force.
+    cancelled: BTreeMap<TargetKey, Vec<AddId>>,
+    /// The atomic registers in buckets that are merged.
+    atomic: BTreeSet<TargetKey>,
 }
 
 /// A restore that can no longer be aborted.
@@ -97,6 +130,7 @@ struct Target {
     /// Its definition under the new name.
     bucket: BucketEntry,
     restore: RestoreId,
+    mode: Mode,
     state: State,
 }
 
@@ -128,7 +162,8 @@ pub fn system_records(dir: &BackupDir) -> Result<Vec<Register>, BackupError> {
 impl<'a> Restore<'a> {
     /// Checks that `tables` and the plain records of `buckets` can be restored from a verified
     /// backup, and changes nothing. `buckets` maps names in the backup to names in the cluster.
-    /// `timeout` is the timeout of each request.
+    /// An interrupted restore resumes in the mode in which it began. `timeout` is the timeout of
+    /// each request.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if the backup lacks a bucket, or the cluster cannot take it.
@@ -137,6 +172,7 @@ impl<'a> Restore<'a> {
         dir: &'a BackupDir,
         buckets: &BTreeMap<String, String>,
         tables: &'a dyn Tables,
+        mode: Mode,
         timeout: Duration,
     ) -> Result<Self, BackupError> {
         let with_records = with_plain_records(dir, buckets, tables)?;
@@ -153,22 +189,21 @@ impl<'a> Restore<'a> {
             if with_records.contains(old)
                 || directory.bucket(new).is_none_or(BucketEntry::is_closed)
             {
-                targets.insert(old.clone(), target(dir, &directory, old, bucket)?);
+                targets.insert(old.clone(), target(dir, &directory, old, bucket, mode)?);
             }
         }
         // The outcome is decided in the reserved bucket, without which no bucket would open again.
         if let Some(system) = directory.bucket(SYSTEM_BUCKET) {
             check_size(&directory, system)?;
         }
-        for Target { bucket, restore, state } in targets.values() {
+        for Target { bucket, restore, state, .. } in targets.values() {
             if *state == State::Closed
                 && is_aborted(client, &bucket.name, *restore, timeout).await?
             {
                 return Err(unfinished(&bucket.name));
             }
         }
-        let cancelled = BTreeMap::new();
-        let plan = Self { client, dir, tables, timeout, targets, cancelled };
+        let plan = Self { client, dir, tables, timeout, targets, existing: Existing::default() };
         for name in tables.buckets() {
             saved_bucket(dir, name)?;
             let missing = || BackupError::Refused(format!("the cluster has no bucket {name}"));
@@ -178,24 +213,36 @@ impl<'a> Restore<'a> {
             }
             check_size(&directory, bucket)?;
         }
-        plan.check_empty().await?;
+        plan.check_existing().await?;
         Ok(plan)
+    }
+
+    /// Returns the cluster's buckets into which the backup is merged.
+    pub fn merged_buckets(&self) -> Vec<String> {
+        self.merges().map(|target| target.bucket.name.clone()).collect()
     }
 
     /// Creates and closes the buckets for plain records.
     ///
     /// # Errors
-    /// [`BackupError::Refused`] if a client has written to one since the plan was made. The buckets
-    /// are then opened again.
+    /// [`BackupError::Refused`] if one must be empty, and a client has written to it since the plan
+    /// was made. The buckets are then opened again.
     pub async fn close(&mut self) -> Result<(), BackupError> {
+        // An abort learns of a restore from the layout, so this decision always precedes it.
+        for Target { bucket, restore, .. } in self.merges() {
+            let decided = decide(self.client, &bucket.name, *restore, Outcome::Merge, self.timeout);
+            if decided.await? != Outcome::Merge {
+                return Err(interfered(&bucket.name));
+            }
+        }
         let new = self.targets.values().filter(|target| target.state == State::Missing);
         let new = new.map(|target| target.bucket.clone()).collect();
         let closing = self.targets.values().filter(|target| target.state != State::Closed);
         let restores: Vec<_> =
             closing.map(|target| (target.bucket.name.clone(), target.restore)).collect();
         layout::change(self.client, new, Step::Close, &restores, self.timeout).await?;
-        match self.check_empty().await {
-            Ok(cancelled) => self.cancelled = cancelled,
+        match self.check_existing().await {
+            Ok(existing) => self.existing = existing,
             Err(error) => {
                 layout::change(self.client, Vec::new(), Step::Open, &restores, self.timeout)
                     .await?;
@@ -205,12 +252,15 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    /// Writes all records at a strict quorum, and returns their number. `on_progress` is called for
-    /// each partition.
+    /// Writes all records at a strict quorum. `on_progress` is called for each partition.
     ///
     /// # Errors
-    /// [`BackupError`]. The restore can then be repeated or aborted.
-    pub async fn write(&self, mut on_progress: impl FnMut(Progress)) -> Result<u64, BackupError> {
+    /// [`BackupError`]. The restore can then be repeated or, unless it merges, aborted.
+    pub async fn write(
+        &self,
+        mut on_progress: impl FnMut(Progress),
+    ) -> Result<Written, BackupError> {
+        let mut skipped = Vec::new();
         let manifest = self.dir.manifest();
         let mut at = Progress { of: manifest.origin.partitions, ..Progress::default() };
         let mut writer = Writer::new(self.client);
@@ -222,6 +272,10 @@ impl<'a> Restore<'a> {
                     at.partitions = place.partition.0;
                     on_progress(at);
                 }
+                if self.is_atomic_in_cluster(&place.key) {
+                    skipped.push(place.key);
+                    continue;
+                }
                 let writes = self.writes(&place.key, &object, of_items);
                 at.records += u64::from(!writes.is_empty());
                 for write in writes {
@@ -231,7 +285,7 @@ impl<'a> Restore<'a> {
             at.bytes += part.bytes;
         }
         writer.finish().await?;
-        Ok(at.records)
+        Ok(Written { records: at.records, skipped })
     }
 
     /// Commits the restore of each bucket, so that no abort deletes its records.
@@ -247,7 +301,7 @@ impl<'a> Restore<'a> {
                 return Err(interfered(&name));
             }
             match decide(client, &name, restore, Outcome::Committed, timeout).await? {
-                Outcome::Committed => restores.push((name, restore)),
+                Outcome::Committed | Outcome::Merge => restores.push((name, restore)),
                 Outcome::Aborted => return Err(interfered(&name)),
             }
         }
@@ -262,7 +316,7 @@ impl<'a> Restore<'a> {
             (bucket, name.into(), chunks(object, of_items))
         } else {
             let Some(target) = self.targets.get(bucket) else { return Vec::new() };
-            let cancelled = self.cancelled.get(&(target.bucket.name.clone(), key.name.clone()));
+            let cancelled = self.existing.cancelled.get(&target.key(key));
             let incarnation = incarnation(target.restore);
             let object = avoiding(object, cancelled.map_or(&[], Vec::as_slice), incarnation);
             (target.bucket.name.as_str(), key.name.clone(), chunks(&object, incarnation))
@@ -273,39 +327,77 @@ impl<'a> Restore<'a> {
         chunks.into_iter().map(write).collect()
     }
 
-    /// Returns the id for which this restore closes the cluster's bucket `name`, if it does.
-    fn restore_of(&self, name: &str) -> Option<RestoreId> {
-        let target = self.targets.values().find(|target| target.bucket.name == name);
-        target.map(|target| target.restore)
+    /// Returns whether a key of the backup would be merged into an atomic register.
+    fn is_atomic_in_cluster(&self, key: &Key) -> bool {
+        let target = self.targets.get(key.bucket.as_str());
+        target.is_some_and(|target| self.existing.atomic.contains(&target.key(key)))
     }
 
-    /// Refuses a target bucket in which a plain record has an entry that this restore did not
-    /// write. Returns the cancellations of the plain records.
-    async fn check_empty(&self) -> Result<Cancelled, BackupError> {
-        let cancelled = RefCell::new(Cancelled::new());
+    fn merges(&self) -> impl Iterator<Item = &Target> {
+        self.targets.values().filter(|target| target.mode == Mode::Merge)
+    }
+
+    /// Returns the target that is the cluster's bucket `name`.
+    fn target_named(&self, name: &str) -> Option<&Target> {
+        self.targets.values().find(|target| target.bucket.name == name)
+    }
+
+    /// Returns the id for which this restore closes the cluster's bucket `name`, if it does.
+    fn restore_of(&self, name: &str) -> Option<RestoreId> {
+        self.target_named(name).map(|target| target.restore)
+    }
+
+    /// Reads the plain records of the target buckets, and refuses those that the mode forbids.
+    async fn check_existing(&self) -> Result<Existing, BackupError> {
+        let existing = RefCell::new(Existing::default());
         let check = async |records: Merged| {
             for (place, object) in records {
                 let bucket = place.key.bucket.as_str();
-                if self.tables.is_existing_item(bucket, &place.key.name) {
-                    continue;
-                }
-                let own = self.restore_of(bucket).map(incarnation);
-                if object.entries().iter().any(|(dot, _)| Some(dot.actor.incarnation) != own) {
-                    let why = format!("bucket {bucket} is not empty: it contains {}", place.key);
-                    return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
-                }
-                if !object.cancelled().is_empty() {
-                    let key = (bucket.to_owned(), place.key.name.clone());
-                    cancelled.borrow_mut().insert(key, object.cancelled().to_vec());
+                if let Some(target) = self.target_named(bucket)
+                    && !self.tables.is_existing_item(bucket, &place.key.name)
+                {
+                    existing.borrow_mut().add(target, &place.key, &object)?;
                 }
             }
             Ok(())
         };
         let directory = self.client.refresh().await.map_err(unreachable)?;
         let buckets = self.targets.values().map(|target| target.bucket.clone());
-        let existing: Vec<_> = buckets.filter(|of| directory.bucket(&of.name).is_some()).collect();
-        scan(self.client, &existing, self.timeout, check).await?;
-        Ok(cancelled.into_inner())
+        let known: Vec<_> = buckets.filter(|of| directory.bucket(&of.name).is_some()).collect();
+        scan(self.client, &known, self.timeout, check).await?;
+        Ok(existing.into_inner())
+    }
+}
+
+impl Existing {
+    /// Notes a plain record of `target`. Refuses an entry that the restore did not write itself,
+    /// unless it merges.
+    fn add(&mut self, target: &Target, key: &Key, object: &Object) -> Result<(), BackupError> {
+        let own = incarnation(target.restore);
+        let mut foreign = object.entries().iter().filter(|(dot, _)| dot.actor.incarnation != own);
+        match target.mode {
+            Mode::Fill => {
+                if foreign.next().is_some() {
+                    return Err(not_empty(&target.bucket, key));
+                }
+                if !object.cancelled().is_empty() {
+                    self.cancelled.insert(target.key(key), object.cancelled().to_vec());
+                }
+            }
+            Mode::Merge => {
+                if foreign.any(|(_, entry)| is_atomic(entry)) {
+                    self.atomic.insert(target.key(key));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Target {
+    /// Returns the key of the same name in this bucket.
+    fn key(&self, key: &Key) -> TargetKey {
+        (self.bucket.name.clone(), key.name.clone())
     }
 }
 
@@ -321,8 +413,8 @@ impl Committed<'_> {
 }
 
 /// Aborts every unfinished restore of a bucket: deletes the plain records that it wrote, unless it
-/// has committed, and opens the bucket. Returns the outcomes by bucket. `timeout` is the timeout
-/// of each request.
+/// has committed, and opens the bucket. The bucket of a merge stays as it is, and closed. Returns
+/// the outcomes by bucket. `timeout` is the timeout of each request.
 ///
 /// # Errors
 /// [`BackupError::Refused`] if a node does not answer. The call can be repeated after any error.
@@ -353,7 +445,9 @@ pub async fn abort(
         writer.finish().await
     };
     scan(client, &buckets, timeout, delete).await?;
-    layout::change(client, Vec::new(), Step::Open, &directory.restores, timeout).await?;
+    let mut ended = directory.restores.clone();
+    ended.retain(|(name, _)| outcomes[name] != Outcome::Merge);
+    layout::change(client, Vec::new(), Step::Open, &ended, timeout).await?;
     Ok(outcomes)
 }
 
@@ -412,6 +506,7 @@ fn target(
     directory: &Directory,
     old: &str,
     bucket: BucketEntry,
+    mode: Mode,
 ) -> Result<Target, BackupError> {
     let name = &bucket.name;
     if old == SYSTEM_BUCKET || name == SYSTEM_BUCKET {
@@ -421,20 +516,26 @@ fn target(
     }
     bucket.to_core().map_err(BackupError::Refused)?;
     check_size(directory, &bucket)?;
-    let source = format!("{} {old}", dir.manifest().id);
-    let fresh = restore_id(&source, directory.layout);
-    let is_own = |id| (0..directory.layout).any(|layout| restore_id(&source, layout) == id);
-    let (restore, state) = match (directory.bucket(name), directory.restore_of(name)) {
-        (None, _) => (fresh, State::Missing),
-        (Some(_), Some(id)) if is_own(id) => (id, State::Closed),
-        (Some(_), Some(_)) => return Err(unfinished(name)),
-        (Some(known), None) if is_compatible(known, &bucket) => (fresh, State::Open),
-        (Some(_), None) => {
+    let id_of = |mode, layout| {
+        let suffix = if mode == Mode::Merge { " merge" } else { "" };
+        restore_id(&format!("{} {old}{suffix}", dir.manifest().id), layout)
+    };
+    if let Some(restore) = directory.restore_of(name) {
+        let began_in = |mode: &Mode| (0..directory.layout).any(|at| id_of(*mode, at) == restore);
+        let mode = [Mode::Fill, Mode::Merge].into_iter().find(began_in);
+        let mode = mode.ok_or_else(|| unfinished(name))?;
+        return Ok(Target { bucket, restore, mode, state: State::Closed });
+    }
+    let state = match directory.bucket(name) {
+        None => State::Missing,
+        Some(known) if is_compatible(known, &bucket) => State::Open,
+        Some(_) => {
             let why = format!("bucket {name} already exists with a different definition");
             return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
         }
     };
-    Ok(Target { bucket, restore, state })
+    let mode = if bucket.is_last_write_wins { Mode::Fill } else { mode };
+    Ok(Target { bucket, restore: id_of(mode, directory.layout), mode, state })
 }
 
 /// Returns whether the definitions differ only in what `bucket set` can change. An existing bucket
@@ -462,10 +563,23 @@ fn check_size(directory: &Directory, bucket: &BucketEntry) -> Result<(), BackupE
     Err(BackupError::Refused(format!("{why}, and the cluster has {count}; {hint}")))
 }
 
+fn is_atomic(entry: &Entry) -> bool {
+    matches!(entry, Entry::Value(value) if AtomicRecord::decode(&[&value.bytes]).is_ok())
+}
+
+fn not_empty(bucket: &BucketEntry, key: &Key) -> BackupError {
+    let advice = match bucket.is_last_write_wins {
+        true => "a merge would lose writes in a last-write-wins bucket, so",
+        false => "add the backup to its contents with --merge, or",
+    };
+    let why = format!("bucket {} is not empty: it contains {key}", bucket.name);
+    BackupError::Refused(format!("{why}; {advice} {ANOTHER_NAME}"))
+}
+
 fn unfinished(bucket: &str) -> BackupError {
     BackupError::Refused(format!(
         "bucket {bucket} is closed by another restore or abort that has not finished; repeat that \
-         command, or run `cartwheel restore --abort`"
+         command, or run `cartwheel restore --abort` unless it was a merge"
     ))
 }
 

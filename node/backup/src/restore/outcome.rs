@@ -2,7 +2,7 @@
 //!
 //! Layout changes are unconditional, so they cannot order a restore that opens its bucket and an
 //! abort that deletes its records. Both therefore agree on the outcome first, in an atomic register
-//! of the reserved bucket.
+//! of the reserved bucket. A merge sets that register before it begins, which rules out an abort.
 
 use std::{fmt::Display, time::Duration};
 
@@ -18,13 +18,18 @@ pub enum Outcome {
     Committed,
     /// The restored records are deleted.
     Aborted,
+    /// The restore is a merge, so the bucket stays closed until every record is written.
+    Merge,
 }
 
 impl Outcome {
+    const ALL: [Self; 3] = [Self::Committed, Self::Aborted, Self::Merge];
+
     fn as_bytes(self) -> &'static [u8] {
         match self {
             Self::Committed => b"committed",
             Self::Aborted => b"aborted",
+            Self::Merge => b"merge",
         }
     }
 }
@@ -54,7 +59,7 @@ pub(super) async fn decide(
     let registers = registers(client, timeout);
     match registers.compare_and_swap(key.as_bytes(), None, Some(proposed.as_bytes())).await {
         Ok(_) => Ok(proposed),
-        Err(AtomicError::ConditionFailed(current)) => [Outcome::Committed, Outcome::Aborted]
+        Err(AtomicError::ConditionFailed(current)) => Outcome::ALL
             .into_iter()
             .find(|outcome| current.value.as_deref() == Some(outcome.as_bytes()))
             .ok_or_else(|| failed(bucket, format!("{SYSTEM_BUCKET}/{key} has an unknown value"))),

@@ -100,6 +100,9 @@ async fn send(
             Err(Error::Refused(Refusal::UnknownBucket)) if began.elapsed() < MAX_LAYOUT_LAG => {
                 tokio::time::sleep(POLL_EVERY).await;
             }
+            Err(Error::Refused(Refusal::Overloaded)) if began.elapsed() < WRITE_TIMEOUT => {
+                tokio::time::sleep(POLL_EVERY).await;
+            }
             Err(Error::Refused(Refusal::OtherRestore)) => return Err(super::interfered(&bucket)),
             Err(error) => {
                 let why = format!("{bucket}/{} was not written: {error}", key.escape_ascii());

@@ -258,7 +258,7 @@ impl Listing<'_> {
         deadline: Instant,
     ) -> (&'s MemberEntry, Result<Result<ListPage, CopyError>, Error>) {
         if !pause.is_zero() {
-            sleep(pause).await;
+            sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
         }
         // A call without time would mark a healthy node as failed.
         let within = left(deadline).max(RETRY_PAUSE);

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{Arc, atomic::Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use cartwheel_client::{Ambiguity, Client, ClientConfig, Connecting, Error, Options, Target};
@@ -12,9 +12,11 @@ use cartwheel_protocol::{
     id::{Incarnation, PutId},
     key::Key,
     object::{Entry, Object, Value},
-    request::Response,
+    request::{Refusal, Response},
+    requests::budget::MAX_TOKENS,
     version::{Actor, Dot, VersionVector},
 };
+use futures::future::{join_all, select_all};
 use tokio::{sync::Notify, time::timeout};
 
 use crate::support::{Act, CLUSTER, Cluster, WRITTEN, node_id, until};
@@ -70,6 +72,38 @@ async fn the_first_answer_counts_and_the_others_are_cancelled() {
     assert_eq!(reading.await.unwrap().unwrap().values, [vec![7; 3]], "it was not given up");
     let is_cancelled = |at: usize| cluster.nodes[at].cancelled.load(Ordering::Relaxed) == 1;
     until("what lost is cancelled", || is_cancelled(1) && is_cancelled(2)).await;
+}
+
+const OVERLOADED: Response = Response::Refused(Refusal::Overloaded);
+
+#[tokio::test]
+async fn stall_or_overload_does_not_multiply_requests() {
+    const ADDITIONS: usize = 200;
+    for act in [|| Act::Silence, || Act::Answer(OVERLOADED)] {
+        let cluster = Cluster::start().await;
+        cluster.nodes.iter().for_each(|node| node.will((0..10_000).map(|_| act())));
+        let client = client_of(&cluster, Duration::from_millis(10)).await;
+        let cart = client.cart_with("ann", Options::bucket("carts").within(HEDGE_DELAY));
+        let began = Instant::now();
+        assert!(
+            join_all((0..ADDITIONS).map(|_| cart.add("milk", 1))).await.iter().all(Result::is_err)
+        );
+        // An attempt that has timed out is followed by none, so there is no free failover.
+        let tokens = MAX_TOKENS as usize + began.elapsed().as_millis() as usize / 100;
+        let sent: usize = cluster.nodes.iter().map(|node| node.requests().len()).sum();
+        assert!(sent <= ADDITIONS + tokens, "{sent} requests");
+    }
+}
+
+#[tokio::test]
+async fn crowd_is_refused_without_waiting_for_its_timeout() {
+    let cluster = Cluster::start().await;
+    cluster.nodes.iter().for_each(|node| node.will((0..10_000).map(|_| Act::Answer(OVERLOADED))));
+    let client = client_of(&cluster, HEDGE_DELAY).await;
+    let options = within_a_minute();
+    let puts = (0..100).map(|_| Box::pin(client.put(b"k", None, b"v", &options)));
+    let (first, ..) = timeout(Duration::from_secs(30), select_all(puts)).await.expect("one ends");
+    assert_eq!(first, Err(Error::Refused(Refusal::Overloaded)));
 }
 
 #[tokio::test]

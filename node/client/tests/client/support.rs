@@ -18,7 +18,7 @@ use cartwheel_client::{
     service::{BucketEntry, ClientApi, Directory, MemberEntry, RequestError, Status},
 };
 use cartwheel_protocol::{
-    format,
+    BarrierStatus, PassScope, format,
     id::{ClusterId, NodeId},
     membership::Run,
     request::{Request, Response},
@@ -170,6 +170,10 @@ impl ClientApi for Link {
 
     async fn clock(self, _: Context) -> Duration {
         Duration::ZERO
+    }
+
+    async fn barrier(self, _: Context, _: Option<PassScope>) -> Vec<BarrierStatus> {
+        Vec::new()
     }
 
     async fn confirm(self, _: Context, _: Vec<Revision>) -> Result<Members, ConfirmError> {

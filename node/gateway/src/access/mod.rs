@@ -77,15 +77,23 @@ impl Caller {
     }
 }
 
-/// Authenticates a request, reads its body and passes it on, or responds with an error.
+/// Authenticates a request, reads its body and passes it on, or responds with an error. The
+/// response of every route counts against the memory budget.
 pub(crate) async fn identify(gateway: &Gateway, request: Request, next: Next) -> Response {
     let (mut request, body) = request.into_parts();
-    match gateway.authenticate(&request, body).await {
-        Ok((caller, Buffered { bytes, reservation: _reservation })) => {
+    let is_dynamodb = request.headers.contains_key("x-amz-target");
+    let result = match gateway.authenticate(&request, body).await {
+        Ok((caller, Buffered { bytes, reservation })) => {
             request.extensions.insert(caller);
-            next.run(Request::from_parts(request, bytes.into())).await
+            let response = next.run(Request::from_parts(request, bytes.into())).await;
+            drop(reservation);
+            gateway.bodies.respond(response).await
         }
-        Err(error) if request.headers.contains_key("x-amz-target") => error.into_response(),
+        Err(error) => Err(error),
+    };
+    match result {
+        Ok(response) => response,
+        Err(error) if is_dynamodb => error.into_response(),
         Err(error) => plain::Failure::from(error).into_response(),
     }
 }

@@ -12,14 +12,19 @@ mod queue;
 #[cfg(test)]
 mod tests;
 
-use cartwheel_client::Client;
+use std::sync::Arc;
+
+use cartwheel_client::{Client, Context};
 
 pub(crate) use self::queue::{ItemWrite, Queues};
-use self::{atomic::Register, cluster::Cluster};
+use self::{
+    atomic::{Register, Snapshot},
+    cluster::Cluster,
+};
 use crate::{
     clock::Now,
     error::Result,
-    items::Record,
+    items::{Record, Stored},
     tables::Table,
     value::{Attributes, Scalar},
 };
@@ -38,47 +43,81 @@ pub(crate) struct Storage<'a> {
     pub(crate) now: Now,
 }
 
-impl Storage<'_> {
-    /// Reads the unexpired items of a record, in the order of their sort keys. Reads of an
-    /// atomic table are linearizable, whatever `is_strict` says.
-    pub(crate) async fn items(self, record: &[u8], is_strict: bool) -> Result<Vec<Attributes>> {
-        if self.table.is_atomic() {
-            let contents =
-                self.queues.read_atomic(self.client, self.table, record, self.now).await?;
-            return Ok(contents.items());
-        }
-        self.read(record, is_strict, |record| record.items()).await
+/// A record that has been read. It is still encoded, because decoded items can be a hundred times
+/// larger: a request fetches many records at once, and decodes one at a time.
+pub(crate) struct Fetched<'a> {
+    storage: Storage<'a>,
+    key: &'a [u8],
+    is_strict: bool,
+    encoded: Encoded,
+}
+
+enum Encoded {
+    Available(Stored, Option<Context>),
+    Atomic(Arc<Snapshot>),
+}
+
+impl<'a> Storage<'a> {
+    /// Reads a record. Reads of an atomic table are linearizable, whatever `is_strict` says.
+    pub(crate) async fn fetch(self, key: &'a [u8], is_strict: bool) -> Result<Fetched<'a>> {
+        let encoded = if self.table.is_atomic() {
+            Encoded::Atomic(self.queues.read_atomic(self.client, self.table, key, self.now).await?)
+        } else {
+            let (stored, context) = self.client.read_record(self.table, key, is_strict).await?;
+            Encoded::Available(stored, context)
+        };
+        Ok(Fetched { storage: self, key, is_strict, encoded })
     }
 
-    /// Reads a record once, and returns the unexpired items that have one of these sort keys. In a
-    /// table without a sort key, `None` selects the record's only item.
-    pub(crate) async fn find(
-        self,
-        record: &[u8],
-        sort_keys: &[Option<&Scalar>],
-        is_strict: bool,
-    ) -> Result<Vec<Option<Attributes>>> {
-        if self.table.is_atomic() {
-            let contents =
-                self.queues.read_atomic(self.client, self.table, record, self.now).await?;
-            return Ok(sort_keys.iter().map(|key| contents.item(*key)).collect());
+    /// Reads the unexpired items of a record, in the order of their sort keys.
+    pub(crate) async fn items(self, key: &'a [u8], is_strict: bool) -> Result<Vec<Attributes>> {
+        self.fetch(key, is_strict).await?.items().await
+    }
+}
+
+impl Fetched<'_> {
+    /// Returns the approximate memory of the record, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        match &self.encoded {
+            Encoded::Available(Stored::Register(siblings), _) => {
+                siblings.iter().map(Vec::len).sum()
+            }
+            Encoded::Available(Stored::Cart { additions, cancelled }, _) => {
+                let texts: usize = additions.iter().map(|addition| addition.sku.len()).sum();
+                texts + size_of_val(additions.as_slice()) + size_of_val(cancelled.as_slice())
+            }
+            Encoded::Atomic(snapshot) => snapshot.bytes(),
         }
-        let select = |record: &Record<'_>| sort_keys.iter().map(|key| record.item(*key)).collect();
-        self.read(record, is_strict, select).await
     }
 
-    /// Reads a record, applies `select` to it, and repairs it if it contains late retries.
-    async fn read<T>(
+    /// Returns the unexpired items, in the order of their sort keys.
+    pub(crate) async fn items(self) -> Result<Vec<Attributes>> {
+        self.decode(|record| record.items(), Snapshot::items).await
+    }
+
+    /// Returns the unexpired item of each sort key. In a table without a sort key, `None` selects
+    /// the record's only item.
+    pub(crate) async fn find(self, keys: &[Option<&Scalar>]) -> Result<Vec<Option<Attributes>>> {
+        let of_record = |record: &Record<'_>| keys.iter().map(|key| record.item(*key)).collect();
+        let of_snapshot =
+            |snapshot: &Snapshot| keys.iter().map(|key| snapshot.item(*key)).collect();
+        self.decode(of_record, of_snapshot).await
+    }
+
+    /// Selects from the record, and repairs it if it contains late retries.
+    async fn decode<T>(
         self,
-        key: &[u8],
-        is_strict: bool,
-        select: impl FnOnce(&Record<'_>) -> Result<T>,
+        of_record: impl FnOnce(&Record<'_>) -> Result<T>,
+        of_snapshot: impl FnOnce(&Snapshot) -> T,
     ) -> Result<T> {
-        let (stored, context) = self.client.read_record(self.table, key, is_strict).await?;
-        let record = Record::decode(self.table, stored, is_strict, self.now)?;
-        let selected = select(&record)?;
-        let repair = record.into_commit();
-        if let Err(error) = self.client.commit(self.table, key, context, repair).await {
+        let (stored, context) = match self.encoded {
+            Encoded::Available(stored, context) => (stored, context),
+            Encoded::Atomic(snapshot) => return Ok(of_snapshot(&snapshot)),
+        };
+        let Storage { client, table, now, .. } = self.storage;
+        let record = Record::decode(table, stored, self.is_strict, now)?;
+        let selected = of_record(&record)?;
+        if let Err(error) = client.commit(table, self.key, context, record.into_commit()).await {
             tracing::debug!(%error, "a record was not repaired; the next request or sweep retries");
         }
         Ok(selected)

@@ -11,7 +11,7 @@ use cartwheel_client::{Error as ClientError, Refusal};
 use tokio::sync::oneshot;
 
 use super::{
-    atomic::{self, Contents, Read, Request},
+    atomic::{self, Contents, Read, Request, Snapshot},
     batches::{Batches, Queued, fail_all},
     cluster::Cluster,
 };
@@ -109,7 +109,7 @@ impl Queues {
         table: &Table,
         key: &[u8],
         now: Now,
-    ) -> impl Future<Output = Result<Arc<Contents>>> + use<C> {
+    ) -> impl Future<Output = Result<Arc<Snapshot>>> + use<C> {
         let (reply, receiver) = oneshot::channel();
         let read = Read { table: Arc::new(table.clone()), now, reply };
         self.enqueue_atomic(cluster, vec![(key.to_vec(), Request::Read(read))]);

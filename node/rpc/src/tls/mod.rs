@@ -144,6 +144,7 @@ struct Configs {
     acceptor: Arc<ServerConfig>,
     /// For HTTPS, where clients present no certificate.
     https: Arc<ServerConfig>,
+    role: Role,
     validity: Validity,
     ca_validity: Validity,
 }
@@ -161,6 +162,11 @@ impl Tls {
         let checked_at = Instant::now();
         let read = Read { checked_at, changed, configs, reloads: 0, reload_error: None };
         Ok(Self(Arc::new(Shared { dir: dir.to_owned(), read: Mutex::new(read) })))
+    }
+
+    /// Returns the role that the certificate grants.
+    pub fn role(&self) -> Role {
+        self.configs().role
     }
 
     /// Returns when the certificate and its CA expire.
@@ -313,11 +319,11 @@ impl Configs {
         let [chain_file, key_file, ca_file] = FILES.map(|file| dir.join(file));
         let (chain, periods): (Vec<_>, Vec<_>) = certificates(&chain_file)?.into_iter().unzip();
         let validity = periods.iter().copied().fold(periods[0], Validity::intersect);
-        if Role::of(&chain[0]).is_none() {
+        let Some(role) = Role::of(&chain[0]) else {
             let names = Role::ALL.map(Role::name).join(", ");
             let why = format!("the certificate has none of the names {names}");
             return Err(TlsError::new(&chain_file, why));
-        }
+        };
         let key = PrivateKeyDer::from_pem_file(&key_file);
         let key = key.map_err(|error| TlsError::new(&key_file, error))?;
         let cas = certificates(&ca_file)?;
@@ -328,7 +334,7 @@ impl Configs {
         let ca_validity = issuer_validity(&chain, validity, cas).map_err(|error| {
             TlsError::new(&chain_file, format!("no CA in ca.crt accepts the certificate ({error})"))
         })?;
-        Self::new(chain, &key, roots, validity, ca_validity).map_err(|error| {
+        Self::new(chain, &key, roots, role, validity, ca_validity).map_err(|error| {
             if matches!(error, rustls::Error::InconsistentKeys(_)) {
                 TlsError::new(&key_file, "the key does not match the certificate in tls.crt")
             } else {
@@ -341,6 +347,7 @@ impl Configs {
         chain: Vec<CertificateDer<'static>>,
         key: &PrivateKeyDer<'static>,
         roots: RootCertStore,
+        role: Role,
         validity: Validity,
         ca_validity: Validity,
     ) -> Result<Self, rustls::Error> {
@@ -360,6 +367,7 @@ impl Configs {
             dialler: Arc::new(dialler),
             acceptor: Arc::new(acceptor),
             https: Arc::new(https),
+            role,
             validity,
             ca_validity,
         })

@@ -11,20 +11,23 @@ use std::{
     io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::mpsc::{self, Receiver, RecvTimeoutError, Sender},
+    sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender},
     thread,
     time::{Duration, Instant},
 };
 
 use super::journal::journals;
-use crate::system::durable::{parent, sync_dir};
+use crate::system::{
+    descriptors::Descriptors,
+    durable::{parent, sync_dir},
+};
 
 /// Pause between two steps.
 const PAUSE: Duration = Duration::from_millis(10);
 /// Bytes by which a removed file is truncated in one step.
 const TRUNCATE_BYTES: u64 = 4 << 20;
-/// Number of files that may await truncation. Beyond it the oldest are freed at once.
-const MAX_FILES: usize = 64;
+/// Number of flushes whose open files may wait for the thread.
+const MAX_FLUSHES: usize = 4;
 /// Number of the newest tables that are checked for growth: twice the number of writer threads.
 const GROWING: usize = 8;
 /// Time without work after which the thread waits for the next flush.
@@ -33,7 +36,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(1);
 /// Handle of the sync thread, which exits when this is dropped.
 pub(super) struct IncrementalSync {
     store: PathBuf,
-    flushes: Sender<Vec<PendingDelete>>,
+    flushes: SyncSender<Vec<PendingDelete>>,
 }
 
 /// A file that fjall may delete soon. The open handle keeps the unlink from freeing its blocks.
@@ -53,7 +56,7 @@ struct Files {
 impl IncrementalSync {
     /// Starts the thread for a store and its directory of tables.
     pub(super) fn spawn(store: &Path, tables: PathBuf) -> io::Result<Self> {
-        let (flushes, receiver) = mpsc::channel();
+        let (flushes, receiver) = mpsc::sync_channel(MAX_FLUSHES);
         let files = Files { tables, lengths: BTreeMap::new(), pending: VecDeque::new() };
         thread::Builder::new().name("table-sync".into()).spawn(move || files.run(&receiver))?;
         Ok(Self { store: store.to_owned(), flushes })
@@ -62,9 +65,10 @@ impl IncrementalSync {
     /// Notifies the thread of a flush, after which fjall may delete `tables` and the journals.
     pub(super) fn expect_flush(&self, tables: Vec<PathBuf>) {
         let paths = journals(&self.store).unwrap_or_default().into_iter().chain(tables);
+        let paths = paths.take(Descriptors::of_process().pending_deletes());
         // Errors are harmless, because fjall syncs and deletes its files anyway.
-        let _ =
-            self.flushes.send(paths.filter_map(|path| PendingDelete::open(path).ok()).collect());
+        let files = paths.filter_map(|path| PendingDelete::open(path).ok());
+        let _ = self.flushes.try_send(files.collect());
     }
 }
 
@@ -112,7 +116,9 @@ impl Files {
 
     /// Syncs the tables that have grown, and truncates one file. Returns whether it did either.
     fn step(&mut self) -> io::Result<bool> {
-        self.pending.drain(..self.pending.len().saturating_sub(MAX_FILES));
+        // Beyond the limit, the oldest files are freed at once.
+        let max_files = Descriptors::of_process().pending_deletes();
+        self.pending.drain(..self.pending.len().saturating_sub(max_files));
         let mut was_busy = self.sync_growing()?;
         for pending in &self.pending {
             if pending.maybe_truncate()? {

@@ -52,6 +52,7 @@ use super::{
     ledger::Ledger,
     values::{Tree, Values, Writes},
 };
+use crate::system::descriptors::Descriptors;
 
 /// Key prefix of commit marks. Mark 0 is written when the store is created and is never removed.
 const MARK: u8 = 1;
@@ -157,6 +158,7 @@ fn open_database(
     let for_blocks = left / 5 * 4;
     let open = || {
         let builder = Database::builder(path).cache_size(for_blocks);
+        let builder = builder.max_cached_files(Some(Descriptors::of_process().cached_tables()));
         let filter = guard.map(|guard| Arc::new(guard.clone()) as _);
         let builder = builder.with_compaction_filter_factories(Arc::new(move |_| filter.clone()));
         // The worker only flushes.

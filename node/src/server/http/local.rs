@@ -59,4 +59,12 @@ impl LocalNode for OwnNode {
         let (node, _) = pages.serving()?;
         Some(Box::new(node.router.memory().hold(Part::Bodies, bytes)))
     }
+
+    fn report_memory_shortage(&self) {
+        if let Some(pages) = self.pages.upgrade()
+            && let Some((node, _)) = pages.serving()
+        {
+            node.memory().report_shortage();
+        }
+    }
 }

@@ -35,7 +35,7 @@ use tokio::{
 use tower_service::Service as _;
 
 use self::connections::{Caller, Connections};
-use super::{Counter, NodeHandle, NodeService, certificate, handle::VERSION};
+use super::{Counter, NodeHandle, NodeService, certificate, handle::VERSION, slow_readers};
 use crate::{
     load::{
         memory::Part,
@@ -43,13 +43,12 @@ use crate::{
         throttle::Foreground,
     },
     metrics::recorder,
+    system::{descriptors::Descriptors, log},
 };
 
 /// Interval at which buffered samples are drained into histograms, even without a scrape.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// Maximum number of open HTTP connections.
-const MAX_CONNECTIONS: usize = 1_024;
 /// Delay before retrying a failed `accept`.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Timeout for reading request headers, and for idle keep-alive connections.
@@ -137,11 +136,16 @@ pub(crate) fn private(pages: &Arc<Pages>) -> Router {
     Router::new().route("/metrics", get(metrics_page)).with_state(Arc::downgrade(pages))
 }
 
-/// Serves HTTP, or HTTPS if `tls` is set, until the task is aborted. New connections are
-/// unauthenticated, so their number and header size are limited and they can be evicted.
-pub(crate) async fn serve(listener: TcpListener, tls: Option<Tls>, pages: Arc<Pages>) {
-    let mut connections =
-        Connections::new(MAX_CONNECTIONS, REQUEST_TIMEOUT + RESPONSE_READ_TIMEOUT);
+/// Serves HTTP, or HTTPS if `tls` is set, until the task is aborted. Clients can keep `limit`
+/// connections open without being evicted.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    tls: Option<Tls>,
+    pages: Arc<Pages>,
+    limit: usize,
+) {
+    let spare = Descriptors::of_process().spare_connections();
+    let mut connections = Connections::new(limit, spare, REQUEST_TIMEOUT + RESPONSE_READ_TIMEOUT);
     loop {
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -153,6 +157,7 @@ pub(crate) async fn serve(listener: TcpListener, tls: Option<Tls>, pages: Arc<Pa
         };
         let tls = tls.clone();
         let pages = pages.clone();
+        connections.make_room().await;
         connections.spawn(|caller| async move {
             if let Err(error) = serve_connection(stream, tls, &pages, &caller).await {
                 tracing::debug!(%from, %error, "an HTTP connection ended");
@@ -175,7 +180,13 @@ async fn serve_connection(
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_BYTES);
     let service = service_fn(|request| route(pages, caller, request));
-    Ok(http.serve_connection(TokioIo::new(stream), service).await?)
+    let (stream, watchdog) = slow_readers::watch(stream);
+    let memory = || pages.serving().map(|(node, _)| node.memory());
+    tokio::select! {
+        biased;
+        served = http.serve_connection(TokioIo::new(stream), service) => Ok(served?),
+        () = watchdog.evicted(memory) => Err("the client reads its response too slowly".into()),
+    }
 }
 
 /// Dispatches a request with a timeout, because its body may never arrive.
@@ -191,7 +202,7 @@ async fn route(
         _ => None,
     };
     if let Some(page) = probe {
-        caller.set_known(false);
+        caller.end_request(false);
         return Ok(page.into_response());
     }
     let Some(routes) = pages.routes.get() else { return Ok(StatusCode::NOT_FOUND.into_response()) };
@@ -200,7 +211,7 @@ async fn route(
     }
     let result = timeout(REQUEST_TIMEOUT, routes.clone().call(request)).await;
     let response = result.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))?;
-    caller.set_known(response.status().is_success());
+    caller.end_request(response.status().is_success());
     Ok(response)
 }
 
@@ -244,8 +255,10 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     let seen = server.counts();
     gauge!("cartwheel_connections").set(seen.connections as f64);
     counter!("cartwheel_connections_refused_total").absolute(seen.refused_connections);
+    counter!("cartwheel_log_lines_dropped_total").absolute(log::dropped_lines());
     counter!("cartwheel_undecodable_total").absolute(seen.undecodable);
-    counter!("cartwheel_overloaded_requests_total").absolute(seen.overloaded_requests);
+    let overloaded = seen.overloaded_requests + node.router.overloaded();
+    counter!("cartwheel_overloaded_requests_total").absolute(overloaded);
     counter!("cartwheel_overloaded_batches_total").absolute(seen.overloaded_batches);
     if let Ok(bytes) = node.engine().size_bytes() {
         gauge!("cartwheel_store_bytes").set(bytes as f64);

@@ -247,7 +247,11 @@ async fn a_full_disk_stops_the_node_and_nothing_is_acknowledged() {
     let disk = Arc::new(FullDisk(MemoryEngine::new()));
     let host = start_with(1, &view(1), disk, fail_stop);
     let request = Request { quorum: Some(1), timeout_ms: 50, ..put("k", b"v") };
-    let response = host.router.request(request).await.response;
+    let mut response = host.router.request(request.clone()).await.response;
+    // On a slow machine, the request may expire before it starts.
+    while response == Response::Refused(Refusal::Overloaded) {
+        response = host.router.request(request.clone()).await.response;
+    }
     let unknown = Response::Refused(Refusal::Unavailable { have: 0, need: 1 });
     assert_eq!(response, unknown);
     let reason = reasons.recv().await.expect("the node was stopped");

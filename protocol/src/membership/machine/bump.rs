@@ -61,11 +61,14 @@ impl Membership {
     }
 
     /// Starts a reap round for a shard, unless a layout change is in progress, this node is
-    /// ineligible, the request is stale, or the floor is too far ahead of any node's clock.
+    /// ineligible, or the request is stale.
     pub(super) fn reap(&mut self, round: ReapRequest, effects: &mut MemberEffects) {
         let Some(newest) = self.newest().cloned() else { return };
         let may = newest.next().is_none() && newest.is_member(self.me) && !self.has_voted();
-        if may && newest.id() == round.above && self.clocks_allow(&round, &newest, effects) {
+        if may
+            && newest.id() == round.above
+            && let Some(round) = self.limit_floor(round, &newest, effects)
+        {
             self.adopt(Arc::new(newest.reaping(self.me, round.page, round.floor)), effects);
         }
     }

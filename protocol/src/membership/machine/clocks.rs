@@ -1,11 +1,10 @@
 //! Clocks: the wall clocks of all listed nodes bound the floor of a reap round (T1).
 //!
 //! A floor takes effect as soon as its view is adopted, even if the round fails, and every later
-//! view inherits it. Cart additions at or below the floor are refused, so a floor in the future,
-//! caused by clock skew on a client or the reaping node, would block all additions until that time.
-//! The initiator of a round therefore first reads the clocks of all listed nodes, and does not
-//! start the round if the floor is too far ahead of the slowest. Readings are cached for one gossip
-//! period; a stale reading only makes the check stricter.
+//! view inherits it. Cart additions at or below the floor are refused, so a floor from a fast clock
+//! would refuse retries early, or even new additions. The initiator of a round therefore first
+//! reads the clocks of all listed nodes, and lowers the floor to the slowest of them minus the
+//! run's minimum age. Readings are cached for one gossip period; a stale one only lowers the limit.
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
@@ -23,9 +22,6 @@ use crate::{
     rules::Mutant,
 };
 
-/// How far a floor may be ahead of the slowest clock, in milliseconds (one hour).
-pub const CLOCK_MARGIN_MS: u64 = 3_600_000;
-
 /// The clocks that were read in this period, and the reap round that waits for them.
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub(super) struct Clocks {
@@ -42,34 +38,57 @@ pub(super) struct ReapRequest {
     pub(super) page: Arc<ReapPage>,
     /// The newest add id that the round would remove.
     pub(super) floor: Option<AddId>,
+    /// How far the floor must stay behind the slowest clock, in milliseconds.
+    pub(super) min_age_ms: u64,
 }
 
 impl Membership {
-    /// Discards the clock readings and any waiting round at the start of a gossip period.
+    /// Discards the clock readings at the start of a gossip period, unless a round waits for more:
+    /// a busy node may take longer than a period to respond.
     pub(super) fn forget_clocks(&mut self) {
-        self.clocks = Clocks::default();
+        if self.clocks.wanted.is_none() {
+            self.clocks.known.clear();
+        }
     }
 
-    /// Whether the clocks of all listed nodes allow a round's floor. If readings are missing,
-    /// requests them and returns `false`; the round is retried when they arrive.
-    pub(super) fn clocks_allow(
+    /// Handles a shard's request for a round. Cached readings that would lower its floor are
+    /// taken again, as are those of an abandoned round.
+    pub(super) fn request_round(&mut self, round: ReapRequest, effects: &mut MemberEffects) {
+        let needed_ms = round.floor.map(|floor| floor.time_ms().saturating_add(round.min_age_ms));
+        match self.clocks.wanted.take() {
+            None => self.clocks.known.retain(|_, now_ms| Some(*now_ms) >= needed_ms),
+            Some(earlier) if earlier != round => self.clocks.known.clear(),
+            Some(_) => {}
+        }
+        self.reap(round, effects);
+    }
+
+    /// Returns the round with a floor that the clocks of all listed nodes allow. If readings are
+    /// missing, requests them and returns `None`; the round is retried when they arrive.
+    pub(super) fn limit_floor(
         &mut self,
-        round: &ReapRequest,
+        mut round: ReapRequest,
         view: &View,
         effects: &mut MemberEffects,
-    ) -> bool {
-        let Some(floor_ms) = round.floor.map(AddId::time_ms) else { return true };
-        if floor_ms <= CLOCK_MARGIN_MS || self.config.rules.mutant(Mutant::FloorWithoutClock) {
-            return true;
+    ) -> Option<ReapRequest> {
+        let rules = self.config.rules;
+        let floor_ms = round.floor.map_or(0, AddId::time_ms);
+        if floor_ms == 0 || rules.mutant(Mutant::FloorWithoutClock) {
+            return Some(round);
         }
         let listed = view.listed();
         let is_unknown = |node: &NodeId| !self.clocks.known.contains_key(node);
         let unknown: Vec<NodeId> = listed.iter().copied().filter(is_unknown).collect();
         if unknown.is_empty() {
-            let least = listed.iter().filter_map(|node| self.clocks.known.get(node)).min();
-            return least.is_some_and(|least| floor_ms <= least.saturating_add(CLOCK_MARGIN_MS));
+            let slowest_ms = listed.iter().filter_map(|node| self.clocks.known.get(node)).min()?;
+            let age_ms = if rules.mutant(Mutant::FloorIgnoresAge) { 0 } else { round.min_age_ms };
+            let limit_ms = slowest_ms.saturating_sub(age_ms);
+            if floor_ms > limit_ms {
+                round.floor = Some(AddId::first_at(limit_ms));
+            }
+            return Some(round);
         }
-        self.clocks.wanted = Some(round.clone());
+        self.clocks.wanted = Some(round);
         for node in unknown {
             effects.push(if node == self.me {
                 MemberEffect::ReadClock { asker: self.me }
@@ -77,7 +96,7 @@ impl Membership {
                 MemberEffect::Send { to: node, message: MemberMessage::AskClock }
             });
         }
-        false
+        None
     }
 
     /// Delivers this node's clock reading to the requester, which may be this node itself.

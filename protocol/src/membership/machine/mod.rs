@@ -16,7 +16,7 @@ mod upgrade;
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
-pub use self::{clocks::CLOCK_MARGIN_MS, upgrade::OldNodes};
+pub use self::upgrade::OldNodes;
 use crate::{
     id::NodeId,
     invariants::{debug_invariant, invariant},

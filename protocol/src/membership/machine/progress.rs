@@ -39,8 +39,9 @@ impl Membership {
             Report::CaughtUp(view) => shard.caught_up = shard.caught_up.max(Some(view)),
             Report::Drained(view) => shard.drained = shard.drained.max(Some(view)),
             Report::ComparedAll(view) => shard.compared_all = shard.compared_all.max(Some(view)),
-            Report::Reap { view, page, floor } => {
-                return self.reap(ReapRequest { above: view, page, floor }, effects);
+            Report::Reap { view, page, floor, min_age_ms } => {
+                let round = ReapRequest { above: view, page, floor, min_age_ms };
+                return self.request_round(round, effects);
             }
             Report::Compared { .. }
             | Report::Judged { .. }

@@ -418,7 +418,7 @@ fn differing_children(tree: &Tree, branch: Branch, theirs: &[(u8, Sum)], full: u
 }
 
 /// Reads a page of the records under some leaves.
-fn read_leaves<S: Storage>(
+pub(super) fn read_leaves<S: Storage>(
     env: &Env<'_, S>,
     TreeId { partition, n }: TreeId,
     leaves: &[Branch],

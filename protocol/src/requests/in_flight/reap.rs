@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 
 use super::{InFlight, ask_missing_owners, ask_silent_fallbacks, includes, retransmit};
 use crate::{
-    bucket::Bucket,
     env::Env,
     id::RequestId,
     key::RecordKey,
@@ -112,7 +111,7 @@ impl InFlight {
     }
 }
 
-/// Whether the key's bucket is deleted, so that reap rounds remove its live entries too.
+/// Whether the key's bucket is deleted, so that its records are purged.
 fn is_deleted<S>(env: &Env<'_, S>, key: &RecordKey) -> bool {
-    env.bucket(key).is_some_and(Bucket::is_deleted) && !env.mutant(Mutant::DeletedBucketServes)
+    env.view.is_deleted(&key.key.bucket) && !env.mutant(Mutant::DeletedBucketServes)
 }

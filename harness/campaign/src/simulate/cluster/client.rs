@@ -1,5 +1,5 @@
 //! The simulated client. It orders nodes and backs off like the client library, and shares the
-//! library's retry policy ([`Outcome`]) and latency estimator ([`Coordinators`]).
+//! library's retry policy ([`Outcome`], [`RetryBudget`]) and latency estimator ([`Coordinators`]).
 
 use std::{cell::RefMut, sync::Arc, time::Duration};
 
@@ -12,7 +12,10 @@ use cartwheel_simulator::{
         latency::{Access, Coordinators, hedge_delay},
         object::{Addition, Object},
         request::{Operation, Request, Response},
-        requests::retry::{Failure, GRACE, HEDGE_DELAY, Outcome},
+        requests::{
+            budget::{AttemptEnd, AttemptLog, RetryBudget},
+            retry::{Backoff, Failure, GRACE, HEDGE_DELAY, Outcome},
+        },
         view::View,
     },
 };
@@ -32,8 +35,8 @@ const FAILURE_PENALTY: Duration = Duration::from_secs(1);
 const DIRECTORY_MAX_AGE: Duration = Duration::from_secs(3);
 /// About one in this many writes is first sent with another key's context.
 const FOREIGN_EVERY: u128 = 50;
-/// The maximum backoff between passes over the candidate nodes.
-const MAX_BACKOFF: Duration = Duration::from_millis(200);
+/// The jitter of every backoff. The simulated network already spreads the retries.
+const MEAN_JITTER: f64 = 0.5;
 
 impl SimulatedCluster {
     /// Executes one operation as the client library does.
@@ -150,16 +153,30 @@ impl SimulatedCluster {
         let mut hedge_factor: u32 = 1;
         let mut grace = GRACE;
         let deadline = self.now() + timeout;
-        let mut backoff = Duration::from_millis(5);
+        let mut backoff = Backoff::default();
+        let mut hedge_after = HEDGE_DELAY;
+        let mut log = AttemptLog::new(&request);
         let mut outcome = Outcome::new(&request, only && node.is_some());
         let mut in_flight = FuturesUnordered::new();
         while self.now() < deadline {
-            for host in self.candidates(&request.key, zone, node, only) {
-                let left = deadline.saturating_sub(self.now());
-                if left.is_zero() {
-                    break;
-                }
-                let timeout_ms = left.as_millis().max(1) as u32;
+            let mut untried = self.candidates(&request.key, zone, node, only);
+            while !untried.is_empty() && self.now() < deadline {
+                let now = self.now();
+                let admit = |host| self.budget(zone).admit(&mut log, host, hedge_after, now);
+                let Some(at) = untried.iter().position(admit) else {
+                    let until = (now + backoff.next_pause(MEAN_JITTER)).min(deadline);
+                    if let Some(Some((host, reply))) = self.by(until, in_flight.next()).await {
+                        self.note_attempt(zone, &mut log, host, &reply);
+                        if let Some(end) = record(&mut outcome, host, reply) {
+                            return end;
+                        }
+                    } else {
+                        self.sleep(until).await;
+                    }
+                    continue;
+                };
+                let host = untried.remove(at);
+                let timeout_ms = (deadline - now).as_millis().max(1) as u32;
                 let reply = self.ask(zone, host.0, Request { timeout_ms, ..request.clone() });
                 // A client may be pinned to a host that never joined, which refuses it at once.
                 let exists = host.0 < self.simulation().hosts();
@@ -178,26 +195,25 @@ impl SimulatedCluster {
                     grace = grace.max(GRACE + latencies.round_trip(id));
                 }
                 let delay = hedge_delay(expected, HEDGE_DELAY, timeout);
-                let hedge_delay = delay.saturating_mul(hedge_factor).min(timeout.max(delay));
+                hedge_after = delay.saturating_mul(hedge_factor).min(timeout.max(delay));
                 let until =
-                    if outcome.may_repeat() { self.now() + hedge_delay } else { deadline + grace };
+                    if outcome.may_repeat() { self.now() + hedge_after } else { deadline + grace };
                 match self.by(until, in_flight.next()).await {
                     Some(Some((host, reply))) => {
-                        self.note_attempt(host, &reply);
+                        self.note_attempt(zone, &mut log, host, &reply);
                         if let Some(end) = record(&mut outcome, host, reply) {
                             return end;
                         }
                     }
                     Some(None) | None => {
-                        outcome.record_silence(format!("not within {hedge_delay:?}"));
+                        outcome.record_silence(format!("not within {hedge_after:?}"));
                     }
                 }
             }
             if only {
                 break;
             }
-            self.sleep((self.now() + backoff).min(deadline)).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            self.sleep((self.now() + backoff.next_pause(MEAN_JITTER)).min(deadline)).await;
             hedge_factor = hedge_factor.saturating_mul(2);
         }
         while let Some(Some((host, reply))) = self.by(deadline + grace, in_flight.next()).await {
@@ -253,6 +269,11 @@ impl SimulatedCluster {
         RefMut::map(self.state(), |state| state.latencies.entry(zone).or_default())
     }
 
+    /// Returns the retry budget that the clients of a zone share.
+    fn budget(&self, zone: Option<ZoneNumber>) -> RefMut<'_, RetryBudget<NodeNumber>> {
+        RefMut::map(self.state(), |state| state.budgets.entry(zone).or_default())
+    }
+
     /// Gives a zone's clients the round trips to the members of a new view. The library measures
     /// them with handshakes and pings, which are not simulated.
     fn measure_members(&self, zone: Option<ZoneNumber>, view: &View) {
@@ -283,8 +304,20 @@ impl SimulatedCluster {
         state.directory.as_ref().map(|(_, view)| view.clone())
     }
 
-    fn note_attempt(&self, host: NodeNumber, reply: &RequestOutcome) {
+    fn note_attempt(
+        &self,
+        zone: Option<ZoneNumber>,
+        log: &mut AttemptLog<NodeNumber>,
+        host: NodeNumber,
+        reply: &RequestOutcome,
+    ) {
         let now = self.now();
+        let end = match reply {
+            RequestOutcome::Response(response) => AttemptEnd::of(response),
+            RequestOutcome::Refused => AttemptEnd::NotSent,
+            RequestOutcome::Closed => AttemptEnd::Other,
+        };
+        self.budget(zone).record(log, host, end, now);
         match reply {
             RequestOutcome::Response(_) => self.state().failed.remove(&host),
             RequestOutcome::Refused | RequestOutcome::Closed => {

@@ -9,7 +9,7 @@ use std::{
 
 use cartwheel_simulator::{
     Cut, Link as SimulatedLink,
-    protocol::{id::AddId, layout::Command},
+    protocol::{ReapRun, id::AddId, layout::Command},
 };
 
 use super::{Reaping, Role, SimulatedCluster};
@@ -61,7 +61,7 @@ impl SimulatedCluster {
             | Fault::Power(_)
             | Fault::DiskFull(_)
             | Fault::Impostor(_) => return changed,
-            Fault::Command(_) => return false,
+            Fault::Command(_) | Fault::Overload(_) => return false,
             Fault::Join(join) => self.join(join.node, join.zone),
             Fault::Leave(leave) => {
                 self.state().roles.insert(leave.node, Role::Drains);
@@ -421,8 +421,9 @@ impl SimulatedCluster {
             Job::Reap { older_than } => {
                 let ahead_ms = self.wrong_clock_ms(|clock| clock.operator_s);
                 let now_ms = self.simulation().wall_clock_ms().saturating_add_signed(ahead_ms);
-                let then_ms = now_ms.saturating_sub(older_than.as_millis() as u64);
-                self.simulation_mut().reap(node.0, Some(AddId(u128::from(then_ms) << 80)))
+                let min_age_ms = older_than.as_millis() as u64;
+                let bound = Some(AddId::first_at(now_ms.saturating_sub(min_age_ms)));
+                self.simulation_mut().reap(node.0, ReapRun { min_age_ms, ..ReapRun::up_to(bound) })
             }
         }
     }

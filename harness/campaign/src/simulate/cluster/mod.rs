@@ -24,6 +24,7 @@ use cartwheel_simulator::{
         context::Context,
         key::Key,
         latency::Coordinators,
+        requests::budget::RetryBudget,
         view::{View, ViewId},
     },
 };
@@ -98,6 +99,8 @@ struct State {
     failed: BTreeMap<NodeNumber, Duration>,
     /// The measurements of each zone's clients.
     latencies: BTreeMap<Option<ZoneNumber>, Coordinators>,
+    /// The retry budget of each zone's clients.
+    budgets: BTreeMap<Option<ZoneNumber>, RetryBudget<NodeNumber>>,
     /// The view whose members each zone's clients have measured.
     measured_views: BTreeMap<Option<ZoneNumber>, ViewId>,
     /// The contexts returned to clients, which refer to them by index.

@@ -8,6 +8,7 @@ mod corrupt_files;
 mod corrupt_stores;
 mod impostors;
 mod new_nodes;
+mod overload;
 mod power;
 mod readdress;
 mod upgrades;
@@ -96,6 +97,10 @@ impl ProcessCluster {
                 self.begin_rolling(id, job, &self.members()).await?;
                 return Ok(changed);
             }
+            Fault::Overload(overload) => {
+                let Some(burst) = self.start_burst(overload).await else { return Ok(false) };
+                self.bursts().insert(id, burst);
+            }
             Fault::Impostor(impostor) => self.start_impostor(id, impostor.node).await?,
             Fault::Rollback(rollback) => self.copy_store(rollback.node).await?,
             Fault::CloneStore(clone) => self.start_clone(clone.node).await?,
@@ -114,6 +119,7 @@ impl ProcessCluster {
             Fault::Remove(remove) => return self.give_up(remove.node).await,
             Fault::Replace(replace) => return self.give_up(replace.old).await,
             Fault::Corrupt(corrupt) => self.start_by_seeds(corrupt.node, false).await?,
+            Fault::Overload(_) => drop(self.bursts().remove(&id)),
             Fault::Impostor(impostor) => self.kill_foreign_processes(impostor.node).await?,
             Fault::Rollback(rollback) => self.roll_back(rollback.node).await?,
             Fault::CloneStore(clone) => self.stop_clone(clone.node).await?,
@@ -166,6 +172,7 @@ impl ProcessCluster {
             | Fault::Reap(_)
             | Fault::RollingRestart(_)
             | Fault::Upgrade(_)
+            | Fault::Overload(_)
             | Fault::Readdress(_) => true,
             Fault::Kill(_) | Fault::Pause(_) | Fault::Impostor(_) | Fault::Clock(_) => {
                 let slots = self.slots.lock().await;

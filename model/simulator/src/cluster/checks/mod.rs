@@ -2,8 +2,9 @@
 //!
 //! This file checks durability, and replica convergence once the cluster is quiet. The submodules
 //! check the claims that nodes make, their identity, write availability, reap rounds, membership
-//! changes, agreement on views, and progress during an outage.
+//! changes, agreement on views, barriers, and progress during an outage.
 
+mod barriers;
 mod changes;
 mod claims;
 mod identity;
@@ -27,7 +28,8 @@ use cartwheel_protocol::{
 };
 
 pub(crate) use self::{
-    changes::Listings, progress::Outages, quorums::Probes, rounds::Rounds, views::Known,
+    barriers::Barriers, changes::Listings, progress::Outages, quorums::Probes, rounds::Rounds,
+    views::Known,
 };
 use super::{Cluster, entry_trace::shows};
 use crate::host::{Host, Write, with_node_names};
@@ -199,6 +201,9 @@ impl Cluster {
         let mut checked = Ok(());
         for (key, before, _) in self.hosts[host].disk.written() {
             let view = self.hosts[host].view_of(key.partition);
+            if view.is_some_and(|view| view.is_deleted(&key.key.bucket)) {
+                continue;
+            }
             let listed =
                 self.hosts.iter().filter(|at| view.is_some_and(|view| view.lists(at.id())));
             let copies = listed.flat_map(|at| [at.disk.record(key), at.disk.durable(key)]);

@@ -106,6 +106,7 @@ impl Cluster {
     fn end_faults(&mut self) {
         let settings = Arc::make_mut(&mut self.settings);
         settings.tries_outages = false;
+        settings.runs_barriers = false;
         settings.encodes = false;
         settings.network = Network::SOUND;
         settings.disk = DiskSpeed::SOUND;

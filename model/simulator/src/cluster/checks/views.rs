@@ -21,13 +21,13 @@ impl Cluster {
     /// Checks a view that a node installs in its shards.
     pub(crate) fn check_view(&mut self, host: usize, view: &View) {
         let node = self.hosts[host].id();
-        let now_ms = self.wall_clock_ms();
+        let latest_ms = self.wall_clock_ms().saturating_sub(self.min_age_ms.unwrap_or(0));
         let deleted = view.layout().buckets().iter().filter(|bucket| bucket.is_deleted());
         deleted.for_each(|bucket| self.ledger.bucket_deleted(&bucket.name));
         let finishes = view.next().is_none() && !self.decrees.is_known(view);
         let unseen = finishes.then(|| self.decrees.unseen(view, |node| self.seen_by(node)));
         self.decrees.awaits(view, 1);
-        self.fit_rounds += u64::from(self.decrees.view_installed(node, view, now_ms));
+        self.fit_rounds += u64::from(self.decrees.view_installed(node, view, latest_ms));
         if let Some(why) = unseen.flatten() {
             self.decrees.violate(Property::ChangesAreSeen, why);
         }

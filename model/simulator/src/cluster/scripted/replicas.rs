@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use cartwheel_protocol::{
-    Config, Effect, Input, Message, Replica, Report, Timer,
+    Config, Effect, Input, Message, ReapRun, Replica, Report, Timer,
     id::{AddId, Incarnation, NodeId},
     key::RecordKey,
     layout::Command,
@@ -140,7 +140,7 @@ impl Replicas {
 
     /// Runs garbage collection on node `id` to completion, with every node participating.
     pub fn reap(&mut self, id: NodeId, bound: Option<AddId>) {
-        self.step(id, Input::Reap { bound });
+        self.step(id, Input::Reap(ReapRun::up_to(bound)));
         for _ in 0..1_000 {
             let node = &self.nodes[&id];
             if self.replica(id).is_none_or(|replica| replica.reaps_at().is_none()) {
@@ -326,7 +326,7 @@ impl Replicas {
         for NodeEffect { node, effect } in effects.iter().cloned() {
             if let Effect::Reply { number, response } = effect {
                 self.replies.insert(number, response);
-            } else if let Effect::Report(Report::Reap { view, page, floor }) = effect {
+            } else if let Effect::Report(Report::Reap { view, page, floor, .. }) = effect {
                 self.node_mut(node).wanted_round = Some(WantedRound { view, page, floor });
             } else if let (Effect::Send { to, message }, false) = (effect, self.is_timed) {
                 self.net.push(Flight { from: node, to, message });

@@ -44,6 +44,10 @@ pub(in crate::storage) struct Contents {
     written_micros: u64,
 }
 
+/// The items that a round has decided, by sort key. Each stays encoded until a read selects it.
+#[derive(Debug)]
+pub(in crate::storage) struct Snapshot(BTreeMap<Option<Scalar>, Vec<u8>>);
+
 #[derive(Debug, Deserialize, Serialize)]
 struct Receipt {
     id: [u8; 8],
@@ -96,14 +100,9 @@ impl Contents {
         postcard::from_bytes::<(u8, usize)>(value).ok().map(|(_, number)| number)
     }
 
-    /// Returns the items in the order of their sort keys.
-    pub(in crate::storage) fn items(&self) -> Vec<Attributes> {
-        self.items.values().cloned().collect()
-    }
-
-    /// Returns the item with this sort key.
-    pub(in crate::storage) fn item(&self, sort: Option<&Scalar>) -> Option<Attributes> {
-        self.items.get(&sort.cloned()).cloned()
+    /// Returns the items for the reads of a round.
+    pub(super) fn into_snapshot(self) -> Snapshot {
+        Snapshot(self.items.into_iter().map(|(sort, item)| (sort, encode(&item))).collect())
     }
 
     /// Drops the items that have expired at `now`, and returns their number.
@@ -192,6 +191,27 @@ impl Contents {
             }
         }
         has_dropped
+    }
+}
+
+impl Snapshot {
+    /// Returns the size of the encoded items.
+    pub(in crate::storage) fn bytes(&self) -> usize {
+        self.0.values().map(Vec::len).sum()
+    }
+
+    /// Returns the items in the order of their sort keys.
+    pub(in crate::storage) fn items(&self) -> Vec<Attributes> {
+        self.0.values().map(|item| Self::decode(item)).collect()
+    }
+
+    /// Returns the item with this sort key.
+    pub(in crate::storage) fn item(&self, sort: Option<&Scalar>) -> Option<Attributes> {
+        self.0.get(&sort.cloned()).map(|item| Self::decode(item))
+    }
+
+    fn decode(item: &[u8]) -> Attributes {
+        postcard::from_bytes(item).expect("a snapshot has encoded its own items")
     }
 }
 

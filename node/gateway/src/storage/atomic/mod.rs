@@ -8,12 +8,12 @@
 
 mod contents;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{cell::LazyCell, collections::VecDeque, sync::Arc};
 
 use cartwheel_client::{AtomicError, Update};
 use tokio::sync::oneshot;
 
-pub(super) use self::contents::Contents;
+pub(super) use self::contents::{Contents, Snapshot};
 #[cfg(test)]
 pub(super) use self::contents::{MAX_RECEIPTS, MAX_RESPONSE_BYTES};
 use super::{
@@ -43,7 +43,7 @@ pub(super) struct Read {
     pub(super) table: Arc<Table>,
     /// The time of its arrival.
     pub(super) now: Now,
-    pub(super) reply: oneshot::Sender<Result<Arc<Contents>>>,
+    pub(super) reply: oneshot::Sender<Result<Arc<Snapshot>>>,
 }
 
 impl Request {
@@ -88,12 +88,12 @@ pub(super) async fn serve(cluster: impl Cluster, key: Vec<u8>, mut batch: VecDeq
             Ok(decided) => decided,
             Err(error) => return fail_all(batch, &error),
         };
-        let contents = Arc::new(contents);
+        let snapshot = LazyCell::new(|| Arc::new(contents.into_snapshot()));
         let mut results = results.into_iter();
         for request in std::mem::take(&mut batch) {
             match request {
                 // Sending fails if the client has disconnected, which leaves nobody to inform.
-                Request::Read(read) => drop(read.reply.send(Ok(contents.clone()))),
+                Request::Read(read) => drop(read.reply.send(Ok(Arc::clone(&snapshot)))),
                 Request::Write(waiting) => match results.next() {
                     Some(result) => waiting.answer(result.map_err(WriteError::Refused)),
                     None => batch.push_back(Request::Write(waiting)),
@@ -209,6 +209,11 @@ impl<C: Cluster> Register<'_, C> {
 /// failure. The message says whether the write may have taken effect.
 impl From<AtomicError> for ApiError {
     fn from(error: AtomicError) -> Self {
+        let kind = if let AtomicError::Unavailable(cause) = &error {
+            Kind::of_cause(cause)
+        } else {
+            Kind::Internal
+        };
         let message = match error {
             AtomicError::Unavailable(cause) => format!(
                 "An atomic table needs a quorum of the key's owners, and no round finished in \
@@ -219,6 +224,6 @@ impl From<AtomicError> for ApiError {
             }
             AtomicError::Rejected(_) | AtomicError::ConditionFailed(_) => error.to_string(),
         };
-        Self::new(Kind::Internal, message)
+        Self::new(kind, message)
     }
 }

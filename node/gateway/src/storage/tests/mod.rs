@@ -364,7 +364,7 @@ async fn always_writable_writes_go_on_when_the_read_fails() {
         assert_eq!(store.items()[0]["n"]["N"], "21");
 
         store.state().read_errors.push_back(Error::Refused(Refusal::Overloaded));
-        assert_eq!(store.errors(&store.increments(1)).await, [Some(Kind::Internal)]);
+        assert_eq!(store.errors(&store.increments(1)).await, [Some(Kind::Overloaded)]);
     }
 }
 

@@ -1,0 +1,91 @@
+//! A crowd: open-loop additions to large carts, for the nemesis `overload` and `bench --overload`.
+//!
+//! An addition to a large cart costs the nodes far more than its sender, so a generator on the
+//! nodes' machine can exceed their capacity. The additions repeat their ids, which keeps the carts
+//! at one size. A repeated addition is still synced and replicated (rule C1).
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use cartwheel_client::{Addition, Cart, Client, Error, new_add_id};
+use tokio::{task::JoinSet, time::sleep_until};
+
+/// The number of items in each cart.
+const ITEMS: usize = 200;
+/// The number of removals that each cart remembers.
+const REMOVALS: usize = 2_000;
+/// The maximum number of additions in flight, which bounds the generator's memory.
+const MAX_IN_FLIGHT: usize = 50_000;
+/// How late the generator may send an addition. Catching up further would prolong a burst.
+const MAX_LAG: Duration = Duration::from_millis(250);
+
+/// The writers of some large carts. Clones share the carts.
+#[derive(Clone)]
+pub(crate) struct Crowd {
+    carts: Arc<[Cart]>,
+    items: Arc<[Addition]>,
+}
+
+/// An addition that was sent.
+pub(crate) struct Sent {
+    pub(crate) due: Instant,
+    /// The time from `due` to the result.
+    pub(crate) latency: Duration,
+    pub(crate) result: Result<(), Error>,
+}
+
+impl Crowd {
+    /// Chooses `carts` unused carts. No request is made.
+    pub(crate) fn new(client: &Client, carts: usize) -> Self {
+        let cart = |_| client.cart(format!("crowd-{:x}", new_add_id().0));
+        let item = |number| {
+            let sku = format!("article-{number:06}").into();
+            Addition { add_id: new_add_id(), sku, quantity: 1 }
+        };
+        Self { carts: (0..carts).map(cart).collect(), items: (0..ITEMS).map(item).collect() }
+    }
+
+    /// Brings the carts to their full size.
+    pub(crate) async fn fill(&self) -> Result<(), Error> {
+        let removed: Vec<_> = (0..REMOVALS).map(|_| new_add_id()).collect();
+        for cart in self.carts.iter() {
+            cart.change(&removed, &self.items).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes the addition with this number. Consecutive ones go to different carts.
+    pub(crate) async fn add(&self, number: usize) -> Result<(), Error> {
+        let cart = &self.carts[number % self.carts.len()];
+        let item = &self.items[number / self.carts.len() % ITEMS];
+        cart.change(&[], std::slice::from_ref(item)).await.map(drop)
+    }
+
+    /// Sends `per_s` additions per second from `start` on, and returns when all have ended. Those
+    /// that the generator cannot send in time are left out. Dropping the future abandons them all.
+    pub(crate) async fn offer(self, per_s: f64, start: Instant, time: Duration) -> Vec<Sent> {
+        let mut in_flight = JoinSet::new();
+        let mut sent = Vec::new();
+        for number in 0..(per_s * time.as_secs_f64()) as usize {
+            let due = start + Duration::from_secs_f64(number as f64 / per_s);
+            if due.elapsed() > MAX_LAG {
+                continue;
+            }
+            sleep_until(due.into()).await;
+            while let Some(ended) = in_flight.try_join_next() {
+                sent.push(ended.expect("an addition does not panic"));
+            }
+            if in_flight.len() < MAX_IN_FLIGHT {
+                let crowd = self.clone();
+                in_flight.spawn(async move {
+                    let result = crowd.add(number).await;
+                    Sent { due, latency: due.elapsed(), result }
+                });
+            }
+        }
+        sent.extend(in_flight.join_all().await);
+        sent
+    }
+}

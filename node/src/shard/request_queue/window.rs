@@ -1,0 +1,71 @@
+//! The window of large carts: bounds the work that a shard's changes cause at all replicas.
+//!
+//! A change is small, but every replica processes the whole cart. The limits of lanes do not bound
+//! that work if many large carts are busy, and it would queue at the replicas, which can neither
+//! share nor shed it. Such carts therefore take turns. Other keys never wait for the window.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use quick_cache::unsync::Cache;
+
+use super::LaneId;
+use crate::metrics::RequestKind;
+
+/// The total size of the carts in running changes at which the window is full.
+pub(super) const WINDOW_BYTES: usize = 512 << 10;
+/// The number of changes that fit however large their carts are.
+pub(super) const MIN_CHANGES: usize = 4;
+/// How long a change counts at most. After that it is probably waiting for a failed node.
+pub(super) const LEASE: Duration = Duration::from_millis(500);
+/// The number of large carts that are remembered.
+const MAX_CARTS: usize = 4_096;
+
+/// The running changes of large carts.
+pub(super) struct Window {
+    /// The key hashes of the carts that were large at a recent change.
+    large: Cache<u128, ()>,
+    /// The end of each change's lease and its bytes, by request number and thus oldest first.
+    running: BTreeMap<u64, (Instant, usize)>,
+}
+
+impl Window {
+    pub(super) fn new() -> Self {
+        Self { large: Cache::new(MAX_CARTS), running: BTreeMap::new() }
+    }
+
+    /// Counts a request with a large object, if it is a sloppy change. Strict ones would fill the
+    /// window whenever owners are down.
+    pub(super) fn enter(&mut self, number: u64, lane: &LaneId, bytes: usize, now: Instant) {
+        if is_sloppy_change(lane) {
+            self.large.insert(lane.key.hash128(), ());
+            self.running.insert(number, (now + LEASE, bytes.min(WINDOW_BYTES / MIN_CHANGES)));
+        }
+    }
+
+    /// Records that a request has ended.
+    pub(super) fn leave(&mut self, number: u64) {
+        self.running.remove(&number);
+    }
+
+    /// Returns whether the lane needs room in the window.
+    pub(super) fn applies_to(&self, lane: &LaneId) -> bool {
+        is_sloppy_change(lane) && self.large.contains_key(&lane.key.hash128())
+    }
+
+    /// If the window is full, returns when it has room again at the latest.
+    pub(super) fn full_until(&self, now: Instant) -> Option<Instant> {
+        let mut total = 0;
+        let mut leased = self.running.values().rev().take_while(|(end, _)| *end > now);
+        leased.find_map(|(end, bytes)| {
+            total += bytes;
+            (total >= WINDOW_BYTES).then_some(*end)
+        })
+    }
+}
+
+fn is_sloppy_change(lane: &LaneId) -> bool {
+    lane.kind == RequestKind::Change && !lane.strict
+}

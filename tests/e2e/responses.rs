@@ -1,0 +1,87 @@
+//! Large HTTP responses at a node with little memory.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::{SocketAddr, TcpStream},
+    time::Instant,
+};
+
+use serde_json::json;
+
+use crate::{
+    cluster::TestCluster,
+    dynamodb::{ask, create, exchange, http},
+    running::MAX_WAIT,
+};
+
+/// Returns a text whose JSON is six times as large.
+fn swelling(bytes: usize) -> String {
+    "\u{1}".repeat(bytes)
+}
+
+fn request(method: &str, key: &str, body: &str) -> String {
+    format!(
+        "{method} /v1/buckets/default/keys/{key} HTTP/1.1\r\nhost: localhost\r\n\
+         connection: close\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    )
+}
+
+/// Requests the large value and reads only the status. Returns the connection unless that is 503.
+fn begin_to_read(node: SocketAddr) -> Option<TcpStream> {
+    let mut stream = TcpStream::connect(node).expect("the node listens");
+    stream.write_all(request("GET", "large", "").as_bytes()).expect("it accepts a request");
+    let mut status = [0; 12];
+    stream.read_exact(&mut status).expect("it responds");
+    if &status == b"HTTP/1.1 503" {
+        return None;
+    }
+    assert_eq!(&status, b"HTTP/1.1 200");
+    Some(stream)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_readers_are_limited_by_the_budget_and_evicted_for_others() {
+    let cluster = TestCluster::start_with_gateways_and(&[("memory", "64MiB")]).await;
+    let node = http(&cluster, 0);
+    for _ in 0..2 {
+        assert_eq!(exchange(node, &request("PUT", "large", &swelling(800_000))).0, 200);
+    }
+    let stalled: Vec<_> = (0..10).map_while(|_| begin_to_read(node)).collect();
+    assert!(stalled.len() < 10, "unread responses exceed the budget");
+    assert_eq!(exchange(node, &request("PUT", "small", "milk")).0, 200);
+    assert_eq!(exchange(node, &request("GET", "small", "")).0, 200);
+    let began = Instant::now();
+    while begin_to_read(node).is_none() {
+        assert!(began.elapsed() < MAX_WAIT, "the slow readers keep the memory");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unprocessed_keys_of_a_large_batch_return_every_other_item_once() {
+    let cluster = TestCluster::start_with_gateways_and(&[("memory", "64MiB")]).await;
+    let node = http(&cluster, 0);
+    create(node);
+    let ids = ["a", "b", "c", "d", "e"].map(|id| json!({ "S": id }));
+    for id in &ids {
+        let item = json!({ "id": id, "text": { "S": swelling(160_000) }, "hidden": id });
+        ask(node, "PutItem", &json!({ "TableName": "Products", "Item": item }));
+    }
+    let mut unprocessed = json!({ "Products": {
+        "Keys": ids.iter().map(|id| json!({ "id": id })).collect::<Vec<_>>(),
+        "ConsistentRead": true,
+        "ProjectionExpression": "id, #t",
+        "ExpressionAttributeNames": { "#t": "text" },
+    } });
+    let mut found = Vec::new();
+    for count in [4, 1] {
+        let answer = ask(node, "BatchGetItem", &json!({ "RequestItems": unprocessed }));
+        let items = answer["Responses"]["Products"].as_array().expect("items");
+        assert_eq!(items.len(), count);
+        assert!(items.iter().all(|item| item["hidden"].is_null()));
+        found.extend(items.iter().map(|item| item["id"].clone()));
+        unprocessed = answer["UnprocessedKeys"].clone();
+    }
+    assert_eq!(unprocessed, json!({}));
+    assert_eq!(found, ids);
+}
