@@ -58,8 +58,8 @@ pub(crate) struct Reaping {
     /// Whether `next` is the due time of a new period and still has to be persisted.
     is_unsaved: bool,
     run: Option<Run>,
-    /// The rest of the scheduled run, if it was interrupted.
-    interrupted: Option<ReapOrder>,
+    /// The rest of the scheduled run, if it was interrupted, with its `rounds` and `given_up`.
+    interrupted: Option<(ReapOrder, u64, u64)>,
     begun: u64,
     /// Number of rounds in the current or last run.
     rounds: u64,
@@ -202,8 +202,10 @@ impl Reaping {
             return Some(Job::Sweep);
         }
         let first = ReapOrder::first(Some(made_before(clock, schedule.older_than)), clock);
-        let order = self.interrupted.take().unwrap_or(first);
-        Some(Job::Reap(self.start(order, true)))
+        let (order, rounds, given_up) = self.interrupted.take().unwrap_or((first, 0, 0));
+        self.start(order, true);
+        (self.rounds, self.given_up) = (rounds, given_up);
+        Some(Job::Reap(order))
     }
 
     /// Records the end of the scheduled sweep. The reap run follows even an incomplete sweep.
@@ -249,7 +251,8 @@ impl Reaping {
         }
         if let Some(schedule) = self.schedule.filter(|_| run.is_scheduled) {
             run.order.run.from = partition;
-            self.interrupted = (end != ReapEnd::Done).then_some(run.order);
+            self.interrupted =
+                (end != ReapEnd::Done).then_some((run.order, self.rounds, self.given_up));
             self.schedule_next(schedule.every, end);
         }
         (self.run, self.end) = (None, Some(end));
@@ -381,9 +384,10 @@ mod tests {
         reaping.sweep_ended(true);
         assert!(matches!(next_job(&mut reaping), Some(Job::Reap(_))));
         assert!(reaping.shard_ended(&ended(0, ReapEnd::Done, 0, 0)).is_some());
-        assert_eq!(reaping.shard_ended(&ended(1, ReapEnd::Away(3), 0, 0)), None);
+        assert_eq!(reaping.shard_ended(&ended(1, ReapEnd::Away(3), 0, 7)), None);
         let Some(Job::Reap(resumed)) = next_job(&mut reaping) else { panic!("it is not resumed") };
         assert_eq!(position(resumed), (1, 9));
+        assert_eq!(reaping.state().given_up, 7);
         assert_eq!(reaping.shard_ended(&ended(1, ReapEnd::Done, 0, 0)).map(position), Some((2, 0)));
     }
 

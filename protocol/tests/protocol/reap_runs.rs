@@ -9,6 +9,7 @@ use cartwheel_protocol::{
     key::{Partition, RecordKey},
     layout::Command,
     object::Object,
+    reap_page::ReapPage,
     record::{Record, Stored},
     version::VersionVector,
 };
@@ -52,6 +53,13 @@ fn end_of(effects: Vec<NodeEffect>) -> Option<ReapEnd> {
     effects.into_iter().find_map(|NodeEffect { effect, .. }| {
         if let Effect::Report(Report::ReapEnded { end, .. }) = effect { Some(end) } else { None }
     })
+}
+
+fn requested_page(effects: Vec<NodeEffect>) -> Arc<ReapPage> {
+    let page = effects.into_iter().find_map(|NodeEffect { effect, .. }| {
+        if let Effect::Report(Report::Reap { page, .. }) = effect { Some(page) } else { None }
+    });
+    page.expect("a round is requested")
 }
 
 fn adopt_everywhere(cluster: &mut Replicas) {
@@ -117,14 +125,26 @@ fn resumed_run_skips_earlier_partitions() {
 #[test]
 fn run_keeps_cancellations_above_a_floor_that_the_clocks_have_lowered() {
     let mut cluster = with_garbage();
-    let page = start(&mut cluster).into_iter().find_map(|NodeEffect { effect, .. }| {
-        if let Effect::Report(Report::Reap { page, .. }) = effect { Some(page) } else { None }
-    });
-    let page = page.expect("a round is requested");
+    let page = requested_page(start(&mut cluster));
     cluster.view = Arc::new(cluster.view.reaping(N1, page, Some(AddId(CARTS - 4))));
     adopt_everywhere(&mut cluster);
     cluster.reap(N1, BOUND);
     assert_eq!(OWNERS.map(|owner| cluster.records(owner)), [4; 3]);
+}
+
+#[test]
+fn run_reports_the_garbage_that_a_very_slow_clock_makes_it_keep() {
+    let mut cluster = Replicas::new(&Setup::default());
+    let key = cart(&cluster, 1);
+    let tomorrow = AddId(86_400_000 << 80);
+    store(&mut cluster, &OWNERS, &key, tomorrow.0);
+    let effects = cluster.step(N1, Input::Reap(ReapRun::up_to(Some(tomorrow))));
+    cluster.view = Arc::new(cluster.view.reaping(N1, requested_page(effects), BOUND));
+    adopt_everywhere(&mut cluster);
+    let mut effects = (0..10).flat_map(|_| cluster.fire(N1, Timer::Reap));
+    assert!(effects.any(|NodeEffect { effect, .. }| {
+        matches!(effect, Effect::Report(Report::ReapEnded { rounds: 0, given_up: 1, .. }))
+    }));
 }
 
 #[test]
