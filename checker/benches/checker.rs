@@ -39,7 +39,7 @@ fn check(path: &Path) {
 fn file_to_verdict(c: &mut Criterion) {
     // An unoptimized build only tests that the benchmark works.
     let shape = if cfg!(debug_assertions) { SMALL } else { MILLION };
-    let dir = tempfile::tempdir().expect("a temporary directory");
+    let dir = LazyCell::new(|| tempfile::tempdir().expect("a temporary directory"));
     let history = LazyCell::new(|| {
         let path = dir.path().join("history.jsonl");
         let written = generate::write(shape, create(&path)).expect("a history");

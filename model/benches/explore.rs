@@ -1,6 +1,6 @@
-//! Model-checker speed: unique states explored per second, and the cost of one transition.
+//! Model-checker speed: the time to exhaust a preset, and the cost of transitions.
 
-use std::{hint::black_box, time::Duration};
+use std::time::Duration;
 
 use cartwheel_model::{
     explore::{Limits, exhaust},
@@ -8,28 +8,26 @@ use cartwheel_model::{
     world::World,
 };
 use cartwheel_protocol::rules::Rules;
-use criterion::{BatchSize, Criterion, SamplingMode, Throughput, criterion_group, criterion_main};
+use criterion::{BatchSize, Criterion, SamplingMode, criterion_group, criterion_main};
 
 fn explore(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("explore");
     group.sampling_mode(SamplingMode::Flat);
     for name in ["owners-crash", "suspect-differently"] {
-        let preset = Preset::named(name).expect("a preset of that name");
-        let rules = Rules::sound();
-        let once = || exhaust(&preset.plan, rules, Limits::default(), 1, &mut |_, _| true).states;
-        group.throughput(Throughput::Elements(once()));
-        group.bench_function(name, |bencher| bencher.iter(|| black_box(once())));
+        group.bench_function(name, |bencher| {
+            let plan = &Preset::named(name).expect("a preset of that name").plan;
+            bencher.iter(|| exhaust(plan, Rules::sound(), Limits::default(), 1, &mut |_, _| true));
+        });
     }
     group.finish();
 }
 
 fn step(criterion: &mut Criterion) {
-    let preset = Preset::named("owners-crash").expect("a preset of that name");
-    let start = World::new(preset.world(), Rules::sound());
-    let actions = start.enabled();
     let mut group = criterion.benchmark_group("world");
-    group.throughput(Throughput::Elements(actions.len() as u64));
-    group.bench_function("copy and step", |bencher| {
+    group.bench_function("every first step", |bencher| {
+        let preset = Preset::named("owners-crash").expect("a preset of that name");
+        let start = World::new(preset.world(), Rules::sound());
+        let actions = start.enabled();
         let worlds = || vec![start.clone(); actions.len()];
         let step = |mut worlds: Vec<World>| {
             for (world, action) in worlds.iter_mut().zip(&actions) {

@@ -4,6 +4,7 @@
 //! temporary directory (`TMPDIR`).
 
 use std::{
+    cell::LazyCell,
     hint::black_box,
     path::Path,
     sync::{
@@ -114,7 +115,7 @@ fn commit(criterion: &mut Criterion) {
                 bytes: u64::from(count) * bytes as u64,
             });
             let id = BenchmarkId::new(engine.to_string(), format!("{bytes} B, {count} writers"));
-            let dir = tempfile::tempdir().expect("a temporary directory");
+            let dir = LazyCell::new(|| tempfile::tempdir().expect("a temporary directory"));
             let mut started = None;
             group.bench_function(id, |bencher| {
                 let (_, writers) =

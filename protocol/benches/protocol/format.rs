@@ -11,13 +11,17 @@ fn record(object: Object) -> Record {
     Record { object, own: Some(dot(0, 1)), ..Record::default() }
 }
 
-fn bench_codec(group: &mut BenchmarkGroup<'_, WallTime>, parameter: u64, record: &Record) {
-    let bytes = format::encode_record(record);
-    group.throughput(Throughput::Bytes(bytes.len() as u64));
+fn bench_codec(
+    group: &mut BenchmarkGroup<'_, WallTime>,
+    parameter: u64,
+    object: impl Fn() -> Object,
+) {
     group.bench_function(BenchmarkId::new("encode", parameter), |b| {
-        b.iter(|| format::encode_record(black_box(record)));
+        let record = record(object());
+        b.iter(|| format::encode_record(black_box(&record)));
     });
     group.bench_function(BenchmarkId::new("decode", parameter), |b| {
+        let bytes = format::encode_record(&record(object()));
         b.iter(|| format::decode_record(black_box(&bytes)).expect("a valid encoding"));
     });
 }
@@ -25,17 +29,20 @@ fn bench_codec(group: &mut BenchmarkGroup<'_, WallTime>, parameter: u64, record:
 pub(crate) fn benches(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("format/cart_entries");
     for entries in [1, 10, 100, 1_000] {
-        bench_codec(&mut group, entries, &record(cart(entries, 1)));
+        group.throughput(Throughput::Elements(entries));
+        bench_codec(&mut group, entries, || cart(entries, 1));
     }
     group.finish();
     let mut group = criterion.benchmark_group("format/siblings");
     for siblings in [1, 8, 64] {
-        bench_codec(&mut group, siblings, &record(register(siblings, 100, 1)));
+        group.throughput(Throughput::Elements(siblings));
+        bench_codec(&mut group, siblings, || register(siblings, 100, 1));
     }
     group.finish();
     let mut group = criterion.benchmark_group("format/value_bytes");
     for bytes in VALUES {
-        bench_codec(&mut group, bytes as u64, &record(register(1, bytes, 1)));
+        group.throughput(Throughput::Bytes(bytes as u64));
+        bench_codec(&mut group, bytes as u64, || register(1, bytes, 1));
     }
     group.finish();
 }

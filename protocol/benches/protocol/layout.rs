@@ -1,6 +1,6 @@
 //! Layouts: computing a join or leave, a preference list, and a key's owner.
 
-use std::hint::black_box;
+use std::{cell::LazyCell, hint::black_box};
 
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
@@ -31,7 +31,7 @@ fn clusters() -> impl Iterator<Item = (u32, u64)> {
 fn steps(c: &mut Criterion) {
     let mut group = c.benchmark_group("layout_step");
     for (partitions, nodes) in clusters() {
-        let layout = layout(partitions, nodes);
+        let layout = LazyCell::new(|| layout(partitions, nodes));
         let commands = [
             ("join", Command::Join(member(nodes))),
             ("leave", Command::Leave(member(nodes / 2).id)),
@@ -40,7 +40,8 @@ fn steps(c: &mut Criterion) {
         for (name, command) in commands {
             let id = BenchmarkId::new(name, format!("Q={partitions} S={nodes}"));
             group.bench_function(id, |b| {
-                b.iter(|| black_box(&layout).step(std::slice::from_ref(&command), false));
+                let layout = &*layout;
+                b.iter(|| black_box(layout).step(std::slice::from_ref(&command), false));
             });
         }
     }
@@ -51,10 +52,11 @@ fn preference_lists(c: &mut Criterion) {
     let mut group = c.benchmark_group("preference_list");
     group.throughput(Throughput::Elements(1));
     for (partitions, nodes) in clusters() {
-        let layout = layout(partitions, nodes);
+        let layout = LazyCell::new(|| layout(partitions, nodes));
         let id = BenchmarkId::from_parameter(format!("Q={partitions} S={nodes}"));
         let mut partition = 0;
         group.bench_function(id, |b| {
+            let layout = &*layout;
             b.iter(|| {
                 partition = (partition + 1) % partitions;
                 layout.preference_list(Partition(black_box(partition)), 3)
@@ -67,11 +69,12 @@ fn preference_lists(c: &mut Criterion) {
 fn key_lookup(c: &mut Criterion) {
     let mut group = c.benchmark_group("key_lookup");
     group.throughput(Throughput::Elements(1));
-    let layout = layout(1024, 30);
+    let layout = LazyCell::new(|| layout(1024, 30));
     for bytes in [8, 64, 1_024] {
-        let bucket = Bucket::new(BucketName::new("carts").expect("a name"), Kind::Cart, 3);
-        let key = Key::new(bucket.name, vec![b'k'; bytes]);
         group.bench_function(BenchmarkId::from_parameter(format!("{bytes} B")), |b| {
+            let layout = &*layout;
+            let bucket = Bucket::new(BucketName::new("carts").expect("a name"), Kind::Cart, 3);
+            let key = Key::new(bucket.name, vec![b'k'; bytes]);
             b.iter(|| {
                 // `Key::new` computes the hash, so it is part of the lookup.
                 let key = Key::new(key.bucket.clone(), black_box(&key).name.clone());

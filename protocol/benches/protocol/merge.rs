@@ -28,17 +28,21 @@ fn merge_carts(c: &mut Criterion) {
     let mut group = c.benchmark_group("merge/cart");
     for entries in ENTRIES {
         group.throughput(Throughput::Elements(entries));
-        let stored = cart(entries, 1);
-        let one_more = (dot(entries, 1), Seeded::new(7).addition());
-        let newer = stored.change(policy, &[], Some(one_more));
         group.bench_function(BenchmarkId::new("one-more", entries), |b| {
+            let stored = cart(entries, 1);
+            let newer =
+                stored.change(policy, &[], Some((dot(entries, 1), Seeded::new(7).addition())));
             b.iter(|| black_box(&stored).merge(black_box(&newer), policy));
         });
         group.bench_function(BenchmarkId::new("nothing-new", entries), |b| {
+            let stored = cart(entries, 1);
+            let newer =
+                stored.change(policy, &[], Some((dot(entries, 1), Seeded::new(7).addition())));
             b.iter(|| black_box(&newer).merge(black_box(&stored), policy));
         });
-        let concurrent = cart(entries, 2);
         group.bench_function(BenchmarkId::new("apart", entries), |b| {
+            let stored = cart(entries, 1);
+            let concurrent = cart(entries, 2);
             b.iter(|| black_box(&stored).merge(black_box(&concurrent), policy));
         });
     }
@@ -50,19 +54,21 @@ fn change_carts(c: &mut Criterion) {
     let mut group = c.benchmark_group("change/cart");
     for entries in ENTRIES {
         group.throughput(Throughput::Elements(1));
-        let stored = cart(entries, 1);
-        let added = Seeded::new(7).addition();
         group.bench_function(BenchmarkId::new("add", entries), |b| {
+            let stored = cart(entries, 1);
+            let added = Seeded::new(7).addition();
             b.iter(|| {
                 let add = Some((dot(entries, 1), added.clone()));
                 black_box(&stored).change(policy, &[], add)
             });
         });
-        let add_id = stored.additions()[entries as usize / 2].add_id;
         group.bench_function(BenchmarkId::new("cancel", entries), |b| {
+            let stored = cart(entries, 1);
+            let add_id = stored.additions()[entries as usize / 2].add_id;
             b.iter(|| black_box(&stored).change(policy, black_box(&[add_id]), None));
         });
         group.bench_function(BenchmarkId::new("show", entries), |b| {
+            let stored = cart(entries, 1);
             b.iter(|| black_box(&stored).additions().len());
         });
     }
@@ -74,13 +80,14 @@ fn registers(c: &mut Criterion) {
     let mut group = c.benchmark_group("register/siblings");
     for siblings in SIBLINGS {
         group.throughput(Throughput::Elements(siblings));
-        let stored = register(siblings, 100, 1);
-        let concurrent = register(siblings, 100, 2);
         group.bench_function(BenchmarkId::new("merge", siblings), |b| {
+            let stored = register(siblings, 100, 1);
+            let concurrent = register(siblings, 100, 2);
             b.iter(|| black_box(&stored).merge(black_box(&concurrent), policy));
         });
-        let new = Seeded::new(7).value(100);
         group.bench_function(BenchmarkId::new("put-resolving", siblings), |b| {
+            let stored = register(siblings, 100, 1);
+            let new = Seeded::new(7).value(100);
             b.iter(|| {
                 let context = black_box(stored.seen());
                 stored.put(policy, context, dot(siblings, 1), new.clone())
@@ -96,12 +103,13 @@ fn values(c: &mut Criterion) {
     let mut group = c.benchmark_group("register/value");
     for bytes in VALUES {
         group.throughput(Throughput::Bytes(bytes as u64));
-        let stored = register(1, bytes, 1);
-        let concurrent = register(1, bytes, 2);
         group.bench_function(BenchmarkId::new("merge", bytes), |b| {
+            let stored = register(1, bytes, 1);
+            let concurrent = register(1, bytes, 2);
             b.iter(|| black_box(&stored).merge(black_box(&concurrent), policy));
         });
         group.bench_function(BenchmarkId::new("digest", bytes), |b| {
+            let stored = register(1, bytes, 1);
             b.iter(|| black_box(&stored).digest(&key));
         });
     }

@@ -1,9 +1,9 @@
 //! Single replica steps: the cost of handling one input, without network or disk.
 
-use std::{collections::BTreeMap, hint::black_box, sync::Arc};
+use std::{cell::LazyCell, collections::BTreeMap, hint::black_box, sync::Arc};
 
 use cartwheel_protocol::{
-    Config, Effect, Effects, Input, Message, Replica, Timer,
+    Config, Effect, Effects, Input, Replica, Timer,
     bucket::{Bucket, BucketName},
     id::{ClusterId, Incarnation, NodeId, Zone},
     key::{Key, Partitions, RecordKey},
@@ -30,16 +30,16 @@ struct Node {
 }
 
 impl Node {
-    fn new(id: u64, view: &Arc<View>) -> Self {
+    fn new(id: u64) -> Self {
         let replica = Replica::new(NodeId(id), Incarnation(id), Config::new(ClusterId(7)));
         let mut node = Self { replica, memory: BTreeMap::new() };
-        node.step(Input::View(view.clone()));
+        node.step(Input::View(view()));
         node
     }
 
     /// Returns a node whose Merkle trees are fully built.
-    fn with_trees(id: u64, view: &Arc<View>) -> Self {
-        let mut node = Self::new(id, view);
+    fn with_trees(id: u64) -> Self {
+        let mut node = Self::new(id);
         while node.replica.trees_left() > 0 {
             node.step(Input::Timeout(Timer::Trees));
         }
@@ -90,29 +90,26 @@ fn put_of(seed: u64, bytes: usize) -> Operation {
     Operation::Put { context: None, put_id, time_us, value }
 }
 
-/// Selects the messages to one node.
-fn messages(to: NodeId, effects: Effects) -> Vec<Message> {
-    let message = |effect| match effect {
-        Effect::Send { to: receiver, message } => (receiver == to).then_some(message),
-        Effect::Reply { .. }
-        | Effect::Sync(_)
-        | Effect::SetTimer { .. }
-        | Effect::CancelTimer(_)
-        | Effect::Report(_) => None,
+/// Returns the first message for n2 among n1's effects, as n2's input.
+fn sent(effects: Effects) -> Input {
+    let for_n2 = |effect| {
+        let Effect::Send { to: NodeId(2), message } = effect else { return None };
+        Some(Input::Message { from: NodeId(1), message })
     };
-    effects.into_iter().filter_map(message).collect()
+    effects.into_iter().find_map(for_n2).expect("the step sends to n2")
 }
 
-/// Measures one step on a copy of the node. Copying is not measured.
+/// Measures one step on a copy of the node. Neither the setup nor copying is measured.
 fn bench_step(
     group: &mut criterion::BenchmarkGroup<'_, criterion::measurement::WallTime>,
     id: BenchmarkId,
-    node: &Node,
-    input: &Input,
+    setup: impl FnOnce() -> (Node, Input),
 ) {
+    let step = LazyCell::new(setup);
     group.bench_function(id, |b| {
+        let step = &*step;
         b.iter_batched(
-            || (node.clone(), input.clone()),
+            || step.clone(),
             |(mut node, input)| {
                 let effects = node.step(black_box(input));
                 (node, effects)
@@ -122,79 +119,73 @@ fn bench_step(
     });
 }
 
+/// Returns n1 and n2, which both store a cart with this many entries.
+fn with_cart(entries: u64) -> [Node; 2] {
+    let mut n1 = Node::new(1);
+    let mut n2 = Node::new(2);
+    for number in 1..=entries {
+        n2.step(sent(n1.step(add(number))));
+    }
+    // Restart the replica to discard the pending requests that built the cart.
+    [Node { memory: n1.memory, ..Node::new(1) }, n2]
+}
+
 fn carts(c: &mut Criterion) {
-    let view = view();
     let mut group = c.benchmark_group("step/cart");
     group.throughput(Throughput::Elements(1));
     for entries in ENTRIES {
-        let mut n1 = Node::new(1, &view);
-        let mut n2 = Node::new(2, &view);
-        let mut sent = Vec::new();
-        for number in 1..=entries {
-            sent = messages(NodeId(2), n1.step(add(number)));
-        }
-        for message in sent {
-            n2.step(Input::Message { from: NodeId(1), message });
-        }
-        // Restart the replica to discard the pending requests that built the cart.
-        let n1 = Node { memory: n1.memory, ..Node::new(1, &view) };
-        let next = add(entries + 1);
-        bench_step(&mut group, BenchmarkId::new("coordinate-add", entries), &n1, &next);
-        let copy = messages(NodeId(2), n1.clone().step(next)).remove(0);
-        let receive = Input::Message { from: NodeId(1), message: copy };
-        bench_step(&mut group, BenchmarkId::new("receive-put", entries), &n2, &receive);
-        let get = request(1, key("carts"), Operation::Get);
-        bench_step(&mut group, BenchmarkId::new("coordinate-get", entries), &n1, &get);
-        let query = messages(NodeId(2), n1.clone().step(get)).remove(0);
-        let input = Input::Message { from: NodeId(1), message: query };
-        bench_step(&mut group, BenchmarkId::new("answer-get", entries), &n2, &input);
+        let nodes = LazyCell::new(|| with_cart(entries));
+        let coordinate = |request| (nodes[0].clone(), request);
+        let receive = |request| (nodes[1].clone(), sent(nodes[0].clone().step(request)));
+        let get = || request(1, key("carts"), Operation::Get);
+        let id = |name| BenchmarkId::new(name, entries);
+        bench_step(&mut group, id("coordinate-add"), || coordinate(add(entries + 1)));
+        bench_step(&mut group, id("receive-put"), || receive(add(entries + 1)));
+        bench_step(&mut group, id("coordinate-get"), || coordinate(get()));
+        bench_step(&mut group, id("answer-get"), || receive(get()));
     }
     group.finish();
 }
 
+/// Returns the message with which n1 replicates a value of this size.
+fn replicated_put(bytes: usize) -> Input {
+    sent(Node::new(1).step(put(1, bytes)))
+}
+
 fn registers(c: &mut Criterion) {
-    let view = view();
     let mut group = c.benchmark_group("step/register");
     for bytes in VALUES {
         group.throughput(Throughput::Bytes(bytes as u64));
-        let n1 = Node::new(1, &view);
-        let n2 = Node::new(2, &view);
-        let put = put(1, bytes);
-        bench_step(&mut group, BenchmarkId::new("coordinate-put", bytes), &n1, &put);
-        let copy = messages(NodeId(2), n1.clone().step(put)).remove(0);
-        let receive = Input::Message { from: NodeId(1), message: copy };
-        bench_step(&mut group, BenchmarkId::new("receive-put", bytes), &n2, &receive);
+        let id = |name| BenchmarkId::new(name, bytes);
+        bench_step(&mut group, id("coordinate-put"), || (Node::new(1), put(1, bytes)));
+        bench_step(&mut group, id("receive-put"), || (Node::new(2), replicated_put(bytes)));
     }
     group.finish();
 }
 
 /// Measures Merkle trees: the overhead per write, building one page, and comparing roots.
 fn trees(c: &mut Criterion) {
-    let view = view();
     let mut group = c.benchmark_group("step/trees");
     group.throughput(Throughput::Elements(1));
-    let sent = messages(NodeId(2), Node::new(1, &view).step(put(1, VALUES[0]))).remove(0);
-    let receive = Input::Message { from: NodeId(1), message: sent };
-    for (name, node) in [("without", Node::new(2, &view)), ("with", Node::with_trees(2, &view))] {
-        bench_step(&mut group, BenchmarkId::new("receive-put", name), &node, &receive);
-    }
-    let mut full = Node::new(2, &view);
-    for number in 0..RECORDS {
-        let name = number.to_be_bytes();
-        let key = Key::new(BucketName::new("default").expect("a valid name"), name);
-        full.step(request(number, key, put_of(number, VALUES[0])));
-    }
-    // Restart the replica to discard the pending requests that wrote the records.
-    let full = Node { memory: full.memory, ..Node::new(2, &view) };
-    let page = Input::Timeout(Timer::Trees);
-    bench_step(&mut group, BenchmarkId::new("build", "page"), &full, &page);
-    let mut n1 = Node::with_trees(1, &view);
-    let n2 = Node::with_trees(2, &view);
-    let next = Input::Timeout(Timer::AntiEntropy);
-    bench_step(&mut group, BenchmarkId::new("compare", "batch"), &n1, &next);
-    let query = messages(NodeId(2), n1.step(next)).remove(0);
-    let input = Input::Message { from: NodeId(1), message: query };
-    bench_step(&mut group, BenchmarkId::new("compare", "answer"), &n2, &input);
+    let id = BenchmarkId::new;
+    let put = || replicated_put(VALUES[0]);
+    bench_step(&mut group, id("receive-put", "without"), || (Node::new(2), put()));
+    bench_step(&mut group, id("receive-put", "with"), || (Node::with_trees(2), put()));
+    bench_step(&mut group, id("build", "page"), || {
+        let mut full = Node::new(2);
+        for number in 0..RECORDS {
+            let name = number.to_be_bytes();
+            let key = Key::new(BucketName::new("default").expect("a valid name"), name);
+            full.step(request(number, key, put_of(number, VALUES[0])));
+        }
+        // Restart the replica to discard the pending requests that wrote the records.
+        (Node { memory: full.memory, ..Node::new(2) }, Input::Timeout(Timer::Trees))
+    });
+    let exchange = || Input::Timeout(Timer::AntiEntropy);
+    bench_step(&mut group, id("compare", "batch"), || (Node::with_trees(1), exchange()));
+    bench_step(&mut group, id("compare", "answer"), || {
+        (Node::with_trees(2), sent(Node::with_trees(1).step(exchange())))
+    });
     group.finish();
 }
 
