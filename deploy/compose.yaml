@@ -43,6 +43,7 @@ services:
   # Bootstraps the cluster on the first start.
   init:
     image: cartwheel
+    pull_policy: never
     depends_on: [n1, n2, n3]
     restart: "no"
     command: init n1:7400 --if-needed --timeout 2m

@@ -16,14 +16,17 @@ async fn main() -> anyhow::Result<()> {
 
     // Concurrent additions need no coordination and no prior read.
     let (milk, tea) = tokio::join!(phone.add("milk", 2), laptop.add("tea", 1));
-    println!("added milk: {}", add_id_text(milk?.add_id));
+    let milk = milk?.add_id;
+    println!("added milk: {}", add_id_text(milk));
     println!("added tea:  {}", add_id_text(tea?.add_id));
     show("after two additions", &phone).await?;
 
-    // A removal cancels only the additions that it has read, so it cannot lose an unseen one.
-    let (removed, more) = tokio::join!(phone.remove("milk"), laptop.add("milk", 1));
-    println!("removed {} addition(s) of milk and added another", removed?.cancelled.len());
+    // A removal names the additions that it cancels, so it spares others and is safe to retry.
+    let seen = [milk];
+    let (removed, more) = tokio::join!(phone.cancel(&seen), laptop.add("milk", 1));
+    removed?;
     more?;
+    println!("removed the first addition of milk and added another");
     show("after a removal and an addition at once", &laptop).await?;
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
-    Client, ClientConfig, Connecting, Error, Options, Refusal, Tls, service::Directory,
+    Client, ClientConfig, ConnectOptions, Error, Options, Refusal, Tls, service::Directory,
 };
 use cartwheel_protocol::id::ClusterId;
 
@@ -126,9 +126,9 @@ impl KeyFormat {
 
 impl Target {
     /// How to connect to nodes.
-    pub(crate) fn connecting(&self) -> Result<Connecting, Failure> {
+    pub(crate) fn connecting(&self) -> Result<ConnectOptions, Failure> {
         let tls = self.certificate.read()?;
-        Ok(Connecting { tls, cluster: self.cluster, ..Connecting::default() })
+        Ok(ConnectOptions { tls, cluster: self.cluster, ..ConnectOptions::default() })
     }
 
     /// Connects to the first node that answers.
@@ -155,7 +155,7 @@ impl Target {
     /// The options of an operation in a bucket.
     pub(crate) fn options(&self, bucket: &str, quorum: &Quorum) -> Options {
         let options = Options::bucket(bucket).with_quorums(quorum.r, quorum.w);
-        let options = options.within(self.timeout);
+        let options = options.with_timeout(self.timeout);
         if quorum.strict { options.strict() } else { options }
     }
 }
@@ -171,7 +171,7 @@ pub(crate) fn failure(error: Error) -> Failure {
         | Error::Unavailable { .. }
         | Error::BadValue(_)
         | Error::Contended => Exit::Failed,
-        Error::Unreachable(_) | Error::Unexpected(_) => Exit::Crashed,
+        Error::Unreachable(_) | Error::Unexpected(_) | _ => Exit::Crashed,
     };
     if matches!(error, Error::Unavailable { .. } | Error::Unknown(_)) {
         return Failure::new(exit, format!("{error} (see `cartwheel status`)"));

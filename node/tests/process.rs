@@ -176,7 +176,7 @@ fn a_second_signal_ends_a_node_that_waits_for_requests() {
     let client = runtime.block_on(Client::connect([address.clone()])).expect("a response");
     let asks = client.clone();
     let asking = runtime.spawn(async move {
-        let three = Options::default().with_quorums(None, Some(3)).within(TIMEOUT * 4);
+        let three = Options::default().with_quorums(None, Some(3)).with_timeout(TIMEOUT * 4);
         asks.put(b"k", None, b"v", &three).await
     });
     let pending = || {
@@ -185,7 +185,8 @@ fn a_second_signal_ends_a_node_that_waits_for_requests() {
     };
     one.wait("the put is in flight", || pending() == 1);
     kill_process(pid(&process), Signal::TERM).expect("it runs");
-    let quickly = Options::default().with_quorums(None, Some(1)).within(Duration::from_millis(50));
+    let quickly =
+        Options::default().with_quorums(None, Some(1)).with_timeout(Duration::from_millis(50));
     let late = || runtime.block_on(client.put(b"late", None, b"v", &quickly));
     let refuses = || late() == Err(Error::Refused(Refusal::NotReady));
     one.wait("the node refuses new requests", refuses);

@@ -7,7 +7,8 @@ use std::{
 
 use cartwheel_args::duration_in;
 use cartwheel_client::{
-    Client, ClientConfig, Closed, Connecting, Connection, Error, NodeId, bootstrap_cluster,
+    Client, ClientConfig, ConnectOptions, Connection, ConnectionError, Error, NodeId,
+    bootstrap_cluster,
     handshake::{HandshakeError, Refused, Welcome},
     members::{Disposition, Members, NewChange, StagedChange},
     service::BucketEntry,
@@ -113,13 +114,14 @@ impl Formed {
 /// Bootstraps a cluster.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let address = args.address()?;
-    let connecting = Connecting { tls: args.certificate.read()?, ..Connecting::default() };
+    let connecting = ConnectOptions { tls: args.certificate.read()?, ..ConnectOptions::default() };
     let bootstrapped = block_on(async { Ok(bootstrap(args, &address, &connecting).await) })?;
     let Welcome { cluster, node, .. } = match bootstrapped {
         Ok(welcome) => welcome,
-        Err(Closed::Handshake(HandshakeError::Refused(Refused::HasCluster { cluster, node })))
-            if args.if_needed =>
-        {
+        Err(ConnectionError::Handshake(HandshakeError::Refused(Refused::HasCluster {
+            cluster,
+            node,
+        }))) if args.if_needed => {
             if args.json {
                 output::json(&json!({ "cluster": cluster.to_string(), "node": node.to_string() }))?;
             } else {
@@ -176,7 +178,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
 
 /// Reports built-in buckets that count nodes although `init` would make them count zones. That may
 /// be an operator's choice, so it is a failure only with `--spread zone`.
-async fn check_existing(args: &Args, address: &str, how: &Connecting) -> Result<Exit, Failure> {
+async fn check_existing(args: &Args, address: &str, how: &ConnectOptions) -> Result<Exit, Failure> {
     if args.spread.as_deref() == Some("node") {
         return Ok(Exit::Done);
     }
@@ -211,7 +213,7 @@ async fn check_existing(args: &Args, address: &str, how: &Connecting) -> Result<
 /// first layout cannot do so, because it has only one member.
 async fn count_zones(
     address: &str,
-    how: &Connecting,
+    how: &ConnectOptions,
     buckets: &[BucketEntry],
     timeout: Duration,
 ) -> Result<(), Failure> {
@@ -241,7 +243,11 @@ async fn count_zones(
 }
 
 /// Asks the node to bootstrap, retrying while it or its seeds are still starting.
-async fn bootstrap(args: &Args, address: &str, how: &Connecting) -> Result<Welcome, Closed> {
+async fn bootstrap(
+    args: &Args,
+    address: &str,
+    how: &ConnectOptions,
+) -> Result<Welcome, ConnectionError> {
     let began = Instant::now();
     let mut reported = String::new();
     loop {
@@ -260,11 +266,11 @@ async fn bootstrap(args: &Args, address: &str, how: &Connecting) -> Result<Welco
     }
 }
 
-fn is_starting(why: &Closed) -> bool {
+fn is_starting(why: &ConnectionError) -> bool {
     matches!(
         why,
-        Closed::Unreachable { .. }
-            | Closed::Handshake(HandshakeError::Refused(
+        ConnectionError::Unreachable { .. }
+            | ConnectionError::Handshake(HandshakeError::Refused(
                 Refused::NoCluster { .. } | Refused::NotServing(_)
             ))
     )
@@ -273,7 +279,7 @@ fn is_starting(why: &Closed) -> bool {
 /// Polls the new cluster until it has formed. On a timeout, returns what is still pending.
 async fn wait_for_members(
     address: &str,
-    how: &Connecting,
+    how: &ConnectOptions,
     timeout: Duration,
 ) -> Result<Formed, String> {
     let began = Instant::now();
@@ -293,7 +299,7 @@ async fn wait_for_members(
 /// address of every seed that has ever answered.
 async fn poll(
     address: &str,
-    how: &Connecting,
+    how: &ConnectOptions,
     seeds: &mut BTreeMap<NodeId, String>,
 ) -> Result<Formed, String> {
     let connection = Connection::open(address, how).await.map_err(|why| why.to_string())?;
@@ -328,10 +334,10 @@ async fn poll(
 }
 
 /// Returns the id of the node at `address`, whether or not it has a cluster yet.
-async fn identify(address: &str, how: &Connecting) -> Option<NodeId> {
+async fn identify(address: &str, how: &ConnectOptions) -> Option<NodeId> {
     match Connection::open(address, how).await {
         Ok(connection) => Some(connection.node()),
-        Err(Closed::Handshake(HandshakeError::Refused(
+        Err(ConnectionError::Handshake(HandshakeError::Refused(
             Refused::NoCluster { node, .. } | Refused::NotServing(node),
         ))) => Some(node),
         Err(_) => None,
@@ -345,14 +351,18 @@ fn stable_layout(members: &Members) -> Option<u64> {
     (view.next.is_none() && !is_staged).then_some(view.layout)
 }
 
-fn failure(address: &str, why: &Closed) -> Failure {
+fn failure(address: &str, why: &ConnectionError) -> Failure {
     let exit = match why {
-        Closed::Handshake(HandshakeError::Refused(_)) => Exit::Failed,
-        Closed::Handshake(HandshakeError::Timeout(_)) => Exit::Unknown,
-        Closed::Unreachable { .. } | Closed::Insecure { .. } => return Failure::crashed(why),
-        Closed::Handshake(_) | Closed::Ended | Closed::Silent(_) | Closed::Undecodable(_) => {
-            Exit::Crashed
+        ConnectionError::Handshake(HandshakeError::Refused(_)) => Exit::Failed,
+        ConnectionError::Handshake(HandshakeError::Timeout(_)) => Exit::Unknown,
+        ConnectionError::Unreachable { .. } | ConnectionError::Insecure { .. } => {
+            return Failure::crashed(why);
         }
+        ConnectionError::Handshake(_)
+        | ConnectionError::Ended
+        | ConnectionError::Silent(_)
+        | ConnectionError::Undecodable(_)
+        | _ => Exit::Crashed,
     };
     Failure::new(exit, format!("{address}: {why}"))
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use cartwheel_args::{duration_in, format_duration};
 use cartwheel_client::{
     Client, Error,
-    members::{Members, RowSeen},
+    members::{MemberStatus, Members},
     reaping::{Freed, ReapEnd, ReapSeen, made_before},
 };
 use serde_json::{Value, json};
@@ -91,7 +91,7 @@ pub(crate) fn run(args: &ReapArgs) -> Result<Exit, Failure> {
 }
 
 /// The members that are to reap.
-fn reapers<'a>(members: &'a Members, at: &[String]) -> Result<Vec<&'a RowSeen>, Failure> {
+fn reapers<'a>(members: &'a Members, at: &[String]) -> Result<Vec<&'a MemberStatus>, Failure> {
     if at.is_empty() {
         return Ok(members.rows.iter().filter(|row| row.is_member()).collect());
     }
@@ -100,7 +100,7 @@ fn reapers<'a>(members: &'a Members, at: &[String]) -> Result<Vec<&'a RowSeen>, 
 
 /// A node and its progress, which is missing if it does not answer.
 struct NodeProgress<'a> {
-    row: &'a RowSeen,
+    row: &'a MemberStatus,
     seen: Option<ReapSeen>,
 }
 
@@ -118,7 +118,10 @@ struct Reaper<'a> {
 
 impl Reaper<'_> {
     /// Asks these nodes how far they are.
-    async fn progress<'b>(&self, rows: impl Iterator<Item = &'b RowSeen>) -> Vec<NodeProgress<'b>> {
+    async fn progress<'b>(
+        &self,
+        rows: impl Iterator<Item = &'b MemberStatus>,
+    ) -> Vec<NodeProgress<'b>> {
         let mut nodes = Vec::new();
         for row in rows {
             let seen = self.client.reaping_at(&row.address, self.args.target.timeout).await;
@@ -130,7 +133,7 @@ impl Reaper<'_> {
     /// Has one node carry through all its rounds.
     async fn run_to_completion(
         &self,
-        row: &RowSeen,
+        row: &MemberStatus,
         deadline: Instant,
     ) -> Result<ReapSeen, Failure> {
         let within = self.args.target.timeout;
@@ -145,7 +148,7 @@ impl Reaper<'_> {
             self.client.reap_at(&row.address, Some(up_to), within).await
         };
         match begin.await {
-            Err(Error::Unreachable(_)) => return Ok(away),
+            Err(Error::Unreachable(_) | Error::Unknown(_)) => return Ok(away),
             begun => begun.map_err(failure)?.map_err(|why| {
                 Failure::new(Exit::Failed, format!("{name} could not start reaping: {why}"))
             })?,
@@ -229,10 +232,10 @@ impl Reaper<'_> {
     }
 
     /// Prints what the runs came to, and what they freed.
-    fn report(&self, runs: &[(&RowSeen, ReapSeen)], freed: Freed) -> Result<Exit, Failure> {
+    fn report(&self, runs: &[(&MemberStatus, ReapSeen)], freed: Freed) -> Result<Exit, Failure> {
         let stopped = runs.iter().find(|(_, seen)| seen.end != Some(ReapEnd::Done));
         if self.args.target.json {
-            let run = |(row, seen): &(&RowSeen, ReapSeen)| -> Value {
+            let run = |(row, seen): &(&MemberStatus, ReapSeen)| -> Value {
                 let end = seen.end.map(|end| self.end_text(end));
                 json!({ "node": row.name, "end": end, "rounds": seen.rounds,
                     "given_up": seen.given_up })
@@ -243,7 +246,8 @@ impl Reaper<'_> {
             output::line(format!("freed on all nodes: {freed}"));
             if runs.iter().any(|(_, seen)| seen.given_up > 0) {
                 output::line(
-                    "keys are skipped while their replicas differ; retry after `cartwheel wait`",
+                    "keys are skipped while their replicas differ or a clock is far behind; \
+                     retry after `cartwheel wait`",
                 );
             }
         }

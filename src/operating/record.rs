@@ -52,7 +52,7 @@ pub(crate) fn run(args: &RecordArgs) -> Result<Exit, Failure> {
         let members = client.members(target.timeout).await.map_err(failure)?;
         let row = find(&members, at)?;
         let owner = Coordinator::Only(NodeId(row.node));
-        let options = Options::bucket(bucket).within(target.timeout).at(owner);
+        let options = Options::bucket(bucket).with_timeout(target.timeout).at(owner);
         let held = client.accept_loss(&key_bytes, &options).await.map_err(failure)?;
         let name = &row.name;
         let left = held.content;

@@ -41,8 +41,8 @@ Counters and fencing tokens return to their saved values; advance them before cl
 With --merge, a bucket of carts or sibling registers may have data, and keeps it. What was removed
 or overwritten after the backup may come back. A merge can be repeated, but not aborted.
 
-Exit codes: 0 done, 1 refused or corrupt, 2 restored from a backup that may lack writes, 254 bad
-arguments, 255 the cluster is unreachable.")]
+Exit codes: 0 done, 1 refused, corrupt or keys left out, 2 restored from a backup that may lack
+writes, 254 bad arguments, 255 the cluster is unreachable.")]
 pub(crate) struct Args {
     /// Backup directory
     #[arg(required_unless_present = "abort")]
@@ -114,15 +114,26 @@ async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
     report(args, &saved, &tables, &restored)?;
     let mut at_risk = dir.manifest().buckets_at_risk();
     at_risk.retain(|name| args.bucket.as_deref().is_none_or(|only| only == *name));
-    if at_risk.is_empty() {
-        return Ok(Exit::Done);
+    let risk = (!at_risk.is_empty()).then(|| {
+        format!(
+            "the backup may lack acknowledged writes to {}; `cartwheel backup verify` says why",
+            at_risk.join(", ")
+        )
+    });
+    match (restored.written.skipped.len(), risk) {
+        (0, None) => Ok(Exit::Done),
+        (0, Some(risk)) => {
+            Err(Failure::new(Exit::Unknown, format!("the restore is complete, but {risk}")))
+        }
+        (skipped, risk) => {
+            let also = risk.map_or_else(String::new, |risk| format!(". Also, {risk}"));
+            let why = format!(
+                "keys not restored: {skipped}; the rest is merged and the buckets are open. To \
+                 read the saved values, restore with --bucket BUCKET --as NAME{also}"
+            );
+            Err(Failure::new(Exit::Failed, why))
+        }
     }
-    let why = format!(
-        "the restore is complete, but the backup may lack acknowledged writes to {}; `cartwheel \
-         backup verify` says why",
-        at_risk.join(", ")
-    );
-    Err(Failure::new(Exit::Unknown, why))
 }
 
 /// Verifies every file of the backup, and returns its tables and access keys.
@@ -220,7 +231,7 @@ fn report(
     }
     for key in skipped {
         output::line(format_args!(
-            "key {key}: not restored; the cluster's atomic register keeps its value"
+            "key {key}: not restored; the cluster already uses it as an atomic register"
         ));
     }
     for name in tables.names() {

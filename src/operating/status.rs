@@ -2,7 +2,7 @@
 
 use cartwheel_client::{
     NodeId,
-    members::{Members, RowSeen, TreeRange, ZoneRange},
+    members::{MemberStatus, Members, TreeRange, ZoneRange},
     service::Status,
     verdict::{Answer, Verdict, verdict},
 };
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     Ok(if is_healthy { Exit::Done } else { Exit::Failed })
 }
 
-fn node_json((row, answer): &(RowSeen, Answer)) -> Value {
+fn node_json((row, answer): &(MemberStatus, Answer)) -> Value {
     match answer {
         Ok((status, seen)) => {
             let mut node = json!(status);
@@ -78,7 +78,7 @@ fn node_json((row, answer): &(RowSeen, Answer)) -> Value {
 }
 
 /// Prints why each unreachable node did not respond, for example because its certificate expired.
-fn print_errors(answers: &[(RowSeen, Answer)]) {
+fn print_errors(answers: &[(MemberStatus, Answer)]) {
     let errors = answers
         .iter()
         .filter_map(|(row, answer)| Some(format!("\n{}: {}", row.name, answer.as_ref().err()?)));
@@ -88,7 +88,7 @@ fn print_errors(answers: &[(RowSeen, Answer)]) {
     }
 }
 
-fn cells(row: &RowSeen, answer: &Answer) -> [String; COLUMNS.len()] {
+fn cells(row: &MemberStatus, answer: &Answer) -> [String; COLUMNS.len()] {
     let status = answer.as_ref().ok().map(|(status, _)| status);
     let count = |name: &str| status.and_then(|status| status.count(name));
     let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
@@ -113,7 +113,7 @@ fn cells(row: &RowSeen, answer: &Answer) -> [String; COLUMNS.len()] {
     ]
 }
 
-fn print_details(members: &Members, answers: &[(RowSeen, Answer)]) {
+fn print_details(members: &Members, answers: &[(MemberStatus, Answer)]) {
     output::line("");
     print_cluster(members);
     for (row, answer) in answers {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use cartwheel_client::{
     catalogue::SYSTEM_BUCKET,
-    members::{Members, RowSeen, ViewSeen},
+    members::{MemberStatus, Members, ViewSeen},
     service::BucketEntry,
     verdict::Answer,
 };
@@ -23,13 +23,13 @@ pub(crate) fn zone_sizes(members: &Members) -> BTreeMap<&str, usize> {
 }
 
 /// Says what new writes survive, and how to improve on that.
-pub(crate) fn survival(members: &Members, answers: &[(RowSeen, Answer)]) -> String {
+pub(crate) fn survival(members: &Members, answers: &[(MemberStatus, Answer)]) -> String {
     let Some(view) = members.view.as_ref().filter(|view| view.next.is_none()) else {
         return "what new writes survive is unknown until the layout has settled".to_owned();
     };
     let claim = claim(view, &zone_sizes(members));
     // A node with another layout may acknowledge writes by weaker rules.
-    let has_layout = |(_, answer): &(RowSeen, Answer)| {
+    let has_layout = |(_, answer): &(MemberStatus, Answer)| {
         let seen = answer.as_ref().ok().and_then(|(_, members)| members.view.as_ref());
         seen.is_some_and(|seen| seen.layout == view.layout)
     };
@@ -112,12 +112,12 @@ mod tests {
 
     /// A cluster with a member for each letter of `zones`, and buckets given by name, spread and W.
     fn cluster(zones: &str, buckets: &[(&str, Spread, u8)]) -> Members {
-        let row = |(node, zone): (u64, char)| RowSeen {
+        let row = |(node, zone): (u64, char)| MemberStatus {
             node,
             zone: Some(zone.into()),
-            ..RowSeen::default()
+            ..MemberStatus::default()
         };
-        let rows: Vec<RowSeen> = (1..).zip(zones.chars()).map(row).collect();
+        let rows: Vec<MemberStatus> = (1..).zip(zones.chars()).map(row).collect();
         let entry = |&(name, spread, w): &(&str, Spread, u8)| {
             let name = BucketName::new(name).expect("a valid name");
             BucketEntry::new(&Bucket { spread, w, ..Bucket::new(name, Kind::Cart, 3) })
@@ -165,7 +165,7 @@ mod tests {
             changed.view.iter_mut().for_each(change);
             changed
         };
-        let said = |answer| survival(&members, &[(RowSeen::default(), answer)]);
+        let said = |answer| survival(&members, &[(MemberStatus::default(), answer)]);
         assert!(said(Ok((Status::default(), members.clone()))).starts_with("new writes"));
         let behind = with_view(|view| view.layout = 1);
         assert!(said(Ok((Status::default(), behind))).starts_with("once all nodes"));

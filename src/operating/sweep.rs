@@ -17,7 +17,8 @@ use crate::{
 
 Each node also sweeps its share of the partitions once a day (see `serve --reap-every`). An item is
 deleted no earlier than one hour after it expires, by the time that the clocks of a majority of the
-nodes have reached.")]
+nodes have reached. In available tables that also needs every node, as `cartwheel wait` does; the
+sweep waits for them for 12 times its --timeout.")]
 pub(crate) struct Args {
     #[command(flatten)]
     target: Target,
@@ -25,7 +26,7 @@ pub(crate) struct Args {
 
 /// Sweeps all partitions.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
-    let Swept { expired, of_deleted_tables } = block_on(async {
+    let Swept { expired, of_deleted_tables, undecodable } = block_on(async {
         let client = args.target.connect().await?;
         let mut progress = Progress::new("partitions");
         let count = client.partitions();
@@ -37,11 +38,20 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         swept.map_err(|why| Failure::new(Exit::Failed, why))
     })?;
     if args.target.json {
-        output::json(&json!({ "expired": expired, "of_deleted_tables": of_deleted_tables }))?;
+        output::json(&json!({
+            "expired": expired,
+            "of_deleted_tables": of_deleted_tables,
+            "undecodable": undecodable,
+        }))?;
     } else {
         output::line(format!(
             "deleted {expired} expired items and {of_deleted_tables} keys of dropped tables"
         ));
+        if undecodable > 0 {
+            output::line(format!(
+                "skipped {undecodable} undecodable records; a Scan logs their keys on its node"
+            ));
+        }
     }
     Ok(Exit::Done)
 }

@@ -1,6 +1,11 @@
 //! `cartwheel cart`: shopping carts.
 
-use cartwheel_client::{Cart, Error, Shown, Written, add_id_text, new_add_id, parse_add_id};
+use std::time::{Duration, UNIX_EPOCH};
+
+use cartwheel_client::{
+    Cart, CartContents, Client, Error, Written, add_id_text, check_add_id, new_add_id, parse_add_id,
+};
+use cartwheel_gateway::cluster_time;
 use cartwheel_protocol::{id::AddId, object::Addition};
 use serde_json::json;
 
@@ -42,7 +47,10 @@ enum Command {
         again: Option<String>,
     },
     /// Remove an item by cancelling the additions of it that a read returns
-    #[command(after_help = "Example:\n  cartwheel cart remove ann milk")]
+    #[command(after_help = "Example:
+  cartwheel cart remove ann milk
+
+A retry also removes what was added in the meantime. `cart change --cancel` is safe to retry.")]
     Remove {
         #[command(flatten)]
         at: CartFlags,
@@ -95,12 +103,12 @@ impl CartFlags {
     /// Connects, and applies one operation to the cart.
     async fn apply<T>(
         &self,
-        operation: impl AsyncFnOnce(Cart) -> Result<T, Error>,
+        operation: impl AsyncFnOnce(&Client, Cart) -> Result<T, Error>,
     ) -> Result<T, Failure> {
         let key = self.format.bytes(&self.cart)?;
         let client = self.target.connect().await?;
         let options = self.target.options(&self.bucket, &self.quorum);
-        let result = operation(client.cart_with(key, options)).await;
+        let result = operation(&client, client.cart_with(key, options)).await;
         result.map_err(|error| failure_in(&client, &self.bucket, error))
     }
 }
@@ -110,12 +118,13 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     block_on(async {
         match &args.command {
             Command::Add { at, sku, quantity, again } => {
-                change(at, &[], Some(addition(sku, *quantity, again.as_deref())?)).await
+                let add = addition(sku, *quantity, again.as_deref())?;
+                change(at, &[], Some(add), again.is_some()).await
             }
             Command::Remove { at, sku } => remove(at, sku).await,
             Command::Change { at, cancel, add, quantity, again } => {
                 let add = add.as_deref().map(|sku| addition(sku, *quantity, again.as_deref()));
-                change(at, cancel, add.transpose()?).await
+                change(at, cancel, add.transpose()?, again.is_some()).await
             }
             Command::Show { at } => show(at).await,
         }
@@ -134,7 +143,7 @@ fn parsed(text: &str) -> Result<AddId, Failure> {
 }
 
 async fn remove(at: &CartFlags, sku: &str) -> Result<Exit, Failure> {
-    let removed = at.apply(async |cart| cart.remove(sku).await).await?;
+    let removed = at.apply(async |_, cart| cart.remove(sku).await).await?;
     let ids: Vec<String> = removed.cancelled.iter().map(|id| add_id_text(*id)).collect();
     match removed.written {
         Some(written_to) if at.target.json => print_json(&json!({ "cancelled": ids }), &written_to),
@@ -163,10 +172,44 @@ fn print_json(result: &serde_json::Value, written_to: &Written) -> Result<Exit, 
     Ok(Exit::Done)
 }
 
-async fn change(at: &CartFlags, cancel: &[String], add: Option<Addition>) -> Result<Exit, Failure> {
+/// Validates an id from the command line. The cluster is asked for its time only if the id is
+/// ahead of this machine's clock.
+async fn check_id(client: &Client, add_id: AddId, timeout: Duration) -> Result<(), Error> {
+    check_add_id(add_id, None)?;
+    if check_add_id(add_id, UNIX_EPOCH.elapsed().ok()).is_ok() {
+        return Ok(());
+    }
+    check_add_id(add_id, cluster_time(client, timeout).await.ok())
+}
+
+async fn change(
+    at: &CartFlags,
+    cancel: &[String],
+    add: Option<Addition>,
+    is_retry: bool,
+) -> Result<Exit, Failure> {
     let cancel: Vec<AddId> = cancel.iter().map(|id| parsed(id)).collect::<Result<_, _>>()?;
     let id = add.as_ref().map(|add| add_id_text(add.add_id));
-    let changed = at.apply(async |cart| cart.change(&cancel, add.as_slice()).await).await;
+    let operation = async |client: &Client, cart: Cart| {
+        for &add_id in &cancel {
+            // Whatever is in the cart can be cancelled, even under an invalid id.
+            if let Err(error) = check_id(client, add_id, at.target.timeout).await
+                && !cart.show().await?.knows(add_id)
+            {
+                return Err(error);
+            }
+        }
+        if is_retry && let Some(addition) = &add {
+            check_id(client, addition.add_id, at.target.timeout).await?;
+            if cancel.is_empty() {
+                return cart.add_with_id(addition).await;
+            }
+            // A refused change must not cancel anything, so this check cannot run concurrently.
+            cart.check_reuse(addition).await?;
+        }
+        cart.change(&cancel, add.as_slice()).await
+    };
+    let changed = at.apply(operation).await;
     let written_to = changed.map_err(|Failure { exit, message }| match &id {
         Some(id) if exit == Exit::Unknown => {
             let how = format!("{message}; to retry safely, add --again {id}");
@@ -185,7 +228,7 @@ async fn change(at: &CartFlags, cancel: &[String], add: Option<Addition>) -> Res
 }
 
 async fn show(at: &CartFlags) -> Result<Exit, Failure> {
-    let shown = at.apply(async |cart| cart.show().await).await?;
+    let shown = at.apply(async |_, cart| cart.show().await).await?;
     if at.target.json {
         output::json(&json!({ "items": items(&shown), "owners": shown.owners,
             "fallbacks": shown.fallbacks }))?;
@@ -203,7 +246,7 @@ async fn show(at: &CartFlags) -> Result<Exit, Failure> {
     Ok(Exit::Done)
 }
 
-fn items(shown: &Shown) -> serde_json::Value {
+fn items(shown: &CartContents) -> serde_json::Value {
     let addition = |added: &Addition| {
         let add_id = add_id_text(added.add_id);
         json!({ "add_id": add_id, "quantity": added.quantity })

@@ -63,7 +63,7 @@ async fn page(args: &Args) -> Result<Vec<Vec<u8>>, Failure> {
     if let Some(known) = client.directory().filter(|known| known.bucket(bucket).is_none()) {
         return Err(no_bucket(&known, bucket));
     }
-    let mut listing = client.list(&[], &Options::bucket(bucket).within(args.target.timeout));
+    let mut listing = client.list([], &Options::bucket(bucket).with_timeout(args.target.timeout));
     if let Some(after) = &after {
         listing = listing.starting_at(after);
     }

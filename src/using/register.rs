@@ -126,11 +126,7 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<Exit, Failure> {
         let client = args.target.connect().await?;
         let options = args.target.options(&args.bucket, &args.quorum);
         let failure = |error| failure_in(&client, &args.bucket, error);
-        let context = match context {
-            Some(context) => context,
-            None => client.get(&key, &options).await.map_err(failure)?.context,
-        };
-        let deleted = client.delete(&key, Some(&context), &options).await.map_err(failure)?;
+        let deleted = client.delete(&key, context.as_ref(), &options).await.map_err(failure)?;
         print_written(&deleted, args.target.json)
     })
 }

@@ -187,7 +187,14 @@ fn tls_node_authorizes_certificates_of_its_ca_by_role() {
     let (code, said) = as_who(&client, &weight);
     assert!(code == 1 && said.contains("admin.cartwheel.internal"), "{code}: {said}");
     assert_eq!(as_who(&admin, &weight).0, 0);
-    for reserved in [&["access-key", "list"][..], &["get", "table/Orders", "--bucket", "system"]] {
+    let record = "ff".repeat(18);
+    for reserved in [
+        &["access-key", "list"][..],
+        &["get", "table/Orders", "--bucket", "system"],
+        &["get", "--key-hex", &record],
+        &["put", "--key-hex", &record, "junk"],
+        &["get", "--key-hex", &record, "--bucket", "carts"],
+    ] {
         let (code, said) = as_who(&client, &[reserved, &["--node", &address]].concat());
         assert!(code == 1 && said.contains("forbidden"), "{code}: {said}");
     }

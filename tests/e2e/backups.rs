@@ -22,7 +22,7 @@ type Additions = BTreeMap<String, Vec<AddId>>;
 async fn add_to_all(client: &Client, bucket: &str, sku: &str) -> Additions {
     let adding = (0..CARTS).map(|number| async move {
         let name = format!("cart-{number}");
-        let options = Options::bucket(bucket).within(MAX_WAIT);
+        let options = Options::bucket(bucket).with_timeout(MAX_WAIT);
         let added = client.cart_with(name.as_str(), options).add(sku, 1).await;
         (name, vec![added.expect("it is acknowledged").add_id])
     });
@@ -32,7 +32,7 @@ async fn add_to_all(client: &Client, bucket: &str, sku: &str) -> Additions {
 /// Checks that each cart shows these additions to a strict read.
 async fn check_all(client: &Client, bucket: &str, expected: &Additions, when: &str) {
     let reading = expected.iter().map(|(name, add_ids)| async move {
-        let options = Options::bucket(bucket).strict().within(MAX_WAIT);
+        let options = Options::bucket(bucket).strict().with_timeout(MAX_WAIT);
         let shown = client.cart_with(name.as_str(), options).show().await.expect("it is shown");
         let additions = shown.items.iter().flat_map(|item| &item.additions);
         let shown: Vec<AddId> = additions.map(|addition| addition.add_id).collect();
@@ -55,7 +55,7 @@ async fn back_up_under_load(client: &Client, node: &str, to: &str) -> Additions 
         merge(&mut before, add_to_all(client, "carts", "milk").await);
     }
     for value in ["red", "blue"] {
-        let options = Options::default().within(MAX_WAIT);
+        let options = Options::default().with_timeout(MAX_WAIT);
         client.put(b"colour", None, value.as_bytes(), &options).await.expect("a put");
     }
     let arguments = [to, node].map(str::to_owned);

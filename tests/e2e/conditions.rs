@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     cluster::TestCluster,
     dynamodb::{ask, http, post, schema},
+    sort_keys::run,
 };
 
 const TAG: &str = "cartwheel:mode = atomic";
@@ -53,6 +54,8 @@ fn assert_refused(node: SocketAddr, operation: &str, request: &Value, why: &str)
 async fn modes_and_conditional_writes() {
     let options = [("http", "127.0.0.1:0"), ("atomic-prefix", "Locks"), ("atomic-prefix", "Ids")];
     let cluster = TestCluster::start_with(3, &options).await;
+    cluster.nodes.finalize_upgrade().await.expect("all nodes are new");
+    run(&cluster, "wait");
     let [first, second] = [0, 1].map(|node| http(&cluster, node));
     check_mode_is_chosen_once(first, second);
     check_available_table_names_the_tag(first);
@@ -72,8 +75,8 @@ fn check_mode_is_chosen_once(first: SocketAddr, second: SocketAddr) {
     for (table, tags, mode, listed) in [
         ("Plain", json!([]), "available", json!([])),
         ("Tagged", mode_tags("atomic"), "atomic", mode_tags("atomic")),
-        ("Locks", json!([]), "atomic", mode_tags("atomic")),
-        ("IdsOfOrders", json!([]), "atomic", mode_tags("atomic")),
+        ("Locks", json!([]), "atomic", json!([])),
+        ("IdsOfOrders", json!([]), "atomic", json!([])),
         ("LocksLog", mode_tags("available"), "available", mode_tags("available")),
     ] {
         let created = ask(first, "CreateTable", &with(schema(table), &json!({ "Tags": tags })));
@@ -84,13 +87,11 @@ fn check_mode_is_chosen_once(first: SocketAddr, second: SocketAddr) {
         let tagging = |mode| with(arn.clone(), &json!({ "Tags": mode_tags(mode) }));
         let untagging = with(arn.clone(), &json!({ "TagKeys": ["cartwheel:mode"] }));
         ask(second, "TagResource", &tagging(mode));
-        if mode == "atomic" {
-            assert_refused(second, "TagResource", &tagging("available"), "never changes");
-            assert_refused(second, "UntagResource", &untagging, "never changes");
-        } else {
-            assert_refused(second, "TagResource", &tagging("atomic"), "never changes");
-            ask(second, "UntagResource", &untagging);
-        }
+        assert_eq!(ask(second, "ListTagsOfResource", &arn)["Tags"], mode_tags(mode), "{table}");
+        ask(second, "UntagResource", &untagging);
+        assert_eq!(ask(second, "ListTagsOfResource", &arn)["Tags"], json!([]), "{table}");
+        let other = if mode == "atomic" { "available" } else { "atomic" };
+        assert_refused(second, "TagResource", &tagging(other), "never changes");
         let described = ask(first, "DescribeTable", &json!({ "TableName": table }));
         assert_eq!(described["Table"]["CartwheelMode"], mode, "{table}");
     }

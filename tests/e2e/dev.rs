@@ -3,6 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use cartwheel_client::{Client, DevCluster};
+
 use crate::{
     command::cartwheel,
     refusals::json,
@@ -104,4 +106,13 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
     assert_eq!(left(), 0, "a temporary cluster leaves nothing behind");
     let (code, said) = cartwheel(&["status", "--timeout", "500ms", "--node", nodes[0]]);
     assert!(code == 255 && said.contains("is a cluster running?"), "{code}: {said}");
+}
+
+#[tokio::test]
+async fn cluster_of_a_test_serves_until_it_is_dropped() {
+    let cluster = DevCluster::start(env!("CARGO_BIN_EXE_cartwheel")).expect("it starts");
+    let client = Client::connect(cluster.addresses()).await.expect("a client");
+    client.cart("ann").add("milk", 2).await.expect("a quorum");
+    drop(cluster);
+    assert!(client.refresh().await.is_err());
 }

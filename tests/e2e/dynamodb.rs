@@ -327,6 +327,53 @@ fn plain(to: SocketAddr, method: &str, path: &str, host: &str, body: &str) -> (u
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn plain_routes_apply_or_refuse_every_part_of_a_request() {
+    let cluster = TestCluster::start_with(3, &[("http", "127.0.0.1:0")]).await;
+    let node = http(&cluster, 0);
+    let ok = |method, path: &str, body| {
+        let (status, answer) = plain(node, method, path, "localhost", body);
+        assert_eq!(status, 200, "{method} {path}: {answer}");
+        answer
+    };
+    let milk = r#"{"sku": "milk"}"#;
+    let added = ok("POST", "carts/ann/items?w=3&strict=true", milk);
+    assert_eq!(added["written"]["nodes"], 3);
+    let id = added["add_id"].as_str().expect("an id");
+
+    let random = "7c9e6679-7425-40de-944b-e07fc1f90ae7";
+    let tea = |id| json!({ "sku": "tea", "add_id": id }).to_string();
+    for (method, path, body, why) in [
+        ("GET", "carts/ann?r=9", "", "quorum is 9"),
+        ("GET", "carts/ann?w=1", "", "takes bucket, r, strict"),
+        ("GET", "carts/ann?bucket=missing", "", "no bucket"),
+        ("GET", "buckets/default/keys/k?r=9", "", "quorum is 9"),
+        ("PUT", "buckets/default/keys/k?w=9", "", "quorum is 9"),
+        ("DELETE", "buckets/default/keys/k?w=9", "", "quorum is 9"),
+        ("GET", "copies/carts/ann?r=1", "", "takes none"),
+        ("POST", "carts/ann/items", &tea(random), "not a version 7"),
+        ("POST", "carts/ann/items", &tea(id), "another item"),
+        ("DELETE", &format!("carts/ann/items/tea?add_ids={id}"), "", "another item"),
+        ("DELETE", &format!("carts/ann/items/tea?add_ids={random}"), "", "not a version 7"),
+        ("DELETE", "carts/ann/items/milk", r#"{"add_ids": []}"#, "no body"),
+    ] {
+        let (status, answer) = plain(node, method, path, "localhost", body);
+        assert!(status == 400 && answer.to_string().contains(why), "{method} {path}: {answer}");
+    }
+    assert_eq!(plain(node, "GET", "carts/ann?bucket=system", "localhost", "").0, 403);
+
+    // A late copy of a removal spares the addition that followed it.
+    let removal = format!("carts/ann/items/milk?add_ids={id}");
+    ok("DELETE", &removal, "");
+    let later = ok("POST", "carts/ann/items", milk);
+    ok("DELETE", &removal, "");
+    assert_eq!(ok("GET", "carts/ann", "")["items"][0]["add_ids"], json!([later["add_id"]]));
+
+    ok("PUT", "buckets/default/keys/session", "logged-in");
+    ok("DELETE", "buckets/default/keys/session", "");
+    assert_eq!(ok("GET", "buckets/default/keys/session", "")["values"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn plain_routes_show_carts_and_siblings_and_serve_no_other_host() {
     let cluster = TestCluster::start_with(3, &[("http", "127.0.0.1:0")]).await;
     let [first, second] = [0, 1].map(|node| http(&cluster, node));
@@ -377,7 +424,8 @@ async fn plain_routes_show_carts_and_siblings_and_serve_no_other_host() {
         ("DELETE", "buckets/system/keys/table%2FProducts".to_owned(), 403),
         ("GET", "copies/system/table%2FProducts".to_owned(), 403),
     ] {
-        assert_eq!(plain(first, method, &path, "localhost", add).0, refusal, "{method} {path}");
+        let body = if method == "DELETE" { "" } else { add };
+        assert_eq!(plain(first, method, &path, "localhost", body).0, refusal, "{method} {path}");
     }
 
     let (status, answer) = plain(first, "GET", "buckets/no/keys/k", "127.0.0.1", "");

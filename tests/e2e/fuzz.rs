@@ -50,7 +50,7 @@ const ROUTES: [&str; 6] = [
     "POST /",
     "GET /metrics",
     "GET /v1/carts/ann",
-    "PUT /v1/buckets/default/keys/k?context=AAAA&a=%20",
+    "PUT /v1/buckets/default/keys/k?w=2&context=AAAA&a=%20",
     "GET /v1/copies/carts/ann",
     "GET /v1/status",
 ];

@@ -124,7 +124,7 @@ async fn an_update_that_only_fallbacks_answer_removes_nothing() {
     }
     let client = Client::connect([cluster.nodes.addresses()[0].to_string()]).await;
     let client = client.expect("a client");
-    let records = client.list(&[], &Options::default().strict()).all().await.expect("a listing");
+    let records = client.list([], &Options::default().strict()).all().await.expect("a listing");
     let [record] = &records[..] else { panic!("{} records for one item", records.len()) };
     let directory = client.directory().expect("a layout");
     let owners = directory.owners_of("default", &record.key).expect("the bucket exists");

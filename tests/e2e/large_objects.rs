@@ -121,7 +121,7 @@ fn key(number: usize) -> Vec<u8> {
 }
 
 fn options() -> Options {
-    Options::default().within(MAX_WAIT)
+    Options::default().with_timeout(MAX_WAIT)
 }
 
 #[test]

@@ -108,8 +108,8 @@ async fn scans_and_stale_clients_list_every_item_while_three_nodes_become_six() 
     // An idle client keeps its layout, whose owners will have handed off their records.
     let stale =
         Client::connect([cluster.nodes.addresses()[0].to_string()]).await.expect("a layout");
-    let options = Options::default().within(MAX_WAIT);
-    let before = stale.list(&[], &options).all().await.expect("a listing");
+    let options = Options::default().with_timeout(MAX_WAIT);
+    let before = stale.list([], &options).all().await.expect("a listing");
     assert!(before.len() >= ITEMS);
 
     let joins = async {
@@ -129,7 +129,7 @@ async fn scans_and_stale_clients_list_every_item_while_three_nodes_become_six() 
         () = scans => {}
     }
     run(&cluster, "wait");
-    assert_eq!(stale.list(&[], &options).all().await, Ok(before));
+    assert_eq!(stale.list([], &options).all().await, Ok(before));
 
     let segments = || (0..3).map(|segment| scan(node, segment, 3)).collect::<Option<Vec<_>>>();
     assert_each_item_once(&until("a scan in segments", segments).await.concat());

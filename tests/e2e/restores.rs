@@ -20,11 +20,12 @@ use crate::{
     sort_keys::{create_lines, run},
 };
 
-/// Runs a command that must exit with 1 and print `expected`.
-fn assert_refused(cluster: &TestCluster, command: &str, expected: &str) {
+/// Runs a command that must exit with 1 and print `expected`. Returns its output.
+fn assert_refused(cluster: &TestCluster, command: &str, expected: &str) -> String {
     let command = format!("{command} --node {}", cluster.nodes.addresses()[0]);
     let (code, said) = cartwheel(&command.split(' ').collect::<Vec<_>>());
     assert!(code == 1 && said.contains(expected), "{command}: {code}: {said}");
+    said
 }
 
 fn back_up(cluster: &TestCluster, dir: &Path, name: &str) -> String {
@@ -161,7 +162,7 @@ async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
     let dir = tempfile::tempdir().expect("a directory");
-    let atomic = |client: &Client| client.atomic(Options::default().within(MAX_WAIT));
+    let atomic = |client: &Client| client.atomic(Options::default().with_timeout(MAX_WAIT));
     let old = TestCluster::start_with_gateways().await;
     let order = put_order(&old);
     run(&old, "cart add ann milk");
@@ -185,7 +186,7 @@ async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
     interrupt_restore(&client, &monday, Mode::Merge, || ()).await;
     assert_refused(&new, "restore --abort", "a merge cannot be aborted");
     assert_eq!(client.refresh().await.expect("a layout").restores.len(), 2, "both stay closed");
-    let said = run(&new, &format!("restore {monday} --merge"));
+    let said = assert_refused(&new, &format!("restore {monday} --merge"), "keys not restored: 1;");
     assert!(said.contains("bucket carts: merged") && said.contains("may be back"), "{said}");
     assert!(said.contains("lock: not restored") && !said.contains("other: not"), "{said}");
 
@@ -203,7 +204,57 @@ async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_merge_keeps_removals_doubles_nothing_and_refuses_last_write_wins() {
+async fn a_merge_after_an_abort_restores_every_addition_once() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let old = TestCluster::start_with_gateways().await;
+    put_order(&old);
+    run(&old, "cart add ann milk --strict");
+    let monday = back_up(&old, dir.path(), "monday");
+    run(&old, "cart remove ann milk --strict");
+    let tuesday = back_up(&old, dir.path(), "tuesday");
+    old.nodes.stop().await;
+
+    let new = TestCluster::start_with_gateways().await;
+    let client = connect(&new).await;
+    interrupt_restore(&client, &tuesday, Mode::Fill, || drop(run(&new, "restore --abort"))).await;
+    run(&new, "cart add ann tea --strict");
+    let merge_and_check = async || {
+        run(&new, &format!("restore {monday} --merge --bucket carts"));
+        let cart = client.cart_with("ann", Options::bucket("carts").strict()).show().await;
+        let cart = cart.expect("the bucket is open");
+        let items: Vec<_> = cart.items.iter().map(|item| (&*item.sku, item.quantity)).collect();
+        assert_eq!(items, [("milk", 1), ("tea", 1)]);
+    };
+    merge_and_check().await;
+    merge_and_check().await;
+    // This cancels the substitute id as well.
+    run(&new, "cart remove ann milk --strict");
+    merge_and_check().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merge_fails_if_a_failed_swap_keeps_a_register_out() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = |bucket: &str| Options::bucket(bucket).with_timeout(MAX_WAIT);
+    let old = TestCluster::start(3).await;
+    let locks = connect(&old).await.atomic(options("default"));
+    locks.compare_and_swap(b"lock", None, Some(b"ann")).await.expect("it is free");
+    let monday = back_up(&old, dir.path(), "monday");
+    old.nodes.stop().await;
+
+    let new = TestCluster::start(3).await;
+    let locks = connect(&new).await.atomic(options("default"));
+    locks.compare_and_swap(b"lock", Some(b"ann"), None).await.expect_err("it has no value");
+    let said = assert_refused(&new, &format!("restore {monday} --merge"), "lock: not restored");
+    assert!(said.contains("--as NAME"), "{said}");
+    assert_eq!(locks.get(b"lock").await.expect("the bucket is open").value, None);
+    run(&new, &format!("restore {monday} --bucket default --as saved"));
+    let saved = connect(&new).await.atomic(options("saved"));
+    assert_eq!(saved.get(b"lock").await.expect("it is read").value, Some(b"ann".to_vec()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merge_doubles_nothing_and_refuses_last_write_wins() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
     run(&cluster, "bucket create latest --conflict last-write-wins");
@@ -212,7 +263,6 @@ async fn a_merge_keeps_removals_doubles_nothing_and_refuses_last_write_wins() {
     run(&cluster, "cart add ann milk --strict");
     run(&cluster, "cart add ann tea --strict");
     let monday = back_up(&cluster, dir.path(), "monday");
-    run(&cluster, "cart remove ann milk --strict");
     let before = run(&cluster, "cart show ann --strict");
 
     assert_refused(&cluster, &format!("restore {monday} --merge"), "last-write-wins bucket");
@@ -277,7 +327,7 @@ async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
     let plan = write_as("late").await;
     let id = client.refresh().await.expect("a layout").restore_of("late").expect("it is closed");
     let key = format!("restore/late/{}", id.0 | 1);
-    let outcomes = client.atomic(Options::bucket("system").within(MAX_WAIT));
+    let outcomes = client.atomic(Options::bucket("system").with_timeout(MAX_WAIT));
     outcomes.compare_and_swap(key.as_bytes(), None, Some(b"aborted")).await.expect("it is first");
     assert!(plan.commit().await.is_err());
     let repeat = format!("restore {} --bucket carts --as late", backup.path().display());

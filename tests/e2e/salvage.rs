@@ -34,7 +34,7 @@ fn damaged_and_absent_stores_count_against_w() {
         let cluster = TestCluster::start(3).await;
         let node = cluster.nodes.addresses()[0].to_string();
         let client = Client::connect([node.as_str()]).await.expect("it answers");
-        let on_all = Options::default().with_quorums(None, Some(3)).within(MAX_WAIT);
+        let on_all = Options::default().with_quorums(None, Some(3)).with_timeout(MAX_WAIT);
         for number in 0..KEYS {
             let key = format!("k{number}");
             let put = client.put(key.as_bytes(), None, value(number).as_bytes(), &on_all).await;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use cartwheel_client::{Connecting, Connection};
+use cartwheel_client::{ConnectOptions, Connection};
 use cartwheel_harness::{
     cluster::Cluster,
     fault::{Connections, Fault, Link, NodeNumber, Partition, Rollback, Shape},
@@ -34,7 +34,7 @@ async fn roll_back_unnoticed(cluster: &TestCluster) {
     nodes.end(10).await.expect("the copy is put back");
     let address = nodes.addresses()[N3.0].to_string();
     let began = Instant::now();
-    while let Err(why) = Connection::open(&address, &Connecting::default()).await {
+    while let Err(why) = Connection::open(&address, &ConnectOptions::default()).await {
         assert!(began.elapsed() < MAX_WAIT, "{N3} does not serve: {why}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -81,9 +81,16 @@ pub struct Write {
     /// For [`Form::Expire`], the item's expiry in milliseconds on the history's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<i64>,
+    /// The id that all attempts send. An operation that repeats the id of an acknowledged write is
+    /// a *late attempt* of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
     /// In an acknowledgement: whether more than one attempt may have taken effect.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub retried: bool,
+    /// If it was retried: whether there were two such attempts, and both have succeeded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub answered: bool,
     /// In an acknowledgement: the elements that the write read (`ReturnValues: ALL_OLD`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub old: Vec<u32>,
@@ -198,7 +205,17 @@ impl Write {
     /// Creates a write without an expiry or a result.
     pub fn new(table: &str, item: u64, form: Form, element: Option<u32>) -> Self {
         let table = table.to_owned();
-        Self { table, item, form, element, expires_ms: None, retried: false, old: Vec::new() }
+        Self {
+            table,
+            item,
+            form,
+            element,
+            expires_ms: None,
+            id: None,
+            retried: false,
+            answered: false,
+            old: Vec::new(),
+        }
     }
 }
 

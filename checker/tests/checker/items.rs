@@ -107,6 +107,16 @@ fn retried(request: Request) -> Request {
     Request::Write(Write { retried: true, ..write })
 }
 
+fn answered(request: Request) -> Request {
+    let Request::Write(write) = request else { panic!("{request} is not a write") };
+    Request::Write(Write { retried: true, answered: true, ..write })
+}
+
+/// An attempt of the write with the id 1.
+fn attempt(form: Form, element: Option<u32>, old: &[u32]) -> Request {
+    Request::Write(Write { id: Some(1), old: old.to_vec(), ..Write::new(TABLE, 0, form, element) })
+}
+
 fn expire(at_ms: i64) -> Request {
     Request::Write(Write { expires_ms: Some(at_ms), ..Write::new(TABLE, 0, Form::Expire, None) })
 }
@@ -179,6 +189,50 @@ fn an_addition_survives_an_overwrite_beyond_the_clock_error() {
     assert_eq!(deleted().nemesis("skew-clocks", "n2").ok(add(1)).finally(&[]), []);
     assert_eq!(deleted().ok(write(Form::SetInMap, 1, &[])).finally(&[]), []);
     assert_eq!(start().unknown(deletion()).later().ok(add(1)).finally(&[]), []);
+}
+
+#[test]
+fn a_late_attempt_that_reads_its_id_changes_nothing() {
+    for sorted in [false, true] {
+        let deletion = |old| attempt(Form::DeleteItem, None, old);
+        let added = || History::new(sorted).ok(deletion(&[])).ok(write(Form::AddToNumber, 2, &[]));
+        let settled = || added().quiet();
+        assert_eq!(settled().ok(deletion(&[2])).finally(&[2]), []);
+        assert_eq!(settled().ok(deletion(&[2])).finally(&[]), [Class::Lost]);
+        assert_eq!(settled().ok(deletion(&[])).finally(&[]), [], "it has read nothing");
+        assert_eq!(added().ok(deletion(&[2])).finally(&[]), [], "a replica may lack the id");
+        assert_eq!(settled().ok(deletion(&[2])).unknown(deletion(&[])).finally(&[]), []);
+        assert_eq!(settled().nemesis("start-upgrade", "n1").ok(deletion(&[2])).finally(&[]), []);
+        let reaped = settled().nemesis("reap", "n1").ok(deletion(&[2])).finally(&[]);
+        assert_eq!(reaped.is_empty(), sorted);
+    }
+    let put = |old| attempt(Form::PutItem, Some(0), old);
+    let replaced = start().ok(put(&[])).ok(write(Form::PutItem, 1, &[0]));
+    let repeated = replaced.ok(write(Form::AddToNumber, 2, &[1])).quiet().ok(put(&[1, 2]));
+    assert_eq!(repeated.clone().finally(&[1, 2]), []);
+    assert_eq!(repeated.finally(&[0, 1, 2]), [Class::Resurrected]);
+}
+
+#[test]
+fn answered_attempts_take_no_effect_later() {
+    let deletion = || write(Form::DeleteItem, None, &[]);
+    assert_eq!(start().ok(answered(deletion())).later().ok(add(1)).finally(&[]), [Class::Lost]);
+    assert_eq!(start().ok(retried(deletion())).later().ok(add(1)).finally(&[]), []);
+    let informed = |old| {
+        let put = start().ok(answered(write(Form::PutItem, 1, old)));
+        put.ok(write(Form::AddToSet, 2, &[1])).finally(&[1])
+    };
+    assert_eq!(informed(&[1]), [Class::Lost]);
+    assert_eq!(informed(&[]), [], "the retry has missed its id");
+}
+
+#[test]
+fn an_expiry_that_was_renewed_in_time_removes_nothing() {
+    let expiring = || start().ok(add(1)).ok(expire(4 * CLOCK_ERROR_MS)).later();
+    let finish = |history: History| history.later().later().ok(add(2)).finally(&[2]);
+    assert_eq!(finish(expiring().ok(expire(HOUR_MS))), [Class::Lost]);
+    assert_eq!(finish(expiring().unknown(expire(HOUR_MS))), []);
+    assert_eq!(finish(expiring().later().ok(expire(HOUR_MS))), [], "it came too late");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
   cartwheel bench                                # puts with 64 clients and with one, then gets
   cartwheel bench --operation get --clients 64 --time-limit 30s
   cartwheel bench --operation put --rate 2000    # open loop, free of coordinated omission
-  cartwheel bench --against-peers --gateway      # compare with etcd, Redis and the DynamoDB API
+  cartwheel bench --against-peers --gateway      # compare with Redis and the DynamoDB API
   cartwheel bench --during kill                  # latency and write gap around a fault
   cartwheel bench --against 127.0.0.1:7400 --json")]
 pub struct BenchArgs {
@@ -83,7 +83,7 @@ pub struct BenchArgs {
     /// Do not write the keys before measuring gets, because an earlier run has written them
     #[arg(long, requires = "against", help_heading = "Cluster")]
     pub skip_fill: bool,
-    /// Also measure etcd and Redis, if they are on the PATH, and print ratios
+    /// Also measure Redis, which must be on the PATH, and print ratios
     #[arg(long, conflicts_with = "against", help_heading = "Comparisons")]
     pub against_peers: bool,
     /// Also measure PutItem and GetItem of the DynamoDB API on the same nodes

@@ -1,4 +1,4 @@
-//! Comparisons with the gateway, etcd and Redis. The systems (*sides*) run the same load in
+//! Comparisons with the gateway and Redis. The systems (*sides*) run the same load in
 //! alternating rounds, so that their ratios stay meaningful on a noisy machine.
 
 use std::{
@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::{
     BenchArgs, Comparison, Operation, Row, Target,
     load::{self, Load},
-    peers::{Etcd, Redis, find_on_path},
+    redis::{Redis, find_on_path},
     report::{ServerWork, cpu_time},
     requests::{FILL_CONCURRENCY, Requests, Sampler, value},
 };
@@ -44,7 +44,6 @@ struct Side<'a> {
 enum Backend<'a> {
     Client(&'a Target),
     Gateways(HttpClient, Vec<SocketAddr>),
-    Etcd(Etcd),
     Redis(Redis),
 }
 
@@ -77,26 +76,10 @@ async fn sides<'a>(
         sides.push(Side { name: "gateway", pids: ours.pids().await, backend });
     }
     if args.against_peers {
-        let pids = |all: &[NodeProcess]| all.iter().filter_map(NodeProcess::pid).collect();
-        let etcd = find_on_path("etcd");
-        let redis = find_on_path("redis-server");
-        ensure!(etcd.is_some() || redis.is_some(), "neither etcd nor redis-server is on the PATH");
-        if let Some(binary) = etcd {
-            let etcd = Etcd::start(&binary, dir)?;
-            sides.push(Side {
-                name: "etcd",
-                pids: pids(&etcd.processes),
-                backend: Backend::Etcd(etcd),
-            });
-        }
-        if let Some(binary) = redis {
-            let redis = Redis::start(&binary, dir)?;
-            sides.push(Side {
-                name: "redis",
-                pids: pids(&redis.processes),
-                backend: Backend::Redis(redis),
-            });
-        }
+        let binary = find_on_path("redis-server").context("redis-server is not on the PATH")?;
+        let redis = Redis::start(&binary, dir)?;
+        let pids = redis.processes.iter().filter_map(NodeProcess::pid).collect();
+        sides.push(Side { name: "redis", pids, backend: Backend::Redis(redis) });
     }
     Ok(sides)
 }
@@ -131,7 +114,6 @@ impl Side<'_> {
             Backend::Client(_) => true,
             // `PutItem` reads before it writes, as an update does.
             Backend::Gateways(..) => operation != Operation::CartAdd,
-            Backend::Etcd(_) => matches!(operation, Operation::Put | Operation::Get),
             Backend::Redis(_) => operation == Operation::Put,
         }
     }
@@ -186,9 +168,6 @@ impl Side<'_> {
                 let address = all[number as usize % all.len()];
                 let head = dynamodb_request(address, name, Uuid::from_u64_pair(key, number));
                 send(http, head, body).await.map(drop)
-            }
-            Backend::Etcd(etcd) => {
-                etcd.operate(key, operation.writes().then(|| value(args, number)).as_deref()).await
             }
             Backend::Redis(redis) => redis.put(key, &value(args, number)).await,
         };

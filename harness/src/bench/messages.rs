@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use cartwheel_client::{Connecting, Connection as NodeConnection, service::Status};
+use cartwheel_client::{ConnectOptions, Connection as NodeConnection, service::Status};
 
 use crate::cluster::process::SharedClient;
 
@@ -38,7 +38,7 @@ impl Messages {
         let members = client.connect().await.ok()?.members(STATUS_TIMEOUT).await.ok()?;
         let mut nodes = Vec::new();
         for row in members.rows.iter().filter(|row| row.is_member()) {
-            nodes.push(NodeConnection::open(&row.address, &Connecting::default()).await.ok()?);
+            nodes.push(NodeConnection::open(&row.address, &ConnectOptions::default()).await.ok()?);
         }
         Some(Self { nodes })
     }

@@ -2,7 +2,7 @@
 //!
 //! By default it starts a cluster of processes and measures puts and gets, one [`Row`] each;
 //! `--against` uses a running cluster instead. `compare` alternates the same load between
-//! Cartwheel, its gateway and the `peers` etcd and Redis, and `during` measures around a fault.
+//! Cartwheel, its gateway and `redis`, and `during` measures around a fault.
 //! These modes issue `requests` from the closed or open loop in `load`. `overload` offers more than
 //! the cluster can serve, without a limit on the number of clients.
 
@@ -12,7 +12,7 @@ mod during;
 mod load;
 mod messages;
 mod overload;
-mod peers;
+mod redis;
 mod report;
 mod requests;
 

@@ -206,7 +206,13 @@ async fn run_on_processes(
             let cluster = cluster?;
             epoch = unix_time().saturating_sub(cluster.now());
             let mut run = if has_gateways {
-                let client = ItemClient::start(&cluster, binary, epoch, plan);
+                let client = async {
+                    // A cluster file gives wire version 1, which limits what gateways store.
+                    if !spec.uses_init && spec.new_binary.is_none() {
+                        cluster.finalize_upgrade().await?;
+                    }
+                    ItemClient::start(&cluster, binary, epoch, plan).await
+                };
                 let not_begun = |why| Run::nothing(FinalPhase::unknown(vec![why]));
                 match stop.unless(client).await {
                     Some(Ok(api)) => {

@@ -63,6 +63,9 @@ pub struct DevArgs {
     /// cartwheel:mode says otherwise
     #[arg(long)]
     pub atomic: bool,
+    /// Stop when standard input is closed, so that the cluster ends with the test that started it
+    #[arg(long)]
+    pub until_stdin_closes: bool,
     /// Option of `serve` for every node; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::parse)]
     pub node_option: Vec<(String, String)>,
@@ -123,6 +126,16 @@ pub fn run(args: &DevArgs, binary: &Path, greeting: Greeting<'_>) -> Result<(), 
     Ok(serve_in(temp_dir.path())?)
 }
 
+/// Waits until standard input ends or fails.
+async fn stdin_closed() {
+    let (sender, closed) = tokio::sync::oneshot::channel();
+    // A blocking task would keep the runtime from shutting down after a signal.
+    std::thread::spawn(|| sender.send(std::io::copy(&mut std::io::stdin(), &mut std::io::sink())));
+    if let Ok(Err(error)) = closed.await {
+        say(&format!("Cannot read standard input: {error}"));
+    }
+}
+
 fn local(port: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port))
 }
@@ -159,6 +172,9 @@ async fn serve(
         return Ok(());
     };
     let cluster = cluster?;
+    if let Some(Err(error)) = stop.unless(cluster.finalize_upgrade()).await {
+        say(&format!("the cluster keeps its old wire version: {error:#}"));
+    }
     let addresses = cluster.addresses().iter().map(ToString::to_string);
     let client = Client::connect(addresses).await.context("the shopper cannot connect")?;
     let shopper = Shopper::default();
@@ -190,6 +206,7 @@ async fn serve(
     };
     tokio::select! {
         () = apply_faults => {}
+        () = stdin_closed(), if args.until_stdin_closes => {}
         () = shopper.run(&client) => {}
     }
     say("Stopping the cluster.");

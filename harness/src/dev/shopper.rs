@@ -166,7 +166,7 @@ async fn is_stable(client: &Client, layout: u64) -> bool {
 }
 
 fn options() -> Options {
-    Options::bucket(CART_BUCKET).within(TIMEOUT)
+    Options::bucket(CART_BUCKET).with_timeout(TIMEOUT)
 }
 
 fn add_ids(items: &[Item]) -> impl Iterator<Item = AddId> {

@@ -11,15 +11,16 @@ use cartwheel_protocol::{
     id::{AddId, NodeId},
     object::Object,
     request::Operation,
+    requests::retry::Ambiguity,
 };
 
 use crate::{
     catalogue::{ConfirmError, Revision},
     client::Client,
-    connection::{Closed, Connection},
+    connection::{Connection, ConnectionError},
     copies::{CopyError, CopyPage, CopyQuery},
     error::Error,
-    members::{ChangePreview, Members, NewChange, Progress, RowSeen, StageError, Standing},
+    members::{ChangePreview, MemberStatus, Members, NewChange, Progress, StageError, Standing},
     reaping::{ReapError, ReapSeen},
     values::{Options, Written},
 };
@@ -31,7 +32,7 @@ pub(crate) const ONE_NODE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct NodeReport {
     /// The node, as listed in the cluster's membership.
-    pub row: RowSeen,
+    pub row: MemberStatus,
     /// The cluster state as that node sees it, or the reason why it did not respond.
     pub members: Result<Members, String>,
 }
@@ -42,7 +43,7 @@ impl Client {
     /// is behind, or else of a removed or joining node.
     ///
     /// # Errors
-    /// Returns [`Error::Unreachable`] if no node responds before the timeout `timeout`.
+    /// Returns [`Error::Unreachable`] if no node responds within `timeout`.
     pub async fn members(&self, timeout: Duration) -> Result<Members, Error> {
         let deadline = Instant::now() + timeout;
         let mut fallback = Err(Error::Unreachable("no node is known".into()));
@@ -65,7 +66,7 @@ impl Client {
     /// Returns the cluster state as seen by the node at `address`.
     ///
     /// # Errors
-    /// Returns [`Error::Unreachable`] if the node does not respond before the timeout `timeout`.
+    /// Returns [`Error::Unreachable`] if the node does not respond within `timeout`.
     pub async fn members_at(&self, address: &str, timeout: Duration) -> Result<Members, Error> {
         self.call_at(address, timeout, async |connection| connection.members(timeout).await).await
     }
@@ -75,12 +76,12 @@ impl Client {
         &self,
         address: &str,
         timeout: Duration,
-        call: impl AsyncFnOnce(&Connection) -> Result<T, Closed>,
+        call: impl AsyncFnOnce(&Connection) -> Result<T, ConnectionError>,
     ) -> Result<T, Error> {
         let calling = async {
             let connection = self.routes().connection(address).await?;
             call(&connection).await.map_err(|closed| {
-                if matches!(closed, Closed::Silent(_)) {
+                if matches!(closed, ConnectionError::Silent(_)) {
                     self.routes().suspect(address);
                 }
                 closed.to_string()
@@ -96,6 +97,28 @@ impl Client {
         answered.map_err(|why| Error::Unreachable(format!("{address}: {why}")))
     }
 
+    /// Like [`Client::call_at`], for a call that changes something. Once it may have been sent, a
+    /// failure is an unknown outcome.
+    async fn change_at<T>(
+        &self,
+        address: &str,
+        timeout: Duration,
+        call: impl AsyncFnOnce(&Connection) -> Result<T, ConnectionError>,
+    ) -> Result<T, Error> {
+        let mut was_sent = false;
+        let send = async |connection: &Connection| {
+            was_sent = true;
+            call(connection).await
+        };
+        let result = self.call_at(address, timeout, send).await;
+        match result {
+            Err(Error::Unreachable(why)) if was_sent => {
+                Err(Error::Unknown(Ambiguity::Silence(why)))
+            }
+            result => result,
+        }
+    }
+
     /// Queries all members and draining nodes concurrently for their view of the cluster. A node
     /// that does not respond is reported in its [`NodeReport`].
     ///
@@ -105,8 +128,8 @@ impl Client {
         let deadline = Instant::now() + timeout;
         let members = self.members(timeout).await?;
         let draining = members.view.map(|view| view.draining).unwrap_or_default();
-        let is_listed = |row: &RowSeen| row.is_member() || draining.contains(&row.node);
-        let rows: Vec<RowSeen> = members.rows.into_iter().filter(is_listed).collect();
+        let is_listed = |row: &MemberStatus| row.is_member() || draining.contains(&row.node);
+        let rows: Vec<MemberStatus> = members.rows.into_iter().filter(is_listed).collect();
         let asking = rows.into_iter().map(|row| async {
             let answer = self.members_at(&row.address, left(deadline)).await;
             let answer = answer.map_err(|error| error.to_string());
@@ -128,8 +151,9 @@ impl Client {
     /// poll [`Client::progress`]. With TLS this requires an admin certificate.
     ///
     /// # Errors
-    /// Returns [`Error::Unreachable`] if no node responds, in which case the changes may have been
-    /// staged. Staging the same [`NewChange`]s again is idempotent.
+    /// Returns [`Error::Unknown`] if a node may have staged the changes and no other accepts them.
+    /// Staging the same [`NewChange`]s again is idempotent. Returns [`Error::Unreachable`] if they
+    /// could not be sent.
     pub async fn stage(
         &self,
         changes: Vec<NewChange>,
@@ -137,6 +161,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<Result<ChangePreview, StageError>, Error> {
         let deadline = Instant::now() + timeout;
+        let mut unknown = None;
         let mut old_nodes = BTreeSet::new();
         let mut last = Err(Error::Unreachable("no node is known".into()));
         for address in self.addresses() {
@@ -148,11 +173,16 @@ impl Client {
                     last = Ok(Err(StageError::Unsupported { needed, nodes }));
                 }
                 Ok(Err(why)) if why.may_retry_elsewhere() => last = Ok(Err(why)),
-                Ok(answer) => return Ok(answer),
-                Err(error) => last = last.or(Err(error)),
+                Ok(Ok(preview)) => return Ok(Ok(preview)),
+                Ok(Err(why)) => {
+                    last = Ok(Err(why));
+                    break;
+                }
+                Err(error) if error.is_definite() => last = last.or(Err(error)),
+                Err(error) => unknown = Some(error),
             }
         }
-        last
+        unknown.map_or(last, Err)
     }
 
     /// Like [`Client::stage`], but only through the node at `address`.
@@ -168,7 +198,10 @@ impl Client {
     ) -> Result<Result<ChangePreview, StageError>, Error> {
         let stage =
             async |connection: &Connection| connection.stage(changes, only_plan, timeout).await;
-        self.call_at(address, timeout, stage).await
+        if only_plan {
+            return self.call_at(address, timeout, stage).await;
+        }
+        self.change_at(address, timeout, stage).await
     }
 
     /// Returns the progress of a staged change, according to [`Client::members`].
@@ -210,8 +243,8 @@ impl Client {
     /// [`Client::reaping_at`]. With TLS this requires an admin certificate.
     ///
     /// # Errors
-    /// Returns [`Error::Unreachable`] if the node does not respond, in which case the run may have
-    /// started. A retry during the run gets [`ReapError::UnderWay`].
+    /// Returns [`Error::Unreachable`] if the request could not be sent, and [`Error::Unknown`] if
+    /// the run may have started. A retry during the run gets [`ReapError::UnderWay`].
     pub async fn reap_at(
         &self,
         address: &str,
@@ -219,7 +252,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<Result<(), ReapError>, Error> {
         let reap = async |connection: &Connection| connection.reap(up_to, timeout).await;
-        self.call_at(address, timeout, reap).await
+        self.change_at(address, timeout, reap).await
     }
 
     /// Returns the progress of reaping on the node at `address`.
@@ -236,6 +269,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if the node does not respond. It is safe to retry.
+    #[doc(hidden)]
     pub async fn confirm_at(
         &self,
         address: &str,
@@ -253,6 +287,7 @@ impl Client {
     /// Returns [`Error::Refused`] if the bucket is in another state or the object is invalid, and
     /// [`Error::Unknown`] if the write was not acknowledged. It is idempotent, so it is safe to
     /// retry.
+    #[doc(hidden)]
     pub async fn restore(
         &self,
         key: &[u8],
@@ -269,6 +304,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if the node does not respond. It is safe to retry.
+    #[doc(hidden)]
     pub async fn copies_at(
         &self,
         address: &str,

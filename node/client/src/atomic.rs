@@ -60,6 +60,7 @@ pub struct Atomic {
 /// The variant says whether the register may have changed. The [`Error`] inside only describes the
 /// last request or round that failed.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[non_exhaustive]
 pub enum AtomicError {
     /// The condition did not hold for this value, which was current. Nothing has changed.
     #[error("condition failed at version {}", .0.version)]
@@ -97,9 +98,9 @@ impl Atomic {
     ///
     /// # Errors
     /// Returns [`AtomicError::Unavailable`] or [`AtomicError::Rejected`].
-    pub async fn get(&self, key: &[u8]) -> Result<Versioned, AtomicError> {
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Versioned, AtomicError> {
         let proposer = Proposer::read(ProposerId(rand::random()), Config::default());
-        self.run(key, proposer, &mut |_| Update::Abort).await
+        self.run(key.as_ref(), proposer, &mut |_| Update::Abort).await
     }
 
     /// Replaces the value with `new` if it equals `expected`, and returns the new value and
@@ -110,7 +111,7 @@ impl Atomic {
     /// Other errors are as for [`Atomic::update`].
     pub async fn compare_and_swap(
         &self,
-        key: &[u8],
+        key: impl AsRef<[u8]>,
         expected: Option<&[u8]>,
         new: Option<&[u8]>,
     ) -> Result<Versioned, AtomicError> {
@@ -119,7 +120,7 @@ impl Atomic {
             Some(new) => Update::Set(new.to_vec()),
             None => Update::Delete,
         };
-        self.update(key, swap).await
+        self.update(key.as_ref(), swap).await
     }
 
     /// Atomically applies `change` to the current value, and returns the new value and version.
@@ -133,7 +134,7 @@ impl Atomic {
     /// [`AtomicError::Unknown`] may the register have changed.
     pub async fn update(
         &self,
-        key: &[u8],
+        key: impl AsRef<[u8]>,
         mut change: impl FnMut(Option<&[u8]>) -> Update + Send,
     ) -> Result<Versioned, AtomicError> {
         // An oversized value aborts the update. That finishes the round, which rules out the
@@ -148,7 +149,7 @@ impl Atomic {
             if oversized.is_some() { Update::Abort } else { update }
         };
         let proposer = Proposer::update(ProposerId(rand::random()), Config::default());
-        let result = self.run(key, proposer, &mut limited).await;
+        let result = self.run(key.as_ref(), proposer, &mut limited).await;
         if let (Err(AtomicError::ConditionFailed(_)), Some(length)) = (&result, oversized) {
             return Err(AtomicError::Rejected(Error::Invalid(format!(
                 "the value has {length} bytes; an atomic register holds at most {}",
@@ -221,7 +222,7 @@ impl Store for Register {
     type Error = Error;
 
     async fn get(&mut self, timeout: Duration) -> Result<Record, Error> {
-        let options = self.atomic.options.clone().within(timeout);
+        let options = self.atomic.options.clone().with_timeout(timeout);
         let found = self.atomic.client.get(&self.key, &options).await?;
         self.atomic.check_bucket().await?;
         let record =
@@ -231,7 +232,7 @@ impl Store for Register {
     }
 
     async fn put(&mut self, record: Record, timeout: Duration) -> Result<(), Error> {
-        let options = self.atomic.options.clone().within(timeout);
+        let options = self.atomic.options.clone().with_timeout(timeout);
         let value = record.encode();
         self.atomic.client.put(&self.key, self.context.as_ref(), &value, &options).await.map(drop)
     }

@@ -9,7 +9,7 @@ use crate::{
     admin::{NodeReport, ONE_NODE_TIMEOUT, left},
     client::Client,
     connection::Connection,
-    members::RowSeen,
+    members::MemberStatus,
     quiet::{NotQuiet, obstacles},
 };
 
@@ -18,7 +18,7 @@ use crate::{
 struct Caller {
     barrier: Barrier,
     /// The listed nodes, sorted by id; empty if they must be surveyed again.
-    nodes: Vec<RowSeen>,
+    nodes: Vec<MemberStatus>,
 }
 
 /// The outcome of polling every node once.
@@ -42,13 +42,13 @@ impl Client {
     /// `report` is called with the reasons for waiting whenever they change.
     ///
     /// # Errors
-    /// Returns [`NotQuiet`] if the timeout `within` expires first.
+    /// Returns [`NotQuiet`] if `timeout` expires first.
     pub async fn barrier(
         &self,
-        within: Duration,
+        timeout: Duration,
         mut report: impl FnMut(&[String]),
     ) -> Result<(), NotQuiet> {
-        let deadline = Instant::now() + within;
+        let deadline = Instant::now() + timeout;
         let mut caller = Caller::default();
         let mut reported = Vec::new();
         loop {
@@ -67,14 +67,14 @@ impl Client {
                     report(&why);
                     let ended = self.quiet(left(deadline), report).await;
                     return ended.map_err(|not| NotQuiet {
-                        within,
+                        timeout,
                         waits_for: [why, not.waits_for].concat(),
                     });
                 }
             }
             sleep(self.poll_pause().min(left(deadline))).await;
             if left(deadline).is_zero() {
-                return Err(NotQuiet { within, waits_for: reported });
+                return Err(NotQuiet { timeout, waits_for: reported });
             }
         }
     }
@@ -142,7 +142,7 @@ impl Caller {
 /// Returns the statuses of a node's shards, or else the outcome of the whole round.
 async fn poll_node(
     client: &Client,
-    row: &RowSeen,
+    row: &MemberStatus,
     request: Option<PassScope>,
     timeout: Duration,
 ) -> Result<Vec<BarrierStatus>, Round> {

@@ -9,7 +9,7 @@ use cartwheel_rpc::{
     tls::Tls,
 };
 
-use crate::connection::{Closed, Connecting};
+use crate::connection::{ConnectOptions, ConnectionError};
 
 /// Bootstraps a new cluster with the node at `address` (`host:port`) as its first member, and
 /// returns the ids of the cluster and the node once it is serving.
@@ -19,7 +19,7 @@ use crate::connection::{Closed, Connecting};
 /// certificate.
 ///
 /// # Errors
-/// Returns [`Closed`] if the node is unreachable or refuses. If the timeout `timeout` expires, the
+/// Returns [`ConnectionError`] if the node is unreachable or refuses. If `timeout` expires, the
 /// cluster may have been created. It is safe to retry at the same node, which refuses to bootstrap
 /// twice.
 pub async fn bootstrap_cluster(
@@ -27,9 +27,10 @@ pub async fn bootstrap_cluster(
     despite_silence: bool,
     tls: Option<&Tls>,
     timeout: Duration,
-) -> Result<Welcome, Closed> {
+) -> Result<Welcome, ConnectionError> {
     let kind = Kind::Bootstrap { despite_silence };
     let hello = Hello { kind, cluster: None, formats: Formats::SUPPORTED, layout: None };
-    let (_, welcome) = dial(address, &hello, tls, Connecting::default().connect, timeout).await?;
+    let (_, welcome) =
+        dial(address, &hello, tls, ConnectOptions::default().connect, timeout).await?;
     Ok(welcome)
 }

@@ -8,12 +8,13 @@ use cartwheel_protocol::{
     object::{Addition, Object},
     request::{Operation, Refusal},
 };
-use cartwheel_rpc::ids::{new_add_id, new_add_id_above};
+use cartwheel_rpc::ids::{add_id_text, new_add_id, new_add_id_above};
 
 use crate::{
+    add_id::check_add_id,
     client::Client,
     error::Error,
-    values::{Context, Held, Options, Written},
+    values::{Context, LocalReplica, Options, Written},
 };
 
 /// A handle to one shopping cart, created by [`Client::cart`].
@@ -30,7 +31,7 @@ pub struct Cart {
 
 /// The contents of a cart, returned by [`Cart::show`].
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Shown {
+pub struct CartContents {
     /// The items, sorted by SKU.
     pub items: Vec<Item>,
     /// The cancelled add_ids that the cart still remembers, oldest first.
@@ -41,6 +42,18 @@ pub struct Shown {
     pub owners: u8,
     /// The number of fallback replicas that responded.
     pub fallbacks: u8,
+}
+
+impl CartContents {
+    /// Returns the live addition with this id.
+    pub fn addition(&self, add_id: AddId) -> Option<&Addition> {
+        self.items.iter().flat_map(|item| &item.additions).find(|added| added.add_id == add_id)
+    }
+
+    /// Returns whether the id is live, or remembered as cancelled.
+    pub fn knows(&self, add_id: AddId) -> bool {
+        self.cancelled.contains(&add_id) || self.addition(add_id).is_some()
+    }
 }
 
 /// All additions of one SKU in a cart.
@@ -63,6 +76,34 @@ pub struct Added {
     pub written: Written,
 }
 
+/// The error of [`Cart::add`], with what a safe retry needs.
+///
+/// ```no_run
+/// # async fn example(cart: cartwheel_client::Cart) -> Result<(), cartwheel_client::Error> {
+/// if let Err(error) = cart.add("milk", 2).await {
+///     // The milk counts once, whether or not the first call took effect.
+///     cart.change(&[], &[error.addition]).await?;
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("{cause}")]
+#[non_exhaustive]
+pub struct AddError {
+    /// The addition as it was last sent. Retry it with [`Cart::change`], or withdraw its id with
+    /// [`Cart::cancel`].
+    pub addition: Addition,
+    /// Why it failed. After [`Error::Unknown`], the addition may still take effect.
+    pub cause: Error,
+}
+
+impl From<AddError> for Error {
+    fn from(error: AddError) -> Self {
+        error.cause
+    }
+}
+
 /// The result of [`Cart::remove`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Removed {
@@ -75,14 +116,14 @@ pub struct Removed {
 impl Client {
     /// Returns a handle to the cart `name` in the built-in bucket `carts`. No request is made; a
     /// cart that was never written is empty.
-    pub fn cart(&self, name: impl Into<Vec<u8>>) -> Cart {
+    pub fn cart(&self, name: impl AsRef<[u8]>) -> Cart {
         self.cart_with(name, Options::bucket("carts"))
     }
 
     /// Returns a handle to the cart `name` that uses `options` for every operation. The bucket must
     /// be a cart bucket.
-    pub fn cart_with(&self, name: impl Into<Vec<u8>>, options: Options) -> Cart {
-        Cart { client: self.clone(), name: name.into(), options }
+    pub fn cart_with(&self, name: impl AsRef<[u8]>, options: Options) -> Cart {
+        Cart { client: self.clone(), name: name.as_ref().to_vec(), options }
     }
 }
 
@@ -94,13 +135,13 @@ impl Cart {
     ///
     /// # Errors
     /// Fails like [`Client::get`]. It is always safe to retry.
-    pub async fn show(&self) -> Result<Shown, Error> {
+    pub async fn show(&self) -> Result<CartContents, Error> {
         let read = self.client.read(&self.name, Operation::Get, &self.options).await?;
         let owners = read.owners;
         let fallbacks = read.fallbacks;
         let items = items(&read.object)?;
         let cancelled = read.object.cancelled().to_vec();
-        Ok(Shown { items, cancelled, context: read.context, owners, fallbacks })
+        Ok(CartContents { items, cancelled, context: read.context, owners, fallbacks })
     }
 
     /// Reads one node's replica of the cart, without a quorum or read repair. Select the node with
@@ -108,7 +149,7 @@ impl Cart {
     ///
     /// # Errors
     /// Fails like [`Client::get_local`]. It is always safe to retry.
-    pub async fn show_local(&self) -> Result<Held<Vec<Item>>, Error> {
+    pub async fn show_local(&self) -> Result<LocalReplica<Vec<Item>>, Error> {
         self.client.held(&self.name, Operation::GetLocal, &self.options, items).await
     }
 
@@ -119,11 +160,10 @@ impl Cart {
     /// [`Error::floor`]), the addition is retried under a newer id.
     ///
     /// # Errors
-    /// Returns [`Error::Unknown`] if the addition was sent but not acknowledged in time. Calling
-    /// `add` again generates another id and may add the item twice; to retry safely, use
-    /// [`Cart::change`] with an id from [`new_add_id`]. Returns [`Error::Refused`] if the cart is
-    /// full or an argument is out of range.
-    pub async fn add(&self, sku: &str, quantity: u32) -> Result<Added, Error> {
+    /// The cause is [`Error::Unknown`] if the addition was sent but not acknowledged in time.
+    /// Calling `add` again may then add the item twice, so retry as [`AddError`] shows. It is
+    /// [`Error::Refused`] if the cart is full or an argument is out of range.
+    pub async fn add(&self, sku: &str, quantity: u32) -> Result<Added, AddError> {
         self.add_with_fresh_id(new_add_id(), sku, quantity).await
     }
 
@@ -132,22 +172,56 @@ impl Cart {
     ///
     /// # Errors
     /// See [`Cart::add`].
+    #[doc(hidden)]
     pub async fn add_with_fresh_id(
         &self,
         mut add_id: AddId,
         sku: &str,
         quantity: u32,
-    ) -> Result<Added, Error> {
+    ) -> Result<Added, AddError> {
         loop {
-            let added = Addition { add_id, sku: Arc::from(sku), quantity };
-            match self.change(&[], &[added]).await {
+            let addition = Addition { add_id, sku: Arc::from(sku), quantity };
+            match self.change(&[], std::slice::from_ref(&addition)).await {
                 Ok(written) => return Ok(Added { add_id, written }),
                 Err(error) => match error.floor().filter(|floor| add_id <= *floor) {
                     Some(floor) => add_id = new_add_id_above(floor),
-                    None => return Err(error),
+                    None => return Err(AddError { addition, cause: error }),
                 },
             }
         }
+    }
+
+    /// Makes or retries an addition under an id that the caller has chosen.
+    ///
+    /// # Errors
+    /// Fails like [`Cart::change`]. Returns [`Error::Invalid`] if the id is not a UUIDv7, or if the
+    /// coordinator is seen to store another SKU or quantity under it. That check runs concurrently
+    /// with the write, which never waits for it.
+    pub async fn add_with_id(&self, addition: &Addition) -> Result<Written, Error> {
+        check_add_id(addition.add_id, None)?;
+        // Both go to the same node, the check first. If it knows the id, the write changes nothing.
+        tokio::select! {
+            biased;
+            Err(error) = self.check_reuse(addition) => Err(error),
+            result = self.change(&[], std::slice::from_ref(addition)) => result,
+        }
+    }
+
+    /// Checks the id of `addition` against the coordinator's replica, if that can be read.
+    ///
+    /// # Errors
+    /// Returns [`Error::Invalid`] if the replica has a different addition under the id.
+    #[doc(hidden)]
+    pub async fn check_reuse(&self, addition: &Addition) -> Result<(), Error> {
+        let Some(object) = self.client.peek(&self.name, &self.options).await else { return Ok(()) };
+        let conflicts = |stored: &Addition| stored.add_id == addition.add_id && stored != addition;
+        if object.additions().into_iter().any(conflicts) {
+            return Err(Error::Invalid(format!(
+                "add_id {} belongs to another item or quantity; give each addition a new id",
+                add_id_text(addition.add_id)
+            )));
+        }
+        Ok(())
     }
 
     /// Cancels the additions with the given ids, including any that have not reached the
@@ -164,6 +238,9 @@ impl Cart {
     ///
     /// A full cart accepts the change if it cancels at least as many live additions as it makes.
     ///
+    /// The ids are not validated, and an addition whose id the cart knows is skipped as a retry.
+    /// Generate ids with [`new_add_id`], or see [`check_add_id`] and [`Cart::add_with_id`].
+    ///
     /// # Errors
     /// Returns [`Error::Unknown`] if the change was sent but not acknowledged in time. It is
     /// idempotent, so it is safe to retry with the same ids. Returns [`Error::Refused`], and
@@ -178,7 +255,7 @@ impl Cart {
     ///
     /// # Errors
     /// Returns the errors of [`Cart::show`] and [`Cart::cancel`]. A retry reads the cart again, so
-    /// it also cancels additions made in the meantime.
+    /// it also cancels additions made in the meantime; [`Cart::cancel`] is safe to retry.
     pub async fn remove(&self, sku: &str) -> Result<Removed, Error> {
         let shown = self.show().await?;
         let items = shown.items.iter().filter(|item| item.sku == sku);

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
     bucket::{BucketName, Kind},
-    context::Context as CoreContext,
+    id::NodeId,
     key::Key,
     object::{Entry, Object},
     request::{Operation, Refusal, Request, Response},
@@ -12,21 +12,22 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::ids::new_put_id;
 use futures::{FutureExt, future::BoxFuture};
+use tokio::time::Instant;
 
 use crate::{
     attempts::{Attempts, OperationResult, RetryLimits},
-    connection::Connecting,
+    connection::ConnectOptions,
     error::Error,
     route::Routes,
     service::{Directory, LocalNode},
-    values::{Context, Found, Held, Options, Written},
+    values::{Context, Found, LocalReplica, Options, Target, Written},
 };
 
 /// Configuration for [`Client::connect_with`].
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
     /// The expected cluster, TLS and connection timeouts.
-    pub connecting: Connecting,
+    pub connecting: ConnectOptions,
     /// The minimum time that a read or cart operation waits for a node before it is also sent to
     /// the next one. The wait is twice the measured response time, up to one second or a quarter of
     /// the timeout, and doubles after each round over all nodes. Defaults to 100 ms.
@@ -37,13 +38,14 @@ pub struct ClientConfig {
     pub grace: Duration,
     /// A node in the same process. It is called without a connection, and preferred for the keys
     /// that it owns.
+    #[doc(hidden)]
     pub local: Option<Arc<dyn LocalNode>>,
 }
 
 impl Default for ClientConfig {
     fn default() -> Self {
         Self {
-            connecting: Connecting::default(),
+            connecting: ConnectOptions::default(),
             hedge_delay: HEDGE_DELAY,
             grace: GRACE,
             local: None,
@@ -96,8 +98,8 @@ impl Client {
         let routes = Arc::new(
             Routes::new(config.connecting.clone(), seeds).with_local(config.local.clone()),
         );
-        let within = config.connecting.connect + config.connecting.handshake;
-        routes.refresh(within.max(Duration::from_secs(5))).await.map_err(Error::Unreachable)?;
+        let timeout = config.connecting.connect + config.connecting.handshake;
+        routes.refresh(timeout.max(Duration::from_secs(5))).await.map_err(Error::Unreachable)?;
         Ok(Self { routes, retry_limits: Arc::new(RetryLimits::new()), config })
     }
 
@@ -112,8 +114,8 @@ impl Client {
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node returns a layout.
     pub async fn refresh(&self) -> Result<Arc<Directory>, Error> {
-        let within = self.config.connecting.connect * 2;
-        self.routes.refresh(within).await.map_err(Error::Unreachable)
+        let timeout = self.config.connecting.connect * 2;
+        self.routes.refresh(timeout).await.map_err(Error::Unreachable)
     }
 
     /// Reads a register and returns its values with their causal context.
@@ -125,8 +127,8 @@ impl Client {
     /// Returns [`Error::Unavailable`] if fewer than R replicas respond in time,
     /// [`Error::Unreachable`] if no node responds, and [`Error::Refused`] for an invalid request.
     /// Reads are always safe to retry.
-    pub async fn get(&self, key: &[u8], options: &Options) -> Result<Found, Error> {
-        found(self.read(key, Operation::Get, options).await?)
+    pub async fn get(&self, key: impl AsRef<[u8]>, options: &Options) -> Result<Found, Error> {
+        found(self.read(key.as_ref(), Operation::Get, options).await?)
     }
 
     /// Reads one node's replica of a register, without a quorum or read repair. Select the node
@@ -137,10 +139,10 @@ impl Client {
     /// request is invalid or the replica is corrupt. It is safe to retry.
     pub async fn get_local(
         &self,
-        key: &[u8],
+        key: impl AsRef<[u8]>,
         options: &Options,
-    ) -> Result<Held<Vec<Vec<u8>>>, Error> {
-        self.held(key, Operation::GetLocal, options, values).await
+    ) -> Result<LocalReplica<Vec<Vec<u8>>>, Error> {
+        self.held(key.as_ref(), Operation::GetLocal, options, values).await
     }
 
     /// Accepts the loss of the data that only corrupt replicas of a key held.
@@ -152,9 +154,13 @@ impl Client {
     /// # Errors
     /// Returns [`Error::Refused`] if the replica is not corrupt, can still be repaired without
     /// loss, or another owner does not respond in time. It is safe to retry.
-    pub async fn accept_loss(&self, key: &[u8], options: &Options) -> Result<Held<usize>, Error> {
+    pub async fn accept_loss(
+        &self,
+        key: impl AsRef<[u8]>,
+        options: &Options,
+    ) -> Result<LocalReplica<usize>, Error> {
         let left = |object: &Object| Ok(object.entries().len());
-        self.held(key, Operation::AcceptLoss, options, left).await
+        self.held(key.as_ref(), Operation::AcceptLoss, options, left).await
     }
 
     /// Writes a value to a register, and returns once W replicas have made it durable.
@@ -169,7 +175,7 @@ impl Client {
     /// other error nothing was written.
     pub async fn put(
         &self,
-        key: &[u8],
+        key: impl AsRef<[u8]>,
         context: Option<&Context>,
         value: &[u8],
         options: &Options,
@@ -181,23 +187,32 @@ impl Client {
             time_us: 0,
             value: Arc::from(value),
         };
-        self.write(key, operation, options).await
+        self.write(key.as_ref(), operation, options).await
     }
 
     /// Deletes the values of a register that `context` covers, and returns once W replicas have
     /// made the deletion durable. Values written concurrently survive.
+    ///
+    /// Without a context, the key is read first and the values that the read returns are deleted.
+    /// Repeating such a call also deletes values that were written in the meantime.
     ///
     /// # Errors
     /// Returns [`Error::Unknown`] if the deletion was sent but not acknowledged; the client does
     /// not retry it. After any other error nothing was deleted.
     pub async fn delete(
         &self,
-        key: &[u8],
+        key: impl AsRef<[u8]>,
         context: Option<&Context>,
         options: &Options,
     ) -> Result<Written, Error> {
-        let context: Option<CoreContext> = context.map(|context| context.0.clone());
-        self.write(key, Operation::Delete { context }, options).await
+        let key = key.as_ref();
+        let started = Instant::now();
+        let context = match context {
+            Some(context) => context.clone(),
+            None => self.get(key, options).await?.context,
+        };
+        let rest = options.clone().with_timeout(options.timeout.saturating_sub(started.elapsed()));
+        self.write(key, Operation::Delete { context: Some(context.0) }, &rest).await
     }
 
     pub(crate) fn routes(&self) -> &Arc<Routes> {
@@ -233,7 +248,7 @@ impl Client {
         operation: Operation,
         options: &Options,
         content: impl FnOnce(&Object) -> Result<T, Error>,
-    ) -> Result<Held<T>, Error> {
+    ) -> Result<LocalReplica<T>, Error> {
         let request = request(key, operation, None, options)?;
         let key = request.key.clone();
         match self.execute(request, options).await? {
@@ -246,11 +261,32 @@ impl Client {
                     .iter()
                     .map(|dot| (dot.actor.to_string(), dot.counter))
                     .collect();
-                Ok(Held { content: content(&object)?, clock, digest, is_stored, owes })
+                Ok(LocalReplica {
+                    content: content(&object)?,
+                    clock,
+                    digest,
+                    is_stored,
+                    hint_targets: owes,
+                })
             }
             other @ (Response::Found { .. } | Response::Written { .. } | Response::Refused(_)) => {
                 Err(Error::Unexpected(other.to_string()))
             }
+        }
+    }
+
+    /// Reads the replica of the node to which a write would be sent first, in a single attempt.
+    /// Returns `None` if that fails for any reason.
+    pub(crate) async fn peek(&self, key: &[u8], options: &Options) -> Option<Object> {
+        let mut request = request(key, Operation::GetLocal, None, options).ok()?;
+        request.strict = false;
+        let first = self.routes.candidates(&request.key, options.target).into_iter().next()?;
+        let directory = self.directory()?;
+        let member = directory.members.iter().find(|member| member.address == first)?;
+        let options = options.clone().at(Target::Only(NodeId(member.node)));
+        match self.execute(request, &options).await.ok()? {
+            Response::Held { object, .. } => Some(object),
+            Response::Found { .. } | Response::Written { .. } | Response::Refused(_) => None,
         }
     }
 

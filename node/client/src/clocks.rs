@@ -19,12 +19,14 @@ pub struct ClockReading {
 
 impl Client {
     /// Reads the wall clocks of all members of the cached layout. Returns one element per member,
-    /// which is `None` if the member did not respond before the timeout `timeout`.
+    /// which is `None` if the member did not respond within `timeout`.
+    #[doc(hidden)]
     pub fn clocks(&self, timeout: Duration) -> BoxFuture<'_, Vec<Option<ClockReading>>> {
         self.sample_clocks(usize::MAX, timeout)
     }
 
     /// Like [`Client::clocks`], but reads at most `count` members, chosen at random.
+    #[doc(hidden)]
     pub fn sample_clocks(
         &self,
         count: usize,
@@ -45,6 +47,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if the node does not respond.
+    #[doc(hidden)]
     pub async fn clock_at(&self, address: &str, timeout: Duration) -> Result<Duration, Error> {
         self.call_at(address, timeout, async |connection| connection.clock(timeout).await).await
     }

@@ -13,7 +13,7 @@ use cartwheel_protocol::{
     limits::{MAX_ADDITIONS, MAX_KEY, MAX_SKU},
     request::{Operation, Refusal, Request, Response},
 };
-pub use cartwheel_rpc::connect::Closed;
+pub use cartwheel_rpc::connect::ConnectionError;
 use cartwheel_rpc::{
     catalogue::{ConfirmError, Revision},
     codec::{Bytes, Frames, MAX_FRAME, Received},
@@ -39,11 +39,12 @@ use crate::{
 
 /// Options for opening connections to nodes.
 #[derive(Clone, Debug)]
-pub struct Connecting {
+pub struct ConnectOptions {
     /// The expected cluster id; nodes of any other cluster refuse the connection. `None` accepts
     /// any cluster, and a [`Client`](crate::Client) then stays with the first that it reaches.
     pub cluster: Option<ClusterId>,
     /// The range of wire format versions that the client supports.
+    #[doc(hidden)]
     pub formats: Formats,
     /// The timeout for establishing a connection. Defaults to one second.
     pub connect: Duration,
@@ -65,7 +66,7 @@ pub trait AddressTranslator: fmt::Debug + Send + Sync {
     fn translate(&self, address: &str) -> io::Result<String>;
 }
 
-impl Default for Connecting {
+impl Default for ConnectOptions {
     fn default() -> Self {
         Self {
             cluster: None,
@@ -110,8 +111,11 @@ impl Connection {
     /// Connects to `address` (`host:port`) and performs the handshake.
     ///
     /// # Errors
-    /// Returns [`Closed`] if the node is unreachable, or TLS or the handshake fails or times out.
-    pub fn open<'a>(address: &'a str, how: &'a Connecting) -> BoxFuture<'a, Result<Self, Closed>> {
+    /// Returns [`ConnectionError`] if the node is unreachable, or TLS or the handshake fails or times out.
+    pub fn open<'a>(
+        address: &'a str,
+        how: &'a ConnectOptions,
+    ) -> BoxFuture<'a, Result<Self, ConnectionError>> {
         Box::pin(async move {
             let hello = Hello {
                 kind: Kind::Client,
@@ -122,7 +126,7 @@ impl Connection {
             let translated = how.address_translator.as_ref().map(|it| it.translate(address));
             let translated = translated
                 .transpose()
-                .map_err(|why| Closed::Unreachable { address: address.into(), why })?;
+                .map_err(|why| ConnectionError::Unreachable { address: address.into(), why })?;
             let address = translated.as_deref().unwrap_or(address);
             let (stream, welcome, round_trip) =
                 timed_dial(address, &hello, how.tls.as_ref(), how.connect, how.handshake).await?;
@@ -189,24 +193,27 @@ impl Connection {
     /// Returns the node's current layout, or `None` if it does not have one yet.
     ///
     /// # Errors
-    /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub fn directory(&self, timeout: Duration) -> BoxFuture<'_, Result<Option<Directory>, Closed>> {
+    /// Returns [`ConnectionError`] if the connection is lost or the call times out.
+    pub fn directory(
+        &self,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Option<Directory>, ConnectionError>> {
         boxed_call(timeout, |context| self.api.directory(context))
     }
 
     /// Returns the node's status and counters.
     ///
     /// # Errors
-    /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub fn status(&self, timeout: Duration) -> BoxFuture<'_, Result<Status, Closed>> {
+    /// Returns [`ConnectionError`] if the connection is lost or the call times out.
+    pub fn status(&self, timeout: Duration) -> BoxFuture<'_, Result<Status, ConnectionError>> {
         boxed_call(timeout, |context| self.api.status(context))
     }
 
     /// Returns the cluster state as this node sees it.
     ///
     /// # Errors
-    /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub fn members(&self, timeout: Duration) -> BoxFuture<'_, Result<Members, Closed>> {
+    /// Returns [`ConnectionError`] if the connection is lost or the call times out.
+    pub fn members(&self, timeout: Duration) -> BoxFuture<'_, Result<Members, ConnectionError>> {
         let call = boxed_call(timeout, |context| self.api.members(context));
         Box::pin(async move {
             let mut members = call.await?;
@@ -218,14 +225,14 @@ impl Connection {
     /// Stages layout changes through this node; see [`Client::stage`](crate::Client::stage).
     ///
     /// # Errors
-    /// Returns [`Closed`] if the connection is lost or the call times out. The changes may have
+    /// Returns [`ConnectionError`] if the connection is lost or the call times out. The changes may have
     /// been staged; staging them again is idempotent.
     pub fn stage(
         &self,
         changes: Vec<NewChange>,
         only_plan: bool,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Result<ChangePreview, StageError>, Closed>> {
+    ) -> BoxFuture<'_, Result<Result<ChangePreview, StageError>, ConnectionError>> {
         Box::pin(async move {
             for new in &changes {
                 match new.change.wire_version() {
@@ -244,13 +251,13 @@ impl Connection {
     /// Starts reaping on this node; see [`Client::reap_at`](crate::Client::reap_at).
     ///
     /// # Errors
-    /// Returns [`Closed`] if the connection is lost or the call times out. The run may have
+    /// Returns [`ConnectionError`] if the connection is lost or the call times out. The run may have
     /// started.
     pub fn reap(
         &self,
         up_to: Option<AddId>,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Result<(), ReapError>, Closed>> {
+    ) -> BoxFuture<'_, Result<Result<(), ReapError>, ConnectionError>> {
         let reap = move |context| self.api.reap(context, up_to.map(|up_to| up_to.0));
         boxed_call(timeout, reap)
     }
@@ -258,8 +265,8 @@ impl Connection {
     /// Returns the progress of reaping on this node.
     ///
     /// # Errors
-    /// Returns [`Closed`] if the connection is lost or the call times out.
-    pub fn reaping(&self, timeout: Duration) -> BoxFuture<'_, Result<ReapSeen, Closed>> {
+    /// Returns [`ConnectionError`] if the connection is lost or the call times out.
+    pub fn reaping(&self, timeout: Duration) -> BoxFuture<'_, Result<ReapSeen, ConnectionError>> {
         boxed_call(timeout, |context| self.api.reaping(context))
     }
 
@@ -267,12 +274,12 @@ impl Connection {
     /// [`Client::copies_at`](crate::Client::copies_at).
     ///
     /// # Errors
-    /// Returns [`Closed`] if the connection is lost or the call times out.
+    /// Returns [`ConnectionError`] if the connection is lost or the call times out.
     pub fn copies(
         &self,
         query: CopyQuery,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Result<CopyPage, CopyError>, Closed>> {
+    ) -> BoxFuture<'_, Result<Result<CopyPage, CopyError>, ConnectionError>> {
         boxed_call(timeout, |context| self.api.copies(context, query))
     }
 
@@ -281,7 +288,7 @@ impl Connection {
         &self,
         query: ListQuery,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Result<ListPage, CopyError>, Closed>> {
+    ) -> BoxFuture<'_, Result<Result<ListPage, CopyError>, ConnectionError>> {
         boxed_call(timeout, |context| self.api.list(context, query))
     }
 
@@ -290,7 +297,7 @@ impl Connection {
         &self,
         request: Option<PassScope>,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Option<Vec<BarrierStatus>>, Closed>> {
+    ) -> BoxFuture<'_, Result<Option<Vec<BarrierStatus>>, ConnectionError>> {
         const WIRE_VERSION: u8 = 2;
         Box::pin(async move {
             if self.welcome.format < WIRE_VERSION {
@@ -301,7 +308,10 @@ impl Connection {
     }
 
     /// Returns this node's wall clock, as the time since the Unix epoch.
-    pub(crate) fn clock(&self, timeout: Duration) -> BoxFuture<'_, Result<Duration, Closed>> {
+    pub(crate) fn clock(
+        &self,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Duration, ConnectionError>> {
         boxed_call(timeout, |context| self.api.clock(context))
     }
 
@@ -309,12 +319,12 @@ impl Connection {
     /// [`Client::confirm_at`](crate::Client::confirm_at).
     ///
     /// # Errors
-    /// Returns [`Closed`] if the connection is lost or the call times out.
+    /// Returns [`ConnectionError`] if the connection is lost or the call times out.
     pub fn confirm(
         &self,
         revisions: Vec<Revision>,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Result<Members, ConfirmError>, Closed>> {
+    ) -> BoxFuture<'_, Result<Result<Members, ConfirmError>, ConnectionError>> {
         boxed_call(timeout, |context| self.api.confirm(context, revisions))
     }
 }
@@ -344,17 +354,17 @@ async fn call_within<T, F: Future<Output = Result<T, RpcError>>>(
 fn boxed_call<'a, T, F: Future<Output = Result<T, RpcError>> + Send>(
     timeout: Duration,
     call: impl FnOnce(context::Context) -> F + Send + 'a,
-) -> BoxFuture<'a, Result<T, Closed>> {
+) -> BoxFuture<'a, Result<T, ConnectionError>> {
     Box::pin(
         async move { call_within(timeout, call).await.map_err(|error| closed(&error, timeout)) },
     )
 }
 
-fn closed(error: &RpcError, timeout: Duration) -> Closed {
+fn closed(error: &RpcError, timeout: Duration) -> ConnectionError {
     match error {
-        RpcError::DeadlineExceeded => Closed::Silent(timeout),
+        RpcError::DeadlineExceeded => ConnectionError::Silent(timeout),
         RpcError::Shutdown | RpcError::Send(_) | RpcError::Channel(_) | RpcError::Server(_) => {
-            Closed::Ended
+            ConnectionError::Ended
         }
     }
 }

@@ -8,9 +8,10 @@ use cartwheel_protocol::{
 
 /// The error of a client operation.
 ///
-/// Only [`Error::Unknown`] means that a write to a key may have taken effect; see
-/// [`Error::is_definite`].
+/// Only [`Error::Unknown`] means that a write or an administrative change may have taken effect;
+/// see [`Error::is_definite`].
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[non_exhaustive]
 pub enum Error {
     /// A node rejected the request, and nothing has changed. A retry helps only if the [`Refusal`]
     /// is transient, such as overload.
@@ -28,9 +29,8 @@ pub enum Error {
     /// cart operation with the same ids; read a register again before writing it.
     #[error("outcome unknown: {0}")]
     Unknown(Ambiguity),
-    /// No node could be reached, or none responded to a read. No key has changed, and it is safe to
-    /// retry. Administrative methods also return this when a call timed out; see their
-    /// documentation.
+    /// No node could be reached, or none responded to a read. Nothing has changed, and it is safe
+    /// to retry.
     #[error("no node could be reached: {0}")]
     Unreachable(String),
     /// The causal context is corrupt. Read the key again to get a valid one.

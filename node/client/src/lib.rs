@@ -22,8 +22,8 @@
 //! // A register returns concurrent values as siblings. A put with the read's context
 //! // replaces them.
 //! let options = Options::default();
-//! let found = client.get(b"colour", &options).await?;
-//! client.put(b"colour", Some(&found.context), b"red", &options).await?;
+//! let found = client.get("colour", &options).await?;
+//! client.put("colour", Some(&found.context), b"red", &options).await?;
 //! # Ok(())
 //! # }
 //! ```
@@ -50,7 +50,7 @@
 //! | --- | --- | --- |
 //! | reads | yes | does not occur |
 //! | [`Cart::change`], [`Cart::cancel`] | yes | retry with the same ids |
-//! | [`Cart::add`] | yes | a second call may add the item twice |
+//! | [`Cart::add`] | yes | retry with the addition in its [`AddError`] |
 //! | [`Client::put`], [`Client::delete`] | only if definitely not applied | read the key again |
 //!
 //! Dropping the future of a write also leaves its outcome unknown.
@@ -61,11 +61,16 @@
 //! ([`Client::stage`]) and waits for replication ([`Client::barrier`]). The wire types that these
 //! methods use are re-exported from `cartwheel-rpc`.
 //!
+//! # Testing
+//!
+//! [`DevCluster`] starts a temporary cluster inside a test.
+//!
 //! # Logging
 //!
 //! tarpc creates a tracing span for every call, which costs about as much as the call itself. Add
 //! [`TARPC_LOG_FILTER`] to the log filter to disable them.
 
+mod add_id;
 mod admin;
 mod atomic;
 mod attempts;
@@ -75,41 +80,53 @@ mod cart;
 mod client;
 mod clocks;
 mod connection;
+mod dev_cluster;
 mod error;
 mod listing;
 mod quiet;
 mod resolver;
 mod route;
 mod values;
+#[doc(hidden)]
 pub mod verdict;
 
+pub use add_id::check_add_id;
 pub use admin::NodeReport;
 pub use atomic::{Atomic, AtomicError};
 pub use bootstrap::bootstrap_cluster;
-pub use cart::{Added, Cart, Item, Removed, Shown};
-pub use cartwheel_atomic::{Record as AtomicRecord, Update, Versioned};
+pub use cart::{AddError, Added, Cart, CartContents, Item, Removed};
+pub use cartwheel_atomic::{Update, Versioned};
 /// Protocol types that appear in this crate's API.
 pub use cartwheel_protocol::{
-    id::{AddId, NodeId},
+    id::{AddId, ClusterId, NodeId},
     limits::{MAX_ADDITIONS, MAX_SKU},
     object::Addition,
     request::Refusal,
     requests::retry::Ambiguity,
 };
-#[doc(hidden)]
-pub use cartwheel_rpc::ports;
 pub use cartwheel_rpc::{
-    TARPC_LOG_FILTER, catalogue, copies, handshake,
-    ids::{add_id_text, new_add_id, new_change_id, new_put_id, parse_add_id, parse_node_id},
+    TARPC_LOG_FILTER,
+    ids::{add_id_text, new_add_id, new_change_id, parse_add_id, parse_node_id},
     members::{self, Progress},
-    reaping, service,
+    reaping,
+    service::{BucketEntry, Directory},
     tls::{Role, Tls, TlsError},
 };
 pub use client::{Client, ClientConfig};
-pub use clocks::ClockReading;
-pub use connection::{AddressTranslator, Attempt, Closed, Connecting, Connection};
+pub use connection::{AddressTranslator, ConnectOptions, ConnectionError};
+pub use dev_cluster::DevCluster;
 pub use error::Error;
-pub use listing::{Listed, Listing, PageMismatch, RecordVersion, check_page};
+pub use listing::{Listed, Listing, RecordVersion};
 pub use quiet::NotQuiet;
 pub use resolver::{Resolved, Resolver};
-pub use values::{Context, Found, Held, Options, Target, Written};
+pub use values::{Context, Found, LocalReplica, Options, Target, Written};
+
+// For Cartwheel's own crates. Hidden items may change in any release.
+#[doc(hidden)]
+pub use {
+    cartwheel_atomic::Record as AtomicRecord,
+    cartwheel_rpc::{catalogue, copies, handshake, ids::new_put_id, ports, service},
+    clocks::ClockReading,
+    connection::{Attempt, Connection},
+    listing::{PageMismatch, check_page},
+};

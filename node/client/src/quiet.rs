@@ -24,10 +24,11 @@ const QUIET_PASSES: u64 = 2;
 
 /// The error of [`Client::barrier`] and [`Client::quiet`]: the cluster did not converge in time.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("not converged within {within:?}: {}", waits_for.join("; "))]
+#[error("not converged within {timeout:?}: {}", waits_for.join("; "))]
+#[non_exhaustive]
 pub struct NotQuiet {
     /// The timeout that expired.
-    pub within: Duration,
+    pub timeout: Duration,
     /// A description of each activity that was still pending.
     pub waits_for: Vec<String>,
 }
@@ -47,13 +48,13 @@ impl Client {
     /// `report` is called with the pending activities whenever they change.
     ///
     /// # Errors
-    /// Returns [`NotQuiet`] if the timeout `within` expires first.
+    /// Returns [`NotQuiet`] if `timeout` expires first.
     pub async fn quiet(
         &self,
-        within: Duration,
+        timeout: Duration,
         mut report: impl FnMut(&[String]),
     ) -> Result<(), NotQuiet> {
-        let deadline = Instant::now() + within;
+        let deadline = Instant::now() + timeout;
         let mut passes = BTreeMap::new();
         let mut reported = Vec::new();
         loop {
@@ -71,7 +72,7 @@ impl Client {
             sleep(self.poll_pause().min(left(deadline))).await;
             if left(deadline).is_zero() {
                 // No survey without time to answer: it would only say that nobody did.
-                return Err(NotQuiet { within, waits_for: reported });
+                return Err(NotQuiet { timeout, waits_for: reported });
             }
         }
     }
@@ -222,16 +223,16 @@ fn hints(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::members::{Members, RowSeen, Standing, ViewSeen};
+    use crate::members::{MemberStatus, Members, Standing, ViewSeen};
 
     fn quiet(node: u64) -> NodeReport {
         let view = ViewSeen { id: "v3".into(), layout: 3, ..ViewSeen::default() };
-        let row = RowSeen {
+        let row = MemberStatus {
             node,
             name: format!("n{node}"),
             zone: Some("z1".into()),
             view: Some("v3".into()),
-            ..RowSeen::default()
+            ..MemberStatus::default()
         };
         let members = Members {
             node,

@@ -54,10 +54,11 @@ impl Client {
     /// decoded.
     pub async fn resolve<R: Resolver>(
         &self,
-        key: &[u8],
+        key: impl AsRef<[u8]>,
         resolver: &R,
         options: &Options,
     ) -> Result<Resolved<R::Value>, Error> {
+        let key = key.as_ref();
         let found = self.get(key, options).await?;
         let siblings = found.values.len();
         if siblings > 1 {
@@ -85,11 +86,12 @@ impl Client {
     /// retry may apply `change` twice.
     pub async fn update<R: Resolver>(
         &self,
-        key: &[u8],
+        key: impl AsRef<[u8]>,
         resolver: &R,
         options: &Options,
         change: impl FnOnce(Option<R::Value>) -> R::Value,
     ) -> Result<(R::Value, Written), Error> {
+        let key = key.as_ref();
         let Resolved { value, context, .. } = self.resolve(key, resolver, options).await?;
         let value = change(value);
         let written = self.put(key, Some(&context), &resolver.encode(&value), options).await?;

@@ -62,7 +62,7 @@ pub struct Found {
 
 /// One node's replica of a key, for diagnostics.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Held<T> {
+pub struct LocalReplica<T> {
     /// The replica's visible content: a register's values or a cart's items.
     pub content: T,
     /// A hash of the replicated state, including cancellations and the version vector. Replicas
@@ -73,7 +73,7 @@ pub struct Held<T> {
     /// Whether the node stores a record for the key, which may be a tombstone.
     pub is_stored: bool,
     /// The number of owners for which the node holds this record as a hint.
-    pub owes: u8,
+    pub hint_targets: u8,
 }
 
 /// The acknowledgement of a write: where it was durable when the quorum was reached.
@@ -156,7 +156,7 @@ impl Options {
 
     /// Sets the timeout for the whole operation, including retries.
     #[must_use]
-    pub fn within(self, timeout: Duration) -> Self {
+    pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 

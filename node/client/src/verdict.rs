@@ -4,14 +4,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use cartwheel_rpc::{
-    members::{Disposition, Members, RowSeen, ShardSeen, ViewSeen},
+    members::{Disposition, MemberStatus, Members, ShardSeen, ViewSeen},
     service::{BucketEntry, Status},
 };
 use futures::future::BoxFuture;
 
 use crate::{
     client::Client,
-    connection::{Connecting, Connection},
+    connection::{ConnectOptions, Connection},
     error::Error,
 };
 
@@ -19,7 +19,7 @@ use crate::{
 pub type Answer = Result<(Status, Members), String>;
 
 /// The cluster's membership, and each node with its answer.
-pub type States = (Members, Vec<(RowSeen, Answer)>);
+pub type States = (Members, Vec<(MemberStatus, Answer)>);
 
 /// The health of a cluster.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -40,6 +40,7 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node responds.
+    #[doc(hidden)]
     pub fn states(&self, timeout: Duration) -> BoxFuture<'_, Result<States, Error>> {
         Box::pin(async move {
             let members = self.members(timeout).await?;
@@ -57,9 +58,9 @@ impl Client {
 /// Fetches one node's status and view of the cluster over a new connection.
 ///
 /// # Errors
-/// Returns a message if the node does not respond before the timeout `timeout`, or if a different
+/// Returns a message if the node does not respond within `timeout`, or if a different
 /// node is at its address.
-pub async fn state_of(row: &RowSeen, how: &Connecting, timeout: Duration) -> Answer {
+pub async fn state_of(row: &MemberStatus, how: &ConnectOptions, timeout: Duration) -> Answer {
     let asking = async {
         let open = Connection::open(&row.address, how).await;
         let connection = open.map_err(|error| error.to_string())?;
@@ -74,7 +75,7 @@ pub async fn state_of(row: &RowSeen, how: &Connecting, timeout: Duration) -> Ans
 }
 
 /// Judges the result of [`Client::states`].
-pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> Verdict {
+pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict {
     let Some(view) = &members.view else {
         let summary = format!("not healthy: {} has no layout yet", members.name);
         return Verdict { is_healthy: false, summary };
@@ -103,7 +104,7 @@ pub fn verdict(members: &Members, answers: &[(RowSeen, Answer)]) -> Verdict {
     let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let unconfirmed: Vec<&u64> = statuses.flat_map(|(status, _)| &status.unconfirmed).collect();
     let rows = answers.iter().map(|(row, _)| row);
-    let awaited: Vec<&RowSeen> = rows.filter(|row| unconfirmed.contains(&&row.node)).collect();
+    let awaited: Vec<&MemberStatus> = rows.filter(|row| unconfirmed.contains(&&row.node)).collect();
     let reasons = [
         (named(&|answer| answer.is_err()), "no answer from"),
         (answered(is_isolated), "connected to no other node:"),
@@ -177,8 +178,8 @@ fn unavailable_buckets(view: &ViewSeen) -> Vec<String> {
 }
 
 /// Returns the problems that the nodes report, each once, after the names of those nodes.
-fn problems(answers: &[(RowSeen, Answer)]) -> Vec<String> {
-    let mut reporters: BTreeMap<&str, Vec<&RowSeen>> = BTreeMap::new();
+fn problems(answers: &[(MemberStatus, Answer)]) -> Vec<String> {
+    let mut reporters: BTreeMap<&str, Vec<&MemberStatus>> = BTreeMap::new();
     for (row, answer) in answers {
         for problem in answer.iter().flat_map(|(status, _)| &status.problems) {
             reporters.entry(problem).or_default().push(row);
@@ -195,7 +196,7 @@ fn sum(members: &Members, of: fn(&ShardSeen) -> u64) -> u64 {
 }
 
 /// Lists the nodes' names, like [`list`].
-fn names(rows: &[&RowSeen]) -> Option<String> {
+fn names(rows: &[&MemberStatus]) -> Option<String> {
     list(&rows.iter().map(|row| row.name.as_str()).collect::<Vec<_>>())
 }
 
@@ -219,13 +220,13 @@ mod tests {
     use super::*;
 
     fn cluster() -> Members {
-        let row = |node: u64| RowSeen {
+        let row = |node: u64| MemberStatus {
             node,
             name: format!("n{node}"),
             status: "up".into(),
             zone: Some("z1".into()),
             weight: Some(1),
-            ..RowSeen::default()
+            ..MemberStatus::default()
         };
         let buckets = Bucket::built_in().iter().map(BucketEntry::new).collect();
         let view =
@@ -240,7 +241,7 @@ mod tests {
     }
 
     fn judged_in(members: &Members, change: impl Fn(u64, &mut Answer)) -> String {
-        let answer = |row: &RowSeen| {
+        let answer = |row: &MemberStatus| {
             let status = Status { node: row.node, connected: vec![9], ..Status::default() };
             let mut answer = Ok((status, members.clone()));
             change(row.node, &mut answer);

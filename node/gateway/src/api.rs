@@ -9,7 +9,7 @@ use axum::{
     http::{HeaderMap, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
 };
-use cartwheel_client::{Client, ClientConfig, Connecting, Tls, service::LocalNode};
+use cartwheel_client::{Client, ClientConfig, ConnectOptions, Tls, service::LocalNode};
 use futures::{FutureExt, TryFutureExt};
 use serde::Deserialize;
 use serde_json::Value as Json;
@@ -121,7 +121,7 @@ pub(crate) async fn connect(
     local: Option<Arc<dyn LocalNode>>,
     tls: Option<Tls>,
 ) -> Result<Client> {
-    let connecting = Connecting { tls, ..Connecting::default() };
+    let connecting = ConnectOptions { tls, ..ConnectOptions::default() };
     let config = ClientConfig { connecting, local, ..ClientConfig::default() };
     Ok(Client::connect_with([address.to_string()], config).await?)
 }

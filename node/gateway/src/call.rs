@@ -121,7 +121,9 @@ impl<'a> Call<'a> {
         returns: Returns,
         id: WriteId,
     ) -> Arc<ItemWrite> {
-        Arc::new(ItemWrite { table, place, write, condition, returns, id, now: self.gateway.now() })
+        let now = self.gateway.now();
+        let wire_version = self.gateway.wire_version();
+        Arc::new(ItemWrite { table, place, write, condition, returns, id, now, wire_version })
     }
 
     /// Queues `writes`. Returns a future for the result of each, which counts its capacity units.

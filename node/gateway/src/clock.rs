@@ -21,7 +21,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use cartwheel_client::{AddId, Client, ClockReading};
+use cartwheel_client::{AddId, Client, ClockReading, Error, check_add_id};
 use futures::FutureExt;
 use metrics::gauge;
 use tokio::{sync::OnceCell, time::sleep};
@@ -178,6 +178,15 @@ impl Gateway {
     pub(crate) fn now(&self) -> Now {
         let clock = *self.clock.lock();
         clock.now(Instant::now(), || self.own_clock())
+    }
+
+    /// Validates a caller's add_id. The node's own clock may be wrong, so it never refuses one.
+    pub(crate) async fn check_add_id(&self, add_id: AddId) -> Result<(), Error> {
+        if check_add_id(add_id, Some(Duration::from_micros(self.now().micros))).is_ok() {
+            return Ok(());
+        }
+        self.await_first_poll().await;
+        check_add_id(add_id, self.clock.lock().time(Instant::now()))
     }
 
     /// Waits until the members' clocks have been polled once, so that a node that has just started

@@ -4,13 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{
     Extension,
-    extract::{Path, State},
+    extract::{Path, RawQuery, State},
     http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE},
     response::IntoResponse,
 };
 use cartwheel_client::{
-    Client, Connecting, Error, Held, Item, NodeId, Options, Target, members::RowSeen,
-    service::Status, verdict,
+    Client, ConnectOptions, Error, Item, LocalReplica, NodeId, Options, Target,
+    members::MemberStatus, service::Status, verdict,
 };
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
@@ -18,6 +18,7 @@ use serde_json::{Value as Json, json};
 use crate::{
     Gateway,
     access::{self, Right},
+    parameters::Parameters,
     plain::{Answer, Failure, ReadAnswer},
 };
 
@@ -37,17 +38,21 @@ pub(crate) async fn page() -> impl IntoResponse {
 }
 
 /// The state of the cluster, as `cartwheel status` and `cartwheel ring` have it.
-pub(crate) async fn status(State(gateway): State<Arc<Gateway>>) -> Result<Answer, Failure> {
+pub(crate) async fn status(
+    State(gateway): State<Arc<Gateway>>,
+    RawQuery(query): RawQuery,
+) -> Result<Answer, Failure> {
+    Parameters::parse(query.as_deref(), &[])?;
     let client = gateway.client().await?;
     let ring = client.refresh().await?;
     // The gateway's own node lists the members, because another one might be paused.
     let members = client.members_at(&gateway.node.to_string(), NODE_TIMEOUT).await?;
-    let connecting = Connecting { tls: gateway.tls.clone(), ..Connecting::default() };
+    let connecting = ConnectOptions { tls: gateway.tls.clone(), ..ConnectOptions::default() };
     let rows = members.rows.iter().filter(|row| row.status != "removed");
     let answers = rows
         .map(async |row| (row.clone(), verdict::state_of(row, &connecting, NODE_TIMEOUT).await));
     let answers = join_all(answers).await;
-    let node = |(row, answer): &(RowSeen, verdict::Answer)| {
+    let node = |(row, answer): &(MemberStatus, verdict::Answer)| {
         let mut node = json!({ "name": row.name, "address": row.address, "zone": row.zone,
             "status": row.status });
         match answer {
@@ -86,7 +91,9 @@ pub(crate) async fn copies(
     State(gateway): State<Arc<Gateway>>,
     Extension(caller): access::Authenticated,
     Path((bucket, key)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
 ) -> Result<ReadAnswer<Json>, Failure> {
+    Parameters::parse(query.as_deref(), &[])?;
     caller.check_bucket(Right::Read, &bucket)?;
     let client = gateway.client().await?;
     let ring = client.refresh().await?;
@@ -94,7 +101,7 @@ pub(crate) async fn copies(
     let is_cart = ring.bucket(&bucket).is_some_and(|bucket| bucket.is_cart);
     let fallbacks = ring.members.iter().filter(|member| !owners.contains(member));
     let copies = owners.iter().copied().chain(fallbacks).map(async |node| {
-        let options = Options::bucket(bucket.as_str()).within(NODE_TIMEOUT);
+        let options = Options::bucket(bucket.as_str()).with_timeout(NODE_TIMEOUT);
         let options = options.at(Target::Only(NodeId(node.node)));
         let replica = read_replica(client, &key, is_cart, options).await;
         let is_owner = owners.contains(&node);
@@ -116,7 +123,7 @@ async fn read_replica(
     key: &str,
     is_cart: bool,
     options: Options,
-) -> Result<Held<Vec<String>>, Error> {
+) -> Result<LocalReplica<Vec<String>>, Error> {
     if is_cart {
         let replica = client.cart_with(key, options).show_local().await?;
         return Ok(in_lines(replica, |item: Item| format!("{} × {}", item.quantity, item.sku)));
@@ -125,16 +132,25 @@ async fn read_replica(
     Ok(in_lines(replica, |value| String::from_utf8_lossy(&value).chars().take(200).collect()))
 }
 
-fn in_lines<T>(replica: Held<Vec<T>>, line: impl Fn(T) -> String) -> Held<Vec<String>> {
-    let Held { content, digest, clock, is_stored, owes } = replica;
-    Held { content: content.into_iter().map(line).collect(), digest, clock, is_stored, owes }
+fn in_lines<T>(
+    replica: LocalReplica<Vec<T>>,
+    line: impl Fn(T) -> String,
+) -> LocalReplica<Vec<String>> {
+    let LocalReplica { content, digest, clock, is_stored, hint_targets } = replica;
+    LocalReplica {
+        content: content.into_iter().map(line).collect(),
+        digest,
+        clock,
+        is_stored,
+        hint_targets,
+    }
 }
 
-fn describe(replica: Result<Held<Vec<String>>, Error>) -> Json {
+fn describe(replica: Result<LocalReplica<Vec<String>>, Error>) -> Json {
     match replica {
-        Ok(Held { content, clock, digest, owes, .. }) => {
+        Ok(LocalReplica { content, clock, digest, hint_targets, .. }) => {
             let digest = format!("{digest:032x}");
-            json!({ "content": content, "clock": clock, "digest": digest, "owes": owes })
+            json!({ "content": content, "clock": clock, "digest": digest, "owes": hint_targets })
         }
         // The socket's error would tell the reader nothing more.
         Err(Error::Unreachable(_)) => json!({ "why": "no answer" }),

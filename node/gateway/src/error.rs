@@ -68,6 +68,8 @@ pub(crate) enum Kind {
     Overloaded,
     /// The cluster did not answer in time. Clients repeat the request by themselves.
     Internal,
+    /// A record of a table was not written by a gateway. Scans and sweeps skip it.
+    Undecodable,
 }
 
 /// The result of an operation.
@@ -137,7 +139,7 @@ impl IntoResponse for ApiError {
             Kind::CollectionFull => (400, DYNAMODB, "ItemCollectionSizeLimitExceededException"),
             Kind::Throttled => (400, DYNAMODB, "ProvisionedThroughputExceededException"),
             Kind::Overloaded => (503, DYNAMODB, "ServiceUnavailable"),
-            Kind::Internal => (500, DYNAMODB, "InternalServerError"),
+            Kind::Internal | Kind::Undecodable => (500, DYNAMODB, "InternalServerError"),
         };
         let body = Output {
             metadata: json!({ "__type": format!("{space}#{name}"), "message": self.message }),

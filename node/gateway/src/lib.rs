@@ -34,6 +34,7 @@ mod items;
 mod mutants;
 mod operations;
 mod output;
+mod parameters;
 mod plain;
 mod scan;
 mod storage;
@@ -104,6 +105,13 @@ struct Gateway {
     catalogue: LocalCatalogue,
     bodies: Bodies,
     queues: Arc<storage::Queues>,
+}
+
+impl Gateway {
+    /// Returns the cluster's wire version, which limits what the gateway may store (rule U1).
+    fn wire_version(&self) -> u8 {
+        self.local.as_ref().and_then(|node| node.wire_version()).unwrap_or(1)
+    }
 }
 
 /// Starts a gateway, and returns its router and its copy of the catalogue. Its background tasks run

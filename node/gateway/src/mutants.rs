@@ -19,6 +19,10 @@ pub(crate) enum Mutant {
     DropsNeededMarker,
     /// A retry does not recognize its earlier attempt.
     RetryCountsTwice,
+    /// Without a sort key, a write's id is dropped together with its edits.
+    ForgetsOverwrittenWrite,
+    /// With a sort key, `DeleteItem` leaves no id.
+    ForgetsDeletion,
     /// With a sort key, an overwrite removes an earlier numeric addition that it has not read.
     OverwriteRemovesUnread,
     /// With a sort key, a late attempt is discarded together with the edits that it carries over.
@@ -33,6 +37,10 @@ pub(crate) enum Mutant {
     ExpiryHidesLaterEdits,
     /// Items expire by a clock that is not the cluster's (rule G5).
     ExpiresByOwnClock,
+    /// A write of the expiry attribute drops the edits that it read as expired (rule G5).
+    WriteDropsExpired,
+    /// What one write read as expired stays hidden, although another had renewed it (rule G5).
+    ExpiryIgnoresRenewal,
 
     // Tables and access keys (rule G4).
     /// A slow read replaces a newer version in the gateway's memory.
@@ -73,13 +81,15 @@ thread_local! {
 impl Mutant {
     /// The mutants that the model of items must catch.
     #[cfg(test)]
-    pub(crate) const ITEMS: [Self; 13] = [
+    pub(crate) const ITEMS: [Self; 17] = [
         Self::StoresComputedValue,
         Self::DefaultOverwrites,
         Self::BlindDeleteIsSkipped,
         Self::TimestampIgnoresRead,
         Self::DropsNeededMarker,
         Self::RetryCountsTwice,
+        Self::ForgetsOverwrittenWrite,
+        Self::ForgetsDeletion,
         Self::OverwriteRemovesUnread,
         Self::LateAttemptIsVoid,
         Self::LateOverwriteIsDropped,
@@ -87,6 +97,8 @@ impl Mutant {
         Self::SloppyReadCopies,
         Self::ExpiryHidesLaterEdits,
         Self::ExpiresByOwnClock,
+        Self::WriteDropsExpired,
+        Self::ExpiryIgnoresRenewal,
     ];
 
     /// Returns whether this mutant is switched on.

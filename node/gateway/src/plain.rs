@@ -4,7 +4,7 @@
 //! A register's value is the body of a `PUT`. It is returned as text if it is UTF-8, and in Base64
 //! otherwise.
 
-use std::{str::FromStr, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     Extension,
@@ -18,7 +18,7 @@ use axum::{
 };
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
 use cartwheel_client::{
-    Addition, Context, Error, Item, Options, Refusal, Written, add_id_text, parse_add_id,
+    AddId, Addition, Cart, Error, Item, Refusal, Removed, Written, add_id_text, parse_add_id,
 };
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value as Json, json};
@@ -28,6 +28,7 @@ use crate::{
     access::{Caller, Right},
     body::Refusable,
     error::{ApiError, Kind, retry_after},
+    parameters::Parameters,
 };
 
 /// A request that failed, with its status.
@@ -82,9 +83,6 @@ enum ShownValue {
     Base64(Vec<u8>),
 }
 
-/// The bucket of the carts that these routes show.
-const CARTS: &str = "carts";
-
 fn one() -> u32 {
     1
 }
@@ -92,17 +90,20 @@ fn one() -> u32 {
 /// These routes, for programs that make clients from it.
 pub(crate) const DESCRIPTION: &str = include_str!("openapi.json");
 
-pub(crate) async fn description() -> impl IntoResponse {
-    ([(CONTENT_TYPE, "application/json")], DESCRIPTION)
+pub(crate) async fn description(RawQuery(query): RawQuery) -> Result<impl IntoResponse> {
+    Parameters::parse(query.as_deref(), &[])?;
+    Ok(([(CONTENT_TYPE, "application/json")], DESCRIPTION))
 }
 
 pub(crate) async fn show_cart(
     State(gateway): Shared,
     Extension(caller): Authenticated,
     Path(cart): Path<String>,
+    RawQuery(query): RawQuery,
 ) -> Result<impl IntoResponse> {
-    caller.check_bucket(Right::Read, CARTS)?;
-    let shown = gateway.client().await?.cart(cart).show().await?;
+    let options = Parameters::parse(query.as_deref(), &["bucket", "r", "strict"])?.cart_options();
+    caller.check_bucket(Right::Read, &options.bucket)?;
+    let shown = gateway.client().await?.cart_with(cart, options).show().await?;
     let item = |Item { sku, quantity, additions }| {
         let add_ids = additions.iter().map(|addition| add_id_text(addition.add_id)).collect();
         ShownItem { add_ids, quantity, sku }
@@ -114,10 +115,12 @@ pub(crate) async fn add_item(
     State(gateway): Shared,
     Extension(caller): Authenticated,
     Path(cart): Path<String>,
+    RawQuery(query): RawQuery,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Answer> {
-    caller.check_bucket(Right::Write, CARTS)?;
+    let options = Parameters::parse(query.as_deref(), &["bucket", "w", "strict"])?.cart_options();
+    caller.check_bucket(Right::Write, &options.bucket)?;
     // A form of another site can send a body, but not with this type.
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     if !kind.starts_with("application/json") {
@@ -125,18 +128,21 @@ pub(crate) async fn add_item(
     }
     let NewItem { sku, quantity, add_id } =
         serde_json::from_slice(&body).map_err(|error| bad_request(&error.to_string()))?;
-    let cart = gateway.client().await?.cart(cart);
+    let cart = gateway.client().await?.cart_with(cart, options);
     let Some(text) = add_id else {
-        let added = cart.add_with_fresh_id(gateway.now().add_id(), &sku, quantity).await?;
+        let added = cart.add_with_fresh_id(gateway.now().add_id(), &sku, quantity).await;
+        let added = added.map_err(Error::from)?;
         return Ok(Answer(
             json!({ "add_id": add_id_text(added.add_id), "written": written(added.written) }),
         ));
     };
-    let example = add_id_text(gateway.now().add_id());
-    let why = || bad_request(&format!("add_id: {text:?} is no UUID such as {example}"));
-    let add_id = parse_add_id(&text).ok_or_else(why)?;
+    let add_id = parse_add_id(&text).ok_or_else(|| {
+        let example = add_id_text(gateway.now().add_id());
+        bad_request(&format!("add_id {text:?} is not a version 7 UUID such as {example}"))
+    })?;
+    gateway.check_add_id(add_id).await?;
     let addition = Addition { add_id, sku: sku.into(), quantity };
-    let held = cart.change(&[], &[addition]).await?;
+    let held = cart.add_with_id(&addition).await?;
     Ok(Answer(json!({ "add_id": add_id_text(add_id), "written": written(held) })))
 }
 
@@ -144,21 +150,55 @@ pub(crate) async fn remove_item(
     State(gateway): Shared,
     Extension(caller): Authenticated,
     Path((cart, sku)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
+    body: Bytes,
 ) -> Result<Answer> {
-    caller.check_bucket(Right::Write, CARTS)?;
-    let removed = gateway.client().await?.cart(cart).remove(&sku).await?;
+    let parameters =
+        Parameters::parse(query.as_deref(), &["bucket", "add_ids", "r", "w", "strict"])?;
+    let options = parameters.cart_options();
+    caller.check_bucket(Right::Write, &options.bucket)?;
+    refuse_body(&body, "add_ids")?;
+    let cart = gateway.client().await?.cart_with(cart, options);
+    let removed = match parameters.add_ids {
+        Some(add_ids) => remove_additions(&gateway, &cart, &sku, add_ids).await?,
+        None => cart.remove(&sku).await?,
+    };
     let ids = removed.cancelled.into_iter().map(add_id_text).collect::<Vec<_>>();
     Ok(Answer(json!({ "cancelled": ids, "written": removed.written.map(written) })))
+}
+
+/// Cancels exactly `add_ids`, including those that the read misses. The read only validates them.
+async fn remove_additions(
+    gateway: &Gateway,
+    cart: &Cart,
+    sku: &str,
+    add_ids: Vec<AddId>,
+) -> Result<Removed> {
+    let contents = cart.show().await?;
+    for &add_id in &add_ids {
+        if contents.addition(add_id).is_some_and(|added| *added.sku != *sku) {
+            let id = add_id_text(add_id);
+            return Err(bad_request(&format!("add_id {id} belongs to another item than {sku:?}")));
+        }
+        // Whatever is in the cart can be removed, even under an invalid id.
+        if !contents.knows(add_id) {
+            gateway.check_add_id(add_id).await?;
+        }
+    }
+    let written = cart.cancel(&add_ids).await?;
+    Ok(Removed { cancelled: add_ids, written: Some(written) })
 }
 
 pub(crate) async fn get_key(
     State(gateway): Shared,
     Extension(caller): Authenticated,
     Path((bucket, key)): Path<(String, String)>,
+    RawQuery(query): RawQuery,
 ) -> Result<impl IntoResponse> {
     caller.check_bucket(Right::Read, &bucket)?;
+    let options = Parameters::parse(query.as_deref(), &["r", "strict"])?.options(bucket);
     let client = gateway.client().await?;
-    let found = client.get(key.as_bytes(), &Options::bucket(bucket)).await?;
+    let found = client.get(key.as_bytes(), &options).await?;
     let value = |bytes| match String::from_utf8(bytes) {
         Ok(text) => ShownValue::Text(text),
         Err(error) => ShownValue::Base64(error.into_bytes()),
@@ -175,10 +215,10 @@ pub(crate) async fn put_key(
     body: Bytes,
 ) -> Result<Answer> {
     caller.check_bucket(Right::Write, &bucket)?;
-    let context = context(query.as_deref())?;
-    let options = Options::bucket(bucket);
+    let parameters = Parameters::parse(query.as_deref(), &["context", "w", "strict"])?;
+    let options = parameters.options(bucket);
     let client = gateway.client().await?;
-    let held = client.put(key.as_bytes(), context.as_ref(), &body, &options).await?;
+    let held = client.put(key, parameters.context.as_ref(), &body, &options).await?;
     Ok(Answer(json!({ "written": written(held) })))
 }
 
@@ -187,22 +227,23 @@ pub(crate) async fn delete_key(
     Extension(caller): Authenticated,
     Path((bucket, key)): Path<(String, String)>,
     RawQuery(query): RawQuery,
+    body: Bytes,
 ) -> Result<Answer> {
     caller.check_bucket(Right::Write, &bucket)?;
-    let context = context(query.as_deref())?;
-    let options = Options::bucket(bucket);
+    refuse_body(&body, "context")?;
+    let parameters = Parameters::parse(query.as_deref(), &["context", "r", "w", "strict"])?;
+    let options = parameters.options(bucket);
     let client = gateway.client().await?;
-    let held = client.delete(key.as_bytes(), context.as_ref(), &options).await?;
+    let held = client.delete(key, parameters.context.as_ref(), &options).await?;
     Ok(Answer(json!({ "written": written(held) })))
 }
 
-/// The context that a query names: the write replaces what it covers.
-fn context(query: Option<&str>) -> Result<Option<Context>> {
-    let Some(query) = query.filter(|query| !query.is_empty()) else { return Ok(None) };
-    let text = query.strip_prefix("context=");
-    let text =
-        text.ok_or_else(|| bad_request("the query: allowed is context=…, as a GET shows it"))?;
-    Ok(Some(Context::from_str(text)?))
+/// Refuses the body of a `DELETE`. If it was meant to limit the deletion, ignoring it loses data.
+fn refuse_body(body: &[u8], parameter: &str) -> Result<()> {
+    if body.is_empty() {
+        return Ok(());
+    }
+    Err(bad_request(&format!("a DELETE takes no body; send {parameter} in the query")))
 }
 
 fn written(Written { slots, nodes, zones }: Written) -> Json {
@@ -213,7 +254,7 @@ fn in_base64<S: Serializer>(bytes: &[u8], serializer: S) -> std::result::Result<
     serializer.collect_str(&Base64Display::new(bytes, &STANDARD))
 }
 
-fn bad_request(why: &str) -> Failure {
+pub(crate) fn bad_request(why: &str) -> Failure {
     Failure(StatusCode::BAD_REQUEST, why.to_owned())
 }
 
@@ -236,7 +277,7 @@ impl From<Error> for Failure {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             Error::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
-            Error::Unexpected(_) | Error::BadValue(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            Error::Unexpected(_) | Error::BadValue(_) | _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self(status, error.to_string())
     }
@@ -257,6 +298,7 @@ impl From<ApiError> for Failure {
             | Kind::ConditionalCheckFailed
             | Kind::CollectionFull
             | Kind::Overloaded
+            | Kind::Undecodable
             | Kind::Internal => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self(status, error.message.into_owned())

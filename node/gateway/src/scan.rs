@@ -120,7 +120,7 @@ impl Call<'_> {
     ) -> Result<Page> {
         let options = Options::bucket(table.bucket());
         let segment = request.partitions(self.client.partitions())?;
-        let mut listing = self.client.list(&table.prefix(), &options).partitions(segment.clone());
+        let mut listing = self.client.list(table.prefix(), &options).partitions(segment.clone());
         let after = request.start(table)?;
         if let Some(after) = &after {
             let partition = self.client.partition_of(table.bucket(), &after.record);
@@ -137,7 +137,7 @@ impl Call<'_> {
                 let keys: Vec<&[u8]> = records.iter().map(|record| &*record.key).collect();
                 let fetched = self.fetch_all(table, &keys, true).await?;
                 for (record, fetched) in records.iter().zip(fetched) {
-                    let mut items = fetched.items().await?;
+                    let mut items = fetched.items_or_skip().await?;
                     if let Some(after) = after.as_ref().filter(|after| after.record == record.key) {
                         items.retain(|item| table.sort_key(item) > after.sort);
                     }

@@ -3,14 +3,11 @@
 //!
 //! Reads already hide both, so a sweep only frees space. It leaves tombstones, which reap rounds
 //! garbage-collect (rule T1).
+//!
+//! An item of an available table may have been renewed on fallbacks alone. A sweep therefore
+//! reads the time, then waits for a barrier, and drops what had expired by that time (rule G5).
 
-use std::{
-    net::SocketAddr,
-    ops::Range,
-    slice::from_ref,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{net::SocketAddr, ops::Range, slice::from_ref, sync::Arc, time::Duration};
 
 use cartwheel_client::{Client, Listed, Options, Tls, service::LocalNode};
 
@@ -18,22 +15,24 @@ use crate::{
     api::connect,
     catalogue::{Catalogue, SweepAction, abort_abandoned_restores},
     clock::{Now, cluster_time},
-    error::Result,
-    storage::{CARTS, REGISTERS, sweep_record},
+    error::{ApiError, Kind, Result},
+    storage::{CARTS, REGISTERS, skip_undecodable, sweep_record},
 };
 
-/// The age at which a running sweep reads the tables again, to notice a disabled time to live.
-const MAX_CATALOGUE_AGE: Duration = Duration::from_secs(60);
+/// The time for which a sweep waits for its barrier, in timeouts of a page.
+const BARRIER_TIMEOUTS: u32 = 12;
 /// The number of add_ids that one change cancels.
 const CANCEL_BATCH_SIZE: usize = 1_000;
 
-/// The deletions of a sweep.
+/// The result of a sweep.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Swept {
     /// Items that expired more than an hour ago.
     pub expired: u64,
     /// Partition keys of deleted tables.
     pub of_deleted_tables: u64,
+    /// Records that were skipped because no gateway wrote them.
+    pub undecodable: u64,
 }
 
 /// Sweeps the whole cluster by the cluster's time; this machine's clock plays no part (rule G5).
@@ -65,9 +64,9 @@ pub async fn sweep_partitions(
     let client = connect(address, Some(local), tls).await;
     let client = client.map_err(|error| error.message.into_owned())?;
     let ranges: Vec<_> = partitions.iter().map(|partition| *partition..partition + 1).collect();
-    let Swept { expired, of_deleted_tables } =
+    let Swept { expired, of_deleted_tables, undecodable } =
         sweep(&client, &ranges, Options::default().timeout, |_, _| ()).await?;
-    tracing::info!(partitions = partitions.len(), expired, of_deleted_tables, "swept");
+    tracing::info!(partitions = partitions.len(), expired, of_deleted_tables, undecodable, "swept");
     Ok(())
 }
 
@@ -78,9 +77,7 @@ async fn sweep(
     within: Duration,
     on_progress: impl FnMut(f64, Swept),
 ) -> std::result::Result<Swept, String> {
-    let time = cluster_time(client, within).await?;
-    let learned = Instant::now();
-    let now = || Now::new(time + learned.elapsed(), true);
+    let now = Now::new(cluster_time(client, within).await?, true);
     let swept = sweep_records(client, ranges, within, now, on_progress).await;
     swept.map_err(|error| error.message.into_owned())
 }
@@ -89,35 +86,43 @@ async fn sweep_records(
     client: &Client,
     ranges: &[Range<u32>],
     within: Duration,
-    now: impl Fn() -> Now,
+    now: Now,
     mut on_progress: impl FnMut(f64, Swept),
 ) -> Result<Swept> {
     let mut swept = Swept::default();
-    abort_abandoned_restores(client, now()).await?;
+    abort_abandoned_restores(client, now).await?;
     let mut catalogue = Catalogue::read(client).await?;
-    let mut read_at = Instant::now();
     if !catalogue.needs_sweeping() {
         return Ok(swept);
     }
     // A record that cannot be read must not protect those after it.
     let mut first_error = Ok(());
+    if catalogue.needs_barrier()
+        && let Err(error) = client.barrier(within * BARRIER_TIMEOUTS, |_| ()).await
+    {
+        catalogue.suspend_expiry();
+        let why = format!(
+            "the expired items of available tables were kept, because a renewal may not have \
+             reached their owners: {}",
+            error.waits_for.join("; ")
+        );
+        first_error = Err(ApiError::new(Kind::Internal, why));
+    }
     let of_bucket = |bucket| ranges.iter().map(move |range| (bucket, range.clone()));
     let parts: Vec<_> = of_bucket(REGISTERS).chain(of_bucket(CARTS)).collect();
     let count = parts.len() as f64;
     for (done, (bucket, partitions)) in parts.into_iter().enumerate() {
-        let options = Options::bucket(bucket).within(within);
-        let mut listing = client.list(&[], &options).partitions(partitions);
+        let options = Options::bucket(bucket).with_timeout(within);
+        let mut listing = client.list([], &options).partitions(partitions);
         while let Some(page) = listing.next_page().await? {
             for Listed { key, .. } in page {
-                if read_at.elapsed() >= MAX_CATALOGUE_AGE {
-                    catalogue = Catalogue::read(client).await?;
-                    read_at = Instant::now();
-                }
                 first_error = first_error.and(match catalogue.sweep_action(bucket, &key) {
                     SweepAction::Stays => Ok(()),
                     SweepAction::Checked(table) => {
-                        let deleted = sweep_record(client, table, &key, now()).await;
-                        deleted.map(|count| swept.expired += count)
+                        let deleted = sweep_record(client, table, &key, now).await;
+                        deleted.map(|count| swept.expired += count).or_else(|error| {
+                            skip_undecodable(table, &key, error).map(|()| swept.undecodable += 1)
+                        })
                     }
                     SweepAction::Deleted => {
                         empty(client, bucket, &key).await.map(|()| swept.of_deleted_tables += 1)

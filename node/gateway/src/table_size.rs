@@ -103,7 +103,7 @@ impl Estimate {
 /// Estimates the number of a table's items and their size in bytes.
 async fn measure(storage: Storage<'_>) -> Result<(u64, u64)> {
     let table = storage.table;
-    let mut listing = storage.client.list(&table.prefix(), &Options::bucket(table.bucket()));
+    let mut listing = storage.client.list(table.prefix(), &Options::bucket(table.bucket()));
     let mut records = Vec::new();
     for _ in 0..MAX_PAGES {
         let Some(page) = listing.next_page().await? else { break };
@@ -119,7 +119,7 @@ async fn measure(storage: Storage<'_>) -> Result<(u64, u64)> {
     let mut items = 0;
     let mut bytes = 0;
     for record in sample {
-        let found = storage.items(&record.key, false).await?;
+        let found = storage.fetch(&record.key, false).await?.items_or_skip().await?;
         items += found.len();
         bytes += found.iter().map(bytes_of).sum::<usize>();
     }

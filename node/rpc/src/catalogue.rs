@@ -9,6 +9,25 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 pub use cartwheel_protocol::bucket::SYSTEM_BUCKET;
 use serde::{Deserialize, Serialize};
 
+/// The bucket of atomic tables, and of available tables without a sort key.
+pub const REGISTERS: &str = "default";
+/// The bucket of available tables with a sort key.
+pub const CARTS: &str = "carts";
+/// The first byte of the keys of tables' records, which the table's id follows. It never occurs in
+/// UTF-8, so no plain HTTP route can name such a record (rule G7).
+pub const TABLE_MARK: u8 = 0xff;
+
+/// Returns the id of the table to which a record belongs, if its key has that form.
+pub fn table_id_of(key: &[u8]) -> Option<[u8; 16]> {
+    key.strip_prefix(&[TABLE_MARK])?.first_chunk().copied()
+}
+
+/// Returns whether a key belongs to the catalogue or to a table, so that only nodes and operators
+/// may access it directly (rule G7).
+pub fn is_reserved(bucket: &str, key: &[u8]) -> bool {
+    bucket == SYSTEM_BUCKET || table_id_of(key).is_some() && [REGISTERS, CARTS].contains(&bucket)
+}
+
 /// A decided version of one record of the catalogue.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct Revision {

@@ -25,7 +25,8 @@ const KEEPALIVE_PROBES: u32 = 6;
 
 /// The reason why a connection could not be opened, or a call on it failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Closed {
+#[non_exhaustive]
+pub enum ConnectionError {
     /// The TCP connection could not be established.
     #[error("cannot connect to {address}: {why}")]
     Unreachable {
@@ -59,14 +60,14 @@ pub enum Closed {
 /// Connects to `address` (`host:port`), with TLS if `tls` is given, and performs the handshake.
 ///
 /// # Errors
-/// Returns [`Closed`] if the node is unreachable, refuses, or does not respond in time.
+/// Returns [`ConnectionError`] if the node is unreachable, refuses, or does not respond in time.
 pub async fn dial(
     address: &str,
     hello: &Hello,
     tls: Option<&Tls>,
     connect: Duration,
     handshake: Duration,
-) -> Result<(Stream, Welcome), Closed> {
+) -> Result<(Stream, Welcome), ConnectionError> {
     let (stream, welcome, _) = timed_dial(address, hello, tls, connect, handshake).await?;
     Ok((stream, welcome))
 }
@@ -74,14 +75,14 @@ pub async fn dial(
 /// Connects like [`dial`], and also returns the duration of the handshake, which is one round trip.
 ///
 /// # Errors
-/// Returns [`Closed`] if the node is unreachable, refuses, or does not respond in time.
+/// Returns [`ConnectionError`] if the node is unreachable, refuses, or does not respond in time.
 pub async fn timed_dial(
     address: &str,
     hello: &Hello,
     tls: Option<&Tls>,
     connect: Duration,
     handshake: Duration,
-) -> Result<(Stream, Welcome, Duration), Closed> {
+) -> Result<(Stream, Welcome, Duration), ConnectionError> {
     let mut stream = reach(address, tls, connect).await?;
     let began = Instant::now();
     let welcome = handshake::greet(&mut stream, hello, handshake).await?;
@@ -91,26 +92,31 @@ pub async fn timed_dial(
 /// Connects to `address` (`host:port`) and sends an identity query.
 ///
 /// # Errors
-/// Returns [`Closed`] if the node is unreachable, refuses, or does not respond in time.
+/// Returns [`ConnectionError`] if the node is unreachable, refuses, or does not respond in time.
 pub async fn query_identity(
     address: &str,
     query: &Hello,
     tls: Option<&Tls>,
     deadline: Duration,
-) -> Result<IdentityResponse, Closed> {
+) -> Result<IdentityResponse, ConnectionError> {
     let mut stream = reach(address, tls, deadline).await?;
     let mut identity_response = handshake::query_identity(&mut stream, query, deadline).await?;
     identity_response.from.address = address.into();
     Ok(identity_response)
 }
 
-async fn reach(address: &str, tls: Option<&Tls>, deadline: Duration) -> Result<Stream, Closed> {
+async fn reach(
+    address: &str,
+    tls: Option<&Tls>,
+    deadline: Duration,
+) -> Result<Stream, ConnectionError> {
     let opened = open_stream(address, deadline).await;
-    let stream = opened.map_err(|why| Closed::Unreachable { address: Arc::from(address), why })?;
+    let stream =
+        opened.map_err(|why| ConnectionError::Unreachable { address: Arc::from(address), why })?;
     let Some(tls) = tls else { return Ok(stream.into()) };
     let secured = timeout(deadline, tls.dial(stream)).await;
     let secured = secured.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
-    secured.map_err(|why| Closed::Insecure { address: Arc::from(address), why })
+    secured.map_err(|why| ConnectionError::Insecure { address: Arc::from(address), why })
 }
 
 /// Opens a TCP connection with [`set_options`].

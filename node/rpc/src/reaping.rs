@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 /// The reason why a node did not start a run.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
+#[non_exhaustive]
 pub enum ReapError {
     /// The node is not a member, so it owns no partitions.
     #[error("the node is not a member, so it has nothing to reap")]
@@ -41,8 +42,8 @@ pub struct ReapSeen {
     pub permille: Option<u32>,
     /// The number of completed rounds in the current or last run.
     pub rounds: u64,
-    /// The number of pages in which this run skipped keys, because their replicas differ or the
-    /// view kept changing.
+    /// The number of pages in which this run skipped keys, because their replicas differ, the
+    /// view kept changing or a clock is far behind.
     pub given_up: u64,
     /// Why the last run ended.
     pub end: Option<ReapEnd>,

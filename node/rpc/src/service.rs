@@ -82,6 +82,9 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
     /// Returns whether the node is serving, and is a member in its own view.
     fn is_member(&self) -> bool;
 
+    /// Returns the wire version of the node's view (rule U1), or `None` while it is not serving.
+    fn wire_version(&self) -> Option<u8>;
+
     /// Returns the node's wall clock, as the time since the Unix epoch.
     fn clock(&self) -> Duration;
 

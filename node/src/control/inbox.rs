@@ -15,7 +15,7 @@ use cartwheel_protocol::{
     membership::{Evidence, LastSeenIncarnation, MemberMessage},
 };
 use cartwheel_rpc::{
-    connect::Closed,
+    connect::ConnectionError,
     handshake::{HandshakeError, Refused},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
@@ -183,8 +183,8 @@ impl PeerEvents for ControlInbox {
         self.send(ControlEvent::Connection(Evidence::Opened(node)));
     }
 
-    fn on_closed(&self, node: NodeId, why: &Closed) {
-        if let Closed::Handshake(HandshakeError::Refused(Refused::Behind(known))) = why {
+    fn on_closed(&self, node: NodeId, why: &ConnectionError) {
+        if let ConnectionError::Handshake(HandshakeError::Refused(Refused::Behind(known))) = why {
             self.send(ControlEvent::Displaced(known.clone()));
         }
         self.send(ControlEvent::Connection(Evidence::Closed(node)));

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use cartwheel_protocol::{format::Formats, id::ClusterId, membership::LastSeenIncarnation};
 use cartwheel_rpc::{
-    connect::{Closed, dial},
+    connect::{ConnectionError, dial},
     handshake::{HandshakeError, Hello, Kind, Refused, Welcome},
     tls::Tls,
 };
@@ -66,15 +66,15 @@ pub(crate) async fn identify(
     address: &str,
     cluster: Option<ClusterId>,
     tls: Option<&Tls>,
-) -> Result<Welcome, Closed> {
+) -> Result<Welcome, ConnectionError> {
     let hello = Hello { kind: Kind::Client, cluster, formats: Formats::SUPPORTED, layout: None };
     let Limits { connect, handshake, .. } = Limits::default();
     let (_, welcome) = dial(address, &hello, tls, connect, handshake).await?;
     Ok(welcome)
 }
 
-fn has_no_cluster(closed: &Closed) -> bool {
-    matches!(closed, Closed::Handshake(HandshakeError::Refused(Refused::NoCluster { .. })))
+fn has_no_cluster(closed: &ConnectionError) -> bool {
+    matches!(closed, ConnectionError::Handshake(HandshakeError::Refused(Refused::NoCluster { .. })))
 }
 
 /// Connects as a peer to a node that is waiting for a cluster, so that it learns our address.

@@ -15,7 +15,9 @@ use cartwheel_protocol::{
     view::{View, ViewId},
 };
 use cartwheel_rpc::{
-    members::{Members, RowSeen, ShardSeen, StagedSeen, Standing, TreeRange, ViewSeen, ZoneRange},
+    members::{
+        MemberStatus, Members, ShardSeen, StagedSeen, Standing, TreeRange, ViewSeen, ZoneRange,
+    },
     service::BucketEntry,
 };
 
@@ -140,13 +142,13 @@ fn row_seen(
     view: Option<&View>,
     suspected: &[NodeId],
     catching_up: &[NodeId],
-) -> RowSeen {
+) -> MemberStatus {
     let listed: Option<&Member> = view.and_then(|view| view.member(row.node));
     let must_catch_up = catching_up.contains(&row.node);
     // Compare epochs, because a view bump does not require catching up again.
     let caught_up = row.caught_up.map(ViewId::epoch);
     let has_caught_up = view.is_some_and(|view| caught_up >= Some(view.id().epoch()));
-    RowSeen {
+    MemberStatus {
         node: row.node.0,
         name: row.label.name.to_string(),
         address: row.label.address.to_string(),

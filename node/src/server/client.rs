@@ -9,7 +9,7 @@ use cartwheel_protocol::{
     request::{Operation, Request},
 };
 use cartwheel_rpc::{
-    catalogue::{ConfirmError, Revision, SYSTEM_BUCKET},
+    catalogue::{ConfirmError, Revision, is_reserved},
     codec::{Bytes, EncodedResponse, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
@@ -95,7 +95,9 @@ impl Caller {
             | Operation::GetLocal
             | Operation::Put { .. }
             | Operation::Delete { .. }
-            | Operation::Change { .. } => request.key.bucket.as_str() != SYSTEM_BUCKET,
+            | Operation::Change { .. } => {
+                !is_reserved(request.key.bucket.as_str(), &request.key.name)
+            }
         };
         is_open || self.is_operator()
     }

@@ -92,6 +92,11 @@ impl NodeHandle {
         self.snapshot.borrow().standing
     }
 
+    /// Returns the wire version of the node's view, if it has one.
+    pub(super) fn wire_version(&self) -> Option<u8> {
+        self.snapshot.borrow().view.as_ref().map(|view| view.wire_version())
+    }
+
     /// Returns a copy of the control thread's latest snapshot. A borrow holds a read lock until the
     /// end of its statement, and a second one would deadlock behind a waiting update.
     pub(super) fn snapshot(&self) -> Snapshot {
@@ -179,8 +184,8 @@ impl NodeHandle {
             ("waiting-requests".into(), waiting_requests as u64),
             ("waiting-messages".into(), waiting_messages as u64),
         ];
-        if let Some(view) = &self.snapshot().view {
-            counts.push(("wire-version".into(), view.wire_version().into()));
+        if let Some(version) = self.wire_version() {
+            counts.push(("wire-version".into(), version.into()));
         }
         if let Ok(bytes) = self.engine().size_bytes() {
             counts.push((Status::STORE_BYTES.into(), bytes));

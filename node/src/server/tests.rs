@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use cartwheel_client::{Attempt, Closed, Connecting, Connection};
+use cartwheel_client::{Attempt, ConnectOptions, Connection, ConnectionError};
 use cartwheel_protocol::{
     context::{Binding, Context},
     format::{self, DisjointFormats, Formats},
@@ -48,17 +48,17 @@ async fn wrong_cluster_or_format_is_refused_and_both_sides_are_named() {
     let cluster = Cluster::start(&Limits::default()).await;
     let address = &cluster.addresses[0];
     let theirs = ClusterId(0xbad);
-    let how = Connecting { cluster: Some(theirs), ..Connecting::default() };
+    let how = ConnectOptions { cluster: Some(theirs), ..ConnectOptions::default() };
     match Connection::open(address, &how).await {
-        Err(Closed::Handshake(HandshakeError::Refused(refused))) => {
+        Err(ConnectionError::Handshake(HandshakeError::Refused(refused))) => {
             assert_eq!(refused, Refused::WrongCluster { ours: CLUSTER, theirs });
         }
         other => panic!("{other:?}"),
     }
     let newer = Formats { oldest: 7, newest: 9 };
-    let how = Connecting { formats: newer, ..Connecting::default() };
+    let how = ConnectOptions { formats: newer, ..ConnectOptions::default() };
     match Connection::open(address, &how).await {
-        Err(Closed::Handshake(HandshakeError::Refused(refused))) => {
+        Err(ConnectionError::Handshake(HandshakeError::Refused(refused))) => {
             let ours = Formats::SUPPORTED;
             let theirs = newer;
             assert_eq!(refused, Refused::Formats(DisjointFormats { ours, theirs }));
@@ -135,7 +135,7 @@ async fn invalid_frame_closes_only_its_connection() {
         }
     }
     cluster.nodes[0].will([Act::Respond(WRITTEN)]);
-    let connection = Connection::open(address, &Connecting::default()).await.unwrap();
+    let connection = Connection::open(address, &ConnectOptions::default()).await.unwrap();
     let attempt = connection.request(&get(5_000), Duration::from_secs(5)).await;
     assert_eq!(attempt, Attempt::Answered(WRITTEN));
     assert_eq!(connection.status(Duration::from_secs(5)).await.unwrap().name, "fake");
@@ -147,7 +147,7 @@ async fn late_response_is_sent_while_the_client_waits() {
     let cluster = Cluster::start(&limits).await;
     let told = Arc::new(Notify::new());
     cluster.nodes[0].will([Act::When(told.clone(), WRITTEN)]);
-    let how = Connecting::default();
+    let how = ConnectOptions::default();
     let connection = Connection::open(&cluster.addresses[0], &how).await.unwrap();
     let late = async {
         // The delay under test: respond more than a second after the request's timeout.
@@ -246,7 +246,8 @@ async fn requests_above_the_limit_are_refused_as_overloaded() {
     let cluster = Cluster::start(&limits).await;
     let node = cluster.nodes[0].clone();
     node.will([Act::Silence]);
-    let connection = Connection::open(&cluster.addresses[0], &Connecting::default()).await.unwrap();
+    let connection =
+        Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await.unwrap();
     let first = get(5_000);
     let timeout = Duration::from_secs(5);
     let second = async {
@@ -259,8 +260,8 @@ async fn requests_above_the_limit_are_refused_as_overloaded() {
     }
     let counts = cluster.servers[0].as_ref().unwrap().counter().counts();
     assert_eq!((counts.overloaded_requests, counts.requests, counts.connections), (1, 1, 1));
-    match Connection::open(&cluster.addresses[0], &Connecting::default()).await {
-        Err(Closed::Handshake(HandshakeError::Refused(refused))) => {
+    match Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await {
+        Err(ConnectionError::Handshake(HandshakeError::Refused(refused))) => {
             assert_eq!(refused, Refused::TooManyConnections(1));
         }
         other => panic!("{other:?}"),
@@ -272,7 +273,8 @@ async fn write_is_abandoned_when_its_client_disconnects() {
     let cluster = Cluster::start(&Limits::default()).await;
     let node = cluster.nodes[0].clone();
     node.will([Act::Silence]);
-    let connection = Connection::open(&cluster.addresses[0], &Connecting::default()).await.unwrap();
+    let connection =
+        Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await.unwrap();
     let request = Request { operation: Operation::Delete { context: None }, ..get(5_000) };
     let timeout = Duration::from_secs(3_600);
     tokio::select! {
@@ -290,7 +292,8 @@ async fn abandoned_read_is_cancelled() {
     let cluster = Cluster::start(&Limits::default()).await;
     let node = cluster.nodes[0].clone();
     node.will([Act::Silence]);
-    let connection = Connection::open(&cluster.addresses[0], &Connecting::default()).await.unwrap();
+    let connection =
+        Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await.unwrap();
     let slow = get(60_000);
     tokio::select! {
         answered = connection.request(&slow, Duration::from_secs(60)) => {
@@ -309,8 +312,9 @@ async fn draining_server_finishes_requests_in_flight_and_refuses_new_ones() {
     let node = cluster.nodes[0].clone();
     let release = Arc::new(Notify::new());
     node.will([Act::When(release.clone(), WRITTEN)]);
-    let connection =
-        Arc::new(Connection::open(&cluster.addresses[0], &Connecting::default()).await.unwrap());
+    let connection = Arc::new(
+        Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await.unwrap(),
+    );
     let first = tokio::spawn({
         let connection = connection.clone();
         async move { connection.request(&get(5_000), Duration::from_secs(5)).await }

@@ -310,18 +310,18 @@ impl Replacement<'_> {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_rpc::members::{RowSeen, ViewSeen};
+    use cartwheel_rpc::members::{MemberStatus, ViewSeen};
 
     use super::*;
 
     fn members(suspected: &[u64]) -> Members {
-        let row = |node| RowSeen {
+        let row = |node| MemberStatus {
             node,
             name: format!("node-{node}"),
             zone: Some("z1".to_owned()),
             weight: Some(1),
             is_suspected: suspected.contains(&node),
-            ..RowSeen::default()
+            ..MemberStatus::default()
         };
         Members { rows: (1..=5).map(row).collect(), ..Members::default() }
     }

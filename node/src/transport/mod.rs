@@ -23,7 +23,7 @@ use std::{
 use cartwheel_protocol::{Message, format, id::NodeId, membership::MemberMessage};
 use cartwheel_rpc::{
     codec::Frames,
-    connect::{Closed, timed_dial},
+    connect::{ConnectionError, timed_dial},
     handshake::{HandshakeError, Refused, Welcome},
     service::{Chunk, DeliverError, PeerClient},
     stream::Stream,
@@ -88,7 +88,7 @@ pub(crate) trait PeerEvents: Send + Sync + 'static {
 
     /// Called once per outage, when the connection is lost or the first attempt fails. Also called
     /// whenever the peer refuses this node because of a stale store (rule I3).
-    fn on_closed(&self, node: NodeId, why: &Closed);
+    fn on_closed(&self, node: NodeId, why: &ConnectionError);
 }
 
 /// Counters of the messages to one peer since the transport's start.
@@ -301,7 +301,7 @@ impl Dialer {
         }
     }
 
-    async fn connect(&self) -> Result<(Stream, Welcome, Duration), Closed> {
+    async fn connect(&self) -> Result<(Stream, Welcome, Duration), ConnectionError> {
         let Limits { connect, handshake, .. } = self.limits;
         let hello = self.identity.hello();
         let address = &self.link.address;
@@ -310,10 +310,10 @@ impl Dialer {
         let (stream, welcome, round_trip) = match dialled {
             // Not a rollback: gossip overtook the hello with a newer commit count of this
             // incarnation. The next hello will carry that count.
-            Err(Closed::Handshake(HandshakeError::Refused(Refused::Behind(known))))
+            Err(ConnectionError::Handshake(HandshakeError::Refused(Refused::Behind(known))))
                 if self.identity.incarnations.holds(&known.run) =>
             {
-                return Err(Closed::Ended);
+                return Err(ConnectionError::Ended);
             }
             dialled => dialled?,
         };
@@ -331,7 +331,12 @@ impl Dialer {
     }
 
     /// Sends queued messages until the connection closes, and returns the cause.
-    async fn feed(&self, stream: Stream, welcome: Welcome, round_trip: Duration) -> Closed {
+    async fn feed(
+        &self,
+        stream: Stream,
+        welcome: Welcome,
+        round_trip: Duration,
+    ) -> ConnectionError {
         let transport = Frames::of_dialler(welcome.format).over(stream);
         let mut config = client::Config::default();
         // Calls that had to wait for this buffer could overtake each other.
@@ -342,7 +347,7 @@ impl Dialer {
         let mut window = SendWindow::new(&self.limits, round_trip, time::Instant::now());
         loop {
             if self.identity.is_too_old(welcome.format) {
-                return Closed::Ended;
+                return ConnectionError::Ended;
             }
             let may_send = window.may_send();
             tokio::select! {
@@ -350,10 +355,10 @@ impl Dialer {
                     if let Err(error) = ended {
                         tracing::debug!(peer = %self.node, %error, "the connection broke");
                     }
-                    return Closed::Ended;
+                    return ConnectionError::Ended;
                 }
                 () = sleep_until(window.deadline()), if window.has_unacknowledged() => {
-                    return Closed::Silent(window.timeout());
+                    return ConnectionError::Silent(window.timeout());
                 }
                 Some(response) = in_flight.next() => match response {
                     Ok(Ok(())) => window.acknowledged(time::Instant::now()),
@@ -361,8 +366,8 @@ impl Dialer {
                         window.acknowledged(time::Instant::now());
                         self.link.note_overloaded();
                     }
-                    Ok(Err(DeliverError::Undecodable(why))) => return Closed::Undecodable(why),
-                    Err(_) => return Closed::Ended,
+                    Ok(Err(DeliverError::Undecodable(why))) => return ConnectionError::Undecodable(why),
+                    Err(_) => return ConnectionError::Ended,
                 },
                 chunk = self.link.next_gossip(), if may_send => {
                     window.sent(chunk.bytes(), time::Instant::now());
@@ -384,8 +389,8 @@ impl Dialer {
 }
 
 /// Returns whether the peer refused this node because this node's store is stale.
-fn is_behind(closed: &Closed) -> bool {
-    matches!(closed, Closed::Handshake(HandshakeError::Refused(Refused::Behind(_))))
+fn is_behind(closed: &ConnectionError) -> bool {
+    matches!(closed, ConnectionError::Handshake(HandshakeError::Refused(Refused::Behind(_))))
 }
 
 /// Returns a tarpc context with a distant deadline, since the send window enforces the timeout.

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_client::{Connecting, Connection};
+use cartwheel_client::{ConnectOptions, Connection};
 use cartwheel_protocol::{
     Message,
     bucket::BucketName,
@@ -23,7 +23,7 @@ use cartwheel_protocol::{
     rules::Rules,
 };
 use cartwheel_rpc::{
-    connect::Closed,
+    connect::ConnectionError,
     handshake::{self, Hello, HelloResponse, Kind, Refused},
     members::{self, NewChange, StageError},
 };
@@ -70,7 +70,7 @@ impl PeerEvents for Events {
         self.0.lock().unwrap().push(format!("{node} opened"));
     }
 
-    fn on_closed(&self, node: NodeId, _: &Closed) {
+    fn on_closed(&self, node: NodeId, _: &ConnectionError) {
         self.0.lock().unwrap().push(format!("{node} closed"));
     }
 }
@@ -393,7 +393,7 @@ async fn old_peer_gets_no_new_command_and_is_disconnected_once_the_version_is_in
             || peers.connect_errors().iter().any(|(_, why)| why.contains("no common format"));
         until("the handshake is refused", is_refused).await;
         let formats = Formats { oldest: 1, newest: 1 };
-        let old_client = Connecting { formats, ..Connecting::default() };
+        let old_client = ConnectOptions { formats, ..ConnectOptions::default() };
         let connection = Connection::open(&address, &old_client).await.unwrap();
         let upgrade = NewChange::new(members::StagedChange::Upgrade(2), false);
         let staged = connection.stage(vec![upgrade], true, Duration::from_secs(30)).await.unwrap();

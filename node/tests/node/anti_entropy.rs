@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use cartwheel_client::{Connecting, Connection, members::Members};
+use cartwheel_client::{ConnectOptions, Connection, members::Members};
 use cartwheel_node::{
     EngineKind,
     engine::{Batch, Engine, FjallEngine, Options},
@@ -20,7 +20,7 @@ async fn reports(cluster: &Cluster) -> Vec<Members> {
     let mut all = Vec::new();
     for number in 0..NODES {
         let address = cluster.node(number).address().to_string();
-        let connection = Connection::open(&address, &Connecting::default()).await;
+        let connection = Connection::open(&address, &ConnectOptions::default()).await;
         let connection = connection.expect("the node accepts a client");
         all.push(connection.members(TIMEOUT).await.expect("a response"));
     }

@@ -4,8 +4,8 @@
 use std::net::SocketAddr;
 
 use cartwheel_client::{
-    Client, Closed, Options as RequestOptions, bootstrap_cluster, handshake::HandshakeError,
-    ports::Reservation,
+    Client, ConnectionError, Options as RequestOptions, bootstrap_cluster,
+    handshake::HandshakeError, ports::Reservation,
 };
 use cartwheel_node::{Node, NodeConfig, NodeError, Options};
 use tokio::task::JoinHandle;
@@ -74,7 +74,7 @@ impl Template {
         assert!(health.starts_with("HTTP/1.1 200"), "{health}");
     }
 
-    async fn bootstrap(&self, number: usize) -> Result<(), Closed> {
+    async fn bootstrap(&self, number: usize) -> Result<(), ConnectionError> {
         bootstrap_cluster(&self.address(number), false, None, TIMEOUT).await.map(|_| ())
     }
 }
@@ -85,9 +85,9 @@ async fn started(starting: Starting) -> Node {
 }
 
 /// Asserts that a bootstrap was refused, and returns the reason.
-fn refused(bootstrapped: Result<(), Closed>) -> String {
+fn refused(bootstrapped: Result<(), ConnectionError>) -> String {
     let closed = bootstrapped.expect_err("the bootstrap is refused");
-    assert!(matches!(closed, Closed::Handshake(HandshakeError::Refused(_))), "{closed}");
+    assert!(matches!(closed, ConnectionError::Handshake(HandshakeError::Refused(_))), "{closed}");
     closed.to_string()
 }
 

@@ -44,7 +44,7 @@ impl Writers {
                         break;
                     }
                     let number = (round * 7 + writer) % CARTS;
-                    let mut options = Options::bucket("carts").within(Duration::from_secs(2));
+                    let mut options = Options::bucket("carts").with_timeout(Duration::from_secs(2));
                     options.strict = round % 2 == 0;
                     let cart = client.cart_with(format!("cart{number}"), options);
                     let began = Instant::now();
@@ -333,6 +333,7 @@ async fn refused_change_is_not_staged_and_valid_change_can_be_previewed() {
     cluster.wait_for("all use the new layout", |status| status.view.starts_with("v2")).await;
     client.refresh().await.expect("a layout");
     let added = client.cart_with("ann", Options::bucket("lists")).add("milk", 1).await;
+    let added = added.map_err(Error::from);
     assert!(!matches!(added, Err(Error::Refused(_))), "{added:?}");
     let first = cluster::add("ann", 1, "milk", 1);
     cluster.client(1).await.write(&first).await;

@@ -14,8 +14,8 @@ use std::{
 
 use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
-    Client, Error,
-    members::{Disposition, Members, NewChange, RowSeen, StageError, StagedChange},
+    Client,
+    members::{Disposition, MemberStatus, Members, NewChange, StageError, StagedChange},
     service::{MemberEntry, Status},
     verdict::{lost_majority, state_of},
 };
@@ -217,7 +217,7 @@ pub(crate) fn member(args: &MemberArgs) -> Result<Exit, Failure> {
 }
 
 /// The node of that name or id.
-pub(crate) fn find<'a>(members: &'a Members, node: &str) -> Result<&'a RowSeen, Failure> {
+pub(crate) fn find<'a>(members: &'a Members, node: &str) -> Result<&'a MemberStatus, Failure> {
     members.node(node).ok_or_else(|| {
         let known = members.rows.iter().filter(|row| row.status != "removed");
         let mut names: Vec<&str> = known.map(|row| row.name.as_str()).collect();
@@ -239,7 +239,7 @@ fn join_zone<'a>(all: &Members, given: Option<&'a str>) -> Result<&'a str, Failu
     }
 }
 
-fn seat(row: &RowSeen, zone: &str, weight: u32) -> MemberEntry {
+fn seat(row: &MemberStatus, zone: &str, weight: u32) -> MemberEntry {
     let name = row.name.clone();
     let address = row.address.clone();
     MemberEntry { node: row.node, name, address, zone: zone.to_owned(), weight }
@@ -249,7 +249,8 @@ fn seat(row: &RowSeen, zone: &str, weight: u32) -> MemberEntry {
 /// the same name, the old node is the member and the new one is not a member yet.
 fn replace(all: &Members, old: &str, new: &str) -> Result<StagedChange, Failure> {
     let old = find(all, old)?;
-    let is_new = |row: &&RowSeen| row.name == new && row.zone.is_none() && row.status == "joining";
+    let is_new =
+        |row: &&MemberStatus| row.name == new && row.zone.is_none() && row.status == "joining";
     let new = match all.rows.iter().find(is_new) {
         Some(row) => row,
         None => find(all, new)?,
@@ -279,7 +280,7 @@ fn change_id(all: &Members, text: &str) -> Result<u128, Failure> {
 async fn stores(members: &Members, target: &Target) -> BTreeMap<u64, u64> {
     let mut stores = BTreeMap::new();
     let Ok(connecting) = target.connecting() else { return stores };
-    let answers = |row: &&RowSeen| row.status != "removed" && !row.is_suspected;
+    let answers = |row: &&MemberStatus| row.status != "removed" && !row.is_suspected;
     for row in members.rows.iter().filter(answers) {
         // The plan is shown without the nodes that do not answer.
         let asked = state_of(row, &connecting, target.timeout).await;
@@ -322,7 +323,7 @@ async fn apply(
     let changes: Vec<NewChange> = changes.into_iter().map(new).collect();
     let within = flags.target.timeout;
     let staged = client.stage(changes.clone(), flags.plan, within).await.map_err(|error| {
-        if flags.plan || !matches!(error, Error::Unreachable(_)) {
+        if error.is_definite() {
             return failure(error);
         }
         let hint = "the change may still have been staged; check `cartwheel member list`";
@@ -344,7 +345,8 @@ async fn apply(
             | StageError::Busy
             | StageError::NeedsUpgrade(_)
             | StageError::Unsupported { .. }
-            | StageError::Forbidden),
+            | StageError::Forbidden
+            | _),
         ) => return Err(Failure::new(Exit::Failed, why)),
     };
     show_plan(members, &preview, &stores, flags.target.json)?;

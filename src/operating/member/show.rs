@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cartwheel_client::{
     NodeId,
-    members::{ChangePreview, Members, RowSeen, SizeChange, StagedSeen},
+    members::{ChangePreview, MemberStatus, Members, SizeChange, StagedSeen},
 };
 use serde_json::{Value, json};
 
@@ -139,7 +139,7 @@ pub(crate) fn print_nodes(members: &Members) {
 
 /// Everything that a node knows of the members.
 pub(crate) fn members_json(members: &Members) -> Value {
-    let row = |row: &RowSeen| {
+    let row = |row: &MemberStatus| {
         json!({ "id": NodeId(row.node).to_string(), "name": row.name, "address": row.address,
             "zone": row.zone, "weight": row.weight, "status": row.status, "view": row.view,
             "must_catch_up": row.must_catch_up, "has_caught_up": row.has_caught_up,

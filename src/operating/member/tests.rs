@@ -11,14 +11,14 @@ struct Cli {
 }
 
 fn members() -> Members {
-    let row = |node, name: &str, zone: Option<&str>, status: &str| RowSeen {
+    let row = |node, name: &str, zone: Option<&str>, status: &str| MemberStatus {
         node,
         name: name.into(),
         address: format!("127.0.0.1:{node}"),
         zone: zone.map(Into::into),
         weight: zone.map(|_| 2),
         status: status.into(),
-        ..RowSeen::default()
+        ..MemberStatus::default()
     };
     let rows = vec![
         row(1, "n1", Some("a"), "up"),
@@ -46,7 +46,7 @@ fn names_prefer_members_and_ids_match_any_node() {
 #[test]
 fn forget_resolves_a_name_to_the_draining_node() {
     let mut all = members();
-    let drains = |node| RowSeen { node, is_suspected: node == 8, ..all.rows[2].clone() };
+    let drains = |node| MemberStatus { node, is_suspected: node == 8, ..all.rows[2].clone() };
     let former = [drains(7), drains(8)];
     all.rows.splice(0..0, former);
     let view = cartwheel_client::members::ViewSeen { draining: vec![7, 8], ..Default::default() };

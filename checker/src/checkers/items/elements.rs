@@ -38,7 +38,7 @@ struct Rules<'a> {
 /// Checks all reads, and the old values that writes returned.
 pub(super) fn check(timeline: &Timeline, catalogue: &Catalogue<'_>, results: &mut Results) {
     let mut tables = BTreeMap::<&str, BTreeMap<u64, Item<'_>>>::new();
-    for operation in &timeline.operations {
+    for operation in timeline.operations.iter().filter(|it| !it.is_late_attempt) {
         let Request::Write(write) = &operation.request else { continue };
         let item = tables.entry(&write.table).or_default().entry(write.item).or_default();
         let written = Written { operation, write };
@@ -145,7 +145,9 @@ impl Rules<'_> {
         let deletion = self.catalogue.deletion_before(creation);
         let removals = || item.removals.iter().filter(|it| it.operation.may_affect(read));
         if deletion.is_some_and(|deletion| self.timeline.may_have_forgotten(deletion, addition))
-            || removals().any(|removal| self.may_remove(*removal, added, read))
+            || removals().any(|removal| {
+                self.may_remove(*removal, added, read) && !self.is_renewed(item, *removal, read)
+            })
         {
             return;
         }
@@ -192,10 +194,33 @@ impl Rules<'_> {
         // An edit that needs an existing attribute is a no-op once the attribute is removed, so a
         // later timestamp alone does not guarantee that its element survives.
         let end_ns = removal.operation.completed.time_ns.max(removal.expiry_ns().unwrap_or(-1));
-        let is_later = (added.operation.is_finished() && added.has_read(removal))
+        let has_read = added.operation.is_finished() && added.has_read(removal);
+        let has_survived =
+            added.write.element.is_some_and(|it| removal.operation.survivors.contains(&it));
+        let is_later = ((has_read || has_survived) && removal.has_one_timestamp())
             || (!added.write.form.needs_attribute()
                 && self.timeline.is_stamped_after(added.operation, end_ns));
-        !(is_later && removal.operation.is_finished())
+        !(is_later && removal.operation.is_over())
+    }
+
+    /// Whether a read must see a write that replaced this expiry before it had passed.
+    fn is_renewed(&self, item: &Item<'_>, expiry: Written<'_>, read: &Operation) -> bool {
+        let Some(time_ns) = expiry.expiry_ns() else { return false };
+        let renews = |renewal: &Written<'_>| {
+            renewal.write.form == Form::Expire
+                && renewal.operation.is_over()
+                && self
+                    .timeline
+                    .is_stamped_after(renewal.operation, expiry.operation.completed.time_ns)
+                && !self.timeline.may_have_reached(time_ns, renewal.operation)
+                && self.timeline.is_settled(renewal.operation, read)
+        };
+        // With a sort key, a deletion can cancel the renewal alone.
+        let may_be_deleted = item.removals.iter().any(|it| it.write.form == Form::DeleteItem);
+        expiry.operation.is_over()
+            && !self.timeline.has_old_nodes
+            && !may_be_deleted
+            && item.removals.iter().any(renews)
     }
 
     /// Checks that a final read does not return an element which was certainly removed.
@@ -291,6 +316,12 @@ impl Written<'_> {
     /// The expiry that this write sets, on the history's clock.
     fn expiry_ns(self) -> Option<i64> {
         self.write.expires_ms.map(|ms| ms.saturating_mul(MS))
+    }
+
+    /// Whether there was one attempt, or the other of two has read its element and hence its id.
+    fn has_one_timestamp(self) -> bool {
+        let element = self.operation.request.added();
+        !self.write.retried || element.is_some_and(|element| self.write.old.contains(&element))
     }
 
     /// Whether this write overwrites the path of another write's element.

@@ -5,16 +5,18 @@
 //! against the settled elements, and the final reads against all. An element may be absent if
 //!
 //! - an overwrite of its path may have taken effect, unless the element is known to be later;
-//! - its item may have expired, unless the element is known to be later than the expiry; or
+//! - its item may have expired, unless it was renewed in time or the element is known to be later
+//!   than the expiry; or
 //! - its table may have been deleted.
 //!
 //! One write is *known to be later* than another if it began after the other was acknowledged and
 //! either read the other's element, or began more than [`CLOCK_ERROR_MS`] later while no clock had
-//! been skewed. A write that was retried or has an unknown outcome may still take effect at any
-//! time, so nothing is known to be later than it.
+//! been skewed. A further attempt of a write may take effect again only if its read may have missed
+//! the write's id. Nothing is known about an unanswered attempt, so it may do that at any time.
 //!
 //! [`Class`] lists the anomalies. The checker keeps the whole history in memory.
 
+mod attempts;
 mod catalogue;
 mod elements;
 mod results;
@@ -36,7 +38,7 @@ pub const CLOCK_ERROR_MS: i64 = 10_000;
 ///
 /// If the history is malformed, the verdict is unknown and the result's `error` names the event.
 pub fn check(events: &[Event]) -> Results {
-    let timeline = match Timeline::new(events) {
+    let timeline = match Timeline::new(events).and_then(attempts::link) {
         Ok(timeline) => timeline,
         Err(error) => return Results::unreadable(error),
     };

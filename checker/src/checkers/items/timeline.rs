@@ -22,6 +22,10 @@ pub(super) struct Timeline {
     majority_skewed: Option<usize>,
     /// The position and the node of each store rollback.
     rollbacks: Vec<(usize, String)>,
+    /// The position of the first reap, which can drop the write ids of a table with a sort key.
+    pub(super) first_reap: Option<usize>,
+    /// Whether this is a rolling upgrade. Version 0.1.0 forgets write ids and drops expired edits.
+    pub(super) has_old_nodes: bool,
 }
 
 /// A request and its outcome.
@@ -37,6 +41,12 @@ pub(super) struct Operation {
     pub(super) node: Option<String>,
     pub(super) is_strict: bool,
     pub(super) is_final: bool,
+    /// Whether this is a further attempt of an acknowledged write.
+    pub(super) is_late_attempt: bool,
+    /// Whether a late attempt of this write may have missed its id.
+    pub(super) may_repeat: bool,
+    /// The elements that a late attempt has read together with this write's id.
+    pub(super) survivors: Vec<u32>,
     pub(super) invoked: Moment,
     pub(super) completed: Moment,
 }
@@ -93,6 +103,8 @@ impl Timeline {
                 }
                 ("restore-clocks", _) => skewed.retain(|other| **other != event.value),
                 ("roll-back", Some(node)) => self.rollbacks.push((position, node.to_owned())),
+                ("reap", _) => self.first_reap = self.first_reap.or(Some(position)),
+                ("start-upgrade" | "start-downgrade", _) => self.has_old_nodes = true,
                 _ => {}
             }
         }
@@ -142,6 +154,9 @@ impl Operation {
             node: event.node.clone(),
             is_strict: event.strict,
             is_final: event.final_read,
+            is_late_attempt: false,
+            may_repeat: false,
+            survivors: Vec::new(),
             invoked,
             completed: invoked,
         }
@@ -159,9 +174,13 @@ impl Operation {
         self.outcome == EventType::Ok
     }
 
+    pub(super) fn has_failed(&self) -> bool {
+        self.outcome == EventType::Fail
+    }
+
     /// Returns whether this operation may have taken effect by the end of `other`.
     pub(super) fn may_affect(&self, other: &Self) -> bool {
-        self.outcome != EventType::Fail && self.invoked.position < other.completed.position
+        !self.has_failed() && self.invoked.position < other.completed.position
     }
 
     /// Returns whether this operation completed before `other` was invoked.
@@ -169,8 +188,15 @@ impl Operation {
         self.completed.position < other.invoked.position
     }
 
-    /// Returns whether this operation succeeded without retries, so no attempt is still in flight.
+    /// Returns whether this operation succeeded, and cannot take effect after its completion.
+    pub(super) fn is_over(&self) -> bool {
+        let is_in_flight =
+            matches!(&self.request, Request::Write(write) if write.retried && !write.answered);
+        self.is_ok() && !is_in_flight && !self.may_repeat
+    }
+
+    /// Returns whether this operation is over, and its result is that of its only attempt.
     pub(super) fn is_finished(&self) -> bool {
-        self.is_ok() && !matches!(&self.request, Request::Write(write) if write.retried)
+        self.is_over() && !matches!(&self.request, Request::Write(write) if write.retried)
     }
 }

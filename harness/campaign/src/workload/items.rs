@@ -4,9 +4,12 @@
 //! carts, an item is replaced after a fixed number of additions. Meanwhile *scripts* take other
 //! tables through deletion and re-creation, and access keys through revocation. Each step of a
 //! script goes to a random node, which must honour the steps before it.
+//!
+//! Some overwrites of the setup are attempted again during the run, as by a node that was paused.
 
 use std::{
     collections::{BTreeSet, VecDeque},
+    ops::Range,
     time::Duration,
 };
 
@@ -26,7 +29,16 @@ pub const SHARED_TABLES: [&str; 2] = ["Items", "SortedItems"];
 pub const MAX_ELEMENTS: u32 = 63;
 
 /// The number of items of each shared table that are settled before the first fault.
-const INITIAL_ITEMS: u64 = 16;
+const INITIAL_ITEMS: u64 = 24;
+/// The further settled items, each of which gets one late attempt.
+const REPEATED_ITEMS: Range<u64> = INITIAL_ITEMS..INITIAL_ITEMS + 8;
+/// The time between two late attempts in a table.
+const LATE_ATTEMPT_EVERY: Duration = Duration::from_secs(1);
+/// The initial items whose first expiry is renewed during the run.
+const RENEWED_ITEMS: [u64; 2] = [17, 21];
+/// Their first time to live, and the time of the renewal. Both leave room for the clock error.
+const FIRST_TTL: Duration = Duration::from_secs(30);
+const RENEW_AFTER: Duration = Duration::from_secs(11);
 /// The fraction of requests that pick from all items instead of only the active ones.
 const OLD_ITEM: f64 = 0.15;
 /// The fraction of reads that are scans.
@@ -110,6 +122,8 @@ pub(crate) struct ItemGenerator {
     elements: [Vec<u32>; 2],
     /// The items in use: the index of the table, and the item's number.
     in_use: Vec<(usize, u64)>,
+    /// The late attempts and renewals with their times, once the run has begun.
+    planned: Option<VecDeque<(Duration, Request)>>,
     scripts: VecDeque<Script>,
     script_count: u64,
     next_script_at: Duration,
@@ -137,11 +151,14 @@ enum Role {
 impl ItemGenerator {
     /// A generator that keeps `in_use` items in use at a time, each for `item_size` elements.
     pub(crate) fn new(rng: Rng, mix: Mix, in_use: usize, item_size: u64) -> Self {
+        let mut elements = vec![1; INITIAL_ITEMS as usize];
+        elements.extend(REPEATED_ITEMS.map(|_| 3));
         let mut generator = Self {
             rng,
             mix,
             item_size: item_size.min(MAX_ELEMENTS.into()) as u32,
-            elements: std::array::from_fn(|_| vec![1; INITIAL_ITEMS as usize]),
+            elements: [elements.clone(), elements],
+            planned: None,
             in_use: Vec::new(),
             scripts: VecDeque::new(),
             script_count: 0,
@@ -161,8 +178,14 @@ impl ItemGenerator {
             for item in 0..INITIAL_ITEMS {
                 requests.push(Request::Write(Write::new(table, item, Form::AddToSet, Some(0))));
                 if Role::of(item) == Role::ExpiresLate {
-                    requests.push(expire(table, item, now + LONG_TTL));
+                    let ttl = if RENEWED_ITEMS.contains(&item) { FIRST_TTL } else { LONG_TTL };
+                    requests.push(expire(table, item, now + ttl));
                 }
+            }
+            for item in REPEATED_ITEMS {
+                requests.push(repeated_overwrite(table, item));
+                requests.push(Request::Write(Write::new(table, item, Form::PutItem, Some(1))));
+                requests.push(Request::Write(Write::new(table, item, Form::AddToNumber, Some(2))));
             }
         }
         requests
@@ -171,6 +194,12 @@ impl ItemGenerator {
     /// Generates the next request. If it belongs to a script, the caller must pass the script back
     /// to [`ItemGenerator::advance`].
     pub(crate) fn next(&mut self, now: Duration) -> (Request, Option<Script>) {
+        let planned = self.planned.get_or_insert_with(|| plan(now));
+        if planned.front().is_some_and(|(at, _)| *at <= now)
+            && let Some((_, request)) = planned.pop_front()
+        {
+            return (request, None);
+        }
         if let Some(mut script) = self.maybe_script(now)
             && let Some(step) = script.steps.pop_front()
         {
@@ -322,6 +351,30 @@ impl Role {
     }
 }
 
+/// Returns the late attempts and renewals of a run that begins at `start`, in the order of time.
+fn plan(start: Duration) -> VecDeque<(Duration, Request)> {
+    let mut planned = VecDeque::new();
+    for (turn, item) in (0..).zip(REPEATED_ITEMS) {
+        let at = start + LATE_ATTEMPT_EVERY * turn;
+        planned.extend(SHARED_TABLES.map(|table| (at, repeated_overwrite(table, item))));
+    }
+    for item in RENEWED_ITEMS {
+        let at = start + RENEW_AFTER;
+        planned.extend(SHARED_TABLES.map(|table| (at, expire(table, item, at + LONG_TTL))));
+    }
+    planned
+}
+
+/// Returns an attempt of the first write of one of the [`REPEATED_ITEMS`].
+fn repeated_overwrite(table: &str, item: u64) -> Request {
+    let write = if item.is_multiple_of(2) {
+        Write::new(table, item, Form::DeleteItem, None)
+    } else {
+        Write::new(table, item, Form::PutItem, Some(0))
+    };
+    Request::Write(Write { id: Some(item), ..write })
+}
+
 fn expire(table: &str, item: u64, at: Duration) -> Request {
     let expires_ms = Some(at.as_millis() as i64);
     Request::Write(Write { expires_ms, ..Write::new(table, item, Form::Expire, None) })
@@ -382,7 +435,9 @@ mod tests {
         for request in &requests {
             if let (Request::Write(write), Some(element)) = (request, request.added()) {
                 assert!(element < MAX_ELEMENTS, "{request}");
-                assert!(elements.insert((&write.table, write.item, element)), "{request}");
+                let is_new = elements.insert((&write.table, write.item, element));
+                let is_late_attempt = write.id.is_some() && !is_new;
+                assert!(is_new || is_late_attempt, "{request}");
             }
         }
         assert!(generator.script_tables().len() > 20);

@@ -91,6 +91,14 @@ struct Attempts {
     retried: bool,
 }
 
+/// What is known about the other attempts of a successful call.
+struct Retries {
+    /// Whether any of them may have taken effect.
+    retried: bool,
+    /// Whether that is only one, which has succeeded.
+    answered: bool,
+}
+
 impl<'a> ItemClient<'a> {
     /// Creates the clients' access key, and waits until every gateway accepts it. For `cas-table`
     /// it also creates the tables.
@@ -170,9 +178,13 @@ impl<'a> ItemClient<'a> {
 
     async fn write(&self, write: &Write, routing: &mut Routing) -> Result<Write, CallError> {
         let sent = wire::write(write, self.is_sorted(&write.table), self.epoch);
-        let (answer, retried) = self.send(&self.call(ADMIN, sent)?, routing).await?;
+        let mut call = self.call(ADMIN, sent)?;
+        if let Some(id) = write.id {
+            call.invocation = Uuid::from_u128(id.into());
+        }
+        let (answer, Retries { retried, answered }) = self.send(&call, routing).await?;
         let old = wire::elements(&answer["Attributes"]).ok_or_else(|| malformed(&answer))?;
-        Ok(Write { retried, old, ..write.clone() })
+        Ok(Write { retried, answered, old, ..write.clone() })
     }
 
     /// Returns the items that a `GetItem` or all pages of a `Scan` show, with their elements.
@@ -203,9 +215,8 @@ impl<'a> ItemClient<'a> {
         }
     }
 
-    /// Sends a call until it is answered. Returns the answer, and whether an earlier attempt may
-    /// have taken effect too.
-    async fn send(&self, call: &Call, routing: &mut Routing) -> Result<(Json, bool), CallError> {
+    /// Sends a call until it is answered.
+    async fn send(&self, call: &Call, routing: &mut Routing) -> Result<(Json, Retries), CallError> {
         let first = || self.attempts(call, *routing, 0..1);
         let retries = || self.attempts(call, *routing, 1..ATTEMPTS);
         let (dropped, last) = match routing.delivery {
@@ -218,9 +229,10 @@ impl<'a> ItemClient<'a> {
             }
         };
         routing.node = last.node;
+        let answered = !last.retried && dropped.as_ref().is_some_and(|it| it.result.is_ok());
         let retried = last.retried || dropped.is_some_and(|it| may_have_effect(&it.result));
         match last.result {
-            Ok(answer) => Ok((answer, retried)),
+            Ok(answer) => Ok((answer, Retries { retried, answered })),
             Err(error) => Err(CallError { definite: error.definite && !retried, ..error }),
         }
     }

@@ -1,13 +1,17 @@
 //! Bootstrap as in the operations guide: certificates, `serve --seed --join` and `init`. Only
 //! clusters on a kernel network have TLS.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{
+    net::SocketAddr,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
-use cartwheel_client::{Connecting, Tls};
-use tokio::process::Command;
+use cartwheel_client::{ConnectOptions, Tls};
+use tokio::{process::Command, time::sleep};
 
 use crate::{
-    cluster::process::{ClusterSpec, NetworkKind, host::output},
+    cluster::process::{ClusterSpec, NetworkKind, ProcessCluster, host::output},
     workload::{LWW_BUCKET, PAPER_BUCKET},
 };
 
@@ -15,6 +19,29 @@ use crate::{
 const ADMIN: &str = "harness";
 /// The timeout of `init` and of each request of `bucket create`.
 const TIMEOUT: &str = "60s";
+/// How long, and how often, an upgrade is repeated while the nodes connect to each other.
+const UPGRADE_WITHIN: Duration = Duration::from_secs(10);
+const UPGRADE_EVERY: Duration = Duration::from_millis(100);
+
+impl ProcessCluster {
+    /// Raises a cluster that began with a cluster file to the binary's wire version (rule U1).
+    ///
+    /// # Errors
+    /// A member is old or stays disconnected.
+    pub async fn finalize_upgrade(&self) -> anyhow::Result<()> {
+        let nodes: Vec<_> = self.addresses.iter().map(ToString::to_string).collect();
+        let began = Instant::now();
+        loop {
+            let mut command = Command::new(&self.spec.binary);
+            command.args(["member", "finalize-upgrade", "--node", &nodes.join(",")]);
+            command.env_remove("CARTWHEEL_TLS");
+            match output(&mut command).await {
+                Err(_) if began.elapsed() < UPGRADE_WITHIN => sleep(UPGRADE_EVERY).await,
+                result => return result.map(drop),
+            }
+        }
+    }
+}
 
 impl ClusterSpec {
     /// The directory of the certificate with this name, or `None` if the cluster has no TLS.
@@ -32,10 +59,10 @@ impl ClusterSpec {
     }
 
     /// Returns the harness's connection settings, with a new certificate if the cluster has TLS.
-    pub(super) async fn connecting(&self) -> anyhow::Result<Connecting> {
+    pub(super) async fn connecting(&self) -> anyhow::Result<ConnectOptions> {
         self.issue_certificate("admin", ADMIN).await?;
         let tls = self.certificate(ADMIN).as_deref().map(Tls::read).transpose()?;
-        Ok(Connecting { tls, ..Connecting::default() })
+        Ok(ConnectOptions { tls, ..ConnectOptions::default() })
     }
 
     /// Runs `init` against a node, which waits until all seeds have joined, and creates the

@@ -272,7 +272,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use cartwheel_client::{
-        members::{Members, RowSeen, StagedChange, ViewSeen},
+        members::{MemberStatus, Members, StagedChange, ViewSeen},
         service::MemberEntry,
     };
 
@@ -281,7 +281,8 @@ mod tests {
 
     /// Layout `layout` with these members, and those that drain.
     fn report(layout: u64, members: &[u64], draining: &[u64]) -> Members {
-        let row = |node: &u64| RowSeen { node: *node, weight: Some(1), ..RowSeen::default() };
+        let row =
+            |node: &u64| MemberStatus { node: *node, weight: Some(1), ..MemberStatus::default() };
         let view = ViewSeen { layout, draining: draining.to_vec(), ..ViewSeen::default() };
         Members { rows: members.iter().map(row).collect(), view: Some(view), ..Members::default() }
     }
@@ -339,7 +340,11 @@ mod tests {
         changes.begin(StagedChange::Join(member(4)), Some("joins-completed"));
         let mut members = report(3, &[1, 3], &[3]);
         assert_eq!(staged(&mut changes, &members, now).len(), 1, "the join is yet to come");
-        members.rows.push(RowSeen { node: 4, status: "removed".to_owned(), ..RowSeen::default() });
+        members.rows.push(MemberStatus {
+            node: 4,
+            status: "removed".to_owned(),
+            ..MemberStatus::default()
+        });
         staged(&mut changes, &members, now);
         assert!(changes.is_empty());
         assert_eq!(changes.completed().values().sum::<u64>(), 2);

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::Context as _;
 use cartwheel_checker::cart::Item;
 use cartwheel_client::{
-    Addition, Atomic, AtomicError, Client, ClientConfig, Connecting, Context, Error, Held, NodeId,
-    Options, Target, Update, add_id_text, parse_add_id, service::Directory,
+    Addition, Atomic, AtomicError, Client, ClientConfig, ConnectOptions, Context, Error,
+    LocalReplica, NodeId, Options, Target, Update, add_id_text, parse_add_id, service::Directory,
 };
 use cartwheel_simulator::protocol::requests::retry::Failure;
 use tokio::sync::OnceCell;
@@ -19,7 +19,7 @@ use crate::{
 /// One client of the library and its connections, for all clients of a cluster.
 pub struct SharedClient {
     roster: Arc<Roster>,
-    connecting: Connecting,
+    connecting: ConnectOptions,
     connected: Mutex<Arc<Connected>>,
 }
 
@@ -33,14 +33,14 @@ struct Connected {
 impl SharedClient {
     /// A client for a running cluster, of which some nodes' addresses are known.
     pub fn new(addresses: Vec<String>) -> Self {
-        Self::with_roster(addresses, Arc::default(), Connecting::default())
+        Self::with_roster(addresses, Arc::default(), ConnectOptions::default())
     }
 
     /// A client for the nodes of a roster. The addresses are those of its first nodes.
     pub fn with_roster(
         addresses: Vec<String>,
         roster: Arc<Roster>,
-        connecting: Connecting,
+        connecting: ConnectOptions,
     ) -> Self {
         let client = Self { roster, connecting, connected: Mutex::default() };
         client.reconnect(addresses);
@@ -211,9 +211,9 @@ fn items(shown: Vec<cartwheel_client::Item>) -> Vec<Item> {
     additions.map(item).collect()
 }
 
-fn own_copy<T>(held: &Held<T>) -> LocalCopy {
+fn own_copy<T>(held: &LocalReplica<T>) -> LocalCopy {
     let digest = format!("{:032x}", held.digest);
-    LocalCopy { digest, is_stored: held.is_stored, owes: held.owes }
+    LocalCopy { digest, is_stored: held.is_stored, owes: held.hint_targets }
 }
 
 fn failed(error: Error) -> CallError {
@@ -228,6 +228,7 @@ fn failed(error: Error) -> CallError {
         | Error::Unexpected(_)
         | Error::BadValue(_)
         | Error::Contended
-        | Error::Invalid(_) => CallError::new(error.is_definite(), error.to_string()),
+        | Error::Invalid(_)
+        | _ => CallError::new(error.is_definite(), error.to_string()),
     }
 }

@@ -14,7 +14,7 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use cartwheel_client::{
-    Client, Connecting, NodeId, NodeReport, Tls,
+    Client, ConnectOptions, NodeId, NodeReport, Tls,
     service::{Directory, MemberEntry},
 };
 use futures::future::LocalBoxFuture;
@@ -73,7 +73,7 @@ impl RunningCluster {
         stop: Stop,
     ) -> anyhow::Result<Self> {
         let roster = Arc::new(Roster::default());
-        let connecting = Connecting { tls, ..Connecting::default() };
+        let connecting = ConnectOptions { tls, ..ConnectOptions::default() };
         let shared = SharedClient::with_roster(addresses, Arc::clone(&roster), connecting);
         let cluster = Self {
             began: Instant::now(),
@@ -305,14 +305,14 @@ impl Cluster for RunningCluster {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_client::members::{Members, RowSeen, ShardSeen, ViewSeen};
+    use cartwheel_client::members::{MemberStatus, Members, ShardSeen, ViewSeen};
 
     use super::*;
 
     fn report(view: ViewSeen) -> NodeReport {
         let busy = ShardSeen { pending: 9, unsynced: 9, handed_over: 9, ..ShardSeen::default() };
         let members = Members { view: Some(view), shards: vec![busy], ..Members::default() };
-        NodeReport { row: RowSeen::default(), members: Ok(members) }
+        NodeReport { row: MemberStatus::default(), members: Ok(members) }
     }
 
     #[test]

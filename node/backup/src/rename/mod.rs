@@ -29,6 +29,10 @@ use xxhash_rust::xxh3::xxh3_64;
 const CHUNK_BYTES: usize = 4 << 20;
 /// The bits of an add_id that follow its timestamp.
 const ID_BITS: u32 = 80;
+/// The bits of an add_id that follow the timestamp, version and variant of a UUID.
+const TAIL_MASK: u128 = (1 << 62) - 1;
+/// The distance from an add_id to its substitute. It is odd, so the steps visit every tail.
+const SUBSTITUTE_STEP: u128 = 0x278d_de6e_5fd2_9f05;
 
 /// Returns the id of a restore of the backup `backup` that begins in the layout with this number.
 /// It is even; the next number is the id of its abort.
@@ -78,12 +82,18 @@ pub(crate) fn tombstone(stored: &Object, incarnation: Incarnation) -> Option<Obj
 
 /// Returns the object with other ids for those additions that the target key has `cancelled`
 /// (sorted). An aborted restore of a later backup leaves such cancellations, and a merge would drop
-/// the additions.
-pub(crate) fn avoiding(object: &Object, cancelled: &[AddId], incarnation: Incarnation) -> Object {
-    // The mask leaves the timestamp, version and variant of a UUID as they are.
-    let mask = u128::from(incarnation.0 >> 2 | 1);
-    let is_cancelled = |add_id| cancelled.binary_search(&add_id).is_ok();
-    map_add_ids(object, |add_id| if is_cancelled(add_id) { AddId(add_id.0 ^ mask) } else { add_id })
+/// the additions. Every restore picks the same substitutes, so a second one doubles nothing.
+pub(crate) fn avoiding(object: &Object, cancelled: &[AddId]) -> Object {
+    let is_cancelled = |add_id: AddId| {
+        [cancelled, object.cancelled()].iter().any(|ids| ids.binary_search(&add_id).is_ok())
+    };
+    map_add_ids(object, |mut add_id| {
+        while is_cancelled(add_id) {
+            let tail = add_id.0.wrapping_add(SUBSTITUTE_STEP) & TAIL_MASK;
+            add_id = AddId((add_id.0 & !TAIL_MASK) | tail);
+        }
+        add_id
+    })
 }
 
 /// Returns the object with all additions above the reap floor (rule T1). Only the timestamp of an

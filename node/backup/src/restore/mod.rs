@@ -79,7 +79,8 @@ pub struct Written {
     /// The number of restored records.
     pub records: u64,
     /// The backup's keys that a merge left out, because the cluster has an atomic register there.
-    /// The higher ballot would win, and could overwrite an acknowledged update.
+    /// The higher ballot would win, and could overwrite an acknowledged update. The register may
+    /// have no value (rule A2), so the caller must not report success.
     pub skipped: Vec<Key>,
 }
 
@@ -110,8 +111,8 @@ pub struct Restore<'a> {
 /// What the closed buckets had before the restore, as far as it affects the writes.
 #[derive(Default)]
 struct Existing {
-    /// The cancelled add_ids in buckets that are filled. They must not hide restored additions,
-    /// whereas in a merge they are removals that stay in force.
+    /// The cancelled add_ids. They must not hide restored additions, even in a merge: what an
+    /// aborted restore has left cannot be told from a client's removal.
     cancelled: BTreeMap<TargetKey, Vec<AddId>>,
     /// The atomic registers in buckets that are merged.
     atomic: BTreeSet<TargetKey>,
@@ -318,7 +319,7 @@ impl<'a> Restore<'a> {
             let Some(target) = self.targets.get(bucket) else { return Vec::new() };
             let cancelled = self.existing.cancelled.get(&target.key(key));
             let incarnation = incarnation(target.restore);
-            let object = avoiding(object, cancelled.map_or(&[], Vec::as_slice), incarnation);
+            let object = avoiding(object, cancelled.map_or(&[], Vec::as_slice));
             (target.bucket.name.as_str(), key.name.clone(), chunks(&object, incarnation))
         };
         let restore = self.restore_of(bucket);
@@ -380,15 +381,15 @@ impl Existing {
                 if foreign.next().is_some() {
                     return Err(not_empty(&target.bucket, key));
                 }
-                if !object.cancelled().is_empty() {
-                    self.cancelled.insert(target.key(key), object.cancelled().to_vec());
-                }
             }
             Mode::Merge => {
                 if foreign.any(|(_, entry)| is_atomic(entry)) {
                     self.atomic.insert(target.key(key));
                 }
             }
+        }
+        if !object.cancelled().is_empty() {
+            self.cancelled.insert(target.key(key), object.cancelled().to_vec());
         }
         Ok(())
     }

@@ -68,7 +68,7 @@ pub(super) async fn decide(
 }
 
 fn registers(client: &Client, timeout: Duration) -> Atomic {
-    client.atomic(Options::bucket(SYSTEM_BUCKET).within(timeout))
+    client.atomic(Options::bucket(SYSTEM_BUCKET).with_timeout(timeout))
 }
 
 fn key(bucket: &str, restore: RestoreId) -> String {

@@ -81,7 +81,7 @@ async fn send(
     Write { bucket, restore, key, object }: Write,
     mut floor: Option<AddId>,
 ) -> Result<Option<AddId>, BackupError> {
-    let options = Options::bucket(&bucket).within(WRITE_TIMEOUT);
+    let options = Options::bucket(&bucket).with_timeout(WRITE_TIMEOUT);
     let began = Instant::now();
     loop {
         let object = floor.map_or_else(|| object.clone(), |floor| above(&object, floor));

@@ -79,8 +79,8 @@ impl Client {
 
     /// Returns the partition of `key` in `bucket`, or `None` if the bucket name is invalid. No
     /// request is made.
-    pub fn partition_of(&self, bucket: &str, key: &[u8]) -> Option<u32> {
-        self.position_of(bucket, key).map(|position| position.partition)
+    pub fn partition_of(&self, bucket: &str, key: impl AsRef<[u8]>) -> Option<u32> {
+        self.position_of(bucket, key.as_ref()).map(|position| position.partition)
     }
 
     /// Begins a listing of the keys with `prefix` in [`Options::bucket`], in the order of their
@@ -91,7 +91,8 @@ impl Client {
     /// Without [`Options::strict`] it also reads at least N − W + 1 owners, for the bucket's
     /// default W. It can miss a write that is still held as hints, and it is not a snapshot.
     /// [`Options::timeout`] applies to each page.
-    pub fn list(&self, prefix: &[u8], options: &Options) -> Listing<'_> {
+    pub fn list(&self, prefix: impl AsRef<[u8]>, options: &Options) -> Listing<'_> {
+        let prefix = prefix.as_ref();
         Listing {
             client: self,
             options: options.clone(),
@@ -120,9 +121,10 @@ impl Listing<'_> {
 
     /// Skips the keys that are listed before `key`, which need not exist.
     #[must_use]
-    pub fn starting_at(mut self, key: &[u8]) -> Self {
+    pub fn starting_at(mut self, key: impl AsRef<[u8]>) -> Self {
         // An invalid bucket name is reported with the first page.
-        let position = self.client.position_of(&self.options.bucket, key).unwrap_or_default();
+        let position =
+            self.client.position_of(&self.options.bucket, key.as_ref()).unwrap_or_default();
         self.from = self.from.max(position);
         self
     }
@@ -261,8 +263,8 @@ impl Listing<'_> {
             sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
         }
         // A call without time would mark a healthy node as failed.
-        let within = left(deadline).max(RETRY_PAUSE);
-        let list = async |connection: &Connection| connection.list(query.clone(), within).await;
-        (seat, self.client.call_at(&seat.address, within, list).await)
+        let timeout = left(deadline).max(RETRY_PAUSE);
+        let list = async |connection: &Connection| connection.list(query.clone(), timeout).await;
+        (seat, self.client.call_at(&seat.address, timeout, list).await)
     }
 }

@@ -31,7 +31,7 @@ use tokio::{runtime::Handle, time::sleep};
 
 pub(crate) use self::latency::Expected;
 use crate::{
-    connection::{Closed, Connecting, Connection},
+    connection::{ConnectOptions, Connection, ConnectionError},
     service::{Directory, LocalNode},
     values::Target,
 };
@@ -58,7 +58,7 @@ const REDIAL_AFTER: Duration = Duration::from_millis(20);
 
 /// A client's knowledge of a cluster.
 pub(crate) struct Routes {
-    connecting: Connecting,
+    connecting: ConnectOptions,
     seeds: Vec<String>,
     directory: Mutex<Option<Arc<Directory>>>,
     refreshed: Mutex<Option<Instant>>,
@@ -125,7 +125,7 @@ pub(crate) struct InFlight {
 }
 
 impl Routes {
-    pub(crate) fn new(connecting: Connecting, seeds: Vec<String>) -> Self {
+    pub(crate) fn new(connecting: ConnectOptions, seeds: Vec<String>) -> Self {
         Self {
             connecting,
             seeds,
@@ -250,7 +250,7 @@ impl Routes {
         {
             return Err(why.clone());
         }
-        let connecting = Connecting { cluster, ..self.connecting.clone() };
+        let connecting = ConnectOptions { cluster, ..self.connecting.clone() };
         let connection = endpoint.dial(address, connecting).await?;
         // The dial may have begun before the cluster was known.
         Some(connection)
@@ -400,9 +400,9 @@ impl Routes {
     ) -> Result<Directory, String> {
         let connection = self.connection(address).await?;
         let timeout = timeout.min(self.connecting.handshake);
-        let answered = connection.directory(timeout).await.map_err(|closed: Closed| {
+        let answered = connection.directory(timeout).await.map_err(|closed: ConnectionError| {
             self.mark_failed(address, &closed.to_string());
-            if matches!(closed, Closed::Silent(_)) {
+            if matches!(closed, ConnectionError::Silent(_)) {
                 self.suspect(address);
             }
             closed.to_string()
@@ -418,7 +418,7 @@ impl Routes {
         let Ok(connection) = self.connection(address).await else { return false };
         let received = connection.received();
         let answer = connection.directory(self.connecting.handshake).await;
-        if matches!(answer, Err(Closed::Silent(_))) && connection.received() == received {
+        if matches!(answer, Err(ConnectionError::Silent(_))) && connection.received() == received {
             self.endpoint(address).discard(&connection);
         }
         matches!(answer, Ok(Some(_)))
@@ -438,7 +438,7 @@ impl Routes {
 impl Endpoint {
     /// Returns the dial in progress, or starts one. It runs in a task of its own, so a dial that
     /// takes longer than one request waits still yields a connection for the next.
-    fn dial(self: &Arc<Self>, address: &str, connecting: Connecting) -> Shared<Dial> {
+    fn dial(self: &Arc<Self>, address: &str, connecting: ConnectOptions) -> Shared<Dial> {
         let mut dialling = lock(&self.dialling);
         if let Some(dial) = dialling.as_ref().and_then(WeakShared::upgrade) {
             return dial;
@@ -461,7 +461,7 @@ impl Endpoint {
     async fn open(
         self: Arc<Self>,
         address: String,
-        connecting: Connecting,
+        connecting: ConnectOptions,
     ) -> Result<Arc<Connection>, String> {
         // Another dial may have ended since the caller looked.
         let fits =

@@ -37,7 +37,7 @@ fn routes() -> Arc<Routes> {
         width: 3,
         owners: vec![0, 1, 2],
     };
-    let routes = Routes::new(Connecting::default(), Vec::new());
+    let routes = Routes::new(ConnectOptions::default(), Vec::new());
     *lock(&routes.directory) = Some(Arc::new(directory));
     Arc::new(routes)
 }

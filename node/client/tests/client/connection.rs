@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use cartwheel_client::{Attempt, Connecting, Connection, handshake, handshake::HelloResponse};
+use cartwheel_client::{Attempt, ConnectOptions, Connection, handshake, handshake::HelloResponse};
 use cartwheel_protocol::{
     bucket::BucketName,
     id::PutId,
@@ -32,7 +32,8 @@ async fn call_times_out_when_the_node_does_not_read() {
         std::future::pending::<()>().await;
         drop(stream);
     });
-    let connection = Arc::new(Connection::open(&address, &Connecting::default()).await.unwrap());
+    let connection =
+        Arc::new(Connection::open(&address, &ConnectOptions::default()).await.unwrap());
     // More than go into the sockets' buffers, and than tarpc takes before they are written.
     let calls = (0..400).map(|_| {
         let connection = connection.clone();

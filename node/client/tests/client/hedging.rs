@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_client::{Ambiguity, Client, ClientConfig, Connecting, Error, Options, Target};
+use cartwheel_client::{Ambiguity, Client, ClientConfig, ConnectOptions, Error, Options, Target};
 use cartwheel_protocol::{
     bucket::BucketName,
     context::{Binding, Context},
@@ -24,7 +24,7 @@ use crate::support::{Act, CLUSTER, Cluster, WRITTEN, node_id, until};
 const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
 async fn client_of(cluster: &Cluster, hedge_delay: Duration) -> Client {
-    let connecting = Connecting { cluster: Some(CLUSTER), ..Connecting::default() };
+    let connecting = ConnectOptions { cluster: Some(CLUSTER), ..ConnectOptions::default() };
     let config = ClientConfig { connecting, hedge_delay, ..ClientConfig::default() };
     Client::connect_with(cluster.addresses.clone(), config).await.unwrap()
 }
@@ -41,7 +41,7 @@ pub(crate) fn found(bytes: usize) -> Response {
 }
 
 fn within_a_minute() -> Options {
-    Options::default().within(Duration::from_secs(60))
+    Options::default().with_timeout(Duration::from_secs(60))
 }
 
 /// A read of a MiB over a link of a MiB a second began again and again, and never ended.
@@ -83,7 +83,7 @@ async fn stall_or_overload_does_not_multiply_requests() {
         let cluster = Cluster::start().await;
         cluster.nodes.iter().for_each(|node| node.will((0..10_000).map(|_| act())));
         let client = client_of(&cluster, Duration::from_millis(10)).await;
-        let cart = client.cart_with("ann", Options::bucket("carts").within(HEDGE_DELAY));
+        let cart = client.cart_with("ann", Options::bucket("carts").with_timeout(HEDGE_DELAY));
         let began = Instant::now();
         assert!(
             join_all((0..ADDITIONS).map(|_| cart.add("milk", 1))).await.iter().all(Result::is_err)
@@ -111,7 +111,7 @@ async fn register_put_is_never_hedged() {
     let cluster = Cluster::start().await;
     let client = client_of(&cluster, Duration::from_millis(10)).await;
     cluster.nodes[0].will([Act::When(Arc::new(Notify::new()), WRITTEN)]);
-    let slow = client.put(b"k", None, b"v", &Options::default().within(HEDGE_DELAY)).await;
+    let slow = client.put(b"k", None, b"v", &Options::default().with_timeout(HEDGE_DELAY)).await;
     assert!(matches!(slow, Err(Error::Unknown(Ambiguity::Silence(_)))), "{slow:?}");
     let asked: Vec<usize> = cluster.nodes.iter().map(|node| node.requests().len()).collect();
     assert_eq!(asked, [1, 0, 0]);
@@ -134,7 +134,8 @@ async fn unpolled_dial_does_not_block_other_calls() {
 #[tokio::test]
 async fn an_answer_counts_while_the_layout_is_being_fetched() {
     let cluster = Cluster::start().await;
-    let connecting = Connecting { handshake: Duration::from_secs(60), ..Connecting::default() };
+    let connecting =
+        ConnectOptions { handshake: Duration::from_secs(60), ..ConnectOptions::default() };
     let config = ClientConfig { connecting, ..ClientConfig::default() };
     let client = Client::connect_with(cluster.addresses.clone(), config).await.unwrap();
     let asked = Arc::new(Notify::new());

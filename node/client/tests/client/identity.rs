@@ -32,7 +32,7 @@ async fn wrong_node_gets_no_requests(of: ClusterId, id: NodeId) {
         node.will((0..6).map(|_| Act::Answer(Response::Refused(Refusal::NotReady))));
         node.will([Act::Answer(WRITTEN)]);
     }
-    let options = Options::bucket("carts").within(Duration::from_secs(10));
+    let options = Options::bucket("carts").with_timeout(Duration::from_secs(10));
     client.cart_with("ann", options).add("milk", 2).await.unwrap();
     assert_eq!(stranger.requests(), []);
 }

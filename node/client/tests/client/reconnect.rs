@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_client::{Client, ClientConfig, Connecting, Options, Target};
+use cartwheel_client::{Client, ClientConfig, ConnectOptions, Options, Target};
 use tokio::sync::Notify;
 
 use crate::{
@@ -34,9 +34,9 @@ async fn silent_connection_is_replaced_after_a_write_times_out() {
     let (cluster, client) = single_node().await;
     cluster.nodes[0].silence_connections();
     cluster.nodes[0].will([Act::Answer(WRITTEN)]);
-    client.put(b"k", None, b"v", &Options::default().within(SHORT)).await.unwrap_err();
+    client.put(b"k", None, b"v", &Options::default().with_timeout(SHORT)).await.unwrap_err();
     until_redialled(&cluster).await;
-    client.put(b"k", None, b"v", &Options::default().within(LONG)).await.unwrap();
+    client.put(b"k", None, b"v", &Options::default().with_timeout(LONG)).await.unwrap();
 }
 
 #[tokio::test]
@@ -53,7 +53,7 @@ async fn read_in_flight_moves_to_the_new_connection() {
     let (cluster, client) = single_node().await;
     cluster.nodes[0].silence_connections();
     cluster.nodes[0].will([Act::Answer(found(3))]);
-    let read = client.get(b"k", &Options::default().within(LONG)).await;
+    let read = client.get(b"k", &Options::default().with_timeout(LONG)).await;
     assert_eq!(read.unwrap().values, [vec![7; 3]]);
 }
 
@@ -63,7 +63,7 @@ async fn write_in_flight_survives_the_replacement_of_its_connection() {
     let resumed = Arc::new(Notify::new());
     cluster.nodes[0].will([Act::When(resumed.clone(), WRITTEN)]);
     cluster.nodes[0].withholds_layout.set(Arc::default()).unwrap();
-    let options = Options::default().within(LONG);
+    let options = Options::default().with_timeout(LONG);
     let (put, ()) = tokio::join!(client.put(b"k", None, b"v", &options), async {
         client.refresh().await.unwrap_err();
         until_redialled(&cluster).await;
@@ -77,7 +77,8 @@ async fn write_in_flight_survives_the_replacement_of_its_connection() {
 async fn dial_may_take_longer_than_the_hedge_delay() {
     for target in [Target::Owners, Target::Only(node_id(1))] {
         let mut cluster = Cluster::start().await;
-        let connecting = Connecting { connect: LONG, handshake: LONG, ..Connecting::default() };
+        let connecting =
+            ConnectOptions { connect: LONG, handshake: LONG, ..ConnectOptions::default() };
         let config = ClientConfig { connecting, hedge_delay: SHORT, ..ClientConfig::default() };
         let client = Client::connect_with(cluster.addresses.clone(), config).await.unwrap();
         let node = cluster.nodes[1].clone();
@@ -85,7 +86,7 @@ async fn dial_may_take_longer_than_the_hedge_delay() {
         node.will([Act::Answer(found(3))]);
         cluster.kill(0).await;
         cluster.kill(2).await;
-        let options = Options { target, ..Options::default().within(LONG) };
+        let options = Options { target, ..Options::default().with_timeout(LONG) };
         client.get(b"k", &options).await.unwrap();
         assert_eq!(node.accepted.load(Ordering::Relaxed), 1, "{target:?}");
     }

@@ -4,11 +4,13 @@
 use std::{sync::Arc, time::Duration};
 
 use cartwheel_client::{
-    Ambiguity, Client, ClientConfig, Connecting, Error, Options, Target, Written, new_add_id,
+    Ambiguity, Client, ClientConfig, ConnectOptions, Error, Options, Target, Written, new_add_id,
 };
 use cartwheel_protocol::{
+    bucket::BucketName,
     context::{Binding, Context},
     id::AddId,
+    key::Key,
     object::{Addition, Object},
     request::{Operation, Refusal, Request, Response},
     version::VersionVector,
@@ -35,7 +37,7 @@ async fn cluster() -> (Cluster, Client) {
 async fn client_of(cluster: &Cluster) -> Client {
     let config = ClientConfig {
         local: None,
-        connecting: Connecting { cluster: Some(CLUSTER), ..Connecting::default() },
+        connecting: ConnectOptions { cluster: Some(CLUSTER), ..ConnectOptions::default() },
         hedge_delay: Duration::from_millis(500),
         grace: Duration::from_millis(500),
     };
@@ -43,11 +45,11 @@ async fn client_of(cluster: &Cluster) -> Client {
 }
 
 fn registers(timeout_ms: u64) -> Options {
-    Options::default().within(Duration::from_millis(timeout_ms))
+    Options::default().with_timeout(Duration::from_millis(timeout_ms))
 }
 
 fn carts(timeout_ms: u64) -> Options {
-    Options::bucket("carts").within(Duration::from_millis(timeout_ms))
+    Options::bucket("carts").with_timeout(Duration::from_millis(timeout_ms))
 }
 
 fn milk() -> Addition {
@@ -55,10 +57,7 @@ fn milk() -> Addition {
 }
 
 fn nothing_found(request: &str) -> Response {
-    let key = cartwheel_protocol::key::Key::new(
-        cartwheel_protocol::bucket::BucketName::new("default").unwrap(),
-        request.as_bytes(),
-    );
+    let key = Key::new(BucketName::new("default").unwrap(), request.as_bytes());
     let context = Context::new(Binding::new(CLUSTER, &key), VersionVector::default());
     Response::Found { object: Object::new(), context, owners: 2, fallbacks: 0 }
 }
@@ -93,10 +92,24 @@ async fn unanswered_register_put_is_not_retried() {
 }
 
 #[tokio::test]
+async fn addition_succeeds_if_its_id_cannot_be_checked_for_reuse() {
+    for check in [Act::Silence, refused(Refusal::Corrupt)] {
+        let (cluster, client) = cluster().await;
+        cluster.nodes[0].will([check, Act::Answer(WRITTEN)]);
+        let addition = Addition { add_id: new_add_id(), sku: "milk".into(), quantity: 1 };
+        let cart = client.cart_with("k", carts(60_000));
+        assert_eq!(cart.add_with_id(&addition).await, Ok(ACKNOWLEDGED));
+    }
+}
+
+#[tokio::test]
 async fn a_register_delete_and_a_partial_put_are_not_sent_again_either() {
     let (cluster, client) = cluster().await;
+    let key = Key::new(BucketName::new("default").unwrap(), &b"k"[..]);
+    let context = Context::new(Binding::new(CLUSTER, &key), VersionVector::default());
+    let context = cartwheel_client::Context::from_bytes(&context.encode()).unwrap();
     cluster.nodes[0].will([Act::Silence, unavailable()]);
-    let deleted = client.delete(b"k", None, &registers(1_000)).await;
+    let deleted = client.delete(b"k", Some(&context), &registers(1_000)).await;
     assert!(matches!(deleted, Err(Error::Unknown(Ambiguity::Silence(_)))), "{deleted:?}");
     let first = registers(5_000).at(Target::First(node_id(0)));
     let put = client.put(b"k", None, b"v", &first).await;
@@ -148,7 +161,7 @@ async fn hedge_delay_is_capped_by_the_request_timeout() {
     let mut cluster = Cluster::start().await;
     let config = ClientConfig {
         local: None,
-        connecting: Connecting { cluster: Some(CLUSTER), ..Connecting::default() },
+        connecting: ConnectOptions { cluster: Some(CLUSTER), ..ConnectOptions::default() },
         hedge_delay: Duration::MAX,
         grace: Duration::from_millis(500),
     };
@@ -201,7 +214,7 @@ async fn success_is_never_reported_without_an_acknowledgement() {
     for node in &cluster.nodes {
         node.will((0..20).map(|_| unavailable()));
     }
-    let unacknowledged = cart.add("milk", 1).await;
+    let unacknowledged = cart.add("milk", 1).await.map_err(Error::from);
     let ambiguity = Ambiguity::Unavailable { have: 1, need: 2 };
     assert_eq!(unacknowledged, Err(Error::Unknown(ambiguity)));
     for node in &cluster.nodes {
@@ -209,12 +222,12 @@ async fn success_is_never_reported_without_an_acknowledgement() {
         // A read's answer acknowledges no write.
         node.will((0..200).map(|_| Act::Answer(nothing_found("alice"))));
     }
-    let answered_otherwise = cart.add("milk", 1).await;
+    let answered_otherwise = cart.add("milk", 1).await.map_err(Error::from);
     assert!(matches!(answered_otherwise, Err(Error::Unknown(_))), "{answered_otherwise:?}");
     for at in 0..3 {
         cluster.kill(at).await;
     }
-    let nobody = cart.add("milk", 1).await;
+    let nobody = cart.add("milk", 1).await.map_err(Error::from);
     assert!(matches!(nobody, Err(Error::Unreachable(_))), "{nobody:?}");
 }
 
@@ -223,11 +236,11 @@ async fn a_refusal_after_a_silence_does_not_make_the_outcome_known() {
     let (cluster, client) = cluster().await;
     cluster.nodes[0].will([Act::Silence]);
     cluster.nodes[1].will([refused(Refusal::CartFull(1_000))]);
-    let added = client.cart_with("alice", carts(5_000)).add("milk", 1).await;
+    let added = client.cart_with("alice", carts(5_000)).add("milk", 1).await.map_err(Error::from);
     assert!(matches!(added, Err(Error::Unknown(Ambiguity::Silence(_)))), "{added:?}");
     cluster.nodes[1].will([refused(Refusal::CartFull(1_000))]);
     let first = carts(5_000).at(Target::First(node_id(1)));
-    let added = client.cart_with("alice", first).add("milk", 1).await;
+    let added = client.cart_with("alice", first).add("milk", 1).await.map_err(Error::from);
     assert_eq!(added.map(|added| added.written), Err(Error::Refused(Refusal::CartFull(1_000))));
 }
 
@@ -294,4 +307,17 @@ async fn an_addition_that_is_too_old_is_made_again_under_an_id_above_the_floor()
         add.first().map(|add| add.add_id)
     });
     assert_eq!(ids.skip(1).collect::<Vec<_>>(), [added.add_id]);
+}
+
+#[tokio::test]
+async fn unknown_addition_is_retried_under_the_id_that_was_sent_last() {
+    let (cluster, client) = cluster().await;
+    let floor = AddId(new_add_id().0 + (86_400_000 << 80));
+    cluster.nodes[0].will([refused(Refusal::TooOld(floor)), unavailable(), Act::Answer(WRITTEN)]);
+    let cart = client.cart_with("alice", carts(60_000).at(Target::Only(node_id(0))));
+    let error = cart.add("milk", 1).await.unwrap_err();
+    assert!(!error.cause.is_definite(), "{error}");
+    cart.change(&[], &[error.addition]).await.unwrap();
+    let requests = cluster.nodes[0].requests();
+    assert_eq!(requests[1].operation, requests[2].operation);
 }

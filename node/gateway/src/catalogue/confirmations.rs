@@ -81,16 +81,16 @@ impl Confirmations {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_client::members::{RowSeen, ViewSeen};
+    use cartwheel_client::members::{MemberStatus, ViewSeen};
 
     use super::*;
 
     #[test]
     fn a_draining_node_has_to_confirm_until_a_newer_view_forgets_it() {
-        let row = |node, is_member: bool| RowSeen {
+        let row = |node, is_member: bool| MemberStatus {
             node,
             zone: is_member.then(String::new),
-            ..RowSeen::default()
+            ..MemberStatus::default()
         };
         let seen = |node, layout, draining: &[u64]| Members {
             node,

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use cartwheel_client::members::{Members, RowSeen, ViewSeen};
+use cartwheel_client::members::{MemberStatus, Members, ViewSeen};
 use proptest::{
     collection::vec,
     prelude::*,
@@ -151,7 +151,8 @@ impl World {
 
     fn view_of(&self, node: usize) -> Members {
         let size = if self.has_joined && node != 1 { 3 } else { 2 };
-        let row = |node| RowSeen { node, zone: Some(String::new()), ..RowSeen::default() };
+        let row =
+            |node| MemberStatus { node, zone: Some(String::new()), ..MemberStatus::default() };
         Members {
             node: node as u64,
             view: Some(ViewSeen { layout: size, ..ViewSeen::default() }),

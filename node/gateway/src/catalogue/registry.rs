@@ -12,9 +12,9 @@ use tokio::time::timeout;
 
 use super::{
     confirmations::{Confirmations, Peer},
-    record::{ACCESS_KEYS, DELETED_TABLES, Entry, Record, is_catalogue_key},
+    record::{ACCESS_KEYS, DELETED_TABLES, Entry, Record, TABLES, is_catalogue_key},
 };
-use crate::access::AccessKey;
+use crate::{access::AccessKey, tables::Table};
 
 /// The number of records that are read concurrently.
 const CONCURRENT_READS: usize = 16;
@@ -32,6 +32,12 @@ impl Registry<'_> {
             Ok(found) => decode(key, &found),
             Err(error) => Err(client_error(error)),
         }
+    }
+
+    /// Returns the decided state of the table with this name.
+    pub(crate) async fn table(self, name: &str) -> Result<Option<Table>, Error> {
+        let record = self.read(&format!("{TABLES}{name}")).await?;
+        Ok(record.entry.and_then(Entry::into_table).as_deref().cloned())
     }
 
     /// Reads several records concurrently, and yields them in any order.
@@ -199,6 +205,6 @@ fn client_error(error: AtomicError) -> Error {
         | AtomicError::Rejected(error)
         | AtomicError::Unknown(error @ Error::Unknown(_)) => error,
         AtomicError::Unknown(error) => Error::Unknown(Ambiguity::Silence(error.to_string())),
-        AtomicError::ConditionFailed(_) => Error::Unexpected(error.to_string()),
+        AtomicError::ConditionFailed(_) | _ => Error::Unexpected(error.to_string()),
     }
 }

@@ -77,6 +77,18 @@ impl Catalogue {
         !self.live.is_empty() || !self.deleted.is_empty()
     }
 
+    /// Returns whether some available table has a time to live.
+    pub(crate) fn needs_barrier(&self) -> bool {
+        self.live.values().any(|table| !table.is_atomic() && table.expiry().is_some())
+    }
+
+    /// Treats the available tables as if they had no time to live.
+    pub(crate) fn suspend_expiry(&mut self) {
+        for table in self.live.values_mut().filter(|table| !table.is_atomic()) {
+            *table = Arc::new(table.without_expiry());
+        }
+    }
+
     /// Returns the tables of which no deletion is recorded.
     pub(super) fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
         self.live.values().filter(|table| !self.deleted.contains(&table.id))

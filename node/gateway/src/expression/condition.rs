@@ -17,12 +17,12 @@ pub(crate) enum Condition {
     In(Operand, Vec<Operand>),
     /// `attribute_exists(path)`
     Exists(Path),
-    /// `attribute_type(path, :type)`
-    HasType(Path, Operand),
-    /// `begins_with(path, operand)`
-    BeginsWith(Path, Operand),
-    /// `contains(path, operand)`
-    Contains(Path, Operand),
+    /// `attribute_type(operand, :type)`
+    HasType(Operand, Operand),
+    /// `begins_with(operand, operand)`
+    BeginsWith(Operand, Operand),
+    /// `contains(operand, operand)`
+    Contains(Operand, Operand),
     /// All of them hold. A chain is one list, so that only nesting deepens the recursion.
     And(Vec<Self>),
     /// At least one of them holds.
@@ -97,22 +97,26 @@ impl Condition {
         Ok(Self::And(vec![above, below]))
     }
 
-    /// Returns the condition `begins_with(path, start)`.
+    /// Returns the condition `begins_with(subject, start)`.
     ///
     /// # Errors
-    /// `start` is a constant that is neither a string nor binary.
-    pub(super) fn begins_with(path: Path, start: Operand) -> Result<Self> {
-        if matches!(&start, Operand::Value(value) if !matches!(value, Value::S(_) | Value::B(_))) {
+    /// An operand is a constant that is neither a string nor binary.
+    pub(super) fn begins_with(subject: Operand, start: Operand) -> Result<Self> {
+        let is_invalid = |operand: &Operand| {
+            let Operand::Value(value) = operand else { return false };
+            !matches!(value, Value::S(_) | Value::B(_))
+        };
+        if is_invalid(&subject) || is_invalid(&start) {
             return Err(ApiError::invalid("begins_with requires an operand of type S or B"));
         }
-        Ok(Self::BeginsWith(path, start))
+        Ok(Self::BeginsWith(subject, start))
     }
 
-    /// Returns the condition `attribute_type(path, name)`.
+    /// Returns the condition `attribute_type(subject, name)`.
     ///
     /// # Errors
     /// `name` is a constant that does not name a type.
-    pub(super) fn has_type(path: Path, name: Operand) -> Result<Self> {
+    pub(super) fn has_type(subject: Operand, name: Operand) -> Result<Self> {
         const TYPES: [&str; 10] = ["S", "N", "B", "BOOL", "NULL", "M", "L", "SS", "NS", "BS"];
         if let Operand::Value(value) = &name
             && !matches!(value, Value::S(name) if TYPES.contains(&name.as_str()))
@@ -120,7 +124,7 @@ impl Condition {
             let why = format!("attribute_type requires one of the strings {}", TYPES.join(", "));
             return Err(ApiError::invalid(why));
         }
-        Ok(Self::HasType(path, name))
+        Ok(Self::HasType(subject, name))
     }
 
     /// Whether an item fulfils it. Of an attribute that is not there nothing holds but that it is
@@ -143,19 +147,21 @@ impl Condition {
                 found
             }
             Self::Exists(path) => path.get(item).is_some(),
-            Self::HasType(path, name) => {
-                let name = name.find(item)?;
-                path.get(item)
-                    .is_some_and(|value| name == Some(Value::S(value.type_name().to_owned())))
+            Self::HasType(subject, name) => {
+                let actual =
+                    subject.find(item)?.map(|value| Value::S(value.type_name().to_owned()));
+                actual.is_some() && actual.as_ref() == name.find(item)?.as_deref()
             }
-            Self::BeginsWith(path, start) => match (path.get(item), start.find(item)?) {
-                (Some(Value::S(text)), Some(Value::S(start))) => text.starts_with(&start),
-                (Some(Value::B(bytes)), Some(Value::B(start))) => bytes.0.starts_with(&start.0),
-                _ => false,
-            },
-            Self::Contains(path, part) => {
+            Self::BeginsWith(subject, start) => {
+                match (subject.find(item)?.as_deref(), start.find(item)?.as_deref()) {
+                    (Some(Value::S(text)), Some(Value::S(start))) => text.starts_with(start),
+                    (Some(Value::B(bytes)), Some(Value::B(start))) => bytes.0.starts_with(&start.0),
+                    _ => false,
+                }
+            }
+            Self::Contains(subject, part) => {
                 let part = part.find(item)?;
-                path.get(item).zip(part).is_some_and(|(value, part)| value.contains(&part))
+                subject.find(item)?.zip(part).is_some_and(|(value, part)| value.contains(&part))
             }
             Self::And(conditions) => {
                 for condition in conditions {

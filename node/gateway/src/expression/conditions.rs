@@ -71,17 +71,17 @@ impl Parser<'_> {
         }
         self.next()?;
         self.expect('(')?;
-        let path = self.path()?;
         let condition = match name.as_str() {
-            "attribute_exists" => Condition::Exists(path),
-            "attribute_not_exists" => Condition::Not(Box::new(Condition::Exists(path))),
+            "attribute_exists" => Condition::Exists(self.path()?),
+            "attribute_not_exists" => Condition::Not(Box::new(Condition::Exists(self.path()?))),
             _ => {
+                let subject = self.condition_operand(depth)?;
                 self.expect(',')?;
                 let operand = self.condition_operand(depth)?;
                 match name.as_str() {
-                    "attribute_type" => Condition::has_type(path, operand)?,
-                    "begins_with" => Condition::begins_with(path, operand)?,
-                    _ => Condition::Contains(path, operand),
+                    "attribute_type" => Condition::has_type(subject, operand)?,
+                    "begins_with" => Condition::begins_with(subject, operand)?,
+                    _ => Condition::Contains(subject, operand),
                 }
             }
         };
@@ -135,7 +135,7 @@ impl Parser<'_> {
     }
 
     /// Parses an operand in which `size` is the only function allowed.
-    fn condition_operand(&mut self, depth: usize) -> Result<Operand> {
+    pub(super) fn condition_operand(&mut self, depth: usize) -> Result<Operand> {
         let operand = self.operand(depth)?;
         if matches!(operand, Operand::IfNotExists(..) | Operand::ListAppend(..)) {
             let why = "if_not_exists and list_append are not allowed in a condition expression";

@@ -49,7 +49,9 @@ impl Condition {
             Self::Compare(Operand::Value(value), comparison, Operand::Path(path)) => {
                 terms.push((path, Some(comparison.mirrored()), value));
             }
-            Self::BeginsWith(path, Operand::Value(value)) => terms.push((path, None, value)),
+            Self::BeginsWith(Operand::Path(path), Operand::Value(value)) => {
+                terms.push((path, None, value));
+            }
             Self::Compare(..)
             | Self::BeginsWith(..)
             | Self::In(..)

@@ -155,14 +155,14 @@ impl Term {
             ("LE", [value]) => compare(Comparison::LessOrEqual, value),
             ("GT", [value]) => compare(Comparison::Greater, value),
             ("GE", [value]) => compare(Comparison::GreaterOrEqual, value),
-            ("BEGINS_WITH", [start]) => Condition::begins_with(path, operand(start))?,
-            ("CONTAINS", [part]) => Condition::Contains(path, operand(part)),
+            ("BEGINS_WITH", [start]) => Condition::begins_with(attribute, operand(start))?,
+            ("CONTAINS", [part]) => Condition::Contains(attribute, operand(part)),
             // A missing attribute passes a filter, but fails the condition of a write.
             ("NOT_CONTAINS", [part]) if field == Expected::FIELD => Condition::And(vec![
-                Condition::Exists(path.clone()),
-                not(Condition::Contains(path, operand(part))),
+                Condition::Exists(path),
+                not(Condition::Contains(attribute, operand(part))),
             ]),
-            ("NOT_CONTAINS", [part]) => not(Condition::Contains(path, operand(part))),
+            ("NOT_CONTAINS", [part]) => not(Condition::Contains(attribute, operand(part))),
             ("BETWEEN", [low, high]) => Condition::between(attribute, operand(low), operand(high))?,
             ("IN", [_, ..]) => Condition::In(attribute, values.iter().map(operand).collect()),
             _ => {

@@ -1,5 +1,7 @@
 //! Operands: the right-hand sides of `SET` actions.
 
+use std::borrow::Cow;
+
 use super::Path;
 use crate::{
     error::{ApiError, Result},
@@ -17,8 +19,8 @@ pub(crate) enum Operand {
     IfNotExists(Path, Box<Self>),
     /// `list_append(operand, operand)`
     ListAppend(Box<Self>, Box<Self>),
-    /// `size(path)`: of a text or bytes its length, of other values the number of elements.
-    Size(Path),
+    /// `size(operand)`: of a text or bytes its length, of other values the number of elements.
+    Size(Box<Self>),
     /// `operand + operand`
     Sum(Box<Self>, Box<Self>),
     /// `operand - operand`
@@ -26,15 +28,16 @@ pub(crate) enum Operand {
 }
 
 impl Operand {
-    /// The same where it is no error that a path leads nowhere.
-    pub(crate) fn find(&self, item: &Attributes) -> Result<Option<Value>> {
+    /// Computes the value for a condition, in which a path may lead nowhere.
+    pub(crate) fn find<'a>(&self, item: &'a Attributes) -> Result<Option<Cow<'a, Value>>> {
         if let Self::Path(path) = self {
-            return Ok(path.get(item).cloned());
+            return Ok(path.get(item).map(Cow::Borrowed));
         }
-        if let Self::Size(path) = self {
-            return Ok(path.get(item).and_then(Value::size).map(Value::N));
+        if let Self::Size(operand) = self {
+            let size = operand.find(item)?.and_then(|value| value.size());
+            return Ok(size.map(|size| Cow::Owned(Value::N(size))));
         }
-        self.evaluate(item).map(Some)
+        self.evaluate(item).map(|value| Some(Cow::Owned(value)))
     }
 
     /// Returns whether the value depends on the item.
@@ -74,9 +77,9 @@ impl Operand {
                     (Value::L(_), other) | (other, _) => Err(wrong_type(&other)),
                 }
             }
-            Self::Size(path) => {
-                let size = path.get(item).and_then(Value::size);
-                size.map(Value::N).ok_or_else(|| ApiError::invalid("size: there is none"))
+            Self::Size(_) => {
+                let size = self.find(item)?;
+                size.map(Cow::into_owned).ok_or_else(|| ApiError::invalid("size: there is none"))
             }
             Self::Sum(first, second) => {
                 let (first, second) = numbers(first.evaluate(item)?, second.evaluate(item)?)?;

@@ -179,7 +179,7 @@ impl Parser<'_> {
                 self.expect(',')?;
                 Operand::ListAppend(first, Box::new(self.operand(depth + 1)?))
             }
-            "size" => Operand::Size(self.path()?),
+            "size" => Operand::Size(Box::new(self.condition_operand(depth + 1)?)),
             _ => {
                 let why = format!("Invalid function name; function: {name}");
                 return Err(ApiError::invalid(why));

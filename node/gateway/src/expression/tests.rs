@@ -110,6 +110,8 @@ fn conditions_hold_or_do_not() {
         ("Nothing <> :n", true),
         ("begins_with(ProductReviews.FiveStar[0], :t)", true),
         ("contains(Color, :t) OR (attribute_type(Color, :l) AND size(Color) < :n)", true),
+        ("begins_with(:t, ProductReviews.FiveStar[0]) OR contains(:t, Nothing)", false),
+        ("begins_with(:t, :t) AND size(:t) < :n AND NOT attribute_type(:t, :l)", true),
         ("Price < :t", false),
     ] {
         let values = serde_json::from_str(values).expect("values");

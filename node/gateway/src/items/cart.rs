@@ -15,6 +15,11 @@
 //!
 //! The exception is an attempt that has dropped edits which it read and overwrote. That cannot be
 //! undone, so its overwrites count even if it is late.
+//!
+//! A deletion adds no entry. So that its retries are recognized, it cancels an id of its own.
+//!
+//! A sweep rewrites an item that has both expired and later edits. That must not undo a concurrent
+//! deletion, so a write to such an item voids the rewrite of the entries that it has read.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -99,6 +104,7 @@ impl Cart {
         for addition in additions {
             let entry = Entry { addition, is_sent: false };
             let is_void = cancelled_tags.contains(&entry.tag())
+                || cancelled_tags.contains(&Tag::void(entry.tag().write))
                 || cart.is_late(&entry)
                     && (cart.log(&entry)?.edits.is_empty() || Mutant::LateAttemptIsVoid.is_on());
             if is_void {
@@ -121,20 +127,18 @@ impl Cart {
     ) -> std::result::Result<Written, WriteError> {
         let header = header(place.sort.as_ref());
         let mut slot = self.slots.remove(&header).unwrap_or_default();
-        let mut item = match slot.item.take().map_or_else(|| self.merge(&slot), Ok) {
+        let mut item = match slot.item.take().map_or_else(|| self.merge(&slot, reading), Ok) {
             Ok(item) => item,
             Err(error) => {
                 self.slots.insert(header, slot);
                 return Err(error.into());
             }
         };
-        item.expire(reading);
         let written = if self.is_retry(&slot, &item, id) {
             self.resend(&mut slot, id).map(|()| item.unchanged()).map_err(WriteError::from)
         } else {
             item.plan(&place.key, write, id, reading).and_then(|plan| {
-                let time_ms = reading.now.micros / 1_000;
-                self.store(&mut slot, &mut item, place, &plan, time_ms)?;
+                self.store(&mut slot, &mut item, place, &plan, reading)?;
                 Ok(plan.written)
             })
         };
@@ -143,22 +147,21 @@ impl Cart {
         written
     }
 
-    /// Cancels the items of which a sweep leaves nothing, and returns how many had expired.
-    ///
-    /// The rest of a partly expired item is not rewritten: that would undo a concurrent deletion.
+    /// Drops what a sweep may drop, and returns the number of expired items.
     pub(super) fn sweep(&mut self, reading: Reading) -> Result<u64> {
         let mut expired = 0;
-        let mut swept = Vec::new();
-        for (header, slot) in &self.slots {
-            let mut item = slot.item.clone().map_or_else(|| self.merge(slot), Ok)?;
+        for (header, mut slot) in mem::take(&mut self.slots) {
+            let mut item = slot.item.take().map_or_else(|| self.merge(&slot, reading), Ok)?;
             let has_expired = item.sweep(reading);
             if item.edits().next().is_none() {
+                self.cancel.extend(slot.entries.iter().map(|entry| entry.addition.add_id));
                 expired += u64::from(has_expired);
-                swept.push(header.clone());
+                continue;
             }
-        }
-        for slot in swept.iter().filter_map(|header| self.slots.remove(header)) {
-            self.cancel.extend(slot.entries.iter().map(|entry| entry.addition.add_id));
+            if has_expired && self.maybe_rewrite(&header, &mut slot, &item, reading)? {
+                expired += 1;
+            }
+            self.slots.insert(header, slot);
         }
         Ok(expired)
     }
@@ -193,8 +196,9 @@ impl Cart {
         let add: Vec<_> =
             entries.filter(|entry| entry.is_sent).map(|entry| entry.addition).collect();
         let mut cancel = Vec::from_iter(self.cancel);
-        // Cancelling a number entry late does less harm than leaving a replaced state entry.
-        cancel.sort_by_key(|id| !Tag::of(*id).is_state());
+        // Cancelling a number entry late does less harm than leaving a replaced state entry. A
+        // deletion's own id comes last, because it tells a retry that the rest is done.
+        cancel.sort_by_key(|id| (Tag::of(*id).variant == Tag::VOID, !Tag::of(*id).is_state()));
         if repeats_cancelled {
             // What the earlier attempt cancelled may be on one disk only.
             let room = MAX_CANCELLED.saturating_sub(cancel.len());
@@ -213,14 +217,14 @@ impl Cart {
         item: &mut Item,
         place: &Place,
         plan: &Plan,
-        time_ms: u64,
+        reading: Reading,
     ) -> Result<()> {
         let Some(first) = plan.edits.first() else { return Ok(()) };
         let id = first.stamp.id;
+        let time_ms = reading.now.micros / 1_000;
         let is_deletion = first.path.is_empty() && first.is_removal();
         let header = header(place.sort.as_ref());
         let stays = |earlier: &Edit| !plan.edits.iter().any(|edit| edit.overwrites(earlier));
-        // Expired additions are no longer in the item, so their entries are cancelled too.
         let is_kept = |entry: &Entry| item.additions.get(&entry.tag()).is_some_and(stays);
 
         let mut log = Log { key: place.key.clone(), edits: Vec::new() };
@@ -257,16 +261,51 @@ impl Cart {
         }
         self.check_sent(new.len() + kept.filter(|entry| entry.is_sent).count())?;
 
+        if item.has_expired_edits() && !slot.entries.iter().any(|entry| entry.is_sent) {
+            self.cancel.insert(Tag::void(slot.rewrite_id()).at(time_ms));
+        }
         let (kept, replaced): (Vec<_>, Vec<_>) = slot.entries.drain(..).partition(is_kept);
         self.cancel_entries(&replaced);
+        if is_deletion && !Mutant::ForgetsDeletion.is_on() {
+            let tag = Tag::void(id);
+            self.cancel.insert(tag.at(time_ms));
+            self.cancelled_writes.insert(tag.write);
+        }
         slot.entries = kept;
         slot.entries.extend(new);
         item.log = log;
         item.additions.retain(|_, addition| stays(addition));
         let tags = (0..).map(|position| Tag::number(id, position));
         item.additions.extend(tags.zip(numbers.into_iter().cloned()));
-        item.advance(&plan.written);
+        item.advance(&plan.written, reading);
         Ok(())
+    }
+
+    /// Replaces the entries of an item that was written after its expiry by what a sweep has left
+    /// of it. Returns `false`, and changes nothing, if the change has no room for that.
+    fn maybe_rewrite(
+        &mut self,
+        header: &str,
+        slot: &mut Slot,
+        item: &Item,
+        reading: Reading,
+    ) -> Result<bool> {
+        let is_kept = |entry: &Entry| item.additions.contains_key(&entry.tag());
+        let replaced: BTreeSet<Tag> =
+            slot.entries.iter().filter(|entry| !is_kept(entry)).map(Entry::tag).collect();
+        let parts = item.log.encode_in_parts(MAX_SKU.saturating_sub(header.len() + 1));
+        let Some(parts) = parts.filter(|parts| self.check_sent(parts.len()).is_ok()) else {
+            return Ok(false);
+        };
+        let new = Tag::states(slot.rewrite_id(), &replaced, false)
+            .zip(parts)
+            .map(|(tag, log)| Entry::new(tag.at(reading.now.micros / 1_000), header, &log))
+            .collect::<Result<Vec<_>>>()?;
+        let (kept, replaced): (Vec<_>, Vec<_>) = slot.entries.drain(..).partition(is_kept);
+        self.cancel_entries(&replaced);
+        slot.entries = kept;
+        slot.entries.extend(new);
+        Ok(true)
     }
 
     /// Cancels entries. One that was never sent is cancelled too, so that a retry of its write is
@@ -278,6 +317,11 @@ impl Cart {
 
     /// Sends the entries again that hold the edits of the write `id`: they may be on one disk only.
     fn resend(&mut self, slot: &mut Slot, id: u64) -> Result<()> {
+        // If the write is known by a cancellation, the commit must have room to repeat that.
+        if self.cancelled_writes.contains(&Tag::write_of(id)) && !self.maybe_resend_states(|_| true)
+        {
+            return Err(too_many_changes());
+        }
         let is_needed =
             |entry: &Entry| entry.tag().is_state() || entry.tag().write == Tag::write_of(id);
         let sent = slot.entries.iter().filter(|entry| entry.is_sent || is_needed(entry));
@@ -313,9 +357,9 @@ impl Cart {
             return Ok(());
         }
         let why = format!(
-            "A partition key holds at most {MAX_ENTRIES} items and numeric additions; delete \
-             items, overwrite the numbers with SET, or use {ATOMIC_TABLE}, which limits only their \
-             total size"
+            "A partition key holds at most {MAX_ENTRIES} items and numeric additions, including \
+             expired ones until they are deleted or swept; use {ATOMIC_TABLE}, which limits only \
+             their total size"
         );
         Err(ApiError::new(Kind::CollectionFull, why))
     }
@@ -326,8 +370,7 @@ impl Cart {
         if others.filter(|entry| entry.is_sent).count() + count <= MAX_ADDITIONS {
             return Ok(());
         }
-        let why = format!("More than {MAX_ADDITIONS} entries of one partition key change at once");
-        Err(ApiError::new(Kind::Internal, why))
+        Err(too_many_changes())
     }
 
     fn is_retry(&self, slot: &Slot, item: &Item, id: u64) -> bool {
@@ -357,7 +400,7 @@ impl Cart {
     }
 
     /// Decodes and merges the entries of an item.
-    fn merge(&self, slot: &Slot) -> Result<Item> {
+    fn merge(&self, slot: &Slot, reading: Reading) -> Result<Item> {
         let mut logs = Vec::new();
         let mut additions: BTreeMap<Tag, Edit> = BTreeMap::new();
         for entry in &slot.entries {
@@ -370,14 +413,21 @@ impl Cart {
             }
             logs.push(log);
         }
-        Ok(Item::new(Log::merge(logs), additions))
+        Ok(Item::new(Log::merge(logs), additions, reading))
     }
 
     fn visible(&self, slot: &Slot, reading: Reading) -> Result<Option<Attributes>> {
         Ok(match &slot.item {
-            Some(item) => item.visible(reading),
-            None => self.merge(slot)?.visible(reading),
+            Some(item) => item.visible(),
+            None => self.merge(slot, reading)?.visible(),
         })
+    }
+}
+
+impl Slot {
+    /// Returns the write id under which a sweep rewrites these entries.
+    fn rewrite_id(&self) -> u64 {
+        Tag::hash(&self.entries.iter().map(Entry::tag).collect())
     }
 }
 
@@ -409,6 +459,8 @@ impl Tag {
     const STATE: u32 = 1 << (Self::VARIANT_BITS - 1);
     /// The bit that marks the state entries of an attempt that overwrote edits which it had read.
     const OVERWRITES: u32 = Self::STATE >> 1;
+    /// The variant of [`Tag::void`]. No entry has it.
+    const VOID: u32 = Self::STATE - 1;
 
     /// Returns the tag of an add_id.
     pub(super) fn of(add_id: AddId) -> Self {
@@ -421,6 +473,11 @@ impl Tag {
         Self { write: Self::write_of(id), variant: position }
     }
 
+    /// Returns the tag whose cancellation says that a write has no entry that counts.
+    fn void(id: u64) -> Self {
+        Self { write: Self::write_of(id), variant: Self::VOID }
+    }
+
     /// Returns the tags for the state entries of a write that cancels the entries `replaced`.
     fn states(
         id: u64,
@@ -428,14 +485,18 @@ impl Tag {
         overwrites: bool,
     ) -> impl Iterator<Item = Self> + use<> {
         let flags = if overwrites { Self::STATE | Self::OVERWRITES } else { Self::STATE };
-        let mut hash = Context::new(&SHA256);
-        replaced.iter().for_each(|tag| hash.update(&tag.at(0).0.to_be_bytes()));
-        let hash = hash.finish();
-        let hash = u32::from_be_bytes(std::array::from_fn(|at| hash.as_ref()[at]));
+        let hash = (Self::hash(replaced) >> u32::BITS) as u32;
         (0..).map(move |position| Self {
             write: Self::write_of(id),
             variant: flags | hash.wrapping_add(position) & (Self::OVERWRITES - 1),
         })
+    }
+
+    fn hash(tags: &BTreeSet<Self>) -> u64 {
+        let mut hash = Context::new(&SHA256);
+        tags.iter().for_each(|tag| hash.update(&tag.at(0).0.to_be_bytes()));
+        let hash = hash.finish();
+        u64::from_be_bytes(std::array::from_fn(|at| hash.as_ref()[at]))
     }
 
     /// Returns the bits of a write's id that its tags contain.
@@ -479,6 +540,11 @@ fn header(sort: Option<&Scalar>) -> String {
         Some(Scalar::B(bytes)) => bytes.clone().into(),
     };
     serde_json::Value::String(text).to_string()
+}
+
+fn too_many_changes() -> ApiError {
+    let why = format!("More than {MAX_ADDITIONS} entries of one partition key change at once");
+    ApiError::new(Kind::Internal, why)
 }
 
 fn too_large() -> ApiError {

@@ -67,6 +67,11 @@ pub(super) enum Action {
     /// Deletes the elements of this set. A set without elements is removed.
     #[serde(rename = "-")]
     Delete(Value),
+    /// An action on the expiry attribute, by a write that saw the edits up to this timestamp as
+    /// expired. It leaves their expiry time in the log, so they stay hidden unless a merge shows
+    /// that the item was renewed. Since wire version 2.
+    #[serde(rename = "e")]
+    AfterExpiry(u64, Box<Self>),
 }
 
 /// The effect of an action on an existing value.
@@ -152,12 +157,13 @@ impl Edit {
 
     /// Returns whether the edit removes a value or set elements.
     pub(super) fn is_removal(&self) -> bool {
-        matches!(self.action, Action::Remove | Action::Delete(_))
+        matches!(self.action.inner(), Action::Remove | Action::Delete(_))
     }
 
     /// Returns whether the edit is not idempotent, so that only an overwrite can drop it.
     pub(super) fn is_cumulative(&self) -> bool {
-        matches!(self.action, Action::Add { .. } | Action::Append { .. }) || self.is_indexed()
+        matches!(self.action.inner(), Action::Add { .. } | Action::Append { .. })
+            || self.is_indexed()
     }
 
     /// Returns whether the edit adds to a number that is not inside a list.
@@ -165,9 +171,16 @@ impl Edit {
         matches!(self.action, Action::Add { .. }) && !self.is_indexed()
     }
 
+    /// Returns the timestamp of an [`Action::AfterExpiry`].
+    pub(super) fn presumed_expiry(&self) -> Option<u64> {
+        if let Action::AfterExpiry(micros, _) = self.action { Some(micros) } else { None }
+    }
+
     /// Returns whether the edit sets a value that has something at `path`, and `test` accepts that.
     pub(super) fn provides(&self, path: &[Step], test: impl FnOnce(&Value) -> bool) -> bool {
-        let (Action::Set(value) | Action::Default(value)) = &self.action else { return false };
+        let (Action::Set(value) | Action::Default(value)) = self.action.inner() else {
+            return false;
+        };
         let steps = path.strip_prefix(self.path.as_slice());
         let found =
             steps.and_then(|steps| steps.iter().try_fold(value, |value, step| step.find(value)));
@@ -176,9 +189,15 @@ impl Edit {
 }
 
 impl Action {
+    /// Returns the action itself, or the one in an [`Action::AfterExpiry`].
+    fn inner(&self) -> &Self {
+        if let Self::AfterExpiry(_, action) = self { action } else { self }
+    }
+
     /// Applies the action to an existing value.
     fn change(&self, value: &mut Value) -> Outcome {
         match (self, value) {
+            (Self::AfterExpiry(_, action), value) => return action.change(value),
             (Self::Set(new), value) => value.clone_from(new),
             (Self::Default(new), value) if Mutant::DefaultOverwrites.is_on() => {
                 value.clone_from(new);
@@ -221,6 +240,7 @@ impl Action {
             Self::Append { front, back, initial } => {
                 Some(Value::L([front.as_slice(), initial, back].concat()))
             }
+            Self::AfterExpiry(_, action) => action.create(),
             Self::Create | Self::Remove | Self::Delete(_) => None,
         }
     }

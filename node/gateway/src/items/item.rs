@@ -1,4 +1,4 @@
-//! One item: its value, its expiry (rule G5), and the edits that a write adds to it.
+//! One item: its value without what has expired, and the edits that a write adds to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +6,7 @@ use super::{
     Write, WriteError, Written,
     cart::Tag,
     edit::{Action, Edit, Stamp, replay},
+    expiry::Expiry,
     log::Log,
     update::Update,
 };
@@ -14,7 +15,7 @@ use crate::{
     error::{ApiError, Result},
     expression::{Change, Step},
     mutants::Mutant,
-    tables::ATOMIC_TABLE,
+    tables::{ATOMIC_TABLE, Table},
     value::{Attributes, Value, bytes_of, check_item, check_size},
 };
 
@@ -37,6 +38,8 @@ pub(super) struct Reading<'a> {
     pub(super) expiry: Option<&'a str>,
     pub(super) is_strict: bool,
     pub(super) now: Now,
+    /// The cluster's wire version, which limits what a write may store (rule U1).
+    pub(super) wire_version: u8,
 }
 
 /// The edits of an item, and their replay.
@@ -46,7 +49,9 @@ pub(super) struct Item {
     /// With a sort key: the numeric additions, by the tags of their cart entries. They are not in
     /// the log, because a later timestamp does not suffice to remove them.
     pub(super) additions: BTreeMap<Tag, Edit>,
-    /// The attributes, whether or not they have expired; empty if there is no item.
+    /// The stamp up to which the edits have expired, and are hidden.
+    cutoff: Option<Stamp>,
+    /// The replay of the other edits; empty if there is no item.
     value: Attributes,
     /// The latest timestamp that was read or written, including those of expired edits.
     newest_micros: u64,
@@ -61,14 +66,19 @@ pub(super) struct Plan {
 
 impl Item {
     /// Replays a compacted log and the numeric additions beside it.
-    pub(super) fn new(log: Log, additions: BTreeMap<Tag, Edit>) -> Self {
+    pub(super) fn new(log: Log, additions: BTreeMap<Tag, Edit>, reading: Reading) -> Self {
         let mut item = Self { log, additions, ..Self::default() };
         item.newest_micros = item.edits().map(|edit| edit.stamp.micros).max().unwrap_or(0);
+        if item.log.edits.iter().any(|edit| edit.presumed_expiry().is_some()) {
+            // The writer knew that the cluster's time had passed it, even if this reader does not.
+            item.cutoff = item.expiry(reading).and_then(|expiry| expiry.presumed_cutoff(|_| true));
+        }
         item.replay();
+        item.hide_expired(reading);
         item
     }
 
-    /// Validates a write against this item, whose expired edits have been dropped.
+    /// Validates a write against this item.
     pub(super) fn plan(
         &mut self,
         key: &Attributes,
@@ -95,6 +105,7 @@ impl Item {
         let edits = actions.into_iter().map(|(path, action)| Edit { stamp, path, action });
         let mut edits: Vec<Edit> = edits.collect();
         edits.sort_by(Edit::order);
+        self.keep_hidden(&mut edits, reading);
         self.check_cumulative(&edits)?;
 
         let old = self.value.clone();
@@ -108,22 +119,21 @@ impl Item {
     }
 
     /// Records the result of a write whose edits the caller has added.
-    pub(super) fn advance(&mut self, written: &Written) {
+    pub(super) fn advance(&mut self, written: &Written, reading: Reading) {
         let newest = self.log.edits.last().into_iter().chain(self.additions.values());
         let newest = newest.map(|edit| edit.stamp.micros).max().unwrap_or(0);
         self.newest_micros = self.newest_micros.max(newest);
         self.value.clone_from(&written.new);
+        self.hide_expired(reading);
     }
 
-    /// Drops the edits that have expired.
-    pub(super) fn expire(&mut self, reading: Reading) {
-        self.expire_after(0, reading);
-    }
-
-    /// Drops what a sweep may drop, and returns whether that ended an expired item.
+    /// Drops what a sweep may drop, and returns whether any of that had expired.
     pub(super) fn sweep(&mut self, reading: Reading) -> bool {
-        let existed = !self.value.is_empty();
-        self.expire_after(SWEEP_GRACE_MICROS, reading);
+        let is_due = |micros| reading.is_due(micros, SWEEP_GRACE_MICROS);
+        let expiry = self.cutoff.and_then(|_| self.expiry(reading));
+        let cutoff = expiry.and_then(|of| of.advance(of.presumed_cutoff(is_due), is_due));
+        let cutoff = cutoff.min(self.cutoff);
+        self.drop_up_to(cutoff);
         let is_old = |edit: &Edit| {
             reading.has_passed(edit.stamp.micros.saturating_add(MARKER_LIFETIME_MICROS))
         };
@@ -132,19 +142,17 @@ impl Item {
             self.log.edits.clear();
             self.additions.clear();
         }
-        existed && self.value.is_empty()
+        cutoff.is_some()
     }
 
     /// Returns the attributes that have not expired, or `None` if there is no item.
-    pub(super) fn visible(&self, reading: Reading) -> Option<Attributes> {
-        let value = if reading.expiry_of(&self.value, 0).is_some() {
-            let mut item = self.clone();
-            item.expire(reading);
-            item.value
-        } else {
-            self.value.clone()
-        };
-        (!value.is_empty()).then_some(value)
+    pub(super) fn visible(&self) -> Option<Attributes> {
+        (!self.value.is_empty()).then(|| self.value.clone())
+    }
+
+    /// Returns whether some edits are hidden because they have expired.
+    pub(super) fn has_expired_edits(&self) -> bool {
+        self.edits().any(|edit| Some(edit.stamp) <= self.cutoff)
     }
 
     /// Returns whether the item has an edit of the write `id`.
@@ -168,8 +176,7 @@ impl Item {
         changes: &[Change],
         is_strict: bool,
     ) -> std::result::Result<Vec<(Vec<Step>, Action)>, WriteError> {
-        let item = if self.value.is_empty() { key } else { &self.value };
-        let mut actions = Update { item, is_strict }.actions(changes)?;
+        let mut actions = Update::of(key, &self.value, is_strict).actions(changes)?;
         // A set in the log may be missing only because its elements were deleted. Compaction can
         // move such a deletion after the default, which would then find the set and be skipped.
         for (path, action) in &mut actions {
@@ -178,7 +185,8 @@ impl Item {
                 && path.iter().all(|step| matches!(step, Step::Key(_)))
             {
                 self.log.compact();
-                if self.log.edits.iter().any(|edit| edit.provides(path, |_| true)) {
+                let mut visible = self.log.edits.iter().filter(|of| Some(of.stamp) > self.cutoff);
+                if visible.any(|edit| edit.provides(path, |_| true)) {
                     *action = Action::Insert(set.clone());
                 }
             }
@@ -195,11 +203,13 @@ impl Item {
 
     /// Refuses edits that would take an attribute beyond [`MAX_CUMULATIVE`].
     fn check_cumulative(&mut self, edits: &[Edit]) -> Result<()> {
+        let cutoff = self.cutoff;
         let cumulative = edits.iter().filter(|edit| edit.is_cumulative());
         for attribute in cumulative.filter_map(|edit| edit.path.first()).collect::<BTreeSet<_>>() {
             let counts = |edit: &&Edit| {
                 edit.path.first() == Some(attribute)
                     && edit.is_cumulative()
+                    && Some(edit.stamp) > cutoff
                     && !edits.iter().any(|new| new.overwrites(edit))
             };
             let count = |item: &Self| item.edits().chain(edits).filter(counts).count();
@@ -213,39 +223,50 @@ impl Item {
                 return Err(ApiError::invalid(format!(
                     "The attribute {name} has reached the limit of {MAX_CUMULATIVE} numeric \
                      additions, list appends and edits by list index since it was last \
-                     overwritten; overwrite it with SET or PutItem, or use {ATOMIC_TABLE}, which \
-                     has no such limit"
+                     overwritten; use {ATOMIC_TABLE}, which has no such limit"
                 )));
             }
         }
         Ok(())
     }
 
-    /// Drops the edits that expired more than `grace_micros` ago. The later edits form a new item,
-    /// which can have expired in turn.
-    fn expire_after(&mut self, grace_micros: u64, reading: Reading) {
-        while let Some((name, micros)) = reading.expiry_of(&self.value, grace_micros) {
-            // The expiry time may have been in the past when it was set.
-            let mut cutoff = Stamp { micros, id: u64::MAX };
-            let mut item = Value::M(Attributes::new());
-            let attribute = Step::Key(name.to_owned());
-            // Every edit sets the key, so an expiry time in the key hides them all.
-            let hides_all =
-                self.log.key.contains_key(name) || Mutant::ExpiryHidesLaterEdits.is_on();
-            for edit in self.in_order() {
-                let is_relevant = edit.path.first().is_none_or(|first| *first == attribute);
-                if hides_all || is_relevant && edit.apply(&mut item) {
-                    cutoff = cutoff.max(edit.stamp);
-                }
-            }
-            self.log.edits.retain(|edit| edit.stamp > cutoff);
-            self.additions.retain(|_, edit| edit.stamp > cutoff);
+    /// Keeps a write that changes the expiry attribute from renewing the hidden edits.
+    fn keep_hidden(&mut self, edits: &mut [Edit], reading: Reading) {
+        let (Some(cutoff), Some(name)) = (self.cutoff, reading.expiry) else { return };
+        let renews = |edit: &&mut Edit| {
+            matches!(edit.path.as_slice(), [Step::Key(attribute)] if attribute == name)
+                && (edit.is_overwrite() || edit.is_numeric_addition())
+        };
+        let Some(edit) = edits.iter_mut().find(renews) else { return };
+        if reading.wire_version < 2 || Mutant::WriteDropsExpired.is_on() {
+            // Nothing else hides them from a node of version 0.1.0.
+            self.drop_up_to(self.cutoff);
+        } else {
+            edit.action = Action::AfterExpiry(cutoff.micros, Box::new(edit.action.clone()));
+        }
+    }
+
+    fn hide_expired(&mut self, reading: Reading) {
+        if reading.has_expired(&self.value)
+            && let Some(expiry) = self.expiry(reading)
+        {
+            self.cutoff = expiry.advance(self.cutoff, |micros| reading.is_due(micros, 0));
             self.replay();
         }
     }
 
+    fn drop_up_to(&mut self, cutoff: Option<Stamp>) {
+        self.log.edits.retain(|edit| Some(edit.stamp) > cutoff);
+        self.additions.retain(|_, edit| Some(edit.stamp) > cutoff);
+    }
+
     fn replay(&mut self) {
-        self.value = replay(Attributes::new(), &self.log.key, self.in_order());
+        let visible = self.in_order().into_iter().filter(|edit| Some(edit.stamp) > self.cutoff);
+        self.value = replay(Attributes::new(), &self.log.key, visible);
+    }
+
+    fn expiry(&self, reading: Reading) -> Option<Expiry<'_>> {
+        Some(Expiry::new(reading.expiry?, &self.log.key, self.in_order()))
     }
 
     /// Returns all edits in their order of replay.
@@ -281,13 +302,21 @@ impl Plan {
 }
 
 impl<'a> Reading<'a> {
-    /// Returns the expiry attribute and its time, if that passed more than `grace_micros` ago.
-    pub(super) fn expiry_of(self, item: &Attributes, grace_micros: u64) -> Option<(&'a str, u64)> {
-        let name = self.expiry?;
-        let micros = item.get(name)?.number()?.seconds_as_micros()?;
-        let has_expired = self.has_passed(micros.saturating_add(grace_micros))
-            && !self.has_passed(micros.saturating_add(OLDEST_EXPIRY_MICROS));
-        has_expired.then_some((name, micros))
+    /// Returns the circumstances of a read of this table, at wire version 1.
+    pub(super) fn new(table: &'a Table, is_strict: bool, now: Now) -> Self {
+        Self { expiry: table.expiry(), is_strict, now, wire_version: 1 }
+    }
+
+    /// Returns whether an item has an expiry time that has passed.
+    pub(super) fn has_expired(self, item: &Attributes) -> bool {
+        let micros = self.expiry.and_then(|name| item.get(name)?.number()?.seconds_as_micros());
+        micros.is_some_and(|micros| self.is_due(micros, 0))
+    }
+
+    /// Returns whether an expiry time passed more than `grace_micros` ago.
+    fn is_due(self, micros: u64, grace_micros: u64) -> bool {
+        self.has_passed(micros.saturating_add(grace_micros))
+            && !self.has_passed(micros.saturating_add(OLDEST_EXPIRY_MICROS))
     }
 
     /// Returns whether the cluster's time is known to have passed a timestamp.

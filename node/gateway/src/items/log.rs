@@ -30,7 +30,8 @@ pub(super) struct Log {
     pub(super) edits: Vec<Edit>,
 }
 
-/// The JSON form of a log: `[key, [[timestamp, id, [[path, action], …]], …]]`.
+/// The JSON form of a log: `[key, [[timestamp, id, [[path, action], …]], …]]`. A register also
+/// lists recent writes that have no edit left, which readers of wire version 1 skip.
 type Encoded<Key, Path, Action> = (Key, Vec<(u64, u64, Vec<(Path, Action)>)>);
 
 /// What the later edits of a log do at one path, and below it.
@@ -40,16 +41,27 @@ struct Later {
     is_created: bool,
     /// The set elements that they add or delete.
     elements: BTreeSet<Scalar>,
+    /// The timestamps of their overwrites [after an expiry](Action::AfterExpiry).
+    overwritten_after: BTreeSet<u64>,
     members: BTreeMap<String, Self>,
 }
 
 impl Log {
     /// Decodes a log.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self> {
+        Self::decode_with_stamps(bytes, drop)
+    }
+
+    /// Decodes a log, and calls `on_stamp` for each write that it lists, with or without edits.
+    pub(super) fn decode_with_stamps(
+        bytes: &[u8],
+        mut on_stamp: impl FnMut(Stamp),
+    ) -> Result<Self> {
         let (key, writes): Encoded<Attributes, Vec<Step>, Action> =
             serde_json::from_slice(bytes).map_err(|error| not_an_item(&error.to_string()))?;
         let edits = writes.into_iter().flat_map(|(micros, id, edits)| {
             let stamp = Stamp { micros, id };
+            on_stamp(stamp);
             edits.into_iter().map(move |(path, action)| Edit { stamp, path, action })
         });
         Ok(Self { key, edits: edits.collect() })
@@ -115,7 +127,7 @@ impl Log {
         }
         let mut values: BTreeMap<&[Step], Vec<&Edit>> = BTreeMap::new();
         for edit in &self.edits {
-            if matches!(edit.action, Action::Set(_) | Action::Default(_)) {
+            if edit.provides(&edit.path, |_| true) {
                 values.entry(&edit.path).or_default().push(edit);
             }
         }
@@ -208,6 +220,12 @@ impl Later {
             Action::Insert(set) | Action::Delete(set) => {
                 return set.retain_elements(|element| node.elements.insert(element));
             }
+            Action::AfterExpiry(micros, action) => {
+                if matches!(**action, Action::Set(_) | Action::Remove) {
+                    return node.overwritten_after.insert(*micros);
+                }
+                return !node.overwritten_after.contains(micros);
+            }
             Action::Add { .. } | Action::Append { .. } => {}
         }
         true
@@ -226,22 +244,32 @@ impl Later {
 
 /// Encodes edits as a log.
 pub(super) fn encode(key: &Attributes, edits: &[Edit]) -> String {
+    encode_with_stamps(key, edits, &[])
+}
+
+/// Encodes edits as a log that also lists the writes with these stamps.
+pub(super) fn encode_with_stamps(key: &Attributes, edits: &[Edit], stamps: &[Stamp]) -> String {
+    let overwritten = stamps
+        .iter()
+        .filter(|stamp| edits.binary_search_by_key(*stamp, |edit| edit.stamp).is_err())
+        .map(|stamp| (stamp.micros, stamp.id, Vec::new()));
     let writes = edits.chunk_by(|left, right| left.stamp == right.stamp).map(|write| {
         let Stamp { micros, id } = write[0].stamp;
         (micros, id, write.iter().map(|edit| (&edit.path, &edit.action)).collect())
     });
-    let encoded: Encoded<_, _, _> = (key, writes.collect());
+    let encoded: Encoded<_, _, _> = (key, overwritten.chain(writes).collect());
     serde_json::to_string(&encoded).expect("all map keys in a log are strings")
 }
 
 /// Returns the error for a record that no gateway wrote.
 pub(super) fn not_an_item(why: &str) -> ApiError {
-    ApiError::new(Kind::Internal, format!("A record of the table is not an item: {why}"))
+    ApiError::new(Kind::Undecodable, format!("A record of the table is not an item: {why}"))
 }
 
 /// Returns the number of removal markers in an edit. That of `DeleteItem` is left to the sweep.
 fn marker_count(edit: &Edit) -> usize {
-    if !edit.is_removal() || edit.is_indexed() || edit.path.is_empty() {
+    let is_marker = matches!(edit.action, Action::Remove | Action::Delete(_));
+    if !is_marker || edit.is_indexed() || edit.path.is_empty() {
         return 0;
     }
     if let Action::Delete(set) = &edit.action { set.set_len() } else { 1 }

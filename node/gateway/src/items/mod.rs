@@ -9,7 +9,8 @@
 //! | `edit` | one edit, and its effect on a value |
 //! | `log` | merging, compacting and encoding edits |
 //! | `update` | translating update expressions to edits, and when that needs a strict read |
-//! | `item` | an item's value, its expiry and its limits |
+//! | `expiry` | which edits have expired |
+//! | `item` | an item's value and its limits |
 //! | `register` | tables without a sort key: each sibling is a log |
 //! | `cart` | tables with a sort key: each entry of a partition key's cart is a log |
 //!
@@ -21,6 +22,7 @@
 
 mod cart;
 mod edit;
+mod expiry;
 mod item;
 mod log;
 mod register;
@@ -155,11 +157,10 @@ impl Write {
             Self::Delete => return Ok(Attributes::new()),
             Self::Update(changes) => changes,
         };
-        let item = if old.is_empty() { key } else { old };
-        if changes.is_empty() {
-            return Ok(item.clone());
+        if changes.is_empty() && old.is_empty() {
+            return Ok(key.clone());
         }
-        let actions = Update { item, is_strict: true }.actions(changes)?;
+        let actions = Update::of(key, old, true).actions(changes)?;
         let stamp = Stamp { micros: 0, id: 0 };
         let edits = actions.into_iter().map(|(path, action)| Edit { stamp, path, action });
         let mut edits: Vec<Edit> = edits.collect();
@@ -171,7 +172,7 @@ impl Write {
 
 /// Returns whether the cluster's time has passed the expiry time of an item.
 pub(crate) fn has_expired(table: &Table, item: &Attributes, now: Now) -> bool {
-    Reading { expiry: table.expiry(), is_strict: true, now }.expiry_of(item, 0).is_some()
+    Reading::new(table, true, now).has_expired(item)
 }
 
 impl<'a> Record<'a> {
@@ -186,16 +187,24 @@ impl<'a> Record<'a> {
         is_strict: bool,
         now: Now,
     ) -> Result<Self> {
+        let reading = Reading::new(table, is_strict, now);
         let contents = match stored {
-            Stored::Register(siblings) => Contents::Register(Register::decode(&siblings)?),
+            Stored::Register(siblings) => Contents::Register(Register::decode(&siblings, reading)?),
             Stored::Cart { additions, cancelled } => {
                 Contents::Cart(Cart::decode(additions, cancelled)?)
             }
         };
-        Ok(Self { table, reading: Reading { expiry: table.expiry(), is_strict, now }, contents })
+        Ok(Self { table, reading, contents })
     }
 
-    /// Applies a write on top of the earlier ones. Every attempt of a write has the same `id`.
+    /// Lets writes use the encodings of this wire version, instead of version 1 (rule U1).
+    pub(crate) fn with_wire_version(mut self, version: u8) -> Self {
+        self.reading.wire_version = version;
+        self
+    }
+
+    /// Applies a write on top of the earlier ones. Every attempt of a write has the same `id`. One
+    /// that reads its id changes nothing, but commits again what the earlier attempt has left.
     ///
     /// # Errors
     /// The write is invalid for this item, exceeds a limit or needs a strict read. The record is
@@ -225,7 +234,7 @@ impl<'a> Record<'a> {
     /// Returns the items that have not expired, in the order of their sort keys.
     pub(crate) fn items(&self) -> Result<Vec<Attributes>> {
         let mut items = match &self.contents {
-            Contents::Register(register) => Vec::from_iter(register.item(self.reading)),
+            Contents::Register(register) => Vec::from_iter(register.item()),
             Contents::Cart(cart) => cart.items(self.reading)?,
         };
         items.sort_by_cached_key(|item| self.table.sort_key(item));
@@ -235,7 +244,7 @@ impl<'a> Record<'a> {
     /// Returns the item with this sort key, unless it has expired.
     pub(crate) fn item(&self, sort: Option<&Scalar>) -> Result<Option<Attributes>> {
         match &self.contents {
-            Contents::Register(register) => Ok(register.item(self.reading)),
+            Contents::Register(register) => Ok(register.item()),
             Contents::Cart(cart) => cart.item(sort, self.reading),
         }
     }

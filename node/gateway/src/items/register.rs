@@ -1,20 +1,29 @@
 //! Tables without a sort key: one register per item, whose siblings are edit logs.
+//!
+//! A log also lists the item's latest writes, so that a retry is recognized after its edits have
+//! been overwritten.
 
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use super::{
     Commit, Write, WriteError, Written,
+    edit::Stamp,
     item::{Item, Plan, Reading},
-    log::{Log, encode},
+    log::{Log, encode, encode_with_stamps},
 };
 use crate::{
-    error::{ApiError, Result},
+    error::{ApiError, Kind, Result},
+    mutants::Mutant,
     tables::ATOMIC_TABLE,
     value::Attributes,
 };
 
-/// The maximum size of an encoded log, in bytes: the limit of a register's value.
-const MAX_BYTES: usize = 1 << 20;
+/// The number of latest writes whose ids a log keeps, even without their edits.
+pub(super) const MAX_RECENT: usize = 64;
+/// The limit of a register's value, in bytes.
+const MAX_VALUE_BYTES: usize = 1 << 20;
+/// The maximum size of the encoded edits, which leaves 48 bytes for each recent write.
+const MAX_BYTES: usize = MAX_VALUE_BYTES - 48 * MAX_RECENT;
 
 /// The register of one item.
 pub(super) struct Register {
@@ -22,6 +31,8 @@ pub(super) struct Register {
     item: Item,
     /// An upper bound for the size of the encoded log, in bytes.
     max_bytes: usize,
+    /// The stamps of the writes that were read or applied.
+    stamps: Vec<Stamp>,
     /// The ids of the writes to commit.
     writes: BTreeSet<u64>,
     /// Whether a sweep has dropped edits.
@@ -30,10 +41,15 @@ pub(super) struct Register {
 
 impl Register {
     /// Decodes and merges siblings.
-    pub(super) fn decode(siblings: &[Vec<u8>]) -> Result<Self> {
-        let logs = siblings.iter().map(|sibling| Log::decode(sibling)).collect::<Result<_>>()?;
+    pub(super) fn decode(siblings: &[Vec<u8>], reading: Reading) -> Result<Self> {
+        let mut stamps = Vec::new();
+        let logs = siblings
+            .iter()
+            .map(|sibling| Log::decode_with_stamps(sibling, |stamp| stamps.push(stamp)))
+            .collect::<Result<_>>()?;
         Ok(Self {
-            item: Item::new(Log::merge(logs), [].into()),
+            item: Item::new(Log::merge(logs), [].into(), reading),
+            stamps,
             max_bytes: siblings.iter().map(Vec::len).sum(),
             writes: BTreeSet::new(),
             is_swept: false,
@@ -48,16 +64,16 @@ impl Register {
         id: u64,
         reading: Reading,
     ) -> std::result::Result<Written, WriteError> {
-        self.item.expire(reading);
-        if self.item.contains(id) {
+        if self.stamps.iter().any(|stamp| stamp.id == id) && !Mutant::RetryCountsTwice.is_on() {
             // The earlier attempt may be on one disk only, so the log is stored again.
+            self.check_repeatable(id)?;
             self.writes.insert(id);
             return Ok(self.item.unchanged());
         }
         let plan = self.item.plan(key, write, id, reading)?;
-        if plan.edits.is_empty() {
+        let Some(stamp) = plan.edits.first().map(|edit| edit.stamp) else {
             return Ok(plan.written);
-        }
+        };
         self.item.log.key.clone_from(key);
         let max_bytes = self.max_bytes + encode(key, &plan.edits).len();
         if max_bytes <= MAX_BYTES {
@@ -67,7 +83,8 @@ impl Register {
             self.append_if_it_fits(&plan)?;
         }
         self.writes.insert(id);
-        self.item.advance(&plan.written);
+        self.stamps.push(stamp);
+        self.item.advance(&plan.written, reading);
         Ok(plan.written)
     }
 
@@ -80,8 +97,8 @@ impl Register {
     }
 
     /// Returns the item, unless it is missing or has expired.
-    pub(super) fn item(&self, reading: Reading) -> Option<Attributes> {
-        self.item.visible(reading)
+    pub(super) fn item(&self) -> Option<Attributes> {
+        self.item.visible()
     }
 
     /// Returns the request that stores the writes, or the result of the sweep.
@@ -94,12 +111,29 @@ impl Register {
             return Commit::Delete;
         }
         log.compact();
-        let whole = log.encode();
-        if whole.len() <= MAX_BYTES {
+        let mut recent = latest_writes(self.stamps);
+        let whole = encode_with_stamps(&log.key, &log.edits, &recent);
+        if whole.len() <= MAX_VALUE_BYTES {
             return Commit::Put(whole.into_bytes());
         }
         log.edits.retain(|edit| self.writes.contains(&edit.stamp.id));
-        if log.edits.is_empty() { Commit::Nothing } else { Commit::PutSibling(log.encode().into()) }
+        if log.edits.is_empty() {
+            return Commit::Nothing;
+        }
+        recent.retain(|stamp| self.writes.contains(&stamp.id));
+        Commit::PutSibling(encode_with_stamps(&log.key, &log.edits, &recent).into())
+    }
+
+    /// Checks that the commit can hold the edits of a retried write, or else the whole log with
+    /// what has overwritten them.
+    fn check_repeatable(&self, id: u64) -> Result<()> {
+        let fits = || self.max_bytes < MAX_BYTES || self.item.log.encode().len() <= MAX_BYTES;
+        if self.item.contains(id) || fits() {
+            return Ok(());
+        }
+        let why = "An earlier attempt of this request was processed, but the item is now too large \
+                   to confirm that; read the item to learn the outcome";
+        Err(ApiError::new(Kind::Internal, why))
     }
 
     /// Appends the edits of a write that may take the log beyond [`MAX_BYTES`].
@@ -128,4 +162,12 @@ impl Register {
              clears its history, and {ATOMIC_TABLE} keeps none"
         )))
     }
+}
+
+/// Returns the newest stamp of each of the [`MAX_RECENT`] latest writes.
+fn latest_writes(mut stamps: Vec<Stamp>) -> Vec<Stamp> {
+    stamps.sort_unstable_by_key(|stamp| Reverse(*stamp));
+    let mut ids = BTreeSet::new();
+    let count = if Mutant::ForgetsOverwrittenWrite.is_on() { 0 } else { MAX_RECENT };
+    stamps.into_iter().filter(|stamp| ids.insert(stamp.id)).take(count).collect()
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{item::MAX_CUMULATIVE, log::MAX_MARKERS, *};
+use super::{item::MAX_CUMULATIVE, log::MAX_MARKERS, register::MAX_RECENT, *};
 use crate::{
     error::Kind,
     expression::{Scope, update},
@@ -19,6 +19,7 @@ const DAY: u64 = 24 * HOUR;
 #[derive(Clone)]
 struct Replica {
     table: Table,
+    wire_version: u8,
     siblings: BTreeSet<Vec<u8>>,
     live: BTreeMap<AddId, Addition>,
     cancelled: BTreeSet<AddId>,
@@ -105,6 +106,7 @@ impl Replica {
             "key_type": "S", "sort": sort, "expires": "ttl" });
         Self {
             table: serde_json::from_value(table).expect("a table"),
+            wire_version: 2,
             siblings: [].into(),
             live: [].into(),
             cancelled: [].into(),
@@ -123,7 +125,8 @@ impl Replica {
         } else {
             Stored::Register(self.siblings.iter().cloned().collect())
         };
-        Record::decode(&self.table, stored, is_strict, now).expect("a record")
+        let record = Record::decode(&self.table, stored, is_strict, now).expect("a record");
+        record.with_wire_version(self.wire_version)
     }
 
     fn commit(&self, record: Record) -> Self {
@@ -215,6 +218,7 @@ impl Replica {
 fn sequential_writes_give_dynamodbs_result() {
     for (writes, expected) in [
         ("REMOVE b", "no item"),
+        ("REMOVE m.k, l[0]", "no item"),
         ("DELETE s :Sa", "no item"),
         ("SET a = :1; REMOVE a", ""),
         ("ADD n :1; REMOVE n", ""),
@@ -354,6 +358,36 @@ fn attempts_count_once_whether_or_not_they_read_each_other() {
 }
 
 #[test]
+fn retry_of_an_overwritten_write_changes_nothing() {
+    for write in ["delete", "put n=:100", "SET n = :100", "REMOVE n", "ADD n :100"] {
+        for empty in both() {
+            let replica = empty.after(1, write).after(2, "put n=:0").after(3, "ADD n :1");
+            assert_eq!(replica.retry(1, 4, write).shown(), "n=1", "{write}");
+        }
+    }
+}
+
+#[test]
+fn retry_of_a_deletion_reaches_its_quorum() {
+    for empty in both() {
+        let before = empty.after(1, "ADD n :1");
+        let one_disk = before.after(2, "delete");
+        let mut record = one_disk.read(false, at(3));
+        record.write(&before.place("milk"), &Write::Delete, id(2)).expect("a retry");
+        let after = before.commit(record);
+        assert_eq!(after.after(4, "ADD n :2").retry(2, 5, "delete").shown(), "n=2");
+    }
+}
+
+#[test]
+fn register_keeps_a_bounded_number_of_ids() {
+    let first = Replica::new(false).after(1, "put n=:1");
+    let full = first.batch(2, MAX_RECENT - 1, |_| "put n=:2".to_owned());
+    assert_eq!(full.retry(1, 4, "put n=:1").shown(), "n=2");
+    assert_eq!(full.after(3, "put n=:3").retry(1, 4, "put n=:1").shown(), "n=1");
+}
+
+#[test]
 fn late_attempt_does_not_undo_a_deletion() {
     let empty = Replica::new(true);
     let base = empty.after(1, "put price=:9");
@@ -445,6 +479,69 @@ fn later_edits_outlive_an_expiry() {
 }
 
 #[test]
+fn renewal_brings_back_what_a_stale_write_saw_as_expired() {
+    for (change, alone, merged) in [
+        ("", "n=1", "n=111 ttl=50"),
+        ("SET ttl = :99", "n=1 ttl=99", "n=111 ttl=99"),
+        ("SET ttl = if_not_exists(ttl, :99)", "n=1 ttl=99", "n=111 ttl=50"),
+        ("REMOVE ttl", "n=1", "n=111"),
+        (", ttl :99", "n=1 ttl=99", "n=111 ttl=149"),
+    ] {
+        for empty in both() {
+            // The item is new, or follows an expired one.
+            for start in [empty.clone(), empty.after(1, "ADD n :7 SET ttl = :2")] {
+                let item = start.after(3, "ADD n :100 SET ttl = :10");
+                let renewed = item.after(8, "ADD n :10 SET ttl = :50");
+                let stale = item.after(12, &format!("ADD n :1 {change}"));
+                assert_eq!(stale.shown_at(13), alone, "{change}");
+                assert_eq!(stale.merge(&renewed).shown_at(13), merged, "{change}");
+                let renewed_again = renewed.after(20, "SET ttl = :70");
+                assert_eq!(stale.merge(&renewed_again).shown_at(21), "n=111 ttl=70", "{change}");
+            }
+        }
+    }
+}
+
+#[test]
+fn only_a_sweep_drops_expired_edits() {
+    let without_expiry = |replica: &Replica| {
+        Replica { table: replica.table.without_expiry(), ..replica.clone() }.shown()
+    };
+    for empty in both() {
+        let expired = empty.after(1, "ADD n :100, s :Sa SET ttl = :10");
+        let item = expired.after(12, "ADD n :1 SET ttl = :20").after(13, "SET ttl = :9999");
+        assert_eq!(without_expiry(&item.sweep(HOUR).1), "n=101 s=<a> ttl=9999");
+        assert_eq!(without_expiry(&item.sweep(2 * HOUR).1), "n=1 ttl=9999");
+    }
+}
+
+#[test]
+fn sweep_does_not_undo_a_concurrent_deletion() {
+    for empty in both() {
+        let item = empty.after(1, "ADD n :1 SET ttl = :10").after(12, "SET a = :1");
+        let (_, swept) = item.sweep(2 * HOUR);
+        let updated = item.after(2 * HOUR, "SET b = :2");
+        assert_eq!(updated.merge(&swept).shown_at(3 * HOUR), "a=1 b=2");
+        for before in [item, updated] {
+            let deleted = before.after(2 * HOUR + 1, "delete");
+            assert_eq!(deleted.merge(&swept).shown_at(3 * HOUR), "no item");
+        }
+    }
+}
+
+#[test]
+fn write_after_an_expiry_uses_the_clusters_wire_version() {
+    for (wire_version, action) in [(1, r#"{"=":{"N":"99"}}"#), (2, r#"{"e":[10000000,{"=":"#)] {
+        let empty = Replica { wire_version, ..Replica::new(false) };
+        let item = empty.after(1, "put a=:1 ttl=:10").after(12, "SET ttl = :99");
+        assert_eq!(item.shown_at(13), "ttl=99");
+        let stored = String::from_utf8_lossy(item.siblings.first().expect("a value"));
+        assert!(stored.contains(action), "{stored}");
+        assert_eq!(stored.contains(r#""e""#), wire_version == 2, "{stored}");
+    }
+}
+
+#[test]
 fn expiry_in_the_past_hides_the_edits_up_to_the_one_that_set_it() {
     for empty in both() {
         let expired = empty.after(20, "ADD n :1").after(21, "SET ttl = :10");
@@ -493,7 +590,8 @@ fn write_at_the_size_limit_keeps_its_own_removals_or_is_refused() {
 fn cumulative_edits_are_limited_per_attribute() {
     let full = Replica::new(false).batch(1, MAX_CUMULATIVE, |_| "ADD n :1".to_owned());
     let error = refusal(full.attempt(2, 2, "SET n = n + :1", false));
-    assert!(error.message.contains("1000") && error.message.contains("overwrite it"), "{error}");
+    assert!(error.message.contains("1000") && error.message.contains("atomic"), "{error}");
+    assert!(!error.message.contains("SET"), "that would lose concurrent additions");
     assert_eq!(full.after(2, "ADD m :1").shown(), "m=1 n=1000");
     let reset = full.batch(2, 2, |n| ["SET n = :0", "ADD n :1"][n].to_owned());
     assert_eq!(reset.shown(), "n=1");

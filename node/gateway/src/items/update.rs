@@ -18,8 +18,9 @@ type Result<T> = std::result::Result<T, WriteError>;
 /// An update of the item that one read showed.
 pub(super) struct Update<'a> {
     /// The item. It has its key even if it does not exist.
-    pub(super) item: &'a Attributes,
-    pub(super) is_strict: bool,
+    item: &'a Attributes,
+    exists: bool,
+    is_strict: bool,
 }
 
 /// An operand that is the path being set: `path`, or `if_not_exists(path, default)`.
@@ -34,12 +35,25 @@ struct Extension<'a> {
     back: Vec<&'a Operand>,
 }
 
-impl Update<'_> {
+impl<'a> Update<'a> {
+    /// Begins an update of the item `old`, which is empty if it does not exist.
+    pub(super) fn of(key: &'a Attributes, old: &'a Attributes, is_strict: bool) -> Self {
+        let exists = !old.is_empty();
+        Self { item: if exists { old } else { key }, exists, is_strict }
+    }
+
     /// Returns the actions of an update with their paths. A change without effect has none.
     pub(super) fn actions(&self, changes: &[Change]) -> Result<Vec<(Vec<Step>, Action)>> {
         let mut actions = Vec::new();
         let mut written_bytes = 0;
+        let stays_missing =
+            !self.exists && changes.iter().all(|change| matches!(change, Change::Remove(_)));
         for change in changes {
+            // DynamoDB refuses a missing parent only in an item that exists.
+            if stays_missing && !change.path().steps.is_empty() {
+                self.require_owners()?;
+                continue;
+            }
             let action = self.action(change, &mut written_bytes).map_err(|error| {
                 let is_final = self.is_strict
                     || is_always_writable(change)

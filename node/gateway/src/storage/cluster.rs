@@ -1,10 +1,11 @@
-//! Reading and committing one record: the only requests that item storage makes.
+//! Reading and committing one record, and reading its table: all requests of item storage.
 
 use cartwheel_client::{
     AddId, Addition, AtomicError, Cart, Client, Context, Error, Options, Refusal, Update,
 };
 
 use crate::{
+    catalogue::Registry,
     items::{Commit, Stored},
     tables::Table,
 };
@@ -27,6 +28,9 @@ pub(crate) trait Cluster: Clone + Send + Sync + 'static {
         context: Option<Context>,
         commit: Commit,
     ) -> impl Future<Output = Result<(), Error>> + Send;
+
+    /// Returns a table with its decided settings. If it has been deleted, nothing in it expires.
+    fn current_table(&self, table: &Table) -> impl Future<Output = Result<Table, Error>> + Send;
 
     /// Returns the decided value of an atomic table's record.
     fn get_atomic(
@@ -82,7 +86,8 @@ impl Cluster for Client {
                     change(&self.cart_with(key, options()), cancel, add).await
                 }
             };
-            if result == Err(Error::Refused(Refusal::DiskFull)) && commit.is_deletion_marker() {
+            let is_disk_full = result == Err(Error::Refused(Refusal::DiskFull));
+            if is_disk_full && context.is_some() && commit.is_deletion_marker() {
                 // A full disk refuses every put (H2), so the item is deleted without a marker.
                 commit = Commit::Delete;
                 continue;
@@ -93,6 +98,13 @@ impl Cluster for Client {
                 return result;
             }
         }
+    }
+
+    async fn current_table(&self, table: &Table) -> Result<Table, Error> {
+        // Boxed, because this is rare and every batch would carry its future.
+        let current = Box::pin(Registry(self).table(&table.name)).await?;
+        let current = current.filter(|current| current.id == table.id);
+        Ok(current.unwrap_or_else(|| table.without_expiry()))
     }
 
     async fn get_atomic(&self, table: &Table, key: &[u8]) -> Result<Option<Vec<u8>>, AtomicError> {

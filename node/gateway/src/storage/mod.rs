@@ -14,6 +14,7 @@ mod tests;
 
 use std::sync::Arc;
 
+pub(crate) use cartwheel_client::catalogue::{CARTS, REGISTERS};
 use cartwheel_client::{Client, Context};
 
 pub(crate) use self::queue::{ItemWrite, Queues};
@@ -23,16 +24,11 @@ use self::{
 };
 use crate::{
     clock::Now,
-    error::Result,
+    error::{ApiError, Kind, Result},
     items::{Record, Stored},
     tables::Table,
     value::{Attributes, Scalar},
 };
-
-/// The bucket of atomic tables, and of available tables without a sort key.
-pub(crate) const REGISTERS: &str = "default";
-/// The bucket of available tables with a sort key.
-pub(crate) const CARTS: &str = "carts";
 
 /// The items of one table, as of one clock reading.
 #[derive(Clone, Copy)]
@@ -54,14 +50,18 @@ pub(crate) struct Fetched<'a> {
 
 enum Encoded {
     Available(Stored, Option<Context>),
-    Atomic(Arc<Snapshot>),
+    /// The error is [`Kind::Undecodable`], and is reported when the items are decoded.
+    Atomic(Result<Arc<Snapshot>>),
 }
 
 impl<'a> Storage<'a> {
     /// Reads a record. Reads of an atomic table are linearizable, whatever `is_strict` says.
     pub(crate) async fn fetch(self, key: &'a [u8], is_strict: bool) -> Result<Fetched<'a>> {
         let encoded = if self.table.is_atomic() {
-            Encoded::Atomic(self.queues.read_atomic(self.client, self.table, key, self.now).await?)
+            match self.queues.read_atomic(self.client, self.table, key, self.now).await {
+                Err(error) if error.kind != Kind::Undecodable => return Err(error),
+                snapshot => Encoded::Atomic(snapshot),
+            }
         } else {
             let (stored, context) = self.client.read_record(self.table, key, is_strict).await?;
             Encoded::Available(stored, context)
@@ -86,13 +86,20 @@ impl Fetched<'_> {
                 let texts: usize = additions.iter().map(|addition| addition.sku.len()).sum();
                 texts + size_of_val(additions.as_slice()) + size_of_val(cancelled.as_slice())
             }
-            Encoded::Atomic(snapshot) => snapshot.bytes(),
+            Encoded::Atomic(snapshot) => snapshot.as_deref().map_or(0, Snapshot::bytes),
         }
     }
 
     /// Returns the unexpired items, in the order of their sort keys.
     pub(crate) async fn items(self) -> Result<Vec<Attributes>> {
         self.decode(|record| record.items(), Snapshot::items).await
+    }
+
+    /// Returns the same for a pass over the whole table, in which an undecodable record has none.
+    pub(crate) async fn items_or_skip(self) -> Result<Vec<Attributes>> {
+        let table = self.storage.table;
+        let key = self.key;
+        self.items().await.or_else(|error| skip_undecodable(table, key, error).map(|()| Vec::new()))
     }
 
     /// Returns the unexpired item of each sort key. In a table without a sort key, `None` selects
@@ -112,7 +119,7 @@ impl Fetched<'_> {
     ) -> Result<T> {
         let (stored, context) = match self.encoded {
             Encoded::Available(stored, context) => (stored, context),
-            Encoded::Atomic(snapshot) => return Ok(of_snapshot(&snapshot)),
+            Encoded::Atomic(snapshot) => return snapshot.map(|snapshot| of_snapshot(&snapshot)),
         };
         let Storage { client, table, now, .. } = self.storage;
         let record = Record::decode(table, stored, self.is_strict, now)?;
@@ -124,20 +131,34 @@ impl Fetched<'_> {
     }
 }
 
+/// Logs the error of an undecodable record, and returns any other.
+pub(crate) fn skip_undecodable(table: &Table, key: &[u8], error: ApiError) -> Result<()> {
+    if error.kind != Kind::Undecodable {
+        return Err(error);
+    }
+    let key_hex: Vec<_> = key.iter().map(|byte| format!("{byte:02x}")).collect();
+    let key_hex = key_hex.concat();
+    tracing::warn!(%error, table = table.name, bucket = table.bucket(), key_hex, "record skipped");
+    Ok(())
+}
+
 /// Drops the expired items and old markers of a record, and returns the number of expired items. A
-/// concurrent write survives.
+/// concurrent write survives. If an available table's items expire, `now` must precede a barrier.
 pub(crate) async fn sweep_record(
-    client: &Client,
+    cluster: &impl Cluster,
     table: &Table,
     key: &[u8],
     now: Now,
 ) -> Result<u64> {
     if table.is_atomic() {
-        return Register { cluster: client, table, key }.sweep(now).await;
+        return Register { cluster, table, key }.sweep(now).await;
     }
-    let (stored, context) = client.read_record(table, key, true).await?;
+    let (stored, context) = cluster.read_record(table, key, true).await?;
     let mut record = Record::decode(table, stored, true, now)?;
     let expired = record.sweep()?;
-    client.commit(table, key, context, record.into_commit()).await?;
+    if expired > 0 && cluster.current_table(table).await?.expiry() != table.expiry() {
+        return Ok(0);
+    }
+    cluster.commit(table, key, context, record.into_commit()).await?;
     Ok(expired)
 }

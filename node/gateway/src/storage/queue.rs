@@ -51,6 +51,8 @@ pub(crate) struct ItemWrite {
     pub(crate) id: WriteId,
     /// The time of its arrival.
     pub(crate) now: Now,
+    /// The cluster's wire version at that time.
+    pub(crate) wire_version: u8,
 }
 
 #[derive(Clone, Eq, Hash, PartialEq)]
@@ -211,7 +213,9 @@ async fn write_batch(cluster: impl Cluster, key: QueueKey, mut batch: VecDeque<W
             Err(error) => return fail_all(batch, &error.into()),
         };
         let (applied, commit) = match Record::decode(table, stored, key.is_strict, last.now) {
-            Ok(record) => apply(record, &mut batch, read_error.as_ref()),
+            Ok(record) => {
+                apply(record.with_wire_version(last.wire_version), &mut batch, read_error.as_ref())
+            }
             Err(error) => return fail_all(batch, &error),
         };
         let Err(error) = cluster.commit(table, &key.record, context, commit).await else {

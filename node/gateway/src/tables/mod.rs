@@ -89,6 +89,11 @@ impl Table {
         }
     }
 
+    /// Returns this table with its time to live disabled.
+    pub(crate) fn without_expiry(&self) -> Self {
+        Self { expires: None, ..self.clone() }
+    }
+
     /// Returns a new table whose key is the string `id`.
     #[cfg(test)]
     pub(crate) fn example(name: &str) -> Self {

@@ -57,7 +57,8 @@ impl Gateway {
         let CreateTable { table_name: name, schema } = parse(request)?;
         check_name(&name)?;
         if self.atomic_prefixes.iter().any(|prefix| name.starts_with(prefix)) {
-            settings.tags.set_default_mode(Mode::Atomic);
+            let is_default = settings.tags.set_default_mode(Mode::Atomic);
+            settings.is_mode_unlisted = is_default && self.wire_version() >= 2;
         }
         let (partition, sort) = schema.keys()?;
         let table = Table { settings, ..Table::new(name, partition, sort, self.now().seconds()) };

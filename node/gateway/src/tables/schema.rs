@@ -1,5 +1,6 @@
 //! Key schemas: an item's primary key attributes, and the record key derived from them.
 
+use cartwheel_client::catalogue::{self, TABLE_MARK};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use uuid::Uuid;
@@ -12,9 +13,6 @@ use crate::{
 
 /// The longest key of a record, and the longest sort key, in bytes.
 const MAX_KEY: usize = 1_024;
-/// The first byte of the keys of tables' records. It never occurs in UTF-8, so no plain route can
-/// name such a record in any bucket (rule G7).
-const TABLE_MARK: u8 = 0xff;
 
 /// An attribute of the primary key.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -192,5 +190,5 @@ impl Table {
 
 /// Returns the id of the table to which a record belongs, if its key has that form.
 pub(crate) fn table_id_of(record: &[u8]) -> Option<Uuid> {
-    record.strip_prefix(&[TABLE_MARK])?.first_chunk().copied().map(Uuid::from_bytes)
+    catalogue::table_id_of(record).map(Uuid::from_bytes)
 }

@@ -22,6 +22,10 @@ pub(crate) struct Settings {
     /// Whether `DeleteTable` is refused.
     is_protected: bool,
     pub(super) tags: Tags,
+    /// Whether the mode's tag is not listed, because nobody set it or somebody removed it. Since
+    /// wire version 2.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_mode_unlisted: bool,
     /// `None` for the billing mode `PAY_PER_REQUEST`.
     provisioned: Option<Throughput>,
     warm: WarmThroughput,

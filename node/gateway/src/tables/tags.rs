@@ -79,9 +79,11 @@ impl Tags {
         self.0.get(MODE_TAG).and_then(|name| Mode::named(name)).unwrap_or(Mode::Available)
     }
 
-    /// Sets the mode of a new table, unless its tags already name one.
-    pub(super) fn set_default_mode(&mut self, mode: Mode) {
+    /// Sets the mode of a new table, unless its tags already name one. Returns whether it was set.
+    pub(super) fn set_default_mode(&mut self, mode: Mode) -> bool {
+        let is_missing = !self.0.contains_key(MODE_TAG);
         self.0.entry(MODE_TAG.to_owned()).or_insert_with(|| mode.to_string());
+        is_missing
     }
 
     /// Applies `change` to the tags of an existing table.
@@ -125,19 +127,31 @@ impl Gateway {
     /// Serves `TagResource`.
     pub(crate) async fn tag_resource(&self, request: Json) -> Result<Json> {
         let TagResource { resource_arn, tags } = parse(request)?;
-        let insert = |table: &mut Table| table.settings.tags.change(|all| all.insert(&tags));
+        let insert = |table: &mut Table| {
+            table.settings.is_mode_unlisted &= tags.iter().all(|tag| tag.key != MODE_TAG);
+            table.settings.tags.change(|all| all.insert(&tags))
+        };
         self.change_table(name_in_arn(&resource_arn)?, insert).await?;
         Ok(json!({}))
     }
 
-    /// Serves `UntagResource`. Keys that the table does not have are not an error.
+    /// Serves `UntagResource`. Keys that the table does not have are not an error. Without its tag,
+    /// a table keeps its mode.
     pub(crate) async fn untag_resource(&self, request: Json) -> Result<Json> {
         let UntagResource { resource_arn, tag_keys } = parse(request)?;
         let remove = |table: &mut Table| {
-            table.settings.tags.change(|all| {
-                all.0.retain(|key, _| !tag_keys.contains(key));
-                Ok(())
-            })
+            for key in &tag_keys {
+                if key != MODE_TAG || !table.is_atomic() {
+                    table.settings.tags.0.remove(key);
+                } else if self.wire_version() >= 2 {
+                    table.settings.is_mode_unlisted = true;
+                } else {
+                    return Err(ApiError::invalid(format!(
+                        "{MODE_TAG} can be removed only after `cartwheel member finalize-upgrade`"
+                    )));
+                }
+            }
+            Ok(())
         };
         self.change_table(name_in_arn(&resource_arn)?, remove).await?;
         Ok(json!({}))
@@ -147,7 +161,8 @@ impl Gateway {
     pub(crate) async fn list_tags(&self, request: Json) -> Result<Json> {
         let ListTagsOfResource { resource_arn } = parse(request)?;
         let table = self.current_table(name_in_arn(&resource_arn)?).await?;
-        let tags = table.settings.tags.0.iter();
+        let is_listed = |key: &str| key != MODE_TAG || !table.settings.is_mode_unlisted;
+        let tags = table.settings.tags.0.iter().filter(|(key, _)| is_listed(key));
         let tags: Vec<_> = tags.map(|(key, value)| json!({ "Key": key, "Value": value })).collect();
         Ok(json!({ "Tags": tags }))
     }

@@ -52,7 +52,7 @@ pub struct Members {
     /// Its view, or `None` if it has not received a layout yet.
     pub view: Option<ViewSeen>,
     /// Every node that it knows of, including itself.
-    pub rows: Vec<RowSeen>,
+    pub rows: Vec<MemberStatus>,
     /// The changes that are staged but not yet decided.
     pub staged: Vec<StagedSeen>,
     /// The state of each of its shards.
@@ -123,7 +123,7 @@ pub struct ZoneRange {
 
 /// One node in the membership list.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct RowSeen {
+pub struct MemberStatus {
     /// The node's id.
     pub node: u64,
     /// The node's name.
@@ -184,8 +184,8 @@ impl Members {
     }
 
     /// Finds a node by name or id. If several have the name, a current member is preferred.
-    pub fn node(&self, text: &str) -> Option<&RowSeen> {
-        let named = |row: &&RowSeen| row.name == text && row.status != "removed";
+    pub fn node(&self, text: &str) -> Option<&MemberStatus> {
+        let named = |row: &&MemberStatus| row.name == text && row.status != "removed";
         let by_name = self.rows.iter().filter(named).find(|row| self.lists(row.node));
         by_name.or_else(|| self.rows.iter().find(named)).or_else(|| {
             let id = parse_node_id(text)?;
@@ -195,8 +195,8 @@ impl Members {
 
     /// Finds a draining former member by name. If several have the name, a suspected one is
     /// preferred.
-    pub fn draining_node(&self, text: &str) -> Option<&RowSeen> {
-        let named = |row: &&RowSeen| row.name == text && self.drains(row.node);
+    pub fn draining_node(&self, text: &str) -> Option<&MemberStatus> {
+        let named = |row: &&MemberStatus| row.name == text && self.drains(row.node);
         let away = self.rows.iter().filter(named).find(|row| row.is_suspected);
         away.or_else(|| self.rows.iter().find(named))
     }
@@ -207,7 +207,7 @@ impl Members {
         let Some(row) = self.row(node).filter(|row| row.is_suspected) else {
             return format!("{name} is draining");
         };
-        let has_its_place = |other: &RowSeen| {
+        let has_its_place = |other: &MemberStatus| {
             self.lists(other.node) && (&other.name, &other.address) == (&row.name, &row.address)
         };
         let id = NodeId(node);
@@ -224,7 +224,7 @@ impl Members {
     }
 
     /// Returns the node with the given id, if it is known.
-    pub fn row(&self, node: u64) -> Option<&RowSeen> {
+    pub fn row(&self, node: u64) -> Option<&MemberStatus> {
         self.rows.iter().find(|row| row.node == node)
     }
 
@@ -247,7 +247,7 @@ pub fn name_order(a: &str, b: &str) -> Ordering {
     key(a).cmp(&key(b))
 }
 
-impl RowSeen {
+impl MemberStatus {
     /// Returns whether a layout in the view lists the node.
     pub fn is_member(&self) -> bool {
         self.zone.is_some()

@@ -185,7 +185,7 @@ impl fmt::Display for Progress {
 mod tests {
     use super::*;
     use crate::{
-        members::{RowSeen, StagedSeen, ViewSeen},
+        members::{MemberStatus, StagedSeen, ViewSeen},
         service::MemberEntry,
     };
 
@@ -196,12 +196,12 @@ mod tests {
     /// Layout 3 of n1 with weight 2, in zone a.
     fn members() -> Members {
         let view = ViewSeen { id: "v3".into(), layout: 3, ..ViewSeen::default() };
-        let row = RowSeen {
+        let row = MemberStatus {
             node: 1,
             zone: Some("a".into()),
             weight: Some(2),
             status: "up".into(),
-            ..RowSeen::default()
+            ..MemberStatus::default()
         };
         Members { view: Some(view), rows: vec![row], ..Members::default() }
     }

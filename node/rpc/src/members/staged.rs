@@ -88,6 +88,7 @@ pub struct NewChange {
 
 /// The reason why a node rejected changes. None of them was staged.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
+#[non_exhaustive]
 pub enum StageError {
     /// The node has not received a layout yet. Retry at another node.
     #[error("the node has no layout yet; it is waiting for its seeds")]

@@ -42,6 +42,10 @@ impl LocalNode for OwnNode {
         pages.serving().is_some_and(|(node, _)| node.standing() == Standing::Member)
     }
 
+    fn wire_version(&self) -> Option<u8> {
+        self.pages.upgrade()?.serving().and_then(|(node, _)| node.wire_version())
+    }
+
     fn clock(&self) -> Duration {
         self.clock.since_1970()
     }

@@ -16,7 +16,7 @@ use std::{
 
 use cartwheel_protocol::id::ClusterId;
 use cartwheel_rpc::{
-    connect::Closed,
+    connect::ConnectionError,
     handshake::{HandshakeError, HelloResponse, Refused},
     tls::Tls,
 };
@@ -129,9 +129,9 @@ impl ClusterWait<'_> {
         (target, result)
     }
 
-    fn result(&self, closed: Closed) -> ProbeResult {
+    fn result(&self, closed: ConnectionError) -> ProbeResult {
         match closed {
-            Closed::Handshake(HandshakeError::Refused(Refused::NoCluster {
+            ConnectionError::Handshake(HandshakeError::Refused(Refused::NoCluster {
                 node,
                 is_bootstrapping,
                 ..
@@ -144,12 +144,13 @@ impl ClusterWait<'_> {
                     ProbeResult::Waiting
                 }
             }
-            Closed::Unreachable { why, .. } => ProbeResult::Silent(why.to_string()),
-            other @ (Closed::Handshake(_)
-            | Closed::Insecure { .. }
-            | Closed::Ended
-            | Closed::Silent(_)
-            | Closed::Undecodable(_)) => ProbeResult::Silent(other.to_string()),
+            ConnectionError::Unreachable { why, .. } => ProbeResult::Silent(why.to_string()),
+            other @ (ConnectionError::Handshake(_)
+            | ConnectionError::Insecure { .. }
+            | ConnectionError::Ended
+            | ConnectionError::Silent(_)
+            | ConnectionError::Undecodable(_)
+            | _) => ProbeResult::Silent(other.to_string()),
         }
     }
 

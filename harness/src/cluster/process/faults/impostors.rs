@@ -68,5 +68,6 @@ impl ProcessCluster {
 async fn takes_writes(address: &str) -> Result<(), cartwheel_client::Error> {
     let client = Client::connect([address]).await?;
     let cart = client.cart_with("impostor", Options::bucket(CART_BUCKET));
-    cart.add("tea", 1).await.map(|_| ())
+    cart.add("tea", 1).await?;
+    Ok(())
 }

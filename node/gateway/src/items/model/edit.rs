@@ -154,6 +154,7 @@ fn effects(change: &Change, old: &Document) -> Vec<Effect> {
         {
             Vec::new()
         }
+        Change::Remove(path) if !old.has_parent_of(&steps(path)) => Vec::new(),
         Change::Remove(_) => vec![Effect::Overwrite(None)],
         Change::Add(_, value) | Change::Delete(_, value) => match Document::of(value) {
             Document::Number(amount) => vec![Effect::Add { amount, initial: 0 }],

@@ -35,7 +35,7 @@ pub(super) struct History {
     pub(super) edits: Vec<Stamped>,
 }
 
-/// An attempt of a write, or a read whose commit may drop expired edits.
+/// An attempt of a write, a read or a sweep.
 #[derive(Debug, Default)]
 pub(super) struct Event {
     /// The write that it attempts. Retries share this number.
@@ -54,6 +54,10 @@ pub(super) struct Event {
     pub(super) latest: u64,
     /// The edits in its commit.
     carries: View,
+    /// The writes whose ids are in its commit. Stories are too short to reach the limit on them.
+    remembers: Ids,
+    /// Whether it may have been shown an item that follows an expired one.
+    may_see_expiry: bool,
     /// The edits of its past that it is entitled to drop.
     may_drop: Ids,
     /// With a sort key: the numeric additions that it has read and overwritten.
@@ -117,6 +121,14 @@ pub(super) fn expiry(item: &Document) -> Option<u64> {
     u64::try_from(*second).ok()
 }
 
+impl Event {
+    /// Returns whether the event may treat an item that expires in this second as expired. Its
+    /// change of the expiry is then no renewal.
+    pub(super) fn may_follow_expiry(&self, second: u64) -> bool {
+        self.may_see_expiry && second < self.latest
+    }
+}
+
 impl Clock {
     /// Returns whether the cluster's time is known to have passed a second (rule G5).
     pub(super) fn has_passed(self, second: u64) -> bool {
@@ -148,10 +160,12 @@ impl History {
         self.with_past(read) != *read
     }
 
-    /// Records a sweep. If the item is missing, it may drop removal markers that are a day old.
+    /// Records a sweep, which alone may drop expired edits. If the item is missing, it may also
+    /// drop removal markers that are a day old.
     pub(super) fn sweep(&mut self, read: &Ids, clock: Clock, is_missing: bool) {
         let view = self.view(read);
         let mut event = self.event(read, &view, clock);
+        event.may_drop = self.maybe_expired(&event.past, &view, clock);
         for marker in view.possible.iter().map(|id| &self.edits[*id]) {
             let is_old = clock.has_passed(self.events[marker.event].earliest + DAY - 1);
             if is_missing && marker.edit.is_removal() && is_old {
@@ -178,20 +192,33 @@ impl History {
     ) {
         let view = self.view(read);
         let mut event = self.event(read, &view, clock);
+        let is_informed = self.may_know(read, write);
+        let mut remembers = self.remembered(read);
+        let is_remembered = remembers.contains(&write);
+        if self.has_sort_key {
+            remembers.retain(|other| *other == write);
+        }
+        remembers.extend((!is_informed).then_some(write));
         if self.has_sort_key && matches!(request, Some(Request::Delete)) {
-            event.may_drop = self.edits_of(&event.past, |_| true);
-            event.replaces = Replaces::All;
+            event.write = Some(write);
+            event.remembers = remembers;
+            if !is_remembered {
+                event.may_drop = self.edits_of(&event.past, |_| true);
+            }
+            if !is_informed {
+                event.replaces = Replaces::All;
+            }
             return self.events.push(event);
         }
         let mut edits = request.map_or_else(Vec::new, |request| Edit::all_of(request, old));
-        let is_informed = self.may_know(read, write);
-        if self.must_know(read, clock, write) {
+        if self.must_know(read, write) {
             edits.clear();
         } else if edits.is_empty() {
             return self.events.push(event);
         }
         event.write = Some(write);
-        event.carries = View { certain: &view.certain - &event.may_drop, ..view };
+        event.remembers = remembers;
+        event.carries = view;
         if self.has_sort_key {
             self.write_to_cart(&mut event, &edits);
         }
@@ -265,7 +292,8 @@ impl History {
                 .map(|id| self.events[*id].earliest)
                 .fold(clock.second, u64::max),
             latest: past.iter().map(|id| self.events[*id].latest).fold(clock.second, u64::max),
-            may_drop: self.maybe_expired(&past, view, clock),
+            may_see_expiry: past.iter().any(|id| self.events[*id].may_see_expiry)
+                || !self.maybe_expired(&past, view, clock).is_empty(),
             second: clock.second,
             read: read.clone(),
             past,
@@ -285,6 +313,7 @@ impl History {
                 other.concerns(TTL)
                     && matches!(other.edit.effect, Effect::Overwrite(_))
                     && self.precedes(setter.event, other.event)
+                    && !self.events[other.event].may_follow_expiry(second)
                     && !self.is_ambiguous(other.write, events)
             });
             if !is_replaced {
@@ -368,11 +397,25 @@ impl History {
         self.with_past(state).iter().any(|id| self.events[*id].write == Some(write))
     }
 
-    /// Returns whether a retry must find its id in a state: one of its edits can be neither
-    /// overwritten nor expired.
-    pub(super) fn must_know(&self, state: &Ids, clock: Clock, write: usize) -> bool {
+    /// Returns the writes whose ids a state must contain. Only a sweep of a register drops ids.
+    fn remembered(&self, state: &Ids) -> Ids {
+        let past = self.with_past(state);
+        let may_be_swept = |carrier: &usize| {
+            let mut events = past.iter().map(|id| &self.events[*id]);
+            !self.has_sort_key
+                && events.any(|by| !by.may_drop.is_empty() && by.past.contains(carrier))
+        };
+        let carriers = state.iter().filter(|carrier| !may_be_swept(carrier));
+        carriers.flat_map(|id| &self.events[*id].remembers).copied().collect()
+    }
+
+    /// Returns whether a retry must find its id in a state: the id is remembered, or the state has
+    /// one of its edits that cannot be overwritten.
+    pub(super) fn must_know(&self, state: &Ids, write: usize) -> bool {
+        if self.remembered(state).contains(&write) {
+            return true;
+        }
         let view = self.view(state);
-        let kept = &view.certain - &self.maybe_expired(&self.with_past(state), &view, clock);
         let is_safe = |own: &Stamped| {
             !view.possible.iter().map(|id| &self.edits[*id]).any(|other| {
                 other.write != write
@@ -380,7 +423,7 @@ impl History {
                     && !self.precedes(other.event, own.event)
             })
         };
-        let own = kept.iter().map(|id| &self.edits[*id]).filter(|edit| edit.write == write);
+        let own = view.certain.iter().map(|id| &self.edits[*id]).filter(|edit| edit.write == write);
         own.filter(|own| own.edit.effect != Effect::Create).any(is_safe)
     }
 

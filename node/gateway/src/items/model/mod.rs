@@ -9,7 +9,8 @@
 //!   errors ([`sequential`]). So does any write, relative to the item that it was shown.
 //! - **Nothing is lost, doubled or invented.** Every item that a read shows is the replay of the
 //!   writes' edits, each once, in an order that the clocks and reads permit ([`history`],
-//!   [`replay`]). Only expiry, a sweep or a write that read an edit excuses its absence.
+//!   [`replay`]). Only a sweep or an overwrite may drop an edit, and a timely renewal counts.
+//! - **Idempotence.** A retry that reads an earlier attempt's commit changes nothing.
 //! - **Availability.** The always-writable forms never ask for a strict read, and answers that
 //!   depend on the old value never come from a sloppy one ([`run`]).
 //! - **Merging** is commutative, idempotent and associative ([`laws`]).
@@ -66,6 +67,11 @@ fn late_attempts_lose_nothing() {
 }
 
 #[test]
+fn renewal_survives_a_write_that_missed_it() {
+    missed_renewals_are_explained().unwrap_or_else(|report| panic!("{report}"));
+}
+
+#[test]
 fn superseded_edits_need_not_count() {
     let reports = story::superseded_edits().map(|story| is_explained(&story).err());
     let reports: Vec<_> = reports.into_iter().flatten().collect();
@@ -80,7 +86,10 @@ fn merging_is_commutative_idempotent_and_associative() {
 #[test]
 fn every_mutant_is_caught() {
     let survivors = Mutant::ITEMS.iter().filter(|mutant| {
-        if mutant.with(late_attempts_are_explained).is_err() {
+        if mutant
+            .with(|| late_attempts_are_explained().and(missed_renewals_are_explained()))
+            .is_err()
+        {
             return false;
         }
         let mut runner = TestRunner::deterministic();
@@ -120,7 +129,11 @@ fn stories_reach_every_situation_in_both_kinds_of_table() {
 }
 
 fn late_attempts_are_explained() -> Result<(), Violation> {
-    story::late_attempts().iter().try_for_each(is_explained)
+    story::late_attempts().iter().chain(&story::repeated_overwrites()).try_for_each(is_explained)
+}
+
+fn missed_renewals_are_explained() -> Result<(), Violation> {
+    story::missed_renewals().iter().try_for_each(is_explained)
 }
 
 fn is_sequential(story: &Story) -> Result<(), Violation> {

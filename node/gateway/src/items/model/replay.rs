@@ -1,7 +1,8 @@
 //! Replay: the search for an order of a copy's edits that explains the item it shows.
 //!
-//! The rules leave some freedom: equal clocks allow several orders, and expired edits may or may
-//! not have been dropped. An item is correct if any of the permitted choices yields it.
+//! The rules leave some freedom: equal clocks allow several orders, and a write that changes
+//! an expiry after it has passed may or may not renew the item. An item is correct if any of the
+//! permitted choices yields it.
 
 use std::collections::BTreeSet;
 
@@ -81,22 +82,29 @@ impl<'a> Replay<'a> {
     ) {
         let mut item = Document::empty();
         let mut setter = start;
-        for (position, Stamped { edit, .. }) in edits.iter().filter(|(at, _)| *at >= start) {
-            if expiry(&item).is_none() || matches!(edit.effect, Effect::Overwrite(_)) {
+        let event = |id: &usize| &self.history.events[*id];
+        // The expiries that may have ended the item, each with the position that set it.
+        let mut ends = Vec::new();
+        for (position, stamped) in edits.iter().filter(|(at, _)| *at >= start) {
+            if expiry(&item).is_none() || matches!(stamped.edit.effect, Effect::Overwrite(_)) {
+                let missed =
+                    expiry(&item).filter(|at| event(&stamped.event).may_follow_expiry(*at));
+                ends.extend(missed.map(|second| (setter, second)));
                 setter = *position;
             }
-            edit.apply(&mut item);
+            stamped.edit.apply(&mut item);
         }
-        let Some(second) = expiry(&item).filter(|second| clock.has_passed(*second)) else {
-            starts.extend((expiry(&item) == shown).then_some(start));
-            return;
-        };
-        let event = |id: &usize| &self.history.events[*id];
-        for next in setter + 1..=self.order.len() {
-            if self.order[setter + 1..next].iter().all(|id| event(id).earliest < second)
-                && self.order[next..].iter().all(|id| event(id).latest > second)
-            {
-                self.find_starts(edits, next, clock, shown, starts);
+        match expiry(&item).filter(|second| clock.has_passed(*second)) {
+            Some(second) => ends.push((setter, second)),
+            None => starts.extend((expiry(&item) == shown).then_some(start)),
+        }
+        for (setter, second) in ends {
+            for next in setter + 1..=self.order.len() {
+                if self.order[setter + 1..next].iter().all(|id| event(id).earliest < second)
+                    && self.order[next..].iter().all(|id| event(id).latest > second)
+                {
+                    self.find_starts(edits, next, clock, shown, starts);
+                }
             }
         }
     }

@@ -113,6 +113,7 @@ impl<'a> Run<'a> {
             self.witnesses.insert(Witness::ThreeSiblings);
         }
         let record = Record::decode(self.table, stored, is_strict, now(clock)).map_err(corrupt)?;
+        let record = record.with_wire_version(2);
         let read: Ids = commits.iter().flat_map(|id| &self.events[*id]).copied().collect();
         let mut session = Session { record, clock, is_strict, state: read.clone() };
         self.check_items(&session)?;
@@ -224,7 +225,7 @@ impl<'a> Run<'a> {
         let id = WriteId(Uuid::from_u128(ID_FACTOR.wrapping_mul(write as u128 + 1)));
         let answer = session.record.write(place, &real, id);
         let may_know = history.may_know(&session.state, write);
-        let must_know = history.must_know(&session.state, session.clock, write);
+        let must_know = history.must_know(&session.state, write);
         let written = match answer {
             Err(_) if must_know => return Err("a retry that reads its own id fails".to_owned()),
             Err(WriteError::NeedsOwners) => {

@@ -43,6 +43,9 @@ pub(super) fn apply(item: &Item, request: &Request) -> Result<Item, Vec<Failure>
         Request::Delete => return Ok(None),
         Request::Update(changes) => changes,
     };
+    if item.is_none() && changes.iter().all(|change| matches!(change, Change::Remove(_))) {
+        return Ok(None);
+    }
     // All operands and list indexes refer to the item as it was before the update.
     let old = item.clone().unwrap_or_else(Document::empty);
     let mut failures = Vec::new();

@@ -278,6 +278,47 @@ pub(super) fn late_attempts() -> [Story; 6] {
         .map(|steps| Story { has_sort_key: true, steps })
 }
 
+/// Stories in which an overwrite is attempted again after it was overwritten in turn.
+pub(super) fn repeated_overwrites() -> Vec<Story> {
+    let clock = Clock { second: 2, is_cluster_time: true };
+    let first =
+        |operation| vec![Attempt::First(Order { is_for_second_item: false, expiry: 9, operation })];
+    let put = || Operation::Put { is_filled: false, expires: false };
+    let steps = [Operation::Delete, put()].map(|operation| {
+        vec![
+            Step::plain(clock, Read::Strict(0), first(operation)),
+            Step { writer: 1, ..Step::plain(clock, Read::Strict(0), first(put())) },
+            Step::plain(clock, Read::Strict(0), vec![Attempt::Retry]),
+            // The retry's own commit suffices to recognize a third attempt.
+            Step::plain(clock, Read::Sloppy(0b100), vec![Attempt::Retry]),
+        ]
+    });
+    steps.into_iter().flat_map(in_both_tables).collect()
+}
+
+/// Stories in which an item is renewed in time, and a write that has missed that finds it expired.
+pub(super) fn missed_renewals() -> Vec<Story> {
+    let clock = |second| Clock { second, is_cluster_time: true };
+    let add = |second, mask, action: &str, expiry| {
+        let operation = Operation::Update(vec!["ADD n :number".to_owned(), action.to_owned()]);
+        let order = Order { is_for_second_item: false, expiry, operation };
+        Step::plain(clock(second), Read::Sloppy(mask), vec![Attempt::First(order)])
+    };
+    let steps = EXPIRY.iter().map(|action| {
+        vec![
+            add(2, 0, "SET ttl = :expiry", 5),
+            add(4, 0b1, "SET ttl = :expiry", 15),
+            add(6, 0b1, &action.replace('@', "ttl"), 17),
+            Step::plain(clock(8), Read::Strict(0), Vec::new()),
+        ]
+    });
+    steps.flat_map(in_both_tables).collect()
+}
+
+fn in_both_tables(steps: Vec<Step>) -> [Story; 2] {
+    [false, true].map(|has_sort_key| Story { has_sort_key, steps: steps.clone() })
+}
+
 /// Stories in which an acknowledged edit has no effect, as the rules permit. They occur about once
 /// in a million random ones.
 pub(super) fn superseded_edits() -> [Story; 2] {

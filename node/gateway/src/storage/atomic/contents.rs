@@ -4,10 +4,14 @@
 //! A *receipt* is a write's id and its response. A retry that finds its receipt gets that response
 //! and changes nothing (rule A4). A refused write has a receipt too: otherwise a delayed attempt
 //! could take effect after another one has told the client that it failed.
+//!
+//! A client takes the response to a conditional write for the current state: that it holds a lock,
+//! for example. Once such a response is old and its item has changed, it is no longer replayed.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use cartwheel_client::Atomic;
+use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -15,7 +19,7 @@ use crate::{
     error::{ApiError, Kind, Result},
     items::{OnFailure, ReturnValues, Write, Written, has_expired},
     storage::ItemWrite,
-    tables::Table,
+    tables::{Place, Table},
     value::{Attributes, Scalar},
 };
 
@@ -30,12 +34,17 @@ const EMPTY_RESPONSE_BYTES: usize = 3;
 const MAX_ITEM_BYTES: usize = Atomic::MAX_VALUE - (16 << 10);
 /// The first byte of an encoded value.
 const FORMAT: u8 = 1;
+/// The age up to which a conditional write's response is replayed although its item has changed,
+/// in seconds. It covers a retry after one request timeout.
+const MAX_REPLAY_AGE_S: u64 = 10;
+
+/// Items by sort key.
+pub(super) type Items = BTreeMap<Option<Scalar>, Attributes>;
 
 /// The decoded value of a register. The default is that of a key that was never written.
 #[derive(Debug, Default)]
 pub(in crate::storage) struct Contents {
-    /// The items by sort key.
-    items: BTreeMap<Option<Scalar>, Attributes>,
+    items: Items,
     /// The encoded size of `items`.
     item_bytes: usize,
     /// The receipts, oldest first.
@@ -58,10 +67,22 @@ struct Receipt {
 /// The part of a write's result that its client receives.
 #[derive(Deserialize, Serialize)]
 enum Response {
-    Written { old: Attributes, new: Attributes },
+    Written {
+        old: Attributes,
+        new: Attributes,
+    },
     ConditionFailed(Attributes),
     Invalid(String),
     CollectionFull(String),
+    /// The response to a conditional write. Since wire version 2.
+    Conditional {
+        /// The cluster's time of the write in seconds since the Unix epoch, or 0 if it was unknown.
+        written_s: u64,
+        /// The [fingerprint](Contents::fingerprint) of the item after the write.
+        item: [u8; 4],
+        /// One of the other variants, encoded.
+        response: Vec<u8>,
+    },
 }
 
 /// The encoding of a value: the format, the proposal's number, and the fields of [`Contents`].
@@ -105,11 +126,17 @@ impl Contents {
         Snapshot(self.items.into_iter().map(|(sort, item)| (sort, encode(&item))).collect())
     }
 
-    /// Drops the items that have expired at `now`, and returns their number.
-    pub(super) fn expire(&mut self, table: &Table, now: Now) -> u64 {
+    /// Returns the items that have expired at `now`.
+    pub(super) fn expired(&self, table: &Table, now: Now) -> Items {
+        let expired = self.items.iter().filter(|(_, item)| has_expired(table, item, now));
+        expired.map(|(sort, item)| (sort.clone(), item.clone())).collect()
+    }
+
+    /// Drops those of the `expired` items that are unchanged, and returns their number.
+    pub(super) fn remove(&mut self, expired: &Items) -> u64 {
         let mut count = 0;
-        self.items.retain(|_, item| {
-            let is_expired = has_expired(table, item, now);
+        self.items.retain(|sort, item| {
+            let is_expired = expired.get(sort) == Some(&*item);
             if is_expired {
                 self.item_bytes -= encoded_size(item);
                 count += 1;
@@ -130,18 +157,55 @@ impl Contents {
     ///
     /// # Errors
     /// The condition does not hold, or the write is invalid for this item or exceeds a limit. The
-    /// items are then unchanged. [`Kind::Internal`] means that a retry's response was dropped.
+    /// items are then unchanged. [`Kind::Internal`] means that a retry's response was dropped or
+    /// is outdated.
     pub(in crate::storage) fn write(&mut self, write: &ItemWrite) -> Result<Written> {
         let id = write.id.0.as_u64_pair().1.to_le_bytes();
-        if let Some(receipt) = self.receipts.iter().find(|receipt| receipt.id == id) {
-            return receipt.result();
+        if let Some(at) = self.receipts.iter().position(|receipt| receipt.id == id) {
+            return self.replay(at, write);
         }
         let result = self.apply(write);
-        let response = encode(&Response::new(write, &result));
+        let mut response = encode(&Response::new(write, &result));
+        if write.condition.is_some() && write.wire_version >= 2 {
+            let written_s = if write.now.is_cluster_time { write.now.seconds() } else { 0 };
+            let item = self.fingerprint(&write.place);
+            response = encode(&Response::Conditional { written_s, item, response });
+        }
         let response = (response.len() <= MAX_RESPONSE_BYTES).then_some(response);
         self.receipts.push_back(Receipt { id, response });
         self.written_micros = write.now.micros;
         result
+    }
+
+    /// Answers a retry from the receipt at this position.
+    fn replay(&self, at: usize, retry: &ItemWrite) -> Result<Written> {
+        let mut stored = self.receipts[at].response()?;
+        if let Response::Conditional { written_s, item, response } = stored {
+            let is_recent = retry.now.is_cluster_time
+                && retry.now.seconds().abs_diff(written_s) < MAX_REPLAY_AGE_S;
+            // The next holder of a lock may have written an equal item.
+            let is_unchanged = || {
+                item == self.fingerprint(&retry.place)
+                    && !self.receipts.range(at + 1..).any(|later| later.has_written(item))
+            };
+            if !is_recent && !is_unchanged() {
+                return Err(outcome_unknown("the item has changed since"));
+            }
+            stored = Response::decode(&response)?;
+        }
+        match stored {
+            Response::Written { old, new } => Ok(Written { old, new }),
+            Response::ConditionFailed(item) => Err(ApiError::condition_failed(item)),
+            Response::Invalid(why) => Err(ApiError::invalid(why)),
+            Response::CollectionFull(why) => Err(ApiError::new(Kind::CollectionFull, why)),
+            Response::Conditional { .. } => Err(undecodable()),
+        }
+    }
+
+    /// Returns a hash of a key and of its item, which may be missing.
+    fn fingerprint(&self, place: &Place) -> [u8; 4] {
+        let hash = digest(&SHA256, &encode(&(&place.key, self.items.get(&place.sort))));
+        std::array::from_fn(|at| hash.as_ref()[at])
     }
 
     fn apply(&mut self, write: &ItemWrite) -> Result<Written> {
@@ -216,22 +280,25 @@ impl Snapshot {
 }
 
 impl Receipt {
-    fn result(&self) -> Result<Written> {
-        let Some(response) = &self.response else {
-            let why = "An earlier attempt of this request was processed, but its response is no \
-                       longer stored; read the item to learn the outcome";
-            return Err(ApiError::new(Kind::Internal, why));
+    fn response(&self) -> Result<Response> {
+        let dropped = || outcome_unknown("its response is no longer stored");
+        Response::decode(self.response.as_deref().ok_or_else(dropped)?)
+    }
+
+    /// Returns whether a conditional write succeeded, and left an item with this fingerprint.
+    fn has_written(&self, fingerprint: [u8; 4]) -> bool {
+        let Ok(Response::Conditional { item, response, .. }) = self.response() else {
+            return false;
         };
-        match postcard::from_bytes(response).map_err(|_| undecodable())? {
-            Response::Written { old, new } => Ok(Written { old, new }),
-            Response::ConditionFailed(item) => Err(ApiError::condition_failed(item)),
-            Response::Invalid(why) => Err(ApiError::invalid(why)),
-            Response::CollectionFull(why) => Err(ApiError::new(Kind::CollectionFull, why)),
-        }
+        item == fingerprint && matches!(Response::decode(&response), Ok(Response::Written { .. }))
     }
 }
 
 impl Response {
+    fn decode(bytes: &[u8]) -> Result<Self> {
+        postcard::from_bytes(bytes).map_err(|_| undecodable())
+    }
+
     fn new(write: &ItemWrite, result: &Result<Written>) -> Self {
         let written = match result {
             Ok(written) => written,
@@ -272,6 +339,14 @@ fn encoded_size(item: &Attributes) -> usize {
         .expect("counting bytes cannot fail")
 }
 
+fn outcome_unknown(why: &str) -> ApiError {
+    let message = format!(
+        "An earlier attempt of this request was processed, but {why}; read the item to learn the \
+         outcome"
+    );
+    ApiError::new(Kind::Internal, message)
+}
+
 fn undecodable() -> ApiError {
-    ApiError::new(Kind::Internal, "The record does not hold items of an atomic table")
+    ApiError::new(Kind::Undecodable, "The record does not hold items of an atomic table")
 }

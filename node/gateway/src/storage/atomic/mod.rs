@@ -8,11 +8,12 @@
 
 mod contents;
 
-use std::{cell::LazyCell, collections::VecDeque, sync::Arc};
+use std::{borrow::Cow, cell::LazyCell, collections::VecDeque, sync::Arc};
 
-use cartwheel_client::{AtomicError, Update};
+use cartwheel_client::{AtomicError, Error as ClientError, Update};
 use tokio::sync::oneshot;
 
+use self::contents::Items;
 pub(super) use self::contents::{Contents, Snapshot};
 #[cfg(test)]
 pub(super) use self::contents::{MAX_RECEIPTS, MAX_RESPONSE_BYTES};
@@ -31,6 +32,8 @@ use crate::{
 
 /// The most writes of one round. A record keeps the ids of several times as many (rule A4).
 pub(super) const MAX_ROUND_WRITES: usize = 128;
+/// How often a batch drops expired items before it gives up, because others keep writing new ones.
+const MAX_EXPIRY_ROUNDS: usize = 8;
 
 /// A request that waits for a round.
 pub(super) enum Request {
@@ -88,10 +91,13 @@ pub(super) async fn serve(cluster: impl Cluster, key: Vec<u8>, mut batch: VecDeq
             Ok(decided) => decided,
             Err(error) => return fail_all(batch, &error),
         };
+        // A write may have set an expiry time in the past. The reads then need another round.
+        let is_readable = writes.is_empty() || contents.expired(&table, now).is_empty();
         let snapshot = LazyCell::new(|| Arc::new(contents.into_snapshot()));
         let mut results = results.into_iter();
         for request in std::mem::take(&mut batch) {
             match request {
+                Request::Read(_) if !is_readable => batch.push_back(request),
                 // Sending fails if the client has disconnected, which leaves nobody to inform.
                 Request::Read(read) => drop(read.reply.send(Ok(Arc::clone(&snapshot)))),
                 Request::Write(waiting) => match results.next() {
@@ -117,50 +123,51 @@ impl<C: Cluster> Register<'_, C> {
         let cutoff = Now { micros: now.micros.saturating_sub(SWEEP_GRACE_MICROS), ..now };
         let mut contents = self.get().await?;
         let has_old_responses = contents.drop_responses_before(cutoff);
-        if contents.expire(self.table, cutoff) == 0 && !has_old_responses {
+        let mut expired = contents.expired(self.table, cutoff);
+        if !expired.is_empty() {
+            expired = contents.expired(&self.cluster.current_table(self.table).await?, cutoff);
+        }
+        if expired.is_empty() && !has_old_responses {
             return Ok(0);
         }
         let sweep = |contents: &mut Contents| {
             contents.drop_responses_before(cutoff);
-            contents.expire(self.table, cutoff)
+            contents.remove(&expired)
         };
         Ok(self.update(sweep).await?.1)
     }
 
-    /// Applies as many of the first `writes` as one round can hold, at least one. Returns the
-    /// decided contents, which have no expired item, and the results of those writes.
+    /// Drops the expired items, and applies as many of the first `writes` as one round can hold, at
+    /// least one. Returns the decided contents and the results of those writes.
+    ///
+    /// Merely hiding an item would let a gateway with an earlier time show it again. It is dropped
+    /// only by table settings that were read after the item itself (rule G5).
     async fn run(
         &self,
         writes: &[Arc<ItemWrite>],
         now: Now,
     ) -> Result<(Contents, Vec<Result<Written>>)> {
-        if writes.is_empty() {
-            let mut contents = self.get().await?;
-            // Merely hiding an expired item would let a gateway with an earlier time show it again.
-            if contents.expire(self.table, now) == 0 {
-                return Ok((contents, Vec::new()));
+        let mut table = Cow::Borrowed(self.table);
+        let mut expired = Items::new();
+        for _ in 0..=MAX_EXPIRY_ROUNDS {
+            let change = |contents: &mut Contents| {
+                contents.remove(&expired);
+                contents.expired(&table, now).is_empty().then(|| write_some(contents, writes))
+            };
+            let (contents, results) = if writes.is_empty() && expired.is_empty() {
+                let mut contents = self.get().await?;
+                let results = change(&mut contents);
+                (contents, results)
+            } else {
+                self.update(change).await?
+            };
+            if let Some(results) = results {
+                return Ok((contents, results));
             }
+            table = Cow::Owned(self.cluster.current_table(self.table).await?);
+            expired = contents.expired(&table, now);
         }
-        self.update(|contents| {
-            contents.expire(self.table, now);
-            let mut results = Vec::new();
-            let mut bytes = 0;
-            for write in writes {
-                let result = contents.write(write);
-                bytes += match &result {
-                    Ok(written) => bytes_of(&written.old) + bytes_of(&written.new),
-                    Err(error) => bytes_of(&error.item),
-                };
-                results.push(result);
-                if bytes >= MAX_RESULT_BYTES {
-                    break;
-                }
-            }
-            // A write may have set an expiry time in the past.
-            contents.expire(self.table, now);
-            results
-        })
-        .await
+        Err(AtomicError::Unavailable(ClientError::Contended).into())
     }
 
     async fn get(&self) -> Result<Contents> {
@@ -205,12 +212,32 @@ impl<C: Cluster> Register<'_, C> {
     }
 }
 
+/// Applies the first `writes` until their results fill a round, and returns those.
+fn write_some(contents: &mut Contents, writes: &[Arc<ItemWrite>]) -> Vec<Result<Written>> {
+    let mut results = Vec::new();
+    let mut bytes = 0;
+    for write in writes {
+        let result = contents.write(write);
+        bytes += match &result {
+            Ok(written) => bytes_of(&written.old) + bytes_of(&written.new),
+            Err(error) => bytes_of(&error.item),
+        };
+        results.push(result);
+        if bytes >= MAX_RESULT_BYTES {
+            break;
+        }
+    }
+    results
+}
+
 /// Every failure of a register is a retryable server error, which no client takes for a definite
 /// failure. The message says whether the write may have taken effect.
 impl From<AtomicError> for ApiError {
     fn from(error: AtomicError) -> Self {
         let kind = if let AtomicError::Unavailable(cause) = &error {
             Kind::of_cause(cause)
+        } else if matches!(error, AtomicError::Rejected(ClientError::BadValue(_))) {
+            Kind::Undecodable
         } else {
             Kind::Internal
         };
@@ -222,7 +249,7 @@ impl From<AtomicError> for ApiError {
             AtomicError::Unknown(cause) => {
                 format!("The outcome is unknown: a write may or may not take effect ({cause})")
             }
-            AtomicError::Rejected(_) | AtomicError::ConditionFailed(_) => error.to_string(),
+            AtomicError::Rejected(_) | AtomicError::ConditionFailed(_) | _ => error.to_string(),
         };
         Self::new(kind, message)
     }

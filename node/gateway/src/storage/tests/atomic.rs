@@ -63,12 +63,9 @@ impl Registers {
 
 impl Fixture {
     /// An atomic table whose items expire at the attribute `expires`.
-    fn atomic(has_sort_key: bool) -> Self {
+    pub(super) fn atomic(has_sort_key: bool) -> Self {
         let store = Self::new(has_sort_key);
-        let mut table = json!(*store.table);
-        table["expires"] = "expires".into();
-        let table: Table = serde_json::from_value(table).expect("a table");
-        Self { table: Arc::new(table.into_atomic()), ..store }
+        Self { table: Arc::new(Table::clone(&store.table).into_atomic()), ..store }
     }
 
     fn record(&self) -> Vec<u8> {
@@ -217,6 +214,52 @@ async fn a_retry_whose_response_was_dropped_is_neither_applied_nor_refused() {
 }
 
 #[tokio::test]
+async fn an_old_conditional_response_is_replayed_only_while_its_item_is_unchanged() {
+    let store = Fixture::atomic(true);
+    let lock = async |id: u128, second: u64| {
+        let mut write = only_if("attribute_not_exists(id)", store.update("SET n = :one"));
+        let attempt = Arc::get_mut(&mut write).expect("a new write");
+        attempt.id = WriteId(Uuid::from_u128(id));
+        attempt.now = after(second * 1_000_000);
+        store.errors(&[write]).await[0]
+    };
+    assert_eq!(lock(1, 0).await, None);
+    assert_eq!(lock(2, 0).await, Some(Kind::ConditionalCheckFailed));
+    store.one(&store.put_at(&store.key("hot", 1), json!({}))).await.expect("another item");
+    assert_eq!(lock(1, 60).await, None);
+
+    store.one(&store.write_at(&store.key("hot", 0), Write::Delete)).await.expect("a release");
+    assert_eq!(lock(1, 6).await, None, "the receipt is recent");
+    assert_eq!(lock(1, 60).await, Some(Kind::Internal));
+    assert_eq!(lock(2, 60).await, Some(Kind::Internal));
+    assert_eq!(lock(3, 60).await, None, "no retry was applied");
+    assert_eq!(lock(1, 60).await, Some(Kind::Internal), "an equal item has another holder");
+}
+
+#[tokio::test]
+async fn at_wire_version_1_a_conditional_write_has_a_plain_receipt() {
+    let [plain, conditional] = [false; 2].map(Fixture::atomic);
+    plain.one(&plain.update("SET n = :one")).await.expect("a write");
+    let mut write = only_if("attribute_not_exists(id)", conditional.update("SET n = :one"));
+    Arc::get_mut(&mut write).expect("a new write").wire_version = 1;
+    conditional.one(&write).await.expect("a write");
+    assert_eq!(conditional.stored_bytes(), plain.stored_bytes());
+}
+
+#[tokio::test]
+async fn requests_drop_nothing_by_stale_settings() {
+    let store = Fixture::atomic(false);
+    store.state().is_expiry_disabled = true;
+    let item = json!({ "n": { "N": "5" }, "expires": { "N": (NOW.seconds() - 1).to_string() } });
+    store.one(&store.put_at(&store.key("hot", 0), item)).await.expect("a write");
+    store.run(&store.increments(1)).await;
+    assert_eq!(store.read_at(NOW).await[0]["n"]["N"], "6");
+    store.state().is_expiry_disabled = false;
+    store.run(&store.increments(1)).await;
+    assert_eq!(store.read_at(NOW).await[0]["n"]["N"], "1");
+}
+
+#[tokio::test]
 async fn a_batch_does_not_list_an_unknown_outcome_as_unprocessed() {
     let store = Fixture::atomic(false);
     let writes = ["one", "two"].map(|id| store.put_at(&store.key(id, 0), json!({})));
@@ -289,6 +332,6 @@ async fn a_sweep_drops_expired_items_and_old_responses_but_not_the_record() {
 async fn an_undecodable_record_is_an_error_and_is_not_overwritten() {
     let store = Fixture::atomic(false);
     store.state().atomic.values.insert(store.record(), b"other".to_vec());
-    assert_eq!(store.errors(&store.increments(1)).await, [Some(Kind::Internal)]);
+    assert_eq!(store.errors(&store.increments(1)).await, [Some(Kind::Undecodable)]);
     assert_eq!(store.stored_bytes(), 5);
 }

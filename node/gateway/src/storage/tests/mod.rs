@@ -19,6 +19,7 @@ use super::{
     Cluster, ItemWrite, Queues,
     batches::MAX_WAITING,
     queue::{MAX_RESULT_BYTES, empty},
+    sweep_record,
 };
 use crate::{
     batch::unprocessed,
@@ -54,6 +55,8 @@ struct State {
     commits: usize,
     /// Sloppy reads are answered by fallbacks, which hold nothing.
     are_owners_silent: bool,
+    /// The time to live has been disabled, which the gateway has not learned.
+    is_expiry_disabled: bool,
     read_errors: VecDeque<Error>,
     commit_errors: VecDeque<Error>,
     atomic: atomic::Registers,
@@ -117,6 +120,10 @@ impl Cluster for Fixture {
         Ok(())
     }
 
+    async fn current_table(&self, table: &Table) -> std::result::Result<Table, Error> {
+        Ok(if self.state().is_expiry_disabled { table.without_expiry() } else { table.clone() })
+    }
+
     async fn get_atomic(
         &self,
         _: &Table,
@@ -150,8 +157,11 @@ impl State {
 }
 
 impl Fixture {
+    /// An available table whose items expire at the attribute `expires`.
     fn new(has_sort_key: bool) -> Self {
-        let mut table = Table::example("Products");
+        let mut table = json!(Table::example("Products"));
+        table["expires"] = "expires".into();
+        let mut table: Table = serde_json::from_value(table).expect("a table");
         let line = json!({ "key": "line", "key_type": "N" });
         table.sort = has_sort_key.then(|| serde_json::from_value(line).expect("a key attribute"));
         Self {
@@ -204,6 +214,7 @@ impl Fixture {
             returns: Returns::default(),
             id,
             now: NOW,
+            wire_version: 2,
         })
     }
 
@@ -458,4 +469,18 @@ fn transient_failures_of_a_batch_are_unprocessed_items() {
     );
     assert_eq!(answer([Some(Kind::Throttled); 3]), Err(Kind::Throttled));
     assert_eq!(answer([None, Some(Kind::CollectionFull), None]), Err(Kind::CollectionFull));
+}
+
+#[tokio::test]
+async fn a_sweep_drops_nothing_by_stale_settings() {
+    for store in [Fixture::new(false), Fixture::new(true), Fixture::atomic(false)] {
+        let expired = json!({ "expires": { "N": (NOW.seconds() - 7_200).to_string() } });
+        let put = [store.put_at(&store.key("hot", 0), expired)];
+        assert_eq!(store.errors(&put).await, [None]);
+        for (is_disabled, count) in [(true, 0), (false, 1)] {
+            store.state().is_expiry_disabled = is_disabled;
+            let swept = sweep_record(&store, &store.table, &put[0].place.record, NOW).await;
+            assert_eq!(swept, Ok(count));
+        }
+    }
 }

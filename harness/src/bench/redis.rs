@@ -1,4 +1,4 @@
-//! etcd and Redis for `--against-peers`, each as three processes that fsync every write.
+//! Redis for `--against-peers`, as three processes that fsync every write.
 
 use std::{
     cell::RefCell,
@@ -7,28 +7,16 @@ use std::{
 };
 
 use anyhow::ensure;
-use axum::http::Request;
-use base64::{Engine, engine::general_purpose::STANDARD};
 use cartwheel_client::ports::reserve;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::TcpStream,
 };
 
-use crate::cluster::process::{
-    NodeProcess,
-    gateways::{HttpClient, http_client, send},
-};
+use crate::cluster::process::NodeProcess;
 
-/// The number of processes of each peer.
+/// The number of Redis processes.
 const NODES: usize = 3;
-
-/// An etcd cluster, accessed through its JSON gateway. Its reads are linearizable.
-pub(super) struct Etcd {
-    pub(super) processes: Vec<NodeProcess>,
-    http: HttpClient,
-    members: Vec<SocketAddr>,
-}
 
 /// A Redis primary with two replicas. All append to a file that is synced at every write, and a put
 /// waits for one replica.
@@ -57,38 +45,6 @@ fn start(binary: &Path, name: String, words: &str, dir: &Path) -> anyhow::Result
     let mut process = NodeProcess::new(name, binary, words.collect(), data.with_extension("log"));
     process.start()?;
     Ok(process)
-}
-
-impl Etcd {
-    pub(super) fn start(binary: &Path, dir: &Path) -> anyhow::Result<Self> {
-        let addresses = free_addresses(2 * NODES)?;
-        let (clients, peers) = addresses.split_at(NODES);
-        let all: Vec<_> = (0..NODES).map(|at| format!("e{at}=http://{}", peers[at])).collect();
-        let member = |at: usize| {
-            let client = clients[at];
-            let peer = peers[at];
-            let all = all.join(",");
-            let words = format!(
-                "--name e{at} --initial-cluster {all} --listen-peer-urls http://{peer} \
-                 --initial-advertise-peer-urls http://{peer} --listen-client-urls http://{client} \
-                 --advertise-client-urls http://{client} --data-dir"
-            );
-            start(binary, format!("etcd-{at}"), &words, dir)
-        };
-        let processes = (0..NODES).map(member).collect::<anyhow::Result<_>>()?;
-        Ok(Self { processes, http: http_client(), members: clients.to_vec() })
-    }
-
-    /// Puts a value, or gets one if there is none to put.
-    pub(super) async fn operate(&self, key: u64, value: Option<&[u8]>) -> anyhow::Result<()> {
-        let member = &self.members[key as usize % NODES];
-        let key = STANDARD.encode(format!("key-{key}"));
-        let (path, body) = match value.map(|value| STANDARD.encode(value)) {
-            Some(value) => ("/v3/kv/put", format!(r#"{{"key":"{key}","value":"{value}"}}"#)),
-            None => ("/v3/kv/range", format!(r#"{{"key":"{key}"}}"#)),
-        };
-        send(&self.http, Request::post(format!("http://{member}{path}")), body).await.map(drop)
-    }
 }
 
 impl Redis {

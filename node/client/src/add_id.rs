@@ -1,0 +1,61 @@
+//! Validation of add_ids that an application supplies.
+
+use std::time::Duration;
+
+use cartwheel_protocol::id::AddId;
+use cartwheel_rpc::ids::add_id_text;
+use uuid::{Uuid, Variant};
+
+use crate::error::Error;
+
+/// How far an id's timestamp may be ahead of the cluster's time.
+const MAX_LEAD: Duration = Duration::from_secs(3_600);
+
+/// Checks that `add_id` is a UUIDv7 whose timestamp is at most an hour after `now`, the cluster's
+/// time since the Unix epoch. If that is unknown, only the version is checked.
+///
+/// A cart remembers the cancelled ids with the latest timestamps, so ids with random or future
+/// timestamps would displace real removals.
+///
+/// # Errors
+/// Returns [`Error::Invalid`] with a message that says what to send.
+pub fn check_add_id(add_id: AddId, now: Option<Duration>) -> Result<(), Error> {
+    let uuid = Uuid::from_u128(add_id.0);
+    let lead = now.and_then(|now| Duration::from_millis(add_id.time_ms()).checked_sub(now));
+    let fault = if uuid.get_version_num() != 7 || uuid.get_variant() != Variant::RFC4122 {
+        "is not a version 7 UUID".to_owned()
+    } else if let Some(lead) = lead.filter(|lead| *lead > MAX_LEAD) {
+        let limit = MAX_LEAD.as_secs();
+        format!("is {} s ahead of the cluster's time ({limit} s are allowed)", lead.as_secs())
+    } else {
+        return Ok(());
+    };
+    Err(Error::Invalid(format!(
+        "add_id {} {fault}; give each addition a version 7 UUID (RFC 9562) with the current time",
+        add_id_text(add_id)
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_rpc::ids::new_add_id;
+
+    use super::*;
+
+    #[test]
+    fn only_version_7_is_accepted() {
+        assert_eq!(check_add_id(new_add_id(), None), Ok(()));
+        for uuid in [Uuid::new_v4(), Uuid::nil(), Uuid::max()] {
+            assert!(check_add_id(AddId(uuid.as_u128()), None).is_err(), "{uuid}");
+        }
+    }
+
+    #[test]
+    fn id_may_be_old_but_not_far_ahead() {
+        let add_id = new_add_id();
+        let time = Duration::from_millis(add_id.time_ms());
+        assert_eq!(check_add_id(add_id, Some(time + 2 * MAX_LEAD)), Ok(()));
+        assert_eq!(check_add_id(add_id, Some(time - MAX_LEAD)), Ok(()));
+        assert!(check_add_id(add_id, Some(time - 2 * MAX_LEAD)).is_err());
+    }
+}
