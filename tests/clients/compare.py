@@ -178,14 +178,14 @@ def updates(table, key_of):
                equivalent=request | {"UpdateExpression": equivalent or text})
         corner(f"after {text}", "GetItem", ConsistentRead=True, **at)
 
-    for text in ("REMOVE b", "DELETE s :set", "REMOVE b DELETE s :set"):
-        # DynamoDB creates no item here, but dynalite does.
+    for text in ("REMOVE b", "DELETE s :set", "REMOVE b DELETE s :set", "REMOVE m.b", "REMOVE l[0]"):
+        # DynamoDB succeeds and creates no item. dynalite creates one, or refuses the nested path.
         at = {"TableName": table, "Key": key_of(text)}
         request = with_values(text, UpdateExpression=text, ReturnValues="ALL_NEW", **at)
         expect(text, {}, "UpdateItem", **request)
         expect(f"after {text}", {}, "GetItem", ConsistentRead=True, **at)
-    for text in ("REMOVE b SET c = :n", "DELETE s :set ADD c :n", "ADD s :set", "REMOVE m.b",
-                 "REMOVE l[0]", "SET l[0] = :n", "SET c = if_not_exists(c, :n)"):
+    for text in ("REMOVE b SET c = :n", "DELETE s :set ADD c :n", "ADD s :set", "SET l[0] = :n",
+                 "SET c = if_not_exists(c, :n)"):
         update(text, key_of(text))
     # DynamoDB's indexes refer to the list before the update, but dynalite shifts them as it goes.
     equivalents = {"REMOVE l[0], l[1]": "REMOVE l[1], l[0]"}
