@@ -99,6 +99,7 @@ impl Scenario {
         scenario.draw_extremes(&mut Rng::of(seed, STREAM + 6));
         // Barriers repair replicas, so in every seed they would hide the bugs of other repairs.
         scenario.cluster.runs_barriers = Rng::of(seed, STREAM + 7).chance(0.2);
+        scenario.cluster.abandons_reaps = Rng::of(seed, STREAM + 8).chance(0.1);
         scenario
     }
 
@@ -263,6 +264,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         shards_vary: rng.chance(0.3),
         tries_outages: true,
         runs_barriers: false,
+        abandons_reaps: false,
         encodes: rng.chance(0.1),
         gossip_every_ms: rng.between(100, 500) as u32,
         suspect_after: rng.between(3, 10) as u32,

@@ -82,6 +82,9 @@ pub struct ClusterPlan {
     /// Whether barriers run all the time, and are checked against the disks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub runs_barriers: bool,
+    /// Whether a reap run ends as soon as it has to wait, at whatever stage of a round.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub abandons_reaps: bool,
     /// The gossip period, in milliseconds.
     pub gossip_every_ms: u32,
     /// The number of periods without a heartbeat after which a node is suspected.
@@ -235,6 +238,9 @@ impl Scenario {
             cluster.tree_depth.map_or(core.tree_depth, |depth| depth.min(MAX_TREE_DEPTH));
         if let Some(ms) = cluster.retry_ms {
             (core.repair_retry_ms, core.catch_up_retry_ms, core.reap_retry_ms) = (ms, ms, ms);
+        }
+        if cluster.abandons_reaps {
+            (core.reap_waits, core.reap_retry_ms) = (0, 1);
         }
         for (name, value) in &cluster.limits {
             if let Some(limit) = core.limit_mut(name) {

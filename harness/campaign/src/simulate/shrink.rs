@@ -120,9 +120,10 @@ impl Shrinking {
 
     /// Tries to simplify the cluster, one setting at a time.
     fn simplify_cluster(&mut self) {
-        let simpler: [fn(&mut Scenario); 26] = [
+        let simpler: [fn(&mut Scenario); 27] = [
             |scenario| scenario.cluster.tries_outages = false,
             |scenario| scenario.cluster.runs_barriers = false,
+            |scenario| scenario.cluster.abandons_reaps = false,
             |scenario| scenario.cluster.adversary = None,
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.fill_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.request_ppm = 0),

@@ -152,7 +152,8 @@ impl SimulatedCluster {
     ) -> Result<Response, Failure> {
         let mut hedge_factor: u32 = 1;
         let mut grace = GRACE;
-        let deadline = self.now() + timeout;
+        // The clock counts microseconds, so sleeping would never reach a deadline between two.
+        let deadline = self.now() + Duration::from_micros(timeout.as_micros() as u64);
         let mut backoff = Backoff::default();
         let mut hedge_after = HEDGE_DELAY;
         let mut log = AttemptLog::new(&request);
