@@ -111,7 +111,8 @@ impl Connection {
     /// Connects to `address` (`host:port`) and performs the handshake.
     ///
     /// # Errors
-    /// Returns [`ConnectionError`] if the node is unreachable, or TLS or the handshake fails or times out.
+    /// Returns [`ConnectionError`] if the node is unreachable, or TLS or the handshake fails or
+    /// times out.
     pub fn open<'a>(
         address: &'a str,
         how: &'a ConnectOptions,
@@ -225,8 +226,8 @@ impl Connection {
     /// Stages layout changes through this node; see [`Client::stage`](crate::Client::stage).
     ///
     /// # Errors
-    /// Returns [`ConnectionError`] if the connection is lost or the call times out. The changes may have
-    /// been staged; staging them again is idempotent.
+    /// Returns [`ConnectionError`] if the connection is lost or the call times out. The changes may
+    /// have been staged; staging them again is idempotent.
     pub fn stage(
         &self,
         changes: Vec<NewChange>,
@@ -251,8 +252,8 @@ impl Connection {
     /// Starts reaping on this node; see [`Client::reap_at`](crate::Client::reap_at).
     ///
     /// # Errors
-    /// Returns [`ConnectionError`] if the connection is lost or the call times out. The run may have
-    /// started.
+    /// Returns [`ConnectionError`] if the connection is lost or the call times out. The run may
+    /// have started.
     pub fn reap(
         &self,
         up_to: Option<AddId>,
