@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    io::ErrorKind,
     time::{Duration, Instant},
 };
 
@@ -266,7 +267,18 @@ async fn bootstrap(
     }
 }
 
+/// Returns whether an attempt may have failed only because a node is not up yet.
 fn is_starting(why: &ConnectionError) -> bool {
+    // A proxy accepts the connection, and closes it if the node does not listen. A retry is safe
+    // even if the request did arrive, because a node bootstraps only once.
+    if let ConnectionError::Insecure { why, .. }
+    | ConnectionError::Handshake(HandshakeError::Io(why)) = why
+    {
+        return matches!(
+            why.kind(),
+            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof
+        );
+    }
     matches!(
         why,
         ConnectionError::Unreachable { .. }

@@ -2,6 +2,7 @@
 
 use std::{
     io::{BufRead, BufReader},
+    net::TcpListener,
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
@@ -11,7 +12,7 @@ use cartwheel_client::ports::{self, Reservation};
 use crate::{
     command::cartwheel,
     refusals::json,
-    running::{MAX_WAIT, Running},
+    running::{MAX_WAIT, Running, eventually},
 };
 
 /// Reserves a loopback port.
@@ -103,4 +104,24 @@ fn init_retries_until_the_nodes_are_up_and_returns_when_the_cluster_serves() {
     assert!(output.status.success() && said.ends_with("members: n1, n2, n3\n"), "{output:?}");
     let written = json(addresses[2], &["put", "colour", "red", "-w", "3", "--strict"]);
     assert_eq!(written["nodes"], 3, "{written}");
+}
+
+/// A published container port or a load balancer accepts connections before the node listens.
+#[test]
+fn init_retries_while_a_proxy_closes_its_connections() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let certificates = dir.path().display().to_string();
+    let (code, said) = cartwheel(&["cert", "admin", "ann", "--dir", &certificates]);
+    assert_eq!(code, 0, "{said}");
+    let admin = format!("{certificates}/ann");
+    for tls in [&[][..], &["--tls", &admin]] {
+        let (address, _reserved) = reserve();
+        let proxy = TcpListener::bind(&address).expect("the port is reserved");
+        proxy.set_nonblocking(true).expect("a socket option");
+        let init = [&["init", &address, "--timeout", "10m"], tls].concat();
+        let _init = Running::start(&init, dir.path());
+        for attempt in 1..=3 {
+            eventually(&format!("{init:?} made attempt {attempt}"), || proxy.accept().is_ok());
+        }
+    }
 }
