@@ -186,6 +186,13 @@ fn check_mutants_are_run(source: &Source, script: &str) -> Vec<Complaint> {
     let needle = concat!("feature = ", "\"mutants\"");
     let inside = source.path.split_once("tests/");
     let Some((_, inside)) = inside.filter(|(up, _)| up.is_empty() || up.ends_with('/')) else {
+        let compact: String = source.text.split_whitespace().collect();
+        let gate = format!("#[cfg({})]", needle.replace(' ', ""));
+        if compact.contains(&format!("{gate}#[test]"))
+            || compact.contains(&format!("#[test]{gate}"))
+        {
+            return vec![format!("{}: .ci/run runs no unit tests with mutants", source.path)];
+        }
         return Vec::new();
     };
     let target = inside.split('/').next().unwrap_or(inside).trim_end_matches(".rs");
@@ -328,6 +335,9 @@ fn a_test_of_mutants_that_is_not_run_is_found() {
     let script = "cargo test --test mutants --test cluster";
     assert_eq!(check_mutants_are_run(&one, script).len(), 0);
     assert_eq!(check_mutants_are_run(&two, script).len(), 1);
+    let unit_test = format!("{gated}    #[test]\n");
+    assert_eq!(check_mutants_are_run(&source("model/src/a.rs", &unit_test), script).len(), 1);
+    assert_eq!(check_mutants_are_run(&source("model/src/a.rs", gated), script).len(), 0);
     assert_eq!(check_mutants_are_run(&source("model/tests/presets.rs", ""), script).len(), 0);
     let gated = concat!("#![cfg(feature = ", "\"mutants\")]\n");
     assert_eq!(check_mutants_are_run(&source("tests/mutant_build.rs", gated), script).len(), 1);

@@ -143,6 +143,8 @@ pub struct Counts {
     pub strikes: u64,
     /// Unsynced steps lost in crashes.
     pub steps_lost: u64,
+    /// Barriers that completed and were checked against the disks.
+    pub barriers: u64,
     /// Messages that delivered copies, by replication path, in the order of [`REPLICATION_PATHS`].
     pub ways: [u64; REPLICATION_PATHS.len()],
 }
@@ -173,6 +175,7 @@ impl Counts {
             jammed: self.jammed + other.jammed,
             strikes: self.strikes + other.strikes,
             steps_lost: self.steps_lost + other.steps_lost,
+            barriers: self.barriers + other.barriers,
             ways: std::array::from_fn(|way| self.ways[way] + other.ways[way]),
         }
     }

@@ -249,7 +249,8 @@ impl Cluster {
         self.set_space(host, if is_full { FreeSpace::Short } else { FreeSpace::Ample });
     }
 
-    pub(super) fn set_space(&mut self, host: usize, space: FreeSpace) {
+    /// Sets the free space of a host's disk, and reports it to the node.
+    pub fn set_space(&mut self, host: usize, space: FreeSpace) {
         self.hosts[host].space = space;
         self.notify_shards(host, &Input::Space(space));
         self.settle();

@@ -2,5 +2,6 @@
 
 mod agreement;
 mod anti_entropy;
+mod barriers;
 #[cfg(feature = "mutants")]
 mod mutants;
