@@ -196,7 +196,7 @@ impl Reaper<'_> {
     fn summary(&self, seen: &ReapSeen) -> String {
         let ReapSeen { rounds, given_up, .. } = seen;
         let end = seen.end.map_or("not started".to_owned(), |end| self.end_text(end));
-        format!("{end}; {rounds} rounds, {given_up} pages with skipped keys")
+        format!("{end}; rounds: {rounds}, pages with skipped keys: {given_up}")
     }
 
     fn end_text(&self, end: ReapEnd) -> String {

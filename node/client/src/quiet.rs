@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use crate::{
     admin::{NodeReport, ONE_NODE_TIMEOUT, left},
     client::Client,
-    members::{Disposition, ShardSeen},
+    members::{Disposition, Progress, ShardSeen},
 };
 
 /// The minimum pause between two surveys of the cluster.
@@ -102,8 +102,8 @@ pub(crate) fn obstacles(reports: &[NodeReport]) -> Vec<String> {
         };
         if let Some(next) = view.next {
             let must = members.rows.iter().filter(|row| row.must_catch_up).count();
-            let has = members.rows.iter().filter(|row| row.has_caught_up).count();
-            waits.push(format!("change to layout {next}: {has} of {must} nodes have caught up"));
+            let caught_up = members.rows.iter().filter(|row| row.has_caught_up).count();
+            waits.push(Progress::UnderWay { next, caught_up, must }.to_string());
         }
         for node in &view.draining {
             waits.push(members.draining_text(*node));
@@ -313,7 +313,7 @@ mod tests {
             ),
             (
                 |report| answer(report).view.as_mut().expect("a view").next = Some(4),
-                "change to layout 4: 0 of 0 nodes have caught up",
+                "changing to layout 4",
             ),
             (|report| answer(report).reaps = true, "n1 is reaping"),
             (|report| answer(report).rows[0].view = None, "a shard of n1 has not adopted v3 yet"),

@@ -366,7 +366,9 @@ impl Dialer {
                         window.acknowledged(time::Instant::now());
                         self.link.note_overloaded();
                     }
-                    Ok(Err(DeliverError::Undecodable(why))) => return ConnectionError::Undecodable(why),
+                    Ok(Err(DeliverError::Undecodable(why))) => {
+                        return ConnectionError::Undecodable(why);
+                    }
                     Err(_) => return ConnectionError::Ended,
                 },
                 chunk = self.link.next_gossip(), if may_send => {

@@ -162,6 +162,7 @@ impl fmt::Display for Progress {
         match self {
             Self::Unknown => f.write_str("unknown to this node"),
             Self::Staged(why) => write!(f, "staged: {why}"),
+            Self::UnderWay { next, must: 0, .. } => write!(f, "changing to layout {next}"),
             Self::UnderWay { next, caught_up, must } => {
                 write!(f, "changing to layout {next}: {caught_up} of {must} nodes have caught up")
             }
