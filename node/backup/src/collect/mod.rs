@@ -72,6 +72,8 @@ pub(crate) struct Collector<N> {
     table: Vec<Row>,
     /// Since when views differ.
     unsettled: Option<Instant>,
+    /// The latest failure of a request for a page, with its node's name.
+    last_error: Option<String>,
 }
 
 /// What is known of one node.
@@ -126,7 +128,7 @@ enum RetryReason {
 
 impl<N: Nodes> Collector<N> {
     pub(crate) fn new(nodes: N, timeouts: Timeouts) -> Self {
-        Self { nodes, timeouts, table: Vec::new(), unsettled: None }
+        Self { nodes, timeouts, table: Vec::new(), unsettled: None, last_error: None }
     }
 
     /// Begins a partition.
@@ -165,8 +167,8 @@ impl<N: Nodes> Collector<N> {
                 self.unsettled = None;
             }
             if pages.is_empty() {
-                let why = "no node is reachable; repeat the command when the cluster is up";
-                return Err(BackupError::Cluster(why.to_owned()));
+                let why = self.last_error.as_deref().unwrap_or("no member responds at its address");
+                return Err(BackupError::Cluster(format!("no node can be read: {why}")));
             }
             let silent = self.table.iter().filter(|row| row.silence.is_some());
             let away = silent.map(|row| row.node.name.clone()).collect();
@@ -214,12 +216,18 @@ impl<N: Nodes> Collector<N> {
             let group = self.table.iter_mut().filter(|row| row.owned_sizes == order);
             let asking = group.filter(|row| is_due(row)).map(|row| async move {
                 let answer = nodes.copies(&row.node, query.clone()).await;
-                (row, answer.ok(), Instant::now())
+                (row, answer, Instant::now())
             });
             for (row, answer, now) in join_all(asking).await {
                 let since = row.silence.map_or(now, |silence| silence.since);
                 row.silence = Some(Silence { since, asked: now });
-                let Some(page) = answer else { continue };
+                let page = match answer {
+                    Ok(page) => page,
+                    Err(why) => {
+                        self.last_error = Some(format!("{}: {why}", row.node.name));
+                        continue;
+                    }
+                };
                 let view = pages.first().unwrap_or(&page).view;
                 match check_page((row.node.id, view), (page.node, page.view)) {
                     Ok(()) => {}

@@ -27,7 +27,7 @@ struct State {
     /// Called after each question.
     then: Option<fn(&mut Self)>,
     page: usize,
-    silent: Option<u64>,
+    silent: Vec<u64>,
     /// The number of corrupt records that each node reports per page.
     damaged: [u32; 2],
     /// The layout by which each node goes.
@@ -55,7 +55,7 @@ impl Nodes for Fake {
     async fn copies(&self, node: &NodeInfo, query: CopyQuery) -> Result<CopyPage, String> {
         let mut state = self.state.borrow_mut();
         state.asked.push(node.id);
-        if state.silent == Some(node.id) {
+        if state.silent.contains(&node.id) {
             return Err("silent".to_owned());
         }
         let at = node.id as usize - 1;
@@ -151,7 +151,7 @@ fn pages_with_different_ends_are_merged_by_key() {
 
 #[test]
 fn a_silent_node_is_waited_for_and_then_named() {
-    let mut state = State { silent: Some(2), page: 1, ..State::default() };
+    let mut state = State { silent: vec![2], page: 1, ..State::default() };
     for name in ["a", "b", "c"] {
         state.stores[0].insert(key(0, "default", name), value(1));
     }
@@ -163,7 +163,7 @@ fn a_silent_node_is_waited_for_and_then_named() {
 #[test]
 fn nodes_with_corrupt_records_count_like_silent_ones() {
     for (damaged, silent, incomplete) in
-        [([0, 0], None, 0), ([5, 0], None, 1), ([1, 1], None, 2), ([1, 0], Some(2), 2)]
+        [([0, 0], vec![], 0), ([5, 0], vec![], 1), ([1, 1], vec![], 2), ([1, 0], vec![2], 2)]
     {
         let (_, ranges) =
             read(&mut collector([1, 0], State { damaged, silent, ..State::default() }));
@@ -185,4 +185,15 @@ fn views_that_never_agree_are_reported() {
     let state = State { layouts: [3, 4], page: 9, then: Some(agrees_later), ..State::default() };
     let (_, ranges) = read(&mut collector([1, 0], state));
     assert!(ranges.iter().all(|range| !range.is_unsettled));
+}
+
+#[test]
+fn a_failure_of_all_nodes_is_reported_with_its_cause() {
+    let mut collector = collector([1, 0], State { silent: vec![1, 2], ..State::default() });
+    let merger = Merger::new(&buckets()).expect("buckets");
+    let query = CopyQuery { partition: 0, bucket: None, after: None };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    let result = runtime.expect("a runtime").block_on(collector.range(&query, &merger));
+    let error = result.expect_err("no node responds").to_string();
+    assert!(error.contains(": silent"), "{error}");
 }
