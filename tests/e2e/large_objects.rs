@@ -12,7 +12,7 @@ use std::{
 
 use cartwheel_client::{Client, NodeId, Options, Target};
 use cartwheel_harness::{
-    cluster::Cluster,
+    cluster::{Cluster, wait_until_quiet},
     fault::{Connections, Link, NodeNumber, Partition, Shape},
 };
 use futures::{StreamExt, stream};
@@ -69,7 +69,7 @@ impl Stage {
     }
 
     async fn quiet(&self) {
-        self.client.quiet(MAX_WAIT, |_| {}).await.expect("the copies become equal");
+        wait_until_quiet(&self.client, MAX_WAIT, |_| {}).await.expect("the copies become equal");
     }
 
     /// Writes siblings of every key at every node, while no node hears another.

@@ -401,7 +401,7 @@ async fn a_restore_notices_layout_changes_that_overlap_it() {
         ended = &mut stalled => panic!("it ended before the abort: {ended:?}"),
         () = until_closing("stalled") => {}
     }
-    observer.quiet(MAX_WAIT, |_| ()).await.expect("the bucket closes");
+    observer.barrier(MAX_WAIT, |_| ()).await.expect("the bucket closes");
     run(&cluster, "restore --abort");
     aborted.notify_one();
     assert!(timeout(MAX_WAIT, stalled).await.expect("it stops waiting").is_err());

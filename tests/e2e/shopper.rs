@@ -8,7 +8,7 @@ use std::{
 
 use cartwheel_client::Client;
 use cartwheel_harness::{
-    cluster::Cluster,
+    cluster::{Cluster, wait_until_quiet},
     dev::{Shopper, Tally},
 };
 
@@ -66,7 +66,7 @@ fn an_outage_leaves_additions_unverified_and_a_rollback_of_all_stores_loses_them
         assert_eq!((all.verified, all.lost), (all.acknowledged, 0));
 
         // With no hints left and all its owners dead, a cart reads as empty from the fallbacks.
-        client.quiet(MAX_WAIT, |_| {}).await.expect("the cluster converges");
+        wait_until_quiet(&client, MAX_WAIT, |_| {}).await.expect("the cluster converges");
         let owners = cluster.nodes.owners("carts", &shopper.cart_name(1)).await.expect("owners");
         for owner in &owners {
             cluster.kill(owner.0).await;

@@ -2,7 +2,9 @@
 
 mod log;
 pub mod process;
+mod quiet;
 pub mod running;
 pub mod third_party;
 
 pub use cartwheel_campaign::cluster::*;
+pub use quiet::wait_until_quiet;

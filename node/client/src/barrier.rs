@@ -9,9 +9,24 @@ use crate::{
     admin::{NodeReport, ONE_NODE_TIMEOUT, left},
     client::Client,
     connection::Connection,
-    members::MemberStatus,
-    quiet::{NotQuiet, obstacles},
+    members::{Disposition, MemberStatus, Progress},
 };
+
+/// The minimum pause between two polls of the cluster.
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+/// The pause per member. Every node reports on every other, so surveys of a large cluster would
+/// otherwise slow down the work that they wait for.
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(10);
+
+/// The error of [`Client::barrier`]: the cluster did not converge in time.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("not converged within {timeout:?}: {}", waits_for.join("; "))]
+pub struct NotConverged {
+    /// The timeout that expired.
+    pub timeout: Duration,
+    /// A description of each activity that was still pending.
+    pub waits_for: Vec<String>,
+}
 
 /// The state of one call of [`Client::barrier`].
 #[derive(Default)]
@@ -26,8 +41,6 @@ enum Round {
     Complete,
     /// The barrier waits for these things, or is about to request its next pass.
     Waiting(Vec<String>),
-    /// The node of this name is too old to run barriers.
-    Unsupported(String),
 }
 
 impl Client {
@@ -36,18 +49,17 @@ impl Client {
     ///
     /// The barrier begins when no layout change is staged or in progress and no node is draining.
     /// An unreachable node, a corrupt record or an owner without disk space blocks it, and after a
-    /// restart or a layout change it begins again. If a node runs version 0.1.0, this call waits
-    /// until the cluster is [quiet](Client::quiet) instead.
+    /// restart or a layout change it begins again.
     ///
     /// `report` is called with the reasons for waiting whenever they change.
     ///
     /// # Errors
-    /// Returns [`NotQuiet`] if `timeout` expires first.
+    /// Returns [`NotConverged`] if `timeout` expires first.
     pub async fn barrier(
         &self,
         timeout: Duration,
         mut report: impl FnMut(&[String]),
-    ) -> Result<(), NotQuiet> {
+    ) -> Result<(), NotConverged> {
         let deadline = Instant::now() + timeout;
         let mut caller = Caller::default();
         let mut reported = Vec::new();
@@ -62,21 +74,18 @@ impl Client {
                         reported = waits_for;
                     }
                 }
-                Round::Unsupported(name) => {
-                    let why = vec![format!("{name} runs an old version, so clients must be idle")];
-                    report(&why);
-                    let ended = self.quiet(left(deadline), report).await;
-                    return ended.map_err(|not| NotQuiet {
-                        timeout,
-                        waits_for: [why, not.waits_for].concat(),
-                    });
-                }
             }
             sleep(self.poll_pause().min(left(deadline))).await;
             if left(deadline).is_zero() {
-                return Err(NotQuiet { timeout, waits_for: reported });
+                return Err(NotConverged { timeout, waits_for: reported });
             }
         }
+    }
+
+    /// Returns a pause between two polls of all nodes that suits the size of the cluster.
+    pub fn poll_pause(&self) -> Duration {
+        let members = self.directory().map_or(0, |directory| directory.members.len());
+        MIN_PAUSE.max(PAUSE_PER_MEMBER * members as u32)
     }
 }
 
@@ -139,6 +148,51 @@ impl Caller {
     }
 }
 
+/// Returns a sentence for each unreachable node, pending layout change and sign of corruption.
+/// A barrier begins only when there are none.
+pub fn obstacles(reports: &[NodeReport]) -> Vec<String> {
+    let mut waits = Vec::new();
+    for NodeReport { row, members } in reports {
+        let name = &row.name;
+        let members = match members {
+            Ok(members) => members,
+            Err(why) => {
+                waits.push(format!("{name} is unreachable ({why})"));
+                continue;
+            }
+        };
+        let Some(view) = &members.view else {
+            waits.push(format!("{name} has no view"));
+            continue;
+        };
+        if let Some(next) = view.next {
+            let must = members.rows.iter().filter(|row| row.must_catch_up).count();
+            let caught_up = members.rows.iter().filter(|row| row.has_caught_up).count();
+            waits.push(Progress::UnderWay { next, caught_up, must }.to_string());
+        }
+        for node in &view.draining {
+            waits.push(members.draining_text(*node));
+        }
+        for change in members.staged.iter().filter(|change| change.disposition != Disposition::Done)
+        {
+            waits.push(format!("staged: {} ({})", change.text, change.why));
+        }
+        let unrepaired: u64 = members.shards.iter().map(|shard| shard.unrepaired).sum();
+        if unrepaired > 0 {
+            waits.push(format!("{name} has {unrepaired} corrupt records to repair"));
+        }
+        if members.shards.iter().any(|shard| shard.is_scanning_for_corruption) {
+            waits.push(format!("{name} is scanning for corrupt records"));
+        }
+    }
+    if reports.is_empty() {
+        waits.push("no node has a layout yet".to_owned());
+    }
+    waits.sort_unstable();
+    waits.dedup();
+    waits
+}
+
 /// Returns the statuses of a node's shards, or else the outcome of the whole round.
 async fn poll_node(
     client: &Client,
@@ -149,9 +203,8 @@ async fn poll_node(
     let name = &row.name;
     let call = async |connection: &Connection| connection.barrier(request, timeout).await;
     match client.call_at(&row.address, timeout, call).await {
-        Ok(Some(shards)) if shards.first().is_some_and(|of| of.node.0 == row.node) => Ok(shards),
-        Ok(Some(_)) => Err(Round::Waiting(vec![format!("{name} is not serving")])),
-        Ok(None) => Err(Round::Unsupported(name.clone())),
+        Ok(shards) if shards.first().is_some_and(|of| of.node.0 == row.node) => Ok(shards),
+        Ok(_) => Err(Round::Waiting(vec![format!("{name} is not serving")])),
         Err(why) => Err(Round::Waiting(vec![format!("{name} is unreachable ({why})")])),
     }
 }

@@ -293,19 +293,13 @@ impl Connection {
         boxed_call(timeout, |context| self.api.list(context, query))
     }
 
-    /// Polls this node for a barrier. Returns `None` if the node is too old to have that call (U1).
+    /// Polls this node for a barrier.
     pub(crate) fn barrier(
         &self,
         request: Option<PassScope>,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Option<Vec<BarrierStatus>>, ConnectionError>> {
-        const WIRE_VERSION: u8 = 2;
-        Box::pin(async move {
-            if self.welcome.format < WIRE_VERSION {
-                return Ok(None);
-            }
-            boxed_call(timeout, move |context| self.api.barrier(context, request)).await.map(Some)
-        })
+    ) -> BoxFuture<'_, Result<Vec<BarrierStatus>, ConnectionError>> {
+        boxed_call(timeout, move |context| self.api.barrier(context, request))
     }
 
     /// Returns this node's wall clock, as the time since the Unix epoch.

@@ -83,7 +83,6 @@ mod connection;
 mod dev_cluster;
 mod error;
 mod listing;
-mod quiet;
 mod resolver;
 mod route;
 mod values;
@@ -93,6 +92,7 @@ pub mod verdict;
 pub use add_id::check_add_id;
 pub use admin::NodeReport;
 pub use atomic::{Atomic, AtomicError};
+pub use barrier::NotConverged;
 pub use bootstrap::bootstrap_cluster;
 pub use cart::{AddError, Added, Cart, CartContents, Item, Removed};
 pub use cartwheel_atomic::{Update, Versioned};
@@ -117,13 +117,13 @@ pub use connection::{AddressTranslator, ConnectOptions, ConnectionError};
 pub use dev_cluster::DevCluster;
 pub use error::Error;
 pub use listing::{Listed, Listing, RecordVersion};
-pub use quiet::NotQuiet;
 pub use resolver::{Resolved, Resolver};
 pub use values::{Context, Found, LocalReplica, Options, Target, Written};
 
 // For Cartwheel's own crates. Hidden items may change in any release.
 #[doc(hidden)]
 pub use {
+    barrier::obstacles,
     cartwheel_atomic::Record as AtomicRecord,
     cartwheel_rpc::{catalogue, copies, handshake, ids::new_put_id, ports, service},
     clocks::ClockReading,

@@ -133,9 +133,9 @@ pub(crate) async fn is_member(client: &Client, node: u64) {
     .await;
 }
 
-pub(crate) async fn quiet(client: &Client) {
-    let ended = client.quiet(2 * TIMEOUT, |_| {}).await;
-    ended.expect("the cluster becomes quiet");
+/// Waits until no layout change is pending, no node drains, and every write is on all its owners.
+pub(crate) async fn converge(client: &Client) {
+    client.barrier(2 * TIMEOUT, |_| {}).await.expect("the cluster converges");
 }
 
 /// Asserts that strict reads through each of `nodes` return every acknowledged addition.
@@ -205,7 +205,7 @@ async fn a_node_leaves_while_carts_are_written_and_is_done_when_it_has_drained()
     change(&client, StagedChange::Leave(leaver)).await;
     writers.go_on_for(50).await;
     let acknowledged = writers.end().await;
-    quiet(&client).await;
+    converge(&client).await;
     let directory = client.refresh().await.expect("a layout");
     assert!(directory.members.len() == 3 && directory.member(NodeId(leaver)).is_none());
     all_are_there(&client, &cluster, &[0, 1, 2], &acknowledged).await;
@@ -241,7 +241,7 @@ async fn replaced_node_drains_when_it_returns() {
     })
     .await;
     let acknowledged = writers.end().await;
-    quiet(&client).await;
+    converge(&client).await;
     let directory = client.refresh().await.expect("a layout");
     assert!(directory.member(NodeId(dead)).is_none() && directory.member(NodeId(new)).is_some());
     all_are_there(&client, &cluster, &[0, 1, 2, fresh], &acknowledged).await;
@@ -284,7 +284,7 @@ async fn node_with_an_unusable_store_is_replaced_by_a_new_node() {
     let acknowledged = writers.end().await;
     // The old disk is lost for good.
     change(&client, StagedChange::Forget(old)).await;
-    quiet(&client).await;
+    converge(&client).await;
     let directory = client.refresh().await.expect("a layout");
     assert!(directory.member(NodeId(old)).is_none() && directory.members.len() == 3);
     all_are_there(&client, &cluster, &[0, 1, 2], &acknowledged).await;

@@ -6,7 +6,7 @@ use cartwheel_client::{NodeId, members::StagedChange};
 use cartwheel_node::{EngineKind, NodeError, set_aside_stores, store_id};
 
 use crate::{
-    changes::{change, client, id, is_member, quiet, within},
+    changes::{change, client, converge, id, is_member, within},
     cluster::{Cluster, add, put},
 };
 
@@ -14,7 +14,7 @@ use crate::{
 async fn with_last_node_down(nodes: usize) -> Cluster {
     let mut cluster = Cluster::start(nodes, EngineKind::Fjall).await;
     cluster.client(0).await.write(&add("ann", 1, "milk", 1)).await;
-    quiet(&client(&cluster, &[0]).await).await;
+    converge(&client(&cluster, &[0]).await).await;
     cluster.kill(nodes - 1).await;
     cluster
 }

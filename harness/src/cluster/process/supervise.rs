@@ -21,6 +21,7 @@ use crate::{
             changes::{NewestView, NodeRun},
         },
         rolling::{Job, Next, Rolling},
+        wait_until_quiet,
     },
     fault::{Fault, NodeNumber},
 };
@@ -302,7 +303,7 @@ impl ProcessCluster {
         }
         let quiet = async {
             let client = self.client.connect().await.map_err(|error| vec![error.to_string()])?;
-            client.quiet(within, on_wait).await.map_err(|not_quiet| not_quiet.waits_for)?;
+            wait_until_quiet(&client, within, on_wait).await.map_err(|not| not.waits_for)?;
             // Clients that ask for owners from here on are to know the layout.
             client.refresh().await.map_err(|error| vec![error.to_string()])
         };

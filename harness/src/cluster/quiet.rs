@@ -5,127 +5,57 @@ use std::{
     time::{Duration, Instant},
 };
 
+use cartwheel_client::{Client, NodeReport, NotConverged, members::ShardSeen, obstacles};
 use tokio::time::sleep;
 
-use crate::{
-    admin::{NodeReport, ONE_NODE_TIMEOUT, left},
-    client::Client,
-    members::{Disposition, Progress, ShardSeen},
-};
-
-/// The minimum pause between two surveys of the cluster.
-const MIN_PAUSE: Duration = Duration::from_millis(100);
-/// The pause per member. Every node reports on every other, so surveys of a large cluster would
-/// otherwise slow down the work that they wait for.
-const PAUSE_PER_MEMBER: Duration = Duration::from_millis(10);
+/// The time limit of one survey of the cluster.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The hand-off passes that each shard must complete after everything else is quiet, the last
 /// without a hint: the first of them may have begun before.
 const QUIET_PASSES: u64 = 2;
 
-/// The error of [`Client::barrier`] and [`Client::quiet`]: the cluster did not converge in time.
-#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("not converged within {timeout:?}: {}", waits_for.join("; "))]
-#[non_exhaustive]
-pub struct NotQuiet {
-    /// The timeout that expired.
-    pub timeout: Duration,
-    /// A description of each activity that was still pending.
-    pub waits_for: Vec<String>,
-}
-
-impl Client {
-    /// Waits until the cluster is *quiet*, that is, has converged:
-    ///
-    /// - All nodes have the same layout, and no change is staged or in progress.
-    /// - No node is draining, catching up or reaping.
-    /// - No request is in flight, and every write is durable.
-    /// - No hint is pending, and no corrupt record awaits repair.
-    /// - If anti-entropy is enabled, all owners have compared their Merkle trees since their last
-    ///   write and found them equal.
-    ///
-    /// A cluster with clients is never quiet; see [`Client::barrier`].
-    ///
-    /// `report` is called with the pending activities whenever they change.
-    ///
-    /// # Errors
-    /// Returns [`NotQuiet`] if `timeout` expires first.
-    pub async fn quiet(
-        &self,
-        timeout: Duration,
-        mut report: impl FnMut(&[String]),
-    ) -> Result<(), NotQuiet> {
-        let deadline = Instant::now() + timeout;
-        let mut passes = BTreeMap::new();
-        let mut reported = Vec::new();
-        loop {
-            let waits_for = match self.survey(left(deadline).min(ONE_NODE_TIMEOUT)).await {
-                Ok(reports) => waits_for(&reports, &mut passes),
-                Err(error) => vec![error.to_string()],
-            };
-            if waits_for.is_empty() {
-                return Ok(());
-            }
-            if waits_for != reported {
-                report(&waits_for);
-                reported = waits_for;
-            }
-            sleep(self.poll_pause().min(left(deadline))).await;
-            if left(deadline).is_zero() {
-                // No survey without time to answer: it would only say that nobody did.
-                return Err(NotQuiet { timeout, waits_for: reported });
-            }
-        }
-    }
-
-    /// Returns the pause between two polls of all nodes.
-    pub(crate) fn poll_pause(&self) -> Duration {
-        let members = self.directory().map_or(0, |directory| directory.members.len());
-        MIN_PAUSE.max(PAUSE_PER_MEMBER * members as u32)
-    }
-}
-
-/// Returns a sentence for each unreachable node, pending layout change and sign of corruption.
-pub(crate) fn obstacles(reports: &[NodeReport]) -> Vec<String> {
-    let mut waits = Vec::new();
-    for NodeReport { row, members } in reports {
-        let name = &row.name;
-        let members = match members {
-            Ok(members) => members,
-            Err(why) => {
-                waits.push(format!("{name} is unreachable ({why})"));
-                continue;
-            }
+/// Waits until the cluster is *quiet*, that is, has converged:
+///
+/// - All nodes have the same layout, and no change is staged or in progress.
+/// - No node is draining, catching up or reaping.
+/// - No request is in flight, and every write is durable.
+/// - No hint is pending, and no corrupt record awaits repair.
+/// - If anti-entropy is enabled, all owners have compared their Merkle trees since their last write
+///   and found them equal.
+///
+/// A cluster with clients is never quiet; see [`Client::barrier`].
+///
+/// `report` is called with the pending activities whenever they change.
+///
+/// # Errors
+/// Returns [`NotConverged`] if `timeout` expires first.
+pub async fn wait_until_quiet(
+    client: &Client,
+    timeout: Duration,
+    mut report: impl FnMut(&[String]),
+) -> Result<(), NotConverged> {
+    let deadline = Instant::now() + timeout;
+    let left = || deadline.saturating_duration_since(Instant::now());
+    let mut passes = BTreeMap::new();
+    let mut reported = Vec::new();
+    loop {
+        let waits_for = match client.survey(left().min(SURVEY_TIMEOUT)).await {
+            Ok(reports) => waits_for(&reports, &mut passes),
+            Err(error) => vec![error.to_string()],
         };
-        let Some(view) = &members.view else {
-            waits.push(format!("{name} has no view"));
-            continue;
-        };
-        if let Some(next) = view.next {
-            let must = members.rows.iter().filter(|row| row.must_catch_up).count();
-            let caught_up = members.rows.iter().filter(|row| row.has_caught_up).count();
-            waits.push(Progress::UnderWay { next, caught_up, must }.to_string());
+        if waits_for.is_empty() {
+            return Ok(());
         }
-        for node in &view.draining {
-            waits.push(members.draining_text(*node));
+        if waits_for != reported {
+            report(&waits_for);
+            reported = waits_for;
         }
-        for change in members.staged.iter().filter(|change| change.disposition != Disposition::Done)
-        {
-            waits.push(format!("staged: {} ({})", change.text, change.why));
-        }
-        let unrepaired: u64 = members.shards.iter().map(|shard| shard.unrepaired).sum();
-        if unrepaired > 0 {
-            waits.push(format!("{name} has {unrepaired} corrupt records to repair"));
-        }
-        if members.shards.iter().any(|shard| shard.is_scanning_for_corruption) {
-            waits.push(format!("{name} is scanning for corrupt records"));
+        sleep(client.poll_pause().min(left())).await;
+        if left().is_zero() {
+            // No survey without time to answer: it would only say that nobody did.
+            return Err(NotConverged { timeout, waits_for: reported });
         }
     }
-    if reports.is_empty() {
-        waits.push("no node has a layout yet".to_owned());
-    }
-    waits.sort_unstable();
-    waits.dedup();
-    waits
 }
 
 /// Returns a sentence for each thing that is not quiet. `passes` holds, for each shard, the number
@@ -222,8 +152,9 @@ fn hints(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -> Ve
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_client::members::{MemberStatus, Members, Standing, ViewSeen};
+
     use super::*;
-    use crate::members::{MemberStatus, Members, Standing, ViewSeen};
 
     fn quiet(node: u64) -> NodeReport {
         let view = ViewSeen { id: "v3".into(), layout: 3, ..ViewSeen::default() };
