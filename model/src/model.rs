@@ -8,9 +8,8 @@ use stateright::Model;
 
 use crate::{
     decrees::{Cluster, DecreePlan, Event},
-    explore::recorded::record,
     observer::{Observer, Witness, Witnesses, monitor::Monitor},
-    property::Property,
+    property::{Behaviour, Property},
     world::{World, action::Action, plan::WorldPlan},
 };
 
@@ -49,7 +48,7 @@ impl<S: State> Model for ClusterModel<S> {
 
     fn next_state(&self, state: &S, action: S::Action) -> Option<S> {
         if let Some(behaviour) = self.monitor.as_ref().and_then(|it| it.behaviour.as_ref()) {
-            record(state, action, &mut behaviour.lock().expect("a panic ends the run"));
+            state.record(action, &mut behaviour.lock().expect("a panic ends the run"));
         }
         let mut next = state.clone();
         match &self.monitor {
@@ -157,6 +156,12 @@ pub trait State: Clone + fmt::Debug + fmt::Display + Eq + Hash + Send + Sync + '
                 tally.exercise(property.into());
             }
         }
+    }
+
+    /// Records the step that an enabled action would take, for `cargo verify` to compare.
+    fn record(&self, action: Self::Action, behaviour: &mut Behaviour) {
+        self.clone().apply(action, behaviour);
+        behaviour.end_step(0);
     }
 
     /// Returns an id for an action that is the same in every state in which it is enabled.

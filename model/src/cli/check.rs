@@ -30,6 +30,7 @@ use crate::{
         rules::{self, Figures},
         ticks::Ticks,
     },
+    text::wrap,
 };
 
 /// Unique states that `--fast` explores, all presets together.
@@ -238,7 +239,7 @@ pub fn write_counterexample(
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let preset = &scenario.preset;
-    writeln!(out, "\n{}", report::wrap(format!("Scenario: {}", preset.why).split(' '), ""))?;
+    writeln!(out, "\n{}", wrap(format!("Scenario: {}", preset.why).split(' '), ""))?;
     if let Plan::World(plan) = &preset.plan {
         writeln!(out, "Cluster:  {}", report::configuration(plan))?;
     }
@@ -256,7 +257,7 @@ pub fn write_counterexample(
     if is_unchanged && preset.expects == Some(found.property) {
         let words = preset.introduction().flat_map(str::split_whitespace);
         let paragraph = "This preset fails on purpose.".split(' ').chain(words);
-        writeln!(out, "{}\n", report::wrap(paragraph, ""))?;
+        writeln!(out, "{}\n", wrap(paragraph, ""))?;
     }
     writeln!(out, "In the browser: {}", explore_command(scenario))?;
     writeln!(out, "                http://127.0.0.1:3000{}", found.address())

@@ -8,8 +8,9 @@ use clap::Args;
 use super::{Error, Outcome, atomic};
 use crate::{
     presets::{Plan, Preset, Subject},
-    report::{self, rules},
+    report::rules,
     suggest::suggest_or_list,
+    text::wrap,
     world::plan::setup::Setup,
 };
 
@@ -82,7 +83,7 @@ fn write_presets(
         let start = format!("{:NAMES$} {states:>9}  ", preset.name);
         let violated = preset.expects.map(|property| format!(" Violates `{property}`."));
         let purpose = preset.why.clone() + &violated.unwrap_or_default();
-        let purpose = report::wrap(purpose.split(' '), &" ".repeat(start.len()));
+        let purpose = wrap(purpose.split(' '), &" ".repeat(start.len()));
         writeln!(out, "{start}{}", purpose.trim_start())?;
     }
     Ok(())

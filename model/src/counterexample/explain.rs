@@ -13,14 +13,13 @@ use cartwheel_protocol::{
 };
 
 use super::{
-    Explanation,
     narrate::{has, keys, list, message, node_name, record, request_of},
     notation::readable,
 };
 use crate::{
     observer::Observer,
     property::Property,
-    report::wrap,
+    text::wrap,
     world::{
         World,
         action::Action,
@@ -29,6 +28,16 @@ use crate::{
         ghost::{WriteStatus, id_of},
     },
 };
+
+/// The explanation of a violation, derived from the states on its path.
+pub(crate) struct Explanation {
+    /// The facts that violate the property, if its check states any.
+    pub(super) why: Option<String>,
+    /// The last state, as in [`Counterexample::state`](super::Counterexample::state).
+    pub(super) state: Vec<String>,
+    /// The writes that the violation is about.
+    pub(super) subjects: Vec<Op>,
+}
 
 /// A function that states the facts by which a world violates a property.
 type Facts = fn(&World) -> Option<String>;

@@ -11,13 +11,14 @@ use std::{fmt, iter};
 
 use serde_json::json;
 
-pub(crate) use self::{explain::overview, narrate::crash_line, notation::legend};
+use self::explain::Explanation;
+pub(crate) use self::{explain::overview, notation::legend};
 use crate::{
     decrees::{Cluster, Event},
     model::State,
     observer::Lines,
     property::Property,
-    report::wrap,
+    text::wrap,
     world::{World, action::Action, client::Op},
 };
 
@@ -153,16 +154,6 @@ impl fmt::Display for Counterexample {
     }
 }
 
-/// The explanation of a violation, derived from the states on its path.
-pub(crate) struct Explanation {
-    /// The facts that violate the property, if its check states any.
-    why: Option<String>,
-    /// The last state, as in [`Counterexample::state`].
-    state: Vec<String>,
-    /// The writes that the violation is about.
-    subjects: Vec<Op>,
-}
-
 /// A state that can describe its actions for a reader.
 pub(crate) trait Describe: State {
     /// Returns the text of an action, which is unique among those enabled in this state.
@@ -171,6 +162,11 @@ pub(crate) trait Describe: State {
     /// Returns the text of an action in the readable notation.
     fn headline(&self, action: Self::Action) -> String {
         self.label(action)
+    }
+
+    /// Describes the state in the readable notation.
+    fn overview(&self) -> String {
+        self.to_string()
     }
 
     /// Applies an action and returns its inputs and effects, one line each.
@@ -203,6 +199,10 @@ impl Describe for World {
 
     fn headline(&self, action: Action) -> String {
         narrate::headline(self, action)
+    }
+
+    fn overview(&self) -> String {
+        overview(self)
     }
 
     fn apply_traced(&mut self, action: Action) -> Vec<String> {

@@ -4,8 +4,6 @@
 //! A value is named after the task that wrote it, so `{c1.1} [n1:1]` is the first write of client 1
 //! with its vector clock. `check --verbose` prints every input and effect instead.
 
-use std::fmt;
-
 use cartwheel_protocol::{
     Effect, MESSAGE_KINDS, Message, Report,
     id::{AddId, NodeId},
@@ -19,6 +17,7 @@ use cartwheel_protocol::{
 use super::notation::readable;
 use crate::{
     observer::Observer,
+    text::crash_line,
     world::{World, action::Action, client::Op, disk::Cell, ghost::id_of},
 };
 
@@ -101,14 +100,6 @@ pub(super) fn list(names: impl IntoIterator<Item = String>) -> String {
 /// Returns the name of the node at this position.
 pub(super) fn node_name(at: impl Into<usize>) -> String {
     format!("n{}", at.into() + 1)
-}
-
-/// Describes a crash that `keep` unsynced writes survive.
-pub(crate) fn crash_line(node: impl fmt::Display, keep: u8) -> String {
-    match keep {
-        0 => format!("{node} crashes"),
-        _ => format!("{node} crashes, and keeps {keep} of its unsynced writes"),
-    }
 }
 
 /// Describes an enabled action without its consequences.

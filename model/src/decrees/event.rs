@@ -3,7 +3,7 @@
 use std::hash::{Hash, Hasher};
 
 use super::Cluster;
-use crate::{budget::Budget, counterexample::crash_line, hashed::FoldHasher};
+use crate::{budget::Budget, hashed::FoldHasher, text::crash_line};
 
 /// One step of a cluster. Nodes are numbered from zero, messages by their position in
 /// [`Cluster::packets`].

@@ -1,8 +1,8 @@
 //! stateright's Explorer, which shows a model in the browser.
 //!
-//! The text of an action depends on its state, and stateright formats actions without one. The
-//! Explorer therefore gets a model whose actions carry their text, which the checkers do not pay
-//! for.
+//! The Explorer prints states and actions with `Debug`, and formats an action without its state, on
+//! which its text depends. It therefore gets a model of its own, whose states and actions print in
+//! the notation of counterexamples. The checkers do not pay for that.
 
 use std::{fmt, net::SocketAddr};
 
@@ -29,6 +29,15 @@ pub fn serve(plan: &Plan, rules: Rules, address: SocketAddr) {
 /// The model that begins in this state, with labelled actions.
 struct Labelled<S>(S);
 
+#[derive(Clone, Hash, PartialEq)]
+struct LabelledState<S>(S);
+
+impl<S: Describe> fmt::Debug for LabelledState<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.overview())
+    }
+}
+
 #[derive(Clone, PartialEq)]
 struct LabelledAction<A> {
     action: A,
@@ -42,33 +51,41 @@ impl<A> fmt::Debug for LabelledAction<A> {
 }
 
 impl<S: Describe> Model for Labelled<S> {
-    type State = S;
+    type State = LabelledState<S>;
     type Action = LabelledAction<S::Action>;
 
-    fn init_states(&self) -> Vec<S> {
-        vec![self.0.clone()]
+    fn init_states(&self) -> Vec<Self::State> {
+        vec![LabelledState(self.0.clone())]
     }
 
-    fn actions(&self, state: &S, actions: &mut Vec<Self::Action>) {
+    fn actions(&self, LabelledState(state): &Self::State, actions: &mut Vec<Self::Action>) {
         let mut enabled = Vec::new();
         state.actions(&mut enabled);
         let label = |action| LabelledAction { action, label: state.headline(action) };
         actions.extend(enabled.into_iter().map(label));
     }
 
-    fn next_state(&self, state: &S, labelled: Self::Action) -> Option<S> {
+    fn next_state(
+        &self,
+        LabelledState(state): &Self::State,
+        labelled: Self::Action,
+    ) -> Option<Self::State> {
         let mut next = state.clone();
         next.apply(labelled.action, &mut ());
-        Some(next)
+        Some(LabelledState(next))
     }
 
-    fn format_step(&self, state: &S, labelled: Self::Action) -> Option<String> {
+    fn format_step(
+        &self,
+        LabelledState(state): &Self::State,
+        labelled: Self::Action,
+    ) -> Option<String> {
         let mut next = state.clone();
         let step = Step::take(&mut next, labelled.action, &[]);
-        Some(format!("{}\n\n{next:?}", step.lines(false).join("\n  ")))
+        Some(format!("{}\n\n{}", step.lines(false).join("\n  "), next.overview()))
     }
 
-    fn as_svg(&self, path: Path<S, Self::Action>) -> Option<String> {
+    fn as_svg(&self, path: Path<Self::State, Self::Action>) -> Option<String> {
         let actions = path.into_actions().into_iter().map(|labelled| labelled.action);
         self.0.diagram(&actions.collect::<Vec<_>>())
     }
@@ -81,7 +98,7 @@ impl<S: Describe> Model for Labelled<S> {
 impl<S: Describe> HasProperties for Labelled<S> {
     const PROPERTIES: &'static [Property] = S::PROPERTIES;
 
-    fn holds(&self, state: &S, property: Property) -> bool {
+    fn holds(&self, LabelledState(state): &Self::State, property: Property) -> bool {
         !state.breaks(property)
     }
 }
@@ -95,9 +112,10 @@ mod tests {
     fn actions_steps_and_states_have_the_notation_of_traces() {
         let preset = Preset::named("lost-disk").expect("an example");
         let model = Labelled(World::new(preset.world(), Rules::sound()));
-        let (action, next) = model.next_steps(&model.0).remove(0);
+        let start = model.init_states().remove(0);
+        let (action, next) = model.next_steps(&start).remove(0);
         assert_eq!(model.format_action(&action), "client 1 sends c1.1 (put) to n1");
-        let step = model.format_step(&model.0, action).expect("the action is enabled");
+        let step = model.format_step(&start, action).expect("the action is enabled");
         assert!(step.contains("n1 now has {c1.1} [n1:1]"), "{step}");
         assert!(format!("{next:#?}").starts_with("n1 (owner) has {c1.1} [n1:1]"), "{next:#?}");
     }

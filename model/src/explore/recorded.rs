@@ -1,21 +1,8 @@
 //! Recording of a model's steps as a [`Behaviour`], which `cargo verify` compares between builds.
 
-use cartwheel_protocol::{Effect, Input, id::NodeId, membership::MemberEffect, rules::Rules};
+use cartwheel_protocol::rules::Rules;
 
-use crate::{
-    decrees::Cluster,
-    model::State,
-    observer::Observer,
-    presets::Plan,
-    property::Behaviour,
-    world::{World, disk::Batch},
-};
-
-/// Records the step that an action would take from a state.
-pub(crate) fn record<S: State>(state: &S, action: S::Action, behaviour: &mut Behaviour) {
-    state.clone().apply(action, behaviour);
-    behaviour.end_step(0);
-}
+use crate::{decrees::Cluster, model::State, presets::Plan, property::Behaviour, world::World};
 
 /// Records the path that takes, in each state, the enabled action with the next of these indices.
 /// The path ends early where there is no such action.
@@ -44,24 +31,5 @@ pub fn described_step(plan: &Plan, rules: Rules, behaviour: &Behaviour) -> Vec<S
             behaviour.description.iter().map(|line| world.setup().renamed(line)).collect()
         }
         Plan::World(_) | Plan::Decrees(_) => behaviour.description.clone(),
-    }
-}
-
-impl Observer for Behaviour {
-    fn input(&mut self, at: NodeId, input: &Input) {
-        self.input(at, input);
-    }
-
-    fn effect(&mut self, at: NodeId, effect: &Effect) {
-        self.effect(at, effect);
-    }
-
-    fn write(&mut self, at: NodeId, batch: &Batch) {
-        batch.records().for_each(|(key, record)| self.write(at, key, Some(record)));
-        batch.removals().for_each(|key| self.write(at, key, None));
-    }
-
-    fn member_effect(&mut self, at: NodeId, effect: &MemberEffect) {
-        self.member_effect(at, effect);
     }
 }

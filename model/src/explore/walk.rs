@@ -11,7 +11,7 @@ use std::{
 use cartwheel_protocol::rules::Rules;
 use rand::{RngExt, SeedableRng, rngs::Xoshiro256PlusPlus};
 
-use super::{Report, Verdict, recorded::record};
+use super::{Report, Verdict};
 use crate::{
     counterexample::{Counterexample, Describe},
     decrees::Cluster,
@@ -83,7 +83,7 @@ fn walk<S: Describe>(
                 if is_uniform { actions[rng.random_range(0..actions.len())] } else { *urgent };
             path.push(action);
             if let Some(behaviour) = &mut behaviour {
-                record(&state, action, behaviour);
+                state.record(action, behaviour);
             }
             state.apply(action, &mut witnesses);
             generated += 1;

@@ -4,7 +4,7 @@
 pub(crate) mod monitor;
 mod witness;
 
-use cartwheel_properties::{PropertySet, describe_saved};
+use cartwheel_properties::{Behaviour, PropertySet, describe_saved};
 use cartwheel_protocol::{Effect, Input, id::NodeId, membership::MemberEffect};
 
 pub use self::witness::{Witness, Witnesses};
@@ -41,6 +41,25 @@ impl Observer for Witnesses {
 
     fn exercise(&mut self, properties: PropertySet) {
         self.exercised |= properties;
+    }
+}
+
+impl Observer for Behaviour {
+    fn input(&mut self, at: NodeId, input: &Input) {
+        self.input(at, input);
+    }
+
+    fn effect(&mut self, at: NodeId, effect: &Effect) {
+        self.effect(at, effect);
+    }
+
+    fn write(&mut self, at: NodeId, batch: &Batch) {
+        batch.records().for_each(|(key, record)| self.write(at, key, Some(record)));
+        batch.removals().for_each(|key| self.write(at, key, None));
+    }
+
+    fn member_effect(&mut self, at: NodeId, effect: &MemberEffect) {
+        self.member_effect(at, effect);
     }
 }
 

@@ -22,9 +22,6 @@ use crate::{
 /// Time between two lines of progress.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The width at which prose is wrapped.
-const WIDTH: usize = 100;
-
 /// The outcome of a command, worst last.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Outcome {
@@ -95,21 +92,6 @@ impl Table {
              {result:10} |"
         )
     }
-}
-
-/// Joins words with spaces into lines that begin with `indent` and fit in [`WIDTH`] columns.
-pub(crate) fn wrap(words: impl IntoIterator<Item = impl AsRef<str>>, indent: &str) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in words {
-        let word = word.as_ref();
-        match lines.last_mut() {
-            Some(line) if line.chars().count() + 1 + word.chars().count() <= WIDTH => {
-                line.extend([" ", word]);
-            }
-            Some(_) | None => lines.push(format!("{indent}{word}")),
-        }
-    }
-    lines.join("\n")
 }
 
 /// Describes a cluster in Dynamo's terms: `N=3 R=2 W=2; budget: crash=1`.

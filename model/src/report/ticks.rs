@@ -5,12 +5,12 @@ use std::{
     io::{self, Write},
 };
 
-use super::wrap;
 use crate::{
     counterexample::replay::Scenario,
     explore::Report,
     observer::Witness,
     property::{Property, PropertySet},
+    text::wrap,
 };
 
 /// The property that excuses losses.

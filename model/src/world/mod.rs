@@ -43,7 +43,6 @@ use self::{
 };
 use crate::{
     budget::{Budget, Budgets},
-    counterexample::overview,
     hashed::Hashed,
     observer::{Observer, Witness},
 };
@@ -474,8 +473,7 @@ impl World {
 }
 
 impl fmt::Debug for World {
-    /// The state in the readable notation. The Explorer shows this form.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&overview(self))
+        fmt::Display::fmt(self, f)
     }
 }
