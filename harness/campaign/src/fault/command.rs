@@ -18,7 +18,6 @@ pub(super) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: false,
     lasts_ms: 0..=0,
-    draw: |_, _| None,
 };
 
 /// One run of a user-defined fault.

@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use cartwheel_checker::Value;
 
-use crate::fault::{Clock, Connections, Fault, Link, NodeNumber};
+use crate::fault::{Clock, Connections, Link, NodeNumber};
 
 /// Implemented by every kind of fault. The fault's event names must also be listed in
 /// `checker/src/checkers/writable/faults.rs`.
@@ -31,11 +31,6 @@ pub(super) trait Describe {
     /// Returns the state to enforce while the fault is active.
     fn condition(&self) -> Condition<'_> {
         Condition::default()
-    }
-
-    /// Returns the same fault with this node as its victim, if the kind of fault supports that.
-    fn aimed_at(&self, _node: NodeNumber) -> Option<Fault> {
-        None
     }
 }
 
@@ -138,48 +133,4 @@ pub(super) fn link_map(how: impl Into<Value>, links: &[Link]) -> Value {
 /// Joins names with spaces.
 pub(super) fn spaced(names: &[impl fmt::Display]) -> String {
     names.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
-}
-
-impl Fault {
-    /// Returns a short name for progress lines and charts: `kill n2`, `partition n1 n2 | n3 n4 n5`.
-    pub fn label(&self) -> String {
-        self.describe().label()
-    }
-
-    /// Returns the history events for the fault's start and end.
-    pub fn events(&self) -> Events {
-        self.describe().events()
-    }
-
-    /// Returns the nodes that must exist when the fault starts.
-    pub fn nodes(&self) -> Vec<NodeNumber> {
-        self.describe().nodes()
-    }
-
-    /// Returns the share of the fault budget that the fault uses.
-    pub fn cost(&self) -> Cost<'_> {
-        self.describe().cost()
-    }
-
-    /// Returns the state to enforce while the fault is active.
-    pub fn condition(&self) -> Condition<'_> {
-        self.describe().condition()
-    }
-
-    /// Returns the same fault with this node as its victim, if the kind of fault supports that.
-    pub fn aimed_at(&self, node: NodeNumber) -> Option<Self> {
-        self.describe().aimed_at(node)
-    }
-
-    /// Whether [`Self::aimed_at`] supports this fault.
-    pub(crate) fn can_aim(&self) -> bool {
-        self.aimed_at(NodeNumber(0)).is_some()
-    }
-}
-
-impl fmt::Display for Fault {
-    /// Formats as `kill n2`, `partition halves n1→n3 n3→n1` or `replace n2 by n6`.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.describe().text())
-    }
 }

@@ -2,9 +2,9 @@
 //!
 //! A *nemesis*, selected with `--nemesis`, generates one or more kinds of [`Fault`]. Each nemesis
 //! has one file in a subdirectory and one row in the table below. The file defines its name and
-//! requirements, how its faults are generated, their share of the fault budget, and the
-//! [`Condition`] that holds while they are active. Each kind of cluster applies the faults in its
-//! own `faults` module. See *Adding a nemesis* in CONTRIBUTING.md.
+//! requirements, its faults' share of the fault budget, and the [`Condition`] that holds while they
+//! are active. [`schedule`](crate::schedule) generates the faults, and each kind of cluster applies
+//! them in its own `faults` module. See *Adding a nemesis* in CONTRIBUTING.md.
 
 #[macro_use]
 mod table;
@@ -22,6 +22,8 @@ mod process;
 #[cfg(test)]
 mod tests;
 
+use std::{fmt, str::FromStr};
+
 pub use cluster::reap::OLDER_THAN as REAP_OLDER_THAN;
 pub use command::CommandFault;
 pub use describe::{Condition, Cost, Events, LinkFault};
@@ -32,30 +34,98 @@ pub use nemesis::{Need, Nemesis};
 pub use network::shape::{Connections, Shape};
 pub use process::upgrade::Build;
 
-pub(crate) use cluster::membership::Change;
+pub(crate) use process::clock::DAY_S;
 
-// One row per nemesis: its module and its fault types.
+// One row per nemesis: its constant in `Nemesis`, its module and its fault types.
 nemeses! {
-    process::kill: Kill;
-    process::pause: Pause;
-    network::partition: Partition;
-    cluster::membership: Join, Leave, Remove, Replace, Weight;
-    disk::wipe: Wipe;
-    process::rolling_restart: RollingRestart;
-    cluster::zone: ZoneCut, ZoneKill;
-    cluster::zone_destroy: ZoneDestroy;
-    disk::disk_full: DiskFull;
-    disk::corrupt: Corrupt;
-    cluster::reap: Reap;
-    network::slow: Slow;
-    network::loss: Loss;
-    network::client_cut: ClientCut;
-    network::impostor: Impostor;
-    process::clock: Clock;
-    network::readdress: Readdress;
-    disk::clone: CloneStore;
-    disk::rollback: Rollback;
-    process::upgrade: Upgrade;
-    disk::power: Power;
-    cluster::overload: Overload;
+    KILL in process::kill: Kill;
+    PAUSE in process::pause: Pause;
+    PARTITION in network::partition: Partition;
+    MEMBERSHIP in cluster::membership: Join, Leave, Remove, Replace, Weight;
+    WIPE in disk::wipe: Wipe;
+    ROLLING_RESTART in process::rolling_restart: RollingRestart;
+    ZONE in cluster::zone: ZoneCut, ZoneKill;
+    ZONE_DESTROY in cluster::zone_destroy: ZoneDestroy;
+    DISK_FULL in disk::disk_full: DiskFull;
+    CORRUPT in disk::corrupt: Corrupt;
+    REAP in cluster::reap: Reap;
+    SLOW in network::slow: Slow;
+    LOSS in network::loss: Loss;
+    CLIENT_CUT in network::client_cut: ClientCut;
+    IMPOSTOR in network::impostor: Impostor;
+    CLOCK in process::clock: Clock;
+    READDRESS in network::readdress: Readdress;
+    CLONE in disk::clone: CloneStore;
+    ROLLBACK in disk::rollback: Rollback;
+    UPGRADE in process::upgrade: Upgrade;
+    POWER in disk::power: Power;
+    OVERLOAD in cluster::overload: Overload;
+}
+
+impl Nemesis {
+    /// The nemeses that `--nemesis` has by default.
+    pub const DEFAULT: [&'static Self; 3] = [Self::KILL, Self::PAUSE, Self::PARTITION];
+}
+
+impl FromStr for &'static Nemesis {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        NEMESES.iter().copied().find(|nemesis| nemesis.name == name).ok_or_else(|| {
+            let names: Vec<_> = NEMESES.iter().map(|nemesis| nemesis.name).collect();
+            cartwheel_args::unknown_name("nemesis", name, &names)
+        })
+    }
+}
+
+impl Fault {
+    /// Returns a short name for progress lines and charts: `kill n2`, `partition n1 n2 | n3 n4 n5`.
+    pub fn label(&self) -> String {
+        self.describe().label()
+    }
+
+    /// Returns the history events for the fault's start and end.
+    pub fn events(&self) -> Events {
+        self.describe().events()
+    }
+
+    /// Returns the nodes that must exist when the fault starts.
+    pub fn nodes(&self) -> Vec<NodeNumber> {
+        self.describe().nodes()
+    }
+
+    /// Returns the share of the fault budget that the fault uses.
+    pub fn cost(&self) -> Cost<'_> {
+        self.describe().cost()
+    }
+
+    /// Returns the state to enforce while the fault is active.
+    pub fn condition(&self) -> Condition<'_> {
+        self.describe().condition()
+    }
+
+    /// Returns the same fault with this node as its victim, if the kind of fault supports that.
+    pub fn aimed_at(&self, node: NodeNumber) -> Option<Self> {
+        if let Self::Partition(partition) = self {
+            partition.aimed_at(node).map(Self::Partition)
+        } else if let Self::Kill(_) = self {
+            Some(Kill { node }.into())
+        } else if let Self::Pause(_) = self {
+            Some(Pause { node }.into())
+        } else {
+            None
+        }
+    }
+
+    /// Whether [`Self::aimed_at`] supports this fault.
+    pub(crate) fn can_aim(&self) -> bool {
+        self.aimed_at(NodeNumber(0)).is_some()
+    }
+}
+
+impl fmt::Display for Fault {
+    /// Formats as `kill n2`, `partition halves n1→n3 n3→n1` or `replace n2 by n6`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.describe().text())
+    }
 }

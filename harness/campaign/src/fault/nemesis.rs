@@ -1,18 +1,8 @@
-//! Nemesis definitions: the name, requirements and generator of each kind of fault.
+//! Nemesis definitions: the name and requirements of each kind of fault.
 
-use std::{fmt, ops::RangeInclusive, str::FromStr};
+use std::{fmt, ops::RangeInclusive};
 
-use crate::{
-    fault::{
-        NEMESES,
-        cluster::zone_destroy,
-        network::partition,
-        process::{kill, pause},
-    },
-    schedule::{Generated, Planner},
-};
-
-/// A generator of faults. Nemeses are compared by name.
+/// A family of faults that `--nemesis` can name. Nemeses are compared by name.
 #[derive(Debug)]
 pub struct Nemesis {
     /// The name in flags and results.
@@ -27,9 +17,6 @@ pub struct Nemesis {
     pub restarts_nodes: bool,
     /// The usual range of fault durations, in milliseconds.
     pub lasts_ms: RangeInclusive<u64>,
-    /// Generates a fault for the given time, in milliseconds since the workload started. Returns
-    /// `None` if the fault budget does not allow one.
-    pub(crate) draw: fn(&mut Planner<'_>, u64) -> Option<Generated>,
 }
 
 /// A requirement of a nemesis on the cluster or the machine.
@@ -54,13 +41,6 @@ pub enum Need {
 }
 
 impl Nemesis {
-    /// The nemeses that `--nemesis` has by default.
-    pub const DEFAULT: [&'static Self; 3] = [Self::KILL, &pause::NEMESIS, Self::PARTITION];
-    /// The nemesis that erases a whole zone.
-    pub const ZONE_DESTROY: &'static Self = &zone_destroy::NEMESIS;
-    pub(crate) const KILL: &'static Self = &kill::NEMESIS;
-    pub(crate) const PARTITION: &'static Self = &partition::NEMESIS;
-
     /// Whether the nemesis has this requirement.
     pub fn needs(&self, need: Need) -> bool {
         self.needs.contains(&need)
@@ -78,16 +58,5 @@ impl Eq for Nemesis {}
 impl fmt::Display for Nemesis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name)
-    }
-}
-
-impl FromStr for &'static Nemesis {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        NEMESES.iter().copied().find(|nemesis| nemesis.name == name).ok_or_else(|| {
-            let names: Vec<_> = NEMESES.iter().map(|nemesis| nemesis.name).collect();
-            cartwheel_args::unknown_name("nemesis", name, &names)
-        })
     }
 }

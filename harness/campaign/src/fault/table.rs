@@ -2,8 +2,15 @@
 //! enum [`Fault`](super::Fault), whose variants delegate to the fault's own file.
 
 macro_rules! nemeses {
-    ($($group:ident::$file:ident: $($Fault:ident),+;)+) => {
+    ($($NAME:ident in $group:ident::$file:ident: $($Fault:ident),+;)+) => {
         $(pub use $group::$file::{$($Fault),+};)+
+
+        impl Nemesis {
+            $(
+                #[doc = concat!("The nemesis of", $(" [`struct@", stringify!($Fault), "`]",)+ ".")]
+                pub const $NAME: &'static Self = &$group::$file::NEMESIS;
+            )+
+        }
 
         /// All nemeses, in the order in which they are listed.
         pub static NEMESES: &[&Nemesis] = &[$(&$group::$file::NEMESIS),+];

@@ -81,7 +81,7 @@ fn a_downgrade_follows_when_the_upgrade_has_had_time_for_all_nodes() {
         nodes: 5,
         zones: 1,
         time_limit_ms: 60_000,
-        nemeses: vec![&super::process::kill::NEMESIS, &super::process::upgrade::NEMESIS],
+        nemeses: vec![Nemesis::KILL, Nemesis::UPGRADE],
         fault_every_ms: 3_000,
         fault_for_ms: None,
         may_lose: 1,

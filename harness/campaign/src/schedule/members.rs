@@ -9,7 +9,7 @@ const SETTLED_AFTER_MS: u64 = 8_000;
 
 /// The members, as planned so far.
 #[derive(Clone, Debug)]
-pub(crate) struct PlannedMembers {
+pub(super) struct PlannedMembers {
     members: BTreeMap<NodeNumber, PlannedMember>,
     /// The next unused node number.
     next: usize,
@@ -35,11 +35,11 @@ impl PlannedMembers {
         Self { members: (0..nodes).map(member).collect(), next: nodes, zones }
     }
 
-    pub(crate) fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.members.len()
     }
 
-    pub(crate) fn all(&self) -> Vec<NodeNumber> {
+    pub(super) fn all(&self) -> Vec<NodeNumber> {
         self.members.keys().copied().collect()
     }
 
@@ -57,22 +57,22 @@ impl PlannedMembers {
     }
 
     /// Every zone with its members.
-    pub(crate) fn zones(&self) -> Vec<(ZoneNumber, Vec<NodeNumber>)> {
+    pub(super) fn zones(&self) -> Vec<(ZoneNumber, Vec<NodeNumber>)> {
         (0..self.zones).map(ZoneNumber).map(|zone| (zone, self.in_zone(zone))).collect()
     }
 
     /// The first of the zones with the fewest members.
-    pub(crate) fn emptiest_zone(&self) -> ZoneNumber {
+    pub(super) fn emptiest_zone(&self) -> ZoneNumber {
         let zones = self.zones().into_iter();
         zones.min_by_key(|(_, nodes)| nodes.len()).map_or(ZoneNumber(0), |(zone, _)| zone)
     }
 
-    pub(crate) fn weight(&mut self, node: NodeNumber) -> Option<&mut u32> {
+    pub(super) fn weight(&mut self, node: NodeNumber) -> Option<&mut u32> {
         self.members.get_mut(&node).map(|member| &mut member.weight)
     }
 
     /// Adds a fresh node and returns its number.
-    pub(crate) fn join(&mut self, zone: ZoneNumber, at_ms: u64) -> NodeNumber {
+    pub(super) fn join(&mut self, zone: ZoneNumber, at_ms: u64) -> NodeNumber {
         let node = NodeNumber(self.next);
         self.next += 1;
         let settled_ms = at_ms + SETTLED_AFTER_MS;
@@ -81,18 +81,18 @@ impl PlannedMembers {
     }
 
     /// Replaces a member with a new node in the same zone, and returns the new node's number.
-    pub(crate) fn replace(&mut self, old: NodeNumber, at_ms: u64) -> NodeNumber {
+    pub(super) fn replace(&mut self, old: NodeNumber, at_ms: u64) -> NodeNumber {
         let zone = self.zone(old).unwrap_or_else(|| self.emptiest_zone());
         self.leave(old);
         self.join(zone, at_ms)
     }
 
-    pub(crate) fn leave(&mut self, node: NodeNumber) {
+    pub(super) fn leave(&mut self, node: NodeNumber) {
         self.members.remove(&node);
     }
 
     /// Records that a member loses its disk at `at_ms` and must catch up again.
-    pub(crate) fn unsettle(&mut self, node: NodeNumber, at_ms: u64) {
+    pub(super) fn unsettle(&mut self, node: NodeNumber, at_ms: u64) {
         if let Some(member) = self.members.get_mut(&node) {
             member.settled_ms = at_ms + SETTLED_AFTER_MS;
         }

@@ -8,6 +8,8 @@
 //! exceptions, which lose no durable write: all nodes may lose power together, and a long schedule
 //! may kill a majority.
 
+mod generate;
+mod generators;
 mod leader;
 mod members;
 mod planner;
@@ -20,9 +22,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use planner::{Generated, Planner};
-
-use self::planner::Profile;
 use crate::fault::{Fault, NEMESES, Nemesis, NodeNumber};
 
 /// The minimum cluster size that a schedule leaves: the default replication factor.
@@ -47,14 +46,6 @@ pub struct ScheduleParams {
     /// How many disks (or zones) may be lost between two quiet points: w − 1.
     pub may_lose: usize,
 }
-
-/// The minimum mean interval between faults when a schedule is regenerated, in milliseconds.
-const MIN_INTERVAL_MS: u64 = 1_000;
-/// The maximum number of times that a schedule is regenerated because it omits a nemesis. Nemeses
-/// that destroy disks compete for a small budget, so including them all takes many attempts.
-const MAX_RETRIES: u64 = 60;
-/// The shortest time limit that has room for [`Profile::Long`], in milliseconds.
-const MIN_LONG_SCHEDULE_MS: u64 = 45_000;
 
 /// A list of faults, ordered by start time.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -204,46 +195,6 @@ pub enum ScheduleError {
 }
 
 impl Schedule {
-    /// Generates a schedule deterministically from `seed` and `params`.
-    ///
-    /// It has long faults if the time limit leaves room for them beside all the nemeses.
-    pub fn generate(seed: u64, params: &ScheduleParams) -> Self {
-        if params.time_limit_ms < MIN_LONG_SCHEDULE_MS || params.fault_for_ms.is_some() {
-            return Self::with_most_nemeses(seed, Profile::Short, params);
-        }
-        let long = Self::with_most_nemeses(seed, Profile::Long, params);
-        if long.nemeses().len() == params.nemeses.len() {
-            return long;
-        }
-        let short = Self::with_most_nemeses(seed, Profile::Short, params);
-        if long.nemeses().len() < short.nemeses().len() { short } else { long }
-    }
-
-    /// If the first attempt omits a nemesis, retries with more frequent faults, up to one per
-    /// second. Returns the first schedule that includes the most nemeses.
-    fn with_most_nemeses(seed: u64, profile: Profile, params: &ScheduleParams) -> Self {
-        let mut schedule = Self::draw(seed, 0, profile, params);
-        let retries = if params.fault_every_ms / 2 >= MIN_INTERVAL_MS { MAX_RETRIES } else { 0 };
-        for draw in 1..=retries {
-            if schedule.nemeses().len() == params.nemeses.len() {
-                break;
-            }
-            let fault_every_ms = (params.fault_every_ms >> draw).max(MIN_INTERVAL_MS);
-            let params = ScheduleParams { fault_every_ms, ..params.clone() };
-            let denser = Self::draw(seed, draw, profile, &params);
-            if denser.nemeses().len() > schedule.nemeses().len() {
-                schedule = denser;
-            }
-        }
-        schedule
-    }
-
-    fn draw(seed: u64, draw: u64, profile: Profile, params: &ScheduleParams) -> Self {
-        let (faults, quiet_at_ms) = Planner::new(seed, draw, profile, params).run();
-        let ScheduleParams { nodes, zones, time_limit_ms, .. } = *params;
-        Self { seed, nodes, zones, time_limit_ms, faults, quiet_at_ms }
-    }
-
     /// Checks that the schedule fits a cluster, its time limit and its budget of lost disks.
     ///
     /// # Errors

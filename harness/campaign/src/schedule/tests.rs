@@ -10,7 +10,8 @@ use crate::{
         ZoneDestroy, ZoneKill, ZoneNumber,
     },
     schedule::{
-        MIN_MEMBERS, Planned, Profile, Schedule, ScheduleError, ScheduleParams, max_nodes_down,
+        MIN_MEMBERS, Planned, Schedule, ScheduleError, ScheduleParams, generate::Profile,
+        max_nodes_down,
     },
 };
 
@@ -413,4 +414,24 @@ fn single_faults_never_overlap_and_partitions_isolate_one_node() {
             assert_eq!(partition.cut.len(), 2 * (params.nodes - 1));
         }
     }
+}
+
+#[test]
+fn power_hits_all_nodes_first_and_later_also_zones_and_single_nodes() {
+    let params = ScheduleParams {
+        nodes: 6,
+        zones: 3,
+        time_limit_ms: 60_000,
+        nemeses: vec![Nemesis::POWER],
+        fault_every_ms: 3_000,
+        fault_for_ms: None,
+        may_lose: 0,
+    };
+    let mut sizes = BTreeSet::new();
+    for seed in 0..20 {
+        let faults = Schedule::generate(seed, &params).faults;
+        assert_eq!(faults[0].fault.nodes().len(), 6, "seed {seed}");
+        sizes.extend(faults.iter().map(|planned| planned.fault.nodes().len()));
+    }
+    assert_eq!(sizes, BTreeSet::from([1, 2, 6]));
 }

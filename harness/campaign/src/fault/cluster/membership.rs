@@ -4,18 +4,10 @@ use std::slice::from_ref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Condition, Cost, Events, Nemesis, NodeNumber, ZoneNumber,
-        describe::{Describe, node_names},
-    },
-    schedule::{Generated, MIN_MEMBERS, Planner},
+use crate::fault::{
+    Condition, Cost, Events, Nemesis, NodeNumber, ZoneNumber,
+    describe::{Describe, node_names},
 };
-
-/// The maximum number of members above the initial cluster size.
-const MAX_GROWTH: usize = 2;
-/// The maximum weight of a member.
-const MAX_WEIGHT: u64 = 3;
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "membership",
@@ -24,7 +16,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: true,
     restarts_nodes: true,
     lasts_ms: 3_000..=8_000,
-    draw,
 };
 
 /// A new node joins. The join completes asynchronously and is not undone when the fault ends.
@@ -75,81 +66,6 @@ pub struct Weight {
     pub node: NodeNumber,
     /// Its new weight.
     pub weight: u32,
-}
-
-/// The kinds of membership change. A schedule tries to use each kind once before repeating any.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Change {
-    Join,
-    Leave,
-    Remove,
-    Replace,
-    Weight,
-}
-
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    if planner.changes.is_empty() {
-        planner.changes = vec![Change::Remove, Change::Weight];
-        planner.rng.shuffle(&mut planner.changes);
-        // Changes are taken from the end, so that even a short campaign has these.
-        let mut first = [Change::Join, Change::Leave, Change::Replace];
-        planner.rng.shuffle(&mut first);
-        planner.changes.extend(first);
-    }
-    for index in (0..planner.changes.len()).rev() {
-        if let Some(drawn) = draw_change(planner, planner.changes[index], at_ms) {
-            planner.changes.remove(index);
-            return Some(drawn);
-        }
-    }
-    // None of the remaining kinds is possible now; keep them for later.
-    let other = *planner.rng.pick(&[Change::Join, Change::Leave, Change::Weight])?;
-    draw_change(planner, other, at_ms)
-}
-
-fn draw_change(planner: &mut Planner<'_>, change: Change, at_ms: u64) -> Option<Generated> {
-    let initial = planner.params.nodes;
-    let min_members = MIN_MEMBERS.max(initial.saturating_sub(1).min(MIN_MEMBERS + 1));
-    let members = planner.members.count();
-    let may_shrink = members > min_members;
-    match change {
-        Change::Join => {
-            let zone = planner.members.emptiest_zone();
-            (members < initial + MAX_GROWTH).then(|| {
-                let node = planner.members.join(zone, at_ms);
-                Generated::new(at_ms, Join { node, zone })
-            })
-        }
-        Change::Leave => {
-            let node = planner.pick_member(at_ms).filter(|_| may_shrink)?;
-            planner.make_room_among(members - 1, 0, at_ms)?;
-            planner.members.leave(node);
-            Some(Generated::new(at_ms, Leave { node }))
-        }
-        Change::Weight => {
-            let node = planner.pick_member(at_ms)?;
-            let current = planner.members.weight(node)?;
-            // Skip the current weight, which would be a no-op.
-            let drawn = planner.rng.between(1, MAX_WEIGHT - 1) as u32;
-            let weight = drawn + u32::from(drawn >= *current);
-            *current = weight;
-            Some(Generated::new(at_ms, Weight { node, weight }))
-        }
-        Change::Remove => {
-            let node = planner.pick_member(at_ms).filter(|_| may_shrink)?;
-            planner.make_room_among(members - 1, 1, at_ms)?;
-            let at_ms = planner.spend_disk(&NEMESIS, at_ms)?;
-            planner.members.leave(node);
-            Some(Generated::new(at_ms, Remove { node, returns: planner.rng.chance(0.5) }))
-        }
-        Change::Replace => {
-            let old = planner.pick_member(at_ms)?;
-            planner.make_room(1, at_ms)?;
-            let at_ms = planner.spend_disk(&NEMESIS, at_ms)?;
-            let new = planner.members.replace(old, at_ms);
-            Some(Generated::new(at_ms, Replace { old, new }))
-        }
-    }
 }
 
 impl Describe for Join {

@@ -4,19 +4,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Events, Nemesis, NodeNumber,
-        describe::{Describe, node_names, spaced},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Events, Nemesis, NodeNumber,
+    describe::{Describe, node_names, spaced},
 };
 
-/// The minimum age of the cancelled additions to reap, in seconds. A retry of an addition this old
+/// The minimum age of the cancelled additions that campaigns reap. A retry of an addition this old
 /// is refused (rule T1), but clients time out much sooner.
-const OLDER_THAN_S: u32 = 10;
-/// The minimum age of the cancelled additions that campaigns reap.
-pub const OLDER_THAN: Duration = Duration::from_secs(OLDER_THAN_S as u64);
+pub const OLDER_THAN: Duration = Duration::from_secs(10);
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "reap",
@@ -25,7 +20,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: false,
     lasts_ms: 4_000..=10_000,
-    draw,
 };
 
 /// Runs garbage collection on one node at a time, like `cartwheel reap`. When the fault ends, the
@@ -37,15 +31,6 @@ pub struct Reap {
     pub nodes: Vec<NodeNumber>,
     /// The minimum age of the cancelled additions to reap, in seconds.
     pub older_than_s: u32,
-}
-
-/// Generates a reap unless one is active: concurrent reaps abort each other's rounds.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    if planner.has_active_fault(&NEMESIS, at_ms) {
-        return None;
-    }
-    let nodes = planner.shuffled_members();
-    Some(Generated::new(at_ms, Reap { nodes, older_than_s: OLDER_THAN_S }))
 }
 
 impl Describe for Reap {

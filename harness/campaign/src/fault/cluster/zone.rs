@@ -3,13 +3,9 @@
 use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber,
-        ZoneNumber,
-        describe::{Describe, link_map, node_names, spaced},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber, ZoneNumber,
+    describe::{Describe, link_map, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -19,7 +15,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: true,
     lasts_ms: 300..=4_000,
-    draw,
 };
 
 /// A zone is partitioned from all other nodes.
@@ -42,30 +37,6 @@ pub struct ZoneKill {
     pub zone: ZoneNumber,
     /// The nodes to kill.
     pub nodes: Vec<NodeNumber>,
-}
-
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    if planner.rng.chance(0.5) {
-        let (zone, nodes) = planner.pick_zone(at_ms)?;
-        return Some(Generated::new(at_ms, ZoneKill { zone, nodes }));
-    }
-    let mut zones = planner.members.zones();
-    zones.retain(|(_, nodes)| !nodes.is_empty());
-    let (zone, inside) = planner.rng.pick(&zones)?.clone();
-    let connections = if planner.rng.chance(0.5) { Connections::Stall } else { Connections::Reset };
-    let cut = links_around(&inside, planner);
-    (!cut.is_empty()).then(|| Generated::new(at_ms, ZoneCut { zone, connections, cut }))
-}
-
-/// Returns the links between these nodes and all other members, in both directions.
-pub(super) fn links_around(inside: &[NodeNumber], planner: &Planner<'_>) -> Vec<Link> {
-    let mut outside = planner.members.all();
-    outside.retain(|node| !inside.contains(node));
-    let pairs = inside.iter().flat_map(|one| outside.iter().map(|other| (*one, *other)));
-    let mut links: Vec<Link> =
-        pairs.flat_map(|(from, to)| [Link { from, to }, Link { from: to, to: from }]).collect();
-    links.sort_unstable();
-    links
 }
 
 impl Describe for ZoneCut {

@@ -3,14 +3,9 @@
 use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
-use super::zone::links_around;
-use crate::{
-    fault::{
-        Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber,
-        ZoneNumber,
-        describe::{Describe, node_names, spaced},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber, ZoneNumber,
+    describe::{Describe, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -20,11 +15,7 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: true,
     restarts_nodes: true,
     lasts_ms: 3_000..=8_000,
-    draw,
 };
-
-/// The probability that the zone is isolated first, so that it can accept writes that never leave.
-const ISOLATION_CHANCE: f64 = 0.6;
 
 /// A zone is gone while the fault lasts. At its end, every node of the zone is wiped and replaced.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
@@ -37,14 +28,6 @@ pub struct ZoneDestroy {
     /// The links that isolate the nodes until they are wiped. Without any, they are killed at once.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cut: Vec<Link>,
-}
-
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    let (zone, nodes) = planner.pick_zone(at_ms)?;
-    let at_ms = planner.spend_disk(&NEMESIS, at_ms)?;
-    let is_isolated = planner.rng.chance(ISOLATION_CHANCE);
-    let cut = if is_isolated { links_around(&nodes, planner) } else { Vec::new() };
-    Some(Generated::new(at_ms, ZoneDestroy { zone, nodes, cut }))
 }
 
 impl Describe for ZoneDestroy {

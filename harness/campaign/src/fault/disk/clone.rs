@@ -2,16 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Nemesis, NodeNumber,
-        disk::lost_disk::{LostDisk, nemesis},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Nemesis, NodeNumber,
+    disk::lost_disk::{LostDisk, nemesis},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis =
-    nemesis("clone", "start a copy of a running member's store at another address", draw);
+    nemesis("clone", "start a copy of a running member's store at another address");
 
 /// A node is briefly stopped to copy its store, and a second process runs on the copy at another
 /// address until the fault ends. Any writes that the clone accepts are lost.
@@ -20,14 +17,6 @@ pub(in crate::fault) static NEMESIS: Nemesis =
 pub struct CloneStore {
     /// The node to clone.
     pub node: NodeNumber,
-}
-
-/// Counts as a lost disk: if the node stops meanwhile, the clone may take over, which leaves the
-/// original store outdated.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    let (node, at_ms) = planner.pick_disk(&NEMESIS, at_ms)?;
-    planner.members.unsettle(node, at_ms + *NEMESIS.lasts_ms.end());
-    Some(Generated::new(at_ms, CloneStore { node }))
 }
 
 impl LostDisk for CloneStore {

@@ -5,13 +5,7 @@ use std::{fmt, slice::from_ref};
 use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{Condition, Cost, Events, Need, Nemesis, NodeNumber, describe::Describe},
-    schedule::{Generated, Planner},
-};
-
-/// The maximum number of bit flips per fault.
-const MAX_FLIPS: u64 = 32;
+use crate::fault::{Condition, Cost, Events, Need, Nemesis, NodeNumber, describe::Describe};
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "corrupt",
@@ -20,7 +14,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: true,
     restarts_nodes: true,
     lasts_ms: 300..=4_000,
-    draw,
 };
 
 /// A node is killed, its files are corrupted, and it restarts when the fault ends. It may repair,
@@ -52,21 +45,6 @@ pub enum Corruption {
         /// The position.
         at_ppm: u32,
     },
-}
-
-/// Counts as a lost disk, because the node may have to discard a corrupt store.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    let (node, at_ms) = planner.pick_disk(&NEMESIS, at_ms)?;
-    planner.members.unsettle(node, at_ms);
-    let rng = &mut planner.rng;
-    let damage = if rng.chance(0.75) {
-        let flips = rng.between(1, MAX_FLIPS);
-        let at_ppm = (0..flips).map(|_| rng.below(1_000_000) as u32).collect();
-        Corruption::Flip { at_ppm, bit: rng.below(8) as u8 }
-    } else {
-        Corruption::Truncate { at_ppm: rng.below(1_000_000) as u32 }
-    };
-    Some(Generated::new(at_ms, Corrupt { node, damage }))
 }
 
 impl Describe for Corrupt {

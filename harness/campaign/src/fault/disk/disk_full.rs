@@ -4,10 +4,7 @@ use std::slice::from_ref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{Condition, Events, Need, Nemesis, NodeNumber, describe::Describe},
-    schedule::{Generated, Planner, max_nodes_down},
-};
+use crate::fault::{Condition, Events, Need, Nemesis, NodeNumber, describe::Describe};
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "disk-full",
@@ -17,7 +14,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     restarts_nodes: true,
     // Nodes check their free space only once per second.
     lasts_ms: 2_000..=8_000,
-    draw,
 };
 
 /// A node's free disk space drops below its reserve until the fault ends.
@@ -26,17 +22,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
 pub struct DiskFull {
     /// The node whose disk is filled.
     pub node: NodeNumber,
-}
-
-/// Keeps fewer than half of the disks full at once, so that the others can accept writes.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    let fills = planner.active(at_ms).filter(|fault| *fault.nemesis() == NEMESIS);
-    let full: Vec<NodeNumber> = fills.flat_map(|fault| fault.nodes()).collect();
-    let mut members = planner.members.all();
-    members.retain(|member| !full.contains(member));
-    let has_room = full.len() < max_nodes_down(planner.members.count());
-    let node = *planner.rng.pick(&members).filter(|_| has_room)?;
-    Some(Generated::new(at_ms, DiskFull { node }))
 }
 
 impl Describe for DiskFull {

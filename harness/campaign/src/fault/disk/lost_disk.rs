@@ -2,10 +2,7 @@
 
 use std::slice::from_ref;
 
-use crate::{
-    fault::{Cost, Events, Need, Nemesis, NodeNumber, describe::Describe},
-    schedule::{Generated, Planner},
-};
+use crate::fault::{Cost, Events, Need, Nemesis, NodeNumber, describe::Describe};
 
 /// A fault that loses one member's disk. Implementors get a blanket [`Describe`] implementation.
 pub(super) trait LostDisk {
@@ -20,11 +17,7 @@ pub(super) trait LostDisk {
 }
 
 /// Builds the nemesis for a [`LostDisk`] fault.
-pub(super) const fn nemesis(
-    name: &'static str,
-    about: &'static str,
-    draw: fn(&mut Planner<'_>, u64) -> Option<Generated>,
-) -> Nemesis {
+pub(super) const fn nemesis(name: &'static str, about: &'static str) -> Nemesis {
     Nemesis {
         name,
         about,
@@ -32,7 +25,6 @@ pub(super) const fn nemesis(
         costs_disks: true,
         restarts_nodes: true,
         lasts_ms: 3_000..=8_000,
-        draw,
     }
 }
 

@@ -2,16 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Nemesis, NodeNumber,
-        disk::lost_disk::{LostDisk, nemesis},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Nemesis, NodeNumber,
+    disk::lost_disk::{LostDisk, nemesis},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis =
-    nemesis("rollback", "replace a node's store with an older copy", draw);
+    nemesis("rollback", "replace a node's store with an older copy");
 
 /// A node is briefly stopped to snapshot its store. When the fault ends, the node is killed and
 /// restarted from the snapshot, losing the writes that it acknowledged since. If it rejects the
@@ -21,12 +18,6 @@ pub(in crate::fault) static NEMESIS: Nemesis =
 pub struct Rollback {
     /// The node to roll back.
     pub node: NodeNumber,
-}
-
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    let (node, at_ms) = planner.pick_disk(&NEMESIS, at_ms)?;
-    planner.members.unsettle(node, at_ms + *NEMESIS.lasts_ms.end());
-    Some(Generated::new(at_ms, Rollback { node }))
 }
 
 impl LostDisk for Rollback {

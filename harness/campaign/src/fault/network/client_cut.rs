@@ -2,16 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Condition, Events, Need, Nemesis, NodeNumber,
-        describe::{Describe, node_names, spaced},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Condition, Events, Need, Nemesis, NodeNumber,
+    describe::{Describe, node_names, spaced},
 };
-
-/// The probability that a cut separates the clients from all nodes instead of one.
-const ALL_NODES: f64 = 0.3;
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "client-cut",
@@ -20,7 +14,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: false,
     lasts_ms: 1_000..=5_000,
-    draw,
 };
 
 /// The clients are silently cut off from some nodes, which still reach their peers.
@@ -29,17 +22,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
 pub struct ClientCut {
     /// The nodes that the clients cannot reach.
     pub nodes: Vec<NodeNumber>,
-}
-
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    if planner.has_active_fault(&NEMESIS, at_ms) {
-        return None;
-    }
-    let mut nodes = planner.members.all();
-    if !planner.rng.chance(ALL_NODES) {
-        nodes = vec![*planner.rng.pick(&nodes)?];
-    }
-    Some(Generated::new(at_ms, ClientCut { nodes }))
 }
 
 impl Describe for ClientCut {

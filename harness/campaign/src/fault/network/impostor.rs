@@ -4,10 +4,7 @@ use std::slice::from_ref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{Condition, Cost, Events, Need, Nemesis, NodeNumber, describe::Describe},
-    schedule::{Generated, Planner},
-};
+use crate::fault::{Condition, Cost, Events, Need, Nemesis, NodeNumber, describe::Describe};
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "impostor",
@@ -16,7 +13,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: true,
     lasts_ms: 3_000..=8_000,
-    draw,
 };
 
 /// A member is killed, and a node of another cluster listens on its address. Any writes sent there
@@ -26,14 +22,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
 pub struct Impostor {
     /// The member whose address is taken over.
     pub node: NodeNumber,
-}
-
-/// Generates an impostor unless one is active, because each needs a separate cluster.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    if planner.has_active_fault(&NEMESIS, at_ms) {
-        return None;
-    }
-    Some(Generated::new(at_ms, Impostor { node: planner.pick_node(at_ms)? }))
 }
 
 impl Describe for Impostor {

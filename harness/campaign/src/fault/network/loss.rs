@@ -2,18 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Condition, Events, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
-        describe::{Describe, link_map, spaced},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Condition, Events, Link, LinkFault, Need, Nemesis, NodeNumber,
+    describe::{Describe, link_map, spaced},
 };
-
-/// The minimum loss rate, in percent.
-const MIN_PERCENT: u64 = 5;
-/// The maximum loss rate, in percent. TCP hardly makes progress at this rate.
-const MAX_PERCENT: u64 = 50;
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "loss",
@@ -22,7 +14,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: false,
     lasts_ms: 1_000..=8_000,
-    draw,
 };
 
 /// Some links drop a share of their packets.
@@ -33,15 +24,6 @@ pub struct Loss {
     pub percent: u8,
     /// The lossy links.
     pub links: Vec<Link>,
-}
-
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    let members = planner.members.all();
-    let shapes = [Shape::Halves, Shape::Isolate, Shape::OneWay];
-    let shape = *planner.rng.pick(&shapes).filter(|_| members.len() > 1)?;
-    let links = shape.cut(&members, &mut planner.rng);
-    let percent = planner.rng.between(MIN_PERCENT, MAX_PERCENT) as u8;
-    Some(Generated::new(at_ms, Loss { percent, links }))
 }
 
 impl Describe for Loss {

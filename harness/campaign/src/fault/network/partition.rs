@@ -4,12 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Condition, Connections, Events, Fault, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
-        describe::{Describe, link_map, spaced},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Condition, Connections, Events, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
+    describe::{Describe, link_map, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -19,7 +16,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: false,
     lasts_ms: 300..=8_000,
-    draw,
 };
 
 /// The maximum number of nodes that a label lists.
@@ -35,16 +31,6 @@ pub struct Partition {
     pub connections: Connections,
     /// The links that are cut.
     pub cut: Vec<Link>,
-}
-
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    let members = planner.members.all();
-    let shape = *planner.rng.pick(&Shape::possible(members.len()))?;
-    // A reset affects both directions, so a one-way partition can only stall.
-    let stalls = planner.rng.chance(0.5) || shape == Shape::OneWay;
-    let connections = if stalls { Connections::Stall } else { Connections::Reset };
-    let cut = shape.cut(&members, &mut planner.rng);
-    Some(Generated::new(at_ms, Partition { shape, connections, cut }))
 }
 
 impl Describe for Partition {
@@ -87,9 +73,11 @@ impl Describe for Partition {
         let link_fault = LinkFault { cut: Some(self.connections), ..LinkFault::default() };
         Condition { links: &self.cut, link_fault, ..Condition::default() }
     }
+}
 
+impl Partition {
     /// Swaps `node` with a node that loses the most links, which is on the smaller side.
-    fn aimed_at(&self, node: NodeNumber) -> Option<Fault> {
+    pub(in crate::fault) fn aimed_at(&self, node: NodeNumber) -> Option<Self> {
         let ends = Link::ends(&self.cut);
         let mut lost_links: BTreeMap<NodeNumber, usize> = BTreeMap::new();
         ends.iter().for_each(|end| *lost_links.entry(*end).or_default() += 1);
@@ -102,7 +90,7 @@ impl Describe for Partition {
         let mut cut: Vec<_> =
             self.cut.iter().map(|link| Link { from: swap(link.from), to: swap(link.to) }).collect();
         cut.sort_unstable();
-        Some(Self { cut, ..*self }.into())
+        Some(Self { cut, ..*self })
     }
 }
 

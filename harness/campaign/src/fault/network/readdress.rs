@@ -2,12 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Cost, Events, Need, Nemesis, NodeNumber,
-        describe::{Describe, node_names, spaced},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Cost, Events, Need, Nemesis, NodeNumber,
+    describe::{Describe, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -18,7 +15,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     restarts_nodes: true,
     // The nodes keep their new addresses when the fault ends.
     lasts_ms: 2_000..=4_000,
-    draw,
 };
 
 /// Nodes are killed together and immediately restarted at new, permanent addresses, which become
@@ -28,17 +24,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
 pub struct Readdress {
     /// The nodes to move.
     pub nodes: Vec<NodeNumber>,
-}
-
-/// Alternates between moving one node and moving all nodes.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    if planner.has_active_fault(&NEMESIS, at_ms) {
-        return None;
-    }
-    planner.make_room(1, at_ms)?;
-    let was_one = planner.last_of(&NEMESIS).is_some_and(|last| last.nodes().len() == 1);
-    let nodes = if was_one { planner.shuffled_members() } else { vec![planner.pick_node(at_ms)?] };
-    Some(Generated::new(at_ms, Readdress { nodes }))
 }
 
 impl Describe for Readdress {

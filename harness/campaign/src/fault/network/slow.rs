@@ -4,20 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Condition, Events, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
-        describe::{Describe, link_map, spaced},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Condition, Events, Link, LinkFault, Need, Nemesis, NodeNumber,
+    describe::{Describe, link_map, spaced},
 };
-
-/// The maximum delay, in milliseconds. It exceeds the timeout after which a fallback is used.
-const MAX_DELAY_MS: u64 = 300;
-/// The lowest throughput limit, in bytes per second: less than nodes send each other under load.
-const MIN_BYTES_PER_S: u64 = 64 << 10;
-/// The highest throughput limit, in bytes per second.
-const MAX_BYTES_PER_S: u64 = 1 << 20;
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "slow",
@@ -26,7 +16,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: false,
     lasts_ms: 300..=8_000,
-    draw,
 };
 
 /// Some links are slow.
@@ -39,17 +28,6 @@ pub struct Slow {
     pub bytes_per_s: Option<u64>,
     /// The links that are slow.
     pub links: Vec<Link>,
-}
-
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    let members = planner.members.all();
-    let shapes = [Shape::Halves, Shape::Isolate, Shape::OneWay];
-    let shape = *planner.rng.pick(&shapes).filter(|_| members.len() > 1)?;
-    let links = shape.cut(&members, &mut planner.rng);
-    let delay_ms = planner.rng.between(1, MAX_DELAY_MS) as u32;
-    let is_throttled = planner.rng.chance(0.5);
-    let bytes_per_s = is_throttled.then(|| planner.rng.between(MIN_BYTES_PER_S, MAX_BYTES_PER_S));
-    Some(Generated::new(at_ms, Slow { delay_ms, bytes_per_s, links }))
 }
 
 impl Describe for Slow {

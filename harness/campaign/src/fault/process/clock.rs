@@ -3,15 +3,10 @@
 use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe},
-    rng::Rng,
-    schedule::{Generated, Planner},
-};
+use crate::fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe};
 
-/// The maximum clock skew, in days.
-const MAX_DAYS: u64 = 30;
-const DAY_S: i64 = 86_400;
+/// The seconds of a day.
+pub(crate) const DAY_S: i64 = 86_400;
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "clock",
@@ -20,7 +15,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: true,
     lasts_ms: 4_000..=10_000,
-    draw,
 };
 
 /// Skews the wall clocks of one node (by restarting it), of some clients, and of an operator who
@@ -36,21 +30,6 @@ pub struct Clock {
     pub clients_s: i64,
     /// The operator's clock offset, in seconds.
     pub operator_s: i64,
-}
-
-/// Generates a clock fault unless one is active: their reaps would abort each other's rounds.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    if planner.has_active_fault(&NEMESIS, at_ms) {
-        return None;
-    }
-    let node = planner.pick_node(at_ms)?;
-    let [node_s, clients_s, operator_s] = std::array::from_fn(|_| days(&mut planner.rng) * DAY_S);
-    Some(Generated::new(at_ms, Clock { node, node_s, clients_s, operator_s }))
-}
-
-fn days(rng: &mut Rng) -> i64 {
-    let days = rng.between(1, MAX_DAYS) as i64;
-    if rng.chance(0.5) { days } else { -days }
 }
 
 impl Clock {

@@ -4,10 +4,7 @@ use std::slice::from_ref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{Condition, Cost, Events, Fault, Nemesis, NodeNumber, describe::Describe},
-    schedule::Generated,
-};
+use crate::fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe};
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "pause",
@@ -16,7 +13,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: false,
     lasts_ms: 300..=5_000,
-    draw: |planner, at_ms| Some(Generated::new(at_ms, Pause { node: planner.pick_node(at_ms)? })),
 };
 
 /// A process is stopped with SIGSTOP, and resumed when the fault ends.
@@ -46,9 +42,5 @@ impl Describe for Pause {
 
     fn condition(&self) -> Condition<'_> {
         Condition { paused: from_ref(&self.node), ..Condition::default() }
-    }
-
-    fn aimed_at(&self, node: NodeNumber) -> Option<Fault> {
-        Some(Self { node }.into())
     }
 }

@@ -2,12 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Cost, Events, Nemesis, NodeNumber,
-        describe::{Describe, node_names, spaced},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Cost, Events, Nemesis, NodeNumber,
+    describe::{Describe, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -17,7 +14,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: true,
     lasts_ms: 8_000..=15_000,
-    draw,
 };
 
 /// Nodes restart gracefully, each once the previous one is serving again.
@@ -26,14 +22,6 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
 pub struct RollingRestart {
     /// The nodes, in this order.
     pub nodes: Vec<NodeNumber>,
-}
-
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    if planner.has_active_fault(&NEMESIS, at_ms) {
-        return None;
-    }
-    planner.make_room(1, at_ms)?;
-    Some(Generated::new(at_ms, RollingRestart { nodes: planner.shuffled_members() }))
 }
 
 impl Describe for RollingRestart {

@@ -4,12 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{
-        Cost, Events, Fault, Need, Nemesis, NodeNumber,
-        describe::{Describe, node_names, spaced},
-    },
-    schedule::{Generated, Planner},
+use crate::fault::{
+    Cost, Events, Need, Nemesis, NodeNumber,
+    describe::{Describe, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
@@ -19,11 +16,7 @@ pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     costs_disks: false,
     restarts_nodes: true,
     lasts_ms: 8_000..=15_000,
-    draw,
 };
-
-/// The time that a roll is expected to take for each node, in milliseconds.
-const STEP_MS: u64 = 1_500;
 
 /// One of the two binaries of an upgrade.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
@@ -44,26 +37,6 @@ pub struct Upgrade {
     pub to: Build,
     /// The nodes, in this order.
     pub nodes: Vec<NodeNumber>,
-}
-
-/// Alternates upgrades and downgrades. Other faults often end a rollout early to stay within the
-/// fault budget, so the direction changes only once there has been enough time for all nodes.
-fn draw(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
-    if planner.has_active_fault(&NEMESIS, at_ms) {
-        return None;
-    }
-    planner.make_room(1, at_ms)?;
-    let mut to = Build::New;
-    let mut rolled_ms = 0;
-    for planned in planner.faults() {
-        let Fault::Upgrade(roll) = &planned.fault else { continue };
-        rolled_ms += planned.for_ms;
-        if rolled_ms >= STEP_MS * roll.nodes.len() as u64 {
-            to = if to == Build::New { Build::Old } else { Build::New };
-            rolled_ms = 0;
-        }
-    }
-    Some(Generated::new(at_ms, Upgrade { to, nodes: planner.shuffled_members() }))
 }
 
 impl Describe for Upgrade {
