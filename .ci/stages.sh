@@ -12,7 +12,7 @@ skips=()
 stage() {
     local name=$1 start=$SECONDS status=0 result=passed log reason
     shift
-    printf '\n== %s\n   %s\n' "$name" "$*"
+    printf '\n== %s\n' "$name"
     log=$(mktemp)
     "$@" 2>&1 | tee "$log" || status=$?
     while read -r reason; do
@@ -21,10 +21,23 @@ stage() {
     done < <(LC_ALL=C sed -n 's/.*skipped: //p' "$log" | sort -u)
     rm "$log"
     if [ "$status" != 0 ]; then
-        printf '== %s: FAILED after %d s: %s\n' "$name" $((SECONDS - start)) "$*"
+        printf '== %s: FAILED after %d s\n' "$name" $((SECONDS - start))
         exit 1
     fi
     timings+=("$(printf '%5d s  %-10s  %s' $((SECONDS - start)) "$result" "$name")")
+}
+
+# check_stage_names NAME...
+# Exits unless every name is in the array `stages`.
+check_stage_names() {
+    local name
+    for name in "$@"; do
+        # shellcheck disable=SC2154 # The caller sets `stages`.
+        if [[ " ${stages[*]} " != *" $name "* ]]; then
+            echo "error: unknown stage $name; the stages are ${stages[*]}" >&2
+            exit 254
+        fi
+    done
 }
 
 # Prints the result of each stage. Exits with 2 if a check was skipped unexpectedly.

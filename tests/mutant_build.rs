@@ -1,7 +1,7 @@
 //! The command in a build with mutants: it says so, runs nodes that break a rule, and campaigns
 //! notice.
 //!
-//! Without the feature `mutants` this program has no tests; `.ci/run` has a stage with it.
+//! Without the feature `mutants` this program has no tests; `.ci/nightly` has a stage with it.
 #![cfg(feature = "mutants")]
 
 use std::{path::Path, time::Duration};

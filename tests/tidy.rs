@@ -1,5 +1,5 @@
 //! Architecture checks: dependencies between crates, the `mutants` feature, unreachable files,
-//! opaque protocol messages and hand-written `Hash` implementations.
+//! opaque protocol messages, hand-written `Hash` implementations and the stages of the workflows.
 //!
 //! Each check is a function over text with a test of its own; one test runs them all on the tree.
 
@@ -179,7 +179,7 @@ fn check_reached(sources: &[Source]) -> Vec<Complaint> {
     complaints
 }
 
-/// What mutants add to tests is of use only where `.ci/run` runs them in a build with mutants; what
+/// What mutants add to tests is of use only where CI runs them in a build with mutants; what
 /// they take away (`not(…)`) is run without.
 fn check_mutants_are_run(source: &Source, script: &str) -> Vec<Complaint> {
     // Split, so that this file does not find itself.
@@ -191,7 +191,7 @@ fn check_mutants_are_run(source: &Source, script: &str) -> Vec<Complaint> {
         if compact.contains(&format!("{gate}#[test]"))
             || compact.contains(&format!("#[test]{gate}"))
         {
-            return vec![format!("{}: .ci/run runs no unit tests with mutants", source.path)];
+            return vec![format!("{}: CI runs no unit tests with mutants", source.path)];
         }
         return Vec::new();
     };
@@ -202,7 +202,23 @@ fn check_mutants_are_run(source: &Source, script: &str) -> Vec<Complaint> {
     if !adds || is_run {
         return Vec::new();
     }
-    vec![format!("{}: .ci/run does not run it with mutants: --test {target}", source.path)]
+    vec![format!("{}: CI does not run it with mutants: --test {target}", source.path)]
+}
+
+/// The public workflows list stages by name, so each must list every stage of its script.
+fn check_stages_are_run(script: &str, workflow: &str) -> Vec<Complaint> {
+    let lists = script.lines().filter(|line| line.starts_with("stages"));
+    let lists = lists.filter_map(|line| line.split(['(', ')']).nth(1));
+    let words: BTreeSet<&str> = workflow
+        .lines()
+        .map(|line| line.split_once("stages:").map_or(line, |(_, stages)| stages))
+        .filter(|line| !line.contains([':', '#']))
+        .flat_map(|line| line.split([' ', ',', '[', ']']))
+        .collect();
+    let missing = lists.flat_map(str::split_whitespace).filter(|stage| !words.contains(stage));
+    // A job of its own runs cargo-deny.
+    let missing = missing.filter(|stage| *stage != "licences");
+    missing.map(|stage| format!("no public workflow runs the stage {stage}")).collect()
 }
 
 fn root() -> PathBuf {
@@ -245,7 +261,13 @@ fn the_tree_is_tidy() {
         complaints.extend(check_arrows(package, &manifest));
         complaints.extend(check_no_mutants_in_dependencies(member, &manifest));
     }
-    let script = fs::read_to_string(root().join(".ci/run")).expect("exists");
+    let read = |script| fs::read_to_string(root().join(script)).expect("exists");
+    let script = read(".ci/run") + &read(".ci/nightly");
+    for (script, workflow) in
+        [(".ci/run", ".github/workflows/ci.yml"), (".ci/nightly", ".github/workflows/nightly.yml")]
+    {
+        complaints.extend(check_stages_are_run(&read(script), &read(workflow)));
+    }
     for source in &sources {
         complaints.extend(check_mutants_are_run(source, &script));
         complaints.extend(check_drivers_name_no_message(source));
@@ -346,4 +368,11 @@ fn a_test_of_mutants_that_is_not_run_is_found() {
     assert_eq!(check_mutants_are_run(&source("tests/e2e/command.rs", without), script).len(), 0);
     let both = format!("{without}{gated}");
     assert_eq!(check_mutants_are_run(&source("tests/e2e/command.rs", &both), script).len(), 1);
+}
+
+#[test]
+fn a_stage_that_no_workflow_runs_is_found() {
+    let script = "stages=(format docs)\nstages+=(loom)\n";
+    assert_eq!(check_stages_are_run(script, "- { stages: format loom }\n[docs]").len(), 0);
+    assert_eq!(check_stages_are_run(script, "- { group: docs, stages: format }\n# loom").len(), 2);
 }

@@ -8,9 +8,19 @@ permissions:
   contents: read
 
 jobs:
+  # Every stage of .ci/run but `licences`, which the job `deny` replaces. tests/tidy.rs checks that.
   ci:
+    name: ${{ matrix.group }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { group: lints, stages: format lints scripts rustdoc }
+          - { group: tests, stages: build tests slow_tests benchmarks }
+          - { group: model, stages: presets simulator loom mutants }
+          - { group: live, stages: campaign kernel console docs drills }
     runs-on: ubuntu-latest
-    timeout-minutes: 60
+    timeout-minutes: 40
     steps:
       - uses: actions/checkout@v4
       # Pinned, so that a new clippy lint does not fail an unrelated change.
@@ -18,11 +28,12 @@ jobs:
         with:
           components: rustfmt, clippy
       - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ matrix.group }}
       # Mounts, loop devices and network namespaces need root.
-      - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" .ci/run
+      - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" .ci/run ${{ matrix.stages }}
         env:
-          # The job `deny` checks the licences.
-          EXPECTED_SKIPS: "^licences: "
+          EXPECTED_SKIPS: ""
       - name: Let the cache read what root has built
         run: sudo chown -R "$USER" target ~/.cargo
 

@@ -16,14 +16,11 @@ jobs:
       fail-fast: false
       matrix:
         stage:
-          [verify, simulator, mutants, campaigns, items, cas, item_model, clients, atomic_clients,
-           memory, scale, fuzz, benchmarks, docs, drills, kernel, hosts, power, upgrade, targets,
-           overloaded, deployments, manifests, dist, presets, controls, zones, bursts]
+          [presets, verify, simulator, mutants, campaigns, cas, console, memory, scale, fuzz,
+           benchmarks, docs, drills, kernel, hosts, power, upgrade, targets, overloaded, deployments,
+           manifests, dist, controls, zones, bursts]
     steps:
       - uses: actions/checkout@v4
-        with:
-          # The stage `upgrade` builds the last release.
-          fetch-depth: 0
       - uses: dtolnay/rust-toolchain@stable
         with:
           components: llvm-tools
