@@ -46,6 +46,6 @@ services:
     pull_policy: never
     depends_on: [n1, n2, n3]
     restart: "no"
-    command: init n1:7400 --if-needed --timeout 2m
+    command: init n1:7400 --expect 3 --if-needed --timeout 2m
 
 volumes: { n1: {}, n2: {}, n3: {} }

@@ -128,6 +128,7 @@ spec:
           args:
             - init
             - cartwheel-0.cartwheel:7400
+            - --expect=3
             - --if-needed
             - --timeout=5m
             - --tls=/etc/cartwheel/tls

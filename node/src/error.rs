@@ -6,7 +6,7 @@ use std::{
     path::PathBuf,
 };
 
-use cartwheel_protocol::{id::NodeId, layout::LayoutError, membership::LastSeenIncarnation};
+use cartwheel_protocol::{id::NodeId, membership::LastSeenIncarnation};
 
 use crate::{
     config::ConfigError,
@@ -23,25 +23,6 @@ pub enum NodeError {
     /// The store cannot be opened, read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The cluster file describes an impossible layout.
-    #[error("invalid layout in the cluster file: {0}")]
-    Layout(#[from] LayoutError),
-    /// The cluster file does not list this node.
-    #[error(
-        "{} does not list this node: {name} has the id {id}, because a new or wiped store is a \
-         new node; its entry is {line}",
-        cluster.display()
-    )]
-    NotMember {
-        /// Path of the cluster file.
-        cluster: PathBuf,
-        /// Name of the node.
-        name: String,
-        /// Id of the node.
-        id: NodeId,
-        /// Line to add to the cluster file.
-        line: String,
-    },
     /// The store was rolled back: peers have seen a later state of this node.
     #[error(
         "the store is behind: other nodes have seen {known}, which it lacks. It was rolled back \
@@ -112,7 +93,7 @@ impl NodeError {
     #[must_use]
     pub fn is_configuration(&self) -> bool {
         match self {
-            Self::Config(_) | Self::Layout(_) | Self::NotMember { .. } => true,
+            Self::Config(_) => true,
             Self::Store(error) => error.is_configuration(),
             // The address is in use, privileged or not local; configuring another one fixes that.
             Self::Listen { source, .. } => matches!(

@@ -20,7 +20,7 @@
 //! | `error` | [`NodeError`] |
 //! | `store` | the data directory: identity, metadata, quarantine, salvage |
 //! | `load` | memory budget, disk reserve, throttling of background work |
-//! | [`config`] | options and the cluster file |
+//! | [`config`] | options, from flags and a file |
 //! | [`committer`] | group commit |
 //! | [`engine`] | fjall, sled and an in-memory engine |
 //! | `metrics`, `sync`, `system` | Prometheus metrics, concurrency primitives, OS interfaces |
@@ -44,7 +44,7 @@ mod transport;
 
 pub use self::metrics::{METRICS, MetricGroup};
 pub use axum::Router;
-pub use config::{ClusterFile, ConfigError, NodeConfig};
+pub use config::{ConfigError, NodeConfig};
 pub use control::{Sweep, SweepShare};
 pub use engine::EngineKind;
 pub use error::NodeError;

@@ -16,15 +16,11 @@ use std::{
 };
 
 use cartwheel_client::{
-    Client, Error, Options,
+    BootstrapOptions, Client, Error, Options, bootstrap_cluster,
     ports::{Reservation, reserve},
 };
-use cartwheel_node::{ClusterFile, EngineKind, NodeConfig, config::Flags, format_store, run};
-use cartwheel_protocol::{
-    id::{ClusterId, Zone},
-    layout::Member,
-    request::Refusal,
-};
+use cartwheel_node::{EngineKind, NodeConfig, config::Flags, format_store, run};
+use cartwheel_protocol::request::Refusal;
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 
 const CONFIG: &str = "CARTWHEEL_TEST_CONFIG";
@@ -100,31 +96,26 @@ impl One {
     fn with(change: impl FnOnce(&mut NodeConfig)) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let data = dir.path().join("data");
-        let store = format_store(&data, "n1").expect("a new store");
+        format_store(&data, "n1").expect("a new store");
         let (listen, reserved) = reserve().expect("a port");
-        let member = Member {
-            id: store.id,
-            name: store.name.as_str().into(),
-            address: listen.to_string().into(),
-            zone: Zone("z1".into()),
-            weight: 1,
-        };
-        let cluster = dir.path().join("cluster.toml");
-        ClusterFile::new(ClusterId(1), vec![member]).write(&cluster).expect("a file");
         let engine = Some(EngineKind::Sled);
         let defaults = NodeConfig::default();
-        let mut config = NodeConfig { data, cluster, listen, engine, ..defaults };
+        let mut config = NodeConfig { data, listen, engine, ..defaults };
         change(&mut config);
         let text = config.to_table().expect("a configuration is TOML").to_string();
         std::fs::write(dir.path().join("node.toml"), text).expect("a file");
         Self { dir, listen, _reserved: reserved }
     }
 
+    /// Starts the node, bootstraps it the first time, and waits until it serves.
     fn start(&self, nest: bool) -> Process {
         let process = spawn(&self.dir.path().join("node.toml"), nest);
-        self.wait("the node listens", || self.is_listening());
-        // The node listens a moment before it serves.
-        self.wait("the clean-shutdown marker is removed", || !self.is_marked_clean());
+        let options =
+            BootstrapOptions { if_needed: true, timeout: TIMEOUT, ..BootstrapOptions::default() };
+        let address = self.listen.to_string();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let serving = bootstrap_cluster(&address, &options, |_| {});
+        runtime.expect("a runtime").block_on(serving).expect("the node serves");
         process
     }
 
@@ -235,8 +226,6 @@ fn files_of_a_node_are_private_whatever_its_umask() {
     let one = One::new(false);
     let _process = one.start(false);
     let data = one.dir.path().join("data");
-    let identity = || std::fs::read_to_string(data.join("node.toml")).expect("a file");
-    one.wait("the store is bound", || identity().contains("cluster"));
     for name in ["", "node.toml", "lock", "sled", "sled/db"] {
         let mode = std::fs::metadata(data.join(name)).expect("it exists").permissions().mode();
         assert_eq!(mode & 0o077, 0, "{name:?} has mode {mode:o}");

@@ -5,10 +5,9 @@ use std::{path::PathBuf, sync::Arc};
 use cartwheel_client::{TARPC_LOG_FILTER, catalogue::CatalogueCopy};
 use cartwheel_node::{
     Router, Site, SweepShare,
-    config::{Allowed, Audience, Flags, NodeConfig, NodeOption, Unit, member_line},
+    config::{Allowed, Audience, Flags, NodeConfig, NodeOption, Unit},
     log,
 };
-use cartwheel_protocol::{id::Zone, layout::Member};
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, error::ErrorKind};
 use futures::future::BoxFuture;
 use tracing_subscriber::{filter::Targets, fmt, layer::SubscriberExt, util::SubscriberInitExt};
@@ -298,30 +297,20 @@ pub(crate) struct FormatArgs {
     /// Name of the node; its id is random
     #[arg(long)]
     name: String,
-    /// Address to print in the cluster file entry
-    #[arg(long, default_value = "127.0.0.1:7400")]
-    address: String,
     /// Print the store's id as JSON
     #[arg(long)]
     json: bool,
 }
 
-/// Makes a store and prints who it is.
+/// Creates a store and prints its id.
 pub(crate) fn format(args: &FormatArgs) -> Result<Exit, Failure> {
     let store = cartwheel_node::format_store(&args.data, &args.name).map_err(Failure::crashed)?;
-    let member = Member {
-        id: store.id,
-        name: args.name.as_str().into(),
-        address: args.address.as_str().into(),
-        zone: Zone("z1".into()),
-        weight: 1,
-    };
     if args.json {
         let id = store.id.to_string();
         let name = store.name;
         output::json(&serde_json::json!({ "id": id, "name": name }))?;
     } else {
-        output::line(member_line(&member));
+        output::line(format!("created the store of {}, with the id {}", store.name, store.id));
     }
     Ok(Exit::Done)
 }

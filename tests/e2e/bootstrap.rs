@@ -7,9 +7,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_client::ports::{self, Reservation};
+use cartwheel_client::{
+    ConnectOptions, Connection,
+    ports::{self, Reservation},
+};
+use cartwheel_protocol::format::Formats;
 
 use crate::{
+    cluster::{TestCluster, run},
     command::cartwheel,
     refusals::json,
     running::{MAX_WAIT, Running, eventually},
@@ -47,7 +52,12 @@ fn node_waits_for_init_and_bootstraps_only_once() {
     let _node = Running::start(&[&serve[..], &no_reserve].concat(), dir.path());
     let ask = ["get", "colour", "--node", &address];
     assert_eq!(until(&ask, &format!("cartwheel init {address}")), 255, "clients are told");
-    let (code, said) = cartwheel(&["init", &address]);
+    let (code, said) = cartwheel(&["init", &address, "--spread", "zone"]);
+    assert!(
+        code == 1 && said.contains("writes to 2 zones, but the nodes are in 1"),
+        "{code}: {said}"
+    );
+    let (code, said) = cartwheel(&["init", &address, "--partitions", "8"]);
     assert!(code == 0 && said.contains("too few members"), "{code}: {said}");
     let id = said.split("cluster ").nth(1).and_then(|rest| rest.get(..16)).expect("its id");
     let ring_of = |cluster| cartwheel(&["ring", "--node", &address, "--cluster", cluster]);
@@ -60,6 +70,8 @@ fn node_waits_for_init_and_bootstraps_only_once() {
     assert!(code == 0 && said.contains(&format!("{id} already exists")), "{code}: {said}");
     let (code, said) = cartwheel(&["init", &address, "--if-needed", "--spread", "zone"]);
     assert!(code == 1 && said.contains("counts nodes"), "{code}: {said}");
+    let (code, said) = cartwheel(&["init", &address, "--if-needed", "--partitions", "16"]);
+    assert!(code == 1 && said.contains("8 partitions, not 16"), "{code}: {said}");
 
     json(&address, &["put", "ff00", "red", "--key-hex", "-w", "1"]);
     let read =
@@ -76,7 +88,7 @@ fn init_retries_until_the_nodes_are_up_and_returns_when_the_cluster_serves() {
     let ports = [reserve(), reserve(), reserve()];
     let addresses = ports.each_ref().map(|(address, _)| address.as_str());
     let mut init = Command::new(env!("CARGO_BIN_EXE_cartwheel"))
-        .args(["init", addresses[0], "--timeout", "60s"])
+        .args(["init", addresses[0], "--expect", "3", "--timeout", "60s"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -86,7 +98,7 @@ fn init_retries_until_the_nodes_are_up_and_returns_when_the_cluster_serves() {
         let mut lines = warnings.by_ref().map_while(Result::ok);
         assert!(lines.any(|line| line.contains(words)), "init never warned: {words}");
     };
-    let seeds = addresses.join(",");
+    let seeds = addresses[..2].join(",");
     let serve = |number: usize| {
         let name = format!("n{number}");
         let data = dir.path().join(&name).display().to_string();
@@ -98,12 +110,16 @@ fn init_retries_until_the_nodes_are_up_and_returns_when_the_cluster_serves() {
     await_warning("cannot connect");
     let _first = serve(1);
     await_warning("is unreachable");
-    let _others = [serve(2), serve(3)];
+    let _second = serve(2);
+    await_warning("found 2 of 3 expected nodes");
+    let _third = serve(3);
     let output = init.wait_with_output().expect("it ends");
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && said.ends_with("members: n1, n2, n3\n"), "{output:?}");
     let written = json(addresses[2], &["put", "colour", "red", "-w", "3", "--strict"]);
     assert_eq!(written["nodes"], 3, "{written}");
+    let (code, said) = cartwheel(&["status", "--node", addresses[1]]);
+    assert!(code == 0 && said.contains("layout 1"), "{code}: {said}");
 }
 
 /// A published container port or a load balancer accepts connections before the node listens.
@@ -124,4 +140,16 @@ fn init_retries_while_a_proxy_closes_its_connections() {
             eventually(&format!("{init:?} made attempt {attempt}"), || proxy.accept().is_ok());
         }
     }
+}
+
+/// Campaigns must test the cluster that an operator gets. They once ran an older wire version.
+#[test]
+fn cluster_of_the_harness_has_the_newest_wire_version() {
+    run(async {
+        let cluster = TestCluster::start(1).await;
+        let node = cluster.nodes.addresses()[0].to_string();
+        let connection = Connection::open(&node, &ConnectOptions::default()).await;
+        let status = connection.expect("a handshake").status(MAX_WAIT).await.expect("a response");
+        assert_eq!(status.count("wire-version"), Some(Formats::SUPPORTED.newest.into()));
+    });
 }

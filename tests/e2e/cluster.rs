@@ -11,8 +11,10 @@ use cartwheel_harness::{
         Action, Call, CallError, CallResponse, Cluster,
         process::{ClusterSpec, NetworkKind, ProcessCluster},
     },
+    dev::example_buckets,
     fault::{Kill, NodeNumber},
 };
+use cartwheel_protocol::{bucket::Spread, key::Partitions};
 use tempfile::TempDir;
 
 use crate::running::eventually;
@@ -35,12 +37,13 @@ impl TestCluster {
         Self::start_with(nodes, &[]).await
     }
 
-    /// The same for nodes that are dealt out to zones in turn.
+    /// The same for nodes that are dealt out to zones in turn, with buckets that count nodes.
     pub(crate) async fn start_in_zones(nodes: usize, zones: usize) -> Self {
         Self::start_as(nodes, &[], |spec| {
             spec.zones = zones;
+            spec.spread = Some(Spread::Node);
             // Balance can only be judged with several partitions per node.
-            spec.partitions = Some(4 * PARTITIONS);
+            spec.partitions = Partitions::new(4 * PARTITIONS).expect("a power of two");
         })
         .await
     }
@@ -80,9 +83,10 @@ impl TestCluster {
         let binary = Path::new(env!("CARGO_BIN_EXE_cartwheel"));
         let mut spec = ClusterSpec {
             options: options.map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect(),
-            partitions: Some(PARTITIONS),
+            partitions: Partitions::new(PARTITIONS).expect("a power of two"),
             ..ClusterSpec::in_dir(binary, nodes, dir.path())
         };
+        spec.buckets.extend(example_buckets());
         change(&mut spec);
         let nodes = ProcessCluster::start(&spec).await;
         let nodes = nodes.expect("the cluster starts");

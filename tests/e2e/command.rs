@@ -38,9 +38,11 @@ fn bad_arguments_exit_254_and_name_what_is_allowed() {
         (&["check", "history.jsonl", "--checker", "tea"], "set-full"),
         (&["status", "--node", "n1"], "expected HOST:PORT"),
         (&["init", "--node", "a:1,b:2"], "exactly one node"),
+        (&["init", "--partitions", "1000"], "expected a power of two from 1 to 65536"),
+        (&["init", "--expect", "0"], "1..=1024"),
         (&["dev", "--port", "65001"], "0..=65000"),
-        (&["serve", "--data", "x", "--cluster", "y", "--shards", "0"], "0 for shards"),
-        (&["serve", "--data", "x", "--cluster", "y", "--engine", "paper"], "engine"),
+        (&["serve", "--data", "x", "--shards", "0"], "0 for shards"),
+        (&["serve", "--data", "x", "--engine", "paper"], "engine"),
         (&["serve", "--option", "sharts=1"], "did you mean 'shards'?"),
         (&["serve", "--option", "suspect-after=1"], "1 for suspect_after: expected 2 to 1000"),
         (&["serve", "--option", "suspect_after"], "expected NAME=VALUE"),
@@ -185,7 +187,7 @@ fn a_build_without_mutants_says_how_to_get_them() {
     let cases: &[&[&str]] = &[
         &["campaign", "--mutant", "ack-before-sync"],
         &["model", "check", "--mutant", "ack-before-sync"],
-        &["serve", "--data", "x", "--cluster", "y", "--mutant", "ack-before-sync"],
+        &["serve", "--data", "x", "--mutant", "ack-before-sync"],
     ];
     for arguments in cases {
         let (code, said) = cartwheel(arguments);
@@ -201,7 +203,7 @@ fn a_store_is_formatted_once_and_never_over_something_else() {
     let data = dir.path().join("n1");
     let data = data.to_str().expect("a path in UTF-8");
     let (code, said) = cartwheel(&["format", "--data", data, "--name", "n1"]);
-    assert!(code == 0 && said.contains("name = \"n1\""), "{said}");
+    assert!(code == 0 && said.contains("the store of n1"), "{said}");
     let (code, said) = cartwheel(&["format", "--data", data, "--name", "n2"]);
     assert!(code != 0 && said.contains("nothing was changed"), "{said}");
     let (_, before) = cartwheel(&["format", "--data", data, "--name", "n2"]);
@@ -211,33 +213,9 @@ fn a_store_is_formatted_once_and_never_over_something_else() {
 #[test]
 fn a_store_that_was_never_formatted_is_not_served() {
     let dir = tempfile::tempdir().expect("a directory");
-    let cluster = dir.path().join("cluster.toml");
-    let member = r#"{ id = "n1", name = "n1", address = "127.0.0.1:1", zone = "z1", weight = 1 }"#;
-    let text = format!("cluster = \"00000000000000aa\"\npartitions = 4\nmembers = [{member}]\n");
-    std::fs::write(&cluster, text).expect("a file");
     let data = dir.path().join("empty");
-    let data = data.to_str().expect("a path");
-    let cluster = cluster.to_str().expect("a path");
-    let (code, said) = cartwheel(&["serve", "--data", data, "--cluster", cluster]);
+    let (code, said) = cartwheel(&["serve", "--data", data.to_str().expect("a path")]);
     assert!(code != 0 && said.contains("cartwheel format"), "{said}");
-}
-
-#[test]
-fn a_bucket_spread_over_more_zones_than_there_are_is_refused() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let data = dir.path().join("n1");
-    let data = data.to_str().expect("a path in UTF-8");
-    let (code, member) = cartwheel(&["format", "--data", data, "--name", "n1"]);
-    assert_eq!(code, 0, "{member}");
-    let cluster = dir.path().join("cluster.toml");
-    let bucket = "[[buckets]]\nname = \"spread\"\nkind = \"register\"\nspread = \"zone\"";
-    let text = format!("cluster = \"00000000000000aa\"\nmembers = [{member}]\n{bucket}\n");
-    std::fs::write(&cluster, text).expect("a file");
-    let cluster = cluster.to_str().expect("a path in UTF-8");
-    let (code, said) = cartwheel(&["serve", "--data", data, "--cluster", cluster]);
-    assert_eq!(code, 254, "{said}");
-    let why = "bucket spread writes to 2 zones, but owners would span 1";
-    assert!(said.contains(why), "{said}");
 }
 
 #[test]
@@ -247,14 +225,7 @@ fn a_taken_port_is_named_with_the_flag_to_use_instead() {
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("n1");
     let data = data.to_str().expect("a path in UTF-8");
-    let format = ["format", "--data", data, "--name", "n1", "--address", &address];
-    let (code, member) = cartwheel(&format);
-    assert_eq!(code, 0, "{member}");
-    let cluster = dir.path().join("cluster.toml");
-    let text = format!("cluster = \"00000000000000aa\"\npartitions = 4\nmembers = [{member}]\n");
-    std::fs::write(&cluster, text).expect("a file");
-    let cluster = cluster.to_str().expect("a path in UTF-8");
-    let serve = ["serve", "--data", data, "--cluster", cluster];
+    let serve = ["serve", "--data", data, "--name", "n1"];
     let free = "127.0.0.1:0";
     for (flag, flags) in [
         ("--listen", ["--listen", &address, "--http", free]),

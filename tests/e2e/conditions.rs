@@ -54,7 +54,6 @@ fn assert_refused(node: SocketAddr, operation: &str, request: &Value, why: &str)
 async fn modes_and_conditional_writes() {
     let options = [("http", "127.0.0.1:0"), ("atomic-prefix", "Locks"), ("atomic-prefix", "Ids")];
     let cluster = TestCluster::start_with(3, &options).await;
-    cluster.nodes.finalize_upgrade().await.expect("all nodes are new");
     run(&cluster, "wait");
     let [first, second] = [0, 1].map(|node| http(&cluster, node));
     check_mode_is_chosen_once(first, second);

@@ -108,6 +108,27 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
     assert!(code == 255 && said.contains("is a cluster running?"), "{code}: {said}");
 }
 
+#[test]
+fn cluster_in_a_data_directory_is_resumed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let data = dir.path().join("cluster").display().to_string();
+    let dev = |nodes| ["dev", "--port", "0", "--data", &data, "--nodes", nodes];
+    let in_one_run = |command: &[&str]| {
+        let running = Running::start(&dev("2"), dir.path());
+        let greeting = running.until("Press Ctrl-C").join("\n");
+        let nodes = greeting.lines().find_map(|line| line.strip_prefix("  export CARTWHEEL_NODE="));
+        let output = json(nodes.expect("the commands name the cluster"), command);
+        let (said, code) = running.interrupt();
+        assert_eq!(code, Some(0), "{said}");
+        output
+    };
+    in_one_run(&["put", "ann", "page 1", "--bucket", "sessions"]);
+    let found = in_one_run(&["get", "ann", "--bucket", "sessions"]);
+    assert_eq!(found["values"], serde_json::json!(["page 1"]));
+    let (code, said) = cartwheel(&dev("3"));
+    assert!(code != 0 && said.contains("a cluster of 2 nodes, not 3"), "{code}: {said}");
+}
+
 #[tokio::test]
 async fn cluster_of_a_test_serves_until_it_is_dropped() {
     let cluster = DevCluster::start(env!("CARGO_BIN_EXE_cartwheel")).expect("it starts");

@@ -174,8 +174,6 @@ async fn run_on_processes(
         new_binary: binaries.as_ref().map(|both| both.new.path.clone()),
         zones: args.zones.into(),
         zone_latency: plan.zone_latency.clone(),
-        // In one zone, a cluster file gives the same buckets and starts faster.
-        uses_init: args.zones > 1 || args.network == NetworkKind::Kernel,
         spread: args.spread,
         options,
         network: args.network,
@@ -206,13 +204,7 @@ async fn run_on_processes(
             let cluster = cluster?;
             epoch = unix_time().saturating_sub(cluster.now());
             let mut run = if has_gateways {
-                let client = async {
-                    // A cluster file gives wire version 1, which limits what gateways store.
-                    if !spec.uses_init && spec.new_binary.is_none() {
-                        cluster.finalize_upgrade().await?;
-                    }
-                    ItemClient::start(&cluster, binary, epoch, plan).await
-                };
+                let client = ItemClient::start(&cluster, binary, epoch, plan);
                 let not_begun = |why| Run::nothing(FinalPhase::unknown(vec![why]));
                 match stop.unless(client).await {
                     Some(Ok(api)) => {

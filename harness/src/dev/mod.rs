@@ -13,6 +13,10 @@ use std::{
 
 use anyhow::Context;
 use cartwheel_client::Client;
+use cartwheel_simulator::protocol::{
+    bucket::{Bucket, BucketName, Conflict, Kind},
+    key::Partitions,
+};
 use clap::{Args, value_parser};
 use tokio::{sync::mpsc, task::JoinSet};
 
@@ -126,6 +130,15 @@ pub fn run(args: &DevArgs, binary: &Path, greeting: Greeting<'_>) -> Result<(), 
     Ok(serve_in(temp_dir.path())?)
 }
 
+/// Returns the buckets that the examples and tutorials use.
+pub fn example_buckets() -> [Bucket; 2] {
+    let named = |name| Bucket::new(BucketName::new(name).expect("a valid name"), Kind::Register, 3);
+    [
+        Bucket { r: 1, w: 3, ..named("catalogue") },
+        Bucket { conflict: Conflict::LastWriteWins, ..named("sessions") },
+    ]
+}
+
 /// Waits until standard input ends or fails.
 async fn stdin_closed() {
     let (sender, closed) = tokio::sync::oneshot::channel();
@@ -160,21 +173,20 @@ async fn serve(
     if args.atomic {
         options.push(("atomic-prefix".to_owned(), String::new()));
     }
-    let spec = ClusterSpec {
+    let partitions = (u32::from(args.nodes) * 4).next_power_of_two().max(MIN_PARTITIONS);
+    let mut spec = ClusterSpec {
         first_port: args.first_port(),
         first_http_port,
-        partitions: Some((u32::from(args.nodes) * 4).next_power_of_two().max(MIN_PARTITIONS)),
+        partitions: Partitions::new(partitions).context("too many partitions")?,
         options,
         network: NetworkKind::Proxy,
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir)
     };
+    spec.buckets.extend(example_buckets());
     let Some(cluster) = stop.unless(ProcessCluster::start(&spec)).await else {
         return Ok(());
     };
     let cluster = cluster?;
-    if let Some(Err(error)) = stop.unless(cluster.finalize_upgrade()).await {
-        say(&format!("the cluster keeps its old wire version: {error:#}"));
-    }
     let addresses = cluster.addresses().iter().map(ToString::to_string);
     let client = Client::connect(addresses).await.context("the shopper cannot connect")?;
     let shopper = Shopper::default();

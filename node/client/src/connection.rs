@@ -66,6 +66,15 @@ pub trait AddressTranslator: fmt::Debug + Send + Sync {
     fn translate(&self, address: &str) -> io::Result<String>;
 }
 
+impl ConnectOptions {
+    /// Returns the `host:port` to dial for `address`.
+    pub(crate) fn translate(&self, address: &str) -> Result<String, ConnectionError> {
+        let Some(translator) = &self.address_translator else { return Ok(address.to_owned()) };
+        let translated = translator.translate(address);
+        translated.map_err(|why| ConnectionError::Unreachable { address: address.into(), why })
+    }
+}
+
 impl Default for ConnectOptions {
     fn default() -> Self {
         Self {
@@ -118,19 +127,10 @@ impl Connection {
         how: &'a ConnectOptions,
     ) -> BoxFuture<'a, Result<Self, ConnectionError>> {
         Box::pin(async move {
-            let hello = Hello {
-                kind: Kind::Client,
-                cluster: how.cluster,
-                formats: how.formats,
-                layout: None,
-            };
-            let translated = how.address_translator.as_ref().map(|it| it.translate(address));
-            let translated = translated
-                .transpose()
-                .map_err(|why| ConnectionError::Unreachable { address: address.into(), why })?;
-            let address = translated.as_deref().unwrap_or(address);
+            let hello = Hello { kind: Kind::Client, cluster: how.cluster, formats: how.formats };
+            let address = how.translate(address)?;
             let (stream, welcome, round_trip) =
-                timed_dial(address, &hello, how.tls.as_ref(), how.connect, how.handshake).await?;
+                timed_dial(&address, &hello, how.tls.as_ref(), how.connect, how.handshake).await?;
             let received = Received::default();
             let frames = Frames::of_dialler(welcome.format).counting(received.clone());
             let transport = frames.over(stream);

@@ -93,7 +93,7 @@ pub use add_id::check_add_id;
 pub use admin::NodeReport;
 pub use atomic::{Atomic, AtomicError};
 pub use barrier::NotConverged;
-pub use bootstrap::bootstrap_cluster;
+pub use bootstrap::{BootstrapError, BootstrapOptions, Bootstrapped, bootstrap_cluster};
 pub use cart::{AddError, Added, Cart, CartContents, Item, Removed};
 pub use cartwheel_atomic::{Update, Versioned};
 /// Protocol types that appear in this crate's API.
@@ -106,6 +106,7 @@ pub use cartwheel_protocol::{
 };
 pub use cartwheel_rpc::{
     TARPC_LOG_FILTER,
+    bootstrap::NewCluster,
     ids::{add_id_text, new_add_id, new_change_id, parse_add_id, parse_node_id},
     members::{self, Progress},
     reaping,

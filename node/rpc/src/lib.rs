@@ -9,6 +9,7 @@
 //! This crate contains only what both sides share. The client is `cartwheel-client`; the server and
 //! the peer transport are in `cartwheel-node`.
 
+pub mod bootstrap;
 pub mod catalogue;
 pub mod codec;
 pub mod connect;

@@ -1,11 +1,9 @@
-//! Node configuration: options from a TOML file and from flags with the same names, and the cluster
-//! file.
+//! Node configuration: options from a TOML file and from flags with the same names.
 //!
 //! `options.rs` declares each option once; flags, defaults and validation are derived from that. An
 //! error names the option, its value and the allowed values.
 
 mod allowed;
-mod cluster_file;
 mod options;
 mod read;
 mod unit;
@@ -22,7 +20,6 @@ use cartwheel_rpc::tls::{Role, Tls};
 
 pub use self::{
     allowed::Allowed,
-    cluster_file::{ClusterFile, member_line},
     options::{Audience, NodeConfig, NodeOption},
     read::Flags,
     unit::Unit,
@@ -31,7 +28,7 @@ pub use self::{
 /// The zone of a node that was given none.
 pub(crate) const DEFAULT_ZONE: &str = "z1";
 
-/// An error in the node configuration or the cluster file.
+/// An error in the node configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// A file is inaccessible or has invalid contents.

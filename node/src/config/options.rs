@@ -100,22 +100,20 @@ node_options! {
         /// the same list. A new node waits until it finds a cluster or `cartwheel init` bootstraps
         /// one.
         seed: Vec<String> = Vec::new(), Addresses;
-        /// Join the cluster automatically, replacing a suspected member of the same name.
+        /// Become a member automatically: at `cartwheel init`, or later by joining or by replacing
+        /// a suspected member of the same name.
         join: bool = false, Switch;
         /// Zone (rack or data centre) to join in. Defaults to z1, but is required to join a cluster
         /// that has no member in z1.
         zone: Option<String> = None, TextOfUpTo(64);
         /// Share of the data to store, relative to the other members.
         weight: u32 = 1, Number(1, Member::MAX_WEIGHT as i64);
-        /// Cluster file with the initial members, buckets and partition count, as an alternative to
-        /// seeds and `cartwheel init`. Later changes are made with `cartwheel member`.
-        cluster: PathBuf = PathBuf::new(), Text;
     }
     Operators "Network" {
         /// Address for peers and clients. Port 0 picks a free port.
         listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 7400)), SocketAddress;
-        /// Address at which others reach this node. Defaults to its address in the layout or the
-        /// cluster file, or else the listen address.
+        /// Address at which others reach this node. Defaults to its address in the layout, or else
+        /// the listen address.
         advertise: Option<String> = None, Address;
         /// Address for the DynamoDB API, the HTTP API, the console, /metrics, /health and /ready.
         /// Disabled by default.

@@ -50,7 +50,7 @@ pub(crate) use self::{
     dialer::Dialer,
     inbox::{ControlEvent, ControlInbox, ControlReceiver, inbox},
     reaping::{Reaping, Schedule},
-    seeds::{identify, watch_seeds},
+    seeds::watch_seeds,
     snapshot::Snapshot,
     sweeping::Sweeper,
 };
@@ -178,6 +178,9 @@ impl Control {
                 }
                 self.step(MemberInput::Evidence(evidence));
                 self.publish_lasting_suspicions();
+                if let Evidence::Opened(node) = evidence {
+                    self.maybe_ask_for_view(node);
+                }
                 if let Evidence::Closed(node) = evidence
                     && self.parts.dialer.contacts.closed(node)
                 {
@@ -260,9 +263,14 @@ impl Control {
         if self.parts.dialer.contacts.greeted(node, address) {
             self.dial();
         }
+        self.maybe_ask_for_view(node);
+    }
+
+    /// Treats a peer as a seed while this node has no view: it may be the only configured seed and
+    /// have lost its disk. The request and its response need a connection each, so this is called
+    /// when either opens.
+    fn maybe_ask_for_view(&mut self, node: NodeId) {
         if self.parts.membership.view().is_none() {
-            // Treat the peer as a seed: this node may be the only configured seed and have lost its
-            // disk.
             self.step(MemberInput::Seed(node));
         }
     }

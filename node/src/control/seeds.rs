@@ -32,7 +32,7 @@ pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control:
     loop {
         let mut unresponsive = Vec::new();
         for seed in targets {
-            match identify(&seed, Some(cluster), identity.tls.as_ref()).await {
+            match identify(&seed, cluster, identity.tls.as_ref()).await {
                 Ok(Welcome { node, run, .. }) => {
                     silent.remove(&seed);
                     let address = seed.into();
@@ -61,13 +61,13 @@ pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control:
     }
 }
 
-/// Performs a handshake to learn the node id and cluster at `address`.
-pub(crate) async fn identify(
+/// Performs a handshake to learn which node of `cluster` listens at `address`.
+async fn identify(
     address: &str,
-    cluster: Option<ClusterId>,
+    cluster: ClusterId,
     tls: Option<&Tls>,
 ) -> Result<Welcome, ConnectionError> {
-    let hello = Hello { kind: Kind::Client, cluster, formats: Formats::SUPPORTED, layout: None };
+    let hello = Hello { kind: Kind::Client, cluster: Some(cluster), formats: Formats::SUPPORTED };
     let Limits { connect, handshake, .. } = Limits::default();
     let (_, welcome) = dial(address, &hello, tls, connect, handshake).await?;
     Ok(welcome)

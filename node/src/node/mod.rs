@@ -60,7 +60,7 @@ use crate::{
     },
     store::{
         Store,
-        metadata::{ReapTime, read_reap_time, write_membership},
+        metadata::{ReapTime, read_reap_time},
         tree_file::TreeFile,
     },
     system::{clock::WallClock, log},
@@ -75,8 +75,8 @@ const DRAIN_CHECK: Duration = Duration::from_millis(5);
 /// Optional resources and callbacks for [`Node::start`].
 #[derive(Default)]
 pub struct Options {
-    /// Socket to listen on in place of the configured address. Tests bind port 0 first, so that the
-    /// cluster file can name the port.
+    /// Socket to listen on in place of the configured address. A test can bind port 0 first, so
+    /// that it knows the port of a node that waits for a cluster.
     pub listener: Option<StdListener>,
     /// Additional routes for the HTTP port.
     pub routes: Option<Routes>,
@@ -106,20 +106,19 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a node in the current tokio runtime, and returns once it is serving. With a new store
-    /// and no cluster file, first waits to join or bootstrap a cluster.
+    /// Starts a node in the current tokio runtime, and returns once it is serving. With a new
+    /// store, first waits to join or bootstrap a cluster.
     ///
     /// # Errors
     /// Returns a [`NodeError`] if startup fails. Nothing is left running.
     pub async fn start(config: NodeConfig, mut options: Options) -> Result<Self, NodeError> {
         let _: Option<_> = metrics::recorder();
         let mut prepared = prepare(config, &mut options.listener).await?;
-        let (listeners, bootstrap) = prepared.listeners(options.listener, options.routes).await?;
+        let listeners = prepared.listeners(options.listener, options.routes).await?;
         let stored = StoredIncarnations::read(prepared.store.engine.as_ref())?;
         let advertised = prepared.address(listeners.address, stored.last_listen_address())?;
-        let (saved, is_on_disk) = prepared.saved(&advertised)?;
         let member_config = prepared.member_config(&advertised)?;
-        let Prepared { config, cluster, first, store, .. } = prepared;
+        let Prepared { config, cluster, store, saved, bootstrap, .. } = prepared;
         let incarnation = Incarnation(rand::random());
         let core = Arc::new(core_config(&config, cluster)?);
         let identity = Identity {
@@ -128,7 +127,6 @@ impl Node {
             address: advertised,
             formats: Formats::SUPPORTED,
             required_version: Arc::default(),
-            layout: first,
             incarnations: Arc::new(stored.incarnations(incarnation, config.rules()?)),
             tls: listeners.tls.clone(),
         };
@@ -136,10 +134,7 @@ impl Node {
         let identity = claimant.claim(&store, &listeners).await?;
         let member_config =
             MemberConfig { run: identity.incarnations.history().last(), ..member_config };
-        if let Some(saved) = saved.as_deref().filter(|_| !is_on_disk) {
-            write_membership(store.engine.as_ref(), saved)?;
-        }
-        store.begin()?;
+        store.begin(cluster)?;
 
         let inboxes = Inboxes::new(&config);
         let clock = WallClock::with_offset(config.clock_offset_ms);
@@ -364,7 +359,7 @@ impl Starting {
             store: store.id.clone(),
             cluster,
             incarnation,
-            engine_kind: store.binding.engine,
+            engine_kind: store.engine_kind,
             engine: store.engine.clone(),
             space: space.clone(),
             throttle: throttle.clone(),

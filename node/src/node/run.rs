@@ -134,7 +134,7 @@ async fn start(
             let old = store_id(&config.data)?;
             tracing::warn!(%behind, "asking the cluster whether this node can be replaced");
             let Some(cluster) = served_cluster(&config.data)? else { return Err(behind) };
-            replace(&config, Predecessor::of(old, cluster)).await?;
+            replace(&config, Predecessor::of(old, Some(cluster))).await?;
             Node::start(config, options()).await
         }
         started => started,

@@ -348,7 +348,7 @@ async fn serve<S: NodeService>(
                 service.greeted(peer.clone());
                 peer::serve(stream, peer, welcome, common, service).await;
             }
-            Kind::IdentityQuery { .. } => {}
+            Kind::IdentityQuery { .. } | Kind::Probe { .. } => {}
             Kind::Client => {
                 let from = Sender::At(from.ip());
                 let caller = Caller { from, role };
@@ -383,10 +383,10 @@ impl Common {
     }
 
     fn admit(&self, hello: &Hello, open: usize) -> Result<Welcome, Refused> {
-        let Identity { cluster, node, layout, .. } = self.identity;
+        let Identity { cluster, node, .. } = self.identity;
         let is_peer = match hello.kind {
             Kind::Peer { .. } | Kind::IdentityQuery { .. } => true,
-            Kind::Client => false,
+            Kind::Client | Kind::Probe { .. } => false,
             Kind::Bootstrap { .. } => return Err(Refused::HasCluster { cluster, node }),
         };
         match hello.cluster {
@@ -398,11 +398,6 @@ impl Common {
                 return Err(Refused::WrongCluster { ours: cluster, theirs });
             }
             Some(_) | None => {}
-        }
-        if let (true, Some(ours), Some(theirs)) = (is_peer, layout, hello.layout)
-            && ours != theirs
-        {
-            return Err(Refused::OtherLayout { ours, theirs: Some(theirs) });
         }
         if !is_peer && open > self.limits.connections {
             let max = u32::try_from(self.limits.connections).unwrap_or(u32::MAX);

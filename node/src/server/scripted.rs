@@ -12,7 +12,6 @@ use cartwheel_protocol::{
     BarrierStatus, Message, PassScope,
     format::Formats,
     id::{AddId, ClusterId, NodeId},
-    layout::LayoutHash,
     membership::{LastSeenIncarnation, MemberMessage},
     request::{Request, Response},
 };
@@ -35,7 +34,6 @@ use crate::{
 };
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc0ffee);
-pub(crate) const LAYOUT: LayoutHash = LayoutHash(0x1a);
 pub(crate) const WRITTEN: Response = Response::Written { slots: 2, nodes: 2, zones: 1 };
 
 /// A node's reaction to one request.
@@ -177,7 +175,6 @@ pub(crate) fn identity(node: NodeId, address: &str) -> Identity {
         address: Arc::from(address),
         formats: Formats::SUPPORTED,
         required_version: Arc::default(),
-        layout: Some(LAYOUT),
         incarnations: Arc::default(),
         tls: None,
     }

@@ -9,7 +9,6 @@ use cartwheel_protocol::{
     context::{Binding, Context},
     format::{self, DisjointFormats, Formats},
     id::ClusterId,
-    layout::LayoutHash,
     request::{Operation, Request},
     version::VersionVector,
 };
@@ -28,7 +27,7 @@ use tokio::{
     sync::Notify,
 };
 
-use super::scripted::{Act, CLUSTER, Cluster, LAYOUT, WRITTEN, identity, node_id, until};
+use super::scripted::{Act, CLUSTER, Cluster, WRITTEN, identity, node_id, until};
 use crate::{
     sync::Gate,
     transport::{
@@ -75,40 +74,13 @@ async fn wrong_cluster_or_format_is_refused_and_both_sides_are_named() {
 }
 
 #[tokio::test]
-async fn peers_with_another_cluster_file_are_refused_and_those_without_one_are_not() {
+async fn repeated_refusals_of_a_peer_are_reported_to_it_once() {
     let cluster = Cluster::start(&Limits::default()).await;
     let address = &cluster.addresses[0];
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
-    let other = Some(LayoutHash(0xbad));
-    {
-        let number = 1;
-        let theirs = other;
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        let cluster = Some(CLUSTER);
-        let formats = Formats::SUPPORTED;
-        let hello = Hello { kind: peer(), cluster, formats, layout: theirs };
-        match handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await {
-            Err(HandshakeError::Refused(refused)) => {
-                assert_eq!(refused, Refused::OtherLayout { ours: LAYOUT, theirs });
-                assert!(refused.to_string().contains("cluster files differ"), "{refused}");
-            }
-            other => panic!("{other:?}"),
-        }
-        ends(&mut stream).await;
-        until("it is counted", || counts().refused_connections == number).await;
-    }
-    drop(greet(address, Kind::Client).await);
-    drop(greet(address, peer()).await);
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    let kind = peer();
-    let cluster_id = Some(CLUSTER);
-    let formats = Formats::SUPPORTED;
-    let joiner = Hello { kind, cluster: cluster_id, formats, layout: None };
-    handshake::greet(&mut stream, &joiner, Duration::from_secs(5)).await.unwrap();
-
     let events = Arc::new(Events::default());
-    let edited = Identity { layout: other, ..identity(DIALER, "127.0.0.1:1") };
-    let peers = TcpPeers::new(edited, quick(), events.clone(), Arc::new(Gate::new(1)));
+    let stranger = Identity { cluster: ClusterId(0xbad), ..identity(DIALER, "127.0.0.1:1") };
+    let peers = TcpPeers::new(stranger, quick(), events.clone(), Arc::new(Gate::new(1)));
     peers.set_peers([(node_id(0), address.as_str().into())]);
     until("it was refused more than once", || counts().refused_connections > 4).await;
     assert_eq!(events.heard(), ["n1 closed"], "reported once");
@@ -167,7 +139,7 @@ async fn peers_are_accepted_at_the_client_connection_limit() {
     let mut stream = TcpStream::connect(&cluster.addresses[0]).await.unwrap();
     let cluster_id = Some(CLUSTER);
     let formats = Formats::SUPPORTED;
-    let hello = Hello { kind: Kind::Client, cluster: cluster_id, formats, layout: None };
+    let hello = Hello { kind: Kind::Client, cluster: cluster_id, formats };
     let second = handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await;
     let refused = HandshakeError::Refused(Refused::TooManyConnections(1));
     assert_eq!(second.unwrap_err().to_string(), refused.to_string());

@@ -118,7 +118,7 @@ impl Claimant {
         listeners: &Listeners,
     ) -> Result<Identity, NodeError> {
         let mut identity = self.identity.clone();
-        if store.has_served {
+        if store.has_served() {
             let asked = identity.clone();
             let decide = Arc::new(move |hello: Hello| ready(respond(&asked, &hello)).boxed());
             let past = tokio::select! {
@@ -213,7 +213,7 @@ fn respond(identity: &Identity, hello: &Hello) -> HelloResponse {
             let Identity { cluster, node, .. } = *identity;
             HelloResponse::Refused(Refused::HasCluster { cluster, node })
         }
-        Kind::IdentityQuery { .. } | Kind::Peer { .. } | Kind::Client => {
+        Kind::IdentityQuery { .. } | Kind::Peer { .. } | Kind::Client | Kind::Probe { .. } => {
             HelloResponse::Refused(Refused::NotServing(identity.node))
         }
     }

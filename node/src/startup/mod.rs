@@ -12,24 +12,24 @@ pub(crate) mod replacement;
 
 use std::{
     net::{SocketAddr, TcpListener as StdListener},
-    path::Path,
     sync::Arc,
 };
 
 use cartwheel_protocol::{
     id::{ClusterId, Zone},
-    layout::{Command, LayoutHash, Member},
+    layout::{Command, Layout, Member},
     membership::{MemberConfig, PersistentState},
     view::View,
 };
+use cartwheel_rpc::bootstrap::WaitingNode;
 
 use self::{
-    bootstrap::{BootstrapRequest, ClusterWait, Discovery},
+    bootstrap::{BootstrapRequest, Discovery, wait_for_cluster},
     listeners::Listeners,
     replacement::{Predecessor, can_auto_replace, renew_if_drained, replace},
 };
 use crate::{
-    config::{ClusterFile, ConfigError, NodeConfig, member_line},
+    config::{ConfigError, NodeConfig},
     engine::EngineKind,
     error::NodeError,
     server::http::Routes,
@@ -37,7 +37,7 @@ use crate::{
         Binding, Store, StoreError, StoreId, engine_on_disk, format_store,
         identity::{IDENTITY, read_identity},
         lock,
-        metadata::read_membership,
+        metadata::{read_membership, write_membership},
         quarantine::{finish_move, open_checked},
     },
     system::clock::WallClock,
@@ -47,41 +47,29 @@ use crate::{
 pub(crate) struct Prepared {
     pub(crate) config: NodeConfig,
     pub(crate) cluster: ClusterId,
-    /// Hash of the initial layout, if there is a cluster file.
-    pub(crate) first: Option<LayoutHash>,
     pub(crate) store: Store,
-    pub(crate) origin: ViewOrigin,
-    /// The listeners opened for cluster discovery, and its result, if discovery was needed.
-    pub(crate) waited: Option<(Listeners, Discovery)>,
+    /// The membership state in the store. Without one, the node learns the view from its peers.
+    pub(crate) saved: Option<Arc<PersistentState>>,
+    /// The listeners, if they were opened for cluster discovery.
+    listeners: Option<Listeners>,
+    /// The operator's request, if this node bootstraps the cluster.
+    pub(crate) bootstrap: Option<BootstrapRequest>,
 }
 
-/// Source of the node's first view.
-pub(crate) enum ViewOrigin {
-    /// The view persisted by an earlier incarnation.
-    Saved(Arc<PersistentState>),
-    /// The initial view from the cluster file.
-    File(Arc<View>),
-    /// The node bootstraps a new single-node cluster.
-    Bootstrap,
-    /// The node will learn the view from a seed or a connecting member.
-    Others,
-}
-
-/// Reads the configuration and opens the store. With a new store and no cluster file, waits for a
-/// cluster first, on the given socket if there is one.
+/// Reads the configuration and opens the store. With a new store, then waits for a cluster, on the
+/// given socket if there is one.
 pub(crate) async fn prepare(
     config: NodeConfig,
     given: &mut Option<StdListener>,
 ) -> Result<Prepared, NodeError> {
-    let (mut config, file, found) = on_disk_thread(move || {
+    let (mut config, found) = on_disk_thread(move || {
         config.check()?;
         if config.data.as_os_str().is_empty() {
             let what = "the node's data directory";
             return Err(ConfigError::Missing { name: "data", what }.into());
         }
         let found = find_store(&config);
-        let file = read_cluster_file(&config.cluster)?;
-        Ok((config, file, found))
+        Ok((config, found))
     })
     .await?;
     let (id, served) = match (found, config.name.clone()) {
@@ -92,51 +80,63 @@ pub(crate) async fn prepare(
         }
         (found, _) => found?,
     };
-    let (cluster, waited) = match (&file, served) {
-        // If the store belongs to another cluster than the file describes, opening it fails.
-        (Some(file), _) => (file.cluster, None),
-        (None, Some(served)) => (served.cluster, None),
-        (None, None) => {
+    let stored_engine = served.map(|served| served.engine).or_else(|| engine_on_disk(&config.data));
+    let engine = config.engine.or(stored_engine).unwrap_or(EngineKind::Fjall);
+    let cluster = served.map(|served| served.cluster);
+    let store = open_store(&config, engine, Predecessor::of(id, cluster)).await?;
+    let (Discovery { cluster, nodes, bootstrap }, listeners) = match cluster {
+        Some(cluster) => (Discovery { cluster, nodes: Vec::new(), bootstrap: None }, None),
+        None => {
             let listeners = Listeners::open(given.take(), &config).await?;
-            let address = own_address(&config, listeners.address)?;
-            let seeds = &config.seed[..];
-            let tls = listeners.tls.as_ref();
-            let discovery = ClusterWait { store: &id, address, seeds, tls }.wait(&listeners).await;
-            config.seed.extend(discovery.nodes.iter().cloned());
-            (discovery.cluster, Some((listeners, discovery)))
+            let me = WaitingNode {
+                member: own_member(&config, &store.id, own_address(&config, listeners.address)?),
+                joins: config.join,
+                has_zone: config.zone.is_some(),
+                is_bootstrapping: false,
+                contacts: Vec::new(),
+            };
+            (wait_for_cluster(me, &config.seed, &listeners).await, Some(listeners))
         }
     };
-    let layout = file.as_ref().map(|file| file.layout().map(|layout| layout.hash())).transpose()?;
-    let engine = config.engine.or(served.map(|served| served.engine)).unwrap_or(EngineKind::Fjall);
-    let binding = Binding { cluster, layout, engine };
-    let store = open_store(&config, binding, &id).await?;
+    config.seed.extend(nodes);
+    let (bootstrap, layout) = bootstrap.unzip();
     on_disk_thread(move || {
-        let bootstraps =
-            waited.as_ref().is_some_and(|(_, discovery)| discovery.bootstrap.is_some());
-        let origin = match bootstraps {
-            true => ViewOrigin::Bootstrap,
-            false => origin(&config, file.as_ref(), &store)?,
-        };
-        Ok(Prepared { config, cluster, first: layout, store, origin, waited })
+        let saved = first_state(&store, layout)?.map(Arc::new);
+        Ok(Prepared { config, cluster, store, saved, listeners, bootstrap })
     })
     .await
+}
+
+/// Returns the membership state with which the node starts. For a new store, that is the `layout`
+/// which the node bootstraps, if any, and it is durable before the store is bound.
+fn first_state(
+    store: &Store,
+    layout: Option<Layout>,
+) -> Result<Option<PersistentState>, NodeError> {
+    if store.has_served() {
+        return Ok(read_membership(store.engine.as_ref())?);
+    }
+    let state = layout.map(|layout| PersistentState::new(Arc::new(View::new(Arc::new(layout)))));
+    // Without a layout this removes that of an interrupted bootstrap, which belongs to no cluster.
+    write_membership(store.engine.as_ref(), state.as_ref())?;
+    Ok(state)
 }
 
 /// Opens the store, or a new one in its place if it is unusable or its node has left the cluster.
 async fn open_store(
     config: &NodeConfig,
-    binding: Binding,
-    id: &StoreId,
+    engine: EngineKind,
+    node: Predecessor,
 ) -> Result<Store, NodeError> {
     let data = config.data.clone();
     let cache_mib = config.cache_mib() - config.record_cache_mib();
     let fdatasync = !config.skips_fsync();
     let options = crate::engine::Options { cache_bytes: cache_mib << 20, fdatasync };
-    let open = move || Ok(open_checked(&data, binding, &options)?);
+    let open = move || Ok(open_checked(&data, engine, &options)?);
     match on_disk_thread(open.clone()).await {
         Err(NodeError::Store(StoreError::Unusable { why, .. })) if can_auto_replace(config) => {
             tracing::warn!(%why, "the store is unusable; asking to replace this node");
-            replace(config, Predecessor::of(id.clone(), binding.cluster)).await?;
+            replace(config, node).await?;
         }
         opened => {
             if let Some(store) = renew_if_drained(config, opened?).await? {
@@ -184,56 +184,6 @@ fn find_store(config: &NodeConfig) -> Result<(StoreId, Option<Binding>), StoreEr
     Ok((store, None))
 }
 
-fn read_cluster_file(path: &Path) -> Result<Option<ClusterFile>, ConfigError> {
-    if path.as_os_str().is_empty() { Ok(None) } else { ClusterFile::read(path).map(Some) }
-}
-
-fn origin(
-    config: &NodeConfig,
-    file: Option<&ClusterFile>,
-    store: &Store,
-) -> Result<ViewOrigin, NodeError> {
-    // Ignore a view persisted by a startup that failed before the node ever served.
-    if store.has_served
-        && let Some(saved) = read_membership(store.engine.as_ref())?
-    {
-        return Ok(ViewOrigin::Saved(Arc::new(saved)));
-    }
-    if let Some(file) = file
-        && (file.member(store.id.id).is_some() || config.seed.is_empty())
-    {
-        check_own_member(config, file, store)?;
-        // The file's other members may run older binaries, and must derive the same view (U1).
-        let view = View::new(Arc::new(file.layout()?)).with_wire_version(1);
-        return Ok(ViewOrigin::File(Arc::new(view)));
-    }
-    Ok(ViewOrigin::Others)
-}
-
-/// Checks that the cluster file lists this node, under the address that it advertises.
-fn check_own_member(
-    config: &NodeConfig,
-    cluster: &ClusterFile,
-    store: &Store,
-) -> Result<(), NodeError> {
-    let Some(member) = cluster.member(store.id.id) else {
-        let address = config.advertise.clone().unwrap_or_else(|| config.listen.to_string());
-        return Err(NodeError::NotMember {
-            cluster: config.cluster.clone(),
-            name: store.id.name.clone(),
-            id: store.id.id,
-            line: member_line(&own_member(config, &store.id, address.into())),
-        });
-    };
-    match &config.advertise {
-        Some(advertised) if **advertised != *member.address => {
-            let allowed = format!("{}, the address in the cluster file", member.address);
-            Err(ConfigError::not_allowed("advertise", advertised, allowed).into())
-        }
-        Some(_) | None => Ok(()),
-    }
-}
-
 /// Returns the address to advertise: `--advertise` if set, and otherwise the listen address.
 fn own_address(config: &NodeConfig, listens: SocketAddr) -> Result<Arc<str>, NodeError> {
     if let Some(address) = &config.advertise {
@@ -258,19 +208,19 @@ fn own_member(config: &NodeConfig, store: &StoreId, address: Arc<str>) -> Member
 }
 
 impl Prepared {
-    /// Returns the bound listeners with `routes` added, and the pending bootstrap request, if any.
+    /// Returns the bound listeners with `routes` added.
     pub(crate) async fn listeners(
         &mut self,
         given: Option<StdListener>,
         routes: Option<Routes>,
-    ) -> Result<(Listeners, Option<BootstrapRequest>), NodeError> {
-        let (mut listeners, bootstrap) = match self.waited.take() {
-            Some((listeners, discovery)) => (listeners, discovery.bootstrap),
-            None => (Listeners::open(given, &self.config).await?, None),
+    ) -> Result<Listeners, NodeError> {
+        let mut listeners = match self.listeners.take() {
+            Some(listeners) => listeners,
+            None => Listeners::open(given, &self.config).await?,
         };
         let clock = WallClock::with_offset(self.config.clock_offset_ms);
         listeners.add(routes, clock, &self.config.data)?;
-        Ok((listeners, bootstrap))
+        Ok(listeners)
     }
 
     /// Returns the address to advertise, given the current (`listens`) and previous (`before`)
@@ -284,11 +234,7 @@ impl Prepared {
         if let Some(address) = &self.config.advertise {
             return Ok(address.as_str().into());
         }
-        let view = match &self.origin {
-            ViewOrigin::Saved(saved) => Some(&saved.view),
-            ViewOrigin::File(view) => Some(view),
-            ViewOrigin::Bootstrap | ViewOrigin::Others => None,
-        };
+        let view = self.saved.as_ref().map(|saved| &saved.view);
         let has_moved = before.is_some_and(|before| before != listens.to_string());
         if let Some(member) = view.and_then(|view| view.member(self.store.id.id))
             && (!has_moved || listens.ip().is_unspecified())
@@ -304,24 +250,6 @@ impl Prepared {
         own_address(&self.config, listens)
     }
 
-    /// Returns the initial membership state, and whether it is already persisted.
-    pub(crate) fn saved(
-        &self,
-        address: &Arc<str>,
-    ) -> Result<(Option<Arc<PersistentState>>, bool), NodeError> {
-        Ok(match &self.origin {
-            ViewOrigin::Saved(saved) => (Some(saved.clone()), true),
-            ViewOrigin::File(view) => (Some(Arc::new(PersistentState::new(view.clone()))), false),
-            ViewOrigin::Bootstrap => {
-                let me = own_member(&self.config, &self.store.id, address.clone());
-                let layout = ClusterFile::new(self.cluster, vec![me]).layout()?;
-                let view = Arc::new(View::new(Arc::new(layout)));
-                (Some(Arc::new(PersistentState::new(view))), false)
-            }
-            ViewOrigin::Others => (None, true),
-        })
-    }
-
     /// Builds the configuration of the membership state machine.
     pub(crate) fn member_config(&self, address: &Arc<str>) -> Result<MemberConfig, NodeError> {
         let config = &self.config;
@@ -334,5 +262,34 @@ impl Prepared {
             rules: config.rules()?,
             ..MemberConfig::new(&self.store.id.name, address)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_protocol::{bucket::Bucket, key::Partitions};
+
+    use super::*;
+    use crate::engine::Options;
+
+    /// A node that crashed before it bound its store may then join another cluster. If it restarted
+    /// before it had that cluster's view, it would serve by a layout that nobody else has.
+    #[test]
+    fn layout_of_an_interrupted_bootstrap_is_not_carried_into_another_cluster() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let id = format_store(dir.path(), "n1").expect("a store");
+        let me = own_member(&NodeConfig::default(), &id, "host:1".into());
+        let partitions = Partitions::new(1).expect("a power of two");
+        let layout = Layout::form([me], partitions, Bucket::built_in()).expect("a layout");
+        let open = || Store::open(dir.path(), EngineKind::Sled, &Options::default());
+
+        let interrupted = open().expect("the first start");
+        assert!(first_state(&interrupted, Some(layout)).expect("a commit").is_some());
+        drop(interrupted);
+        let joining = open().expect("the second start");
+        assert_eq!(first_state(&joining, None).expect("a commit"), None);
+        joining.begin(ClusterId(7)).expect("it is bound");
+        drop(joining);
+        assert_eq!(first_state(&open().expect("the third start"), None).expect("a read"), None);
     }
 }

@@ -62,9 +62,9 @@ pub(crate) struct Predecessor {
 }
 
 impl Predecessor {
-    /// Identifies the node that used `store` in `cluster`.
-    pub(crate) fn of(store: StoreId, cluster: ClusterId) -> Self {
-        Self { name: store.name, known: Some((cluster, store.id)) }
+    /// Identifies the node that used `store` in `cluster`, if it was bound to one.
+    pub(crate) fn of(store: StoreId, cluster: Option<ClusterId>) -> Self {
+        Self { name: store.name, known: cluster.map(|cluster| (cluster, store.id)) }
     }
 }
 
@@ -120,7 +120,7 @@ pub(crate) async fn renew_if_drained(
     config: &NodeConfig,
     store: Store,
 ) -> Result<Option<Store>, NodeError> {
-    if !(config.join && can_auto_replace(config) && store.has_served) {
+    if !(config.join && can_auto_replace(config) && store.has_served()) {
         return Ok(Some(store));
     }
     let engine = store.engine.clone();
@@ -133,7 +133,7 @@ pub(crate) async fn renew_if_drained(
     });
     let Some(layout) = left_in.await? else { return Ok(Some(store)) };
     for seed in &config.seed {
-        let response = fetch_members(config, seed, Some(store.binding.cluster)).await;
+        let response = fetch_members(config, seed, store.cluster).await;
         match response.and_then(|response| may_rejoin(&response.members, &store.id, layout)) {
             Ok(()) => {
                 tracing::info!(old = %me, "this node has left the cluster; joining as a new node");
@@ -182,7 +182,7 @@ async fn fetch_members(
     cluster: Option<ClusterId>,
 ) -> Result<SeedResponse, String> {
     let tls = config.certificate().map_err(|error| error.to_string())?;
-    let hello = Hello { kind: Kind::Client, cluster, formats: Formats::SUPPORTED, layout: None };
+    let hello = Hello { kind: Kind::Client, cluster, formats: Formats::SUPPORTED };
     let Limits { connect, handshake, .. } = Limits::default();
     let dialled = dial(seed, &hello, tls.as_ref(), connect, handshake).await;
     let (stream, welcome) = dialled.map_err(|closed| closed.to_string())?;

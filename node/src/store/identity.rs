@@ -3,7 +3,7 @@
 
 use std::{fs, io, path::Path};
 
-use cartwheel_protocol::{id::ClusterId, layout::LayoutHash};
+use cartwheel_protocol::id::ClusterId;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -25,8 +25,6 @@ struct Identity {
     name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    layout: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     engine: Option<EngineKind>,
 }
@@ -71,21 +69,15 @@ pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), S
     let id = parse_node_id(&identity.id).ok_or_else(|| {
         bad(format!("invalid id {}: expected n and 1 to 16 hexadecimal digits", identity.id))
     })?;
-    let binding = match (&identity.cluster, &identity.layout, identity.engine) {
-        (None, None, None) => None,
-        (Some(cluster), layout, Some(engine)) => {
+    let binding = match (&identity.cluster, identity.engine) {
+        (None, None) => None,
+        (Some(cluster), Some(engine)) => {
             let cluster = u64::from_str_radix(cluster, 16).map_err(|_| {
                 bad(format!("invalid cluster {cluster}: expected 16 hexadecimal digits"))
             })?;
-            let layout = layout.as_ref().map(|layout| {
-                u128::from_str_radix(layout, 16).map(LayoutHash).map_err(|_| {
-                    bad(format!("invalid layout {layout}: expected 32 hexadecimal digits"))
-                })
-            });
-            let layout = layout.transpose()?;
-            Some(Binding { cluster: ClusterId(cluster), layout, engine })
+            Some(Binding { cluster: ClusterId(cluster), engine })
         }
-        (_, _, _) => {
+        (_, _) => {
             return Err(bad("cluster and engine must both be present or both absent".to_owned()));
         }
     };
@@ -104,7 +96,6 @@ pub(crate) fn write_identity(
         id: store.id.to_string(),
         name: store.name.clone(),
         cluster: binding.map(|binding| binding.cluster.to_string()),
-        layout: binding.and_then(|binding| binding.layout).map(|layout| layout.to_string()),
         engine: binding.map(|binding| binding.engine),
     };
     let fields = toml::to_string(&identity)
@@ -121,8 +112,7 @@ mod tests {
 
     fn written(dir: &Path) -> (StoreId, Binding) {
         let store = StoreId { id: NodeId(0x1f2e), name: "n1".to_owned() };
-        let layout = Some(LayoutHash(0x1a));
-        let binding = Binding { cluster: ClusterId(7), layout, engine: EngineKind::Sled };
+        let binding = Binding { cluster: ClusterId(7), engine: EngineKind::Sled };
         write_identity(dir, &store, Some(binding)).expect("it is written");
         (store, binding)
     }

@@ -44,16 +44,17 @@ pub(crate) fn read_membership(engine: &dyn Engine) -> Result<Option<PersistentSt
     }
 }
 
-/// Commits the membership state directly to the engine, for use before the committer starts.
+/// Commits the membership state directly to the engine, or with `None` removes it. It is for use
+/// before the committer starts.
 ///
 /// # Errors
 /// Fails if the commit fails.
 pub(crate) fn write_membership(
     engine: &dyn Engine,
-    saved: &PersistentState,
+    saved: Option<&PersistentState>,
 ) -> Result<(), EngineError> {
     let mut batch = Batch::new();
-    let (key, value) = write(saved);
+    let (key, value) = saved.map_or((Bytes::from_static(KEY), None), write);
     batch.write(key, value);
     engine.commit(batch)
 }
@@ -193,7 +194,7 @@ mod tests {
         let layout = Layout::form([member], Partitions::DEFAULT, Bucket::built_in());
         let view = Arc::new(View::new(Arc::new(layout.expect("a layout"))));
         let saved = PersistentState::new(view);
-        write_membership(&engine, &saved).expect("it is written");
+        write_membership(&engine, Some(&saved)).expect("it is written");
         assert_eq!(read_membership(&engine).expect("the engine reads"), Some(saved));
         let mut bytes = engine.read(KEY).expect("it reads").expect("it is there").to_vec();
         bytes[20] ^= 1;

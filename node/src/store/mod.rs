@@ -1,7 +1,7 @@
 //! Store: a node's data directory, with its identity and its records.
 //!
 //! ```text
-//! node.toml        format, id, name; after the first start also cluster, first layout, engine
+//! node.toml        format, id, name; after the first start also cluster and engine
 //! lock             held by the process that serves the store
 //! clean-shutdown   present if the last process drained; removed at startup
 //! trees            Merkle trees saved by a clean shutdown; removed at startup
@@ -38,7 +38,6 @@ use cartwheel_protocol::{
     format,
     id::{ClusterId, Incarnation, NodeId},
     key::RecordKey,
-    layout::LayoutHash,
 };
 
 use self::identity::{FORMAT, IDENTITY, read_identity, write_identity};
@@ -101,31 +100,6 @@ pub enum StoreError {
     /// The name for a new store is not allowed.
     #[error("invalid node name {0:?}: expected 1 to 64 of a-z, A-Z, 0-9, ., - and _")]
     Name(String),
-    /// The store belongs to another cluster.
-    #[error("the store in {} belongs to cluster {stored}, not to {asked}", path.display())]
-    OtherCluster {
-        /// Directory of the store.
-        path: PathBuf,
-        /// Cluster that the store has served.
-        stored: ClusterId,
-        /// Cluster in the configuration.
-        asked: ClusterId,
-    },
-    /// The cluster file's initial layout differs from the one that the store was created with.
-    #[error(
-        "the store in {} was created with layout {stored}, but the cluster file describes layout \
-         {asked}: the file was edited. Restore or omit the file, and change a running cluster \
-         with `cartwheel member` and `cartwheel bucket`",
-        path.display()
-    )]
-    OtherLayout {
-        /// Directory of the store.
-        path: PathBuf,
-        /// The initial layout recorded in the store.
-        stored: LayoutHash,
-        /// Layout in the configuration.
-        asked: LayoutHash,
-    },
     /// The store belongs to another engine.
     #[error(
         "the store in {} uses the engine {stored}, not {asked}; use --engine {stored}, or replace \
@@ -221,10 +195,7 @@ impl StoreError {
     /// Returns whether the error lies in the configuration rather than in the store.
     pub(crate) fn is_configuration(&self) -> bool {
         match self {
-            Self::Name(_)
-            | Self::OtherCluster { .. }
-            | Self::OtherLayout { .. }
-            | Self::OtherEngine { .. } => true,
+            Self::Name(_) | Self::OtherEngine { .. } => true,
             Self::NotFormatted { .. }
             | Self::NotEmpty { .. }
             | Self::OtherFormat { .. }
@@ -239,12 +210,10 @@ impl StoreError {
     }
 }
 
-/// The cluster, initial layout and engine to which a store is bound at its first start.
+/// The cluster and engine to which a store is bound at its first start.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Binding {
     pub(crate) cluster: ClusterId,
-    /// The initial layout, if it came from a cluster file.
-    pub(crate) layout: Option<LayoutHash>,
     pub(crate) engine: EngineKind,
 }
 
@@ -307,37 +276,56 @@ pub(crate) struct Store {
     pub(crate) engine: Arc<dyn Engine>,
     /// Whether the previous incarnation shut down cleanly. True at the first start.
     pub(crate) was_clean: bool,
-    /// Whether the store has served before.
-    pub(crate) has_served: bool,
-    pub(crate) binding: Binding,
+    /// The cluster that the store has served before, if any.
+    pub(crate) cluster: Option<ClusterId>,
+    pub(crate) engine_kind: EngineKind,
     data: PathBuf,
     _lock: File,
 }
 
 impl Store {
     /// Opens and locks the store. It is not bound before [`Store::begin`].
-    pub(crate) fn open(data: &Path, asked: Binding, options: &Options) -> Result<Self, StoreError> {
+    pub(crate) fn open(
+        data: &Path,
+        engine_kind: EngineKind,
+        options: &Options,
+    ) -> Result<Self, StoreError> {
         let (id, served) = read_identity(data)?;
         let lock = lock(data)?;
-        if let Some(served) = served {
-            check_binding(data, served, asked)?;
+        // A node that only waited for a cluster has already created its engine's files.
+        let stored = served.map(|served| served.engine).or_else(|| engine_on_disk(data));
+        if let Some(stored) = stored.filter(|stored| *stored != engine_kind) {
+            return Err(StoreError::OtherEngine {
+                path: data.to_owned(),
+                stored,
+                asked: engine_kind,
+            });
         }
-        let engine = engine::open(asked.engine, &asked.engine.dir(data), options)?;
-        restrict_to_owner(&asked.engine.dir(data));
+        if served.is_some() {
+            check_records_exist(data, engine_kind)?;
+        }
+        let engine = engine::open(engine_kind, &engine_kind.dir(data), options)?;
+        restrict_to_owner(&engine_kind.dir(data));
         restrict_to_owner(&data.join(CATALOGUE));
         check_key_space(data, engine.as_ref())?;
-        let has_served = served.is_some();
-        let was_clean = data.join(CLEAN).exists() || !has_served;
+        let cluster = served.map(|served| served.cluster);
+        let was_clean = data.join(CLEAN).exists() || cluster.is_none();
         let data = data.to_owned();
-        Ok(Self { id, engine, was_clean, binding: asked, has_served, data, _lock: lock })
+        Ok(Self { id, engine, was_clean, cluster, engine_kind, data, _lock: lock })
     }
 
-    /// Binds the store to its cluster, layout and engine. The binding is permanent, so call this
-    /// after every other startup check has passed, but before the first record is written.
-    pub(crate) fn begin(&self) -> Result<(), StoreError> {
+    /// Returns whether the store has served before it was opened.
+    pub(crate) fn has_served(&self) -> bool {
+        self.cluster.is_some()
+    }
+
+    /// Binds the store to its cluster and engine. The binding is permanent, so call this after
+    /// every other startup check has passed, but before the first record is written.
+    pub(crate) fn begin(&self, cluster: ClusterId) -> Result<(), StoreError> {
         quarantine::forget_successor(&self.data)?;
-        if !self.has_served {
-            write_identity(&self.data, &self.id, Some(self.binding))?;
+        if !self.has_served() {
+            let binding = Binding { cluster, engine: self.engine_kind };
+            write_identity(&self.data, &self.id, Some(binding))?;
         }
         let clean = self.data.join(CLEAN);
         match fs::remove_file(&clean) {
@@ -369,26 +357,11 @@ fn restrict_to_owner(path: &Path) {
     }
 }
 
-/// Checks that the configuration matches the store's binding, and that its records still exist.
-fn check_binding(data: &Path, bound: Binding, asked: Binding) -> Result<(), StoreError> {
+/// Checks that the records of a store that has served still exist.
+fn check_records_exist(data: &Path, engine: EngineKind) -> Result<(), StoreError> {
     let path = data.to_owned();
-    if bound.cluster != asked.cluster {
-        let stored = bound.cluster;
-        let asked = asked.cluster;
-        return Err(StoreError::OtherCluster { path, stored, asked });
-    }
-    if let (Some(stored), Some(asked)) = (bound.layout, asked.layout)
-        && stored != asked
-    {
-        return Err(StoreError::OtherLayout { path, stored, asked });
-    }
-    if bound.engine != asked.engine {
-        let stored = bound.engine;
-        let asked = asked.engine;
-        return Err(StoreError::OtherEngine { path, stored, asked });
-    }
-    let records = bound.engine.dir(data);
-    match bound.engine {
+    let records = engine.dir(data);
+    match engine {
         EngineKind::Memory => Err(StoreError::Forgotten { path }),
         EngineKind::Sled | EngineKind::Fjall => match fs::read_dir(&records)
             .map(|mut entries| entries.next())

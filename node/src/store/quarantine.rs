@@ -19,7 +19,7 @@ use cartwheel_protocol::id::NodeId;
 use cartwheel_rpc::ids::parse_node_id;
 
 use super::{
-    Binding, CATALOGUE, CLEAN, LOCK, Store, StoreError, StoreId, TREES,
+    CATALOGUE, CLEAN, LOCK, Store, StoreError, StoreId, TREES,
     identity::{IDENTITY, read_identity, write_identity},
     lock,
     metadata::read_membership,
@@ -65,7 +65,7 @@ impl Disposal {
 /// replacement would fail in the same way.
 pub(crate) fn open_checked(
     data: &Path,
-    asked: Binding,
+    asked: EngineKind,
     options: &Options,
 ) -> Result<Store, StoreError> {
     let opened = Store::open(data, asked, options).and_then(|store| {
@@ -243,8 +243,6 @@ fn is_unusable(error: &StoreError) -> bool {
         StoreError::NotFormatted { .. }
         | StoreError::NotEmpty { .. }
         | StoreError::Name(_)
-        | StoreError::OtherCluster { .. }
-        | StoreError::OtherLayout { .. }
         | StoreError::OtherEngine { .. }
         | StoreError::OtherFormat { .. }
         | StoreError::Unusable { .. }
@@ -263,7 +261,8 @@ mod tests {
     use super::*;
     use crate::{committer::STEP_PREFIX, store::format_store};
 
-    const HOME: Binding = Binding { cluster: ClusterId(7), layout: None, engine: EngineKind::Sled };
+    const CLUSTER: ClusterId = ClusterId(7);
+    const ENGINE: EngineKind = EngineKind::Sled;
 
     fn set_aside(data: &Path) -> Result<(), StoreError> {
         let successor = StoreId { id: successor_of(data)?, name: "n1".to_owned() };
@@ -279,7 +278,7 @@ mod tests {
     }
 
     /// Opens a store, first replacing it with a new one if it is unusable.
-    fn reopen(data: &Path, asked: Binding) -> Result<Store, StoreError> {
+    fn reopen(data: &Path, asked: EngineKind) -> Result<Store, StoreError> {
         match open_checked(data, asked, &Options::default()) {
             Err(StoreError::Unusable { .. }) => {
                 set_aside(data)?;
@@ -296,11 +295,11 @@ mod tests {
         let corrupt = || fs::remove_file(data.join("sled").join("db")).expect("its log");
         let open = |may_replace| {
             let store = if may_replace {
-                reopen(&data, HOME)
+                reopen(&data, ENGINE)
             } else {
-                open_checked(&data, HOME, &Options::default())
+                open_checked(&data, ENGINE, &Options::default())
             }?;
-            store.begin()?;
+            store.begin(CLUSTER)?;
             Ok::<_, StoreError>(store.id.clone())
         };
         let mut ids = vec![format_store(&data, "n1").expect("a store").id];
@@ -378,7 +377,7 @@ mod tests {
             let dir = tempfile::tempdir().expect("a directory");
             let data = dir.path();
             format_store(data, "n1").expect("a store");
-            drop(Store::open(data, HOME, &Options::default()).expect("it opens"));
+            drop(Store::open(data, ENGINE, &Options::default()).expect("it opens"));
             fs::create_dir(data.join("monday")).expect("a backup");
             let kept = ["monday/backup.json", "node.pem"].map(|name| data.join(name));
             for file in &kept {
@@ -404,16 +403,16 @@ mod tests {
         let data = dir.path().join("data");
         let mut last = format_store(&data, "n1").expect("a store").id;
         for key in [vec![STEP_PREFIX, 0, 0], vec![STEP_PREFIX + 1]] {
-            let store = Store::open(&data, HOME, &Options::default()).expect("it opens");
-            store.begin().expect("it serves");
+            let store = Store::open(&data, ENGINE, &Options::default()).expect("it opens");
+            store.begin(CLUSTER).expect("it serves");
             let mut batch = Batch::new();
             batch.write(key.into(), Some(vec![1, 2, 3].into()));
             store.engine.commit(batch).expect("it is written");
             drop(store);
             let message =
-                open_checked(&data, HOME, &Options::default()).err().expect("it is refused");
+                open_checked(&data, ENGINE, &Options::default()).err().expect("it is refused");
             assert!(message.to_string().contains("data"), "{message}");
-            let new = reopen(&data, HOME).expect("a new store");
+            let new = reopen(&data, ENGINE).expect("a new store");
             assert_ne!(new.id.id, last);
             last = new.id.id;
         }
@@ -427,19 +426,19 @@ mod tests {
         let data = dir.path().join("data");
         let begun = || {
             let id = format_store(&data, "n1").expect("a store").id;
-            let store = Store::open(&data, HOME, &Options::default()).expect("it opens");
-            store.begin().expect("it serves");
+            let store = Store::open(&data, ENGINE, &Options::default()).expect("it opens");
+            store.begin(CLUSTER).expect("it serves");
             (id, store)
         };
         let (first, store) = begun();
         drop(store);
         fs::write(data.join("sled").join("damaged"), "page 7\n").expect("a marker");
-        let message = open_checked(&data, HOME, &Options::default())
+        let message = open_checked(&data, ENGINE, &Options::default())
             .err()
             .expect("it is refused")
             .to_string();
         assert!(message.contains("page 7") && message.contains("--join"), "{message}");
-        assert_ne!(reopen(&data, HOME).expect("a new store").id.id, first);
+        assert_ne!(reopen(&data, ENGINE).expect("a new store").id.id, first);
 
         fs::remove_dir_all(&data).expect("the new store");
         let (_, store) = begun();
@@ -449,7 +448,7 @@ mod tests {
         batch.write(Bytes::copy_from_slice(key), Some(checksum::seal(key, &format)));
         store.engine.commit(batch).expect("it is written");
         drop(store);
-        let message = reopen(&data, HOME).err().expect("it is refused").to_string();
+        let message = reopen(&data, ENGINE).err().expect("it is refused").to_string();
         assert!(message.contains("format 255") && message.contains("a newer version"), "{message}");
         assert!(data.join("sled").join("db").exists(), "it is left where it was");
     }
@@ -463,17 +462,16 @@ mod tests {
             error.expect("it is refused")
         };
         format_store(&data, "n1").expect("a store");
-        drop(Store::open(&data, HOME, &Options::default()).expect("a start that fails later"));
+        drop(Store::open(&data, ENGINE, &Options::default()).expect("a start that fails later"));
         fs::remove_file(data.join("sled").join("db")).expect("its log");
-        let error = refused(HOME);
+        let error = refused(ENGINE);
         assert!(matches!(error, StoreError::Engine(EngineError::CannotOpen { .. })), "{error}");
         fs::remove_dir_all(data.join("sled")).expect("it was never served");
-        let serves = Store::open(&data, HOME, &Options::default()).expect("its first run");
-        serves.begin().expect("it is bound");
-        assert!(matches!(refused(HOME), StoreError::InUse { .. }));
+        let serves = Store::open(&data, ENGINE, &Options::default()).expect("its first run");
+        serves.begin(CLUSTER).expect("it is bound");
+        assert!(matches!(refused(ENGINE), StoreError::InUse { .. }));
         drop(serves);
-        let elsewhere = Binding { cluster: ClusterId(8), ..HOME };
-        assert!(matches!(refused(elsewhere), StoreError::OtherCluster { .. }));
+        assert!(matches!(refused(EngineKind::Fjall), StoreError::OtherEngine { .. }));
         assert!(set_aside_stores(&data).expect("a list").is_empty());
     }
 }

@@ -2,18 +2,17 @@
 
 use super::*;
 
-const HOME: Binding = Binding { cluster: ClusterId(7), layout: FIRST, engine: EngineKind::Sled };
-const FIRST: Option<LayoutHash> = Some(LayoutHash(0x1a));
-const EDITED: Option<LayoutHash> = Some(LayoutHash(0x2b));
+const CLUSTER: ClusterId = ClusterId(7);
+const ENGINE: EngineKind = EngineKind::Sled;
 
 fn dir() -> tempfile::TempDir {
     tempfile::tempdir().expect("a directory")
 }
 
 /// Opens a store and binds it, as a starting node does.
-fn open(data: &Path, asked: Binding) -> Result<Store, StoreError> {
+fn open(data: &Path, asked: EngineKind) -> Result<Store, StoreError> {
     let store = Store::open(data, asked, &Options::default())?;
-    store.begin()?;
+    store.begin(CLUSTER)?;
     Ok(store)
 }
 
@@ -26,7 +25,7 @@ fn a_formatted_store_keeps_its_id() {
     let dir = dir();
     let made = format_store(&dir.path().join("data"), "n1").expect("a store");
     assert_eq!(store_id(&dir.path().join("data")).expect("the store"), made);
-    assert_eq!(open(&dir.path().join("data"), HOME).expect("the store").id, made);
+    assert_eq!(open(&dir.path().join("data"), ENGINE).expect("the store").id, made);
 }
 
 #[test]
@@ -68,57 +67,29 @@ fn invalid_name_creates_no_directory() {
 
 #[test]
 fn unformatted_directory_error_names_the_command() {
-    let message = refused(open(dir().path(), HOME));
+    let message = refused(open(dir().path(), ENGINE));
     assert!(message.contains("cartwheel format --data"), "{message}");
 }
 
 #[test]
-fn a_store_of_another_cluster_is_refused_and_both_are_named() {
+fn store_is_bound_to_its_cluster_only_when_it_begins_to_serve() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
-    drop(open(dir.path(), HOME).expect("its first cluster"));
-    let message = refused(open(dir.path(), Binding { cluster: ClusterId(8), ..HOME }));
-    assert!(
-        message.contains("0000000000000007") && message.contains("0000000000000008"),
-        "{message}"
-    );
-    open(dir.path(), HOME).expect("its own cluster still");
-}
-
-#[test]
-fn a_store_of_another_layout_is_refused_and_both_are_named() {
-    let dir = dir();
-    format_store(dir.path(), "n1").expect("a store");
-    drop(open(dir.path(), HOME).expect("its first layout"));
-    let message = refused(open(dir.path(), Binding { layout: EDITED, ..HOME }));
-    let hash = |layout: Option<LayoutHash>| layout.expect("a layout").to_string();
-    for part in [&hash(FIRST), &hash(EDITED), "the file was edited"] {
-        assert!(message.contains(part), "{part} is missing in: {message}");
-    }
-    drop(open(dir.path(), HOME).expect("its own layout still"));
-    let joined = Binding { layout: None, ..HOME };
-    drop(open(dir.path(), joined).expect("a file is not needed any more"));
-    assert!(refused(open(dir.path(), Binding { layout: EDITED, ..HOME })).contains("edited"));
-}
-
-#[test]
-fn unbound_store_accepts_another_layout() {
-    let dir = dir();
-    format_store(dir.path(), "n1").expect("a store");
-    drop(Store::open(dir.path(), HOME, &Options::default()).expect("a start that fails later"));
-    let corrected = Binding { layout: EDITED, ..HOME };
-    drop(open(dir.path(), corrected).expect("the store is not bound yet"));
-    assert!(refused(open(dir.path(), HOME)).contains("the file was edited"));
+    drop(Store::open(dir.path(), ENGINE, &Options::default()).expect("a node that only waits"));
+    assert_eq!(served_cluster(dir.path()).expect("an identity"), None);
+    assert!(refused(open(dir.path(), EngineKind::Fjall)).contains("engine sled, not fjall"));
+    assert_eq!(open(dir.path(), ENGINE).expect("a first run").cluster, None);
+    assert_eq!(open(dir.path(), ENGINE).expect("a second run").cluster, Some(CLUSTER));
 }
 
 #[test]
 fn a_store_that_has_served_and_lost_its_records_is_refused() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
-    let on_disk = || open(dir.path(), HOME);
+    let on_disk = || open(dir.path(), ENGINE);
     drop(on_disk().expect("a first run"));
     drop(on_disk().expect("a second run"));
-    let message = refused(open(dir.path(), Binding { engine: EngineKind::Memory, ..HOME }));
+    let message = refused(open(dir.path(), EngineKind::Memory));
     assert!(message.contains("engine sled, not memory"), "{message}");
     fs::remove_dir_all(dir.path().join("sled")).expect("the records are deleted");
     let error = on_disk().err().expect("it is refused");
@@ -132,11 +103,11 @@ fn a_store_that_has_served_and_lost_its_records_is_refused() {
 fn unlistable_engine_directory_is_an_io_error_not_data_loss() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
-    drop(open(dir.path(), HOME).expect("its only run"));
+    drop(open(dir.path(), ENGINE).expect("its only run"));
     let records = dir.path().join("sled");
     fs::rename(&records, dir.path().join("elsewhere")).expect("it is moved");
     fs::write(&records, "not a directory").expect("something else is there");
-    let error = open(dir.path(), HOME).err().expect("it is refused");
+    let error = open(dir.path(), ENGINE).err().expect("it is refused");
     assert!(matches!(error, StoreError::Io { .. }), "{error}");
 }
 
@@ -167,13 +138,13 @@ fn blank_identity_without_records_is_overwritten_but_other_content_is_not() {
 fn opening_a_store_restricts_its_secrets_to_the_owner() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
-    drop(open(dir.path(), HOME).expect("a first run"));
+    drop(open(dir.path(), ENGINE).expect("a first run"));
     fs::write(dir.path().join(CATALOGUE), "keys").expect("a file");
     let paths = ["sled", CATALOGUE].map(|name| dir.path().join(name));
     for path in &paths {
         fs::set_permissions(path, Permissions::from_mode(0o775)).expect("it is shared");
     }
-    open(dir.path(), HOME).expect("a second run");
+    open(dir.path(), ENGINE).expect("a second run");
     for path in &paths {
         assert_eq!(fs::metadata(path).expect("it exists").permissions().mode() & 0o777, 0o700);
     }
@@ -184,7 +155,7 @@ fn memory_engine_store_cannot_serve_twice() {
     let dir = dir();
     let data = dir.path().join("data");
     format_store(&data, "n1").expect("a store");
-    let in_memory = Binding { engine: EngineKind::Memory, ..HOME };
+    let in_memory = EngineKind::Memory;
     drop(Store::open(&data, in_memory, &Options::default()).expect("a start that fails later"));
     drop(open(&data, in_memory).expect("its only run"));
     let message = refused(open(&data, in_memory));
@@ -198,24 +169,24 @@ fn memory_engine_store_cannot_serve_twice() {
 fn a_store_serves_one_process_at_a_time() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
-    let first = open(dir.path(), HOME).expect("the store");
-    assert!(refused(open(dir.path(), HOME)).contains("in use"));
+    let first = open(dir.path(), ENGINE).expect("the store");
+    assert!(refused(open(dir.path(), ENGINE)).contains("in use"));
     drop(first);
-    open(dir.path(), HOME).expect("the store is free again");
+    open(dir.path(), ENGINE).expect("the store is free again");
 }
 
 #[test]
 fn clean_shutdown_is_detected_at_the_next_start() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
-    let first = open(dir.path(), HOME).expect("a first run");
+    let first = open(dir.path(), ENGINE).expect("a first run");
     assert!(first.was_clean);
     drop(first);
-    let second = open(dir.path(), HOME).expect("a second run");
+    let second = open(dir.path(), ENGINE).expect("a second run");
     assert!(!second.was_clean);
     second.mark_clean(Incarnation(1)).expect("a mark");
     drop(second);
-    assert!(open(dir.path(), HOME).expect("a third run").was_clean);
+    assert!(open(dir.path(), ENGINE).expect("a third run").was_clean);
 }
 
 #[test]
@@ -224,7 +195,7 @@ fn store_with_keys_of_another_format_is_refused() {
     format_store(dir.path(), "n1").expect("a store");
     let mut batch = engine::Batch::new();
     batch.write(vec![RECORDS - 1, 7].into(), Some("a record".into()));
-    open(dir.path(), HOME).expect("a first run").engine.commit(batch).expect("it commits");
-    let message = refused(open(dir.path(), HOME));
+    open(dir.path(), ENGINE).expect("a first run").engine.commit(batch).expect("it commits");
+    let message = refused(open(dir.path(), ENGINE));
     assert!(message.contains("keys of another format"), "{message}");
 }

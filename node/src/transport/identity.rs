@@ -9,7 +9,6 @@ use std::sync::{
 use cartwheel_protocol::{
     format::Formats,
     id::{ClusterId, NodeId},
-    layout::LayoutHash,
     membership::{
         Claim, IdentityResponse, IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations,
         Run, judge,
@@ -34,9 +33,6 @@ pub(crate) struct Identity {
     pub(crate) formats: Formats,
     /// The wire version of the node's view, or 0 without one. Older peers are refused (rule U1).
     pub(crate) required_version: Arc<AtomicU8>,
-    /// Hash of the initial layout from the cluster file. Peers with a different hash are refused.
-    /// `None` if the node has no cluster file.
-    pub(crate) layout: Option<LayoutHash>,
     /// The store's incarnation history and the peers' last seen incarnations.
     pub(crate) incarnations: Arc<Incarnations>,
     /// The node's TLS certificate. Without one, all connections have full access.
@@ -49,7 +45,10 @@ impl Identity {
     pub(crate) fn formats_for(&self, kind: &Kind) -> Formats {
         let required = match kind {
             Kind::Peer { .. } => self.required_version.load(Ordering::Relaxed),
-            Kind::IdentityQuery { .. } | Kind::Client | Kind::Bootstrap { .. } => 0,
+            Kind::IdentityQuery { .. }
+            | Kind::Client
+            | Kind::Bootstrap { .. }
+            | Kind::Probe { .. } => 0,
         };
         Formats { oldest: self.formats.oldest.max(required), ..self.formats }
     }
@@ -77,7 +76,7 @@ impl Identity {
 
     fn hello_as(&self, kind: Kind) -> Hello {
         let formats = self.formats_for(&kind);
-        Hello { kind, cluster: Some(self.cluster), formats, layout: self.layout }
+        Hello { kind, cluster: Some(self.cluster), formats }
     }
 
     /// Builds the response to an identity query from node `of`. `waits` is true while this node is

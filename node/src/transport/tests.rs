@@ -39,7 +39,7 @@ use super::{
 use crate::{
     server::{
         Server,
-        scripted::{CLUSTER, Cluster, LAYOUT, Node, identity, node_id, until},
+        scripted::{CLUSTER, Cluster, Node, identity, node_id, until},
     },
     sync::Gate,
 };
@@ -94,7 +94,7 @@ pub(crate) async fn greet(address: &str, kind: Kind) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let cluster = Some(CLUSTER);
     let formats = Formats { oldest: 1, newest: 1 };
-    let hello = Hello { kind, cluster, formats, layout: Some(LAYOUT) };
+    let hello = Hello { kind, cluster, formats };
     handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await.unwrap();
     stream
 }

@@ -1,18 +1,26 @@
 //! Bootstrap: identically configured nodes wait until an operator initializes one of them, and a
 //! node that lost its disk rejoins its old cluster (rule I4).
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, ops::Range};
 
 use cartwheel_client::{
-    Client, ConnectionError, Options as RequestOptions, bootstrap_cluster,
-    handshake::HandshakeError, ports::Reservation,
+    BootstrapError, BootstrapOptions, Bootstrapped, Client, ConnectionError, NodeId,
+    Options as RequestOptions, bootstrap_cluster,
+    handshake::{HandshakeError, HelloResponse, Kind, greet, read_hello, respond},
+    ports::Reservation,
 };
-use cartwheel_node::{Node, NodeConfig, NodeError, Options};
-use tokio::task::JoinHandle;
+use cartwheel_node::{Node, NodeConfig, NodeError, Options, store_id};
+use futures::future::join_all;
+use tokio::{
+    io::{AsyncReadExt, copy, copy_bidirectional},
+    net::{TcpListener, TcpStream},
+    sync::Notify,
+    task::JoinHandle,
+};
 
 use crate::{
-    changes::within,
-    cluster::{TIMEOUT, page, reserve},
+    changes::{is_member, within},
+    cluster::{TIMEOUT, bootstrap_options, page, reserve},
 };
 
 /// Node configurations that differ only in name, directory and ports.
@@ -57,6 +65,10 @@ impl Template {
         tokio::spawn(Node::start(self.configs[number].clone(), Options::default()))
     }
 
+    fn start_all(&self, numbers: Range<usize>) -> Vec<Starting> {
+        numbers.map(|number| self.start(number)).collect()
+    }
+
     fn address(&self, number: usize) -> String {
         self.configs[number].listen.to_string()
     }
@@ -65,7 +77,7 @@ impl Template {
     async fn waits(&self, number: usize, word: &str) {
         let http = self.configs[number].http.expect("an HTTP port");
         within(&format!("n{} waits: {word}", number + 1), async || {
-            let listens = tokio::net::TcpStream::connect(http).await.is_ok();
+            let listens = TcpStream::connect(http).await.is_ok();
             let ready = if listens { page(http, "/ready").await } else { return None };
             (ready.starts_with("HTTP/1.1 503") && ready.contains(word)).then_some(())
         })
@@ -74,8 +86,32 @@ impl Template {
         assert!(health.starts_with("HTTP/1.1 200"), "{health}");
     }
 
-    async fn bootstrap(&self, number: usize) -> Result<(), ConnectionError> {
-        bootstrap_cluster(&self.address(number), false, None, TIMEOUT).await.map(|_| ())
+    /// Bootstraps the cluster through a node, once it has found `members` nodes.
+    async fn bootstrap(
+        &self,
+        number: usize,
+        members: usize,
+    ) -> Result<Bootstrapped, BootstrapError> {
+        bootstrap_cluster(&self.address(number), &bootstrap_options(members), |_| {}).await
+    }
+
+    /// Requests a bootstrap until the node refuses it for a reason that contains `word`.
+    async fn refuses(&self, number: usize, members: usize, word: &str) {
+        let has_refused = Notify::new();
+        let note = |why: &ConnectionError| {
+            if why.to_string().contains(word) {
+                has_refused.notify_one();
+            }
+        };
+        let address = self.address(number);
+        let options = bootstrap_options(members);
+        tokio::select! {
+            ended = bootstrap_cluster(&address, &options, note) => {
+                let why = ended.expect_err(word).to_string();
+                assert!(why.contains(word), "{word} is missing in: {why}");
+            }
+            () = has_refused.notified() => {}
+        }
     }
 }
 
@@ -84,11 +120,8 @@ async fn started(starting: Starting) -> Node {
     started.expect("no panic").expect("it starts")
 }
 
-/// Asserts that a bootstrap was refused, and returns the reason.
-fn refused(bootstrapped: Result<(), ConnectionError>) -> String {
-    let closed = bootstrapped.expect_err("the bootstrap is refused");
-    assert!(matches!(closed, ConnectionError::Handshake(HandshakeError::Refused(_))), "{closed}");
-    closed.to_string()
+async fn all_started(starting: Vec<Starting>) -> Vec<Node> {
+    join_all(starting.into_iter().map(started)).await
 }
 
 /// Waits until all nodes use the same layout, with `members` members.
@@ -107,41 +140,168 @@ async fn are_members(nodes: &[Node], members: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_nodes_wait_until_one_is_bootstrapped() {
     let template = Template::new(5, 5);
-    let starting: Vec<Starting> = (0..4).map(|number| template.start(number)).collect();
+    let mut starting = template.start_all(0..4);
     for number in 0..4 {
         let command = format!("cartwheel init {}", template.address(number));
         template.waits(number, &command).await;
     }
-    let why = refused(template.bootstrap(2).await);
-    assert!(why.contains(&template.address(4)), "a seed that is silent may have a cluster: {why}");
+    // A seed that is silent may have a cluster.
+    template.refuses(2, 1, &format!("{} is unreachable", template.address(4))).await;
 
-    let last = template.start(4);
-    template.waits(4, "cartwheel init").await;
-    template.bootstrap(3).await.expect("all nodes wait");
-    let mut nodes = Vec::new();
-    for starting in starting.into_iter().chain([last]) {
-        nodes.push(started(starting).await);
+    starting.push(template.start(4));
+    let bootstrapped = template.bootstrap(3, 1).await.expect("all nodes wait");
+    assert_eq!(bootstrapped.directory.members.len(), 5);
+    let nodes = all_started(starting).await;
+    for status in nodes.iter().map(Node::status) {
+        assert_eq!((status.cluster, status.view.as_str()), (bootstrapped.cluster.0, "v1"));
     }
-    are_members(&nodes, 5).await;
-    let cluster = nodes[0].status().cluster;
-    assert!(nodes.iter().all(|node| node.status().cluster == cluster));
     for number in [3, 0] {
-        let why = refused(template.bootstrap(number).await);
-        assert!(why.contains("already belongs to cluster"), "{why}");
+        template.refuses(number, 1, "already belongs to cluster").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_layout_has_the_joining_nodes_that_contacted_a_seed_and_later_ones_join() {
+    let mut template = Template::new(5, 1);
+    template.configs[2].join = false;
+    let mut starting = template.start_all(0..3);
+    template.refuses(1, 3, "found 2 of 3 expected nodes").await;
+    starting.push(template.start(3));
+    let directory = template.bootstrap(1, 3).await.expect("three nodes join").directory;
+    let mut names: Vec<&str> = directory.members.iter().map(|member| &*member.name).collect();
+    names.sort_unstable();
+    assert_eq!(names, ["n1", "n2", "n4"]);
+    starting.push(template.start(4));
+    let nodes = all_started(starting).await;
+    are_members(&nodes, 4).await;
+    assert_eq!(nodes[0].status().view, "v2");
+}
+
+/// The last two nodes are not each other's seeds, and meet only as contacts of the first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_bootstraps_create_one_cluster() {
+    let template = Template::new(3, 1);
+    let starting = template.start_all(0..3);
+    for number in 0..3 {
+        template.waits(number, "cartwheel init").await;
+    }
+    let options = BootstrapOptions { if_needed: true, ..bootstrap_options(1) };
+    let addresses = [1, 2, 2].map(|number| template.address(number));
+    let calls = addresses.iter().map(|address| bootstrap_cluster(address, &options, |_| {}));
+    let results: Result<Vec<_>, _> = join_all(calls).await.into_iter().collect();
+    let results = results.expect("every call ends with a cluster");
+    assert_eq!(results.iter().filter(|result| result.is_new).count(), 1, "{results:?}");
+    assert!(results.iter().all(|result| result.cluster == results[0].cluster), "{results:?}");
+    are_members(&all_started(starting).await, 3).await;
+}
+
+/// Regression test: a retry after a lost response left the buckets of three zones counting nodes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bootstrap_whose_response_is_lost_is_recognized_and_complete() {
+    let mut template = Template::new(3, 3);
+    for (config, zone) in template.configs.iter_mut().zip(["a", "b", "c"]) {
+        config.zone = Some(zone.to_owned());
+    }
+    let _starting = template.start_all(0..3);
+    for number in 0..3 {
+        template.waits(number, "cartwheel init").await;
+    }
+    let relay = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = relay.local_addr().expect("it is bound").to_string();
+    let relaying = async {
+        let mut has_lost_welcome = false;
+        loop {
+            let (mut near, _) = relay.accept().await.expect("a connection");
+            let mut far = TcpStream::connect(template.address(0)).await.expect("the node listens");
+            if has_lost_welcome {
+                tokio::spawn(async move { copy_bidirectional(&mut near, &mut far).await });
+                continue;
+            }
+            let (mut from_node, mut to_node) = far.split();
+            tokio::select! {
+                ended = copy(&mut near, &mut to_node) => assert!(ended.is_ok(), "{ended:?}"),
+                response = from_node.read_u8() => assert!(response.is_ok(), "{response:?}"),
+            }
+            has_lost_welcome = Client::connect([template.address(0)]).await.is_ok();
+        }
+    };
+    let options = bootstrap_options(1);
+    let bootstrapped = tokio::select! {
+        () = relaying => unreachable!("the relay never ends"),
+        ended = bootstrap_cluster(&address, &options, |_| {}) => ended.expect("the retry succeeds"),
+    };
+    let directory = bootstrapped.directory;
+    assert!(bootstrapped.is_new && directory.members.len() == 3, "{directory:?}");
+    assert!(directory.buckets.iter().all(|bucket| bucket.is_spread_over_zones), "{directory:?}");
+}
+
+/// Bootstraps four nodes, while the last is cut off from the news: it has no seeds, and its
+/// advertised address stops leading to it once it has described itself. Returns the other three.
+async fn bootstrap_unknown_to_the_last(template: &mut Template) -> Vec<Node> {
+    let relay = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let advertised = relay.local_addr().expect("it is bound").to_string();
+    template.configs[0].seed.push(advertised.clone());
+    template.configs[3].advertise = Some(advertised);
+    template.configs[3].seed.clear();
+    let starting = template.start_all(0..3);
+    let last = template.start(3);
+    template.waits(3, "cartwheel init").await;
+    let relaying = async {
+        loop {
+            let (mut near, _) = relay.accept().await.expect("a connection");
+            let Ok(hello) = read_hello(&mut near).await else { continue };
+            if matches!(hello.kind, Kind::Probe { .. }) {
+                let mut far = TcpStream::connect(template.address(3)).await.expect("it listens");
+                if let Err(HandshakeError::Refused(why)) = greet(&mut far, &hello, TIMEOUT).await {
+                    // A caller that has given up probes again.
+                    drop(respond(&mut near, &HelloResponse::Refused(why)).await);
+                }
+            }
+        }
+    };
+    let nodes = tokio::select! {
+        () = relaying => unreachable!("the relay never ends"),
+        ended = template.bootstrap(0, 4) => panic!("a member is missing: {ended:?}"),
+        nodes = all_started(starting) => nodes,
+    };
+    last.abort();
+    assert!(last.await.is_err_and(|error| error.is_cancelled()), "it is still waiting");
+    template.configs[3].advertise = None;
+    template.configs[3].seed = vec![template.address(0)];
+    nodes
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_that_restarts_before_it_learns_of_the_bootstrap_keeps_its_place() {
+    let mut template = Template::new(4, 1);
+    let mut nodes = bootstrap_unknown_to_the_last(&mut template).await;
+    nodes.push(started(template.start(3)).await);
+    let client = Client::connect([template.address(0)]).await.expect("a response");
+    let directory = client.refresh().await.expect("a layout");
+    assert!(directory.member(NodeId(nodes[3].status().node)).is_some(), "{directory:?}");
+    are_members(&nodes, 4).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn member_that_is_wiped_before_it_learns_of_the_bootstrap_is_replaced() {
+    let mut template = Template::new(4, 1);
+    let mut nodes = bootstrap_unknown_to_the_last(&mut template).await;
+    let client = Client::connect([template.address(0)]).await.expect("a response");
+    let old = store_id(&template.configs[3].data).expect("a store").id;
+    assert!(client.refresh().await.expect("a layout").member(old).is_some());
+    std::fs::remove_dir_all(&template.configs[3].data).expect("its disk is lost");
+    nodes.push(started(template.start(3)).await);
+    is_member(&client, nodes[3].status().node).await;
+    let directory = client.refresh().await.expect("a layout");
+    assert!(directory.member(old).is_none() && directory.members.len() == 4, "{directory:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_only_seed_joins_its_old_cluster_again_when_it_has_lost_its_disk() {
     let template = Template::new(3, 1);
-    let starting: Vec<Starting> = (0..3).map(|number| template.start(number)).collect();
-    template.waits(0, "cartwheel init").await;
-    template.bootstrap(0).await.expect("it waits");
-    let mut nodes = Vec::new();
-    for starting in starting {
-        nodes.push(started(starting).await);
-    }
-    are_members(&nodes, 3).await;
+    let starting = template.start_all(0..3);
+    template.bootstrap(0, 3).await.expect("it waits");
+    let mut nodes = all_started(starting).await;
     let cluster = nodes[0].status().cluster;
     let old = nodes[0].status().node;
     let client = Client::connect([template.address(1)]).await.expect("a response");
@@ -167,7 +327,7 @@ async fn node_with_seeds_in_two_clusters_reports_both_and_keeps_waiting() {
     for template in [&one, &other] {
         let starting = template.start(0);
         template.waits(0, "knows no other node").await;
-        template.bootstrap(0).await.expect("it waits");
+        template.bootstrap(0, 1).await.expect("it waits");
         nodes.push(started(starting).await);
     }
     let mut torn = Template::new(1, 0);
@@ -176,8 +336,7 @@ async fn node_with_seeds_in_two_clusters_reports_both_and_keeps_waiting() {
     for node in &nodes {
         torn.waits(0, &format!("to {:016x}", node.status().cluster)).await;
     }
-    let why = refused(torn.bootstrap(0).await);
-    assert!(why.contains("different clusters"), "{why}");
+    torn.refuses(0, 1, "different clusters").await;
     assert!(!starting.is_finished());
     starting.abort();
 }
@@ -188,7 +347,7 @@ async fn node_without_a_zone_does_not_add_the_default_zone() {
     template.configs[0].zone = Some("east".to_owned());
     let starting = template.start(0);
     template.waits(0, "cartwheel init").await;
-    template.bootstrap(0).await.expect("it waits");
+    template.bootstrap(0, 1).await.expect("it waits");
     started(starting).await.kill().await;
     // A member needs no zone to restart.
     template.configs[0].zone = None;
@@ -219,7 +378,7 @@ async fn bootstrapped_node_restarts_and_a_new_store_waits() {
     template.waits(0, "cartwheel init").await;
     let asked = Client::connect([template.address(0)]).await.err().expect("it has no cluster");
     assert!(asked.to_string().contains("cartwheel init"), "clients are told: {asked}");
-    template.bootstrap(0).await.expect("it waits");
+    template.bootstrap(0, 1).await.expect("it waits");
     let node = started(starting).await;
     let client = Client::connect([template.address(0)]).await.expect("a response");
     let one = RequestOptions::default().with_quorums(Some(1), Some(1));

@@ -190,7 +190,7 @@ async fn a_fourth_node_joins_by_a_seed_while_carts_are_written() {
     assert_eq!(cluster.node(fourth).status().view, "v2");
     for node in 0..3 {
         cluster.restart(node).await.expect("the store is intact");
-        assert_eq!(cluster.node(node).status().view, "v2", "not the cluster file's");
+        assert_eq!(cluster.node(node).status().view, "v2", "not the first layout");
     }
 }
 

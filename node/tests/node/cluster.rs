@@ -8,17 +8,17 @@ use std::{
 };
 
 use cartwheel_client::{
+    BootstrapOptions, NewCluster, bootstrap_cluster,
     handshake::{self, Hello, Kind},
     reaping::{ReapError, ReapSeen},
     service::{ClientApiClient, RequestError, Status},
 };
-use cartwheel_node::{ClusterFile, EngineKind, Node, NodeConfig, NodeError, Options, format_store};
+use cartwheel_node::{EngineKind, Node, NodeConfig, NodeError, Options, format_store};
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
     format::{self, Formats},
-    id::{AddId, ClusterId, PutId, Zone},
+    id::{AddId, PutId},
     key::{Key, Partitions},
-    layout::Member,
     object::Addition,
     request::{Operation, Request, Response},
 };
@@ -26,6 +26,7 @@ use cartwheel_rpc::{
     codec::{Bytes, Frames},
     ports::{self, Reservation},
 };
+use futures::future::try_join_all;
 use tarpc::{
     client::{Config, RpcError},
     context,
@@ -38,8 +39,7 @@ use tokio::{
 /// Timeout for every wait in a test.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// Few partitions keep the background work of unoptimized nodes short. Benchmarks use the default.
-pub(crate) const PARTITIONS: u32 =
-    if cfg!(debug_assertions) { 64 } else { Partitions::DEFAULT.count() };
+const PARTITIONS: u32 = if cfg!(debug_assertions) { 64 } else { Partitions::DEFAULT.count() };
 
 /// A cluster whose nodes can be started and stopped individually.
 pub(crate) struct Cluster {
@@ -51,7 +51,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Formats and starts `nodes` nodes.
+    /// Formats, starts and bootstraps `nodes` nodes. They restart without `--seed` and `--join`.
     pub(crate) async fn start(nodes: usize, engine: EngineKind) -> Self {
         Self::start_with(nodes, engine, |_, _| {}).await
     }
@@ -73,30 +73,31 @@ impl Cluster {
         change: impl Fn(usize, &mut NodeConfig),
     ) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let cluster = dir.path().join("cluster.toml");
-        let mut members = Vec::new();
         let mut configs = Vec::new();
         let mut reserved = Vec::new();
         for number in 1..=nodes {
             let name = format!("n{number}");
-            let data = dir.path().join(format!("n{number}"));
             let (listen, socket) = reserve();
-            let mut config = config(data, cluster.clone(), listen, engine);
+            let mut config = config(dir.path().join(&name), listen, engine);
             change(number - 1, &mut config);
-            let store = format_store(&config.data, &name).expect("a new store");
-            members.push(member(&store, listen));
+            format_store(&config.data, &name).expect("a new store");
             configs.push(config);
             reserved.push(socket);
         }
-        let partitions = Partitions::new(PARTITIONS).expect("a power of two");
-        let file =
-            ClusterFile { partitions, buckets, ..ClusterFile::new(ClusterId(0xc1), members) };
-        file.write(&cluster).expect("a cluster file");
-        let mut this = Self { dir, configs, nodes: Vec::new(), reserved };
-        for config in &this.configs {
-            let node = started(config, Options::default()).await.expect("the node starts");
-            this.nodes.push(Some(node));
-        }
+        let seeds: Vec<String> = configs.iter().map(|config| config.listen.to_string()).collect();
+        let starting = configs.iter().map(async |config| {
+            let config = NodeConfig { seed: seeds.clone(), join: true, ..config.clone() };
+            started(&config, Options::default()).await.map(Some)
+        });
+        let mut options = bootstrap_options(nodes);
+        options.cluster.buckets = buckets;
+        let bootstrap = async {
+            bootstrap_cluster(&seeds[0], &options, |_| {}).await.expect("the bootstrap succeeds");
+            Ok(())
+        };
+        let (running, ()) =
+            tokio::try_join!(try_join_all(starting), bootstrap).expect("the nodes start");
+        let this = Self { dir, configs, nodes: running, reserved };
         this.wait_for("every node is connected to all", |status| {
             status.connected.len() == nodes - 1 && status.suspected.is_empty()
         })
@@ -110,8 +111,7 @@ impl Cluster {
         let data = self.dir.path().join(format!("data{}", number + 1));
         format_store(&data, name).expect("a new store");
         let (listen, socket) = reserve();
-        let mut config =
-            config(data, PathBuf::new(), listen, self.configs[0].engine.expect("it was given"));
+        let mut config = config(data, listen, self.configs[0].engine.expect("it was given"));
         config.seed = seeds.iter().map(|seed| self.configs[*seed].listen.to_string()).collect();
         config.join = true;
         let node = started(&config, Options::default()).await.expect("the node starts");
@@ -171,6 +171,13 @@ impl Cluster {
     }
 }
 
+/// Returns the options that bootstrap a cluster of at least this many nodes.
+pub(crate) fn bootstrap_options(min_members: usize) -> BootstrapOptions {
+    let partitions = Partitions::new(PARTITIONS).expect("a power of two");
+    let cluster = NewCluster { min_members, partitions, ..NewCluster::default() };
+    BootstrapOptions { cluster, timeout: TIMEOUT, ..BootstrapOptions::default() }
+}
+
 /// Reserves a loopback port.
 pub(crate) fn reserve() -> (SocketAddr, Reservation) {
     ports::reserve().expect("a port")
@@ -223,20 +230,9 @@ pub(crate) mod mounts {
     }
 }
 
-fn member(store: &cartwheel_node::StoreId, listen: SocketAddr) -> Member {
-    Member {
-        id: store.id,
-        name: store.name.as_str().into(),
-        address: listen.to_string().into(),
-        zone: Zone("z1".into()),
-        weight: 1,
-    }
-}
-
-fn config(data: PathBuf, cluster: PathBuf, listen: SocketAddr, engine: EngineKind) -> NodeConfig {
+fn config(data: PathBuf, listen: SocketAddr, engine: EngineKind) -> NodeConfig {
     NodeConfig {
         data,
-        cluster,
         listen,
         engine: Some(engine),
         shards: 2,
@@ -256,7 +252,7 @@ impl Client {
         let mut stream = TcpStream::connect(to).await?;
         let kind = Kind::Client;
         let formats = Formats::SUPPORTED;
-        let hello = Hello { kind, cluster: None, formats, layout: None };
+        let hello = Hello { kind, cluster: None, formats };
         let welcome = handshake::greet(&mut stream, &hello, TIMEOUT).await?;
         let transport = Frames::of_dialler(welcome.format).over(stream);
         Ok(Self(ClientApiClient::new(Config::default(), transport).spawn()))

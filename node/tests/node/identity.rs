@@ -178,7 +178,7 @@ async fn known_commits(asked: &Node, about: NodeId) -> u64 {
     let past = IncarnationHistory::default().begin(Incarnation(1), 0);
     let kind = Kind::IdentityQuery { node: about, address: "127.0.0.1:1".to_owned(), past };
     let cluster = Some(ClusterId(asked.status().cluster));
-    let hello = Hello { kind, cluster, formats: Formats::SUPPORTED, layout: None };
+    let hello = Hello { kind, cluster, formats: Formats::SUPPORTED };
     let mut stream = TcpStream::connect(asked.address()).await.expect("the node listens");
     let identity_response = query_identity(&mut stream, &hello, TIMEOUT).await.expect("a response");
     identity_response.knows.map_or(0, |known| known.run.commits)

@@ -9,19 +9,9 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_client::{
-    handshake::{self, HandshakeError, Hello, Kind},
-    service::{RequestError, Status},
-};
-use cartwheel_node::{ClusterFile, EngineKind, Node, NodeError, Options, StoreError};
-use cartwheel_protocol::{
-    format::Formats,
-    id::NodeId,
-    key::Partitions,
-    membership::IncarnationHistory,
-    request::{Refusal, Request, Response},
-};
-use tokio::net::TcpStream;
+use cartwheel_client::service::{RequestError, Status};
+use cartwheel_node::{EngineKind, Node, Options};
+use cartwheel_protocol::request::{Refusal, Request, Response};
 
 use crate::cluster::{Client, Cluster, TIMEOUT, add, cancel, get, get_local, page, put};
 
@@ -193,89 +183,11 @@ async fn a_taken_port_names_the_port_and_the_flag() {
 }
 
 #[tokio::test]
-async fn locked_or_non_member_store_is_refused() {
-    let cluster = Cluster::start(2, EngineKind::Memory).await;
+async fn locked_store_is_refused() {
+    let cluster = Cluster::start(1, EngineKind::Memory).await;
     let again = Node::start(cluster.configs[0].clone(), Options::default()).await;
     let error = again.err().expect("it is in use").to_string();
     assert!(error.contains("in use by another process"), "{error}");
-
-    let dir = tempfile::tempdir().expect("a directory");
-    let outsider = cartwheel_node::format_store(dir.path(), "n9").expect("a new store");
-    let mut config = cluster.configs[0].clone();
-    config.data = dir.path().to_owned();
-    let error = Node::start(config, Options::default()).await.err().expect("it is no member");
-    assert!(matches!(error, NodeError::NotMember { .. }) && error.is_configuration());
-    let line = format!("{{ id = \"{}\", name = \"n9\"", outsider.id);
-    assert!(error.to_string().contains(&line), "{error}");
-}
-
-#[tokio::test]
-async fn edited_cluster_file_is_refused_until_it_is_restored() {
-    let mut cluster = Cluster::start(1, EngineKind::Sled).await;
-    cluster.kill(0).await;
-    let file = cluster.configs[0].cluster.clone();
-    let text = std::fs::read_to_string(&file).expect("the cluster file");
-    let outsider = "  { id = \"n9\", name = \"n9\", address = \"127.0.0.1:9\" },\n]";
-    for edited in [
-        text.replace(&format!("partitions = {}", crate::cluster::PARTITIONS), "partitions = 2048"),
-        text.replace("weight = 1", "weight = 2"),
-        text.replace("\n]", &format!("\n{outsider}")),
-    ] {
-        assert_ne!(edited, text);
-        std::fs::write(&file, &edited).expect("the file is ours");
-        let error = cluster.restart(0).await.expect_err("the file was edited");
-        assert!(matches!(&error, NodeError::Store(StoreError::OtherLayout { .. })), "{error}");
-        assert!(error.is_configuration() && error.to_string().contains("was edited"), "{error}");
-    }
-    std::fs::write(&file, &text).expect("the file is ours");
-    cluster.restart(0).await.expect("the file is restored");
-}
-
-#[tokio::test]
-async fn failed_startup_does_not_bind_the_store() {
-    let cluster = Cluster::start(1, EngineKind::Sled).await;
-    let dir = tempfile::tempdir().expect("a directory");
-    let data = dir.path().join("data");
-    let file = dir.path().join("cluster.toml");
-    cartwheel_node::format_store(&data, "n9").expect("a new store");
-    let mut config = cluster.configs[0].clone();
-    (config.data, config.cluster) = (data.clone(), file.clone());
-    let text = std::fs::read_to_string(&cluster.configs[0].cluster).expect("the cluster file");
-    std::fs::write(&file, &text).expect("a file");
-    let error = Node::start(config.clone(), Options::default()).await.err().expect("no member");
-    let NodeError::NotMember { line, .. } = &error else { panic!("{error}") };
-    // Add the line that the error suggests. The next start then fails because the port is in use.
-    let added = text.replace("\n]", &format!("\n  {line},\n]"));
-    std::fs::write(&file, &added).expect("a file");
-    let error = Node::start(config.clone(), Options::default()).await.err().expect("a taken port");
-    assert!(matches!(error, NodeError::Listen { .. }), "{error}");
-    std::fs::write(&file, added.replace("weight = 1", "weight = 3")).expect("a file");
-    config.listen.set_port(0);
-    Node::start(config, Options::default()).await.expect("nothing was pinned").kill().await;
-}
-
-#[tokio::test]
-async fn peer_with_another_cluster_file_is_refused() {
-    let cluster = Cluster::start(1, EngineKind::Memory).await;
-    let file = ClusterFile::read(&cluster.configs[0].cluster).expect("the cluster file");
-    let ours = file.layout().expect("a layout").hash();
-    let edited = ClusterFile { partitions: Partitions::new(2).expect("a power of two"), ..file };
-    let theirs = Some(edited.layout().expect("a layout").hash());
-    let mut stream = TcpStream::connect(cluster.node(0).address()).await.expect("it listens");
-    let kind = Kind::Peer {
-        node: NodeId(9),
-        address: "127.0.0.1:9".to_owned(),
-        past: IncarnationHistory::default(),
-    };
-    let cluster = Some(edited.cluster);
-    let formats = Formats::SUPPORTED;
-    let hello = Hello { kind, cluster, formats, layout: theirs };
-    match handshake::greet(&mut stream, &hello, TIMEOUT).await {
-        Err(HandshakeError::Refused(refused)) => {
-            assert_eq!(refused, handshake::Refused::OtherLayout { ours, theirs });
-        }
-        other => panic!("{other:?}"),
-    }
 }
 
 #[tokio::test]
@@ -284,7 +196,7 @@ async fn status_reports_identity_and_state() {
     let status = cluster.node(0).status();
     let other = cluster.node(1).status();
     assert_eq!((status.name.as_str(), status.engine.as_str()), ("n1", "memory"));
-    assert_eq!((status.view.as_str(), status.cluster), ("v1", 0xc1));
+    assert_eq!((status.view.as_str(), status.cluster), ("v1", other.cluster));
     assert_ne!(status.incarnation, other.incarnation);
     assert_eq!(status.connected, [other.node]);
     assert_eq!(status.mutant, None);

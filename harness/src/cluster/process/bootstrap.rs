@@ -1,47 +1,18 @@
 //! Bootstrap as in the operations guide: certificates, `serve --seed --join` and `init`. Only
 //! clusters on a kernel network have TLS.
 
-use std::{
-    net::SocketAddr,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+use std::{net::SocketAddr, path::PathBuf};
 
-use cartwheel_client::{ConnectOptions, Tls};
+use anyhow::{Context as _, bail};
+use cartwheel_client::{BootstrapOptions, ConnectOptions, NewCluster, Tls, bootstrap_cluster};
 use tokio::{process::Command, time::sleep};
 
-use crate::{
-    cluster::process::{ClusterSpec, NetworkKind, ProcessCluster, host::output},
-    workload::{LWW_BUCKET, PAPER_BUCKET},
+use crate::cluster::process::{
+    ClusterSpec, NetworkKind, NodeProcess, READY_WITHIN, RETRY_EVERY, host::output,
 };
 
 /// The name of the certificate that the harness and its clients use.
 const ADMIN: &str = "harness";
-/// The timeout of `init` and of each request of `bucket create`.
-const TIMEOUT: &str = "60s";
-/// How long, and how often, an upgrade is repeated while the nodes connect to each other.
-const UPGRADE_WITHIN: Duration = Duration::from_secs(10);
-const UPGRADE_EVERY: Duration = Duration::from_millis(100);
-
-impl ProcessCluster {
-    /// Raises a cluster that began with a cluster file to the binary's wire version (rule U1).
-    ///
-    /// # Errors
-    /// A member is old or stays disconnected.
-    pub async fn finalize_upgrade(&self) -> anyhow::Result<()> {
-        let nodes: Vec<_> = self.addresses.iter().map(ToString::to_string).collect();
-        let began = Instant::now();
-        loop {
-            let mut command = Command::new(&self.spec.binary);
-            command.args(["member", "finalize-upgrade", "--node", &nodes.join(",")]);
-            command.env_remove("CARTWHEEL_TLS");
-            match output(&mut command).await {
-                Err(_) if began.elapsed() < UPGRADE_WITHIN => sleep(UPGRADE_EVERY).await,
-                result => return result.map(drop),
-            }
-        }
-    }
-}
 
 impl ClusterSpec {
     /// The directory of the certificate with this name, or `None` if the cluster has no TLS.
@@ -65,29 +36,49 @@ impl ClusterSpec {
         Ok(ConnectOptions { tls, ..ConnectOptions::default() })
     }
 
-    /// Runs `init` against a node, which waits until all seeds have joined, and creates the
-    /// workloads' buckets.
-    pub(super) async fn bootstrap(&self, first: SocketAddr) -> anyhow::Result<()> {
-        let steps: [&[&str]; 3] = [
-            &["init"],
-            &["bucket", "create", PAPER_BUCKET, "--conflict", "siblings"],
-            &["bucket", "create", LWW_BUCKET, "--conflict", "last-write-wins"],
-        ];
-        for step in steps {
-            let mut command = Command::new(&self.binary);
-            command.args(step).args(["--node", &first.to_string(), "--timeout", TIMEOUT]);
-            if let Some(spread) = self.spread {
-                command.args(["--spread", &spread.to_string()]);
+    /// Bootstraps the cluster as `init` does, through the node at `first`, and waits until all
+    /// nodes are connected. Fails early if one of their `processes` ends.
+    pub(super) async fn bootstrap(
+        &self,
+        first: SocketAddr,
+        connecting: &ConnectOptions,
+        processes: Vec<&mut NodeProcess>,
+    ) -> anyhow::Result<()> {
+        let options = BootstrapOptions {
+            cluster: NewCluster {
+                min_members: self.nodes,
+                partitions: self.partitions,
+                spread: self.spread,
+                buckets: self.buckets.clone(),
+                despite_silence: false,
+            },
+            // An earlier start in the same directory may have been interrupted.
+            if_needed: true,
+            connecting: connecting.clone(),
+            timeout: READY_WITHIN,
+        };
+        let first = first.to_string();
+        tokio::select! {
+            done = bootstrap_cluster(&first, &options, |_| {}) => {
+                done.map(drop).context("the bootstrap failed")
             }
-            if let Some(certificate) = self.certificate(ADMIN) {
-                command.arg("--tls").arg(certificate);
-            }
-            output(&mut command).await?;
+            error = first_unexpected_exit(processes) => bail!(error?),
         }
-        Ok(())
     }
 
     fn certificates(&self) -> PathBuf {
         self.data.join("certs")
+    }
+}
+
+/// Waits until a node ends by itself, and returns how.
+async fn first_unexpected_exit(mut processes: Vec<&mut NodeProcess>) -> anyhow::Result<String> {
+    loop {
+        for process in &mut processes {
+            if let Some(error) = process.poll_unexpected_exit()? {
+                return Ok(error);
+            }
+        }
+        sleep(RETRY_EVERY).await;
     }
 }

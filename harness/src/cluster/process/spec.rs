@@ -1,5 +1,5 @@
-//! Cluster specification and setup: formats the stores, reserves ports, and builds the cluster file
-//! and each node's command line.
+//! Cluster specification and setup: formats the stores, reserves ports, and builds each node's
+//! command line.
 
 use std::{
     io,
@@ -10,10 +10,15 @@ use std::{
 
 use anyhow::{Context, bail};
 use cartwheel_client::ports::{Reservation, reserve};
-use cartwheel_simulator::{ZoneLatency, protocol::bucket::Spread};
-use serde::{Deserialize, Serialize};
+use cartwheel_simulator::{
+    ZoneLatency,
+    protocol::{
+        bucket::{Bucket, Spread},
+        key::Partitions,
+    },
+};
+use serde::Deserialize;
 use tokio::process::Command;
-use uuid::Uuid;
 
 use crate::{
     cluster::process::{
@@ -24,8 +29,11 @@ use crate::{
         slot::NodeSlot,
     },
     fault::{NodeNumber, ZoneNumber},
-    workload::{LWW_BUCKET, PAPER_BUCKET},
+    workload::{self, CART_BUCKET},
 };
+
+/// The replication factor of the workloads' buckets.
+const REPLICAS: u8 = 3;
 
 /// The specification of a cluster of processes.
 #[derive(Clone, Debug)]
@@ -40,20 +48,20 @@ pub struct ClusterSpec {
     pub zones: usize,
     /// The latency between the zones of a proxied network.
     pub zone_latency: ZoneLatency,
-    /// Whether `init` bootstraps the cluster instead of a cluster file, as a kernel network needs.
-    pub uses_init: bool,
-    /// The `--spread` of `init` and `bucket create`; `None` leaves the choice to them.
+    /// The buckets beside the built-in ones.
+    pub buckets: Vec<Bucket>,
+    /// The spread of all buckets; `None` chooses it as `init` does.
     pub spread: Option<Spread>,
     /// The directory for the stores.
     pub data: PathBuf,
-    /// The directory for the logs and the cluster file.
+    /// The directory for the logs.
     pub logs: PathBuf,
     /// The first node's port, which the others follow; `None` lets the system choose.
     pub first_port: Option<u16>,
     /// The first node's port for metrics, which the others follow; `None` for no metrics.
     pub first_http_port: Option<u16>,
-    /// The number of partitions; `None` for the default.
-    pub partitions: Option<u32>,
+    /// The number of partitions.
+    pub partitions: Partitions,
     /// Further options of `serve`, without dashes, with their values.
     pub options: Vec<(String, String)>,
     /// The network between the nodes, which determines the possible link faults.
@@ -74,7 +82,7 @@ pub struct Prepared {
     pub number: NodeNumber,
     /// Its zone.
     pub zone: ZoneNumber,
-    /// Its id, as the cluster file writes it.
+    /// Its id, as text.
     pub id: String,
     /// Where it will run.
     pub host: Host,
@@ -91,8 +99,9 @@ pub struct Prepared {
 /// The source from which a node learns of the cluster.
 #[derive(Clone, Copy, Debug)]
 pub enum Origin<'a> {
-    /// The cluster file: it is a member of the first layout.
-    File,
+    /// The bootstrap, for which it waits with these seeds. If its store becomes unusable, the node
+    /// exits instead of having itself replaced.
+    Bootstrap(&'a [SocketAddr]),
     /// Its store alone. If that is unusable, the node exits instead of having itself replaced.
     Store,
     /// Some nodes: its store may be new.
@@ -104,34 +113,11 @@ pub enum Origin<'a> {
     },
 }
 
-/// The cluster file, as `serve` reads it.
-#[derive(Deserialize, Serialize)]
-struct ClusterFile {
-    cluster: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    partitions: Option<u32>,
-    members: Vec<Member>,
-    buckets: Vec<Bucket>,
-}
-
-#[derive(Deserialize, Serialize)]
-struct Member {
+/// The part of a store's `node.toml` that is needed here.
+#[derive(Deserialize)]
+struct StoredIdentity {
     id: String,
-    name: String,
-    address: String,
-    #[serde(default)]
-    zone: Option<String>,
-}
-
-#[derive(Deserialize, Serialize)]
-struct Bucket {
-    name: String,
-    kind: String,
-    n: u8,
-    r: u8,
-    w: u8,
-    #[serde(default)]
-    conflict: Option<String>,
+    cluster: Option<String>,
 }
 
 /// The part of what `format --json` prints that is needed here.
@@ -161,19 +147,21 @@ impl ClusterSpec {
     /// A cluster without faults in one zone, with its stores in `dir/data` and its logs in
     /// `dir/nodes`.
     pub fn in_dir(binary: &Path, nodes: usize, dir: &Path) -> Self {
+        let mut buckets = workload::buckets(REPLICAS, Spread::Node);
+        buckets.retain(|bucket| bucket.name.as_str() != CART_BUCKET);
         Self {
             binary: binary.to_owned(),
             new_binary: None,
             nodes,
             zones: 1,
             zone_latency: ZoneLatency::default(),
-            uses_init: false,
+            buckets,
             spread: None,
             data: dir.join("data"),
             logs: dir.join("nodes"),
             first_port: None,
             first_http_port: None,
-            partitions: None,
+            partitions: Partitions::DEFAULT,
             options: Vec::new(),
             network: NetworkKind::Direct,
             hosts: None,
@@ -182,20 +170,18 @@ impl ClusterSpec {
         }
     }
 
-    /// Formats the stores and finds the ports. If these directories hold a cluster already, that
-    /// one is taken.
+    /// Formats the stores that do not exist yet, and finds the ports.
     ///
     /// # Errors
     /// A store cannot be made, or there is no free port.
     pub async fn prepare(&self) -> anyhow::Result<Vec<Prepared>> {
         std::fs::create_dir_all(&self.logs).with_context(|| self.logs.display().to_string())?;
-        let known = self.maybe_known()?;
         let mut prepared = Vec::new();
         for number in (0..self.nodes).map(NodeNumber) {
             let zone = ZoneNumber(number.0 % self.zones.max(1));
             let (data, disk) = self.home(number)?;
-            let id = match &known {
-                Some(file) => file.members[number.0].id.clone(),
+            let id = match stored_identity(&data)? {
+                Some(stored) => stored.id,
                 None => self.format(&data, number).await?,
             };
             // Where there are proxies they have the known ports.
@@ -244,37 +230,6 @@ impl ClusterSpec {
         Ok((disk.as_ref().map_or(dir, Disk::store), disk))
     }
 
-    /// Writes the cluster file, in which each node has the address that others dial. Returns the
-    /// nodes' processes, not started yet.
-    ///
-    /// # Errors
-    /// The file cannot be written.
-    pub fn processes(
-        &self,
-        prepared: &[Prepared],
-        addresses: &[SocketAddr],
-    ) -> anyhow::Result<Vec<NodeProcess>> {
-        let path = self.cluster_path();
-        match self.maybe_known()? {
-            Some(file) => {
-                let same = |(member, address): (&Member, &SocketAddr)| {
-                    member.address == address.to_string()
-                };
-                if !file.members.iter().zip(addresses).all(same) {
-                    bail!("{} lists other addresses: use the same ports", path.display());
-                }
-            }
-            None => {
-                let file = ClusterFile::new(prepared, addresses);
-                let text = toml::to_string(&ClusterFile { partitions: self.partitions, ..file })?;
-                std::fs::write(&path, text).with_context(|| path.display().to_string())?;
-            }
-        }
-        let process =
-            |(node, address): (&Prepared, &SocketAddr)| self.process(node, *address, Origin::File);
-        Ok(prepared.iter().zip(addresses).map(process).collect())
-    }
-
     /// The process of a node, not started yet. Its output is appended to the log of its slot.
     pub fn process(&self, node: &Prepared, address: SocketAddr, origin: Origin<'_>) -> NodeProcess {
         let name = node.number.to_string();
@@ -288,24 +243,22 @@ impl ClusterSpec {
         self.logs.join(format!("{node}.trace"))
     }
 
-    fn cluster_path(&self) -> PathBuf {
-        self.logs.join("cluster.toml")
-    }
-
-    /// The cluster that these directories hold already, if there is one.
-    fn maybe_known(&self) -> anyhow::Result<Option<ClusterFile>> {
-        let path = self.cluster_path();
-        let text = match std::fs::read_to_string(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            text => text.with_context(|| path.display().to_string())?,
-        };
-        let file: ClusterFile =
-            toml::from_str(&text).with_context(|| path.display().to_string())?;
-        let members = file.members.len();
-        if members != self.nodes {
-            bail!("{} lists {members} nodes, not {}", path.display(), self.nodes);
+    /// Returns whether the data directory holds a cluster that all its nodes have joined.
+    ///
+    /// # Errors
+    /// It holds a cluster with another number of nodes.
+    pub(super) fn is_bootstrapped(&self) -> anyhow::Result<bool> {
+        let mut clusters = Vec::new();
+        let next = |stores| self.data.join(NodeNumber(stores).to_string());
+        while let Some(stored) = stored_identity(&next(clusters.len()))? {
+            clusters.push(stored.cluster);
         }
-        Ok(Some(file))
+        let stores = clusters.len();
+        let joined = clusters.iter().flatten().count();
+        if joined > 0 && stores != self.nodes {
+            bail!("{} holds a cluster of {stores} nodes, not {}", self.data.display(), self.nodes);
+        }
+        Ok(joined == self.nodes)
     }
 
     /// Has the binary format a store, and returns its id.
@@ -351,21 +304,19 @@ impl ClusterSpec {
         ]
         .map(str::to_owned)
         .to_vec();
-        match origin {
-            Origin::File => {
-                let cluster = self.cluster_path().display().to_string();
-                arguments.extend(["--cluster".to_owned(), cluster]);
-            }
-            Origin::Store => {}
+        let (seeds, joins) = match origin {
+            Origin::Bootstrap(seeds) => (seeds, true),
+            Origin::Store => (&[][..], false),
             Origin::Seeds { addresses, joins } => {
-                for seed in addresses {
-                    arguments.extend(["--seed".to_owned(), seed.to_string()]);
-                }
-                arguments.extend(joins.then(|| "--join".to_owned()));
                 // With a name it can come up as a new node if its store cannot be opened.
                 arguments.extend(["--name".to_owned(), node.number.to_string()]);
+                (addresses, joins)
             }
+        };
+        for seed in seeds {
+            arguments.extend(["--seed".to_owned(), seed.to_string()]);
         }
+        arguments.extend(joins.then(|| "--join".to_owned()));
         if let Some(dir) = self.certificate(&node.number.to_string()) {
             arguments.extend(["--tls".to_owned(), path(&dir, remote::TLS)]);
         }
@@ -385,48 +336,25 @@ impl ClusterSpec {
     }
 }
 
-impl ClusterFile {
-    /// A new cluster. Built-in buckets exist without being named.
-    fn new(prepared: &[Prepared], addresses: &[SocketAddr]) -> Self {
-        let member = |(node, address): (&Prepared, &SocketAddr)| Member {
-            id: node.id.clone(),
-            name: node.number.to_string(),
-            address: address.to_string(),
-            zone: Some(node.zone.to_string()),
-        };
-        let register = |name: &str, conflict: &str, (r, w)| Bucket {
-            name: name.to_owned(),
-            kind: "register".to_owned(),
-            n: 3,
-            r,
-            w,
-            conflict: Some(conflict.to_owned()),
-        };
-        let buckets = vec![
-            register(PAPER_BUCKET, "siblings", (2, 2)),
-            register(LWW_BUCKET, "last-write-wins", (2, 2)),
-            // The buckets of the examples.
-            register("sessions", "last-write-wins", (2, 2)),
-            register("catalogue", "siblings", (1, 3)),
-        ];
-        Self {
-            partitions: None,
-            cluster: format!("{:016x}", Uuid::new_v4().as_u64_pair().0),
-            members: prepared.iter().zip(addresses).map(member).collect(),
-            buckets,
-        }
-    }
+/// Reads the identity of the store in `data`; `None` if there is no store.
+fn stored_identity(data: &Path) -> anyhow::Result<Option<StoredIdentity>> {
+    let path = data.join("node.toml");
+    let text = match std::fs::read_to_string(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        text => text.with_context(|| path.display().to_string())?,
+    };
+    toml::from_str(&text).map(Some).with_context(|| path.display().to_string())
 }
 
 #[cfg(test)]
 mod tests {
     use std::path::{Path, PathBuf};
 
-    use super::{ClusterFile, ClusterSpec, Host, Origin, Prepared};
+    use super::{ClusterSpec, Host, Origin, Prepared};
     use crate::fault::{NodeNumber, ZoneNumber};
 
     #[test]
-    fn the_command_line_and_the_cluster_file_name_everything() {
+    fn the_command_line_names_everything() {
         let spec = ClusterSpec {
             first_port: Some(7400),
             first_http_port: Some(7480),
@@ -435,9 +363,9 @@ mod tests {
         };
         let listen = "127.0.0.1:7400".parse().expect("an address");
         let address = "127.0.0.1:9".parse().expect("an address");
-        let node = |zone| Prepared {
+        let node = Prepared {
             number: NodeNumber(0),
-            zone,
+            zone: ZoneNumber(0),
             id: "n3fa".to_owned(),
             host: Host::default(),
             listen,
@@ -446,25 +374,14 @@ mod tests {
             reserved: None,
         };
         assert_eq!(
-            spec.arguments(&node(ZoneNumber(0)), address, Origin::File).join(" "),
+            spec.arguments(&node, address, Origin::Bootstrap(&[address])).join(" "),
             "serve --data here/data/n1 --listen 127.0.0.1:7400 --advertise 127.0.0.1:9 --zone z1 \
-             --die-with-parent --cluster here/nodes/cluster.toml --http 127.0.0.1:7480 \
+             --die-with-parent --seed 127.0.0.1:9 --join --http 127.0.0.1:7480 \
              --option handoff_every=10ms"
         );
-        let fresh = Origin::Seeds { addresses: &[listen, address], joins: true };
-        let fresh = spec.arguments(&node(ZoneNumber(0)), address, fresh).join(" ");
-        let seeds = "--seed 127.0.0.1:7400 --seed 127.0.0.1:9 --join";
-        assert!(fresh.contains(seeds) && !fresh.contains("--cluster"), "{fresh}");
-        let zoned = node(ZoneNumber(1));
-        let zoned = toml::to_string(&ClusterFile::new(&[zoned], &[address])).expect("TOML");
-        let zoned: toml::Table = zoned.parse().expect("TOML");
-        assert_eq!(zoned["members"][0]["zone"].as_str(), Some("z2"));
-        let node = node(ZoneNumber(0));
-        let file = toml::to_string(&ClusterFile::new(&[node], &[address])).expect("TOML");
-        let file: toml::Table = file.parse().expect("TOML");
-        assert_eq!(file["members"][0]["address"].as_str(), Some("127.0.0.1:9"));
-        assert_eq!(file["members"][0]["id"].as_str(), Some("n3fa"));
-        assert_eq!(file["cluster"].as_str().map(str::len), Some(16));
-        assert_eq!(file["buckets"][1]["conflict"].as_str(), Some("last-write-wins"));
+        let fresh = Origin::Seeds { addresses: &[listen, address], joins: false };
+        let fresh = spec.arguments(&node, address, fresh).join(" ");
+        let seeds = "--name n1 --seed 127.0.0.1:7400 --seed 127.0.0.1:9 --http";
+        assert!(fresh.contains(seeds), "{fresh}");
     }
 }

@@ -3,28 +3,30 @@
 use cartwheel_protocol::{
     format::{DisjointFormats, Formats},
     id::{ClusterId, Incarnation, NodeId},
-    layout::LayoutHash,
     membership::{IdentityResponse, IncarnationHistory, LastSeenIncarnation, Run},
 };
+use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Hello, HelloResponse, Kind, MAGIC, MAX_FRAME, Malformed, Refused, Welcome};
+use super::{Hello, HelloResponse, Kind, MAGIC, MAX_HELLO, Malformed, Refused, Welcome};
+use crate::bootstrap::BootstrapId;
 
 /// The bytes of one run.
 const RUN_BYTES: usize = 24;
 /// The longest address that a frame carries, in bytes.
 const MAX_ADDRESS: usize = 320;
 /// The longest reason that a frame carries, in bytes.
-const MAX_REASON: usize = MAX_FRAME / 2;
+const MAX_REASON: usize = MAX_HELLO / 2;
 
 const PEER: u8 = 1;
 const CLIENT: u8 = 2;
 const BOOTSTRAP: u8 = 3;
 const IDENTITY_QUERY: u8 = 4;
+const PROBE: u8 = 5;
 const WELCOME: u8 = 0;
 const WRONG_CLUSTER: u8 = 1;
 const DISJOINT_FORMATS: u8 = 2;
 const TOO_MANY_CONNECTIONS: u8 = 3;
-const OTHER_LAYOUT: u8 = 4;
+const WAITING: u8 = 4;
 const NO_CLUSTER: u8 = 5;
 const HAS_CLUSTER: u8 = 6;
 const IDENTITY_RESPONSE: u8 = 7;
@@ -32,6 +34,7 @@ const BEHIND: u8 = 8;
 const NOT_SERVING: u8 = 9;
 const NEEDS_TLS: u8 = 10;
 const FORBIDDEN: u8 = 11;
+const INVALID_LAYOUT: u8 = 12;
 
 impl Hello {
     /// Encodes the frame, without its length.
@@ -42,8 +45,9 @@ impl Hello {
                 (IDENTITY_QUERY, node.0, address.as_str(), past.runs())
             }
             Kind::Client => (CLIENT, 0, "", &[][..]),
-            Kind::Bootstrap { despite_silence } => {
-                (BOOTSTRAP, u64::from(*despite_silence), "", &[][..])
+            Kind::Bootstrap { id, .. } => (BOOTSTRAP, id.0, "", &[][..]),
+            Kind::Probe { address, wants_contacts } => {
+                (PROBE, u64::from(*wants_contacts), address.as_str(), &[][..])
             }
         };
         let mut bytes = Vec::with_capacity(64 + address.len() + RUN_BYTES * runs.len());
@@ -53,9 +57,11 @@ impl Hello {
         bytes.extend_from_slice(&node.to_be_bytes());
         bytes.extend_from_slice(&[self.formats.oldest, self.formats.newest]);
         write_text(&mut bytes, address, MAX_ADDRESS);
-        bytes.extend_from_slice(&layout_bytes(self.layout));
         bytes.push(runs.len() as u8);
         runs.iter().for_each(|run| write_run(&mut bytes, run));
+        if let Kind::Bootstrap { cluster, .. } = &self.kind {
+            write_value(&mut bytes, cluster);
+        }
         bytes
     }
 
@@ -70,16 +76,16 @@ impl Hello {
         let node = NodeId(u64::from_be_bytes(rest.take()?));
         let formats = rest.formats()?;
         let address = rest.text()?.to_owned();
-        let layout = rest.layout()?;
         let past = rest.past()?;
         let kind = match kind {
             PEER => Kind::Peer { node, address, past },
             IDENTITY_QUERY => Kind::IdentityQuery { node, address, past },
             CLIENT => Kind::Client,
-            BOOTSTRAP => Kind::Bootstrap { despite_silence: node.0 != 0 },
+            BOOTSTRAP => Kind::Bootstrap { id: BootstrapId(node.0), cluster: rest.value()? },
+            PROBE => Kind::Probe { address, wants_contacts: node.0 != 0 },
             _ => return Err(Malformed("it is neither of a peer nor of a client")),
         };
-        Ok(Self { kind, cluster: (cluster != 0).then_some(ClusterId(cluster)), formats, layout })
+        Ok(Self { kind, cluster: (cluster != 0).then_some(ClusterId(cluster)), formats })
     }
 }
 
@@ -125,19 +131,21 @@ impl HelloResponse {
                 bytes.push(DISJOINT_FORMATS);
                 bytes.extend_from_slice(&[ours.oldest, ours.newest, theirs.oldest, theirs.newest]);
             }
-            Self::Refused(Refused::OtherLayout { ours, theirs }) => {
-                bytes.push(OTHER_LAYOUT);
-                bytes.extend_from_slice(&layout_bytes(Some(*ours)));
-                bytes.extend_from_slice(&layout_bytes(*theirs));
+            Self::Refused(Refused::Waiting(node)) => {
+                bytes.push(WAITING);
+                write_value(&mut bytes, node);
+            }
+            Self::Refused(Refused::InvalidLayout(why)) => {
+                bytes.push(INVALID_LAYOUT);
+                write_text(&mut bytes, why, MAX_REASON);
             }
             Self::Refused(Refused::TooManyConnections(most)) => {
                 bytes.push(TOO_MANY_CONNECTIONS);
                 bytes.extend_from_slice(&most.to_be_bytes());
             }
-            Self::Refused(Refused::NoCluster { node, is_bootstrapping, why }) => {
+            Self::Refused(Refused::NoCluster { node, why }) => {
                 bytes.push(NO_CLUSTER);
                 bytes.extend_from_slice(&node.0.to_be_bytes());
-                bytes.push(u8::from(*is_bootstrapping));
                 write_text(&mut bytes, why, MAX_REASON);
             }
             Self::Refused(Refused::HasCluster { cluster, node }) => {
@@ -184,18 +192,15 @@ impl HelloResponse {
                 let theirs = rest.formats()?;
                 Self::Refused(Refused::Formats(DisjointFormats { ours, theirs }))
             }
-            OTHER_LAYOUT => {
-                let ours = LayoutHash(u128::from_be_bytes(rest.take()?));
-                Self::Refused(Refused::OtherLayout { ours, theirs: rest.layout()? })
-            }
+            WAITING => Self::Refused(Refused::Waiting(rest.value()?)),
+            INVALID_LAYOUT => Self::Refused(Refused::InvalidLayout(rest.text()?.to_owned())),
             TOO_MANY_CONNECTIONS => {
                 Self::Refused(Refused::TooManyConnections(u32::from_be_bytes(rest.take()?)))
             }
             NO_CLUSTER => {
                 let node = NodeId(u64::from_be_bytes(rest.take()?));
-                let is_bootstrapping = rest.take()? != [0];
                 let why = rest.text()?.to_owned();
-                Self::Refused(Refused::NoCluster { node, is_bootstrapping, why })
+                Self::Refused(Refused::NoCluster { node, why })
             }
             HAS_CLUSTER => {
                 let cluster = ClusterId(u64::from_be_bytes(rest.take()?));
@@ -207,9 +212,10 @@ impl HelloResponse {
     }
 }
 
-/// The bytes of a layout's hash. No layout has the hash 0, or so rarely that it stands for none.
-fn layout_bytes(layout: Option<LayoutHash>) -> [u8; 16] {
-    layout.map_or(0, |layout| layout.0).to_be_bytes()
+/// Writes a value in postcard. Only the nodes of a new cluster and `init` exchange such values.
+fn write_value(bytes: &mut Vec<u8>, value: &impl Serialize) {
+    let encoded = postcard::to_extend(value, Vec::new());
+    bytes.extend(encoded.expect("a value of known length can be written to a vector"));
 }
 
 fn write_run(bytes: &mut Vec<u8>, run: &Run) {
@@ -277,9 +283,11 @@ impl<'a> Reader<'a> {
         Ok(*taken)
     }
 
-    fn layout(&mut self) -> Result<Option<LayoutHash>, Malformed> {
-        let hash = u128::from_be_bytes(self.take()?);
-        Ok((hash != 0).then_some(LayoutHash(hash)))
+    fn value<T: DeserializeOwned>(&mut self) -> Result<T, Malformed> {
+        let decoded = postcard::take_from_bytes(self.0);
+        let (value, rest) = decoded.map_err(|_| Malformed("its bootstrap data is invalid"))?;
+        self.0 = rest;
+        Ok(value)
     }
 
     fn formats(&mut self) -> Result<Formats, Malformed> {

@@ -1,25 +1,24 @@
 //! The connection handshake, which identifies both sides and negotiates the wire format version.
 //!
 //! The dialler sends a [`Hello`] and the node replies with a [`HelloResponse`]; tarpc then takes
-//! over the connection. Each is a frame with a four-byte big-endian length and at most
-//! [`MAX_FRAME`] bytes. The encoding is written by hand and is independent of the format version,
-//! because it selects that version:
+//! over the connection. Each is a frame with a four-byte big-endian length, of at most
+//! [`MAX_HELLO`] and [`MAX_RESPONSE`] bytes. The encoding is written by hand and is independent of
+//! the format version, because it selects that version:
 //!
 //! | hello | bytes |
 //! | --- | --- |
 //! | magic | 4: `CWHL` |
-//! | kind | 1: 1 peer, 2 client, 3 bootstrap, 4 identity query |
+//! | kind | 1: 1 peer, 2 client, 3 bootstrap, 4 identity query, 5 probe |
 //! | cluster | 8, big-endian; 0 from a client that does not know it |
 //! | node | 8, big-endian: the dialling node; 0 from a client |
 //! | oldest and newest format | 1 and 1 |
 //! | address | 2 (length, big-endian) and UTF-8: the dialler's own address; empty from a client |
-//! | layout | 16, big-endian: the hash of the cluster file's first layout; 0 if none |
 //! | runs | 1 (their number) and 24 each: [`IncarnationHistory`], oldest first |
 //!
 //! A *run* is one execution of a node on its store, encoded as its start, incarnation and commit
 //! count (eight bytes each, big-endian). Peers compare runs to detect a store that was rolled back
-//! or cloned. In a bootstrap request, the node field is 1 if unresponsive seeds are to be ignored,
-//! and 0 otherwise.
+//! or cloned. In a probe, the node field is 1 if it asks for contacts, and 0 otherwise. In a
+//! bootstrap request it is the request's id, and the [`NewCluster`] follows the runs, in postcard.
 //!
 //! Trailing bytes are ignored, so that later versions can add fields. A proxy can identify the
 //! dialler with [`first_frame`] and [`Hello::decode`].
@@ -31,7 +30,6 @@ use std::{io, time::Duration};
 use cartwheel_protocol::{
     format::{DisjointFormats, Formats},
     id::{ClusterId, NodeId},
-    layout::LayoutHash,
     membership::{IdentityResponse, IncarnationHistory, LastSeenIncarnation, Run},
 };
 use tokio::{
@@ -39,12 +37,16 @@ use tokio::{
     time::timeout,
 };
 
+use crate::bootstrap::{BootstrapId, NewCluster, WaitingNode};
+
 /// The magic bytes at the start of a hello.
 pub const MAGIC: [u8; 4] = *b"CWHL";
 /// The size of a frame's length prefix, in bytes.
 pub const LENGTH_BYTES: usize = 4;
-/// The maximum size of a handshake frame in bytes, excluding the length prefix.
-pub const MAX_FRAME: usize = 1_024;
+/// The maximum size of a hello in bytes, excluding the length prefix.
+pub const MAX_HELLO: usize = 1_024;
+/// The maximum size of a response in bytes, which may list the address of every node.
+pub const MAX_RESPONSE: usize = 1 << 20;
 
 /// The dialler's first frame: its identity and the format versions that it supports.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -55,9 +57,6 @@ pub struct Hello {
     pub cluster: Option<ClusterId>,
     /// The range of format versions that the dialler supports.
     pub formats: Formats,
-    /// The hash of the initial layout in the dialler's cluster file; `None` from clients and from
-    /// nodes without such a file.
-    pub layout: Option<LayoutHash>,
 }
 
 /// The purpose of a connection.
@@ -86,8 +85,18 @@ pub enum Kind {
     Client,
     /// An operator's request to bootstrap a new cluster on this node.
     Bootstrap {
-        /// Whether to proceed even if some of the node's seeds do not respond.
-        despite_silence: bool,
+        /// The id of the request, which its retries share.
+        id: BootstrapId,
+        /// The settings of the cluster.
+        cluster: NewCluster,
+    },
+    /// A node without a cluster that asks which one its peer belongs to. The connection is closed
+    /// after the response.
+    Probe {
+        /// The node's advertised address.
+        address: String,
+        /// Whether a peer that waits too is to list its [`WaitingNode::contacts`].
+        wants_contacts: bool,
     },
 }
 
@@ -127,17 +136,6 @@ pub enum Refused {
         /// The cluster in the hello.
         theirs: ClusterId,
     },
-    /// The two nodes' cluster files describe different initial layouts.
-    #[error(
-        "the node's first layout is {ours}, the caller's {}: their cluster files differ",
-        theirs.map_or_else(|| "none".to_owned(), |layout| layout.to_string())
-    )]
-    OtherLayout {
-        /// The initial layout of the refusing node.
-        ours: LayoutHash,
-        /// The initial layout in the hello.
-        theirs: Option<LayoutHash>,
-    },
     /// The two sides have no format version in common.
     #[error(transparent)]
     Formats(#[from] DisjointFormats),
@@ -149,11 +147,15 @@ pub enum Refused {
     NoCluster {
         /// The refusing node.
         node: NodeId,
-        /// Whether it is about to bootstrap a cluster.
-        is_bootstrapping: bool,
         /// What it is waiting for, or why it will not bootstrap.
         why: String,
     },
+    /// The response to a probe, from a node that does not belong to a cluster either.
+    #[error("the node is waiting for a cluster")]
+    Waiting(Box<WaitingNode>),
+    /// The settings of a bootstrap request and the waiting nodes do not make a valid layout.
+    #[error("cannot bootstrap: {0}")]
+    InvalidLayout(String),
     /// The node cannot bootstrap a cluster, because it already belongs to one.
     #[error("node {node} already belongs to cluster {cluster}; nothing was changed")]
     HasCluster {
@@ -219,7 +221,7 @@ pub fn first_frame(bytes: &[u8]) -> Result<Option<&[u8]>, Malformed> {
     let Some((length, rest)) = bytes.split_first_chunk::<LENGTH_BYTES>() else {
         return Ok(None);
     };
-    let length = frame_length(*length)?;
+    let length = frame_length(*length, MAX_HELLO)?;
     Ok(rest.get(..length))
 }
 
@@ -279,9 +281,13 @@ async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     hello: &Hello,
     deadline: Duration,
 ) -> Result<HelloResponse, HandshakeError> {
+    let hello = hello.encode();
+    if hello.len() > MAX_HELLO {
+        return Err(HandshakeError::Malformed("the hello is too long"));
+    }
     let exchange = async {
-        write_frame(stream, &hello.encode()).await?;
-        let frame = read_frame(stream).await?;
+        write_frame(stream, &hello).await?;
+        let frame = read_frame(stream, MAX_RESPONSE).await?;
         HelloResponse::decode(&frame).map_err(|Malformed(why)| HandshakeError::Malformed(why))
     };
     timeout(deadline, exchange).await.map_err(|_| HandshakeError::Timeout(deadline))?
@@ -309,7 +315,7 @@ pub async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// Reads a hello, without a timeout; see [`receive`].
 pub async fn read_hello<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Hello, HandshakeError> {
-    let frame = read_frame(stream).await?;
+    let frame = read_frame(stream, MAX_HELLO).await?;
     Hello::decode(&frame).map_err(|Malformed(why)| HandshakeError::Malformed(why))
 }
 
@@ -329,18 +335,22 @@ async fn write_frame<S: AsyncWrite + Unpin>(stream: &mut S, frame: &[u8]) -> io:
     stream.flush().await
 }
 
-async fn read_frame<S: AsyncRead + Unpin>(stream: &mut S) -> Result<Vec<u8>, HandshakeError> {
+async fn read_frame<S: AsyncRead + Unpin>(
+    stream: &mut S,
+    max: usize,
+) -> Result<Vec<u8>, HandshakeError> {
     let mut length = [0; LENGTH_BYTES];
     stream.read_exact(&mut length).await?;
-    let length = frame_length(length).map_err(|Malformed(why)| HandshakeError::Malformed(why))?;
+    let length =
+        frame_length(length, max).map_err(|Malformed(why)| HandshakeError::Malformed(why))?;
     let mut frame = vec![0; length];
     stream.read_exact(&mut frame).await?;
     Ok(frame)
 }
 
-fn frame_length(length: [u8; LENGTH_BYTES]) -> Result<usize, Malformed> {
+fn frame_length(length: [u8; LENGTH_BYTES], max: usize) -> Result<usize, Malformed> {
     let length = u32::from_be_bytes(length) as usize;
-    if length <= MAX_FRAME { Ok(length) } else { Err(Malformed("the frame is too long")) }
+    if length <= max { Ok(length) } else { Err(Malformed("the frame is too long")) }
 }
 
 #[cfg(test)]

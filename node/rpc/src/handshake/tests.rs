@@ -1,6 +1,10 @@
 //! Tests of the handshake's frames and of its exchange.
 
-use cartwheel_protocol::id::Incarnation;
+use cartwheel_protocol::{
+    bucket::{Bucket, Spread},
+    id::{Incarnation, Zone},
+    layout::Member,
+};
 
 use super::*;
 
@@ -10,30 +14,45 @@ fn run(start: u64) -> Run {
     Run { start, incarnation: Incarnation(0xa), commits: 0xb }
 }
 
-fn hellos() -> [Hello; 4] {
+fn hellos() -> [Hello; 5] {
     let past = IncarnationHistory::new(vec![run(1), run(2)]).expect("in order");
     let node = NodeId(7);
     let address = "127.0.0.1:7400".to_owned();
     let peer = Kind::Peer { node, address: address.clone(), past: past.clone() };
-    let query = Kind::IdentityQuery { node, address, past };
+    let query = Kind::IdentityQuery { node, address: address.clone(), past };
+    let probe = Kind::Probe { address, wants_contacts: true };
     let cluster = Some(ClusterId(0xc0ffee));
     [
-        Hello { kind: peer, cluster, formats: FORMATS, layout: Some(LayoutHash(0x1a)) },
-        Hello { kind: Kind::Client, cluster: None, formats: FORMATS, layout: None },
-        Hello { kind: query, cluster, formats: FORMATS, layout: None },
-        Hello {
-            kind: Kind::Bootstrap { despite_silence: true },
-            cluster: None,
-            formats: FORMATS,
-            layout: None,
-        },
+        Hello { kind: peer, cluster, formats: FORMATS },
+        Hello { kind: Kind::Client, cluster: None, formats: FORMATS },
+        Hello { kind: query, cluster, formats: FORMATS },
+        Hello { kind: probe, cluster: None, formats: FORMATS },
+        bootstrap(Bucket::built_in()),
     ]
+}
+
+fn bootstrap(buckets: Vec<Bucket>) -> Hello {
+    let cluster = NewCluster { spread: Some(Spread::Zone), buckets, ..NewCluster::default() };
+    Hello { kind: Kind::Bootstrap { id: BootstrapId(5), cluster }, cluster: None, formats: FORMATS }
+}
+
+fn waiting(contacts: Vec<String>) -> HelloResponse {
+    let member = Member {
+        id: NodeId(9),
+        name: "n9".into(),
+        address: "host:9".into(),
+        zone: Zone("east".into()),
+        weight: 2,
+    };
+    let node =
+        WaitingNode { member, joins: true, has_zone: true, is_bootstrapping: true, contacts };
+    HelloResponse::Refused(Refused::Waiting(Box::new(node)))
 }
 
 fn no_cluster(why: &str) -> HelloResponse {
     let node = NodeId(9);
     let why = why.to_owned();
-    HelloResponse::Refused(Refused::NoCluster { node, is_bootstrapping: true, why })
+    HelloResponse::Refused(Refused::NoCluster { node, why })
 }
 
 fn responses() -> [HelloResponse; 12] {
@@ -47,11 +66,8 @@ fn responses() -> [HelloResponse; 12] {
         HelloResponse::Refused(Refused::WrongCluster { ours, theirs }),
         HelloResponse::Refused(Refused::Formats(DisjointFormats { ours: FORMATS, theirs: other })),
         HelloResponse::Refused(Refused::TooManyConnections(5)),
-        HelloResponse::Refused(Refused::OtherLayout { ours: LayoutHash(1), theirs: None }),
-        HelloResponse::Refused(Refused::OtherLayout {
-            ours: LayoutHash(1),
-            theirs: Some(LayoutHash(2)),
-        }),
+        waiting(vec!["host:1".to_owned()]),
+        HelloResponse::Refused(Refused::InvalidLayout("no zones".to_owned())),
         no_cluster("it waits"),
         HelloResponse::Refused(Refused::HasCluster { cluster: ours, node: NodeId(9) }),
         HelloResponse::Refused(Refused::Behind(known.clone())),
@@ -84,7 +100,6 @@ fn the_bytes_of_a_hello_are_fixed() {
     expected.extend([0, 0, 0, 0, 0, 0xc0, 0xff, 0xee]);
     expected.extend([0, 0, 0, 0, 0, 0, 0, 7, 1, 3, 0, 14]);
     expected.extend(b"127.0.0.1:7400");
-    expected.extend([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x1a]);
     expected.push(2);
     for start in [1, 2] {
         expected.extend([0, 0, 0, 0, 0, 0, 0, start, 0, 0, 0, 0, 0, 0, 0, 0xa]);
@@ -146,14 +161,31 @@ async fn a_refusal_reaches_the_dialler_with_both_sides_named() {
     }
 }
 
+#[tokio::test]
+async fn response_may_exceed_the_limit_of_a_hello() {
+    let (mut one, mut other) = tokio::io::duplex(64);
+    let deadline = Duration::from_secs(60);
+    let many_buckets = bootstrap(vec![Bucket::built_in(); MAX_HELLO].concat());
+    let refused = greet(&mut one, &many_buckets, deadline).await;
+    assert!(matches!(refused, Err(HandshakeError::Malformed(_))), "{refused:?}");
+
+    let many_contacts = waiting(vec!["host:1".to_owned(); 1_024]);
+    let hello = hellos()[3].clone();
+    let (heard, _) = tokio::join!(
+        exchange(&mut one, &hello, deadline),
+        receive(&mut other, deadline, |_| many_contacts.clone())
+    );
+    assert_eq!(heard.expect("a response"), many_contacts);
+}
+
 #[test]
 fn a_long_reason_is_cut_between_two_characters() {
-    let bytes = no_cluster(&"ü".repeat(MAX_FRAME)).encode();
-    assert!(bytes.len() <= MAX_FRAME, "{}", bytes.len());
+    let bytes = no_cluster(&"ü".repeat(MAX_HELLO)).encode();
+    assert!(bytes.len() <= MAX_HELLO, "{}", bytes.len());
     let Ok(HelloResponse::Refused(Refused::NoCluster { why: heard, .. })) =
         HelloResponse::decode(&bytes)
     else {
         panic!("{bytes:?}")
     };
-    assert!(heard.len() > MAX_FRAME / 4 && heard.chars().all(|c| c == 'ü'), "{heard}");
+    assert!(heard.len() > MAX_HELLO / 4 && heard.chars().all(|c| c == 'ü'), "{heard}");
 }

@@ -70,7 +70,7 @@ impl Role {
     /// Returns [`Refused::Forbidden`] with the name of the required role.
     pub fn check(role: Option<Self>, hello: &Hello) -> Result<(), Refused> {
         let needed = match hello.kind {
-            Kind::Peer { .. } | Kind::IdentityQuery { .. } => Self::Node,
+            Kind::Peer { .. } | Kind::IdentityQuery { .. } | Kind::Probe { .. } => Self::Node,
             Kind::Bootstrap { .. } => Self::Admin,
             Kind::Client => Self::Client,
         };

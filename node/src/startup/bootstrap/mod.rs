@@ -4,38 +4,47 @@
 //! The node discovers clusters through its seeds and through members that connect to it, because
 //! the node that lost its disk may be the cluster's only seed. If it bootstrapped on its own after
 //! such a loss, it would acknowledge writes into a cluster that no other node knows.
+//!
+//! A waiting node remembers the nodes that probe it as its *contacts*. The node that `init` asks
+//! probes its seeds, its contacts and theirs, and computes layout 1 from their responses. The
+//! cluster exists from the moment at which that node binds its store, and no other node has
+//! promised or stored anything by then. The others discover the cluster like any new node, and
+//! find themselves in its layout. One that was wiped or has joined another cluster in the meantime
+//! is a dead member, which has acknowledged nothing and is replaced as usual.
 
 mod acceptor;
+mod first_layout;
 mod probes;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use cartwheel_protocol::id::ClusterId;
+use cartwheel_protocol::{format::Formats, id::ClusterId, layout::Layout};
 use cartwheel_rpc::{
-    connect::ConnectionError,
-    handshake::{HandshakeError, HelloResponse, Refused},
+    bootstrap::{NewCluster, WaitingNode},
+    connect::{ConnectionError, dial},
+    handshake::{HandshakeError, Hello, HelloResponse, Kind, Refused},
     tls::Tls,
 };
 use futures::{FutureExt, future::join_all};
-use tokio::{
-    sync::{mpsc, watch},
-    time::timeout,
-};
+use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};
 
 pub(crate) use self::acceptor::BootstrapRequest;
 use self::{
-    acceptor::{Acceptor, Event, WaitStatus},
-    probes::{ProbeResult, Probes, Target},
+    acceptor::{Acceptor, Event},
+    first_layout::{Objection, first_layout},
+    probes::{ProbeResult, Probes, Source, Target},
 };
 use super::listeners::{Listeners, answer_handshakes};
-use crate::{control::identify, server::http::Pages, store::StoreId};
+use crate::{server::http::Pages, transport::Limits};
 
-/// Delay between rounds of probes.
-const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+/// Delay after the first round of probes. It doubles with every round.
+const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum delay between rounds of probes.
+const MAX_PROBE_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a member's address is probed after that member last connected.
 const CALLER_TTL: Duration = Duration::from_secs(30);
 /// Maximum number of remembered addresses of members that have connected.
@@ -45,175 +54,210 @@ const MAX_QUEUED_EVENTS: usize = 64;
 /// Interval at which an unchanged reason for waiting is logged again.
 const LOG_AGAIN: Duration = Duration::from_secs(30);
 
-/// Cluster discovery for a node with an empty store.
-pub(crate) struct ClusterWait<'a> {
-    pub(crate) store: &'a StoreId,
-    /// The node's advertised address.
-    pub(crate) address: Arc<str>,
-    pub(crate) seeds: &'a [String],
-    pub(crate) tls: Option<&'a Tls>,
-}
-
 /// The result of discovery: a cluster to join or to bootstrap.
 pub(crate) struct Discovery {
     pub(crate) cluster: ClusterId,
     /// Addresses of discovered members that are not seeds.
     pub(crate) nodes: Vec<String>,
-    /// The operator's request, if this node bootstraps the cluster.
-    pub(crate) bootstrap: Option<BootstrapRequest>,
+    /// The operator's request and the first layout, if this node bootstraps the cluster.
+    pub(crate) bootstrap: Option<(BootstrapRequest, Layout)>,
+}
+
+/// Waits until a cluster is discovered or bootstrapped. Meanwhile reports the status of this node,
+/// which `me` describes, in handshakes and in the log.
+pub(crate) async fn wait_for_cluster(
+    me: WaitingNode,
+    seeds: &[String],
+    listeners: &Listeners,
+) -> Discovery {
+    let (calls, called) = mpsc::channel(MAX_QUEUED_EVENTS);
+    let acceptor = Arc::new(Acceptor::new(me, calls));
+    let wait = ClusterWait {
+        acceptor: acceptor.clone(),
+        seeds,
+        tls: listeners.tls.as_ref(),
+        pages: &listeners.pages,
+        callers: BTreeMap::new(),
+        logged: None,
+    };
+    let decide = Arc::new(move |hello| {
+        let acceptor = acceptor.clone();
+        async move { acceptor.decide(hello).await }.boxed()
+    });
+    tokio::select! {
+        never = answer_handshakes(listeners, decide) => match never {},
+        discovery = wait.run(called) => discovery,
+    }
+}
+
+/// Cluster discovery for a node with an empty store.
+struct ClusterWait<'a> {
+    acceptor: Arc<Acceptor>,
+    seeds: &'a [String],
+    tls: Option<&'a Tls>,
+    pages: &'a Pages,
+    /// The address of each member that has connected, and the time of its last connection.
+    callers: BTreeMap<String, Instant>,
+    /// The reason for waiting that was logged last, and when.
+    logged: Option<(String, Instant)>,
 }
 
 impl ClusterWait<'_> {
-    /// Waits until a cluster is discovered or bootstrapped. Meanwhile reports the node's status in
-    /// handshakes and in the log.
-    pub(crate) async fn wait(self, listeners: &Listeners) -> Discovery {
-        let (calls, called) = mpsc::channel(MAX_QUEUED_EVENTS);
-        let (publish, status) = watch::channel(WaitStatus::default());
-        let acceptor = Acceptor { node: self.store.id, status, calls };
-        let reporter = StatusReporter { publish, pages: &listeners.pages, logged: None };
-        let decide = Arc::new(move |hello| acceptor.clone().decide(hello).boxed());
-        tokio::select! {
-            never = answer_handshakes(listeners, decide) => match never {},
-            discovery = self.listen(called, reporter) => discovery,
-        }
-    }
-
-    async fn listen(
-        &self,
-        mut calls: mpsc::Receiver<Event>,
-        mut reporter: StatusReporter<'_>,
-    ) -> Discovery {
-        let mut callers = BTreeMap::new();
-        let mut bootstrap: Option<BootstrapRequest> = None;
+    async fn run(mut self, mut calls: mpsc::Receiver<Event>) -> Discovery {
+        let mut request: Option<BootstrapRequest> = None;
+        let mut interval = MIN_PROBE_INTERVAL;
         loop {
-            reporter.publish.send_modify(|status| status.is_bootstrapping = bootstrap.is_some());
-            callers.retain(|_, called: &mut Instant| called.elapsed() < CALLER_TTL);
-            let probes = self.probe_all(&callers).await;
+            self.callers.retain(|_, called| called.elapsed() < CALLER_TTL);
+            let probes = self.probe_all(self.seeds_and_callers(), false).await;
             if let Some((cluster, mut nodes)) = probes.cluster() {
                 tracing::info!(%cluster, nodes = nodes.join(" "), "discovered a cluster");
                 nodes.retain(|node| !self.seeds.contains(node));
-                if let Some(bootstrap) = bootstrap {
-                    self.refuse(bootstrap, &probes.to_string());
+                if let Some(request) = request {
+                    self.refuse(request, Objection::NotYet(probes.to_string()));
                 }
                 return Discovery { cluster, nodes, bootstrap: None };
             }
-            if let Some(bootstrap) = bootstrap.take() {
-                let Some(why) = probes.bootstrap_objection(bootstrap.despite_silence) else {
-                    let cluster = ClusterId(rand::random_range(1..=u64::MAX));
-                    tracing::info!(%cluster, "bootstrapping a new cluster");
-                    return Discovery { cluster, nodes: Vec::new(), bootstrap: Some(bootstrap) };
-                };
-                self.refuse(bootstrap, &why);
-            }
-            reporter.publish(self.reason(&probes));
-            bootstrap = next_bootstrap_request(&mut calls, &mut callers).await;
-        }
-    }
-
-    /// Concurrently probes the seeds and recently connected members for their cluster ids.
-    async fn probe_all(&self, callers: &BTreeMap<String, Instant>) -> Probes {
-        let target = |address: &String, is_seed| Target { address: address.clone(), is_seed };
-        let seeds = self.seeds.iter().map(|seed| target(seed, true));
-        let callers = callers.keys().filter(|caller| !self.seeds.contains(caller));
-        let targets = seeds.chain(callers.map(|caller| target(caller, false)));
-        let asked: Vec<_> = targets.map(|target| self.probe(target)).collect();
-        Probes(join_all(asked).await)
-    }
-
-    async fn probe(&self, target: Target) -> (Target, ProbeResult) {
-        let result = match identify(&target.address, None, self.tls).await {
-            Ok(welcome) if welcome.node == self.store.id => ProbeResult::Itself,
-            Ok(welcome) => ProbeResult::Cluster(welcome.cluster),
-            Err(closed) => self.result(closed),
-        };
-        (target, result)
-    }
-
-    fn result(&self, closed: ConnectionError) -> ProbeResult {
-        match closed {
-            ConnectionError::Handshake(HandshakeError::Refused(Refused::NoCluster {
-                node,
-                is_bootstrapping,
-                ..
-            })) => {
-                if node == self.store.id {
-                    ProbeResult::Itself
-                } else if is_bootstrapping {
-                    ProbeResult::Bootstrapping
-                } else {
-                    ProbeResult::Waiting
+            if let Some(request) = request.take() {
+                match self.plan(&request.cluster).await {
+                    Ok(layout) => {
+                        let cluster = request.id.cluster_at(self.acceptor.me.member.id);
+                        tracing::info!(%cluster, %layout, "bootstrapping a new cluster");
+                        let bootstrap = Some((request, layout));
+                        return Discovery { cluster, nodes: Vec::new(), bootstrap };
+                    }
+                    Err(objection) => self.refuse(request, objection),
                 }
             }
-            ConnectionError::Unreachable { why, .. } => ProbeResult::Silent(why.to_string()),
-            other @ (ConnectionError::Handshake(_)
-            | ConnectionError::Insecure { .. }
-            | ConnectionError::Ended
-            | ConnectionError::Silent(_)
-            | ConnectionError::Undecodable(_)
-            | _) => ProbeResult::Silent(other.to_string()),
+            self.report(&probes);
+            request = timeout(interval, self.next_request(&mut calls)).await.unwrap_or(None);
+            interval = MAX_PROBE_INTERVAL.min(2 * interval);
         }
     }
 
-    /// Describes why the node is waiting and what an operator can do about it.
-    fn reason(&self, probes: &Probes) -> String {
-        let name = &self.store.name;
-        let address = &self.address;
-        let reason = format!("{name} has an empty store and is waiting for a cluster: {probes}");
-        if probes.bootstrap_objection(true).is_some() {
-            return reason;
-        }
-        format!("{reason}. To bootstrap a new cluster, run once: cartwheel init {address}")
-    }
-
-    fn refuse(&self, bootstrap: BootstrapRequest, why: &str) {
-        let why = format!("cannot bootstrap: {why}");
-        tracing::warn!(why, "refused a bootstrap request");
-        let node = self.store.id;
-        let refused = Refused::NoCluster { node, is_bootstrapping: false, why };
-        bootstrap.respond(HelloResponse::Refused(refused));
-    }
-}
-
-/// Handles handshake events until the next round of probes is due. Returns early with a bootstrap
-/// request if one arrives.
-async fn next_bootstrap_request(
-    calls: &mut mpsc::Receiver<Event>,
-    callers: &mut BTreeMap<String, Instant>,
-) -> Option<BootstrapRequest> {
-    let taking = async {
-        while let Some(call) = calls.recv().await {
-            match call {
-                Event::BootstrapRequest(bootstrap) => return Some(bootstrap),
+    /// Handles handshake events until one calls for a round of probes: a bootstrap request, which
+    /// is returned, or the first connection of a member.
+    async fn next_request(
+        &mut self,
+        calls: &mut mpsc::Receiver<Event>,
+    ) -> Option<BootstrapRequest> {
+        loop {
+            match calls.recv().await? {
+                Event::BootstrapRequest(request) => return Some(request),
                 Event::Member { address } => {
-                    if callers.len() < MAX_CALLERS || callers.contains_key(&address) {
-                        callers.insert(address, Instant::now());
+                    let has_room =
+                        self.callers.len() < MAX_CALLERS || self.callers.contains_key(&address);
+                    if has_room && self.callers.insert(address, Instant::now()).is_none() {
+                        return None;
                     }
                 }
             }
         }
-        None
-    };
-    timeout(PROBE_INTERVAL, taking).await.unwrap_or(None)
-}
+    }
 
-/// Reports why the node waits: to callers, on the HTTP port, and in the log when it changes.
-struct StatusReporter<'a> {
-    publish: watch::Sender<WaitStatus>,
-    pages: &'a Pages,
-    logged: Option<(String, Instant)>,
-}
-
-impl StatusReporter<'_> {
-    fn publish(&mut self, why: String) {
-        self.publish.send_replace(WaitStatus { why: why.clone(), is_bootstrapping: false });
+    /// Reports why the node waits and what an operator can do about it: to callers, on the HTTP
+    /// port, and in the log when it changes.
+    fn report(&mut self, probes: &Probes) {
+        let me = &self.acceptor.me.member;
+        let mut why =
+            format!("{} has an empty store and is waiting for a cluster: {probes}", me.name);
+        if probes.bootstrap_objection(true).is_none() {
+            why +=
+                &format!(". To bootstrap a new cluster, run once: cartwheel init {}", me.address);
+        }
+        self.acceptor.keep_waiting(why.clone());
         self.pages.wait_for(why.clone());
-        let is_known = self
-            .logged
-            .as_ref()
-            .is_some_and(|(logged, at)| *logged == why && at.elapsed() < LOG_AGAIN);
-        if !is_known {
+        let is_known =
+            |(logged, at): &(String, Instant)| *logged == why && at.elapsed() < LOG_AGAIN;
+        if !self.logged.as_ref().is_some_and(is_known) {
             tracing::warn!("{why}");
             self.logged = Some((why, Instant::now()));
         }
+    }
+
+    /// Computes the first layout, unless another cluster may exist or be about to.
+    async fn plan(&self, cluster: &NewCluster) -> Result<Layout, Objection> {
+        let probes = self.survey().await;
+        if let Some(why) = probes.bootstrap_objection(cluster.despite_silence) {
+            return Err(Objection::NotYet(why));
+        }
+        let me = self.acceptor.me.clone();
+        let probed: Vec<WaitingNode> = probes.waiting().cloned().collect();
+        let cluster = cluster.clone();
+        // A large layout takes seconds, during which the node must keep responding.
+        let planned = spawn_blocking(move || first_layout(&me, &probed, &cluster)).await;
+        planned.unwrap_or_else(|error| Err(Objection::Invalid(error.to_string())))
+    }
+
+    /// Announces the bootstrap, and then probes the seeds, the callers and the contacts, followed
+    /// by every address that a response names.
+    async fn survey(&self) -> Probes {
+        let mut named = self.acceptor.begin_bootstrap();
+        let mut targets = self.seeds_and_callers();
+        let mut seen: BTreeSet<String> =
+            targets.iter().map(|target| target.address.clone()).collect();
+        seen.insert(self.acceptor.me.member.address.to_string());
+        let mut all = Probes::default();
+        loop {
+            let new = named.drain(..).filter(|address| seen.insert(address.clone()));
+            targets.extend(new.map(|address| Target { address, source: Source::Contact }));
+            if targets.is_empty() {
+                return all;
+            }
+            let probes = self.probe_all(std::mem::take(&mut targets), true).await;
+            for node in probes.waiting() {
+                named.push(node.member.address.to_string());
+                named.extend(node.contacts.iter().cloned());
+            }
+            all.0.extend(probes.0);
+        }
+    }
+
+    fn seeds_and_callers(&self) -> Vec<Target> {
+        let target = |address: &String, source| Target { address: address.clone(), source };
+        let seeds = self.seeds.iter().map(|seed| target(seed, Source::Seed));
+        let callers = self.callers.keys().filter(|caller| !self.seeds.contains(caller));
+        seeds.chain(callers.map(|caller| target(caller, Source::Caller))).collect()
+    }
+
+    /// Probes the targets concurrently.
+    async fn probe_all(&self, targets: Vec<Target>, is_survey: bool) -> Probes {
+        let address = self.acceptor.me.member.address.to_string();
+        let mut formats = Formats::SUPPORTED;
+        if is_survey {
+            // The first view has the newest wire version, which all its members need (rule U1).
+            formats.oldest = formats.newest;
+        }
+        let kind = Kind::Probe { address, wants_contacts: is_survey };
+        let hello = Hello { kind, cluster: None, formats };
+        let probes: Vec<_> = targets.into_iter().map(|target| self.probe(target, &hello)).collect();
+        Probes(join_all(probes).await)
+    }
+
+    async fn probe(&self, target: Target, hello: &Hello) -> (Target, ProbeResult) {
+        let me = &self.acceptor.me.member;
+        let Limits { connect, handshake, .. } = Limits::default();
+        let result = match dial(&target.address, hello, self.tls, connect, handshake).await {
+            Ok((_, welcome)) if welcome.node == me.id => ProbeResult::Itself,
+            Ok((_, welcome)) => ProbeResult::Cluster(welcome.cluster),
+            Err(ConnectionError::Handshake(HandshakeError::Refused(Refused::Waiting(node)))) => {
+                if node.member == *me {
+                    ProbeResult::Itself
+                } else {
+                    ProbeResult::Waiting(node)
+                }
+            }
+            Err(ConnectionError::Unreachable { why, .. }) => ProbeResult::Silent(why.to_string()),
+            Err(other) => ProbeResult::Silent(other.to_string()),
+        };
+        (target, result)
+    }
+
+    fn refuse(&self, request: BootstrapRequest, objection: Objection) {
+        let refused = match objection {
+            Objection::NotYet(why) => self.acceptor.no_cluster(format!("cannot bootstrap: {why}")),
+            Objection::Invalid(why) => Refused::InvalidLayout(why),
+        };
+        tracing::info!(why = %refused, "refused a bootstrap request");
+        request.respond(HelloResponse::Refused(refused));
     }
 }

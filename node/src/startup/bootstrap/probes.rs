@@ -6,6 +6,7 @@ use std::{
 };
 
 use cartwheel_protocol::id::ClusterId;
+use cartwheel_rpc::bootstrap::WaitingNode;
 
 /// Maximum number of addresses listed in a status message.
 const MAX_LISTED: usize = 4;
@@ -16,9 +17,7 @@ pub(super) enum ProbeResult {
     /// The node belongs to the given cluster.
     Cluster(ClusterId),
     /// The node is also waiting for a cluster.
-    Waiting,
-    /// The node is about to bootstrap a cluster.
-    Bootstrapping,
+    Waiting(Box<WaitingNode>),
     /// The address is the probing node's own, as happens when all nodes share one seed list.
     Itself,
     /// The probe failed with the given error.
@@ -29,13 +28,27 @@ pub(super) enum ProbeResult {
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Target {
     pub(super) address: String,
-    /// True for a configured seed, false for an address announced by a connecting member.
-    pub(super) is_seed: bool,
+    pub(super) source: Source,
+}
+
+/// How a node learned of an address.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Source {
+    /// It is a configured seed.
+    Seed,
+    /// A connecting member announced it.
+    Caller,
+    /// A waiting node announced it, to this node or to another.
+    Contact,
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.is_seed { "seed" } else { "caller" };
+        let kind = match self.source {
+            Source::Seed => "seed",
+            Source::Caller => "caller",
+            Source::Contact => "node",
+        };
         write!(f, "{kind} {}", self.address)
     }
 }
@@ -53,6 +66,14 @@ impl Probes {
         clusters.next().is_none().then_some((cluster, nodes))
     }
 
+    /// Returns the other nodes that wait for a cluster.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = &WaitingNode> {
+        self.0.iter().filter_map(|(_, result)| match result {
+            ProbeResult::Waiting(node) => Some(&**node),
+            ProbeResult::Cluster(_) | ProbeResult::Itself | ProbeResult::Silent(_) => None,
+        })
+    }
+
     fn clusters(&self) -> BTreeMap<ClusterId, BTreeSet<&str>> {
         let mut clusters: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
         for (target, result) in &self.0 {
@@ -66,19 +87,19 @@ impl Probes {
     /// Returns why bootstrapping is unsafe, or `None` if it is allowed. An unreachable node may
     /// already have a cluster, so it blocks the bootstrap unless `despite_silence` is set.
     pub(super) fn bootstrap_objection(&self, despite_silence: bool) -> Option<String> {
-        if !self.clusters().is_empty() {
+        if self.clusters().len() > 1 {
             return Some(self.to_string());
         }
         self.0.iter().find_map(|(target, result)| match result {
-            ProbeResult::Bootstrapping => Some(format!("{target} is bootstrapping one")),
+            ProbeResult::Cluster(cluster) => Some(format!("{target} belongs to cluster {cluster}")),
+            ProbeResult::Waiting(node) if node.is_bootstrapping => {
+                Some(format!("{target} is bootstrapping one"))
+            }
             ProbeResult::Silent(why) if !despite_silence => Some(format!(
                 "{target} is unreachable ({why}) and may already have a cluster; start it, or \
                  override with --despite-silence"
             )),
-            ProbeResult::Cluster(_)
-            | ProbeResult::Waiting
-            | ProbeResult::Itself
-            | ProbeResult::Silent(_) => None,
+            ProbeResult::Waiting(_) | ProbeResult::Itself | ProbeResult::Silent(_) => None,
         })
     }
 }
@@ -99,8 +120,7 @@ impl fmt::Display for Probes {
         let others = self.0.iter().filter(|(_, result)| *result != ProbeResult::Itself);
         let mut message = others.clone().take(MAX_LISTED).map(|(target, result)| match result {
             ProbeResult::Cluster(cluster) => format!("{target} belongs to cluster {cluster}"),
-            ProbeResult::Waiting => format!("{target} is also waiting"),
-            ProbeResult::Bootstrapping => format!("{target} is bootstrapping one"),
+            ProbeResult::Waiting(_) => format!("{target} is also waiting"),
             ProbeResult::Silent(why) => format!("{target} is unreachable ({why})"),
             ProbeResult::Itself => String::new(),
         });
@@ -119,13 +139,23 @@ impl fmt::Display for Probes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::startup::bootstrap::first_layout;
 
     const C1: ClusterId = ClusterId(0xc1);
     const C2: ClusterId = ClusterId(0xc2);
 
     fn probes(result: &[ProbeResult]) -> Probes {
-        let target = |number| Target { address: format!("n{number}:7400"), is_seed: true };
+        let target = |number| Target { address: format!("n{number}:7400"), source: Source::Seed };
         Probes(result.iter().enumerate().map(|(at, result)| (target(at), result.clone())).collect())
+    }
+
+    fn waiting() -> ProbeResult {
+        ProbeResult::Waiting(Box::new(first_layout::tests::waiting(1, None)))
+    }
+
+    fn bootstrapping() -> ProbeResult {
+        let node = WaitingNode { is_bootstrapping: true, ..first_layout::tests::waiting(1, None) };
+        ProbeResult::Waiting(Box::new(node))
     }
 
     fn silent() -> ProbeResult {
@@ -136,21 +166,10 @@ mod tests {
     fn cluster_is_joined_only_if_all_probes_agree() {
         let cluster = |result: &[ProbeResult]| probes(result).cluster();
         let n1 = vec!["n1:7400".to_owned()];
-        assert_eq!(
-            cluster(&[ProbeResult::Waiting, ProbeResult::Cluster(C1), silent()]),
-            Some((C1, n1))
-        );
-        assert_eq!(
-            cluster(&[
-                ProbeResult::Waiting,
-                ProbeResult::Bootstrapping,
-                silent(),
-                ProbeResult::Itself
-            ]),
-            None
-        );
+        assert_eq!(cluster(&[waiting(), ProbeResult::Cluster(C1), silent()]), Some((C1, n1)));
+        assert_eq!(cluster(&[waiting(), bootstrapping(), silent(), ProbeResult::Itself]), None);
         assert_eq!(cluster(&[]), None);
-        let differ = [ProbeResult::Cluster(C1), ProbeResult::Waiting, ProbeResult::Cluster(C2)];
+        let differ = [ProbeResult::Cluster(C1), waiting(), ProbeResult::Cluster(C2)];
         assert_eq!(cluster(&differ), None);
         let message = probes(&differ).to_string();
         let named = format!("n0:7400 to {C1}, n2:7400 to {C2}");
@@ -161,23 +180,23 @@ mod tests {
     fn bootstrap_is_allowed_only_if_no_cluster_can_exist() {
         let against = |result: &[ProbeResult]| probes(result).bootstrap_objection(false);
         assert_eq!(against(&[]), None);
-        assert_eq!(against(&[ProbeResult::Waiting, ProbeResult::Itself]), None);
-        let silence = against(&[ProbeResult::Waiting, silent()]).expect("there may be a cluster");
+        assert_eq!(against(&[waiting(), ProbeResult::Itself]), None);
+        let silence = against(&[waiting(), silent()]).expect("there may be a cluster");
         assert!(silence.contains("n1:7400") && silence.contains("--despite-silence"), "{silence}");
-        assert_eq!(probes(&[ProbeResult::Waiting, silent()]).bootstrap_objection(true), None);
-        for result in [ProbeResult::Cluster(C1), ProbeResult::Bootstrapping] {
+        assert_eq!(probes(&[waiting(), silent()]).bootstrap_objection(true), None);
+        for result in [ProbeResult::Cluster(C1), bootstrapping()] {
             assert!(probes(&[result]).bootstrap_objection(true).is_some());
         }
     }
 
     #[test]
     fn wait_reason_lists_a_bounded_number_of_other_nodes() {
-        let message = probes(&[ProbeResult::Itself, ProbeResult::Waiting, silent()]).to_string();
+        let message = probes(&[ProbeResult::Itself, waiting(), silent()]).to_string();
         let expected =
             "seed n1:7400 is also waiting; seed n2:7400 is unreachable (connection refused)";
         assert_eq!(message, expected);
         assert!(probes(&[ProbeResult::Itself]).to_string().contains("knows no other node"));
-        let message = probes(&vec![ProbeResult::Waiting; 9]).to_string();
+        let message = probes(&vec![waiting(); 9]).to_string();
         assert!(message.ends_with("n3:7400 is also waiting; and 5 more"), "{message}");
     }
 }

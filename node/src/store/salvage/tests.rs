@@ -39,7 +39,7 @@ fn empty_store(data: &Path, kind: EngineKind, options: &Options) -> Arc<dyn Engi
         Member { id: NodeId(1), name: "n1".into(), address: "n1:1".into(), zone, weight: 1 };
     let layout = Layout::form([member], Partitions::DEFAULT, Bucket::built_in());
     let view = Arc::new(View::new(Arc::new(layout.expect("a layout"))));
-    write_membership(engine.as_ref(), &PersistentState::new(view)).expect("it is written");
+    write_membership(engine.as_ref(), Some(&PersistentState::new(view))).expect("it is written");
     engine
 }
 

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
-use cartwheel_client::{Client, Options};
+use cartwheel_client::{Client, ConnectOptions, Options};
 
 use crate::{
-    cluster::process::{ClusterSpec, NodeProcess, ProcessCluster, RETRY_EVERY},
+    cluster::process::{ClusterSpec, NodeProcess, Origin, ProcessCluster, RETRY_EVERY},
     fault::NodeNumber,
     workload::CART_BUCKET,
 };
@@ -33,11 +33,18 @@ impl ProcessCluster {
             ..ClusterSpec::in_dir(&self.spec.binary, NODES, &self.spec.data)
         };
         let mut prepared = spec.prepare().await?;
-        let mut addresses: Vec<_> = prepared.iter().map(|node| node.listen).collect();
-        let first = prepared.first_mut().context("a cluster without nodes")?;
-        (first.listen, addresses[0]) = (listen, address);
-        let mut processes = spec.processes(&prepared, &addresses)?;
+        let seeds: Vec<_> = prepared.iter().map(|node| node.listen).collect();
+        let origin = Origin::Bootstrap(&seeds);
+        let mut processes: Vec<_> =
+            prepared.iter().map(|node| spec.process(node, node.listen, origin)).collect();
         processes.iter_mut().try_for_each(NodeProcess::start)?;
+        spec.bootstrap(seeds[0], &ConnectOptions::default(), processes.iter_mut().collect())
+            .await?;
+        // It moves only now: a node without a cluster would join that of the members who dial it.
+        processes[0].kill().await?;
+        prepared[0].listen = listen;
+        processes[0] = spec.process(&prepared[0], address, Origin::Store);
+        processes[0].start()?;
         let deadline = Instant::now() + READY_WITHIN;
         while let Err(why) = takes_writes(&address.to_string()).await {
             for process in &mut processes {

@@ -6,13 +6,10 @@ use anyhow::Context as _;
 use cartwheel_client::{members::StagedChange, service::MemberEntry};
 
 use crate::{
-    cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role},
+    cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, SEEDS},
     fault::{NodeNumber, Rejoin, ZoneNumber},
     proxy::Proxy,
 };
-
-/// The number of members whose addresses a fresh node is given.
-const SEEDS: usize = 5;
 
 impl ProcessCluster {
     /// Starts a node in a new slot. It knows some members; with `joins` it stages its own join.

@@ -32,7 +32,9 @@ fn identify(roster: Arc<Roster>) -> Identify {
                 let slot = roster.slot_of_peer(node.0, &address);
                 slot.map_or(Dialer::Other, Dialer::Node)
             }
-            Ok(Kind::Client | Kind::Bootstrap { .. }) | Err(_) => Dialer::Other,
+            Ok(Kind::Client | Kind::Bootstrap { .. } | Kind::Probe { .. }) | Err(_) => {
+                Dialer::Other
+            }
         },
         Err(_) => Dialer::Other,
     })
