@@ -172,7 +172,8 @@ async fn first_layout_has_the_joining_nodes_that_contacted_a_seed_and_later_ones
     names.sort_unstable();
     assert_eq!(names, ["n1", "n2", "n4"]);
     starting.push(template.start(4));
-    let nodes = all_started(starting).await;
+    let mut nodes = all_started(starting).await;
+    let _without_join = nodes.remove(2);
     are_members(&nodes, 4).await;
     assert_eq!(nodes[0].status().view, "v2");
 }
