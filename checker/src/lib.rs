@@ -7,7 +7,6 @@
 //! | checker | property |
 //! | --- | --- |
 //! | [`cart`] | no acknowledged cart addition is lost, and removed ones stay removed |
-//! | [`items`] | the guarantees of the DynamoDB API for items, tables and keys |
 //! | [`cas_register`] | reads, writes and compare-and-set operations are linearizable |
 //! | [`writable`] | writes succeed whenever a quorum is available |
 //! | [`set`], [`set_full`] | Jepsen's checkers of these names, with the same result keys |
@@ -56,9 +55,7 @@ mod format;
 mod history;
 mod verdict;
 
-pub use checkers::{
-    Checker, Judgement, cart, cas_register, duplicates, items, set, set_full, writable,
-};
+pub use checkers::{Checker, Judgement, cart, cas_register, duplicates, set, set_full, writable};
 pub use format::{Format, HistoryWriter, JsonLines, ReadError, read_history, write_edn};
 pub use history::{Event, EventType, Float, Process, Value};
 pub use verdict::Verdict;

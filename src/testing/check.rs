@@ -21,7 +21,7 @@ Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments.")]
 pub(crate) struct Args {
     /// History file, in JSON lines, a JSON array or EDN
     file: PathBuf,
-    /// Checker: cart, items, cas-register, writable, set, set-full or set-full-linearizable
+    /// Checker: cart, cas-register, writable, set, set-full or set-full-linearizable
     #[arg(long, default_value = "cart", value_parser = parse_checker)]
     checker: Checker,
     /// For cas-register, the value before the first write: a JSON scalar or an EDN keyword

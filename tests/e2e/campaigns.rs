@@ -88,27 +88,17 @@ fn the_control_that_must_fail_fails_without_any_fault() {
     }
 }
 
-/// Runs a short campaign of a cas workload with faults, which must be valid.
-fn assert_linearizable(workload: &str) {
+#[test]
+#[ignore = "slow: runs a live campaign"]
+fn atomic_registers_are_linearizable_under_faults() {
     let store = tempfile::tempdir().expect("a directory");
-    let arguments = ["--workload", workload, "--nodes", "3", "--time-limit", "16s", "--seed", "11"];
+    let arguments =
+        ["--workload", "cas-register", "--nodes", "3", "--time-limit", "16s", "--seed", "11"];
     let faults = ["--nemesis", "kill,partition", "--fault-every", "2s", "--timeout", "5s"];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &faults, &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
     assert!(results["condition-failed-count"].as_u64() > Some(0), "{results}");
-}
-
-#[test]
-#[ignore = "slow: runs a live campaign"]
-fn atomic_registers_are_linearizable_under_faults() {
-    assert_linearizable("cas-register");
-}
-
-#[test]
-#[ignore = "slow: runs a live campaign"]
-fn atomic_tables_are_linearizable_under_faults() {
-    assert_linearizable("cas-table");
 }
 
 #[test]

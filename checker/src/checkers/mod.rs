@@ -6,7 +6,6 @@
 pub mod cart;
 pub mod cas_register;
 pub mod duplicates;
-pub mod items;
 pub mod set;
 pub mod set_full;
 mod suffix_max;
@@ -25,8 +24,6 @@ use crate::{
 pub enum Checker {
     /// The [`cart`] checker.
     Cart,
-    /// The [`items`] checker.
-    Items,
     /// The [`cas_register`] checker.
     CasRegister {
         /// The value of every register before its first write; nil for a missing key.
@@ -54,8 +51,8 @@ pub struct Judgement {
 
 impl Checker {
     /// The names that [`Checker::from_str`] accepts.
-    pub const NAMES: [&'static str; 7] =
-        ["cart", "items", "cas-register", "writable", "set", "set-full", "set-full-linearizable"];
+    pub const NAMES: [&'static str; 6] =
+        ["cart", "cas-register", "writable", "set", "set-full", "set-full-linearizable"];
 
     /// Checks a history file. If the file cannot be read, the verdict is unknown and `error` in the
     /// results says why.
@@ -67,12 +64,6 @@ impl Checker {
         match self {
             Self::Cart => {
                 let results = cart::check_file(path);
-                let verdict = results.valid;
-                let results = serde_json::to_value(results)?;
-                Ok(Judgement { verdict, results, duplicates: None })
-            }
-            Self::Items => {
-                let results = items::check_file(path);
                 let verdict = results.valid;
                 let results = serde_json::to_value(results)?;
                 Ok(Judgement { verdict, results, duplicates: None })
@@ -132,7 +123,6 @@ impl FromStr for Checker {
     fn from_str(name: &str) -> Result<Self, String> {
         match name {
             "cart" => Ok(Self::Cart),
-            "items" => Ok(Self::Items),
             "cas-register" => Ok(Self::CasRegister { initial: Value::Nil }),
             "writable" => Ok(Self::Writable),
             "set" => Ok(Self::Set),

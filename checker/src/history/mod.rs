@@ -2,13 +2,11 @@
 //!
 //! An [`Event`] is an operation in Jepsen's sense: an invocation, or its completion with type `ok`,
 //! `fail` or `info`. Its payload is an untyped [`Value`]; [`cart`] is the typed form of the payload
-//! of cart operations, [`items`] that of requests of the DynamoDB API, and [`cas_register`] that of
-//! operations on registers.
+//! of cart operations, and [`cas_register`] that of operations on registers.
 
 pub(crate) mod cart;
 pub(crate) mod cas_register;
 mod event;
-pub(crate) mod items;
 mod value;
 
 pub use event::{Event, EventType, Process};

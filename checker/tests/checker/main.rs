@@ -3,6 +3,5 @@
 mod cas_register;
 mod formats;
 mod generated;
-mod items;
 mod jepsen;
 mod pairs;

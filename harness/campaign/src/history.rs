@@ -14,7 +14,6 @@ use cartwheel_checker::{
     Event, EventType, HistoryWriter, Process, Value,
     cart::{self, CartValue},
     cas_register,
-    items::Request,
     writable::{ERROR_KIND, ErrorKind, PINNED, STALL, Stall, VIA},
 };
 
@@ -216,22 +215,6 @@ impl Recorder {
         let mut event = invocation.event(EventType::Fail, &value);
         event.error = Some(why);
         self.log().append(now, event, Some(value));
-    }
-
-    /// Records the invocation or the completion of a request of the `items` workload.
-    pub fn request(
-        &self,
-        now: Duration,
-        invocation: &Invocation,
-        event_type: EventType,
-        request: &Request,
-        error: Option<&str>,
-    ) {
-        let mut event = invocation.mark(request.to_event(event_type, invocation.process));
-        event.error = error.map(Value::from);
-        let mut log = self.log();
-        log.acknowledged += u64::from(event_type == EventType::Ok && request.added().is_some());
-        log.append(now, event, None);
     }
 
     /// Records the invocation or the completion of an operation of a cas workload.

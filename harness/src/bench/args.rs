@@ -13,7 +13,7 @@ use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
   cartwheel bench                                # puts with 64 clients and with one, then gets
   cartwheel bench --operation get --clients 64 --time-limit 30s
   cartwheel bench --operation put --rate 2000    # open loop, free of coordinated omission
-  cartwheel bench --against-peers --gateway      # compare with Redis and the DynamoDB API
+  cartwheel bench --against-peers --gateway      # compare with Redis and the HTTP API
   cartwheel bench --during kill                  # latency and write gap around a fault
   cartwheel bench --against 127.0.0.1:7400 --json")]
 pub struct BenchArgs {
@@ -86,7 +86,7 @@ pub struct BenchArgs {
     /// Also measure Redis, which must be on the PATH, and print ratios
     #[arg(long, conflicts_with = "against", help_heading = "Comparisons")]
     pub against_peers: bool,
-    /// Also measure PutItem and GetItem of the DynamoDB API on the same nodes
+    /// Also measure the HTTP API on the same nodes
     #[arg(long, conflicts_with = "against", help_heading = "Comparisons")]
     pub gateway: bool,
     #[arg(long, value_name = "NEMESIS", value_parser = during::parse, help_heading = "Comparisons",

@@ -1,19 +1,18 @@
-//! Comparisons with the gateway and Redis. The systems (*sides*) run the same load in
+//! Comparisons with the HTTP API and Redis. The systems (*sides*) run the same load in
 //! alternating rounds, so that their ratios stay meaningful on a noisy machine.
 
 use std::{
     cell::Cell,
-    net::SocketAddr,
     path::Path,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, anyhow, ensure};
 use futures::stream::{self, StreamExt, TryStreamExt};
-use uuid::Uuid;
 
 use super::{
     BenchArgs, Comparison, Operation, Row, Target,
+    http::HttpApi,
     load::{self, Load},
     redis::{Redis, find_on_path},
     report::{ServerWork, cpu_time},
@@ -21,10 +20,7 @@ use super::{
 };
 use crate::cluster::{
     Cluster,
-    process::{
-        NodeProcess, gateway_option,
-        gateways::{HttpClient, dynamodb_request, http_client, send},
-    },
+    process::{NodeProcess, http_option},
 };
 
 /// The number of rounds per side and operation.
@@ -43,7 +39,7 @@ struct Side<'a> {
 
 enum Backend<'a> {
     Client(&'a Target),
-    Gateways(HttpClient, Vec<SocketAddr>),
+    Http(HttpApi),
     Redis(Redis),
 }
 
@@ -54,7 +50,7 @@ pub(super) async fn measure(
     dir: &Path,
 ) -> anyhow::Result<Vec<Comparison>> {
     let mut own = args.clone();
-    own.node_option.extend(args.gateway.then(gateway_option));
+    own.node_option.extend(args.gateway.then(http_option));
     let ours = Target::start(&own, binary, dir).await?;
     let comparisons = run_rounds(args, &sides(args, &ours, dir).await?).await;
     ours.stop().await;
@@ -70,10 +66,9 @@ async fn sides<'a>(
     let mut sides =
         vec![Side { name: "cartwheel", pids: ours.pids().await, backend: Backend::Client(ours) }];
     if let Some(cluster) = ours.own.as_ref().filter(|_| args.gateway) {
-        cluster.create_table("Bench", "id").await?;
         let all = cluster.members().into_iter().map(|node| cluster.http_address(node));
-        let backend = Backend::Gateways(http_client(), all.collect::<anyhow::Result<_>>()?);
-        sides.push(Side { name: "gateway", pids: ours.pids().await, backend });
+        let backend = Backend::Http(HttpApi::new(all.collect::<anyhow::Result<_>>()?));
+        sides.push(Side { name: "http", pids: ours.pids().await, backend });
     }
     if args.against_peers {
         let binary = find_on_path("redis-server").context("redis-server is not on the PATH")?;
@@ -111,9 +106,7 @@ impl Side<'_> {
     /// Whether the side has an equivalent operation. A Redis get is not a quorum read.
     fn supports(&self, operation: Operation) -> bool {
         match self.backend {
-            Backend::Client(_) => true,
-            // `PutItem` reads before it writes, as an update does.
-            Backend::Gateways(..) => operation != Operation::CartAdd,
+            Backend::Client(_) | Backend::Http(_) => true,
             Backend::Redis(_) => operation == Operation::Put,
         }
     }
@@ -156,19 +149,7 @@ impl Side<'_> {
                 let requests = Requests { args, operation, client: &target.client };
                 return requests.operate(key, number).await;
             }
-            Backend::Gateways(http, all) => {
-                let id = format!(r#""id":{{"S":"key-{key}"}}"#);
-                let width = args.value_size as usize;
-                let (name, field) = if operation.writes() {
-                    ("PutItem", format!(r#""Item":{{{id},"v":{{"S":"{}"}}}}"#, "z".repeat(width)))
-                } else {
-                    ("GetItem", format!(r#""Key":{{{id}}}"#))
-                };
-                let body = format!(r#"{{"TableName":"Bench",{field}}}"#);
-                let address = all[number as usize % all.len()];
-                let head = dynamodb_request(address, name, Uuid::from_u64_pair(key, number));
-                send(http, head, body).await.map(drop)
-            }
+            Backend::Http(http) => http.operate(args, operation, key, number).await,
             Backend::Redis(redis) => redis.put(key, &value(args, number)).await,
         };
         done.map_err(|error| format!("{error:#}"))

@@ -2,13 +2,14 @@
 //!
 //! By default it starts a cluster of processes and measures puts and gets, one [`Row`] each;
 //! `--against` uses a running cluster instead. `compare` alternates the same load between
-//! Cartwheel, its gateway and `redis`, and `during` measures around a fault.
+//! Cartwheel, its HTTP API and `redis`, and `during` measures around a fault.
 //! These modes issue `requests` from the closed or open loop in `load`. `overload` offers more than
 //! the cluster can serve, without a limit on the number of clients.
 
 mod args;
 mod compare;
 mod during;
+mod http;
 mod load;
 mod messages;
 mod overload;

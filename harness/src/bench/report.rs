@@ -183,7 +183,7 @@ impl Row {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Comparison {
-    /// `cartwheel`, `gateway` or `redis`.
+    /// `cartwheel`, `http` or `redis`.
     pub side: &'static str,
     /// Its rounds, the slowest first.
     pub rounds: Vec<Row>,

@@ -17,7 +17,7 @@ use crate::{
 /// The number of concurrent puts that load the keys before a measurement.
 pub(super) const FILL_CONCURRENCY: usize = 256;
 /// Timeout of one operation.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Chooses keys uniformly, with a separate random stream for each client.
 pub(super) struct Sampler {

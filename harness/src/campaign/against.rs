@@ -75,7 +75,7 @@ pub(super) async fn run(
     let history = dir.join("history.jsonl");
     let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
     let epoch = unix_time().saturating_sub(cluster.now());
-    let run = AssertUnwindSafe(drive(&cluster, None, &plan, &recorder, &stop, epoch));
+    let run = AssertUnwindSafe(drive(&cluster, &plan, &recorder, &stop, epoch));
     let run = run.catch_unwind().await;
     // The driver does not heal after a failed command or a panic.
     let unhealed = cluster.heal().await.err().map(|error| {
@@ -137,7 +137,7 @@ fn check_flags(args: &CampaignArgs) -> Result<(), BadArguments> {
         return Err(bad("--against", url, "the HOST:PORT of a node's --listen, not a URL"));
     }
     if !matches!(args.workload, Workload::Cart | Workload::CasRegister | Workload::CasSloppy) {
-        let why = "the other workloads need buckets or tables of their own";
+        let why = "the other workloads need buckets of their own";
         return Err(bad(
             "--workload",
             args.workload,

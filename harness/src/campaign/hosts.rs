@@ -18,16 +18,6 @@ impl CampaignArgs {
         let Some(hosts) = &self.hosts else { return self.clone() };
         Self { nodes: hosts.count(), network: NetworkKind::Kernel, ..self.clone() }
     }
-
-    /// Checks that the workload works on remote hosts, if there are any.
-    pub(super) fn check_hosts(&self) -> Result<(), BadArguments> {
-        if self.hosts.is_none() || !self.workload.uses_gateways() {
-            return Ok(());
-        }
-        let why = "the harness's DynamoDB client does not support TLS";
-        let allowed = format!("another one with --hosts, because {why}");
-        Err(BadArguments::Field { field: "--workload", value: self.workload.to_string(), allowed })
-    }
 }
 
 /// Runs a campaign while it holds the leases on its hosts, if it has any; `own` is the harness's
@@ -83,8 +73,6 @@ mod tests {
             ("--nemesis kill,power", "'power'"),
             ("--nemesis client-cut", "'client-cut'"),
             ("--nemesis slow", "'slow'"),
-            ("--workload items", "'items'"),
-            ("--workload cas-table", "'cas-table'"),
         ] {
             let error = refusal(flags).expect(flags);
             assert!(error.contains(name) && error.contains("with --hosts"), "{error}");

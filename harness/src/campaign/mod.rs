@@ -9,7 +9,6 @@ mod against;
 mod args;
 mod binaries;
 mod hosts;
-mod items;
 mod key_traces;
 mod network;
 mod series;
@@ -35,17 +34,17 @@ pub use args::{Backend, BadArguments, CampaignArgs, Nemeses, against::AgainstArg
 pub use cartwheel_campaign::driver::Stop;
 pub use store::RunDir;
 
-use self::{items::ItemClient, key_traces::KeyTraces, target::Target};
+use self::{key_traces::KeyTraces, target::Target};
 use crate::{
     cluster::{
         Cluster,
-        process::{ClusterSpec, DiskKind, NetworkKind, ProcessCluster, gateway_option, isolate},
+        process::{ClusterSpec, DiskKind, NetworkKind, ProcessCluster, isolate},
     },
     history::{FaultInterval, Recorder},
     progress::{Progress, say},
     report::{self, Explained},
     runtime, stall,
-    workload::{Workload, items::ItemApi},
+    workload::Workload,
 };
 
 /// Exit code: the arguments cannot be used.
@@ -163,19 +162,14 @@ async fn run_on_processes(
     tokio::spawn(runtime::request_on_interrupt(stop.clone()));
     let dir = RunDir::create(&args.store, args.workload.name())?;
     dir.write_json("schedule.json", &plan.schedule)?;
-    let has_gateways = plan.workload.uses_gateways();
     let disk = DiskKind::for_nemeses(&plan.schedule.nemeses());
-    let mut options = args.options_on_disks(disk != DiskKind::Directory);
-    if has_gateways {
-        options.extend([gateway_option(), ("require-keys".to_owned(), "true".to_owned())]);
-    }
     let spec = ClusterSpec {
         binary: binaries.as_ref().map_or(binary, |both| &both.old.path).to_owned(),
         new_binary: binaries.as_ref().map(|both| both.new.path.clone()),
         zones: args.zones.into(),
         zone_latency: plan.zone_latency.clone(),
         spread: args.spread,
-        options,
+        options: args.options_on_disks(disk != DiskKind::Directory),
         network: args.network,
         hosts: args.hosts.clone(),
         has_key_traces: plan.workload.has_carts(),
@@ -203,19 +197,7 @@ async fn run_on_processes(
         Some(cluster) => {
             let cluster = cluster?;
             epoch = unix_time().saturating_sub(cluster.now());
-            let mut run = if has_gateways {
-                let client = ItemClient::start(&cluster, binary, epoch, plan);
-                let not_begun = |why| Run::nothing(FinalPhase::unknown(vec![why]));
-                match stop.unless(client).await {
-                    Some(Ok(api)) => {
-                        drive(&cluster, Some(&api), plan, &recorder, &stop, epoch).await
-                    }
-                    Some(Err(error)) => not_begun(format!("{error:#}")),
-                    None => not_begun("interrupted before the gateways answered".to_owned()),
-                }
-            } else {
-                drive(&cluster, None, plan, &recorder, &stop, epoch).await
-            };
+            let mut run = drive(&cluster, plan, &recorder, &stop, epoch).await;
             run.node_versions =
                 binaries.map(|binaries| Versions { binaries, nodes: cluster.versions().clone() });
             cluster.stop().await;
@@ -249,7 +231,6 @@ async fn run_on_processes(
 /// Drives the cluster, and shows the progress.
 async fn drive(
     cluster: &dyn Cluster,
-    item_api: Option<&dyn ItemApi>,
     plan: &CampaignPlan,
     recorder: &Recorder,
     stop: &Stop,
@@ -258,7 +239,7 @@ async fn drive(
     let mut progress = Progress::new(plan.time_limit);
     let began = cluster.now();
     let gate = Gate::default();
-    let campaign = Campaign { cluster, item_api, plan, recorder, stop, gate: &gate, epoch };
+    let campaign = Campaign { cluster, plan, recorder, stop, gate: &gate, epoch };
     let mut run = Box::pin(stall::record_during(cluster, recorder, campaign.drive()));
     let mut shows = tokio::time::interval(SHOW_EVERY);
     let mut is_final = false;
@@ -323,11 +304,6 @@ fn check_history(
     judged: Observations<'_>,
 ) -> anyhow::Result<Totals> {
     let history = dir.join("history.jsonl");
-    if plan.workload == Workload::Items {
-        let check = cartwheel_checker::items::check_file(&history);
-        let results = Results::new(plan, run, findings(args, plan, dir, check, &judged));
-        return publish(args, dir, &results, &judged.faults);
-    }
     if plan.workload.is_cas() {
         let check = cas_register::check_file(&history, &Value::Nil);
         let mut results = Results::new(plan, run, findings(args, plan, dir, check, &judged));

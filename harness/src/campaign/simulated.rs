@@ -60,8 +60,7 @@ fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow
     }
     let stop = &Stop::default();
     let gate = &Gate::default();
-    let campaign =
-        Campaign { cluster: &cluster, item_api: None, plan, recorder, stop, gate, epoch };
+    let campaign = Campaign { cluster: &cluster, plan, recorder, stop, gate, epoch };
     let run = cluster.run(campaign.drive());
     let simulation = cluster.simulation();
     let violation = simulation.violation().map(|violation| {

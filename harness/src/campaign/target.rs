@@ -102,7 +102,7 @@ impl Target {
             Some(Err(error)) => Err(error),
             Some(Ok(())) => {
                 cluster.reset_clock();
-                Ok(drive(&cluster, None, &plan, &recorder, &stop, unix_time()).await)
+                Ok(drive(&cluster, &plan, &recorder, &stop, unix_time()).await)
             }
         };
         cluster.stop().await;
@@ -199,7 +199,7 @@ mod tests {
     fn unsupported_flags_are_refused_by_name() {
         for (flags, name) in [
             ("--nemesis kill,wipe", "'wipe'"),
-            ("--workload items", "--workload"),
+            ("--workload paper-cart", "--workload"),
             ("--workload cas-register", "'cas-register' for --workload: expected cart, which"),
             ("--w 1", "--w"),
             ("--against a:1", "--against"),

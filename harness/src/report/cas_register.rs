@@ -13,7 +13,7 @@ use super::{
     lanes,
     property::{Evidence, Property},
     story::{MAX_PER_CLASS, Role, Step, Story},
-    summary::{Row, request_counts},
+    summary::Row,
     words::{counted, seconds, thousands},
 };
 
@@ -57,7 +57,13 @@ impl Explained for cas_register::Results {
     }
 
     fn details(&self, _: &History) -> Vec<Row> {
-        let mut rows = request_counts(&self.ops);
+        let labels = std::iter::once("requests").chain(std::iter::repeat(""));
+        let requests = self.ops.iter().map(|(f, counts)| {
+            let [ok, failed, unknown] =
+                [counts.ok_count, counts.fail_count, counts.info_count].map(thousands);
+            format!("{f}: {ok} ok, {failed} failed, {unknown} unknown")
+        });
+        let mut rows: Vec<Row> = labels.zip(requests).collect();
         let refused = counted(self.condition_failed_count, "cas operation");
         rows.push((
             "conditions",

@@ -9,7 +9,6 @@ mod chart;
 mod diagram;
 mod failure;
 mod history;
-mod items;
 pub(crate) mod junit;
 mod lanes;
 mod markdown;

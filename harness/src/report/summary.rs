@@ -9,7 +9,7 @@ use std::{
 
 use cartwheel_campaign::driver::{AdditionTraces, Check, Results};
 use cartwheel_checker::{
-    Checker, Verdict, cart, cas_register, items,
+    Checker, Value, Verdict, cart, cas_register,
     writable::{ClientKind, Writable},
 };
 
@@ -58,11 +58,8 @@ impl Summary {
         if *checker == Checker::Cart {
             return Ok(Self::of_cart_file(path));
         }
-        if *checker == Checker::Items {
-            return Ok(Self::of_check(&items::check_file(path), path));
-        }
         if let Checker::CasRegister { initial } = checker {
-            return Ok(Self::of_check(&cas_register::check_file(path, initial), path));
+            return Ok(Self::of_register_file(path, initial));
         }
         let judgement = checker.check_file(path)?;
         let error = judgement.results["error"].as_str();
@@ -103,8 +100,8 @@ impl Summary {
         summary
     }
 
-    /// Summarizes results that explain their anomalies without the operations of the history.
-    fn of_check(check: &impl Explained, path: &Path) -> Self {
+    fn of_register_file(path: &Path, initial: &Value) -> Self {
+        let check = &cas_register::check_file(path, initial);
         let totals = check.totals();
         let mut summary =
             Self::new(totals.verdict, path.display().to_string(), totals.error.as_deref());
@@ -321,17 +318,6 @@ fn availability(check: &impl Check, history: &History) -> Option<Row> {
     let mut text = format!("{} of {} {rest}", share(&headline), counted(headline.attempted, noun));
     text.extend(history.latency_ms(0.999).map(|ms| format!(", p99.9 latency {}", millis(ms))));
     (headline.attempted > 0).then_some(("availability", text))
-}
-
-/// Returns a row for each kind of request, with its counts by outcome.
-pub(super) fn request_counts(ops: &BTreeMap<&str, cart::OpCounts>) -> Vec<Row> {
-    let labels = std::iter::once("requests").chain(std::iter::repeat(""));
-    let rows = ops.iter().map(|(kind, counts)| {
-        let [ok, failed, unknown] =
-            [counts.ok_count, counts.fail_count, counts.info_count].map(thousands);
-        format!("{kind}: {ok} ok, {failed} failed, {unknown} unknown")
-    });
-    labels.zip(rows).collect()
 }
 
 pub(super) fn cart_details(check: &cart::Results, history: &History) -> Vec<Row> {

@@ -12,7 +12,6 @@ use cartwheel_checker::{
     Checker, Event, EventType, Verdict,
     cart::{self, CartValue, Item},
     cas_register::{self, CONDITION_FAILED},
-    items::{self, Form, Read, Request, Write},
     writable::Writable,
 };
 
@@ -241,41 +240,6 @@ fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
             assert_eq!(!summary.stories.is_empty(), is_invalid, "{lines:#?}");
         }
     }
-}
-
-#[test]
-fn an_items_campaign_explains_its_anomalies_and_names_what_it_did_not_test() {
-    let table = "Items".to_owned();
-    let requests = [
-        Request::CreateTable { table: table.clone(), sorted: false },
-        Request::Write(Write::new(&table, 3, Form::AddToSet, Some(7))),
-        Request::Read(Read { table, item: None, found: Vec::new() }),
-    ];
-    let mut events = Vec::new();
-    for request in &requests {
-        for event_type in [EventType::Invoke, EventType::Ok] {
-            let index = events.len() as u64;
-            let mut event = request.to_event(event_type, 0).at(index, index as i64 * 1_000_000);
-            event.strict = matches!(request, Request::Read(_));
-            event.final_read = event.strict;
-            events.push(event);
-        }
-    }
-    let results = results_of(items::check(&events), &[]);
-    let (summary, page) = report(&events, &results, Backend::Processes);
-    let text = summary.lines(true, false).join("\n");
-    let story = "add-to-set 7 on item 3 of Items was acknowledged and never overwritten";
-    for part in [
-        "INVALID",
-        "✗ final reads missed 1 acknowledged addition",
-        "- no revoked access key was accepted: not exercised",
-        "not tested    add-to-number, append,",
-        story,
-    ] {
-        assert!(text.contains(part), "{part} is missing:\n{text}");
-    }
-    assert!(page.contains(story) && page.contains("Steps of the anomaly"), "{page}");
-    assert!(summary.lines(false, false).len() <= MAX_LINES);
 }
 
 #[test]

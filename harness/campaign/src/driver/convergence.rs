@@ -5,8 +5,7 @@
 //! copies are read here, because a quorum read would trigger read repair. A black-box store has no
 //! local reads, so a node's copy is whatever a read through that node returns.
 //!
-//! Only gateways can find the records of items, so the `items` and cas workloads rely on the
-//! cluster's own report.
+//! The cas workloads have no carts, and rely on the cluster's own report.
 
 use std::{
     cell::RefCell,

@@ -16,8 +16,6 @@ use crate::{
 
 /// The cart to which each member must accept a write after healing. It is not in the history.
 pub const PROBE_CART: &str = "probe";
-/// The number of the item or register for that purpose, which no workload reaches.
-pub(super) const PROBE_KEY: u32 = 1_000_000_000;
 /// The base label of the probes' random streams.
 const PROBES: u64 = 0x0960_be00;
 /// The interval between convergence checks.
@@ -79,13 +77,14 @@ impl Campaign<'_> {
                 (if reasons.is_empty() { Health::Settled } else { Health::Unsettled }, reasons)
             }
         };
-        let is_settled = health == Health::Settled;
-        let quiet_after = is_settled.then(|| cluster.now().saturating_sub(healed));
-        let with = |missing| FinalPhase { missing, quiet_after, ..FinalPhase::default() };
         let mut outcome = match clients {
             Clients::Carts => self.read_carts(processes, health, healed).await,
-            Clients::Items(items) => with(items.read_everything(processes[0], is_settled).await),
-            Clients::Registers(registers) => with(registers.read_everything(processes[0]).await),
+            Clients::Registers(registers) => {
+                let is_settled = health == Health::Settled;
+                let quiet_after = is_settled.then(|| cluster.now().saturating_sub(healed));
+                let missing = registers.read_everything(processes[0]).await;
+                FinalPhase { missing, quiet_after, ..FinalPhase::default() }
+            }
         };
         missing.append(&mut outcome.missing);
         // A cluster that has shrunk below N members may have no write quorum left.
@@ -127,7 +126,6 @@ impl Campaign<'_> {
                 Clients::Carts => {
                     plan.workload.execute(cluster, &addition, options, &versions).await.map(drop)
                 }
-                Clients::Items(items) => items.probe(node).await,
                 Clients::Registers(registers) => registers.probe(node, options).await,
             };
             let Err(error) = written else { return Ok(()) };

@@ -11,7 +11,6 @@ mod final_phase;
 mod final_reads;
 mod gate;
 mod injector;
-mod items;
 mod operations;
 mod plan;
 mod registers;
@@ -42,14 +41,13 @@ pub use versions::{Binaries, Binary, RunningSince, Versions};
 
 use self::{
     injector::Injector,
-    items::Items,
     registers::Registers,
     worker::{Shared, Worker},
 };
 use crate::{
     cluster::Cluster,
     history::Recorder,
-    workload::{Carts, VersionCounts, items::ItemApi},
+    workload::{Carts, VersionCounts},
 };
 
 /// The time between two polls of the cluster.
@@ -59,8 +57,6 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 pub struct Campaign<'a> {
     /// The cluster under test.
     pub cluster: &'a dyn Cluster,
-    /// The cluster's DynamoDB API, if the workload uses it.
-    pub item_api: Option<&'a dyn ItemApi>,
     /// The workload settings and fault schedule.
     pub plan: &'a CampaignPlan,
     /// Records the history.
@@ -77,7 +73,6 @@ pub struct Campaign<'a> {
 enum Clients<'a> {
     /// Each worker has its own generator.
     Carts,
-    Items(Items<'a>),
     Registers(Registers<'a>),
 }
 
@@ -144,18 +139,11 @@ impl Campaign<'_> {
     }
 
     async fn work(&self) -> Run {
-        let clients = &match self.item_api {
-            _ if self.plan.workload.is_cas() => Clients::Registers(Registers::new(self)),
-            Some(api) => Clients::Items(Items::new(self, api)),
-            None => Clients::Carts,
+        let clients = &if self.plan.workload.is_cas() {
+            Clients::Registers(Registers::new(self))
+        } else {
+            Clients::Carts
         };
-        if let Clients::Items(items) = clients {
-            let interrupted = || Err(vec!["interrupted during the setup".to_owned()]);
-            if let Err(missing) = self.stop.unless(items.set_up()).await.unwrap_or_else(interrupted)
-            {
-                return Run::nothing(FinalPhase::unknown(missing));
-            }
-        }
         let began = self.cluster.now();
         let carts = Arc::new(Carts::new(self.plan.carts, self.plan.cart_size));
         let shared = Shared {

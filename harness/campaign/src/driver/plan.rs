@@ -49,10 +49,9 @@ pub struct CampaignPlan {
     pub has_strict_clients: bool,
     /// The number of clients that are pinned to one node and never fail over.
     pub pinned_clients: u64,
-    /// The number of carts, items or registers in use at a time.
+    /// The number of carts or registers in use at a time.
     pub carts: usize,
-    /// The number of additions to a cart or item, or of operations on a register, after which it is
-    /// retired.
+    /// The number of additions to a cart, or of operations on a register, after which it is retired.
     pub cart_size: u64,
     /// The operations to replay; `None` generates random ones.
     pub operations: Option<Vec<PlannedOperation>>,

@@ -12,10 +12,7 @@ use cartwheel_checker::{
 
 use crate::{
     cluster::{Action, AtomicAction, CallError, CallResponse},
-    driver::{
-        Campaign,
-        final_phase::{MAX_NAMED, PROBE_KEY},
-    },
+    driver::{Campaign, final_phase::MAX_NAMED},
     fault::NodeNumber,
     history::Invocation,
     rng::Rng,
@@ -27,6 +24,9 @@ use crate::{
 
 /// The label of the generator's random stream.
 const GENERATOR: u64 = 0xca5;
+/// The first of the registers to which members must accept a write after healing. No workload
+/// reaches it.
+const FIRST_PROBE_KEY: i64 = 1_000_000_000;
 /// The number of quorum requests in an uncontended atomic operation (rule A1).
 const REQUESTS_PER_ROUND: u32 = 5;
 
@@ -118,7 +118,7 @@ impl<'a> Registers<'a> {
         node: NodeNumber,
         options: CallOptions,
     ) -> Result<(), CallError> {
-        let key = i64::from(PROBE_KEY) + node.0 as i64;
+        let key = FIRST_PROBE_KEY + node.0 as i64;
         self.call(key, AtomicAction::Write(0), options).await.map(drop)
     }
 
@@ -183,13 +183,11 @@ impl<'a> Registers<'a> {
         action: AtomicAction,
         options: CallOptions,
     ) -> Result<CallResponse, CallError> {
-        let Campaign { cluster, item_api, plan, .. } = *self.campaign;
+        let Campaign { cluster, plan, .. } = *self.campaign;
         let bucket = plan.workload.bucket();
         let name = Workload::register_name(key);
         if plan.workload == Workload::CasSloppy {
             execute_sloppily(cluster, bucket, &name, action, options).await
-        } else if let Some(api) = item_api {
-            api.execute_atomic(key, action, options).await
         } else {
             cluster.call(options.call(bucket, &name, Action::Atomic(action))).await
         }

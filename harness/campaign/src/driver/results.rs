@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use cartwheel_checker::{Verdict, cart, cas_register, items, writable::Writable};
+use cartwheel_checker::{Verdict, cart, cas_register, writable::Writable};
 use serde::Serialize;
 
 use crate::{
@@ -243,24 +243,6 @@ impl Check for cart::Results {
             lost: self.lost_count,
             writes: self.availability.attempt_count,
             ok_writes: self.availability.ok_count,
-        }
-    }
-
-    fn conclusion_mut(&mut self) -> (&mut Verdict, &mut Option<String>) {
-        (&mut self.valid, &mut self.error)
-    }
-}
-
-impl Check for items::Results {
-    fn totals(&self) -> Totals {
-        Totals {
-            verdict: self.valid,
-            error: self.error.clone(),
-            acknowledged: self.acknowledged_count,
-            lost: Some(self.tally(items::Class::Lost).found)
-                .filter(|lost| *lost > 0 || self.error.is_none()),
-            writes: self.writes.count,
-            ok_writes: self.writes.ok_count,
         }
     }
 

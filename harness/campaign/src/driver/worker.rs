@@ -188,7 +188,6 @@ impl<'a> Worker<'a> {
                 self.operate_on_cart().await;
                 return;
             }
-            Clients::Items(items) => items.operate(self.process, self.route()).await,
             Clients::Registers(registers) => registers.operate(self.process, self.route()).await,
         };
         if !is_known {

@@ -154,15 +154,7 @@ pub(super) fn play_with(
     let plan = &scenario.plan();
     let stop = &Stop::default();
     let gate = &Gate::default();
-    let campaign = Campaign {
-        cluster: &cluster,
-        item_api: None,
-        plan,
-        recorder: &recorder,
-        stop,
-        gate,
-        epoch,
-    };
+    let campaign = Campaign { cluster: &cluster, plan, recorder: &recorder, stop, gate, epoch };
     let run = catch_unwind(AssertUnwindSafe(|| cluster.run(campaign.drive())));
     let history = recorder.into_history();
     let mut faults = Vec::new();

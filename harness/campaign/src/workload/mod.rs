@@ -2,13 +2,12 @@
 //!
 //! Three workloads modify shopping carts and are verified by the same checker. They differ in how a
 //! cart is stored: as the built-in cart type, or in a register whose siblings the client merges.
-//! [`items`] uses the DynamoDB API and has a checker of its own. The three cas workloads read,
-//! write and compare-and-set integers, and are checked for linearizability.
+//! The two cas workloads read, write and compare-and-set integers, and are checked for
+//! linearizability.
 
 mod blob;
 mod carts;
 pub(crate) mod cas;
-pub mod items;
 mod mix;
 mod versions;
 
@@ -60,16 +59,10 @@ pub enum Workload {
     /// Carts stored in last-write-wins registers. This loses additions, and so is a negative
     /// control for the checker.
     LwwCart,
-    /// Items, tables and access keys of the DynamoDB API, which only real nodes serve.
-    #[serde(skip_deserializing)]
-    Items,
     /// Reads, writes and compare-and-set on the client library's atomic registers.
     CasRegister,
     /// The same operations as plain sloppy gets and puts: the control, which is not linearizable.
     CasSloppy,
-    /// The same operations on an atomic table of the DynamoDB API, which only real nodes serve.
-    #[serde(skip_deserializing)]
-    CasTable,
 }
 
 /// The options of a client's requests.
@@ -111,15 +104,8 @@ impl Shown {
 
 impl Workload {
     /// The workloads that `--workload` names.
-    pub const ALL: [Self; 7] = [
-        Self::Cart,
-        Self::PaperCart,
-        Self::LwwCart,
-        Self::Items,
-        Self::CasRegister,
-        Self::CasSloppy,
-        Self::CasTable,
-    ];
+    pub const ALL: [Self; 5] =
+        [Self::Cart, Self::PaperCart, Self::LwwCart, Self::CasRegister, Self::CasSloppy];
 
     /// The name in flags and results.
     pub fn name(self) -> &'static str {
@@ -127,26 +113,19 @@ impl Workload {
             Self::Cart => "cart",
             Self::PaperCart => "paper-cart",
             Self::LwwCart => "lww-cart",
-            Self::Items => "items",
             Self::CasRegister => "cas-register",
             Self::CasSloppy => "cas-sloppy",
-            Self::CasTable => "cas-table",
         }
     }
 
     /// Whether the workload operates on carts.
     pub fn has_carts(self) -> bool {
-        matches!(self, Self::Cart | Self::PaperCart | Self::LwwCart)
+        !self.is_cas()
     }
 
     /// Whether the workload operates on compare-and-set registers.
     pub fn is_cas(self) -> bool {
-        matches!(self, Self::CasRegister | Self::CasSloppy | Self::CasTable)
-    }
-
-    /// Whether the workload uses the DynamoDB API.
-    pub fn uses_gateways(self) -> bool {
-        matches!(self, Self::Items | Self::CasTable)
+        matches!(self, Self::CasRegister | Self::CasSloppy)
     }
 
     /// Returns the noun for acknowledged operations in progress and error messages.
@@ -159,10 +138,10 @@ impl Workload {
         format!("register-{key}")
     }
 
-    /// Returns the workload's bucket. It is meaningless for workloads that use the DynamoDB API.
+    /// Returns the workload's bucket.
     pub fn bucket(self) -> &'static str {
         match self {
-            Self::Cart | Self::Items | Self::CasTable => CART_BUCKET,
+            Self::Cart => CART_BUCKET,
             Self::PaperCart | Self::CasRegister | Self::CasSloppy => PAPER_BUCKET,
             Self::LwwCart => LWW_BUCKET,
         }

@@ -25,7 +25,7 @@ use crate::{
     cluster::process::{Hosts, NetworkKind, RESERVE_MIB},
     fault::{NEMESES, Need, Nemesis},
     schedule::{Schedule, ScheduleParams},
-    workload::{Mix, Workload, items::MAX_ELEMENTS},
+    workload::{Mix, Workload},
 };
 
 /// The replication factor of campaigns.
@@ -44,17 +44,12 @@ const MIN_ADDITIONS: u64 = 100;
 const MAX_AWAITED_ADDITIONS: u64 = 500;
 /// The default number of carts in use at a time.
 const CARTS: u64 = 20;
-/// The default number of items in use at a time: few, so that clients contend for them.
-const ITEMS: u64 = 4;
 /// The default number of clients that contend for one register.
 const CLIENTS_PER_REGISTER: u64 = 4;
-/// The default number of additions to a cart or item.
+/// The default number of additions to a cart.
 const CART_SIZE: u64 = 40;
 /// The default number of operations on a register.
 const REGISTER_OPERATIONS: u64 = 300;
-/// The maximum with `cas-table`. Two registers share a partition key, which recognizes retries of
-/// its last 1,024 writes.
-const MAX_TABLE_OPERATIONS: u64 = 512;
 
 /// The flags that do not apply to another store.
 const CARTWHEEL_FLAGS: &[&str] = &[
@@ -101,7 +96,6 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --nodes 6 --zones 3 --zone-latency 70ms --nemesis kill,zone,zone-destroy
   cartwheel campaign --nemesis power,kill,partition          # as root
   cartwheel campaign --workload lww-cart --nemesis none      # a control that must fail
-  cartwheel campaign --workload items --nemesis kill,pause,partition,clock,membership
   cartwheel campaign --workload cas-register --nemesis kill,pause,partition,clock,membership
   cartwheel campaign --network kernel --nemesis kill,partition,loss,client-cut
   cartwheel campaign --hosts hosts.toml --nemesis kill,pause,partition,loss
@@ -214,9 +208,8 @@ pub struct CampaignArgs {
     /// The cluster, if it already runs.
     #[command(flatten)]
     pub running: against::AgainstArgs,
-    /// Workload: cart, items (the DynamoDB API), paper-cart (the paper's merge), cas-register or
-    /// cas-table (linearizability of atomic registers or tables), or a control that must fail:
-    /// lww-cart or cas-sloppy
+    /// Workload: cart, paper-cart (the paper's merge), cas-register (linearizability of atomic
+    /// registers), or a control that must fail: lww-cart or cas-sloppy
     #[arg(long, default_value = "cart", value_name = "NAME", help_heading = "Workload")]
     pub workload: Workload,
     /// Number of clients
@@ -238,12 +231,12 @@ pub struct CampaignArgs {
     #[arg(long, default_value = "2s", value_name = "DURATION",
         value_parser = duration_in("10ms", "1m"), help_heading = "Workload")]
     pub timeout: Duration,
-    /// Number of carts, items or registers in use at a time [default: 20 carts, 4 items, or one
-    /// register per 4 clients]
+    /// Number of carts or registers in use at a time [default: 20 carts, or one register per 4
+    /// clients]
     #[arg(long, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=100_000), help_heading = "Workload")]
     pub carts: Option<u64>,
-    /// Additions to a cart or item, or operations on a register, before a new one replaces it
+    /// Additions to a cart, or operations on a register, before a new one replaces it
     /// [default: 40 additions, or 300 operations]
     #[arg(long, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=900), help_heading = "Workload")]
@@ -252,7 +245,7 @@ pub struct CampaignArgs {
     #[arg(long, default_value_t = 0.5, value_name = "FRACTION", value_parser = parse_fraction,
         help_heading = "Workload")]
     pub add_fraction: f64,
-    /// Fraction of clients (with items: of reads) that use strict quorums, 0 to 1
+    /// Fraction of clients that use strict quorums, 0 to 1
     #[arg(long, default_value_t = 0.3, value_name = "FRACTION", value_parser = parse_fraction,
         help_heading = "Workload")]
     pub strict_fraction: f64,
@@ -331,7 +324,6 @@ impl CampaignArgs {
         self.check_quorum()?;
         self.check_workload()?;
         self.check_sla()?;
-        self.check_hosts()?;
         self.check_network()?;
         self.check_nemesis()?;
         self.check_zone_latency()?;
@@ -342,8 +334,6 @@ impl CampaignArgs {
         self.check_platform(&[nemeses.clone(), schedule.nemeses()].concat())?;
         let (in_use, size) = if self.workload.is_cas() {
             (self.concurrency.div_ceil(CLIENTS_PER_REGISTER), REGISTER_OPERATIONS)
-        } else if self.workload == Workload::Items {
-            (ITEMS, CART_SIZE)
         } else {
             (CARTS, CART_SIZE)
         };
@@ -428,23 +418,15 @@ impl CampaignArgs {
         let fractions =
             [("--add-fraction", self.add_fraction), ("--strict-fraction", self.strict_fraction)];
         let fraction = fractions.into_iter().find(|(flag, _)| self.typed.contains(flag));
-        let max_size = if workload.is_cas() { MAX_TABLE_OPERATIONS } else { MAX_ELEMENTS.into() };
         let (field, value, allowed) = if workload.has_carts() {
             return Ok(());
-        } else if workload.uses_gateways() && self.on == Backend::Simulator {
-            let allowed = "processes, because simulated nodes have no DynamoDB API";
-            ("--on", "simulator".to_owned(), allowed.to_owned())
         } else if let Some(quorum) = self.r.or(self.w).filter(|_| !has_quorums) {
             let flag = if self.r.is_some() { "--r" } else { "--w" };
             (flag, quorum.to_string(), no_flag("it has no quorum per request"))
         } else if let Some(sla) = self.sla {
             ("--sla", sla.to_string(), no_flag("some of its requests must fail"))
-        } else if let Some((flag, fraction)) = fraction.filter(|_| workload.is_cas()) {
+        } else if let Some((flag, fraction)) = fraction {
             (flag, fraction.to_string(), no_flag("its mix of operations is fixed"))
-        } else if workload.uses_gateways()
-            && let Some(size) = self.cart_size.filter(|size| *size > max_size)
-        {
-            ("--cart-size", size.to_string(), format!("1 to {max_size} with --workload {workload}"))
         } else {
             return Ok(());
         };

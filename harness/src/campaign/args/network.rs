@@ -19,15 +19,10 @@ const AFTER_LONG_CUT: Duration = Duration::from_secs(15);
 impl CampaignArgs {
     /// Checks that the network fits the other flags.
     pub(super) fn check_network(&self) -> Result<(), BadArguments> {
-        let allowed = if self.network != NetworkKind::Kernel {
+        if self.network != NetworkKind::Kernel || self.on != Backend::Simulator {
             return Ok(());
-        } else if self.on == Backend::Simulator {
-            "no such flag with --on simulator".to_owned()
-        } else if self.workload.uses_gateways() {
-            format!("proxy, because the clients of --workload {} do not support TLS", self.workload)
-        } else {
-            return Ok(());
-        };
+        }
+        let allowed = "no such flag with --on simulator".to_owned();
         Err(BadArguments::Field { field: "--network", value: "kernel".to_owned(), allowed })
     }
 

@@ -132,15 +132,13 @@ fn bad_values_are_named_with_what_is_allowed() {
     assert!(said("--spread zone").contains("--zones 2 or more"));
     assert!(said("--zones 2 --nemesis zone-destroy").contains("use --zones 3 or --spread zone"));
     assert!(said("--nemesis zone").contains("--zones 2 or more"));
-    assert!(said("--workload items --on simulator").contains("for --on: expected processes"));
-    assert!(said("--workload items --sla p99<1s").contains("for --sla: expected no such flag"));
+    assert!(
+        said("--workload cas-register --sla p99<1s").contains("for --sla: expected no such flag")
+    );
     assert!(said("--nemesis kill,slow --single-faults").contains("only kill, pause and partition"));
-    assert!(said("--workload items --w 3").contains("no quorum per request"));
-    assert!(said("--workload items --cart-size 64").contains("expected 1 to 63"));
+    assert!(said("--workload cas-register --w 3").contains("no quorum per request"));
     assert!(said("--workload cas-register --r 1").contains("no quorum per request"));
-    assert!(said("--workload cas-table --on simulator").contains("for --on: expected processes"));
     assert!(said("--workload cas-sloppy --add-fraction 1").contains("mix of operations is fixed"));
-    assert!(said("--workload cas-table --cart-size 513").contains("expected 1 to 512"));
     let alone = said("--nodes 1 --w 1");
     assert!(alone.contains("default nemesis partition: use --nemesis kill,pause"), "{alone}");
     assert!(said("--nodes 1 --w 1 --nemesis partition").contains("for --nemesis: expected kill"));
@@ -166,7 +164,6 @@ fn a_network_refuses_what_it_cannot_carry_out() {
         ("--network kernel --nemesis readdress", "'readdress' needs --network proxy"),
         ("--network kernel --nemesis clone", "'clone' needs --network proxy"),
         ("--network kernel --zones 3 --zone-latency 9ms", "only the proxy delays traffic"),
-        ("--network kernel --workload items", "do not support TLS"),
         ("--network kernel --on simulator", "no such flag with --on simulator"),
         ("--network kernel --long-cut 45s", "--time-limit 65s or more"),
     ] {

@@ -78,15 +78,7 @@ async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> 
     let recorder = Recorder::create(&path).expect("a history");
     let gate = Gate::default();
     let epoch = Duration::from_secs(1_700_000_000);
-    let campaign = Campaign {
-        cluster,
-        item_api: None,
-        plan: &plan,
-        recorder: &recorder,
-        stop,
-        gate: &gate,
-        epoch,
-    };
+    let campaign = Campaign { cluster, plan: &plan, recorder: &recorder, stop, gate: &gate, epoch };
     let run = campaign.drive().await;
     recorder.finish().expect("written");
     let writable = writable::check_file(&path, &writable::Quorums::DEFAULT).expect("a history");
@@ -134,7 +126,6 @@ fn simulated(plan: &CampaignPlan, fallbacks: bool) -> Results {
     let recorder = Recorder::in_memory();
     let campaign = Campaign {
         cluster: &cluster,
-        item_api: None,
         plan,
         recorder: &recorder,
         stop: &Stop::default(),
@@ -192,7 +183,6 @@ async fn cas_results(flaws: Flaws) -> Results<cas_register::Results> {
     let recorder = Recorder::in_memory();
     let campaign = Campaign {
         cluster: &FakeCluster::new(5, flaws),
-        item_api: None,
         plan: &plan,
         recorder: &recorder,
         stop: &Stop::default(),
@@ -348,7 +338,6 @@ async fn an_aimed_fault_begins_and_ends_on_the_node_that_led_at_its_start() {
     let recorder = Recorder::create(&path).expect("a history");
     let campaign = Campaign {
         cluster: &FakeCluster::new(5, Flaws::default()),
-        item_api: None,
         plan: &plan,
         recorder: &recorder,
         stop: &Stop::default(),

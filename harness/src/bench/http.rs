@@ -1,0 +1,96 @@
+//! The benchmark's operations through the HTTP API.
+
+use std::net::SocketAddr;
+
+use anyhow::ensure;
+use axum::{
+    body::{Body, Bytes, to_bytes},
+    http::{Request, header::CONTENT_TYPE, request::Builder},
+};
+use hyper_util::{
+    client::legacy::{Client, connect::HttpConnector},
+    rt::TokioExecutor,
+};
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use super::{BenchArgs, Operation, requests::TIMEOUT};
+
+/// The maximum size of a response, in bytes.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+
+/// A client of the nodes' HTTP ports, with a connection pool.
+pub(super) struct HttpApi {
+    client: Client<HttpConnector, Body>,
+    addresses: Vec<SocketAddr>,
+}
+
+/// The part of a register's response that an update needs.
+#[derive(Deserialize)]
+struct Register {
+    context: Option<String>,
+}
+
+impl HttpApi {
+    pub(super) fn new(addresses: Vec<SocketAddr>) -> Self {
+        let mut connector = HttpConnector::new();
+        connector.set_nodelay(true);
+        Self { client: Client::builder(TokioExecutor::new()).build(connector), addresses }
+    }
+
+    /// Performs one operation on a key. `number` selects the node, as a load balancer would.
+    pub(super) async fn operate(
+        &self,
+        args: &BenchArgs,
+        operation: Operation,
+        key: u64,
+        number: u64,
+    ) -> anyhow::Result<()> {
+        let address = self.addresses[number as usize % self.addresses.len()];
+        // Each side has its own keys, so that it does not enlarge the other's carts or registers.
+        let register = format!("http://{address}/v1/buckets/{}/keys/http-{key}", args.bucket);
+        let r = args.r.map(|r| format!("r={r}"));
+        let w = args.w.map(|w| format!("w={w}"));
+        let get = || self.send(Request::get(with_query(&register, &[&r])), String::new());
+        let put = |context: Option<String>| {
+            let context = context.map(|context| format!("context={context}"));
+            let request = Request::put(with_query(&register, &[&w, &context]));
+            self.send(request, "z".repeat(args.value_size as usize))
+        };
+        match operation {
+            Operation::Put => put(None).await?,
+            Operation::Get => get().await?,
+            Operation::Update => {
+                let Register { context } = serde_json::from_slice(&get().await?)?;
+                put(context).await?
+            }
+            Operation::CartAdd => {
+                let url = with_query(&format!("http://{address}/v1/carts/http-{key}/items"), &[&w]);
+                let request = Request::post(url).header(CONTENT_TYPE, "application/json");
+                let addition = json!({ "sku": "milk", "add_id": Uuid::now_v7().to_string() });
+                self.send(request, addition.to_string()).await?
+            }
+        };
+        Ok(())
+    }
+
+    /// Sends a request and returns the body of a successful response.
+    async fn send(&self, request: Builder, body: String) -> anyhow::Result<Bytes> {
+        let exchange = async {
+            let response = self.client.request(request.body(body.into())?).await?;
+            let status = response.status();
+            let body = to_bytes(Body::new(response.into_body()), MAX_RESPONSE_BYTES).await?;
+            ensure!(status.is_success(), "{status}: {}", String::from_utf8_lossy(&body));
+            Ok(body)
+        };
+        timeout(TIMEOUT, exchange).await?
+    }
+}
+
+/// Appends the parameters that are present to a URL.
+fn with_query(url: &str, parameters: &[&Option<String>]) -> String {
+    let present: Vec<&str> = parameters.iter().filter_map(|it| it.as_deref()).collect();
+    if present.is_empty() { url.to_owned() } else { format!("{url}?{}", present.join("&")) }
+}
