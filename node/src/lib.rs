@@ -45,7 +45,6 @@ mod transport;
 pub use self::metrics::{METRICS, MetricGroup};
 pub use axum::Router;
 pub use config::{ConfigError, NodeConfig};
-pub use control::{Sweep, SweepShare};
 pub use engine::EngineKind;
 pub use error::NodeError;
 pub use node::{EXIT_FAIL_STOP, ExitReason, Node, OnFailure, Options, run};

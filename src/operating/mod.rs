@@ -12,5 +12,4 @@ pub(crate) mod ring;
 pub(crate) mod serve;
 pub(crate) mod status;
 mod survival;
-pub(crate) mod sweep;
 pub(crate) mod wait;

@@ -4,12 +4,11 @@ use std::{path::PathBuf, sync::Arc};
 
 use cartwheel_client::{TARPC_LOG_FILTER, catalogue::CatalogueCopy};
 use cartwheel_node::{
-    Router, Site, SweepShare,
+    Router, Site,
     config::{Allowed, Audience, Flags, NodeConfig, NodeOption, Unit},
     log,
 };
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, error::ErrorKind};
-use futures::future::BoxFuture;
 use tracing_subscriber::{filter::Targets, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
 use crate::{
@@ -211,8 +210,7 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     let is_json = config.log_format == "json";
     start_logging(is_json)?;
     let _close_log = CloseLog;
-    let failure = match cartwheel_node::run(config, Some(Arc::new(gateway)), Some(Arc::new(sweep)))
-    {
+    let failure = match cartwheel_node::run(config, Some(Arc::new(gateway))) {
         Ok(reason) => {
             tracing::info!("{reason}");
             return Ok(Exit::Done);
@@ -252,12 +250,6 @@ impl Drop for CloseLog {
     fn drop(&mut self) {
         log::close();
     }
-}
-
-/// Sweeps a node's share of the DynamoDB items, whether or not the node has an HTTP port.
-fn sweep(share: SweepShare) -> BoxFuture<'static, Result<(), String>> {
-    let SweepShare { address, local, tls, partitions } = share;
-    Box::pin(cartwheel_gateway::sweep_partitions(address, local, tls, partitions))
 }
 
 /// The gateway at a node's HTTP port.

@@ -30,11 +30,6 @@ fn assert_refused((_, answer): (u16, Value), expected: &str) {
     assert!(answer.to_string().contains(expected), "expected {expected}: {answer}");
 }
 
-fn time_to_live(attribute: &str) -> Value {
-    let wanted = json!({ "Enabled": true, "AttributeName": attribute });
-    json!({ "TableName": "Orders", "TimeToLiveSpecification": wanted })
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn deletions_wait_for_an_absent_node_and_a_node_that_is_cut_off_remembers() {
     let options = [("http", "127.0.0.1:0"), ("require-keys", "true")];
@@ -132,87 +127,4 @@ async fn a_node_that_has_left_uses_no_deleted_table_and_no_revoked_key() {
     let read = json!({ "TableName": "Orders", "Key": item, "ConsistentRead": true });
     assert_eq!(ok(0, "GetItem", &read)["Item"], item, "the write went to the new table");
     assert_refused(call(http(&cluster, 3), &leaked, "PutItem", &put), "access key is not valid");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "slow: creates and restores many tables"]
-async fn tables_are_not_limited_together_and_a_backup_restores_them() {
-    let old = TestCluster::start_with_gateways().await;
-    let [first, second] = [0, 1].map(|node| http(&old, node));
-    let orders = json!({ "TableName": "Orders" });
-    let id_of = |created: Value| created["TableDescription"]["TableId"].clone();
-    let deleted = id_of(ask(first, "CreateTable", &schema("Orders")));
-    ask(first, "DeleteTable", &orders);
-    assert_ne!(id_of(ask(second, "CreateTable", &schema("Orders"))), deleted);
-    for attribute in ["until", "expires"] {
-        ask(first, "UpdateTimeToLive", &time_to_live(attribute));
-        let described = ask(second, "DescribeTimeToLive", &orders);
-        assert_eq!(described["TimeToLiveDescription"]["AttributeName"], attribute);
-    }
-    assert_refused(send(first, "UpdateTimeToLive", 1, &time_to_live(&"x".repeat(256))), "1 to 255");
-    let item = json!({ "id": { "S": "o1" } });
-    ask(second, "PutItem", &json!({ "TableName": "Orders", "Item": item }));
-
-    // Together these definitions exceed 1 MiB, the size of the largest record.
-    let tag = |n| json!({ "Key": format!("{n:é>128}"), "Value": "é".repeat(256) });
-    for number in 0..28 {
-        let mut table = schema(&format!("Large{number}"));
-        table["Tags"] = (0..50).map(tag).collect();
-        ask(first, "CreateTable", &table);
-    }
-
-    let dir = tempfile::tempdir().expect("a directory");
-    let backup = dir.path().join("backup").display().to_string();
-    let from = old.nodes.addresses()[0].to_string();
-    let (id, _) = key(&from, &[]);
-    let (code, said) = cartwheel(&["backup", "--to", &backup, "--node", &from]);
-    assert_eq!(code, 0, "{said}");
-    let exposed = ["restore", &backup, "--bucket", "system", "--as", "open", "--node", &from];
-    let (code, said) = cartwheel(&exposed);
-    assert!(code == 1 && said.contains("system is reserved"), "{code}: {said}");
-    old.nodes.stop().await;
-
-    let new = TestCluster::start_with_gateways().await;
-    let into = new.nodes.addresses()[0].to_string();
-    let read = json!({ "TableName": "Orders", "Key": item, "ConsistentRead": true });
-    assert_refused(send(http(&new, 1), "GetItem", 1, &read), "ResourceNotFoundException");
-    assert_refused(send(http(&new, 1), "DeleteTable", 1, &orders), "ResourceNotFoundException");
-    for command in [&["restore", &backup, "--with-access-keys"][..], &["sweep"]] {
-        let (code, said) = cartwheel(&[command, &["--node", &into]].concat());
-        assert_eq!(code, 0, "{said}");
-    }
-    assert_eq!(ask(http(&new, 1), "GetItem", &read)["Item"], item);
-    let (_, said) = cartwheel(&["access-key", "list", "--node", &into]);
-    assert!(said.contains(&id), "{said}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_table_that_is_created_while_a_restore_begins_is_not_merged_with_the_restored_one() {
-    let old = TestCluster::start_with_gateways().await;
-    ask(http(&old, 0), "CreateTable", &schema("Orders"));
-    crate::sort_keys::run(&old, "put colour red");
-    let dir = tempfile::tempdir().expect("a directory");
-    let backup = dir.path().join("backup").display().to_string();
-    let from = old.nodes.addresses()[0].to_string();
-    let (code, said) = cartwheel(&["backup", "--to", &backup, "--node", &from]);
-    assert_eq!(code, 0, "{said}");
-    old.nodes.stop().await;
-
-    let new = TestCluster::start_with_gateways().await;
-    let gateway = http(&new, 0);
-    ask(gateway, "ListTables", &json!({}));
-    let into = new.nodes.addresses()[0].to_string();
-    let client = Client::connect([into.clone()]).await.expect("the node answers");
-    let restore = std::thread::spawn(move || cartwheel(&["restore", &backup, "--node", &into]));
-    // Once its change is staged, the restore has found the name free, but not reserved it.
-    while !restore.is_finished()
-        && client.members(MAX_WAIT).await.expect("the node answers").staged.is_empty()
-    {}
-    let (status, answer) = send(gateway, "CreateTable", 1, &schema("Orders"));
-    let (code, said) = restore.join().expect("the command ends");
-    let is_refused = code == 1 && said.contains("table Orders already exists");
-    assert!(is_refused || (code == 0 && status != 200), "{code}: {said}; {answer}");
-    crate::sort_keys::run(&new, "restore --abort");
-    let buckets = client.refresh().await.expect("the node answers").buckets.clone();
-    assert!(buckets.iter().all(|bucket| !bucket.is_closed()), "{buckets:?}");
 }

@@ -17,7 +17,7 @@ use cartwheel_harness::{
 use cartwheel_protocol::{bucket::Spread, key::Partitions};
 use tempfile::TempDir;
 
-use crate::running::eventually;
+use crate::{command::cartwheel, running::eventually};
 
 /// Timeout of one operation.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -101,6 +101,14 @@ impl TestCluster {
     /// The log of a node.
     pub(crate) fn log(&self, node: usize) -> PathBuf {
         self.dir.path().join("nodes").join(format!("{}.log", NodeNumber(node)))
+    }
+
+    /// Runs a command that must succeed at the first node, and returns its output.
+    pub(crate) fn run(&self, command: &str) -> String {
+        let command = format!("{command} --timeout 60s --node {}", self.nodes.addresses()[0]);
+        let (code, said) = cartwheel(&command.split(' ').collect::<Vec<_>>());
+        assert_eq!(code, 0, "{command}: {said}");
+        said
     }
 
     /// Kills a node with SIGKILL.

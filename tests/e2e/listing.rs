@@ -148,19 +148,6 @@ async fn scans_and_stale_clients_list_every_item_while_three_nodes_become_six() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sweep_from_a_machine_whose_clock_is_ahead_deletes_only_expired_items() {
-    // From the cluster's point of view, this machine's clock is a year ahead.
-    let options = [("http", "127.0.0.1:0"), ("clock-offset", "-365d")];
-    let cluster = TestCluster::start_with(3, &options).await;
-    let node = http(&cluster, 0);
-    assert_eq!(until("the node learns the time", || skew_days(node)).await, 0);
-    put_expiring(node, &[("live", seconds_ago(335 * DAY_S)), ("old", seconds_ago(366 * DAY_S))]);
-    let swept = run(&cluster, "sweep");
-    assert!(is_visible(node, "live"), "{swept}");
-    assert!(!is_visible(node, "old"), "{swept}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn node_whose_clock_is_ahead_reports_it_and_hides_nothing() {
     let cluster = TestCluster::start_with_gateways().await;
     let items = [("live", seconds_ago(0) + DAY_S), ("old", seconds_ago(DAY_S))];

@@ -1,4 +1,4 @@
-//! `cartwheel reap`: tombstones are garbage-collected, and an unreachable node is reported.
+//! Garbage collection of tombstones and deleted buckets, by `cartwheel reap` and on a schedule.
 
 use serde_json::Value;
 
@@ -6,6 +6,7 @@ use crate::{
     cluster::{TestCluster, run},
     command::cartwheel,
     refusals::{Row, check},
+    running::eventually,
 };
 
 fn records(said: &Value) -> u64 {
@@ -58,4 +59,42 @@ fn tombstones_are_reaped_unless_a_node_is_down() {
         assert!(code == 1 && said.contains("stopped at n3: n3 is unreachable"), "{code}: {said}");
         cluster.nodes.stop().await;
     });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_reap_their_shares_on_a_schedule() {
+    const KEYS: u64 = 12;
+    let cluster = TestCluster::start_with(3, &[("reap-every", "1s")]).await;
+    for key in 0..KEYS {
+        cluster.run(&format!("put key-{key} value --strict -w 3"));
+        cluster.run(&format!("delete key-{key} --strict"));
+    }
+    eventually("every copy of the tombstones is reaped", || {
+        let shown: Value = serde_json::from_str(&cluster.run("reap --show --json")).expect("JSON");
+        let nodes = shown.as_array().expect("nodes").iter();
+        let freed = nodes.filter_map(|node| node["reaping"]["freed"]["records"].as_u64());
+        freed.sum::<u64>() >= 3 * KEYS
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_is_listed_in_pages_deleted_and_purged() {
+    let cluster = TestCluster::start(3).await;
+    cluster.run("bucket create notes");
+    cluster.run("wait");
+    cluster.run("put kept yes");
+    ["a", "b", "c"]
+        .iter()
+        .for_each(|key| drop(cluster.run(&format!("put {key} v --bucket notes"))));
+    let all = cluster.run("list --bucket notes");
+    let all: Vec<&str> = all.lines().collect();
+    let page = cluster.run(&format!("list --bucket notes --limit 1 --after {}", all[0]));
+    assert!(all.len() == 3 && page.starts_with(all[1]) && page.contains("more keys"), "{page}");
+    cluster.run("bucket delete notes --with-all-keys");
+    cluster.run("wait");
+    assert!(!cluster.run("bucket list").contains("notes"));
+    cluster.run("reap");
+    let freed = cluster.run("reap --show");
+    assert_eq!(freed.matches("freed 3 records").count(), 3, "three keys at each owner: {freed}");
+    assert!(cluster.run("get kept").contains("yes"));
 }

@@ -1,23 +1,18 @@
-//! Restores (rule I6): verification first, aborts, merges, single tables, and access keys.
+//! Restores (rule I6): verification first, aborts, merges, and the reserved bucket.
 
-use std::{collections::BTreeMap, fs, path::Path, pin::pin};
+use std::{fs, path::Path, pin::pin};
 
 use cartwheel_backup::{
     BackupDir,
-    restore::{Mode, Restore, Tables, abort, system_records},
+    restore::{Mode, Restore, abort},
 };
 use cartwheel_client::{Client, Options};
-use cartwheel_gateway::{SavedCatalogue, TableRestore};
-use serde_json::{Value, json};
 use tokio::{sync::Notify, time::timeout};
 
 use crate::{
-    access::key,
     cluster::TestCluster,
     command::cartwheel,
-    dynamodb::{ask, http, schema, send},
     running::{MAX_WAIT, eventually},
-    sort_keys::{create_lines, run},
 };
 
 /// Runs a command that must exit with 1 and print `expected`. Returns its output.
@@ -30,7 +25,7 @@ fn assert_refused(cluster: &TestCluster, command: &str, expected: &str) -> Strin
 
 fn back_up(cluster: &TestCluster, dir: &Path, name: &str) -> String {
     let path = dir.join(name).display().to_string();
-    run(cluster, &format!("backup --to {path}"));
+    cluster.run(&format!("backup --to {path}"));
     path
 }
 
@@ -38,76 +33,25 @@ async fn connect(cluster: &TestCluster) -> Client {
     Client::connect([cluster.nodes.addresses()[0].to_string()]).await.expect("the node answers")
 }
 
-fn scan(cluster: &TestCluster, table: &str) -> Value {
-    let request = json!({ "TableName": table, "ConsistentRead": true });
-    ask(http(cluster, 1), "Scan", &request)["Items"].clone()
-}
-
-fn put_order(cluster: &TestCluster) -> Value {
-    let item = json!({ "id": { "S": "o1" } });
-    ask(http(cluster, 0), "CreateTable", &schema("Orders"));
-    ask(http(cluster, 0), "PutItem", &json!({ "TableName": "Orders", "Item": item }));
-    item
-}
-
-/// The command's adapter between the two crates.
-struct TableKeys<'a>(&'a TableRestore<'a>);
-
-impl Tables for TableKeys<'_> {
-    fn buckets(&self) -> Vec<&str> {
-        self.0.buckets()
-    }
-
-    fn is_saved_item(&self, bucket: &str, key: &[u8]) -> bool {
-        self.0.is_saved_item(bucket, key)
-    }
-
-    fn is_existing_item(&self, bucket: &str, key: &[u8]) -> bool {
-        self.0.is_existing_item(bucket, key)
-    }
-
-    fn new_key(&self, bucket: &str, key: &[u8]) -> Option<Vec<u8>> {
-        self.0.new_key(bucket, key)
-    }
-}
-
-/// Restores both built-in buckets and the table `Orders`, but stops after the last write and calls
-/// `meanwhile`. Returns whether the table could be published afterwards.
-async fn interrupt_restore(
-    client: &Client,
-    backup: &str,
-    mode: Mode,
-    meanwhile: impl FnOnce(),
-) -> bool {
-    let names = |names: &[&str]| -> BTreeMap<String, String> {
-        names.iter().map(|name| ((*name).to_owned(), (*name).to_owned())).collect()
-    };
+/// Restores both built-in buckets, but stops after the last write.
+async fn interrupt_restore(client: &Client, backup: &str, mode: Mode) {
     let dir = BackupDir::open(Path::new(backup)).expect("a backup");
-    let records = system_records(&dir).expect("it is readable");
-    let saved = SavedCatalogue::decode(&dir.manifest().id, &records).expect("a catalogue");
-    let tables = TableRestore::plan(client, &saved, &names(&["Orders"]), true).await;
-    let tables = tables.expect("the name is free");
-    let keys = TableKeys(&tables);
-    let buckets = names(&["carts", "default"]);
-    let plan = Restore::plan(client, &dir, &buckets, &keys, mode, MAX_WAIT).await;
+    let buckets = ["carts", "default"].map(|name| (name.to_owned(), name.to_owned())).into();
+    let plan = Restore::plan(client, &dir, &buckets, mode, MAX_WAIT).await;
     let mut plan = plan.expect("the buckets can take the backup");
     plan.close().await.expect("they close");
-    tables.reserve().await.expect("the name is reserved");
     plan.write(|_| ()).await.expect("the records are written");
-    meanwhile();
-    tables.publish().await.is_ok()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() {
     let dir = tempfile::tempdir().expect("a directory");
-    let old = TestCluster::start_with_gateways().await;
-    let order = put_order(&old);
-    run(&old, "cart add ann milk");
-    run(&old, "put colour red");
+    let old = TestCluster::start(3).await;
+    old.run("cart add ann milk");
+    old.run("put colour red");
     let monday = back_up(&old, dir.path(), "monday");
-    run(&old, "cart remove ann milk");
-    run(&old, "cart add bo tea");
+    old.run("cart remove ann milk");
+    old.run("cart add bo tea");
     let tuesday = back_up(&old, dir.path(), "tuesday");
     let corrupt = back_up(&old, dir.path(), "corrupt");
     old.nodes.stop().await;
@@ -117,56 +61,41 @@ async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() 
     *bytes.last_mut().expect("a byte") ^= 1;
     fs::write(&part, bytes).expect("it is writable");
 
-    let new = TestCluster::start_with_gateways().await;
+    let new = TestCluster::start(3).await;
     let client = connect(&new).await;
     let layout = client.refresh().await.expect("a layout").layout;
     assert_refused(&new, &format!("restore {corrupt}"), "corrupt at byte");
     assert_eq!(client.refresh().await.expect("a layout").layout, layout);
-    assert!(run(&new, "restore --abort").contains("no restore is unfinished"));
+    assert!(new.run("restore --abort").contains("no restore is unfinished"));
 
     // Tuesday's restore leaves a cancellation of the addition that Monday's has.
-    let is_published = interrupt_restore(&client, &tuesday, Mode::Fill, || {
-        let gateway = http(&new, 1);
-        assert_eq!(ask(gateway, "ListTables", &json!({}))["TableNames"], json!([]));
-        let (_, answer) = send(gateway, "Scan", 1, &json!({ "TableName": "Orders" }));
-        assert!(answer.to_string().contains("ResourceNotFoundException"), "{answer}");
-        let (_, answer) = send(gateway, "CreateTable", 2, &schema("Orders"));
-        assert!(answer.to_string().contains("is being restored"), "{answer}");
-        assert_refused(&new, &format!("restore {monday}"), "restore --abort");
-        assert_refused(&new, &format!("restore {monday} --bucket carts"), "restore --abort");
-        let said = run(&new, "restore --abort");
-        assert!(said.contains("bucket carts: aborted") && said.contains("table Orders: aborted"));
-    });
-    assert!(!is_published.await, "an aborted table stays invisible");
+    interrupt_restore(&client, &tuesday, Mode::Fill).await;
+    assert_refused(&new, &format!("restore {monday}"), "restore --abort");
+    assert_refused(&new, &format!("restore {monday} --bucket carts"), "restore --abort");
+    assert!(new.run("restore --abort").contains("bucket carts: aborted"));
     let colours = async || client.get(b"colour", &Options::default().strict()).await;
     assert!(colours().await.expect("the bucket is open").values.is_empty());
-    assert!(!run(&new, "cart show bo --strict").contains("tea"));
-    assert!(run(&new, "sweep").contains("and 1 keys of dropped tables"));
+    assert!(!new.run("cart show bo --strict").contains("tea"));
 
     // The tombstones of an abort do not hide a later restore of the same backup.
-    interrupt_restore(&client, &monday, Mode::Fill, || drop(run(&new, "restore --abort"))).await;
+    interrupt_restore(&client, &monday, Mode::Fill).await;
+    new.run("restore --abort");
     // Repeating the command finishes an interrupted restore.
-    let finish = || drop(run(&new, &format!("restore {monday}")));
-    assert!(
-        !interrupt_restore(&client, &monday, Mode::Fill, finish).await,
-        "the table has a new id"
-    );
+    interrupt_restore(&client, &monday, Mode::Fill).await;
+    new.run(&format!("restore {monday}"));
     assert_eq!(colours().await.expect("the bucket is open").values, [b"red"]);
     let cart = client.cart_with("ann", Options::bucket("carts").strict()).show().await;
     assert_eq!(cart.expect("the bucket is open").items[0].additions.len(), 1);
-    assert!(!run(&new, "cart show bo --strict").contains("tea"));
-    run(&new, "sweep");
-    assert_eq!(scan(&new, "Orders"), json!([order]));
+    assert!(!new.run("cart show bo --strict").contains("tea"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
     let dir = tempfile::tempdir().expect("a directory");
     let atomic = |client: &Client| client.atomic(Options::default().with_timeout(MAX_WAIT));
-    let old = TestCluster::start_with_gateways().await;
-    let order = put_order(&old);
-    run(&old, "cart add ann milk");
-    run(&old, "put colour red");
+    let old = TestCluster::start(3).await;
+    old.run("cart add ann milk");
+    old.run("put colour red");
     // The second update gives the backup's lock a higher ballot than the new cluster's.
     let locks = atomic(&connect(&old).await);
     locks.compare_and_swap(b"lock", None, Some(b"ann")).await.expect("it is free");
@@ -175,15 +104,15 @@ async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
     let monday = back_up(&old, dir.path(), "monday");
     old.nodes.stop().await;
 
-    let new = TestCluster::start_with_gateways().await;
+    let new = TestCluster::start(3).await;
     let client = connect(&new).await;
     let locks = atomic(&client);
-    run(&new, "cart add ann tea --strict");
-    run(&new, "put colour green --strict");
+    new.run("cart add ann tea --strict");
+    new.run("put colour green --strict");
     locks.compare_and_swap(b"lock", None, Some(b"cy")).await.expect("it is free");
     assert_refused(&new, &format!("restore {monday}"), "with --merge");
 
-    interrupt_restore(&client, &monday, Mode::Merge, || ()).await;
+    interrupt_restore(&client, &monday, Mode::Merge).await;
     assert_refused(&new, "restore --abort", "a merge cannot be aborted");
     assert_eq!(client.refresh().await.expect("a layout").restores.len(), 2, "both stay closed");
     let said = assert_refused(&new, &format!("restore {monday} --merge"), "keys not restored: 1;");
@@ -200,26 +129,25 @@ async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
     assert_eq!(colours, [&b"green"[..], b"red"]);
     assert_eq!(locks.get(b"lock").await.expect("it is read").value, Some(b"cy".to_vec()));
     assert_eq!(locks.get(b"other").await.expect("it is read").value, Some(b"bo".to_vec()));
-    assert_eq!(scan(&new, "Orders"), json!([order]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merge_after_an_abort_restores_every_addition_once() {
     let dir = tempfile::tempdir().expect("a directory");
-    let old = TestCluster::start_with_gateways().await;
-    put_order(&old);
-    run(&old, "cart add ann milk --strict");
+    let old = TestCluster::start(3).await;
+    old.run("cart add ann milk --strict");
     let monday = back_up(&old, dir.path(), "monday");
-    run(&old, "cart remove ann milk --strict");
+    old.run("cart remove ann milk --strict");
     let tuesday = back_up(&old, dir.path(), "tuesday");
     old.nodes.stop().await;
 
-    let new = TestCluster::start_with_gateways().await;
+    let new = TestCluster::start(3).await;
     let client = connect(&new).await;
-    interrupt_restore(&client, &tuesday, Mode::Fill, || drop(run(&new, "restore --abort"))).await;
-    run(&new, "cart add ann tea --strict");
+    interrupt_restore(&client, &tuesday, Mode::Fill).await;
+    new.run("restore --abort");
+    new.run("cart add ann tea --strict");
     let merge_and_check = async || {
-        run(&new, &format!("restore {monday} --merge --bucket carts"));
+        new.run(&format!("restore {monday} --merge --bucket carts"));
         let cart = client.cart_with("ann", Options::bucket("carts").strict()).show().await;
         let cart = cart.expect("the bucket is open");
         let items: Vec<_> = cart.items.iter().map(|item| (&*item.sku, item.quantity)).collect();
@@ -228,7 +156,7 @@ async fn a_merge_after_an_abort_restores_every_addition_once() {
     merge_and_check().await;
     merge_and_check().await;
     // This cancels the substitute id as well.
-    run(&new, "cart remove ann milk --strict");
+    new.run("cart remove ann milk --strict");
     merge_and_check().await;
 }
 
@@ -248,7 +176,7 @@ async fn a_merge_fails_if_a_failed_swap_keeps_a_register_out() {
     let said = assert_refused(&new, &format!("restore {monday} --merge"), "lock: not restored");
     assert!(said.contains("--as NAME"), "{said}");
     assert_eq!(locks.get(b"lock").await.expect("the bucket is open").value, None);
-    run(&new, &format!("restore {monday} --bucket default --as saved"));
+    new.run(&format!("restore {monday} --bucket default --as saved"));
     let saved = connect(&new).await.atomic(options("saved"));
     assert_eq!(saved.get(b"lock").await.expect("it is read").value, Some(b"ann".to_vec()));
 }
@@ -257,24 +185,24 @@ async fn a_merge_fails_if_a_failed_swap_keeps_a_register_out() {
 async fn a_merge_doubles_nothing_and_refuses_last_write_wins() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
-    run(&cluster, "bucket create latest --conflict last-write-wins");
-    run(&cluster, "wait");
-    run(&cluster, "put colour red --bucket latest");
-    run(&cluster, "cart add ann milk --strict");
-    run(&cluster, "cart add ann tea --strict");
+    cluster.run("bucket create latest --conflict last-write-wins");
+    cluster.run("wait");
+    cluster.run("put colour red --bucket latest");
+    cluster.run("cart add ann milk --strict");
+    cluster.run("cart add ann tea --strict");
     let monday = back_up(&cluster, dir.path(), "monday");
-    let before = run(&cluster, "cart show ann --strict");
+    let before = cluster.run("cart show ann --strict");
 
     assert_refused(&cluster, &format!("restore {monday} --merge"), "last-write-wins bucket");
-    run(&cluster, &format!("restore {monday} --merge --bucket carts"));
-    assert_eq!(run(&cluster, "cart show ann --strict"), before);
+    cluster.run(&format!("restore {monday} --merge --bucket carts"));
+    assert_eq!(cluster.run("cart show ann --strict"), before);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_without_a_quorum_changes_nothing_and_says_so() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(2).await;
-    run(&cluster, "cart add ann milk");
+    cluster.run("cart add ann milk");
     let backup = back_up(&cluster, dir.path(), "monday");
     cluster.kill(1).await;
     for cluster in [cluster, TestCluster::start(1).await] {
@@ -291,34 +219,30 @@ async fn a_restore_without_a_quorum_changes_nothing_and_says_so() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
     let dir = tempfile::tempdir().expect("a directory");
-    let cluster = TestCluster::start_with_gateways().await;
+    let cluster = TestCluster::start(3).await;
     let client = connect(&cluster).await;
-    run(&cluster, "cart add ann milk");
+    cluster.run("cart add ann milk");
     let backup = back_up(&cluster, dir.path(), "before");
     let backup = BackupDir::open(Path::new(&backup)).expect("a backup");
-    let saved = SavedCatalogue::decode(&backup.manifest().id, &[]).expect("an empty catalogue");
-    let tables = TableRestore::plan(&client, &saved, &BTreeMap::new(), true).await;
-    let tables = tables.expect("there are no tables");
-    let keys = TableKeys(&tables);
     let write_as = async |bucket: &str| {
         let names = [("carts".to_owned(), bucket.to_owned())].into();
-        let plan = Restore::plan(&client, &backup, &names, &keys, Mode::Fill, MAX_WAIT).await;
+        let plan = Restore::plan(&client, &backup, &names, Mode::Fill, MAX_WAIT).await;
         let mut plan = plan.expect("the bucket is new");
         plan.close().await.expect("it closes");
         plan.write(|_| ()).await.expect("the cart is written");
         plan
     };
     let has_milk = |bucket: &str| {
-        run(&cluster, &format!("cart show ann --strict --bucket {bucket}")).contains("milk")
+        cluster.run(&format!("cart show ann --strict --bucket {bucket}")).contains("milk")
     };
 
     let committed = write_as("kept").await.commit().await.expect("nothing has aborted it");
-    let said = run(&cluster, "restore --abort");
+    let said = cluster.run("restore --abort");
     assert!(said.contains("bucket kept: its restore was already complete"), "{said}");
     assert!(has_milk("kept"));
 
     // That restore resumes only now, and must not open the bucket of a later one.
-    run(&cluster, "cart remove ann milk --strict --bucket kept");
+    cluster.run("cart remove ann milk --strict --bucket kept");
     let later = write_as("kept").await;
     committed.open().await.expect("it has nothing left to do");
     later.commit().await.expect("the bucket is still closed").open().await.expect("it opens");
@@ -332,7 +256,7 @@ async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
     assert!(plan.commit().await.is_err());
     let repeat = format!("restore {} --bucket carts --as late", backup.path().display());
     assert_refused(&cluster, &repeat, "abort that has not finished");
-    run(&cluster, "restore --abort");
+    cluster.run("restore --abort");
     assert!(!has_milk("late"));
 
     for bucket in ["race1", "race2", "race3"] {
@@ -344,10 +268,12 @@ async fn an_abort_never_deletes_the_records_of_a_restore_that_succeeds() {
         assert_eq!(has_milk(bucket), finished.is_ok(), "{bucket}: {finished:?}");
     }
 
-    // The recorded outcomes share a bucket with the catalogue, whose readers must skip them.
-    run(&cluster, "sweep");
+    // The recorded outcomes are not backed up, so they cannot affect a later restore.
     let later = back_up(&cluster, dir.path(), "after");
-    run(&cluster, &format!("restore {later} --bucket kept --as again"));
+    assert_refused(&cluster, &format!("restore {later} --bucket system"), "has no bucket system");
+    assert_refused(&cluster, &format!("restore {later} --bucket kept --as system"), "is reserved");
+    assert_refused(&cluster, &format!("backup --to {later}2 --bucket system"), "expected one of");
+    cluster.run(&format!("restore {later} --bucket kept --as again"));
     assert!(has_milk("again"));
 }
 
@@ -356,16 +282,12 @@ async fn a_restore_notices_layout_changes_that_overlap_it() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
     let (client, observer) = (connect(&cluster).await, connect(&cluster).await);
-    run(&cluster, "cart add ann milk");
+    cluster.run("cart add ann milk");
     let backup = back_up(&cluster, dir.path(), "monday");
     let backup = BackupDir::open(Path::new(&backup)).expect("a backup");
-    let saved = SavedCatalogue::decode(&backup.manifest().id, &[]).expect("an empty catalogue");
-    let tables = TableRestore::plan(&client, &saved, &BTreeMap::new(), true).await;
-    let tables = tables.expect("there are no tables");
-    let keys = TableKeys(&tables);
     let close = async |bucket: &str| {
         let names = [("carts".to_owned(), bucket.to_owned())].into();
-        let mut plan = Restore::plan(&client, &backup, &names, &keys, Mode::Fill, MAX_WAIT).await?;
+        let mut plan = Restore::plan(&client, &backup, &names, Mode::Fill, MAX_WAIT).await?;
         plan.close().await.map(|()| plan)
     };
     let is_closing = async |bucket: &str| {
@@ -386,7 +308,7 @@ async fn a_restore_notices_layout_changes_that_overlap_it() {
     let plan = close("repeated").await.expect("it resumes");
 
     // It is aborted while it writes.
-    run(&cluster, "restore --abort");
+    cluster.run("restore --abort");
     let written = timeout(MAX_WAIT, plan.write(|_| ())).await.expect("it stops writing");
     assert!(written.is_err_and(|error| error.to_string().contains("has taken over")));
 
@@ -402,38 +324,23 @@ async fn a_restore_notices_layout_changes_that_overlap_it() {
         () = until_closing("stalled") => {}
     }
     observer.barrier(MAX_WAIT, |_| ()).await.expect("the bucket closes");
-    run(&cluster, "restore --abort");
+    cluster.run("restore --abort");
     aborted.notify_one();
     assert!(timeout(MAX_WAIT, stalled).await.expect("it stops waiting").is_err());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dropped_table_is_restored_into_the_live_cluster_after_sweeping_and_reaping() {
+async fn additions_below_the_reap_floor_are_restored_into_the_live_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
-    let cluster = TestCluster::start_with_gateways().await;
-    let gateway = http(&cluster, 0);
+    let cluster = TestCluster::start(3).await;
     let client = connect(&cluster).await;
-    let order = put_order(&cluster);
-    create_lines(gateway);
-    let line = json!({ "id": { "S": "ann" }, "line": { "N": "1" } });
-    let add = |table: &str| {
-        let request = json!({ "TableName": table, "Key": line, "UpdateExpression": "ADD n :one",
-            "ExpressionAttributeValues": { ":one": { "N": "1" } } });
-        ask(gateway, "UpdateItem", &request);
-    };
-    add("Lines");
-    add("Lines");
-    run(&cluster, "cart add bo tea");
-    let backup = back_up(&cluster, dir.path(), "backup");
-    assert_refused(&cluster, &format!("restore {backup} --table Lines"), "already exists");
-    assert_refused(&cluster, &format!("restore {backup} --table Line"), "it has Lines, Orders");
-    assert_refused(&cluster, &format!("restore {backup} --table Lines --as L"), "3 to 255");
+    cluster.run("cart add ann milk --strict");
+    let backup = back_up(&cluster, dir.path(), "monday");
 
-    ask(gateway, "DeleteTable", &json!({ "TableName": "Lines" }));
-    run(&cluster, "sweep");
     // Reaping a newer cancellation raises the floor above every add_id in the backup.
-    run(&cluster, "cart add cy tea");
-    let cancelled = client.cart("cy").remove("tea").await.expect("it is removed").cancelled[0];
+    cluster.run("cart add cy tea --strict");
+    let cart = client.cart_with("cy", Options::bucket("carts").strict());
+    let cancelled = cart.remove("tea").await.expect("it is removed").cancelled[0];
     let node = cluster.nodes.addresses()[0].to_string();
     eventually("the floor has risen", || {
         cartwheel(&["reap", "--older-than", "0s", "--node", &node]);
@@ -442,82 +349,37 @@ async fn a_dropped_table_is_restored_into_the_live_cluster_after_sweeping_and_re
         cartwheel(&retry).1.contains("too old")
     });
 
-    let layout = client.refresh().await.expect("a layout").layout;
-    for table in ["Lines", "Lines --as Copy", "Orders --as Orders2"] {
-        run(&cluster, &format!("restore {backup} --table {table}"));
-    }
-    assert_eq!(client.refresh().await.expect("a layout").layout, layout, "no bucket was closed");
-    add("Lines");
-    run(&cluster, "sweep");
-    assert_eq!(scan(&cluster, "Lines")[0]["n"]["N"], "3");
-    assert_eq!(scan(&cluster, "Copy")[0]["n"]["N"], "2");
-    assert_eq!(scan(&cluster, "Orders2"), json!([order]));
-    ask(gateway, "DeleteItem", &json!({ "TableName": "Lines", "Key": line }));
-    assert_eq!(scan(&cluster, "Lines"), json!([]));
+    cluster.run(&format!("restore {backup} --bucket carts --as monday"));
+    assert!(cluster.run("cart show ann --strict --bucket monday").contains("milk"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_and_access_keys_do_not_block_a_restore_and_keys_return_only_on_request() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let new_key = |cluster: &TestCluster| key(&cluster.nodes.addresses()[0].to_string(), &[]).0;
-    let old = TestCluster::start_with_gateways().await;
-    let order = put_order(&old);
-    run(&old, "put colour red");
-    let [valid, revoked] = [&old; 2].map(new_key);
-    let backup = back_up(&old, dir.path(), "backup");
-    let only_keys = format!("restore {backup} --bucket system --with-access-keys");
-    run(&old, &format!("access-key revoke {revoked}"));
-    assert!(run(&old, &only_keys).contains(&format!("{revoked} (write, all names): not restored")));
-    assert!(!run(&old, "access-key list").contains(&revoked));
-    old.nodes.stop().await;
-
-    let new = TestCluster::start_with_gateways().await;
-    let own = new_key(&new);
-    ask(http(&new, 0), "CreateTable", &schema("Other"));
-    ask(http(&new, 0), "PutItem", &json!({ "TableName": "Other", "Item": order }));
-    assert!(run(&new, &format!("restore {backup}")).contains("access keys not restored: 2"));
-    for table in ["Orders", "Other"] {
-        assert_eq!(scan(&new, table), json!([order]));
-    }
-    assert!(run(&new, "get colour --strict").contains("red"));
-    let listed = run(&new, "access-key list");
-    assert!(listed.contains(&own) && !listed.contains(&valid), "{listed}");
-    assert!(run(&new, &only_keys).contains(&format!("{valid} (write, all names): restored")));
-    assert!(run(&new, "access-key list").contains(&valid));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn backups_during_an_unfinished_restore_contain_the_tables_of_the_closed_buckets() {
+async fn backups_during_an_unfinished_restore_do_not_report_success() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = |name: &str| dir.path().join(name).display().to_string();
-    let cluster = TestCluster::start_with_gateways().await;
-    let order = put_order(&cluster);
-    run(&cluster, "put colour red");
-    let monday = back_up(&cluster, dir.path(), "monday");
-    cluster.nodes.stop().await;
+    let old = TestCluster::start(3).await;
+    old.run("put colour red");
+    let monday = back_up(&old, dir.path(), "monday");
+    old.nodes.stop().await;
 
-    let cluster = TestCluster::start_with_gateways().await;
-    let node = cluster.nodes.addresses()[0].to_string();
-    ask(http(&cluster, 0), "CreateTable", &schema("Other"));
-    ask(http(&cluster, 0), "PutItem", &json!({ "TableName": "Other", "Item": order }));
-    interrupt_restore(&connect(&cluster).await, &monday, Mode::Fill, || ()).await;
+    let new = TestCluster::start(3).await;
+    let node = new.nodes.addresses()[0].to_string();
+    interrupt_restore(&connect(&new).await, &monday, Mode::Fill).await;
+    // The backup has no carts, so their bucket stays in use.
+    new.run("cart add ann milk --strict");
     let assert_at_risk = |(code, said): (i32, String)| {
         assert!(code == 2 && said.contains("closed for a restore: default"), "{code}: {said}");
     };
     assert_at_risk(cartwheel(&["backup", "--to", &path("live"), "--node", &node]));
-    cluster.nodes.stop().await;
-    let [first, second, third] = [0, 1, 2].map(|node| cluster.store(node).display().to_string());
+    new.nodes.stop().await;
+    let [first, second, third] = [0, 1, 2].map(|node| new.store(node).display().to_string());
     let salvaged = path("salvaged");
     let salvage = ["backup", "--to", &salvaged, "--from-stores", &first, &second, &third];
     assert_at_risk(cartwheel(&salvage));
 
-    let cluster = TestCluster::start_with_gateways().await;
-    let node = cluster.nodes.addresses()[0].to_string();
+    let last = TestCluster::start(3).await;
     for name in ["live", "salvaged"] {
-        let backup = path(name);
-        let restore = ["restore", &backup, "--table", "Other", "--as", name, "--node", &node];
-        let (_, said) = cartwheel(&restore);
-        assert!(said.contains(&format!("table {name}: restored")), "{said}");
-        assert_eq!(scan(&cluster, name), json!([order]));
+        last.run(&format!("restore {} --bucket carts --as {name}", path(name)));
+        assert!(last.run(&format!("cart show ann --strict --bucket {name}")).contains("milk"));
     }
 }

@@ -1,4 +1,4 @@
-//! Tables with a sort key, and what frees space: sweeping, and deleting buckets.
+//! Tables with a sort key.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     cluster::TestCluster,
     command::cartwheel,
-    dynamodb::{ask, create, http, seconds_ago, send},
+    dynamodb::{ask, http, send},
 };
 
 pub(crate) fn create_lines(to: SocketAddr) {
@@ -75,55 +75,4 @@ async fn items_come_in_the_order_of_their_sort_keys_and_a_retried_addition_count
     ask(first, "DeleteItem", &item);
     assert_eq!(send(second, "UpdateItem", 2, &add).0, 200);
     assert_eq!(ask(first, "GetItem", &item), json!({}), "a late retry brings nothing back");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_sweep_deletes_what_has_long_expired_and_deleted_tables_and_nothing_else() {
-    let cluster = TestCluster::start_with_gateways().await;
-    let node = http(&cluster, 0);
-    create(node);
-    create_lines(node);
-    for table in ["Products", "Lines"] {
-        let expires = json!({ "Enabled": true, "AttributeName": "until" });
-        let expires = json!({ "TableName": table, "TimeToLiveSpecification": expires });
-        ask(node, "UpdateTimeToLive", &expires);
-        for (id, until) in [("old", seconds_ago(7_200)), ("recent", seconds_ago(9)), ("never", 0)] {
-            let mut item = key(id, 1);
-            item["until"] = json!({ "N": until.to_string() });
-            ask(node, "PutItem", &json!({ "TableName": table, "Item": item }));
-        }
-    }
-    let stored = |bucket: &str| {
-        let keys = run(&cluster, &format!("list --bucket {bucket}"));
-        ["old", "recent", "never"].map(|id| keys.contains(id))
-    };
-    assert!(run(&cluster, "sweep").contains("2 expired items and 0 keys"));
-    assert_eq!([stored("default"), stored("carts")], [[false, true, true]; 2]);
-    ask(node, "DeleteTable", &json!({ "TableName": "Lines" }));
-    create_lines(node);
-    ask(node, "PutItem", &json!({ "TableName": "Lines", "Item": key("old", 1) }));
-    assert!(run(&cluster, "sweep").contains("0 expired items and 2 keys"));
-    assert_eq!([stored("default"), stored("carts")], [[false, true, true], [true, false, false]]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_is_listed_in_pages_deleted_and_purged() {
-    let cluster = TestCluster::start(3).await;
-    run(&cluster, "bucket create notes");
-    run(&cluster, "wait");
-    run(&cluster, "put kept yes");
-    ["a", "b", "c"]
-        .iter()
-        .for_each(|key| drop(run(&cluster, &format!("put {key} v --bucket notes"))));
-    let all = run(&cluster, "list --bucket notes");
-    let all: Vec<&str> = all.lines().collect();
-    let page = run(&cluster, &format!("list --bucket notes --limit 1 --after {}", all[0]));
-    assert!(all.len() == 3 && page.starts_with(all[1]) && page.contains("more keys"), "{page}");
-    run(&cluster, "bucket delete notes --with-all-keys");
-    run(&cluster, "wait");
-    assert!(!run(&cluster, "bucket list").contains("notes"));
-    run(&cluster, "reap");
-    let freed = run(&cluster, "reap --show");
-    assert_eq!(freed.matches("freed 3 records").count(), 3, "three keys at each owner: {freed}");
-    assert!(run(&cluster, "get kept").contains("yes"));
 }

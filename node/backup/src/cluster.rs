@@ -14,7 +14,7 @@ use crate::{
     collect::{Collector, NodeInfo, Nodes, Range, Timeouts},
     dir::{BackupDir, NewBackup},
     error::BackupError,
-    manifest::{Coverage, Origin},
+    manifest::{Coverage, Origin, select_buckets},
     merge::{Merged, Merger},
     part::PartWriter,
     walk::{Progress, Walk},
@@ -46,13 +46,7 @@ pub async fn back_up(
 ) -> Result<BackupDir, BackupError> {
     let unreachable = |error| BackupError::Cluster(format!("{error}"));
     let directory = client.refresh().await.map_err(unreachable)?;
-    let is_asked = |name: &str| only.is_none_or(|only| only == name);
-    let buckets = directory.buckets.iter().filter(|bucket| is_asked(&bucket.name));
-    let buckets: Vec<_> = buckets.cloned().collect();
-    if buckets.is_empty() {
-        let only = only.unwrap_or_default();
-        return Err(BackupError::Refused(format!("the cluster has no bucket {only:?}")));
-    }
+    let buckets = select_buckets(&directory.buckets, only)?;
     let origin =
         Origin { cluster: format!("{:016x}", directory.cluster), partitions: directory.partitions };
     let merger = Merger::new(&buckets)?;

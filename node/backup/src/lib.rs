@@ -7,7 +7,7 @@
 //!
 //! * [`cluster`] backs up a live cluster by reading every node, hints included.
 //! * [`stores`] backs up the stores of stopped nodes.
-//! * [`restore`] writes or merges a backup into buckets, and the items of tables under new keys.
+//! * [`restore`] writes or merges a backup into buckets.
 //! * [`dir`] and [`part`] implement the directory and the file format.
 
 pub mod cluster;
@@ -26,5 +26,5 @@ mod walk;
 
 pub use dir::{BackupDir, NewBackup};
 pub use error::{BackupError, Fault};
-pub use manifest::{Coverage, Manifest, Origin};
+pub use manifest::{Coverage, Manifest, Origin, select_buckets};
 pub use walk::Progress;

@@ -5,12 +5,12 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use cartwheel_client::service::BucketEntry;
+use cartwheel_client::{catalogue::SYSTEM_BUCKET, service::BucketEntry};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    error::Fault,
+    error::{BackupError, Fault},
     part::{FORMAT, Part},
 };
 
@@ -37,8 +37,8 @@ pub struct Coverage {
     /// Whether a key range was read while the nodes had different views. A record that moved at
     /// that moment may be missing.
     pub is_unsettled: bool,
-    /// The buckets that an unfinished restore had closed. The items of their tables are in the
-    /// backup, but their plain records only as far as that restore had written them.
+    /// The buckets that an unfinished restore had closed. The backup has their records only as far
+    /// as that restore had written them.
     pub closed: BTreeSet<String>,
 }
 
@@ -125,6 +125,24 @@ impl Manifest {
         let text = serde_json::to_string(self).expect("texts, numbers and lists are JSON");
         format!("{:016x}", xxh3_64(text.as_bytes()))
     }
+}
+
+/// Returns the buckets to back up: all, or the one named `only`. The reserved bucket is never among
+/// them, because its records mean nothing to another cluster or to a later restore.
+///
+/// # Errors
+/// [`BackupError::Refused`] if `only` names no such bucket.
+pub fn select_buckets(
+    buckets: &[BucketEntry],
+    only: Option<&str>,
+) -> Result<Vec<BucketEntry>, BackupError> {
+    let allowed = || buckets.iter().filter(|bucket| bucket.name != SYSTEM_BUCKET);
+    let Some(only) = only else { return Ok(allowed().cloned().collect()) };
+    let bucket = allowed().find(|bucket| bucket.name == only).ok_or_else(|| {
+        let names = allowed().map(|bucket| &*bucket.name).collect::<Vec<_>>().join(", ");
+        BackupError::Refused(format!("no bucket {only} can be backed up; expected one of {names}"))
+    })?;
+    Ok(vec![bucket.clone()])
 }
 
 pub(crate) fn now_unix_s() -> u64 {

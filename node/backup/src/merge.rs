@@ -40,7 +40,7 @@ impl Merger {
         buckets.iter().map(policy).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Merges one more copy. One of a bucket that was created after the backup began is left out.
+    /// Merges one more copy. One of any other bucket is left out.
     pub(crate) fn add(&self, merged: &mut Merged, key: RecordKey, object: Object) {
         let Some(policy) = self.0.get(&key.key.bucket) else { return };
         match merged.get_mut(&key) {

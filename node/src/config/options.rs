@@ -153,8 +153,8 @@ node_options! {
             Amount(MibPerSecond, 1, 1 << 20);
     }
     Operators "Garbage collection" {
-        /// Interval at which the node sweeps and then reaps its share of the partitions (see
-        /// `cartwheel sweep` and `cartwheel reap`), or off.
+        /// Interval at which the node reaps its share of the partitions (see `cartwheel reap`), or
+        /// off.
         reap_every_s as "reap_every": u32 = 86_400, Amount(SecondsOrOff, 0, YEAR_S);
         /// Minimum age of the removed cart items that automatic garbage collection drops. Retries
         /// of older additions are then refused.

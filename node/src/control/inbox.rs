@@ -62,8 +62,6 @@ pub(crate) enum ControlEvent {
     Reaping { reply: oneshot::Sender<ReapSeen> },
     /// The committer has made more of the control thread's writes durable.
     Durable,
-    /// The scheduled sweep has ended, complete or not.
-    Swept { is_complete: bool },
     /// Persists the peers' last seen incarnations before a graceful shutdown (rule I3).
     SaveIncarnations,
     /// Stops the thread after all earlier events.
@@ -228,7 +226,6 @@ impl ControlReceiver {
             | ControlEvent::Seed(_)
             | ControlEvent::Displaced(_)
             | ControlEvent::Durable
-            | ControlEvent::Swept { .. }
             | ControlEvent::SaveIncarnations
             | ControlEvent::Stop => {}
         }

@@ -18,7 +18,6 @@ mod seeds;
 mod snapshot;
 mod staging;
 mod suspicions;
-mod sweeping;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -43,20 +42,18 @@ use cartwheel_rpc::{
     reaping::ReapError,
 };
 use metrics::counter;
-use tokio::sync::{mpsc::UnboundedSender, watch};
+use tokio::sync::watch;
 
-pub use self::sweeping::{Sweep, SweepShare};
 pub(crate) use self::{
     dialer::Dialer,
     inbox::{ControlEvent, ControlInbox, ControlReceiver, inbox},
     reaping::{Reaping, Schedule},
     seeds::watch_seeds,
     snapshot::Snapshot,
-    sweeping::Sweeper,
 };
 use self::{
     reachability::Reachability,
-    reaping::{Job, ReapOrder, ShardRun},
+    reaping::{ReapOrder, ShardRun},
     staging::Allowed,
     suspicions::Suspicions,
 };
@@ -86,8 +83,6 @@ pub(crate) struct Parts {
     pub(crate) snapshot: watch::Sender<Snapshot>,
     pub(crate) shards: Vec<Arc<ShardStatus>>,
     pub(crate) reaping: Reaping,
-    /// Sends the [`Sweeper`] the partitions to sweep. At most one sweep is in progress.
-    pub(crate) sweeps: UnboundedSender<Vec<u32>>,
     /// The incarnations that handshakes announce and verify.
     pub(crate) incarnations: Arc<Incarnations>,
 }
@@ -250,7 +245,6 @@ impl Control {
                 let _ = reply.send(self.parts.reaping.state());
             }
             ControlEvent::Durable => self.complete_syncs(),
-            ControlEvent::Swept { is_complete } => self.parts.reaping.sweep_ended(is_complete),
             ControlEvent::SaveIncarnations => self.save_incarnations(),
             ControlEvent::Stop => {}
         }
@@ -299,11 +293,8 @@ impl Control {
         if self.parts.reaping.next().is_some_and(|at| at <= now) {
             let clock = self.parts.router.clock().now();
             let is_member = self.is_member();
-            match self.parts.reaping.begin_scheduled(now, clock, self.changed, is_member) {
-                Some(Job::Sweep) => self.order_sweep(),
-                Some(Job::Reap(order)) => self.order_reap(Some(order)),
-                None => {}
-            }
+            let order = self.parts.reaping.begin_scheduled(now, clock, self.changed, is_member);
+            self.order_reap(order);
         }
     }
 
@@ -314,14 +305,6 @@ impl Control {
             let due = self.parts.router.clock().since_1970() + due_in;
             self.commit(metadata::write_reap_time(ReapTime::Due, due));
         }
-    }
-
-    /// Starts a sweep of the partitions that this node reaps.
-    fn order_sweep(&self) {
-        let Parts { me, membership, sweeps, .. } = &self.parts;
-        let share = membership.view().map(|view| sweeping::share(*me, view)).unwrap_or_default();
-        // Sending fails only while the node is stopping.
-        let _: Result<_, _> = sweeps.send(share);
     }
 
     fn is_member(&self) -> bool {

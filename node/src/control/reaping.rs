@@ -4,9 +4,9 @@
 //! Each round bumps the view, so concurrent rounds on two shards or nodes would abort each other. A
 //! scheduled run therefore waits until the view has been stable for a while.
 //!
-//! A scheduled run follows a sweep, whose tombstones it collects. The time at which it is due is
-//! saved, and advances only when both have completed, so restarts neither postpone nor skip it. If
-//! a silent node or a layout change interrupts it, it resumes at the same shard and partition.
+//! The time at which a scheduled run is due is saved, and advances only when the run has completed,
+//! so restarts neither postpone nor skip it. If a silent node or a layout change interrupts it, it
+//! resumes at the same shard and partition.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -25,8 +25,6 @@ const VIEW_STABLE_FOR: Duration = Duration::from_secs(2);
 /// Retry delay for a scheduled run that failed because a node was down or the layout changed. An
 /// overdue run also waits up to this long after startup.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
-/// Pause before an incomplete sweep is repeated. It is long, because a sweep reads every item.
-const SWEEP_AGAIN_AFTER: Duration = Duration::from_secs(3_600);
 
 /// The schedule of automatic reap runs.
 #[derive(Clone, Copy, Debug)]
@@ -51,10 +49,8 @@ pub(crate) struct Reaping {
     /// Status of each shard.
     shards: Vec<Arc<ShardStatus>>,
     schedule: Option<Schedule>,
-    /// Time of the next scheduled job; `None` while one runs, or without a schedule.
+    /// Time of the next scheduled run; `None` while one runs, or without a schedule.
     next: Option<Instant>,
-    /// Whether the sweep before the next scheduled run was complete; `None` until it has ended.
-    swept: Option<bool>,
     /// Whether `next` is the due time of a new period and still has to be persisted.
     is_unsaved: bool,
     run: Option<Run>,
@@ -73,15 +69,6 @@ struct Run {
     /// The command of the shard that is currently reaping.
     order: ReapOrder,
     is_scheduled: bool,
-}
-
-/// A scheduled job.
-#[derive(Debug, Eq, PartialEq)]
-pub(super) enum Job {
-    /// A sweep. The caller must report its completion to [`Reaping::sweep_ended`].
-    Sweep,
-    /// The reap run that follows a sweep.
-    Reap(ReapOrder),
 }
 
 /// A command that starts reaping on one shard.
@@ -133,7 +120,6 @@ impl Reaping {
             shards,
             schedule,
             next: schedule.map(|schedule| Instant::now() + first(schedule)),
-            swept: None,
             is_unsaved: true,
             run: None,
             interrupted: None,
@@ -179,7 +165,7 @@ impl Reaping {
         Ok(self.start(ReapOrder::first(up_to, clock), false))
     }
 
-    /// Begins the next scheduled job if it is due, the view is stable and this node is a member.
+    /// Begins the next scheduled run if it is due, the view is stable and this node is a member.
     /// `clock` is the wall clock.
     pub(super) fn begin_scheduled(
         &mut self,
@@ -187,7 +173,7 @@ impl Reaping {
         clock: SystemTime,
         view_changed: Instant,
         is_member: bool,
-    ) -> Option<Job> {
+    ) -> Option<ReapOrder> {
         let schedule = self.schedule.filter(|_| self.next.is_some_and(|at| at <= now))?;
         if self.run.is_some() || !is_member {
             self.next = Some(now + RETRY_AFTER.min(schedule.every));
@@ -198,33 +184,19 @@ impl Reaping {
             return None;
         }
         self.next = None;
-        if self.swept.is_none() {
-            return Some(Job::Sweep);
-        }
         let first = ReapOrder::first(Some(made_before(clock, schedule.older_than)), clock);
         let (order, rounds, given_up) = self.interrupted.take().unwrap_or((first, 0, 0));
         self.start(order, true);
         (self.rounds, self.given_up) = (rounds, given_up);
-        Some(Job::Reap(order))
+        Some(order)
     }
 
-    /// Records the end of the scheduled sweep. The reap run follows even an incomplete sweep.
-    pub(super) fn sweep_ended(&mut self, is_complete: bool) {
-        self.swept = Some(is_complete);
-        self.next = Some(Instant::now());
-    }
-
-    /// Plans the next job after a scheduled run has ended.
+    /// Plans the next scheduled run after one has ended.
     fn schedule_next(&mut self, every: Duration, end: ReapEnd) {
-        let delay = if end != ReapEnd::Done {
-            RETRY_AFTER
-        } else if self.swept.take() == Some(true) {
-            self.is_unsaved = true;
-            every
-        } else {
-            SWEEP_AGAIN_AFTER
-        };
-        self.next = Some(Instant::now() + delay.min(every));
+        let is_done = end == ReapEnd::Done;
+        self.is_unsaved |= is_done;
+        let delay = if is_done { every } else { RETRY_AFTER.min(every) };
+        self.next = Some(Instant::now() + delay);
     }
 
     fn start(&mut self, order: ReapOrder, is_scheduled: bool) -> ReapOrder {
@@ -299,9 +271,9 @@ mod tests {
         Reaping::new(vec![Arc::default()], Some(schedule), due_in)
     }
 
-    /// Starts the next job as if it were due and the view were stable.
-    fn next_job(reaping: &mut Reaping) -> Option<Job> {
-        let due = reaping.next().expect("a job is planned");
+    /// Starts the next run as if it were due and the view were stable.
+    fn next_run(reaping: &mut Reaping) -> Option<ReapOrder> {
+        let due = reaping.next().expect("a run is planned");
         reaping.begin_scheduled(due + VIEW_STABLE_FOR, SystemTime::now(), due, true)
     }
 
@@ -343,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn scheduled_job_waits_for_its_time_a_stable_view_and_membership() {
+    fn scheduled_run_waits_for_its_time_a_stable_view_and_membership() {
         let mut reaping = scheduled(None);
         let started = Instant::now();
         let clock = SystemTime::now();
@@ -354,26 +326,21 @@ mod tests {
         let stable = reaping.next().expect("pending");
         assert_eq!(reaping.begin_scheduled(stable, clock, due, false), None, "no member");
         assert!(reaping.next() > Some(stable));
-        assert_eq!(next_job(&mut reaping), Some(Job::Sweep));
+        assert!(next_run(&mut reaping).is_some());
     }
 
     #[test]
-    fn due_time_advances_only_after_a_complete_sweep_and_run() {
+    fn due_time_advances_only_after_a_complete_run() {
         let mut reaping = scheduled(None);
         assert!(reaping.take_unsaved_delay().is_some(), "the first due time is saved");
-        for is_complete in [false, true] {
-            assert_eq!(next_job(&mut reaping), Some(Job::Sweep));
-            assert_eq!(reaping.next(), None, "nothing begins during the sweep");
-            reaping.sweep_ended(is_complete);
-            assert!(matches!(next_job(&mut reaping), Some(Job::Reap(_))));
-            assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Changing, 0, 0)), None);
-            assert!(is_due_within(&reaping, RETRY_AFTER));
-            assert_eq!(reaping.take_unsaved_delay(), None);
-            assert!(matches!(next_job(&mut reaping), Some(Job::Reap(_))), "no second sweep");
-            assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Done, 0, 0)), None);
-            assert_eq!(is_due_within(&reaping, SWEEP_AGAIN_AFTER), !is_complete);
-            assert_eq!(reaping.take_unsaved_delay().is_some(), is_complete);
-        }
+        assert!(next_run(&mut reaping).is_some());
+        assert_eq!(reaping.next(), None, "nothing begins during the run");
+        assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Changing, 0, 0)), None);
+        assert!(is_due_within(&reaping, RETRY_AFTER));
+        assert_eq!(reaping.take_unsaved_delay(), None);
+        assert!(next_run(&mut reaping).is_some());
+        assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Done, 0, 0)), None);
+        assert!(reaping.take_unsaved_delay().is_some_and(|delay| delay > EVERY / 2));
     }
 
     #[test]
@@ -381,11 +348,10 @@ mod tests {
         let position = |order: ReapOrder| (order.shard, order.run.from.0);
         let mut reaping = scheduled(None);
         reaping.shards.resize_with(3, Arc::default);
-        reaping.sweep_ended(true);
-        assert!(matches!(next_job(&mut reaping), Some(Job::Reap(_))));
+        assert!(next_run(&mut reaping).is_some());
         assert!(reaping.shard_ended(&ended(0, ReapEnd::Done, 0, 0)).is_some());
         assert_eq!(reaping.shard_ended(&ended(1, ReapEnd::Away(3), 0, 7)), None);
-        let Some(Job::Reap(resumed)) = next_job(&mut reaping) else { panic!("it is not resumed") };
+        let resumed = next_run(&mut reaping).expect("it is resumed");
         assert_eq!(position(resumed), (1, 9));
         assert_eq!(reaping.state().given_up, 7);
         assert_eq!(reaping.shard_ended(&ended(1, ReapEnd::Done, 0, 0)).map(position), Some((2, 0)));

@@ -23,7 +23,7 @@ use cartwheel_protocol::{
 use cartwheel_rpc::service::Status;
 use futures::FutureExt;
 use tokio::{
-    sync::{mpsc, watch},
+    sync::watch,
     task::{JoinError, JoinSet},
 };
 
@@ -32,7 +32,7 @@ use crate::{
     config::NodeConfig,
     control::{
         self, Control, ControlEvent, ControlInbox, ControlReceiver, Dialer, Parts, Reaping,
-        Schedule, Snapshot, Sweep, SweepShare, Sweeper, outbound::ShardOutbound, watch_seeds,
+        Schedule, Snapshot, outbound::ShardOutbound, watch_seeds,
     },
     error::NodeError,
     load::{
@@ -44,7 +44,7 @@ use crate::{
     metrics,
     server::{
         NodeHandle, NodeService, Server,
-        http::{self, Routes, local::OwnNode},
+        http::{self, Routes},
         isolation,
     },
     shard::{
@@ -80,8 +80,6 @@ pub struct Options {
     pub listener: Option<StdListener>,
     /// Additional routes for the HTTP port.
     pub routes: Option<Routes>,
-    /// Sweeps the node's share of the partitions before each scheduled reap.
-    pub sweep: Option<Sweep>,
     /// Called when the store fails or stalls, a shard panics, or the control thread halts. By
     /// default the process exits with [`EXIT_FAIL_STOP`]. A custom handler must ensure that the
     /// node is no longer used.
@@ -180,7 +178,6 @@ impl Node {
             receiver,
             listeners,
             bootstrap,
-            sweep: options.sweep,
             reap_due_in: reap_due.map(|due| due.saturating_sub(clock.since_1970())),
         };
         starting.serve()
@@ -309,7 +306,6 @@ struct Starting {
     listeners: Listeners,
     /// The operator's request, if this node bootstraps the cluster.
     bootstrap: Option<BootstrapRequest>,
-    sweep: Option<Sweep>,
     /// The time until the reap that an earlier incarnation scheduled.
     reap_due_in: Option<Duration>,
 }
@@ -334,11 +330,6 @@ impl Starting {
         let (snapshot, snapshot_now) = watch::channel(Snapshot::default());
         let writer = shards.take_writer().expect("the writer is taken only once");
         let schedule = Schedule::from_config(&config);
-        let (sweeps, orders) = mpsc::unbounded_channel();
-        let local = Arc::new(OwnNode { pages: Arc::downgrade(&pages), clock: router.clock() });
-        let node = SweepShare { address, local, tls: identity.tls.clone(), partitions: Vec::new() };
-        let sweeper = Sweeper { sweep: self.sweep, node, orders, control: control.clone() };
-        tasks.spawn(sweeper.run().boxed());
         let parts = Parts {
             me: store.id.id,
             name: store.id.name.clone(),
@@ -351,7 +342,6 @@ impl Starting {
             snapshot,
             shards: shards.statuses(),
             reaping: Reaping::new(shards.statuses(), schedule, self.reap_due_in),
-            sweeps,
             incarnations: identity.incarnations.clone(),
         };
         let thread = Control::new(parts, self.saved);

@@ -7,7 +7,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::{Node, Options};
 use crate::{
     config::{ConfigError, NodeConfig},
-    control::Sweep,
     error::NodeError,
     server::http::Routes,
     startup::replacement::{Predecessor, can_auto_replace, replace},
@@ -36,20 +35,16 @@ impl fmt::Display for ExitReason {
 }
 
 /// Runs a node until SIGTERM or SIGINT. A second signal at least a second later stops it without
-/// waiting for requests or the disk. `routes` are added to the HTTP port, and `sweep` runs before
-/// each scheduled reap. Logs go to the caller's tracing subscriber, which should filter
-/// `tarpc=error` and write to [`crate::log::writer`]. Sets the process's umask to 077.
+/// waiting for requests or the disk. `routes` are added to the HTTP port. Logs go to the caller's
+/// tracing subscriber, which should filter `tarpc=error` and write to [`crate::log::writer`]. Sets
+/// the process's umask to 077.
 ///
 /// If the store fails or stalls, or a shard panics, the process ends with
 /// [`EXIT_FAIL_STOP`](crate::EXIT_FAIL_STOP).
 ///
 /// # Errors
 /// Fails if the node cannot start or cannot write its clean-shutdown marker.
-pub fn run(
-    mut config: NodeConfig,
-    routes: Option<Routes>,
-    sweep: Option<Sweep>,
-) -> Result<ExitReason, NodeError> {
+pub fn run(mut config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason, NodeError> {
     config.check()?;
     let system = |what| move |source| NodeError::System { what, source };
     if config.die_with_parent {
@@ -69,7 +64,7 @@ pub fn run(
         let failed = system("cannot install signal handlers");
         let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-        let starting = start(config, routes, sweep);
+        let starting = start(config, routes);
         let node = tokio::select! {
             started = starting => started?,
             // Startup must be interruptible: a new node may wait indefinitely for a cluster.
@@ -123,12 +118,8 @@ fn affordable_connections(configured: usize) -> Result<usize, ConfigError> {
 
 /// Starts the node. If the store was rolled back and the cluster agrees to replace it, sets the
 /// store aside and starts again with a new node id.
-async fn start(
-    config: NodeConfig,
-    routes: Option<Routes>,
-    sweep: Option<Sweep>,
-) -> Result<Node, NodeError> {
-    let options = || Options { routes: routes.clone(), sweep: sweep.clone(), ..Options::default() };
+async fn start(config: NodeConfig, routes: Option<Routes>) -> Result<Node, NodeError> {
+    let options = || Options { routes: routes.clone(), ..Options::default() };
     match Node::start(config.clone(), options()).await {
         Err(behind @ NodeError::Behind { .. }) if can_auto_replace(&config) => {
             let old = store_id(&config.data)?;

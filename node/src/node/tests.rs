@@ -135,7 +135,6 @@ impl Threads {
             snapshot: publisher,
             shards: shards.statuses(),
             reaping: Reaping::new(shards.statuses(), None, None),
-            sweeps: mpsc::unbounded_channel().0,
             incarnations: Arc::default(),
             joins_without_zone: false,
         };

@@ -10,7 +10,6 @@ use serde_json::json;
 use crate::{
     connect::{Target, block_on},
     exit::{Exit, Failure},
-    operating::restore,
     output,
     progress::Progress,
 };
@@ -41,7 +40,7 @@ pub(crate) struct Args {
     /// Backup directory: new, empty, or that of an interrupted backup, which is replaced
     #[arg(long, value_name = "DIR", required = true)]
     to: Option<PathBuf>,
-    /// Back up only this bucket; tables cannot be restored from such a backup
+    /// Back up only this bucket
     #[arg(long)]
     bucket: Option<String>,
     /// Read these data directories of stopped nodes instead of a live cluster
@@ -66,7 +65,7 @@ enum Command {
 /// Runs `cartwheel backup`.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     match (&args.command, &args.to) {
-        (Some(Command::Verify { dir, json }), _) => verify(dir.clone(), *json),
+        (Some(Command::Verify { dir, json }), _) => verify_and_report(dir, *json),
         (None, Some(to)) if !args.from_stores.is_empty() => stores::run(args, to),
         (None, Some(to)) => back_up_cluster(args, to),
         (None, None) => Err(Failure::arguments("--to DIR is required")),
@@ -92,14 +91,24 @@ pub(crate) fn show(shown: &mut Progress, at: Done) {
     shown.at(at.partitions.into(), at.of.into(), message);
 }
 
-fn verify(path: PathBuf, as_json: bool) -> Result<Exit, Failure> {
-    let dir = open(&path)?;
-    let tables = restore::verify(&dir)?.table_names().join(", ");
+fn verify_and_report(path: &Path, as_json: bool) -> Result<Exit, Failure> {
+    let dir = open(path)?;
+    verify(&dir)?;
     if !as_json {
-        let tables = if tables.is_empty() { "none" } else { &tables };
-        output::line(format_args!("all checksums match; tables: {tables}"));
+        output::line("all checksums match");
     }
     report(&dir, as_json)
+}
+
+/// Verifies every file of a backup.
+pub(crate) fn verify(dir: &BackupDir) -> Result<(), Failure> {
+    let mut shown = Progress::new("files verified");
+    let mut done = 0;
+    let verified = dir.verify(|_| {
+        done += 1;
+        shown.at(done, dir.manifest().parts.len() as u64, String::new);
+    });
+    verified.map_err(failure)
 }
 
 /// Prints what a backup holds and which copies it lacks, and returns its verdict (rule I6).
@@ -129,9 +138,6 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
         output::size(manifest.bytes()),
         buckets.join(", ")
     ));
-    if buckets.len() == 1 {
-        output::line("tables cannot be restored from the backup of a single bucket");
-    }
     for node in &coverage.unavailable {
         output::line(format!("unavailable: {node}"));
     }

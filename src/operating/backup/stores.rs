@@ -6,7 +6,7 @@ use std::{
 };
 
 use cartwheel_backup::{
-    Coverage, NewBackup, Origin,
+    Coverage, NewBackup, Origin, select_buckets,
     stores::{Stores, back_up_stores},
 };
 use cartwheel_client::service::Directory;
@@ -67,13 +67,8 @@ pub(super) fn run(args: &Args, to: &Path) -> Result<Exit, Failure> {
         let why = "none of the stores has a readable layout; add another from the same cluster";
         Failure::new(Exit::Failed, why)
     })?;
-    let buckets = Directory::new(cluster, view.layout()).buckets.into_iter();
-    let is_asked = |name: &str| args.bucket.as_ref().is_none_or(|only| only == name);
-    let buckets: Vec<_> = buckets.filter(|bucket| is_asked(&bucket.name)).collect();
-    if buckets.is_empty() {
-        let only = args.bucket.as_deref().unwrap_or_default();
-        return Err(Failure::new(Exit::Failed, format!("the stores have no bucket {only}")));
-    }
+    let buckets = Directory::new(cluster, view.layout()).buckets;
+    let buckets = select_buckets(&buckets, args.bucket.as_deref()).map_err(failure)?;
     let origin = Origin { cluster: cluster.to_string(), partitions: view.partitions().count() };
     let stores = Salvaged { stores, view };
     let mut shown = Progress::new("partitions");

@@ -1,6 +1,6 @@
 //! A backup directory: creating, completing and verifying it.
 //!
-//! Backups contain access-key secrets, so only their owner can read the files and directories.
+//! Backups contain all of an application's data, so only their owner can read them.
 
 use std::{
     ffi::{OsStr, OsString},

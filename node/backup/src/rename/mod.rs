@@ -11,15 +11,14 @@
 //! version vector covers nothing else, so it replaces no entry that the key already has. For the
 //! same reason, a large object can be split into chunks that each fit into a request.
 //!
-//! In a closed bucket the incarnation follows from the restore's id, which the layout stores. A
-//! resumed restore thus produces the same dots, and an abort can tell which dots to remove. A
-//! restore that begins after an abort has another id, because the abort's tombstones cover the old
-//! dots.
+//! The incarnation follows from the restore's id, which the layout stores. A resumed restore thus
+//! produces the same dots, and an abort can tell which dots to remove. A restore that begins after
+//! an abort has another id, because the abort's tombstones cover the old dots.
 
 use cartwheel_protocol::{
     bucket::RestoreId,
     id::{AddId, Incarnation},
-    object::{Entry, Object},
+    object::{Addition, Entry, Object},
     version::{Actor, Dot, VersionVector},
 };
 use xxhash_rust::xxh3::xxh3_64;
@@ -27,8 +26,6 @@ use xxhash_rust::xxh3::xxh3_64;
 /// A chunk ends when its entries take about this many bytes. A request takes 16 MiB, and one entry
 /// about 1 MiB at most.
 const CHUNK_BYTES: usize = 4 << 20;
-/// The bits of an add_id that follow its timestamp.
-const ID_BITS: u32 = 80;
 /// The bits of an add_id that follow the timestamp, version and variant of a UUID.
 const TAIL_MASK: u128 = (1 << 62) - 1;
 /// The distance from an add_id to its substitute. It is odd, so the steps visit every tail.
@@ -87,28 +84,12 @@ pub(crate) fn avoiding(object: &Object, cancelled: &[AddId]) -> Object {
     let is_cancelled = |add_id: AddId| {
         [cancelled, object.cancelled()].iter().any(|ids| ids.binary_search(&add_id).is_ok())
     };
-    map_add_ids(object, |mut add_id| {
-        while is_cancelled(add_id) {
-            let tail = add_id.0.wrapping_add(SUBSTITUTE_STEP) & TAIL_MASK;
-            add_id = AddId((add_id.0 & !TAIL_MASK) | tail);
-        }
-        add_id
-    })
-}
-
-/// Returns the object with all additions above the reap floor (rule T1). Only the timestamp of an
-/// add_id changes, because tables recognize an entry by the other bits.
-pub(crate) fn above(object: &Object, floor: AddId) -> Object {
-    let time = u128::from(floor.time_ms() + 1) << ID_BITS;
-    let moved = |add_id: AddId| AddId(time | add_id.0 & ((1 << ID_BITS) - 1));
-    map_add_ids(object, |add_id| if add_id <= floor { moved(add_id) } else { add_id })
-}
-
-fn map_add_ids(object: &Object, map: impl Fn(AddId) -> AddId) -> Object {
     let mut entries = object.entries().to_vec();
     for (_, entry) in &mut entries {
-        if let Entry::Addition(addition) = entry {
-            addition.add_id = map(addition.add_id);
+        let Entry::Addition(Addition { add_id, .. }) = entry else { continue };
+        while is_cancelled(*add_id) {
+            let tail = add_id.0.wrapping_add(SUBSTITUTE_STEP) & TAIL_MASK;
+            *add_id = AddId((add_id.0 & !TAIL_MASK) | tail);
         }
     }
     Object::from_parts(object.seen().clone(), entries, object.cancelled().to_vec())

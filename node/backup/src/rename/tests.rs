@@ -68,17 +68,6 @@ fn an_abort_removes_only_restored_entries_and_does_not_hide_the_next_restore() {
 }
 
 #[test]
-fn only_the_timestamps_at_or_below_the_floor_are_raised() {
-    let id = |time_ms: u128, rest: u128| time_ms << 80 | rest;
-    let floor = AddId(id(9, 5));
-    for (old, new) in
-        [(id(2, 1 << 79), id(10, 1 << 79)), (id(9, 5), id(10, 5)), (id(9, 6), id(9, 6))]
-    {
-        assert_eq!(above(&cart(dot(1, 1), old), floor), cart(dot(1, 1), new));
-    }
-}
-
-#[test]
 fn chunks_of_a_large_object_merge_in_any_order() {
     let value = "v".repeat(1 << 20);
     let dots: Vec<Dot> = (1..=10).map(|counter| dot(1, counter)).collect();

@@ -1,20 +1,13 @@
 //! Restore of a backup (rules I5 and I6). It never overwrites a value.
 //!
-//! *Plain records* keep their keys, so their bucket must be new or empty. It is closed first: the
-//! layout records which restore is filling it, nodes refuse all other requests, and reap rounds
-//! skip it. Every record is merged in as a strict write, the restore commits, and the bucket is
-//! opened. An interrupted restore can be repeated (it is idempotent), or aborted until it commits.
+//! Records keep their keys, so their bucket must be new or empty. It is closed first: the layout
+//! records which restore is filling it, nodes refuse all other requests, and reap rounds skip it.
+//! Every record is merged in as a strict write, the restore commits, and the bucket is opened. An
+//! interrupted restore can be repeated (it is idempotent), or aborted until it commits.
 //!
 //! A *merge* ([`Mode::Merge`]) takes the same steps in a bucket that has data. The restored dots
 //! are concurrent with all others, so a key ends with the entries of both sides. A merge cannot be
 //! aborted, because the backup's cancellations may already have removed additions of the bucket.
-//!
-//! *Items* of tables get keys that no client knows yet (see [`Tables`]), so their bucket stays in
-//! use. Nobody reads, deletes or sweeps those keys, and a reap round takes only cancellations from
-//! them, as it would have done in the original. A delayed copy of a write is as harmless as that of
-//! a client's, because the reap floor applies to it (rule T1).
-//!
-//! The reserved bucket is never copied. The caller decodes it from [`system_records`].
 
 mod layout;
 mod outcome;
@@ -30,12 +23,11 @@ use std::{
 use cartwheel_client::{
     AtomicRecord, Client, Error,
     catalogue::SYSTEM_BUCKET,
-    new_change_id,
     service::{BucketEntry, Directory},
 };
 use cartwheel_protocol::{
     bucket::RestoreId,
-    id::{AddId, Incarnation},
+    id::AddId,
     key::Key,
     object::{Entry, Object},
 };
@@ -57,13 +49,10 @@ use crate::{
 
 const ANOTHER_NAME: &str = "restore it under another name: --bucket BUCKET --as NAME";
 
-/// The key of a register, and the values of its siblings.
-pub type Register = (Vec<u8>, Vec<Vec<u8>>);
-
 /// A bucket of the cluster, and a key in it.
 type TargetKey = (String, Arc<[u8]>);
 
-/// How a restore treats the plain records that a bucket already has.
+/// How a restore treats the records that a bucket already has.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Mode {
     /// The bucket must be new or empty.
@@ -84,24 +73,10 @@ pub struct Written {
     pub skipped: Vec<Key>,
 }
 
-/// What a restore needs to know about tables, whose items share buckets with plain records.
-pub trait Tables {
-    /// Returns the buckets of the tables to restore.
-    fn buckets(&self) -> Vec<&str>;
-    /// Returns whether a record of the backup belongs to one of the backup's tables.
-    fn is_saved_item(&self, bucket: &str, key: &[u8]) -> bool;
-    /// Returns whether a key belongs to one of the cluster's tables.
-    fn is_existing_item(&self, bucket: &str, key: &[u8]) -> bool;
-    /// Returns the key under which to restore an item, in the same bucket, or `None` if its table
-    /// is not restored. That key must never have been written.
-    fn new_key(&self, bucket: &str, key: &[u8]) -> Option<Vec<u8>>;
-}
-
 /// A restore whose target was checked. Call [`Self::close`], [`Self::write`] and [`Self::commit`].
 pub struct Restore<'a> {
     client: &'a Client,
     dir: &'a BackupDir,
-    tables: &'a dyn Tables,
     timeout: Duration,
     /// The buckets to close and fill, by their names in the backup.
     targets: BTreeMap<String, Target>,
@@ -144,27 +119,10 @@ enum State {
     Closed,
 }
 
-/// Returns the records of the reserved bucket in a backup.
-///
-/// # Errors
-/// [`BackupError`] if a file cannot be read.
-pub fn system_records(dir: &BackupDir) -> Result<Vec<Register>, BackupError> {
-    let mut records = Vec::new();
-    read_all(dir, |key, object| {
-        if key.bucket.as_str() == SYSTEM_BUCKET {
-            let values = object.values().iter().map(|value| value.bytes.to_vec()).collect();
-            records.push((key.name.to_vec(), values));
-        }
-        Ok(())
-    })?;
-    Ok(records)
-}
-
 impl<'a> Restore<'a> {
-    /// Checks that `tables` and the plain records of `buckets` can be restored from a verified
-    /// backup, and changes nothing. `buckets` maps names in the backup to names in the cluster.
-    /// An interrupted restore resumes in the mode in which it began. `timeout` is the timeout of
-    /// each request.
+    /// Checks that `buckets` can be restored from a verified backup, and changes nothing. `buckets`
+    /// maps names in the backup to names in the cluster. An interrupted restore resumes in the mode
+    /// in which it began. `timeout` is the timeout of each request.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if the backup lacks a bucket, or the cluster cannot take it.
@@ -172,11 +130,10 @@ impl<'a> Restore<'a> {
         client: &'a Client,
         dir: &'a BackupDir,
         buckets: &BTreeMap<String, String>,
-        tables: &'a dyn Tables,
         mode: Mode,
         timeout: Duration,
     ) -> Result<Self, BackupError> {
-        let with_records = with_plain_records(dir, buckets, tables)?;
+        let with_records = buckets_with_records(dir)?;
         // The change of an interrupted restore is quick, but a join may take hours.
         let directory = match tokio::time::timeout(timeout, layout::settled(client, timeout)).await
         {
@@ -204,16 +161,7 @@ impl<'a> Restore<'a> {
                 return Err(unfinished(&bucket.name));
             }
         }
-        let plan = Self { client, dir, tables, timeout, targets, existing: Existing::default() };
-        for name in tables.buckets() {
-            saved_bucket(dir, name)?;
-            let missing = || BackupError::Refused(format!("the cluster has no bucket {name}"));
-            let bucket = directory.bucket(name).ok_or_else(missing)?;
-            if bucket.is_closed() && plan.restore_of(name).is_none() {
-                return Err(unfinished(name));
-            }
-            check_size(&directory, bucket)?;
-        }
+        let plan = Self { client, dir, timeout, targets, existing: Existing::default() };
         plan.check_existing().await?;
         Ok(plan)
     }
@@ -223,7 +171,7 @@ impl<'a> Restore<'a> {
         self.merges().map(|target| target.bucket.name.clone()).collect()
     }
 
-    /// Creates and closes the buckets for plain records.
+    /// Creates and closes the buckets.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if one must be empty, and a client has written to it since the plan
@@ -265,7 +213,6 @@ impl<'a> Restore<'a> {
         let manifest = self.dir.manifest();
         let mut at = Progress { of: manifest.origin.partitions, ..Progress::default() };
         let mut writer = Writer::new(self.client);
-        let of_items = Incarnation(new_change_id() as u64);
         for part in &manifest.parts {
             for record in self.dir.read(part)? {
                 let (place, object) = record?;
@@ -277,7 +224,7 @@ impl<'a> Restore<'a> {
                     skipped.push(place.key);
                     continue;
                 }
-                let writes = self.writes(&place.key, &object, of_items);
+                let writes = self.writes(&place.key, &object);
                 at.records += u64::from(!writes.is_empty());
                 for write in writes {
                     writer.push(write).await?;
@@ -310,22 +257,17 @@ impl<'a> Restore<'a> {
     }
 
     /// Returns the writes that restore one record of the backup.
-    fn writes(&self, key: &Key, object: &Object, of_items: Incarnation) -> Vec<Write> {
-        let bucket = key.bucket.as_str();
-        let (bucket, name, chunks) = if self.tables.is_saved_item(bucket, &key.name) {
-            let Some(name) = self.tables.new_key(bucket, &key.name) else { return Vec::new() };
-            (bucket, name.into(), chunks(object, of_items))
-        } else {
-            let Some(target) = self.targets.get(bucket) else { return Vec::new() };
-            let cancelled = self.existing.cancelled.get(&target.key(key));
-            let incarnation = incarnation(target.restore);
-            let object = avoiding(object, cancelled.map_or(&[], Vec::as_slice));
-            (target.bucket.name.as_str(), key.name.clone(), chunks(&object, incarnation))
+    fn writes(&self, key: &Key, object: &Object) -> Vec<Write> {
+        let Some(target) = self.targets.get(key.bucket.as_str()) else { return Vec::new() };
+        let cancelled = self.existing.cancelled.get(&target.key(key));
+        let object = avoiding(object, cancelled.map_or(&[], Vec::as_slice));
+        let write = |object| Write {
+            bucket: target.bucket.name.clone(),
+            restore: target.restore,
+            key: key.name.clone(),
+            object,
         };
-        let restore = self.restore_of(bucket);
-        let write =
-            |object| Write { bucket: bucket.to_owned(), restore, key: name.clone(), object };
-        chunks.into_iter().map(write).collect()
+        chunks(&object, incarnation(target.restore)).into_iter().map(write).collect()
     }
 
     /// Returns whether a key of the backup would be merged into an atomic register.
@@ -343,20 +285,12 @@ impl<'a> Restore<'a> {
         self.targets.values().find(|target| target.bucket.name == name)
     }
 
-    /// Returns the id for which this restore closes the cluster's bucket `name`, if it does.
-    fn restore_of(&self, name: &str) -> Option<RestoreId> {
-        self.target_named(name).map(|target| target.restore)
-    }
-
-    /// Reads the plain records of the target buckets, and refuses those that the mode forbids.
+    /// Reads the records of the target buckets, and refuses those that the mode forbids.
     async fn check_existing(&self) -> Result<Existing, BackupError> {
         let existing = RefCell::new(Existing::default());
         let check = async |records: Merged| {
             for (place, object) in records {
-                let bucket = place.key.bucket.as_str();
-                if let Some(target) = self.target_named(bucket)
-                    && !self.tables.is_existing_item(bucket, &place.key.name)
-                {
+                if let Some(target) = self.target_named(place.key.bucket.as_str()) {
                     existing.borrow_mut().add(target, &place.key, &object)?;
                 }
             }
@@ -371,7 +305,7 @@ impl<'a> Restore<'a> {
 }
 
 impl Existing {
-    /// Notes a plain record of `target`. Refuses an entry that the restore did not write itself,
+    /// Notes a record of `target`. Refuses an entry that the restore did not write itself,
     /// unless it merges.
     fn add(&mut self, target: &Target, key: &Key, object: &Object) -> Result<(), BackupError> {
         let own = incarnation(target.restore);
@@ -413,7 +347,7 @@ impl Committed<'_> {
     }
 }
 
-/// Aborts every unfinished restore of a bucket: deletes the plain records that it wrote, unless it
+/// Aborts every unfinished restore of a bucket: deletes the records that it wrote, unless it
 /// has committed, and opens the bucket. The bucket of a merge stays as it is, and closed. Returns
 /// the outcomes by bucket. `timeout` is the timeout of each request.
 ///
@@ -438,8 +372,9 @@ pub async fn abort(
         let mut writer = Writer::new(client);
         for (place, stored) in records {
             let bucket = place.key.bucket.to_string();
-            let restore = directory.restore_of(&bucket).map(abort_id);
-            if let Some(object) = restore.and_then(|id| tombstone(&stored, incarnation(id))) {
+            if let Some(restore) = directory.restore_of(&bucket).map(abort_id)
+                && let Some(object) = tombstone(&stored, incarnation(restore))
+            {
                 writer.push(Write { bucket, restore, key: place.key.name, object }).await?;
             }
         }
@@ -452,43 +387,18 @@ pub async fn abort(
     Ok(outcomes)
 }
 
-fn read_all(
-    dir: &BackupDir,
-    mut visit: impl FnMut(Key, Object) -> Result<(), BackupError>,
-) -> Result<(), BackupError> {
+/// Returns the buckets of which the backup has a record to restore.
+fn buckets_with_records(dir: &BackupDir) -> Result<BTreeSet<String>, BackupError> {
+    let mut found = BTreeSet::new();
     for part in &dir.manifest().parts {
         for record in dir.read(part)? {
             let (place, object) = record?;
-            visit(place.key, object)?;
+            let is_tombstone = object.entries().is_empty() && object.cancelled().is_empty();
+            if !is_tombstone {
+                found.insert(place.key.bucket.to_string());
+            }
         }
     }
-    Ok(())
-}
-
-/// Returns those of `buckets` of which the backup has a plain record.
-fn with_plain_records(
-    dir: &BackupDir,
-    buckets: &BTreeMap<String, String>,
-    tables: &dyn Tables,
-) -> Result<BTreeSet<String>, BackupError> {
-    let mut found = BTreeSet::new();
-    if buckets.is_empty() {
-        return Ok(found);
-    }
-    read_all(dir, |key, object| {
-        let Some((old, new)) = buckets.get_key_value(key.bucket.as_str()) else { return Ok(()) };
-        let is_tombstone = object.entries().is_empty() && object.cancelled().is_empty();
-        if is_tombstone || tables.is_saved_item(old, &key.name) {
-            return Ok(());
-        }
-        // The backup of a single bucket has no catalogue, so its items look like plain records.
-        if tables.is_existing_item(new, &key.name) {
-            let why = format!("{key} in the backup would overwrite an item of a table");
-            return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
-        }
-        found.insert(old.clone());
-        Ok(())
-    })?;
     Ok(found)
 }
 
@@ -510,10 +420,9 @@ fn target(
     mode: Mode,
 ) -> Result<Target, BackupError> {
     let name = &bucket.name;
-    if old == SYSTEM_BUCKET || name == SYSTEM_BUCKET {
-        return Err(BackupError::Refused(format!(
-            "bucket {SYSTEM_BUCKET} is reserved; use --table or --with-access-keys"
-        )));
+    if name == SYSTEM_BUCKET {
+        let why = format!("bucket {SYSTEM_BUCKET} is reserved");
+        return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
     }
     bucket.to_core().map_err(BackupError::Refused)?;
     check_size(directory, &bucket)?;

@@ -6,14 +6,11 @@ use std::{
 };
 
 use cartwheel_client::{Client, Error, Options};
-use cartwheel_protocol::{bucket::RestoreId, id::AddId, object::Object, request::Refusal};
+use cartwheel_protocol::{bucket::RestoreId, object::Object, request::Refusal};
 use futures::{FutureExt, StreamExt, future::LocalBoxFuture, stream::FuturesUnordered};
 
 use super::layout::{MAX_LAYOUT_LAG, POLL_EVERY};
-use crate::{
-    error::BackupError,
-    rename::{above, size},
-};
+use crate::{error::BackupError, rename::size};
 
 /// The maximum number of writes in flight.
 const MAX_IN_FLIGHT: usize = 64;
@@ -27,8 +24,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// An object, and where it goes.
 pub(super) struct Write {
     pub(super) bucket: String,
-    /// The restore for which the bucket is closed, or `None` if it is open.
-    pub(super) restore: Option<RestoreId>,
+    /// The restore for which the bucket is closed.
+    pub(super) restore: RestoreId,
     pub(super) key: Arc<[u8]>,
     pub(super) object: Object,
 }
@@ -36,21 +33,14 @@ pub(super) struct Write {
 /// The writes in flight.
 pub(super) struct Writer<'a> {
     client: &'a Client,
-    in_flight: FuturesUnordered<LocalBoxFuture<'a, Result<Done, BackupError>>>,
+    /// Each write returns its size.
+    in_flight: FuturesUnordered<LocalBoxFuture<'a, Result<usize, BackupError>>>,
     bytes: usize,
-    /// The highest reap floor that a node has reported.
-    floor: Option<AddId>,
-}
-
-/// The size of a finished write, and the reap floor that it had to exceed.
-struct Done {
-    bytes: usize,
-    floor: Option<AddId>,
 }
 
 impl<'a> Writer<'a> {
     pub(super) fn new(client: &'a Client) -> Self {
-        Self { client, in_flight: FuturesUnordered::new(), bytes: 0, floor: None }
+        Self { client, in_flight: FuturesUnordered::new(), bytes: 0 }
     }
 
     /// Starts a write as soon as there is room. An error is that of an earlier write.
@@ -58,13 +48,11 @@ impl<'a> Writer<'a> {
         let bytes = 1_024 + size(&write.object);
         while self.in_flight.len() >= MAX_IN_FLIGHT || self.bytes + bytes > MAX_IN_FLIGHT_BYTES {
             let Some(done) = self.in_flight.next().await.transpose()? else { break };
-            self.bytes -= done.bytes;
-            self.floor = self.floor.max(done.floor);
+            self.bytes -= done;
         }
         self.bytes += bytes;
-        let floor = self.floor.filter(|_| write.restore.is_none());
-        let sent = send(self.client, write, floor);
-        self.in_flight.push(async move { Ok(Done { bytes, floor: sent.await? }) }.boxed_local());
+        let sent = send(self.client, write);
+        self.in_flight.push(async move { sent.await.map(|()| bytes) }.boxed_local());
         Ok(())
     }
 
@@ -75,27 +63,21 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Sends a write with its additions above `floor`. Returns the highest floor that it knows of.
-async fn send(
-    client: &Client,
-    Write { bucket, restore, key, object }: Write,
-    mut floor: Option<AddId>,
-) -> Result<Option<AddId>, BackupError> {
+/// Sends a write until it is acknowledged.
+async fn send(client: &Client, write: Write) -> Result<(), BackupError> {
+    let Write { bucket, restore, key, object } = write;
     let options = Options::bucket(&bucket).with_timeout(WRITE_TIMEOUT);
     let began = Instant::now();
     loop {
-        let object = floor.map_or_else(|| object.clone(), |floor| above(&object, floor));
         let written = tokio::select! {
             biased;
-            written = client.restore(&key, restore, object, &options) => written,
-            () = taken_over(client, &bucket, restore), if restore.is_some() => {
+            written = client.restore(&key, Some(restore), object.clone(), &options) => written,
+            () = taken_over(client, &bucket, restore) => {
                 return Err(super::interfered(&bucket));
             }
         };
         match written {
-            Ok(_) => return Ok(floor),
-            // This refusal is definite, so the dots are still unused.
-            Err(error) if error.floor() > floor => floor = error.floor(),
+            Ok(_) => return Ok(()),
             // The node has not heard of the bucket yet.
             Err(Error::Refused(Refusal::UnknownBucket)) if began.elapsed() < MAX_LAYOUT_LAG => {
                 tokio::time::sleep(POLL_EVERY).await;
@@ -114,10 +96,14 @@ async fn send(
 
 /// Returns once `bucket` is no longer closed for `restore`. The client would go on retrying the
 /// refused write, because a node whose layout lags refuses it in the same way.
-async fn taken_over(client: &Client, bucket: &str, restore: Option<RestoreId>) {
+async fn taken_over(client: &Client, bucket: &str, restore: RestoreId) {
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        if client.refresh().await.is_ok_and(|directory| directory.restore_of(bucket) != restore) {
+        if client
+            .refresh()
+            .await
+            .is_ok_and(|directory| directory.restore_of(bucket) != Some(restore))
+        {
             return;
         }
     }
