@@ -1,4 +1,4 @@
-# What all drills share: the guides' recipes, a workload of carts and items, and its checks.
+# What all drills share: the guides' recipes, a workload of carts and registers, and its checks.
 set -Eeuo pipefail
 shopt -s inherit_errexit
 trap 'code=$?; echo "failed at ${BASH_SOURCE[0]##*/}:$LINENO: $BASH_COMMAND" >&2; exit $code' ERR
@@ -61,13 +61,6 @@ endpoint=https://localhost:7511
 
 https() { curl --silent --show-error --fail-with-body --cacert certs/ca.crt "$@"; }
 
-# dynamodb ID:SECRET OPERATION BODY
-dynamodb() {
-    https --user "$1" --aws-sigv4 aws:amz:local:dynamodb --data "$3" \
-        --header "X-Amz-Target: DynamoDB_20120810.$2" \
-        --header 'Content-Type: application/x-amz-json-1.0' "$endpoint/"
-}
-
 # Bootstraps the cluster of the operations guide, and fills it.
 set_up() {
     recipe functions
@@ -75,18 +68,13 @@ set_up() {
     populate
 }
 
-# Creates two access keys, a table and the first data, and starts the shoppers.
+# Creates two access keys and the first data, and starts the shoppers.
 populate() {
     recipe access-key >access-key.txt
-    shop_key=$(sed -n 's/.*AWS_.*=//p' access-key.txt | paste --serial --delimiters :)
     admin_key=$(cartwheel access-key create --right admin --json | jq -r '.id + ":" + .secret')
-    dynamodb "$admin_key" CreateTable '{
-        "TableName": "shop-orders", "BillingMode": "PAY_PER_REQUEST",
-        "KeySchema": [{"AttributeName": "id", "KeyType": "HASH"}],
-        "AttributeDefinitions": [{"AttributeName": "id", "AttributeType": "S"}]}' >/dev/null
     start_shoppers
     write_additions first
-    write_items first
+    write_registers first
     await_shoppers "${shoppers[@]}"
 }
 
@@ -100,13 +88,11 @@ write_additions() {
         jq -er --arg sku "$1" '"\($sku) 2 \(.add_id // error)"' >>additions.txt
 }
 
-# Writes 20 items whose ids start with the argument, and records them once all are acknowledged.
-write_items() {
-    local items request
-    items=$(jq -nc --arg id "$1" 'range(20) | {id: {S: "\($id)-\(.)"}, total: {N: "\(.)"}}')
-    request=$(jq -sc '{RequestItems: {"shop-orders": map({PutRequest: {Item: .}})}}' <<<"$items")
-    dynamodb "$shop_key" BatchWriteItem "$request" | jq -e '.UnprocessedItems == {}' >/dev/null
-    echo "$items" >>items.txt
+# Writes 20 registers whose keys start with the argument, and records it once all are acknowledged.
+write_registers() {
+    https --user "$admin_key" --fail-early --request PUT --data "$1" \
+        "$endpoint/v1/buckets/default/keys/$1-[1-20]" >/dev/null
+    echo "$1" >>registers.txt
 }
 
 # same_lines FILE: succeeds if the input has the file's lines, in any order.
@@ -120,19 +106,20 @@ check_additions() {
         jq -r '.items[] | "\(.sku) \(.quantity) \(.add_ids | join(" "))"' | same_lines additions.txt
 }
 
-# check_items [TABLE]
-# shellcheck disable=SC2120 # Only drills pass a table.
-check_items() {
-    dynamodb "$shop_key" Scan "{\"TableName\": \"${1:-shop-orders}\", \"ConsistentRead\": true}" |
-        jq -cS '.Items[]' | same_lines items.txt
+check_registers() {
+    local value
+    while read -r value; do
+        https --user "$admin_key" --fail-early "$endpoint/v1/buckets/default/keys/$value-[1-20]" |
+            jq -se --arg value "$value" 'map(.values) == [range(20) | [{text: $value}]]' || return
+    done <registers.txt
 }
 
 # Checks that the cluster has exactly the acknowledged writes, accepts more, and is healthy.
 check_cluster() {
     check_additions
-    check_items
+    check_registers
     checks=$((${checks:-0} + 1))
     write_additions "check$checks"
-    write_items "check$checks"
+    write_registers "check$checks"
     eventually cartwheel status
 }

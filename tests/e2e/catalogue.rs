@@ -1,9 +1,7 @@
-//! Tables and access keys (rule G4): changes reach every node, deletions wait for absent nodes, and
-//! a backup restores both.
+//! Tables and access keys (rule G4): changes reach every node, and deletions wait for absent nodes.
 
 use std::net::SocketAddr;
 
-use cartwheel_client::Client;
 use serde_json::{Value, json};
 
 use crate::{
@@ -11,8 +9,8 @@ use crate::{
     bootstrap::until,
     cluster::TestCluster,
     command::cartwheel,
-    dynamodb::{ask, exchange, http, post, schema, send, succeed},
-    running::{MAX_WAIT, eventually},
+    dynamodb::{exchange, http, post, schema, succeed},
+    running::eventually,
 };
 
 /// Sends a request with an access key, and returns the status and the answer.

@@ -3,7 +3,7 @@ source "$(dirname "$0")/../lib.sh"
 set_up
 lose_disks n3
 write_additions degraded
-write_items degraded
+write_registers degraded
 await_shoppers rpc
 fails cartwheel status
 

@@ -9,7 +9,7 @@ is_unready() { [ "$(readiness)" = 503 ]; }
 eventually is_unready
 fails cartwheel status
 write_additions degraded
-write_items degraded
+write_registers degraded
 
 remedy renew-certificate
 endpoint=https://localhost:7513

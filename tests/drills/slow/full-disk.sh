@@ -16,7 +16,7 @@ fails https --user "$admin_key" --fail-early --retry 15 --retry-delay 1 \
 tail --bytes 300 responses.txt | grep space
 fails cartwheel status
 check_additions
-check_items
+check_registers
 
 remedy free-space
 eventually cartwheel status

@@ -26,7 +26,7 @@ for node in n2 n3 n5 n6; do ready "$node"; done
 endpoint=https://localhost:7512
 eventually check_additions
 write_additions degraded
-write_items degraded
+write_registers degraded
 
 recipe replace-zone
 check_cluster
