@@ -4,7 +4,11 @@
 //! them pass through a fault-injecting TCP [`proxy`]. [`campaign`] runs the workloads, nemeses and
 //! driver of [`cartwheel_campaign`] against it, as Jepsen would, and writes a [`report`].
 //! [`mod@bench`] measures such a cluster, and [`dev`] keeps one running for interactive use.
+//!
+//! The modules import downwards: `campaign` uses `cluster` and `report`, which know neither it nor
+//! each other.
 
+pub mod backend;
 pub mod bench;
 pub mod campaign;
 pub mod cluster;
@@ -14,7 +18,9 @@ mod options;
 mod orphans;
 pub mod proxy;
 pub mod report;
+mod run_dir;
 pub mod runtime;
 mod stall;
+mod words;
 
 pub use cartwheel_campaign::{fault, history, progress, rng, schedule, workload};

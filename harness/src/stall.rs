@@ -12,9 +12,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use cartwheel_campaign::{cluster::Cluster, history::Recorder};
 use cartwheel_checker::writable::Stall;
-
-use crate::{cluster::Cluster, history::Recorder};
 
 /// The time between two samples.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);

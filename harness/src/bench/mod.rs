@@ -24,6 +24,7 @@ use std::{
 };
 
 use anyhow::Context;
+use cartwheel_campaign::driver::Stop;
 use futures::future::join;
 
 pub use args::{BenchArgs, Operation};
@@ -38,7 +39,6 @@ use crate::{
         report::ServerWork,
         requests::{Requests, Sampler},
     },
-    campaign::Stop,
     cluster::process::{ClusterSpec, NetworkKind, ProcessCluster, SharedClient},
     fault::Need,
     runtime,

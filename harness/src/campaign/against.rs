@@ -10,13 +10,15 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use cartwheel_campaign::driver::{Against, CampaignPlan, PROBE_CART, Totals};
+use cartwheel_campaign::driver::{Against, CampaignPlan, PROBE_CART, Stop, Totals};
 use cartwheel_checker::Verdict;
 use cartwheel_client::{Tls, service::BucketEntry};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
-    BadArguments, CampaignArgs, Observations, RunDir, Stop, check_history, drive, unix_time,
+    args::{BadArguments, CampaignArgs},
+    drive::{drive, unix_time},
+    judge::{Observations, check_history},
 };
 use crate::{
     cluster::{
@@ -25,9 +27,10 @@ use crate::{
     },
     history::Recorder,
     progress::say,
-    report::{counted, relative},
+    run_dir::RunDir,
     runtime,
     schedule::{Planned, Schedule},
+    words::{counted, relative},
     workload::Workload,
 };
 

@@ -7,8 +7,8 @@ use anyhow::{Context as _, bail, ensure};
 use cartwheel_campaign::driver::{Binaries, Binary, CampaignPlan};
 use tokio::{process::Command, time::timeout};
 
-use super::{Backend, CampaignArgs};
-use crate::{fault::Need, runtime};
+use super::args::CampaignArgs;
+use crate::{backend::Backend, fault::Need, runtime};
 
 /// The timeout of `--version`.
 const VERSION_WITHIN: Duration = Duration::from_secs(30);

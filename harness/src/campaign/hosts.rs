@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use cartwheel_campaign::driver::Totals;
 use cartwheel_checker::Verdict;
 
-use super::{BadArguments, CampaignArgs};
+use super::args::{BadArguments, CampaignArgs};
 use crate::{
     cluster::process::{Leases, NetworkKind},
     progress::say,
-    report::counted,
+    words::counted,
 };
 
 impl CampaignArgs {

@@ -2,7 +2,7 @@
 
 use cartwheel_campaign::driver::Run;
 
-use crate::{cluster::process::NetworkReport, history::FaultInterval, report::counted};
+use crate::{cluster::process::NetworkReport, history::FaultInterval, words::counted};
 
 /// Removes the faults whose rules matched no packet from the counts and from `intervals`. If no
 /// fault of a nemesis is left, the verdict is unknown.

@@ -1,15 +1,20 @@
 //! Series of campaigns: one for each seed in `--seeds`, with one summary and one JUnit file.
 
-use std::{fs, path::Path};
+use std::fs;
 
 use anyhow::Context as _;
 use cartwheel_campaign::{driver::Totals, simulate::SeedRange};
+use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
-use super::{BAD_ARGUMENTS, CRASHED, CampaignArgs, Outcome, RunDir, run_one};
+use super::{
+    args::CampaignArgs,
+    outcome::{BAD_ARGUMENTS, CRASHED, Outcome},
+};
 use crate::{
     progress::say,
-    report::{counted, junit, relative},
+    run_dir::RunDir,
     runtime,
+    words::{counted, relative},
 };
 
 /// Exit code: the verdict is unknown.
@@ -20,7 +25,7 @@ const UNKNOWN: u8 = 2;
 pub(super) fn run(
     args: &CampaignArgs,
     seeds: &SeedRange,
-    binary: &Path,
+    run_one: impl Fn(&CampaignArgs) -> Outcome,
 ) -> anyhow::Result<Outcome> {
     let mut outcomes = Vec::new();
     for seed in seeds.0.clone() {
@@ -30,7 +35,7 @@ pub(super) fn run(
             break;
         }
         let args = CampaignArgs { seed: Some(seed), seeds: None, ..args.clone() };
-        let outcome = run_one(&args, binary);
+        let outcome = run_one(&args);
         let is_refused = outcome.exit_code == BAD_ARGUMENTS;
         if is_refused && outcomes.is_empty() {
             return Ok(outcome);
@@ -42,11 +47,40 @@ pub(super) fn run(
     }
     say(&format!("\n{}", table(&outcomes)));
     let dir = RunDir::create(&args.store, "series")?;
-    dir.write("junit.xml", &junit::render_series(&outcomes)?)?;
+    dir.write("junit.xml", &junit(&outcomes)?)?;
     dir.write("summary.md", &summary(&outcomes)?)?;
     say(&format!("\nsummary.md and junit.xml are in {}", relative(dir.path()).display()));
     let latest_first = outcomes.into_iter().rev().map(|(_, outcome)| outcome);
     latest_first.max_by_key(severity).context("the range of seeds is empty")
+}
+
+/// Joins the JUnit files of the campaigns into one, with a test suite for each seed.
+fn junit(outcomes: &[(u64, Outcome)]) -> anyhow::Result<String> {
+    let mut report = Report::new("cartwheel");
+    for (seed, outcome) in outcomes {
+        let mut suites = Vec::new();
+        if let Some(dir) = &outcome.dir {
+            let path = dir.join("junit.xml");
+            let xml = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+            suites = Report::deserialize_from_str(&xml)?.test_suites;
+        }
+        if let Some(error) = &outcome.error {
+            let mut status = TestCaseStatus::non_success(NonSuccessKind::Error);
+            status.set_message(error.as_str());
+            let mut suite = TestSuite::new("campaign");
+            suite.add_test_case(TestCase::new("the campaign reached a verdict", status));
+            suites.push(suite);
+        }
+        for mut suite in suites {
+            suite.name = format!("{}, seed {seed}", suite.name.as_str()).into();
+            // CI servers merge test cases that have the same class and name.
+            for case in &mut suite.test_cases {
+                case.set_classname(suite.name.clone());
+            }
+            report.add_test_suite(suite);
+        }
+    }
+    Ok(report.to_string()?)
 }
 
 /// Returns the table in Markdown, followed by the summaries of the campaigns that are not valid.
@@ -99,7 +133,7 @@ mod tests {
     #[test]
     fn seed_without_a_verdict_is_an_error_in_both_reports() {
         let outcomes = [(7, Outcome::without_results(CRASHED, "no disk".to_owned()))];
-        let xml = junit::render_series(&outcomes).expect("XML");
+        let xml = junit(&outcomes).expect("XML");
         assert!(xml.contains(r#"<error message="no disk""#), "{xml}");
         let text = summary(&outcomes).expect("Markdown");
         assert!(text.contains("0 of 1 seed valid") && text.contains("no disk"), "{text}");

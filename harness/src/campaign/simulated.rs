@@ -21,9 +21,14 @@ use cartwheel_simulator::{
 };
 
 use crate::{
-    campaign::{Backend, CampaignArgs, Observations, RunDir, args::N, check_history},
+    backend::Backend,
+    campaign::{
+        args::{CampaignArgs, N},
+        judge::{Observations, check_history},
+    },
     history::Recorder,
-    report::counted,
+    run_dir::RunDir,
+    words::counted,
     workload::buckets,
 };
 

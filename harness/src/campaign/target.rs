@@ -6,12 +6,14 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
-use cartwheel_campaign::driver::{CampaignPlan, FinalPhase, Run, Totals};
+use cartwheel_campaign::driver::{CampaignPlan, FinalPhase, Run, Stop, Totals};
 use cartwheel_checker::Verdict;
 
 use super::{
-    BadArguments, CampaignArgs, Observations, RunDir, Stop, check_history, drive, network,
-    unix_time,
+    args::{BadArguments, CampaignArgs},
+    drive::{drive, unix_time},
+    judge::{Observations, check_history},
+    network,
 };
 use crate::{
     cluster::{
@@ -21,8 +23,9 @@ use crate::{
     },
     history::Recorder,
     progress::say,
-    report::{counted, relative},
+    run_dir::RunDir,
     runtime,
+    words::{counted, relative},
     workload::Mix,
 };
 

@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::Context;
+use cartwheel_campaign::driver::Stop;
 use cartwheel_client::Client;
 use cartwheel_simulator::protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind},
@@ -23,7 +24,6 @@ use tokio::{sync::mpsc, task::JoinSet};
 pub use self::{ledger::Tally, shopper::Shopper};
 use self::{page::NodeStates, temp_dir::TempDir};
 use crate::{
-    campaign::Stop,
     cluster::{
         Cluster,
         process::{ClusterSpec, NetworkKind, ProcessCluster},

@@ -8,14 +8,13 @@ use cartwheel_checker::{
 };
 
 use super::{
-    Explained, Headline,
+    explained::{Explained, Headline, Row},
     history::History,
     lanes,
     property::{Evidence, Property},
     story::{MAX_PER_CLASS, Role, Step, Story},
-    summary::Row,
-    words::{counted, seconds, thousands},
 };
+use crate::words::{counted, seconds, thousands};
 
 /// The maximum number of possible values that a story lists.
 const MAX_VALUES: usize = 6;

@@ -12,10 +12,8 @@ use cartwheel_campaign::{
 };
 use cartwheel_checker::EventType;
 
-use super::{
-    history::{History, quantile},
-    words::{escape, thousands},
-};
+use super::history::{History, quantile};
+use crate::words::{escape, thousands};
 
 const WIDTH: f64 = 1_136.0;
 /// The left and right ends of the time axis.

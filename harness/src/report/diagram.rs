@@ -8,8 +8,8 @@ use std::fmt::Write as _;
 use super::{
     chart::legend,
     story::{Role, Step},
-    words::{counted, escape, seconds},
 };
+use crate::words::{counted, escape, seconds};
 
 const WIDTH: f64 = 1_100.0;
 /// The left and right ends of the bars. Labels follow the bars.

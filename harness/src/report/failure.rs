@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Explained, Finished, Summary, property::Status};
+use super::{
+    explained::{Explained, Finished},
+    property::Status,
+    summary::Summary,
+};
 
 /// How a campaign was run, and how it failed.
 #[derive(Debug, Deserialize, Serialize)]

@@ -7,10 +7,8 @@ use std::{collections::BTreeSet, fmt::Write as _};
 
 use cartwheel_checker::cas_register::Moment;
 
-use super::{
-    chart::legend,
-    words::{escape, seconds},
-};
+use super::chart::legend;
+use crate::words::{escape, seconds};
 
 /// The width of the picture, unless its labels need more.
 const MIN_WIDTH: f64 = 1_100.0;

@@ -4,14 +4,14 @@
 use std::fmt::Write as _;
 
 use super::{
-    Explained, Finished, Headline,
     chart::Timeline,
     diagram,
+    explained::{Explained, Finished, Headline},
     property::{Property, Status},
     story::Story,
     summary::Summary,
-    words::{escape, millis, percent, thousands},
 };
+use crate::words::{escape, millis, percent, thousands};
 
 const STYLE: &str = include_str!("style.css");
 /// The files that every campaign writes beside the page.

@@ -4,10 +4,8 @@
 
 use cartwheel_checker::{Checker, Judgement, Verdict, cart};
 
-use super::{
-    history::History,
-    words::{counted, thousands},
-};
+use super::history::History;
+use crate::words::{counted, thousands};
 
 /// One property, and what the checker found.
 #[derive(Debug)]

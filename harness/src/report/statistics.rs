@@ -7,12 +7,11 @@ use cartwheel_checker::{EventType, Verdict, writable::ClientKind};
 use serde::Serialize;
 
 use super::{
-    Explained,
+    explained::{Explained, Row},
     history::{History, Operation, quantile},
     property::{Property, Status},
-    summary::Row,
-    words::{counted, millis, percent, thousands},
 };
+use crate::words::{counted, millis, percent, thousands};
 
 /// The object `statistics` of `results.json`. It has the same keys for every workload; a figure
 /// that was not measured is `null`. Fractions are from 0 to 1, and final reads are left out.

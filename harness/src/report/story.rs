@@ -12,10 +12,8 @@ use cartwheel_checker::{
     writable::Refused,
 };
 
-use super::{
-    history::{History, Moment, Operation},
-    words::{counted, seconds},
-};
+use super::history::{History, Moment, Operation};
+use crate::words::{counted, seconds};
 
 /// The maximum number of stories about one class of anomalies.
 pub(super) const MAX_PER_CLASS: usize = 5;

@@ -14,14 +14,18 @@ use cartwheel_checker::{
 };
 
 use super::{
-    Explained, Finished,
+    explained::{Explained, Finished, Row},
     history::{History, Writes},
     property::{self, Property, Status},
     statistics,
     story::{self, Story},
-    words::{counted, millis, percent, seconds, thousands, wrap},
 };
-use crate::{campaign::Backend, progress::say, workload::Workload};
+use crate::{
+    backend::Backend,
+    progress::say,
+    words::{counted, millis, percent, seconds, thousands, wrap},
+    workload::Workload,
+};
 
 /// The maximum number of lines without `--verbose`.
 pub(super) const MAX_LINES: usize = 15;
@@ -29,9 +33,6 @@ pub(super) const MAX_LINES: usize = 15;
 const LABEL_WIDTH: usize = 14;
 /// The width at which explanations are wrapped, so that lines fit in 100 columns.
 const TEXT_WIDTH: usize = 82;
-
-/// A label and its text.
-pub(super) type Row = (&'static str, String);
 
 /// A verdict and its explanation.
 #[derive(Debug)]
@@ -96,7 +97,7 @@ impl Summary {
         summary.stories = story::stories(&check, &[], &history, &AdditionTraces::new());
         summary.facts.push(("nemesis", list(&history.nemesis_operations())));
         summary.facts.extend(availability(&check, &history));
-        summary.details = cart_details(&check, &history);
+        summary.details = check.details(&history);
         summary
     }
 
@@ -318,34 +319,6 @@ fn availability(check: &impl Check, history: &History) -> Option<Row> {
     let mut text = format!("{} of {} {rest}", share(&headline), counted(headline.attempted, noun));
     text.extend(history.latency_ms(0.999).map(|ms| format!(", p99.9 latency {}", millis(ms))));
     (headline.attempted > 0).then_some(("availability", text))
-}
-
-pub(super) fn cart_details(check: &cart::Results, history: &History) -> Vec<Row> {
-    let acknowledged = thousands(check.acknowledged_count);
-    let attempted = thousands(check.attempt_count);
-    let carts = counted(check.cart_count, "cart");
-    let mut rows =
-        vec![("additions", format!("{acknowledged} of {attempted} acknowledged, in {carts}"))];
-    let quantiles = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("max", 1.0)];
-    let latency = |(name, share)| Some(format!("{name} {}", millis(history.latency_ms(share)?)));
-    let latencies: Option<Vec<_>> = quantiles.into_iter().map(latency).collect();
-    rows.extend(latencies.map(|all| ("latency", all.join(", ") + " (successful operations)")));
-    let gap = check.availability.longest_gap_ms.map(millis);
-    rows.extend(gap.map(|gap| ("longest gap", format!("{gap} without an acknowledged write"))));
-
-    let stale = counted(check.stale_count, "addition");
-    let worst = thousands(check.worst_stale_latency_ms);
-    rows.push((
-        "stale reads",
-        format!("{stale}, for at most {worst} ms (allowed in sloppy reads)"),
-    ));
-    let own = thousands(check.read_your_writes_count);
-    let seen = thousands(check.monotonic_reads_count);
-    let sessions = format!("{own} read-your-writes and {seen} monotonic-reads violations");
-    rows.push(("sessions", sessions + " (allowed)"));
-    let recovered = counted(check.recovered_count, "addition");
-    rows.push(("recovered", format!("{recovered} with an unknown outcome took effect (allowed)")));
-    rows
 }
 
 fn campaign_details(results: &Results<impl Check>) -> Vec<Row> {

@@ -4,7 +4,7 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::{AdditionTraces, FinalPhase, Findings, Run, SlaResults, TraceStep},
+    driver::{AdditionTraces, Check, FinalPhase, Findings, Run, SlaResults, TraceStep},
     fault::{Kill, NodeNumber},
     simulate::Scenario,
 };

@@ -22,6 +22,7 @@ use clap::Args;
 use uuid::Uuid;
 
 use crate::{
+    backend::Backend,
     cluster::process::{Hosts, NetworkKind, RESERVE_MIB},
     fault::{NEMESES, Need, Nemesis},
     schedule::{Schedule, ScheduleParams},
@@ -273,15 +274,6 @@ pub struct CampaignArgs {
     pub skip_simulator: bool,
     #[arg(skip)]
     pub(super) typed: command::Typed,
-}
-
-/// The kind of cluster that a campaign runs on.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
-pub enum Backend {
-    /// Processes of this program on this machine.
-    Processes,
-    /// A simulated cluster in virtual time.
-    Simulator,
 }
 
 /// The nemeses that `--nemesis` names, in the order of the table.

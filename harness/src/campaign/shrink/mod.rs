@@ -13,18 +13,23 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use cartwheel_campaign::driver::Stop;
 use cartwheel_checker::Verdict;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
 use tokio::{process::Command, runtime::Runtime};
 
-use super::{BAD_ARGUMENTS, BadArguments, CampaignArgs, Outcome, Stop};
+use super::{
+    args::{BadArguments, CampaignArgs},
+    outcome::{BAD_ARGUMENTS, Outcome},
+};
 use crate::{
     orphans::die_with_harness,
     progress::say,
-    report::{Failure, counted, relative},
+    report::Failure,
     runtime,
     schedule::Schedule,
+    words::{counted, relative},
 };
 
 /// How often the smallest schedule runs, including the run that found it.

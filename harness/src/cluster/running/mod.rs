@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use cartwheel_campaign::driver::Stop;
 use cartwheel_client::{
     Client, ConnectOptions, NodeId, NodeReport, Tls,
     service::{Directory, MemberEntry},
@@ -24,7 +25,6 @@ pub use commands::Commands;
 pub use fault_file::FaultFile;
 
 use crate::{
-    campaign::Stop,
     cluster::{
         Action, Call, CallError, CallResponse, Cluster,
         process::{Roster, SharedClient},

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// Formats a number with thousands separators: `8,206`.
-pub(super) fn thousands(number: u64) -> String {
+pub(crate) fn thousands(number: u64) -> String {
     match number / 1_000 {
         0 => number.to_string(),
         high => format!("{},{:03}", thousands(high), number % 1_000),
@@ -16,17 +16,17 @@ pub(crate) fn counted(number: u64, noun: &str) -> String {
 }
 
 /// Formats a latency in milliseconds: `0.8 ms`, `45 ms`, `1,204 ms`.
-pub(super) fn millis(ms: f64) -> String {
+pub(crate) fn millis(ms: f64) -> String {
     if ms < 10.0 { format!("{ms:.1} ms") } else { format!("{} ms", thousands(ms.round() as u64)) }
 }
 
 /// Formats a time of the history, in nanoseconds: `1.234 s`.
-pub(super) fn seconds(time_ns: i64) -> String {
+pub(crate) fn seconds(time_ns: i64) -> String {
     format!("{:.3} s", time_ns as f64 / 1e9)
 }
 
 /// Formats a share as a percentage, rounded down so that only all is `100%`.
-pub(super) fn percent(part: u64, whole: u64) -> String {
+pub(crate) fn percent(part: u64, whole: u64) -> String {
     let hundredths = part * 10_000 / whole.max(1);
     if part == whole {
         "100%".to_owned()
@@ -42,7 +42,7 @@ pub(crate) fn relative(path: &Path) -> PathBuf {
 }
 
 /// Breaks a text into lines of at most `width` characters. A longer word gets its own line.
-pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
+pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
@@ -57,6 +57,6 @@ pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
 }
 
 /// Escapes a text for HTML.
-pub(super) fn escape(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

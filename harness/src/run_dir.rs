@@ -13,7 +13,7 @@ use serde::Serialize;
 
 /// The directory of one campaign.
 #[derive(Clone, Debug)]
-pub struct RunDir {
+pub(crate) struct RunDir {
     path: PathBuf,
     store: PathBuf,
 }
@@ -23,7 +23,7 @@ impl RunDir {
     ///
     /// # Errors
     /// The directory or the link cannot be made.
-    pub fn create(store: &Path, name: &str) -> anyhow::Result<Self> {
+    pub(crate) fn create(store: &Path, name: &str) -> anyhow::Result<Self> {
         let of_name = store.join(name);
         fs::create_dir_all(&of_name).with_context(|| of_name.display().to_string())?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -45,12 +45,12 @@ impl RunDir {
     }
 
     /// The directory's path.
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// The path of a file or directory in it.
-    pub fn join(&self, name: &str) -> PathBuf {
+    pub(crate) fn join(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
 
@@ -58,7 +58,7 @@ impl RunDir {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn write_json(&self, name: &str, value: &impl Serialize) -> anyhow::Result<()> {
+    pub(crate) fn write_json(&self, name: &str, value: &impl Serialize) -> anyhow::Result<()> {
         self.write(name, &(serde_json::to_string_pretty(value)? + "\n"))
     }
 
@@ -66,7 +66,7 @@ impl RunDir {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
+    pub(crate) fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         let path = self.join(name);
         fs::write(&path, text).with_context(|| path.display().to_string())
     }
@@ -75,7 +75,7 @@ impl RunDir {
     ///
     /// # Errors
     /// The history cannot be read, or the file not be written.
-    pub fn write_edn(&self) -> anyhow::Result<()> {
+    pub(crate) fn write_edn(&self) -> anyhow::Result<()> {
         let events = read_history(self.join("history.jsonl"))?;
         let mut file = BufWriter::new(File::create(self.join("history.edn"))?);
         write_edn(&events, &mut file)?;

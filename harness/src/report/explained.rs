@@ -1,0 +1,72 @@
+//! The input of all reports: a finished campaign, and the interface of its checker's results.
+
+use cartwheel_campaign::{
+    driver::{AdditionTraces, Check, Results},
+    history::FaultInterval,
+};
+use cartwheel_checker::writable::Writable;
+
+use super::{history::History, property::Property, story::Story};
+use crate::backend::Backend;
+
+/// A label and its text.
+pub(crate) type Row = (&'static str, String);
+
+/// A finished campaign: everything that its reports are made from.
+pub(super) struct Finished<'a, C> {
+    pub(super) results: &'a Results<C>,
+    pub(super) backend: Backend,
+    pub(super) faults: &'a [FaultInterval],
+    pub(super) history: &'a History,
+}
+
+/// The results of a workload's checker, as reports explain them. `writable` has the results of the
+/// availability checker, which are empty if it did not run.
+pub(crate) trait Explained: Check {
+    /// The properties that the checker verifies.
+    fn properties(&self, history: &History, writable: &Writable) -> Vec<Property>;
+
+    /// The first anomalies of each class, the worst class first.
+    fn stories(
+        &self,
+        history: &History,
+        writable: &Writable,
+        traces: &AdditionTraces,
+    ) -> Vec<Story>;
+
+    /// The places of the anomalies on the time axis.
+    fn times_ns(&self, history: &History, writable: &Writable) -> Vec<i64>;
+
+    /// The first two totals of the HTML report.
+    fn headline(&self) -> Headline {
+        let failures = self.totals().lost.unwrap_or(0);
+        Headline { acknowledged: "additions acknowledged", failures, failure: "lost" }
+    }
+
+    /// The kinds of requests that never succeeded, if the properties do not show that.
+    fn never_succeeded(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
+
+    /// Whether any stale read makes the verdict invalid.
+    fn requires_fresh_reads(&self) -> bool {
+        false
+    }
+
+    /// The longest time without an acknowledged write, if the checker measures it.
+    fn longest_write_gap_ms(&self) -> Option<f64> {
+        None
+    }
+
+    /// The statistics that `--verbose` prints.
+    fn details(&self, history: &History) -> Vec<Row>;
+}
+
+/// What a workload achieved, and its worst kind of failure.
+pub(crate) struct Headline {
+    /// The caption of the number of acknowledged writes.
+    pub(super) acknowledged: &'static str,
+    pub(super) failures: u64,
+    /// The caption of `failures`.
+    pub(super) failure: &'static str,
+}
