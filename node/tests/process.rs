@@ -61,7 +61,7 @@ fn child() {
             rustix::process::umask(rustix::fs::Mode::empty());
             let config = NodeConfig::from_layers(Some(Path::new(&file)), Flags::default());
             let reason =
-                run(config.expect("a good configuration"), None, None).expect("the node serves");
+                run(config.expect("a good configuration"), None).expect("the node serves");
             assert_ne!(getrlimit(Resource::Nofile).current, Some(GIVEN_FILES));
             std::process::exit(if reason.drained { 0 } else { 3 });
         }

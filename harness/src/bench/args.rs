@@ -148,11 +148,4 @@ impl Operation {
             Self::CartAdd => "cart-add",
         }
     }
-
-    pub(super) fn writes(self) -> bool {
-        match self {
-            Self::Put | Self::Update | Self::CartAdd => true,
-            Self::Get => false,
-        }
-    }
 }
