@@ -113,15 +113,11 @@ const GAUGES: &[(&str, &str)] = &[
         "cartwheel_most_clock_entries",
         "Entries in the largest vector clock written since the node started",
     ),
-    (
-        "cartwheel_catalogue_age_seconds",
-        "Time since the gateway last refreshed all tables and access keys, or since it started",
-    ),
     ("cartwheel_hints", "Hints awaiting handoff: one per record and owner that lacks it"),
     ("cartwheel_members", "Members in the newest layout known to the node"),
     ("cartwheel_layout", "Number of the newest layout known to the node"),
     ("cartwheel_build_info", "Always 1; the version is in the label"),
-    ("cartwheel_cluster_time_known", "1 once the gateway has learned the cluster's time"),
+    ("cartwheel_cluster_time_known", "1 once the node has learned the cluster's time"),
     ("cartwheel_clock_skew_seconds", "The node's wall clock minus the cluster's time"),
     (
         "cartwheel_certificate_expiry_timestamp_seconds",

@@ -5,9 +5,9 @@ use core::{fmt, num::NonZeroU32};
 
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 
-/// The reserved bucket that holds the catalogue. Every cluster has it from its bootstrap, and it
-/// cannot be created or deleted, and only its spread can change. With TLS, only admin and node
-/// certificates may use it.
+/// The reserved bucket, in which restores decide their outcome. Every cluster has it from its
+/// bootstrap. It cannot be created or deleted, and only its spread can change. It is closed to
+/// access tokens and client certificates (rule S2).
 pub const SYSTEM_BUCKET: &str = "system";
 
 /// A bucket's name: 1 to 64 bytes of `a-z`, `0-9`, `-` and `_`.

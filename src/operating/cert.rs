@@ -35,8 +35,7 @@ ca.key off the nodes: anyone who has it can issue certificates. To renew a certi
 command, which needs ca.key; nodes reload the files without a restart. An existing authority is
 never replaced: to create another one, use a new --dir.")]
 pub(crate) struct Args {
-    /// Role: node (full access), admin (membership, buckets, access keys, backups) or client (reads
-    /// and writes)
+    /// Role: node (full access), admin (membership, buckets, backups) or client (reads and writes)
     #[arg(hide_possible_values = true)]
     role: Holder,
     /// Name of the certificate, and of the subdirectory for its files
@@ -57,7 +56,7 @@ pub(crate) struct Args {
 enum Holder {
     /// A node: everything
     Node,
-    /// An operator: members, buckets, access keys, backups
+    /// An operator: members, buckets, backups
     Admin,
     /// An application: reads and writes keys
     Client,

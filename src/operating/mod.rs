@@ -1,6 +1,5 @@
 //! The *Operate* commands of `--help`: running and maintaining a cluster.
 
-pub(crate) mod access_key;
 pub(crate) mod backup;
 pub(crate) mod cert;
 pub(crate) mod init;
@@ -12,4 +11,5 @@ pub(crate) mod ring;
 pub(crate) mod serve;
 pub(crate) mod status;
 mod survival;
+pub(crate) mod token;
 pub(crate) mod wait;

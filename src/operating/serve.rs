@@ -2,13 +2,14 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use cartwheel_client::{TARPC_LOG_FILTER, catalogue::CatalogueCopy};
+use cartwheel_client::{TARPC_LOG_FILTER, service::TokenReport};
 use cartwheel_node::{
     Router, Site,
     config::{Allowed, Audience, Flags, NodeConfig, NodeOption, Unit},
     log,
 };
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, error::ErrorKind};
+use tokio::sync::watch;
 use tracing_subscriber::{filter::Targets, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
 use crate::{
@@ -57,7 +58,7 @@ impl clap::Args for Args {
             "Examples:
   cartwheel serve --data n1 --name n1 --seed 127.0.0.1:7400,127.0.0.1:7401 --join
   cartwheel serve --config node.toml --memory 2GiB --option gossip_every=500ms
-  cartwheel serve --config node.toml --http 127.0.0.1:7480 --atomic-prefix Locks
+  cartwheel serve --config node.toml --http 127.0.0.1:7480 --tokens tokens.toml
 
 A new cluster is bootstrapped once with `cartwheel init`. To listen on a non-loopback address, a
 node needs a certificate: see `cartwheel help cert`. CARTWHEEL_LOG sets the log level, and
@@ -119,7 +120,6 @@ fn flag(option: &NodeOption) -> Arg {
         Allowed::Addresses => {
             flag.value_name("HOST:PORT").action(ArgAction::Append).value_delimiter(',')
         }
-        Allowed::TablePrefixes => flag.value_name("PREFIX").action(ArgAction::Append),
         Allowed::Address | Allowed::SocketAddress => flag.value_name("HOST:PORT"),
         Allowed::Number(..) => flag.value_name("N").allow_negative_numbers(true),
         Allowed::Amount(unit, min, _) => flag.allow_hyphen_values(min < 0).value_name(match unit {
@@ -131,7 +131,7 @@ fn flag(option: &NodeOption) -> Arg {
         Allowed::Switch | Allowed::Text | Allowed::TextOfUpTo(_) | Allowed::OneOf(_) => flag
             .value_name(match option.name {
                 "data" | "tls" => "DIR",
-                "cluster" => "FILE",
+                "cluster" | "tokens" => "FILE",
                 _ => "NAME",
             }),
     }
@@ -210,7 +210,7 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     let is_json = config.log_format == "json";
     start_logging(is_json)?;
     let _close_log = CloseLog;
-    let failure = match cartwheel_node::run(config, Some(Arc::new(gateway))) {
+    let failure = match cartwheel_node::run(config, Some(Arc::new(http_api))) {
         Ok(reason) => {
             tracing::info!("{reason}");
             return Ok(Exit::Done);
@@ -252,17 +252,16 @@ impl Drop for CloseLog {
     }
 }
 
-/// The gateway at a node's HTTP port.
-fn gateway(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
+/// Starts the HTTP API and the console of a node.
+fn http_api(site: Site) -> (Router, watch::Receiver<TokenReport>) {
     let Site {
         address: node,
         local,
         tls,
         is_local,
-        needs_keys,
-        atomic_prefixes,
+        needs_tokens,
+        token_file,
         body_budget_bytes,
-        catalogue_file,
         pages,
     } = site;
     cartwheel_gateway::start(cartwheel_gateway::Site {
@@ -270,10 +269,9 @@ fn gateway(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
         local: Some(local),
         tls,
         is_local,
-        needs_keys,
-        atomic_prefixes,
+        needs_tokens,
+        token_file,
         body_budget_bytes,
-        catalogue_file,
         pages,
     })
 }
@@ -327,7 +325,6 @@ mod tests {
         for (options, word) in [
             (&[("sharts", "1")][..], "did you mean 'shards'?"),
             (&[("shards", "0")], "node option shards=0: invalid value 0 for shards"),
-            (&[("atomic-prefix", "Locks*")], "expected a list of prefixes of a-z"),
             (&[("shards", "many")], "invalid value \"many\" for shards"),
             (&[("listen", "127.0.0.1:1")], "listen=127.0.0.1:1: it is set for each node"),
             (&[("die-with-parent", "true")], "it is set for each node automatically"),

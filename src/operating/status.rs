@@ -165,6 +165,9 @@ fn print_status(members: &Members, status: &Status) {
         output::line(format!("  MUTANT     {mutant}"));
     }
     output::line(format!("  view       {}, engine {}", status.view, status.engine));
+    if let Some(tokens) = &status.tokens {
+        output::line(format!("  tokens     {tokens}"));
+    }
     output::line(format!("  connected  {}", names(&status.connected)));
     if !status.suspected.is_empty() {
         output::line(format!("  suspects   {}", names(&status.suspected)));

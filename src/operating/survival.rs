@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use cartwheel_client::{
-    catalogue::SYSTEM_BUCKET,
+    SYSTEM_BUCKET,
     members::{MemberStatus, Members, ViewSeen},
     service::BucketEntry,
     verdict::Answer,
@@ -87,7 +87,7 @@ fn claim(view: &ViewSeen, zones: &BTreeMap<&str, usize>) -> String {
 fn zones_written(view: &ViewSeen, bucket: &BucketEntry) -> usize {
     let ranges = view.zones.iter().filter(|range| range.n == bucket.n);
     let spanned = ranges.map(|range| range.zones).min().unwrap_or(1);
-    // The catalogue's writes are strict, so no fallback counts for them.
+    // Writes to the reserved bucket are strict, so no fallback counts for them.
     let has_distinct_zones = bucket.name == SYSTEM_BUCKET && spanned == bucket.n;
     if bucket.is_spread_over_zones || has_distinct_zones { bucket.w.min(spanned).into() } else { 1 }
 }

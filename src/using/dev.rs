@@ -28,7 +28,7 @@ fn greeting(started: &Started<'_>) -> String {
     }
     lines.push(format!("  Nodes    {list}"));
     if let Some(http) = started.first_http {
-        lines.push(format!("  HTTP     http://{http} and up, one per node; also DynamoDB"));
+        lines.push(format!("  HTTP     http://{http} and up, one per node"));
     }
     let fate = if started.is_temporary { " (removed on exit)" } else { "" };
     lines.push(format!("  Data     {}{fate}", started.dir.display()));

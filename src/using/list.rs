@@ -15,8 +15,7 @@ use crate::{
   cartwheel list --bucket carts
   cartwheel list --limit 100 --after colour    # the next page
 
-Keys are listed in partition order. A key that so far exists only as a hint is not listed. Keys that
-begin with \\xff belong to tables of the DynamoDB API.")]
+Keys are listed in partition order. A key that so far exists only as a hint is not listed.")]
 pub(crate) struct Args {
     /// Bucket
     #[arg(long, default_value = "default", value_name = "NAME")]

@@ -1,10 +1,14 @@
 //! Authentication and authorization on every port: missing, foreign and insufficient credentials.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{
+    fs,
+    io::{Read as _, Write as _},
+    net::SocketAddr,
+    path::Path,
+    sync::Arc,
+};
 
-use cartwheel_client::Client;
-use cartwheel_gateway::{Right, create_key};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -21,128 +25,115 @@ use crate::{
     bootstrap::{reserve, until},
     cluster::TestCluster,
     command::cartwheel,
-    dynamodb::{exchange, http, post, schema},
-    running::Running,
+    http::{http, send},
+    running::{MAX_WAIT, Running, eventually},
 };
 
-/// Makes an access key with these arguments. Returns its id and secret, as curl takes them.
-pub(crate) fn key(node: &str, arguments: &[&str]) -> (String, String) {
-    let (code, said) =
-        cartwheel(&[&["access-key", "create", "--json", "--node", node][..], arguments].concat());
+/// Runs `cartwheel token` on `file`. Returns its exit code and its output.
+fn token_command(file: &Path, arguments: &[&str]) -> (i32, String) {
+    cartwheel(&[&["token"], arguments, &["--file", &file.display().to_string()]].concat())
+}
+
+/// Creates an access token in `file`, and returns it.
+pub(crate) fn token(file: &Path, arguments: &[&str]) -> String {
+    let (code, said) = token_command(file, &[&["create"], arguments].concat());
     assert_eq!(code, 0, "{said}");
-    let made: Value = serde_json::from_str(&said).expect("JSON");
-    let field = |name: &str| made[name].as_str().expect("a text").to_owned();
-    (field("id"), field("secret"))
+    said.trim_end().to_owned()
+}
+
+fn status(to: SocketAddr, token: &str, method: &str, path: &str, body: &str) -> u16 {
+    send(to, method, path, &format!("authorization: Bearer {token}\r\n"), body).0
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_access_key_does_what_it_is_for_and_no_more() {
-    let options = [("http", "127.0.0.1:0"), ("require-keys", "true")];
+async fn token_is_accepted_from_its_creation_until_its_revocation() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("tokens.toml");
+    let options = [("http", "127.0.0.1:0"), ("tokens", &*file.display().to_string())];
     let cluster = TestCluster::start_with(3, &options).await;
     let node = cluster.nodes.addresses()[0].to_string();
     let web = http(&cluster, 1);
-    let ask = |who: &str, method: &str, path: &str, more: &str| {
-        let head = format!("{method} {path} HTTP/1.1\r\nhost: {web}\r\nconnection: close\r\n");
-        let who = if who.is_empty() { String::new() } else { format!("authorization: {who}\r\n") };
-        exchange(web, &format!("{head}{who}content-length: 0\r\n{more}\r\n"))
-    };
-    let bearer = |(id, secret): &(String, String)| format!("Bearer {id}.{secret}");
-    let carts = key(&node, &["--prefix", "carts"]);
-    let all = key(&node, &["--right", "read"]);
-    let client = Client::connect([&node]).await.expect("the node answers");
-    let expired = create_key(&client, Right::Admin, String::new(), Some(Duration::ZERO)).await;
-    let expired = bearer(&expired.expect("it is made"));
-    let carts_key = bearer(&carts);
-    let read = bearer(&all);
-
     let cart = "/v1/carts/ann";
-    assert_eq!(ask("", "GET", "/health", "").0, 200, "that is for everybody");
-    for path in ["/", "/metrics", "/v1/status", cart, "/v1/buckets/default/keys/k"] {
-        assert_eq!(ask("", "GET", path, "").0, 401, "{path}");
-        assert_eq!(ask(&format!("{read}x"), "GET", path, "").0, 401, "{path}");
-        assert_eq!(ask(&bearer(&(all.0.clone(), carts.1.clone())), "GET", path, "").0, 401);
-        assert_eq!(ask(&expired, "GET", path, "").0, 401, "{path}");
-        assert_eq!(ask(&read, "GET", path, "").0, 200, "{path}");
+    assert_eq!(status(web, "", "GET", "/health", ""), 200);
+    assert_eq!(status(web, "", "GET", cart, ""), 401, "the file is missing");
+
+    let shop = token(&file, &["shop", "--prefix", "carts", "--valid-for", "90d"]);
+    let reader = token(&file, &["reader", "--right", "read"]);
+    eventually("the tokens are loaded", || status(web, &reader, "GET", "/metrics", "") == 200);
+    let items = format!("{cart}/items");
+    let milk = r#"{"sku": "milk"}"#;
+    assert_eq!(status(web, &shop, "POST", &items, milk), 200);
+    assert_eq!(status(web, &reader, "POST", &items, milk), 403);
+    for path in ["/", "/metrics", "/v1/status", "/v1/buckets/default/keys/k"] {
+        assert_eq!(status(web, &reader, "GET", path, ""), 200, "{path}");
+        assert_eq!(status(web, &shop, "GET", path, ""), 403, "{path}");
     }
-    assert_eq!(ask(&carts_key, "DELETE", &format!("{cart}/items/milk"), "").0, 200);
-    assert_eq!(ask(&carts_key, "GET", "/v1/buckets/default/keys/k", "").0, 403, "another bucket");
-    assert_eq!(ask(&read, "DELETE", &format!("{cart}/items/milk"), "").0, 403, "it may only read");
-    let of_table = format!("/v1/carts/%FF{}ann", "%00".repeat(16));
-    assert_eq!(ask(&carts_key, "GET", &of_table, "").0, 400, "a table's cart cannot be named");
-    assert_eq!(ask(&carts_key, "GET", "/v1/buckets/lww/keys/carts%00k", "").0, 403, "no table");
-    let own = format!("/v1/buckets/system/keys/access-key%2F{}", all.0);
-    assert_eq!(ask(&read, "GET", &own, "").0, 403, "the keys themselves");
 
-    let list = "x-amz-target: DynamoDB_20120810.ListTables\r\n";
-    let (status, answer) = ask("", "POST", "/", list);
-    let kind = answer["__type"].to_string();
-    assert!(status == 400 && kind.contains("MissingAuthenticationToken"), "{answer}");
+    // The node asks for the body once it has authenticated the request.
+    let mut slow = std::net::TcpStream::connect(web).expect("the node listens");
+    slow.set_read_timeout(Some(MAX_WAIT)).expect("a timeout");
+    let head = format!(
+        "POST {items} HTTP/1.1\r\nhost: {web}\r\nauthorization: Bearer {shop}\r\n\
+         expect: 100-continue\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
+        milk.len()
+    );
+    slow.write_all(head.as_bytes()).expect("it takes a request");
+    let mut line = [0; 25];
+    slow.read_exact(&mut line).expect("it responds");
+    assert_eq!(&line, b"HTTP/1.1 100 Continue\r\n\r\n");
+    assert_eq!(token_command(&file, &["revoke", "shop"]).0, 0);
+    assert_eq!(token_command(&file, &["revoke", "shop"]).0, 1);
+    eventually("the token is refused", || status(web, &shop, "GET", cart, "") == 401);
+    slow.write_all(milk.as_bytes()).expect("it takes the body");
+    slow.read_exact(&mut line).expect("it responds");
+    assert!(line.starts_with(b"HTTP/1.1 401"), "a slow body outlived the revocation");
 
-    let (code, said) = cartwheel(&["access-key", "revoke", &all.0, "--node", &node]);
+    for change in [&["set", "system", "-w", "1"][..], &["delete", "system", "--with-all-keys"]] {
+        let (code, said) = cartwheel(&[&["bucket"], change, &["--node", &node]].concat());
+        assert!(code != 0 && said.contains("is reserved"), "{code}: {said}");
+    }
+}
+
+#[test]
+fn status_reports_token_files_that_differ_or_are_broken() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [first, second] = ["n1.toml", "n2.toml"].map(|name| dir.path().join(name));
+    let shop = token(&first, &["shop"]);
+    let (_, listed) = token_command(&first, &["list", "--json"]);
+    let listed: Value = serde_json::from_str(&listed).expect("JSON");
+    assert_eq!(listed["tokens"][0]["name"], "shop");
+    let fingerprint = listed["fingerprint"].as_str().expect("a fingerprint");
+    let ports = [reserve(), reserve(), reserve(), reserve()];
+    let [n1, web1, n2, web2] = ports.each_ref().map(|(address, _)| address.as_str());
+    let _nodes = [("n1", n1, web1), ("n2", n2, web2)].map(|(name, listen, web)| {
+        let serve = ["serve", "--data", name, "--name", name, "--join", "--seed", n1, "--seed", n2];
+        let places = ["--listen", listen, "--http", web, "--free-space-reserve", "0B"];
+        let tokens = ["--tokens", &format!("{name}.toml")];
+        Running::start(&[&serve[..], &places, &tokens].concat(), dir.path())
+    });
+    let (code, said) = cartwheel(&["init", n1, "--timeout", "60s"]);
     assert_eq!(code, 0, "{said}");
-    assert_eq!(ask(&read, "GET", cart, "").0, 401, "every node has confirmed the revocation");
+    let health = ["status", "--node", n1];
+    let differ = format!("access tokens differ between n1 ({fingerprint}) and n2 (none)");
+    assert_eq!(until(&health, &differ), 1);
+
+    fs::copy(&first, &second).expect("the file is copied");
+    until(&health, "healthy: all 2");
+    fs::write(&second, "[shop").expect("the file is overwritten");
+    assert_eq!(until(&health, "n2: cannot load n2.toml: line 1"), 1);
+    let web2 = web2.parse().expect("an address");
+    assert_eq!(status(web2, &shop, "GET", "/v1/carts/ann", ""), 200, "the last good file");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_are_shown_read_and_written_as_the_access_key_allows() {
-    let options = [("http", "127.0.0.1:0"), ("require-keys", "true")];
+async fn require_tokens_without_a_file_leaves_only_the_probes() {
+    let options = [("http", "127.0.0.1:0"), ("require-tokens", "true")];
     let cluster = TestCluster::start_with(2, &options).await;
-    let node = cluster.nodes.addresses()[0].to_string();
     let web = http(&cluster, 0);
-    let [admin, writer, reader] = [("admin", ""), ("write", "Shop"), ("read", "Shop")]
-        .map(|(right, prefix)| key(&node, &["--right", right, "--prefix", prefix]));
-    let ask = |(id, secret): &(String, String), operation, request: &Value| {
-        post(web, operation, &format!("authorization: Bearer {id}.{secret}"), request)
-    };
-    for table in ["Shop", "Staff"] {
-        assert_eq!(ask(&admin, "CreateTable", &schema(table)).0, 200);
+    assert_eq!(send(web, "GET", "/health", "", "").0, 200);
+    for path in ["/", "/metrics", "/v1/carts/ann"] {
+        assert_eq!(send(web, "GET", path, "", "").0, 401, "{path}");
     }
-    assert_eq!(ask(&reader, "ListTables", &json!({})).1, json!({ "TableNames": ["Shop"] }));
-    let item = json!({ "id": { "S": "milk" } });
-    let put = |table| json!({ "TableName": table, "Item": item });
-    let get = |table| json!({ "TableName": table, "Key": item });
-    let puts = json!([{ "PutRequest": { "Item": item } }]);
-    let gets = json!({ "Keys": [item] });
-    let by_arn = |table| json!({ "ResourceArn": format!("arn:aws:dynamodb:r:1:table/{table}") });
-    let both = |each: &Value| json!({ "RequestItems": { "Shop": each, "Staff": each } });
-    for (who, operation, request) in [
-        (&reader, "PutItem", put("Shop")),
-        (&reader, "UpdateItem", get("Shop")),
-        (&reader, "DeleteItem", get("Shop")),
-        (&reader, "BatchWriteItem", json!({ "RequestItems": { "Shop": puts } })),
-        (&reader, "GetItem", get("Staff")),
-        (&reader, "Scan", json!({ "TableName": "Staff" })),
-        (&reader, "BatchGetItem", both(&gets)),
-        (&writer, "PutItem", put("Staff")),
-        (&writer, "BatchWriteItem", both(&puts)),
-        (&writer, "CreateTable", schema("Shops")),
-        (&writer, "DeleteTable", json!({ "TableName": "Shop" })),
-        (&writer, "UpdateTimeToLive", json!({ "TableName": "Shop" })),
-        (&writer, "UpdateTable", json!({ "TableName": "Shop" })),
-        (&writer, "TagResource", by_arn("Shop")),
-        (&writer, "UntagResource", by_arn("Shop")),
-        (&reader, "ListTagsOfResource", by_arn("Staff")),
-        // The denial comes before any other error.
-        (&reader, "GetItem", json!({ "TableName": "Missing", "Key": 1, "Unknown": 1 })),
-    ] {
-        let (_, answer) = ask(who, operation, &request);
-        assert!(answer.to_string().contains("AccessDenied"), "{operation} {request}: {answer}");
-    }
-    // Parsed, this body would exceed the node's memory budget. It must be refused unparsed, which
-    // shows in the error: it names neither the table nor the unknown field.
-    let body = format!(r#"{{"TableName":"Staff","x":[{}0]}}"#, r#"{"":0},"#.repeat(500_000));
-    let swelling = format!(
-        "POST / HTTP/1.1\r\nhost: {web}\r\nconnection: close\r\ncontent-length: {}\r\n\
-         x-amz-target: DynamoDB_20120810.GetItem\r\nauthorization: Bearer {}.{}\r\n\r\n{body}",
-        body.len(),
-        reader.0,
-        reader.1,
-    );
-    let (status, answer) = exchange(web, &swelling);
-    assert!(status == 400 && answer.to_string().contains("1000000 JSON values"), "{answer}");
-    assert_eq!(ask(&reader, "GetItem", &get("Shop")), (200, json!({})), "nothing was stored");
-    assert_eq!(ask(&writer, "PutItem", &put("Shop")).0, 200);
-    assert_eq!(ask(&reader, "GetItem", &get("Shop")).1["Item"], item);
 }
 
 /// Makes a certificate in `directory/certs`, and returns its directory.
@@ -187,13 +178,10 @@ fn tls_node_authorizes_certificates_of_its_ca_by_role() {
     let (code, said) = as_who(&client, &weight);
     assert!(code == 1 && said.contains("admin.cartwheel.internal"), "{code}: {said}");
     assert_eq!(as_who(&admin, &weight).0, 0);
-    let record = "ff".repeat(18);
     for reserved in [
-        &["access-key", "list"][..],
-        &["get", "table/Orders", "--bucket", "system"],
-        &["get", "--key-hex", &record],
-        &["put", "--key-hex", &record, "junk"],
-        &["get", "--key-hex", &record, "--bucket", "carts"],
+        &["list", "--bucket", "system"][..],
+        &["get", "k", "--bucket", "system"],
+        &["put", "k", "junk", "--bucket", "system"],
     ] {
         let (code, said) = as_who(&client, &[reserved, &["--node", &address]].concat());
         assert!(code == 1 && said.contains("forbidden"), "{code}: {said}");
@@ -205,7 +193,7 @@ fn tls_node_authorizes_certificates_of_its_ca_by_role() {
     assert!(answer.starts_with("HTTP/1.1 401"), "{answer}");
 }
 
-/// Asks for the console as a browser does that knows the authority and no access key.
+/// Asks for the console as a browser does that knows the authority and no access token.
 async fn ask_with_tls(address: &str, authority: &Path) -> String {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(authority).expect("a certificate")).expect("a root");

@@ -12,7 +12,6 @@ use std::{
 
 use cartwheel_client::{Tls, ports::Reservation};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
-use serde_json::Value;
 use time::OffsetDateTime;
 use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
@@ -21,7 +20,7 @@ use tokio_rustls::rustls::{
 };
 
 use crate::{
-    access::certificate,
+    access::{certificate, token},
     bootstrap::{reserve, until},
     command::cartwheel,
     running::eventually,
@@ -46,6 +45,7 @@ impl Node {
         let process = Command::new(env!("CARGO_BIN_EXE_cartwheel"))
             .args(["serve", "--data", name, "--name", name, "--tls", &tls, "--join"])
             .args(["--listen", &address, "--http", &http, "--free-space-reserve", "0B"])
+            .args(["--tokens", "tokens.toml"])
             .args(["--seed", seed.map_or(&address, |seed| &seed.address)])
             .current_dir(dir)
             .stdout(Stdio::null())
@@ -68,9 +68,9 @@ impl Node {
         eventually(&format!("the node logged '{text}'"), || log().contains(text));
     }
 
-    /// Sends a GET request with an access key, as a client whose clock is half an hour slow, so
+    /// Sends a GET request with an access token, as a client whose clock is half an hour slow, so
     /// that it accepts a certificate that has just expired.
-    fn get(&self, path: &str, key: &str) -> String {
+    fn get(&self, path: &str, token: &str) -> String {
         let mut roots = RootCertStore::empty();
         let ca = CertificateDer::from_pem_file(self.tls.join("ca.crt")).expect("a certificate");
         roots.add(ca).expect("a CA");
@@ -81,7 +81,8 @@ impl Node {
         let name = "localhost".try_into().expect("a name");
         let session = ClientConnection::new(Arc::new(config), name).expect("a session");
         let mut stream = StreamOwned::new(session, TcpStream::connect(&self.http).expect("a port"));
-        write!(stream, "GET {path} HTTP/1.0\r\nauthorization: Bearer {key}\r\n\r\n").expect("sent");
+        write!(stream, "GET {path} HTTP/1.0\r\nauthorization: Bearer {token}\r\n\r\n")
+            .expect("sent");
         let mut response = String::new();
         stream.read_to_string(&mut response).expect("a response");
         response
@@ -206,13 +207,11 @@ fn expiry_of_the_issuing_ca_is_reported_and_that_of_others_in_the_bundle_is_not(
 fn node_reports_expiry_and_failed_reloads_until_the_certificate_is_renewed() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
+    let token = token(&dir.join("tokens.toml"), &["prometheus", "--right", "read"]);
     let n1 = Node::start(dir, "n1", None);
     let others = ["n2", "n3"].map(|name| Node::start(dir, name, Some(&n1)));
     let admin = certificate(dir, "admin", "ann");
     assert_eq!(n1.run(&admin, &["init"]).0, 0);
-    let (_, key) = n1.run(&admin, &["access-key", "create", "--right", "admin", "--json"]);
-    let key: Value = serde_json::from_str(&key).expect("JSON");
-    let key = ["id", "secret"].map(|field| key[field].as_str().expect("a string")).join(".");
 
     copy("tls.key", &others[0].tls, &n1.tls);
     n1.await_log("the key does not match");
@@ -225,26 +224,26 @@ fn node_reports_expiry_and_failed_reloads_until_the_certificate_is_renewed() {
     let expiry = expiry.duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
     let gauge = format!("_expiry_timestamp_seconds{{certificate=\"node\"}} {expiry}\n");
     eventually("the metrics report the expiry", || {
-        let metrics = n1.get("/metrics", &key);
+        let metrics = n1.get("/metrics", &token);
         metrics.contains(&gauge) && metrics.contains("cartwheel_problems 1\n")
     });
-    eventually("n1 is ready", || n1.get("/ready", &key).contains(" 200 "));
+    eventually("n1 is ready", || n1.get("/ready", &token).contains(" 200 "));
 
     assert_eq!(cert(dir, &["node", "n1", "--valid-for", "1s"]).0, 0);
     n1.await_log("the certificate expired at");
     assert_eq!(n1.until(&admin, &["get", "colour"], "the node's certificate expired at"), 255);
     let (code, said) = others[0].run(&admin, &["status"]);
     assert!(code == 1 && said.contains("the node's certificate expired at"), "{code}: {said}");
-    let ready = n1.get("/ready", &key);
+    let ready = n1.get("/ready", &token);
     assert!(ready.contains(" 503 ") && ready.contains("certificate expired at"), "{ready}");
-    assert!(n1.get("/health", &key).contains(" 200 "));
+    assert!(n1.get("/health", &token).contains(" 200 "));
     let expired = n1.tls.display().to_string();
     let (code, said) = others[0].run(&expired, &["get", "colour"]);
     assert!(code == 255 && said.contains("tls.crt: the certificate expired at"), "{code}: {said}");
 
     certificate(dir, "node", "n1");
     eventually("the cluster is healthy", || n1.run(&admin, &["status"]).0 == 0);
-    assert!(n1.get("/ready", &key).contains(" 200 "));
+    assert!(n1.get("/ready", &token).contains(" 200 "));
 }
 
 /// Follows the three steps of the operations guide, one node at a time.

@@ -49,12 +49,12 @@ impl TestCluster {
     }
 
     /// Three nodes with HTTP ports.
-    pub(crate) async fn start_with_gateways() -> Self {
-        Self::start_with_gateways_and(&[]).await
+    pub(crate) async fn start_with_http() -> Self {
+        Self::start_with_http_and(&[]).await
     }
 
     /// The same with further options of `serve`.
-    pub(crate) async fn start_with_gateways_and(options: &[(&str, &str)]) -> Self {
+    pub(crate) async fn start_with_http_and(options: &[(&str, &str)]) -> Self {
         let options = [&[("http", "127.0.0.1:0")], options].concat();
         Self::start_with(3, &options).await
     }

@@ -13,13 +13,12 @@ use serde_json::{Value, json};
 
 use crate::{
     cluster::{TestCluster, add_id, run},
-    dynamodb::{exchange, http},
+    http::{http, send},
     running::MAX_WAIT,
 };
 
 fn get(from: SocketAddr, path: &str) -> Value {
-    let request = format!("GET {path} HTTP/1.1\r\nhost: {from}\r\nconnection: close\r\n\r\n");
-    let (status, answer) = exchange(from, &request);
+    let (status, answer) = send(from, "GET", path, "", "");
     assert_eq!(status, 200, "{path}: {answer}");
     answer
 }
@@ -81,7 +80,7 @@ fn hints_for_a_dead_node_build_up_and_drain() {
 #[test]
 fn status_is_served_while_the_first_member_is_paused() {
     run(async {
-        let cluster = TestCluster::start_with_gateways().await;
+        let cluster = TestCluster::start_with_http().await;
         let first = get(http(&cluster, 0), "/v1/status")["ring"]["members"][0]["name"].clone();
         let paused = (0..3).find(|node| first == NodeNumber(*node).to_string()).expect("a member");
         let pause = Pause { node: NodeNumber(paused) };

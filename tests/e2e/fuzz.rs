@@ -11,15 +11,12 @@ use std::{
 };
 
 use cartwheel_harness::rng::Rng;
-use serde_json::Value;
 
 use crate::{
-    access::key,
+    access::token,
     cluster::TestCluster,
-    conditions::mode_tags,
-    dynamodb::{ask, create, http, schema},
+    http::{http, send},
     running::MAX_WAIT,
-    sort_keys::create_lines,
 };
 
 const SEED: u64 = 1;
@@ -28,46 +25,37 @@ const PIPELINED: usize = 32;
 /// The most that a node's resident memory may grow after the first tenth of a run, in KiB.
 const MAX_GROWTH_KIB: u64 = 32 << 10;
 
-const PIECES: [&str; 16] = [
+const PIECES: [&str; 14] = [
     "%00",
+    "%FF",
     "%",
     "é",
     "/",
     ",",
-    ";",
+    "&",
     "=",
     " ",
-    "(",
+    "\\u0000",
     "[0]",
-    ".m",
-    " AND ",
     "-",
-    ":n",
     "e9223372036854775807",
     "99999999999999999999",
 ];
-const ROUTES: [&str; 6] = [
-    "POST /",
-    "GET /metrics",
-    "GET /v1/carts/ann",
-    "PUT /v1/buckets/default/keys/k?w=2&context=AAAA&a=%20",
-    "GET /v1/copies/carts/ann",
-    "GET /v1/status",
-];
-const VALUES: [(&str, &str); 2] = [(":n", r#"{"N":"1.5"}"#), (":s", r#"{"S":"a"}"#)];
-/// Operations with their fields. They succeed in this order, on a table of either mode.
-const OPERATIONS: [(&str, &str); 5] = [
-    ("PutItem", r#""Item":{KEY,"m":{"M":{"l":{"L":[{"B":"aGk="},{"NS":["1","2e3"]}]}}}}"#),
-    ("UpdateItem", r#""Key":{KEY},"UpdateExpression":"SET m.l[1] = :s ADD n :n REMOVE o""#),
-    ("UpdateItem", r#""Key":{KEY},"UpdateExpression":"SET n = if_not_exists(n,:n) - :n, s = :s""#),
-    ("Query", r#""KeyConditionExpression":"id = :s","FilterExpression":"NOT size(m) IN (:n)""#),
-    ("GetItem", r#""Key":{KEY},"ProjectionExpression":"m.l[0], n""#),
-];
-/// Operations that succeed after those, on an atomic table.
-const CONDITIONAL_OPERATIONS: [(&str, &str); 3] = [
-    ("UpdateItem", r#""Key":{KEY},"AttributeUpdates":{"n":{"Action":"ADD","Value":{"N":"2"}}}"#),
-    ("DeleteItem", r#""Key":{KEY},"ConditionExpression":"n > :n OR begins_with(m.l[1], :s)""#),
-    ("PutItem", r#""Item":{KEY},"Expected":{"n":{"ComparisonOperator":"NULL"}}"#),
+/// The method, path and body of requests that succeed.
+const REQUESTS: [(&str, &str, &str); 9] = [
+    ("GET", "/metrics", ""),
+    ("GET", "/v1/copies/carts/ann", ""),
+    ("GET", "/v1/carts/ann?bucket=carts&r=2", ""),
+    ("POST", "/v1/carts/ann/items?w=2", r#"{"sku":"green tea","quantity":2}"#),
+    (
+        "POST",
+        "/v1/carts/bo/items",
+        r#"{"sku":"milk","add_id":"019b76da-ab93-7ea2-85e8-1eef41b81485"}"#,
+    ),
+    ("DELETE", "/v1/carts/bo/items/milk?add_ids=019b76da-ab93-7ea2-85e8-1eef41b81485", ""),
+    ("PUT", "/v1/buckets/default/keys/colour?w=2&strict=false", "red"),
+    ("GET", "/v1/buckets/default/keys/colour", ""),
+    ("DELETE", "/v1/buckets/default/keys/colour", ""),
 ];
 
 fn count() -> u64 {
@@ -89,43 +77,6 @@ fn mutated(text: &str, rng: &mut Rng) -> Vec<u8> {
         bytes.splice(from..to, new);
     }
     bytes
-}
-
-/// Mutates one of the string values of a JSON text without escapes, so that it usually stays JSON.
-fn with_mutated_string(json: &str, rng: &mut Rng) -> Vec<u8> {
-    let quotes: Vec<usize> = json.match_indices('"').map(|(at, _)| at).collect();
-    let strings = quotes.chunks(2).map(|pair| (pair[0] + 1, pair[1]));
-    let values: Vec<_> = strings.filter(|(_, end)| !json[end + 1..].starts_with(':')).collect();
-    let (start, end) = *rng.pick(&values).expect("there are some");
-    let bytes = json.as_bytes();
-    [&bytes[..start], &mutated(&json[start..end], rng), &bytes[end..]].concat()
-}
-
-/// Creates a table of each kind, and returns operations with bodies that have succeeded on them.
-fn corpus(to: SocketAddr) -> Vec<(&'static str, String)> {
-    create(to);
-    create_lines(to);
-    let mut locks = schema("Locks");
-    locks["Tags"] = mode_tags("atomic");
-    ask(to, "CreateTable", &locks);
-    let mut corpus = Vec::new();
-    for (table, sort_key, conditional) in [
-        ("Products", "", &[][..]),
-        ("Lines", r#","line":{"N":"1"}"#, &[]),
-        ("Locks", "", &CONDITIONAL_OPERATIONS),
-    ] {
-        for (operation, fields) in OPERATIONS.iter().chain(conditional) {
-            let fields = fields.replace("KEY", &format!(r#""id":{{"S":"a"}}{sort_key}"#));
-            let parse = |text: &str| serde_json::from_str::<Value>(text).expect("valid JSON");
-            let mut body = parse(&format!(r#"{{"TableName":"{table}",{fields}}}"#));
-            for (name, value) in VALUES.iter().filter(|(name, _)| fields.contains(name)) {
-                body["ExpressionAttributeValues"][name] = parse(value);
-            }
-            ask(to, operation, &body);
-            corpus.push((*operation, body.to_string()));
-        }
-    }
-    corpus
 }
 
 /// Sends requests over one connection, and returns the statuses of the answers. A node ends the
@@ -182,22 +133,17 @@ fn fuzz(
 #[tokio::test(flavor = "multi_thread")]
 #[expect(clippy::print_stdout, reason = "the figures of a long run")]
 async fn fuzzed_unauthenticated_requests_are_refused_and_leak_nothing() {
-    let cluster =
-        TestCluster::start_with(2, &[("http", "127.0.0.1:0"), ("require-keys", "true")]).await;
-    let (id, _) = key(&cluster.nodes.addresses()[0].to_string(), &[]);
-    let now = time::OffsetDateTime::now_utc();
-    let day = now.date().to_string().replace('-', "");
-    let date = format!("{day}T{:02}{:02}00Z", now.hour(), now.minute());
-    let signed = format!(
-        "AWS4-HMAC-SHA256 Credential={id}/{day}/here/dynamodb/aws4_request, \
-         SignedHeaders=host;x-amz-date;x-amz-target, Signature={}\r\nx-amz-date: {date}\r\n\
-         x-amz-target: DynamoDB_20120810.ListTables",
-        "ab".repeat(32)
-    );
-    let callers = [signed, format!("Bearer {id}.wrong"), "Basic YTpi".to_owned()];
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("tokens.toml");
+    let valid = token(&file, &["shop"]);
+    let options = [("http", "127.0.0.1:0"), ("tokens", &*file.display().to_string())];
+    let cluster = TestCluster::start_with(2, &options).await;
+    // No two mutations restore the valid token.
+    let callers = [format!("Bearer {}", &valid[..valid.len() / 2]), "Basic YTpi".to_owned()];
     let mut rng = Rng::new(SEED);
     let mut request = || {
-        let route = format!("{} HTTP/1.1\r\nauthorization: ", rng.pick(&ROUTES).expect("some"));
+        let (method, path, _) = rng.pick(&REQUESTS).expect("there are some");
+        let route = format!("{method} {path} HTTP/1.1\r\nauthorization: ");
         let caller = rng.pick(&callers).expect("there are some");
         let route = if rng.chance(0.05) { mutated(&route, &mut rng) } else { route.into_bytes() };
         [&route, &mutated(caller, &mut rng), &b"\r\nhost: localhost\r\n\r\n"[..]].concat()
@@ -216,22 +162,28 @@ async fn fuzzed_unauthenticated_requests_are_refused_and_leak_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 #[expect(clippy::print_stdout, reason = "the figures of a long run")]
 async fn fuzzed_operations_succeed_or_are_refused() {
-    let cluster = TestCluster::start_with_gateways().await;
+    let cluster = TestCluster::start_with_http().await;
     let mut rng = Rng::new(SEED);
-    let corpus = corpus(http(&cluster, 0));
+    for (method, path, body) in REQUESTS {
+        let (status, answer) = send(http(&cluster, 0), method, path, "", body);
+        assert_eq!(status, 200, "{method} {path}: {answer}");
+    }
     let counts = fuzz(&cluster, (count() / 50).max(1_000), || {
-        let (operation, body) = rng.pick(&corpus).expect("there are some");
-        let mutate = if rng.chance(0.2) { mutated } else { with_mutated_string };
-        let body = mutate(body, &mut rng);
+        let (method, path, body) = rng.pick(&REQUESTS).expect("there are some");
+        let (path, body) = if body.is_empty() || rng.chance(0.5) {
+            (mutated(path, &mut rng), body.as_bytes().to_vec())
+        } else {
+            (path.as_bytes().to_vec(), mutated(body, &mut rng))
+        };
         let head = format!(
-            "POST / HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\
-             x-amz-target: DynamoDB_20120810.{operation}\r\n\r\n",
+            " HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n\
+             content-length: {}\r\n\r\n",
             body.len()
         );
-        [head.into_bytes(), body].concat()
+        [method.as_bytes(), b" ", &path, head.as_bytes(), &body].concat()
     });
     println!("operations: {counts:?}");
-    assert!(counts.keys().eq(&[200, 400]), "seed {SEED}: {counts:?}");
+    assert!(counts.keys().all(|status| *status < 500), "seed {SEED}: {counts:?}");
     assert!(counts[&200] * 10 > counts[&400], "too few requests pass validation: {counts:?}");
 }
 

@@ -1,4 +1,4 @@
-//! Large HTTP responses at a node with little memory.
+//! Large HTTP responses at a node with little memory (rule O4).
 
 use std::{
     io::{Read as _, Write as _},
@@ -6,11 +6,9 @@ use std::{
     time::Instant,
 };
 
-use serde_json::json;
-
 use crate::{
     cluster::TestCluster,
-    dynamodb::{ask, create, exchange, http},
+    http::{exchange, http},
     running::MAX_WAIT,
 };
 
@@ -42,7 +40,7 @@ fn begin_to_read(node: SocketAddr) -> Option<TcpStream> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_readers_are_limited_by_the_budget_and_evicted_for_others() {
-    let cluster = TestCluster::start_with_gateways_and(&[("memory", "64MiB")]).await;
+    let cluster = TestCluster::start_with_http_and(&[("memory", "64MiB")]).await;
     let node = http(&cluster, 0);
     for _ in 0..2 {
         assert_eq!(exchange(node, &request("PUT", "large", &swelling(800_000))).0, 200);
@@ -55,33 +53,4 @@ async fn slow_readers_are_limited_by_the_budget_and_evicted_for_others() {
     while begin_to_read(node).is_none() {
         assert!(began.elapsed() < MAX_WAIT, "the slow readers keep the memory");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn unprocessed_keys_of_a_large_batch_return_every_other_item_once() {
-    let cluster = TestCluster::start_with_gateways_and(&[("memory", "64MiB")]).await;
-    let node = http(&cluster, 0);
-    create(node);
-    let ids = ["a", "b", "c", "d", "e"].map(|id| json!({ "S": id }));
-    for id in &ids {
-        let item = json!({ "id": id, "text": { "S": swelling(160_000) }, "hidden": id });
-        ask(node, "PutItem", &json!({ "TableName": "Products", "Item": item }));
-    }
-    let mut unprocessed = json!({ "Products": {
-        "Keys": ids.iter().map(|id| json!({ "id": id })).collect::<Vec<_>>(),
-        "ConsistentRead": true,
-        "ProjectionExpression": "id, #t",
-        "ExpressionAttributeNames": { "#t": "text" },
-    } });
-    let mut found = Vec::new();
-    for count in [4, 1] {
-        let answer = ask(node, "BatchGetItem", &json!({ "RequestItems": unprocessed }));
-        let items = answer["Responses"]["Products"].as_array().expect("items");
-        assert_eq!(items.len(), count);
-        assert!(items.iter().all(|item| item["hidden"].is_null()));
-        found.extend(items.iter().map(|item| item["id"].clone()));
-        unprocessed = answer["UnprocessedKeys"].clone();
-    }
-    assert_eq!(unprocessed, json!({}));
-    assert_eq!(found, ids);
 }

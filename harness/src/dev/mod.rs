@@ -48,7 +48,6 @@ const PAGE_OFFSET: u16 = 79;
 #[command(after_help = "Examples:
   cartwheel dev
   cartwheel dev --nodes 3 --data my-cluster
-  cartwheel dev --atomic
   cartwheel dev --port 7500")]
 pub struct DevArgs {
     /// Number of nodes
@@ -63,10 +62,6 @@ pub struct DevArgs {
     /// temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// Create DynamoDB tables as atomic tables, which support conditional writes, unless the tag
-    /// cartwheel:mode says otherwise
-    #[arg(long)]
-    pub atomic: bool,
     /// Stop when standard input is closed, so that the cluster ends with the test that started it
     #[arg(long)]
     pub until_stdin_closes: bool,
@@ -169,16 +164,12 @@ async fn serve(
     let stop = Stop::default();
     let interrupts = tokio::spawn(runtime::request_on_interrupt(stop.clone()));
     let first_http_port = args.first_port().map(|first| first + HTTP_OFFSET);
-    let mut options = args.node_option.clone();
-    if args.atomic {
-        options.push(("atomic-prefix".to_owned(), String::new()));
-    }
     let partitions = (u32::from(args.nodes) * 4).next_power_of_two().max(MIN_PARTITIONS);
     let mut spec = ClusterSpec {
         first_port: args.first_port(),
         first_http_port,
         partitions: Partitions::new(partitions).context("too many partitions")?,
-        options,
+        options: args.node_option.clone(),
         network: NetworkKind::Proxy,
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir)
     };

@@ -5,7 +5,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use cartwheel_client::{catalogue::SYSTEM_BUCKET, service::BucketEntry};
+use cartwheel_client::{SYSTEM_BUCKET, service::BucketEntry};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -15,7 +15,6 @@ use cartwheel_protocol::{
 };
 
 use crate::{
-    catalogue::{ConfirmError, Revision},
     client::Client,
     connection::{Connection, ConnectionError},
     copies::{CopyError, CopyPage, CopyQuery},
@@ -261,23 +260,6 @@ impl Client {
     /// Returns [`Error::Unreachable`] if the node does not respond.
     pub async fn reaping_at(&self, address: &str, timeout: Duration) -> Result<ReapSeen, Error> {
         self.call_at(address, timeout, async |connection| connection.reaping(timeout).await).await
-    }
-
-    /// Waits until the gateway of the node at `address` has durably stored these revisions of the
-    /// catalogue, and returns the cluster state as that node sees it afterwards. A node without an
-    /// HTTP port confirms at once. With TLS this requires an admin certificate.
-    ///
-    /// # Errors
-    /// Returns [`Error::Unreachable`] if the node does not respond. It is safe to retry.
-    #[doc(hidden)]
-    pub async fn confirm_at(
-        &self,
-        address: &str,
-        revisions: Vec<Revision>,
-        timeout: Duration,
-    ) -> Result<Result<Members, ConfirmError>, Error> {
-        let confirm = async |connection: &Connection| connection.confirm(revisions, timeout).await;
-        self.call_at(address, timeout, confirm).await
     }
 
     /// Merges an object from a backup into a bucket that is closed for `restore`, or with `None`

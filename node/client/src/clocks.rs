@@ -1,4 +1,4 @@
-//! Readings of the members' wall clocks, from which a gateway derives the cluster's time (rule G5).
+//! Readings of the members' wall clocks, from which a node derives the cluster's time (rule G5).
 
 use std::time::{Duration, Instant};
 

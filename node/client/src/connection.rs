@@ -15,7 +15,6 @@ use cartwheel_protocol::{
 };
 pub use cartwheel_rpc::connect::ConnectionError;
 use cartwheel_rpc::{
-    catalogue::{ConfirmError, Revision},
     codec::{Bytes, Frames, MAX_FRAME, Received},
     connect::timed_dial,
     handshake::{Hello, Kind, Welcome},
@@ -308,19 +307,6 @@ impl Connection {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Duration, ConnectionError>> {
         boxed_call(timeout, |context| self.api.clock(context))
-    }
-
-    /// Asks this node to confirm revisions of the catalogue; see
-    /// [`Client::confirm_at`](crate::Client::confirm_at).
-    ///
-    /// # Errors
-    /// Returns [`ConnectionError`] if the connection is lost or the call times out.
-    pub fn confirm(
-        &self,
-        revisions: Vec<Revision>,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<Result<Members, ConfirmError>, ConnectionError>> {
-        boxed_call(timeout, |context| self.api.confirm(context, revisions))
     }
 }
 

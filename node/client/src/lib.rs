@@ -98,8 +98,9 @@ pub use cart::{AddError, Added, Cart, CartContents, Item, Removed};
 pub use cartwheel_atomic::{Update, Versioned};
 /// Protocol types that appear in this crate's API.
 pub use cartwheel_protocol::{
+    bucket::SYSTEM_BUCKET,
     id::{AddId, ClusterId, NodeId},
-    limits::{MAX_ADDITIONS, MAX_SKU},
+    limits::{MAX_ADDITIONS, MAX_SKU, MAX_VALUE},
     object::Addition,
     request::Refusal,
     requests::retry::Ambiguity,
@@ -126,7 +127,7 @@ pub use values::{Context, Found, LocalReplica, Options, Target, Written};
 pub use {
     barrier::obstacles,
     cartwheel_atomic::Record as AtomicRecord,
-    cartwheel_rpc::{catalogue, copies, handshake, ids::new_put_id, ports, service},
+    cartwheel_rpc::{copies, handshake, ids::new_put_id, ports, service},
     clocks::ClockReading,
     connection::{Attempt, Connection},
     listing::{PageMismatch, check_page},

@@ -101,21 +101,17 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
             && view.voters.len() - unreachable < max_quorum
             && !is_isolated(status, members)
     };
-    let statuses = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let unconfirmed: Vec<&u64> = statuses.flat_map(|(status, _)| &status.unconfirmed).collect();
-    let rows = answers.iter().map(|(row, _)| row);
-    let awaited: Vec<&MemberStatus> = rows.filter(|row| unconfirmed.contains(&&row.node)).collect();
     let reasons = [
         (named(&|answer| answer.is_err()), "no answer from"),
         (answered(is_isolated), "connected to no other node:"),
         (named(&|answer| answer.as_ref().is_ok_and(is_cut_off)), "cut off from a quorum:"),
         (answered(|_, members| sum(members, |shard| shard.unrepaired) > 0), "corrupt records on"),
-        (names(&awaited), "a table deletion or key revocation waits for"),
     ];
     let reasons =
         reasons.into_iter().filter_map(|(nodes, what)| Some(format!("{what} {}", nodes?)));
     let mut reasons: Vec<String> = reasons.collect();
     reasons.extend(problems(answers));
+    reasons.extend(differing_tokens(answers));
     reasons.extend(unavailable_buckets(view));
     let is_stuck = |of| matches!(of, Disposition::Blocked | Disposition::Refused);
     let stuck = members.staged.iter().filter(|change| is_stuck(change.disposition));
@@ -189,6 +185,21 @@ fn problems(answers: &[(MemberStatus, Answer)]) -> Vec<String> {
         .into_iter()
         .filter_map(|(problem, rows)| Some(format!("{}: {problem}", names(&rows)?)))
         .collect()
+}
+
+/// Returns which nodes have which access tokens, unless all HTTP ports accept the same ones. A
+/// revocation is incomplete until they do.
+fn differing_tokens(answers: &[(MemberStatus, Answer)]) -> Option<String> {
+    let mut holders: BTreeMap<&str, Vec<&MemberStatus>> = BTreeMap::new();
+    for (row, answer) in answers {
+        if let Ok((Status { tokens: Some(tokens), .. }, _)) = answer {
+            holders.entry(tokens).or_default().push(row);
+        }
+    }
+    let groups =
+        holders.iter().filter_map(|(tokens, rows)| Some(format!("{} ({tokens})", names(rows)?)));
+    let groups: Vec<String> = groups.collect();
+    (groups.len() > 1).then(|| format!("access tokens differ between {}", groups.join(" and ")))
 }
 
 fn sum(members: &Members, of: fn(&ShardSeen) -> u64) -> u64 {
@@ -313,11 +324,14 @@ mod tests {
         let said = judged(|_, answer| *answer = Err("silence".into()));
         assert!(said.contains("no answer from n1, n2, n3 and 2 more"), "{said}");
         let said = judged(|node, answer| {
-            if let (1 | 2, Ok((status, _))) = (node, answer) {
-                status.unconfirmed = vec![4];
+            if let (1..=3, Ok((status, _))) = (node, answer) {
+                status.tokens = Some(if node == 3 { "none" } else { "5d41" }.into());
             }
         });
-        assert_eq!(said, "not healthy: a table deletion or key revocation waits for n4; layout 2");
+        assert_eq!(
+            said,
+            "not healthy: access tokens differ between n1, n2 (5d41) and n3 (none); layout 2"
+        );
         let said = judged(|node, answer| {
             if let (1 | 2, Ok((status, _))) = (node, answer) {
                 status.problems = vec!["the certificate has expired".into()];

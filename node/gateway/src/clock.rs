@@ -2,7 +2,7 @@
 //! reached.
 //!
 //! A minority of wrong clocks, ahead or behind, cannot move that time outside the range of the
-//! correct ones. A gateway polls all clocks and advances its estimate by the monotonic clock in
+//! correct ones. A node polls all clocks and advances its estimate by the monotonic clock in
 //! between, or for as long as it is cut off.
 //!
 //! A poll gives only bounds: a response takes time, and a silent member's clock may show anything.
@@ -27,7 +27,7 @@ use metrics::gauge;
 use tokio::{sync::OnceCell, time::sleep};
 use uuid::{Builder, Uuid};
 
-use crate::{Gateway, mutants::Mutant};
+use crate::{Api, mutants::Mutant};
 
 /// The pause between two polls of the members' clocks.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -46,13 +46,12 @@ const SAMPLE_TOLERANCE: Duration = Duration::from_millis(50);
 /// The maximum time between two polls of all clocks, which also correct smaller errors.
 const MAX_POLL_AGE: Duration = Duration::from_secs(30);
 
-/// A reading of the gateway's clock.
+/// A reading of the API's clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Now {
     /// Microseconds since the Unix epoch.
     pub(crate) micros: u64,
-    /// Whether this is the cluster's time. A gateway that has never learned it reads its own clock,
-    /// and expires nothing.
+    /// Whether this is the cluster's time. A node that has never learned it reads its own clock.
     pub(crate) is_cluster_time: bool,
 }
 
@@ -63,7 +62,7 @@ pub(crate) struct ClusterClock {
     learned: Option<(Instant, Duration)>,
 }
 
-/// A gateway's [`ClusterClock`], shared between its requests and the task that polls.
+/// A node's [`ClusterClock`], shared between its requests and the task that polls.
 #[derive(Debug, Default)]
 pub(crate) struct SharedClock {
     estimate: Mutex<ClusterClock>,
@@ -173,8 +172,8 @@ impl SharedClock {
     }
 }
 
-impl Gateway {
-    /// Returns the cluster's time, or the node's own if the gateway has never learned it.
+impl Api {
+    /// Returns the cluster's time, or the node's own if it has never learned it.
     pub(crate) fn now(&self) -> Now {
         let clock = *self.clock.lock();
         clock.now(Instant::now(), || self.own_clock())
@@ -230,16 +229,16 @@ impl Gateway {
     }
 }
 
-/// Keeps the gateway's clock at the cluster's time for as long as the gateway exists, and warns
+/// Keeps the API's clock at the cluster's time for as long as the API exists, and warns
 /// when the node's own clock is far from it.
-pub(crate) async fn follow_cluster_time(gateway: Weak<Gateway>) {
+pub(crate) async fn follow_cluster_time(api: Weak<Api>) {
     let mut was_skewed = false;
-    while let Some(gateway) = gateway.upgrade() {
-        gateway.await_first_poll().await;
-        let time = gateway.poll_clocks().await;
+    while let Some(api) = api.upgrade() {
+        api.await_first_poll().await;
+        let time = api.poll_clocks().await;
         gauge!("cartwheel_cluster_time_known").set(f64::from(u8::from(time.is_some())));
         if let Some(time) = time {
-            let skew_s = gateway.own_clock().as_secs_f64() - time.as_secs_f64();
+            let skew_s = api.own_clock().as_secs_f64() - time.as_secs_f64();
             gauge!("cartwheel_clock_skew_seconds").set(skew_s);
             let is_skewed = skew_s.abs() > MAX_SKEW.as_secs_f64();
             if is_skewed && !was_skewed {
@@ -252,7 +251,7 @@ pub(crate) async fn follow_cluster_time(gateway: Weak<Gateway>) {
             }
             was_skewed = is_skewed;
         }
-        drop(gateway);
+        drop(api);
         sleep(if time.is_some() { POLL_INTERVAL } else { FIRST_POLL_INTERVAL }).await;
     }
 }
@@ -285,7 +284,7 @@ mod tests {
         (0..members).fold(vec![Poll::new()], |polls, _| {
             let extend = |poll: &Poll, state| [poll.as_slice(), &[state]].concat();
             let longer = polls.iter().flat_map(|poll| states.iter().map(|of| extend(poll, *of)));
-            // The members are interchangeable, but for the first, whose gateway is modelled.
+            // The members are interchangeable, but for the first, whose estimate is modelled.
             longer.filter(|poll| poll[1..].is_sorted()).collect()
         })
     }

@@ -394,7 +394,7 @@ async function updateLookup() {
 function showBuckets() {
   const select = byId("bucket");
   const chosen = select.value || lookup?.bucket || "carts";
-  // The bucket of tables and access keys cannot be read over HTTP.
+  // The reserved bucket cannot be read over HTTP.
   const readable = cluster.ring.buckets.filter(bucket => bucket.name !== "system");
   show(select, ...readable.map(bucket => html("option", {}, bucket.name)));
   select.value = chosen;

@@ -16,10 +16,11 @@ use futures::future::join_all;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    Gateway,
-    access::{self, Right},
+    Api,
+    access::Authenticated,
     parameters::Parameters,
-    plain::{Answer, Failure, ReadAnswer},
+    response::{Answer, Failure, ReadAnswer},
+    tokens::Right,
 };
 
 /// The time within which a node answers, or is shown as silent.
@@ -39,15 +40,15 @@ pub(crate) async fn page() -> impl IntoResponse {
 
 /// The state of the cluster, as `cartwheel status` and `cartwheel ring` have it.
 pub(crate) async fn status(
-    State(gateway): State<Arc<Gateway>>,
+    State(api): State<Arc<Api>>,
     RawQuery(query): RawQuery,
 ) -> Result<Answer, Failure> {
     Parameters::parse(query.as_deref(), &[])?;
-    let client = gateway.client().await?;
+    let client = api.client().await?;
     let ring = client.refresh().await?;
-    // The gateway's own node lists the members, because another one might be paused.
-    let members = client.members_at(&gateway.node.to_string(), NODE_TIMEOUT).await?;
-    let connecting = ConnectOptions { tls: gateway.tls.clone(), ..ConnectOptions::default() };
+    // The API's own node lists the members, because another one might be paused.
+    let members = client.members_at(&api.node.to_string(), NODE_TIMEOUT).await?;
+    let connecting = ConnectOptions { tls: api.tls.clone(), ..ConnectOptions::default() };
     let rows = members.rows.iter().filter(|row| row.status != "removed");
     let answers = rows
         .map(async |row| (row.clone(), verdict::state_of(row, &connecting, NODE_TIMEOUT).await));
@@ -88,14 +89,14 @@ pub(crate) async fn status(
 
 /// Returns the replicas of a key: each owner's in preference order, then the fallbacks' hints.
 pub(crate) async fn copies(
-    State(gateway): State<Arc<Gateway>>,
-    Extension(caller): access::Authenticated,
+    State(api): State<Arc<Api>>,
+    Extension(grant): Authenticated,
     Path((bucket, key)): Path<(String, String)>,
     RawQuery(query): RawQuery,
 ) -> Result<ReadAnswer<Json>, Failure> {
     Parameters::parse(query.as_deref(), &[])?;
-    caller.check_bucket(Right::Read, &bucket)?;
-    let client = gateway.client().await?;
+    grant.check(Right::Admin, &bucket)?;
+    let client = api.client().await?;
     let ring = client.refresh().await?;
     let owners = ring.owners_of(&bucket, key.as_bytes()).unwrap_or_default();
     let is_cart = ring.bucket(&bucket).is_some_and(|bucket| bucket.is_cart);

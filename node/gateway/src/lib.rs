@@ -1,74 +1,45 @@
-//! The HTTP gateway: DynamoDB's JSON API, plain routes for carts and registers, and the web
-//! console.
+//! The HTTP API for carts and registers, and the web console.
 //!
-//! The gateway is an ordinary client of the cluster, so every node serves every key. Its only
-//! persistent state is a copy of the cluster's tables and access keys. [`start`] returns the axum
-//! router that a node serves.
+//! The API runs inside a node's process but is an ordinary client of the cluster, so every node
+//! serves every key. It stores nothing. [`start`] returns the axum router that a node serves.
 //!
-//! | DynamoDB | Cartwheel |
-//! | --- | --- |
-//! | a table | an atomic register in the reserved bucket `system` |
-//! | an item | a register whose siblings are merged attribute by attribute |
-//! | the items of a partition key, in a table with a sort key | a cart; each write is an addition |
-//! | `UpdateItem` and `PutItem` | a read, then a put with that read's causal context |
-//! | `ADD` of a number | an entry under an id that retries reuse, so it is idempotent |
-//! | `ConsistentRead` | a strict quorum read |
-//!
-//! That describes *available* tables, the default. An *atomic* table keeps each partition key in an
-//! atomic register, and so supports conditional writes. Transactions, indexes and streams are
-//! rejected with an error that names them (see `docs/reference/dynamodb.md`).
+//! A request is authenticated by its access token ([`tokens`]) before its body is read. Its route
+//! then checks the token's right to the bucket, and the response counts against the node's memory
+//! until it is sent.
 
 mod access;
-mod api;
-mod batch;
 mod body;
-mod call;
-mod catalogue;
 mod clock;
-mod conditional;
 mod console;
-mod error;
-mod expression;
-mod fields;
-mod items;
+mod data;
 mod mutants;
-mod operations;
-mod output;
 mod parameters;
-mod plain;
-mod scan;
-mod storage;
-mod sweep;
-mod table_size;
-mod tables;
-mod value;
+mod response;
+pub mod tokens;
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    path::PathBuf,
-    sync::Arc,
-};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
 use axum::{
     Router,
-    extract::{DefaultBodyLimit, Request, State},
-    http::{StatusCode, header::HOST},
-    middleware::{Next, from_fn_with_state},
-    response::{IntoResponse, Response},
+    extract::{Request, State},
+    middleware::{Next, from_fn, from_fn_with_state},
+    response::Response,
     routing::{delete, get, post},
 };
-use cartwheel_client::{Client, Tls, catalogue::CatalogueCopy, service::LocalNode};
-use tokio::sync::OnceCell;
-
-pub use self::access::{AccessKey, Revocation, Right, create_key, list_keys, revoke_key};
-pub use self::catalogue::{
-    KeyOutcome, RestoreError, SavedCatalogue, TableRestore, abort_table_restores,
+use cartwheel_client::{
+    Client, ClientConfig, ConnectOptions, Error, Tls,
+    service::{LocalNode, TokenReport},
 };
-pub use self::clock::cluster_time;
-pub use self::sweep::{Swept, sweep_cluster, sweep_partitions};
-use self::{body::Bodies, catalogue::LocalCatalogue};
+use tokio::sync::{OnceCell, watch};
 
-/// The configuration of a gateway: how it reaches the cluster, and whom it serves.
+pub use self::clock::cluster_time;
+use self::{
+    access::Access,
+    body::{Bodies, Buffered},
+    response::Failure,
+};
+
+/// The configuration of the API: how it reaches the cluster, and whom it serves.
 #[derive(Debug)]
 pub struct Site {
     /// The address of the node that it connects to first.
@@ -79,162 +50,97 @@ pub struct Site {
     pub tls: Option<Tls>,
     /// Whether the HTTP port listens on loopback only.
     pub is_local: bool,
-    /// Whether requests must carry an access key.
-    pub needs_keys: bool,
-    /// A table that it creates without a mode tag is atomic if its name has one of these prefixes.
-    pub atomic_prefixes: Vec<String>,
+    /// Whether requests must carry an access token.
+    pub needs_tokens: bool,
+    /// The token file. Without one, no token is valid.
+    pub token_file: Option<PathBuf>,
     /// The memory for the bodies of requests and responses, in bytes.
     pub body_budget_bytes: usize,
-    /// The file in which it keeps its copy of tables and access keys.
-    pub catalogue_file: PathBuf,
-    /// Additional routes, served behind the same authentication.
+    /// Additional routes, which need a token without a prefix.
     pub pages: Router,
 }
 
-/// The gateway of one node.
-struct Gateway {
+/// The state that the routes of one node share.
+struct Api {
     node: SocketAddr,
     local: Option<Arc<dyn LocalNode>>,
     tls: Option<Tls>,
-    is_local: bool,
-    needs_keys: bool,
-    atomic_prefixes: Vec<String>,
+    access: Access,
     client: OnceCell<Client>,
     clock: clock::SharedClock,
-    table_sizes: Arc<table_size::TableSizes>,
-    catalogue: LocalCatalogue,
     bodies: Bodies,
-    queues: Arc<storage::Queues>,
 }
 
-impl Gateway {
-    /// Returns the cluster's wire version, which limits what the gateway may store (rule U1).
-    fn wire_version(&self) -> u8 {
-        self.local.as_ref().and_then(|node| node.wire_version()).unwrap_or(1)
-    }
-}
-
-/// Starts a gateway, and returns its router and its copy of the catalogue. Its background tasks run
-/// on the current tokio runtime until both are dropped.
-pub fn start(site: Site) -> (Router, Arc<dyn CatalogueCopy>) {
-    let Site {
-        node,
-        local,
-        tls,
-        is_local,
-        needs_keys,
-        atomic_prefixes,
-        body_budget_bytes,
-        catalogue_file,
-        pages,
-    } = site;
+/// Starts the API, and returns its router and its report on the token file. Its background tasks
+/// run on the current tokio runtime until the router is dropped.
+pub fn start(site: Site) -> (Router, watch::Receiver<TokenReport>) {
+    let Site { node, local, tls, is_local, needs_tokens, token_file, body_budget_bytes, pages } =
+        site;
+    let (access, report) = if needs_tokens {
+        let (tokens, report) = tokens::reload::start(token_file);
+        (Access::Tokens(tokens), report)
+    } else {
+        let report = TokenReport { in_use: "not required".to_owned(), problem: None };
+        (Access::Open { is_local }, watch::channel(report).1)
+    };
     let bodies = Bodies::new(body_budget_bytes, local.as_ref());
-    let gateway = Arc::new(Gateway {
-        node,
-        local,
-        tls,
-        is_local,
-        needs_keys,
-        atomic_prefixes,
-        client: OnceCell::new(),
-        clock: clock::SharedClock::default(),
-        table_sizes: Arc::default(),
-        queues: Arc::default(),
-        catalogue: LocalCatalogue::open(catalogue_file),
-        bodies,
-    });
-    tokio::spawn(clock::follow_cluster_time(Arc::downgrade(&gateway)));
-    tokio::spawn(catalogue::maintain(Arc::downgrade(&gateway)));
-    (routes(gateway.clone(), pages), gateway)
+    let clock = clock::SharedClock::default();
+    let api = Arc::new(Api { node, local, tls, access, client: OnceCell::new(), clock, bodies });
+    tokio::spawn(clock::follow_cluster_time(Arc::downgrade(&api)));
+    (routes(api, pages), report)
 }
 
-fn routes(gateway: Arc<Gateway>, pages: Router) -> Router {
-    // `admit` has already read the body, within its own limits.
-    let limit = DefaultBodyLimit::disable();
-    let keys = get(plain::get_key).put(plain::put_key).delete(plain::delete_key);
-    Router::new()
-        .route("/", get(console::page).post(api::dynamodb))
-        .route("/v1/openapi.json", get(plain::description))
+fn routes(api: Arc<Api>, pages: Router) -> Router {
+    let of_cluster = Router::new()
+        .route("/", get(console::page))
         .route("/v1/status", get(console::status))
-        .route("/v1/copies/{bucket}/{key}", get(console::copies))
-        .route("/v1/carts/{cart}", get(plain::show_cart))
-        .route("/v1/carts/{cart}/items", post(plain::add_item))
-        .route("/v1/carts/{cart}/items/{sku}", delete(plain::remove_item))
-        .route("/v1/buckets/{bucket}/keys/{key}", keys)
-        .with_state(gateway.clone())
+        .with_state(api.clone())
         .merge(pages)
-        .layer((from_fn_with_state(gateway, admit), limit))
+        .route_layer(from_fn(access::refuse_prefix));
+    let keys = get(data::get_key).put(data::put_key).delete(data::delete_key);
+    Router::new()
+        .route("/v1/openapi.json", get(data::description))
+        .route("/v1/copies/{bucket}/{key}", get(console::copies))
+        .route("/v1/carts/{cart}", get(data::show_cart))
+        .route("/v1/carts/{cart}/items", post(data::add_item))
+        .route("/v1/carts/{cart}/items/{sku}", delete(data::remove_item))
+        .route("/v1/buckets/{bucket}/keys/{key}", keys)
+        .with_state(api.clone())
+        .merge(of_cluster)
+        .layer(from_fn_with_state(api, admit))
 }
 
-/// Middleware that checks the `Host` header and authenticates the caller.
-async fn admit(State(gateway): State<Arc<Gateway>>, request: Request, next: Next) -> Response {
-    match check_host(&gateway, &request) {
-        Ok(()) => access::identify(&gateway, request, next).await,
-        Err(why) => (StatusCode::FORBIDDEN, why).into_response(),
-    }
+/// Middleware that authenticates a request, reads its body, and counts the memory of its response
+/// (rule O4).
+async fn admit(
+    State(api): State<Arc<Api>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Failure> {
+    let (mut head, body) = request.into_parts();
+    let authenticate = || api.access.authenticate(&head.headers, api.now().seconds());
+    authenticate()?;
+    let Buffered { bytes, reservation } = api.bodies.receive(&head, body).await?;
+    // A slow body must not carry a request past the revocation or expiry of its token.
+    let grant = authenticate()?;
+    head.extensions.insert(grant);
+    let response = next.run(Request::from_parts(head, bytes.into())).await;
+    drop(reservation);
+    api.bodies.respond(response).await
 }
 
-/// Rejects requests for another host name, to prevent DNS rebinding attacks on an unauthenticated
-/// loopback port. Other gateways need no check: they require access keys.
-fn check_host(gateway: &Gateway, request: &Request) -> Result<(), String> {
-    if gateway.needs_keys || !gateway.is_local {
-        return Ok(());
+impl Api {
+    /// Returns the client of the cluster, which connects when it is first needed.
+    async fn client(&self) -> Result<&Client, Error> {
+        let connect = || {
+            let connecting = ConnectOptions { tls: self.tls.clone(), ..ConnectOptions::default() };
+            let local = self.local.clone();
+            let config = ClientConfig { connecting, local, ..ClientConfig::default() };
+            Client::connect_with([self.node.to_string()], config)
+        };
+        self.client.get_or_try_init(connect).await
     }
-    let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let name = host.rsplit_once(':').map_or(host, |(name, _)| name).trim_matches(['[', ']']);
-    let is_here = name == "localhost" || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    if is_here {
-        return Ok(());
-    }
-    Err(format!("host: {host} is not this one; allowed are localhost and 127.0.0.1\n"))
 }
 
 #[cfg(test)]
-mod tests {
-    use axum::{body::Body, http::header::ALLOW};
-    use serde_json::Value as Json;
-    use tower_service::Service;
-
-    use super::*;
-
-    /// The methods of a path, as the router names them to whoever uses another.
-    async fn methods(router: &mut Router, path: &str) -> String {
-        let request = Request::builder().method("TRACE").uri(path).body(Body::empty());
-        let answer = router.call(request.expect("a request")).await.expect("an answer");
-        let allowed = answer.headers().get(ALLOW).and_then(|allowed| allowed.to_str().ok());
-        allowed.unwrap_or_default().to_owned()
-    }
-
-    #[tokio::test]
-    async fn every_route_that_is_described_is_there() {
-        let node = SocketAddr::from(([127, 0, 0, 1], 0));
-        let tls = None;
-        let pages = Router::new();
-        let directory = tempfile::tempdir().expect("a directory");
-        let catalogue_file = directory.path().join("catalogue");
-        let (mut router, _) = start(Site {
-            node,
-            local: None,
-            tls,
-            is_local: false,
-            needs_keys: false,
-            atomic_prefixes: Vec::new(),
-            body_budget_bytes: 1 << 20,
-            catalogue_file,
-            pages,
-        });
-        let described: Json = serde_json::from_str(plain::DESCRIPTION).expect("it is JSON");
-        let paths = described["paths"].as_object().expect("there are paths");
-        assert!(methods(&mut router, "/v1/nothing").await.is_empty());
-        // The node serves its probes itself, even before it has a gateway.
-        let is_probe = |path: &str| ["/health", "/ready"].contains(&path);
-        for (path, operations) in paths.iter().filter(|(path, _)| !is_probe(path)) {
-            let there = methods(&mut router, path).await;
-            let operations = operations.as_object().expect("an object");
-            for method in operations.keys().filter(|name| *name != "parameters") {
-                let method = method.to_uppercase();
-                assert!(there.split(',').any(|known| known == method), "{method} {path}: {there}");
-            }
-        }
-    }
-}
+mod tests;

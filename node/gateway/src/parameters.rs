@@ -1,9 +1,9 @@
-//! Query parameters of the plain HTTP routes. A parameter is applied or refused, never ignored.
+//! Query parameters of the routes. A parameter is applied or refused, never ignored.
 
 use cartwheel_client::{AddId, Context, Options, parse_add_id};
 use percent_encoding::percent_decode_str;
 
-use crate::plain::{Failure, bad_request};
+use crate::response::{Failure, bad_request};
 
 /// The parsed query of a request.
 #[derive(Debug, Default)]

@@ -10,7 +10,6 @@
 //! the peer transport are in `cartwheel-node`.
 
 pub mod bootstrap;
-pub mod catalogue;
 pub mod codec;
 pub mod connect;
 pub mod copies;

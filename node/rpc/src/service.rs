@@ -19,7 +19,6 @@ use cartwheel_protocol::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    catalogue::{ConfirmError, Revision},
     codec::{Bytes, EncodedResponse},
     copies::{CopyError, CopyPage, CopyQuery},
     listing::{ListPage, ListQuery},
@@ -63,9 +62,6 @@ pub trait ClientApi {
     async fn list(query: ListQuery) -> Result<ListPage, CopyError>;
     /// Returns the node's wall clock, as the time since the Unix epoch.
     async fn clock() -> Duration;
-    /// Waits until the node's gateway, if it has one, has stored these revisions of the catalogue.
-    /// Returns the cluster state as the node sees it afterwards.
-    async fn confirm(revisions: Vec<Revision>) -> Result<Members, ConfirmError>;
     /// Requests a barrier pass of every shard, if a scope is given, and then returns the status of
     /// each; none if the node is not serving. Requires wire version 2.
     async fn barrier(request: Option<PassScope>) -> Vec<BarrierStatus>;
@@ -78,12 +74,6 @@ pub type LocalResponse = Pin<Box<dyn Future<Output = Result<Response, RequestErr
 pub trait LocalNode: fmt::Debug + Send + Sync {
     /// Returns the node's id, or `None` while it is not serving.
     fn id(&self) -> Option<NodeId>;
-
-    /// Returns whether the node is serving, and is a member in its own view.
-    fn is_member(&self) -> bool;
-
-    /// Returns the wire version of the node's view (rule U1), or `None` while it is not serving.
-    fn wire_version(&self) -> Option<u8>;
 
     /// Returns the node's wall clock, as the time since the Unix epoch.
     fn clock(&self) -> Duration;
@@ -99,9 +89,14 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
     fn report_memory_shortage(&self);
 }
 
-/// An extension of an HTTP request: an earlier request on its connection has succeeded.
-#[derive(Clone, Copy, Debug)]
-pub struct KnownConnection;
+/// The state of the token file on a node's HTTP port.
+#[derive(Clone, Debug)]
+pub struct TokenReport {
+    /// The value for [`Status::tokens`].
+    pub in_use: String,
+    /// Why the file on disk is not the one in use, as one of [`Status::problems`].
+    pub problem: Option<String>,
+}
 
 /// A message, or a fragment of one that is too large for a batch. The fragments of a message are
 /// sent consecutively on one connection.
@@ -267,9 +262,9 @@ pub struct Status {
     pub counts: Vec<(String, u64)>,
     /// The addresses of the seeds that the node was started with.
     pub seeds: Vec<String>,
-    /// The ids of the nodes for which a table's deletion or an access key's revocation waits, as
-    /// far as this node's gateway knows.
-    pub unconfirmed: Vec<u64>,
+    /// The access tokens that the node's HTTP port accepts: the fingerprint of their file, `none`,
+    /// or `not required`. It is `None` without an HTTP port.
+    pub tokens: Option<String>,
     /// What needs an operator on this node: one sentence each, without the node's name or a final
     /// period. Any problem makes the cluster `not healthy`.
     pub problems: Vec<String>,

@@ -29,8 +29,6 @@ pub enum Allowed {
     Addresses,
     /// A listen address: an IP address and a port.
     SocketAddress,
-    /// A list of prefixes of DynamoDB table names, which may be empty strings.
-    TablePrefixes,
     /// One of these words.
     OneOf(&'static [&'static str]),
 }
@@ -54,9 +52,6 @@ impl Allowed {
                 list.is_some_and(|list| list.iter().all(|address| Self::Address.allows(address)))
             }
             Self::SocketAddress => text.is_some_and(|text| text.parse::<SocketAddr>().is_ok()),
-            Self::TablePrefixes => value.as_array().is_some_and(|list| {
-                list.iter().all(|prefix| prefix.as_str().is_some_and(is_table_prefix))
-            }),
             Self::OneOf(words) => text.is_some_and(|text| words.contains(&text)),
         }
     }
@@ -71,7 +66,7 @@ impl Allowed {
                 "off" | "false" => false.into(),
                 _ => text.into(),
             },
-            Self::Addresses | Self::TablePrefixes => vec![text].into(),
+            Self::Addresses => vec![text].into(),
             Self::Amount(..)
             | Self::Text
             | Self::TextOfUpTo(_)
@@ -97,7 +92,6 @@ impl fmt::Display for Allowed {
             ),
             Self::Addresses => f.write_str("a list of HOST:PORT addresses"),
             Self::SocketAddress => f.write_str("an IP address and a port, such as 127.0.0.1:7400"),
-            Self::TablePrefixes => f.write_str("a list of prefixes of a-z, A-Z, 0-9, _, - and ."),
             Self::OneOf(words) => f.write_str(&words.join(" or ")),
         }
     }
@@ -114,11 +108,6 @@ fn is_address(text: &str) -> bool {
         Err(_) => !host.is_empty() && !host.contains([':', '/', ' ']),
     };
     is_host && port.parse::<u16>().is_ok_and(|port| port > 0) && text.len() <= 255
-}
-
-/// Returns whether the name of a table can begin with `text`.
-fn is_table_prefix(text: &str) -> bool {
-    text.len() <= 255 && text.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
 }
 
 #[cfg(test)]

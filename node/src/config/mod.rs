@@ -147,9 +147,9 @@ impl NodeConfig {
         Ok(Some(tls))
     }
 
-    /// Returns whether HTTP requests must authenticate with an access key.
-    pub(crate) fn needs_keys(&self) -> bool {
-        self.require_keys || !self.tls.as_os_str().is_empty()
+    /// Returns whether HTTP requests must authenticate with an access token.
+    pub(crate) fn needs_tokens(&self) -> bool {
+        self.require_tokens || self.tokens.is_some() || !self.tls.as_os_str().is_empty()
     }
 
     /// Configured reserve of free disk space, in bytes.

@@ -12,8 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Unit::{Mib, MibPerSecond, Millis, Percent, Seconds, SecondsOrOff},
     allowed::Allowed::{
-        self, Address, Addresses, Amount, Number, OneOf, SocketAddress, Switch, TablePrefixes,
-        Text, TextOfUpTo,
+        self, Address, Addresses, Amount, Number, OneOf, SocketAddress, Switch, Text, TextOfUpTo,
     },
 };
 use crate::engine::EngineKind;
@@ -115,22 +114,19 @@ node_options! {
         /// Address at which others reach this node. Defaults to its address in the layout, or else
         /// the listen address.
         advertise: Option<String> = None, Address;
-        /// Address for the DynamoDB API, the HTTP API, the console, /metrics, /health and /ready.
-        /// Disabled by default.
+        /// Address for the HTTP API, the console, /metrics, /health and /ready. Disabled by
+        /// default.
         http: Option<SocketAddr> = None, SocketAddress;
-    }
-    Operators "DynamoDB API" {
-        /// Create tables whose names have this prefix as atomic tables, unless the tag
-        /// cartwheel:mode says otherwise; may be repeated, and "" matches every name. Existing
-        /// tables keep their mode. Give all nodes the same prefixes.
-        atomic_prefix: Vec<String> = Vec::new(), TablePrefixes;
     }
     Operators "Security" {
         /// Directory with tls.crt, tls.key and ca.crt. All ports then require TLS, and the HTTP
-        /// port requires access keys.
+        /// port requires access tokens.
         tls: PathBuf = PathBuf::new(), Text;
-        /// Require access keys on the HTTP port even without TLS, for use behind a TLS proxy.
-        require_keys: bool = false, Switch;
+        /// File of access tokens, from `cartwheel token`, which the HTTP port then requires. It is
+        /// reloaded within a second. If it is missing or empty, only /health and /ready are served.
+        tokens: Option<PathBuf> = None, Text;
+        /// Require access tokens on the HTTP port even if neither --tls nor --tokens is given.
+        require_tokens: bool = false, Switch;
         /// Allow listening on non-loopback addresses without TLS. Anyone who can connect has full
         /// access.
         insecure: bool = false, Switch;

@@ -6,7 +6,7 @@
 //! of load cannot starve another. An empty queue always admits one item, because an object can be
 //! larger than any limit.
 //!
-//! The gateway accounts for HTTP bodies including all their copies. It limits them to half
+//! The HTTP API accounts for its bodies including all their copies. It limits them to half
 //! of the non-cache budget, which leaves memory for the storage requests that they cause.
 //!
 //! A response counts until it is written to its socket. Its size is unknown when its request is
@@ -123,7 +123,7 @@ impl Memory {
         self.waiting_limit
     }
 
-    /// Returns the number of bytes within which the gateway must keep [`Part::Bodies`].
+    /// Returns the number of bytes within which the HTTP API must keep [`Part::Bodies`].
     pub(crate) fn body_limit(&self) -> usize {
         self.waiting_limit * COPIES / 2
     }

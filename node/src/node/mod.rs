@@ -325,8 +325,7 @@ impl Starting {
             bootstrap,
             ..
         } = self;
-        let Listeners { listener, address, http_address, pages, catalogue, mut tasks, .. } =
-            listeners;
+        let Listeners { listener, address, http_address, pages, tokens, mut tasks, .. } = listeners;
         let (snapshot, snapshot_now) = watch::channel(Snapshot::default());
         let writer = shards.take_writer().expect("the writer is taken only once");
         let schedule = Schedule::from_config(&config);
@@ -360,7 +359,7 @@ impl Starting {
             control: control.clone(),
             peers: peers.clone(),
             shards: shards.statuses(),
-            catalogue,
+            tokens,
             tls: identity.tls.clone(),
         });
         let limits = limits(&config);

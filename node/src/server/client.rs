@@ -4,12 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
     BarrierStatus, PassScope,
+    bucket::SYSTEM_BUCKET,
     format::{self, DecodeError},
     id::AddId,
     request::{Operation, Request},
 };
 use cartwheel_rpc::{
-    catalogue::{ConfirmError, Revision, is_reserved},
     codec::{Bytes, EncodedResponse, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
@@ -88,6 +88,7 @@ impl Caller {
         self.role >= Some(Role::Admin)
     }
 
+    /// Returns whether the caller may make a request (rule S2).
     fn is_authorized(self, request: &Request) -> bool {
         let is_open = match request.operation {
             Operation::AcceptLoss | Operation::Restore { .. } => false,
@@ -95,9 +96,7 @@ impl Caller {
             | Operation::GetLocal
             | Operation::Put { .. }
             | Operation::Delete { .. }
-            | Operation::Change { .. } => {
-                !is_reserved(request.key.bucket.as_str(), &request.key.name)
-            }
+            | Operation::Change { .. } => request.key.bucket.as_str() != SYSTEM_BUCKET,
         };
         is_open || self.is_operator()
     }
@@ -201,14 +200,6 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
 
     async fn clock(self, _: Context) -> Duration {
         self.service.clock()
-    }
-
-    async fn confirm(self, _: Context, revisions: Vec<Revision>) -> Result<Members, ConfirmError> {
-        if !self.caller.is_operator() {
-            return Err(ConfirmError::Forbidden);
-        }
-        self.service.confirm(revisions).await?;
-        Ok(self.service.members().await)
     }
 }
 

@@ -14,12 +14,11 @@ use cartwheel_protocol::{
     rules::HAS_MUTANTS,
 };
 use cartwheel_rpc::{
-    catalogue::{CatalogueCopy, ConfirmError, Revision},
     copies::{CopyError, CopyPage, CopyQuery},
     listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError, Standing},
     reaping::{Freed, ReapError, ReapSeen},
-    service::{Directory, RequestError, Status},
+    service::{Directory, RequestError, Status, TokenReport},
     tls::Tls,
 };
 use tokio::sync::{oneshot, watch};
@@ -65,8 +64,8 @@ pub(crate) struct NodeHandle {
     pub(crate) control: ControlInbox,
     pub(crate) peers: Arc<TcpPeers>,
     pub(crate) shards: Vec<Arc<ShardStatus>>,
-    /// The gateway's copy of tables and access keys, if the node has a gateway.
-    pub(crate) catalogue: Option<Arc<dyn CatalogueCopy>>,
+    /// The state of the token file, if the node serves the HTTP API.
+    pub(crate) tokens: Option<watch::Receiver<TokenReport>>,
     pub(crate) tls: Option<Tls>,
 }
 
@@ -324,13 +323,6 @@ impl NodeService for NodeHandle {
         self.router.barrier(request).await.unwrap_or_default()
     }
 
-    async fn confirm(&self, revisions: Vec<Revision>) -> Result<(), ConfirmError> {
-        match self.catalogue.clone() {
-            Some(catalogue) => catalogue.confirm(revisions).await,
-            None => Ok(()),
-        }
-    }
-
     fn directory(&self) -> Option<Directory> {
         let snapshot = self.snapshot();
         let mut directory = Directory::of_view(self.cluster, snapshot.view.as_deref()?);
@@ -346,6 +338,7 @@ impl NodeService for NodeHandle {
     fn status(&self) -> Status {
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
         let of_certificate = self.tls.iter().flat_map(Tls::problems);
+        let tokens = self.tokens.as_ref().map(|report| report.borrow().clone());
         Status {
             node: self.store.id.0,
             name: self.store.name.clone(),
@@ -360,8 +353,9 @@ impl NodeService for NodeHandle {
             connected: ids(&self.peers.connected()),
             counts: self.counts(),
             seeds: self.seeds.clone(),
-            unconfirmed: self.catalogue.iter().flat_map(|copy| copy.unconfirmed()).collect(),
+            tokens: tokens.as_ref().map(|report| report.in_use.clone()),
             problems: of_certificate
+                .chain(tokens.and_then(|report| report.problem))
                 .chain(stall::problem(self.space.commit_age()))
                 .chain(self.space.measured().problem())
                 .collect(),

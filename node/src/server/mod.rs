@@ -39,7 +39,6 @@ use cartwheel_protocol::{
     request::Request,
 };
 use cartwheel_rpc::{
-    catalogue::{ConfirmError, Revision},
     codec::FrameError,
     connect::set_options,
     copies::{CopyError, CopyPage, CopyQuery},
@@ -121,12 +120,6 @@ pub(crate) trait NodeService: Send + Sync + 'static {
 
     /// Returns the node's wall clock, as the time since the Unix epoch.
     fn clock(&self) -> Duration;
-
-    /// Returns once the node's gateway, if it has one, has stored these revisions of the catalogue.
-    fn confirm(
-        &self,
-        revisions: Vec<Revision>,
-    ) -> impl Future<Output = Result<(), ConfirmError>> + Send;
 
     /// Returns the layout for clients; `None` before the node has a view.
     fn directory(&self) -> Option<Directory>;

@@ -16,7 +16,6 @@ use cartwheel_protocol::{
     request::{Request, Response},
 };
 use cartwheel_rpc::{
-    catalogue::{ConfirmError, Revision},
     copies::{CopyError, CopyPage, CopyQuery},
     listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
@@ -139,10 +138,6 @@ impl NodeService for Node {
 
     async fn barrier(&self, _: Option<PassScope>) -> Vec<BarrierStatus> {
         Vec::new()
-    }
-
-    async fn confirm(&self, _: Vec<Revision>) -> Result<(), ConfirmError> {
-        Ok(())
     }
 
     fn directory(&self) -> Option<Directory> {

@@ -4,20 +4,19 @@
 use std::{
     convert::Infallible,
     net::{SocketAddr, TcpListener as StdListener},
-    path::Path,
     sync::Arc,
     time::Duration,
 };
 
 use cartwheel_rpc::{
-    catalogue::CatalogueCopy,
     handshake::{self, HandshakeError, Hello, HelloResponse},
+    service::TokenReport,
     tls::{self, Role, Tls},
 };
 use futures::{FutureExt, future::BoxFuture};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::Semaphore,
+    sync::{Semaphore, watch},
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -30,8 +29,7 @@ use crate::{
         certificate,
         http::{self, Pages, Routes, Site, local::OwnNode},
     },
-    store::CATALOGUE,
-    system::{clock::WallClock, descriptors::Descriptors, durable},
+    system::{clock::WallClock, descriptors::Descriptors},
     transport::Limits,
 };
 
@@ -51,14 +49,8 @@ pub(crate) struct Listeners {
     pub(crate) pages: Arc<Pages>,
     /// The node's TLS certificate.
     pub(crate) tls: Option<Tls>,
-    /// Whether HTTP requests must authenticate with an access key.
-    needs_keys: bool,
-    /// The name prefixes of the new DynamoDB tables that are atomic by default.
-    atomic_prefixes: Vec<String>,
-    /// The memory for HTTP request bodies, in bytes.
-    body_budget_bytes: usize,
-    /// The gateway's copy of tables and access keys, once a gateway is added.
-    pub(crate) catalogue: Option<Arc<dyn CatalogueCopy>>,
+    /// The state of the token file, once the HTTP API is added.
+    pub(crate) tokens: Option<watch::Receiver<TokenReport>>,
     /// The HTTP server and certificate monitoring tasks.
     pub(crate) tasks: JoinSet<()>,
 }
@@ -83,63 +75,30 @@ impl Listeners {
             tasks.spawn(serving.boxed());
             http_address = Some(address);
         }
-        let needs_keys = config.needs_keys();
-        let body_budget_bytes = Memory::from_config(config).body_limit();
-        Ok(Self {
-            listener,
-            address,
-            http_address,
-            pages,
-            tls,
-            needs_keys,
-            atomic_prefixes: config.atomic_prefix.clone(),
-            body_budget_bytes,
-            catalogue: None,
-            tasks,
-        })
+        Ok(Self { listener, address, http_address, pages, tls, tokens: None, tasks })
     }
 
-    /// Installs the gateway's routes on the HTTP port. Only the gateway checks access keys, so
-    /// without it the protected endpoints are served only if no keys are required.
-    pub(crate) fn add(
-        &mut self,
-        routes: Option<Routes>,
-        clock: WallClock,
-        data: &Path,
-    ) -> Result<(), NodeError> {
-        let Self { address, http_address, tls, needs_keys, .. } = self;
-        let pages = http::private(&self.pages);
-        let is_local = http_address.is_some_and(|address| address.ip().is_loopback());
-        let address = *address;
-        let tls = tls.clone();
-        let needs_keys = *needs_keys;
-        let local = Arc::new(OwnNode { pages: Arc::downgrade(&self.pages), clock });
-        let body_budget_bytes = self.body_budget_bytes;
-        let catalogue_file = data.join(CATALOGUE);
+    /// Installs the routes of the HTTP API. Only that API checks access tokens, so without it the
+    /// protected endpoints are served only if no tokens are required.
+    pub(crate) fn add(&mut self, routes: Option<Routes>, clock: WallClock, config: &NodeConfig) {
+        let Some(http_address) = self.http_address else { return };
         let site = Site {
-            address,
-            local,
-            tls,
-            is_local,
-            needs_keys,
-            atomic_prefixes: self.atomic_prefixes.clone(),
-            body_budget_bytes,
-            catalogue_file,
-            pages,
+            address: self.address,
+            local: Arc::new(OwnNode { pages: Arc::downgrade(&self.pages), clock }),
+            tls: self.tls.clone(),
+            is_local: http_address.ip().is_loopback(),
+            needs_tokens: config.needs_tokens(),
+            token_file: config.tokens.clone(),
+            body_budget_bytes: Memory::from_config(config).body_limit(),
+            pages: http::private(&self.pages),
         };
-        if let Some(routes) = routes.filter(|_| http_address.is_some()) {
-            let (router, catalogue) = routes(site);
+        if let Some(routes) = routes {
+            let (router, tokens) = routes(site);
             self.pages.add(router);
-            self.catalogue = Some(catalogue);
-            return Ok(());
-        }
-        if !needs_keys {
+            self.tokens = Some(tokens);
+        } else if !site.needs_tokens {
             self.pages.add(site.pages);
         }
-        // Without a gateway the node confirms every deletion immediately, so a gateway that is
-        // enabled later must not find a stale catalogue file (rule G4).
-        let what = "cannot remove the file `catalogue` from the data directory";
-        durable::remove(&site.catalogue_file).map_err(|source| NodeError::System { what, source })
     }
 }
 

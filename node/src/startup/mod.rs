@@ -219,7 +219,7 @@ impl Prepared {
             None => Listeners::open(given, &self.config).await?,
         };
         let clock = WallClock::with_offset(self.config.clock_offset_ms);
-        listeners.add(routes, clock, &self.config.data)?;
+        listeners.add(routes, clock, &self.config);
         Ok(listeners)
     }
 

@@ -5,13 +5,12 @@
 //! lock             held by the process that serves the store
 //! clean-shutdown   present if the last process drained; removed at startup
 //! trees            Merkle trees saved by a clean shutdown; removed at startup
-//! catalogue        the gateway's copy of tables and access keys, if there is an HTTP port
 //! sled/ or fjall/  the storage engine's files
 //! successor        id of the node that is to replace this one; removed when a store serves
 //! set-aside-N/     former stores, which were unusable
 //! ```
 //!
-//! The records and the catalogue contain access-key secrets, so only their owner may read them.
+//! The records are the applications' data, so only their owner may read them.
 //!
 //! The node id is chosen at random when the directory is formatted and never changes, so a wiped
 //! disk is a new node (rule W1). In the engine, the first byte of a key gives its kind: the
@@ -52,8 +51,6 @@ use crate::{
 /// First byte of records' keys in the engine.
 pub(crate) const RECORDS: u8 = 0x11;
 pub(crate) const LOCK: &str = "lock";
-/// The file in which the gateway keeps tables and access keys.
-pub(crate) const CATALOGUE: &str = "catalogue";
 const CLEAN: &str = "clean-shutdown";
 const TREES: &str = "trees";
 /// How long to wait for an exiting process to release the lock.
@@ -306,7 +303,6 @@ impl Store {
         }
         let engine = engine::open(engine_kind, &engine_kind.dir(data), options)?;
         restrict_to_owner(&engine_kind.dir(data));
-        restrict_to_owner(&data.join(CATALOGUE));
         check_key_space(data, engine.as_ref())?;
         let cluster = served.map(|served| served.cluster);
         let was_clean = data.join(CLEAN).exists() || cluster.is_none();
@@ -353,7 +349,7 @@ fn restrict_to_owner(path: &Path) {
         && error.kind() != io::ErrorKind::NotFound
     {
         let path = path.display();
-        tracing::warn!(%error, "cannot restrict {path} to its owner; it contains access keys");
+        tracing::warn!(%error, "cannot restrict {path} to its owner");
     }
 }
 

@@ -19,7 +19,7 @@ use cartwheel_protocol::id::NodeId;
 use cartwheel_rpc::ids::parse_node_id;
 
 use super::{
-    CATALOGUE, CLEAN, LOCK, Store, StoreError, StoreId, TREES,
+    CLEAN, LOCK, Store, StoreError, StoreId, TREES,
     identity::{IDENTITY, read_identity, write_identity},
     lock,
     metadata::read_membership,
@@ -166,7 +166,7 @@ fn move_files(data: &Path, disposal: Disposal) -> io::Result<()> {
 /// Lists the files of the store in `data`. Anything else there is the operator's, such as a backup
 /// or a certificate, and is never moved or deleted.
 fn store_entries(data: &Path) -> io::Result<Vec<DirEntry>> {
-    let files = [IDENTITY, CLEAN, TREES, CATALOGUE].map(|name| data.join(name));
+    let files = [IDENTITY, CLEAN, TREES].map(|name| data.join(name));
     let files = files.into_iter().flat_map(|file| [durable::temporary(&file), file]);
     let engines = EngineKind::ON_DISK.map(|kind| kind.dir(data));
     let engines = engines.into_iter().flat_map(|dir| [unfinished_dir(&dir), dir]);
@@ -340,7 +340,7 @@ mod tests {
 
     #[test]
     fn interrupted_move_is_finished_whichever_files_were_moved() {
-        const FILES: [&str; 3] = ["catalogue", "node.toml", "sled"];
+        const FILES: [&str; 3] = [CLEAN, "node.toml", "sled"];
         for disposal in [Disposal::SetAside, Disposal::Delete] {
             for moved in 0..1 << FILES.len() {
                 let dir = tempfile::tempdir().expect("a directory");
@@ -348,7 +348,7 @@ mod tests {
                 fs::create_dir(data.join(LOST_AND_FOUND)).expect("a new file system");
                 let old = format_store(data, "n1").expect("a store");
                 fs::create_dir(data.join("sled")).expect("an engine");
-                fs::write(data.join("catalogue"), "keys").expect("a file");
+                fs::write(data.join(CLEAN), "1").expect("a file");
                 let successor = successor_of(data).expect("an id");
                 let staging = disposal.staging(data);
                 fs::create_dir(&staging).expect("the move begins");

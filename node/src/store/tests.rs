@@ -135,19 +135,14 @@ fn blank_identity_without_records_is_overwritten_but_other_content_is_not() {
 }
 
 #[test]
-fn opening_a_store_restricts_its_secrets_to_the_owner() {
+fn opening_a_store_restricts_its_records_to_the_owner() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
     drop(open(dir.path(), ENGINE).expect("a first run"));
-    fs::write(dir.path().join(CATALOGUE), "keys").expect("a file");
-    let paths = ["sled", CATALOGUE].map(|name| dir.path().join(name));
-    for path in &paths {
-        fs::set_permissions(path, Permissions::from_mode(0o775)).expect("it is shared");
-    }
+    let path = dir.path().join("sled");
+    fs::set_permissions(&path, Permissions::from_mode(0o775)).expect("it is shared");
     open(dir.path(), ENGINE).expect("a second run");
-    for path in &paths {
-        assert_eq!(fs::metadata(path).expect("it exists").permissions().mode() & 0o777, 0o700);
-    }
+    assert_eq!(fs::metadata(&path).expect("it exists").permissions().mode() & 0o777, 0o700);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! A node's wall clock: the system clock plus an offset, with which campaigns inject clock skew. It
 //! timestamps last-write-wins puts, schedules reaps, and is reported to peers on request (T1). The
-//! gateways derive the cluster time from it (G5).
+//! nodes derive the cluster time from it (G5).
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

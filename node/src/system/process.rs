@@ -35,7 +35,7 @@ pub(crate) fn die_with_parent() -> io::Result<()> {
 }
 
 /// Sets the umask so that only the owner can access the files that this process creates. The
-/// storage engines have no option for that, and their files contain access-key secrets.
+/// storage engines have no option for that, and their files contain the applications' data.
 pub(crate) fn keep_files_private() {
     use rustix::{fs::Mode, process::umask};
 

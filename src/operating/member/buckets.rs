@@ -1,7 +1,7 @@
 //! `cartwheel bucket`: bucket definitions are part of the layout, so they are staged like
 //! membership changes.
 
-use cartwheel_client::{catalogue::SYSTEM_BUCKET, members::StagedChange, service::BucketEntry};
+use cartwheel_client::{SYSTEM_BUCKET, members::StagedChange, service::BucketEntry};
 use cartwheel_protocol::bucket::{Bucket, Spread};
 
 use super::{ChangeFlags, apply};

@@ -21,8 +21,7 @@ use std::{
 };
 
 use cartwheel_client::{
-    AtomicRecord, Client, Error,
-    catalogue::SYSTEM_BUCKET,
+    AtomicRecord, Client, Error, SYSTEM_BUCKET,
     service::{BucketEntry, Directory},
 };
 use cartwheel_protocol::{

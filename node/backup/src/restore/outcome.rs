@@ -6,7 +6,7 @@
 
 use std::{fmt::Display, time::Duration};
 
-use cartwheel_client::{Atomic, AtomicError, Client, Options, catalogue::SYSTEM_BUCKET};
+use cartwheel_client::{Atomic, AtomicError, Client, Options, SYSTEM_BUCKET};
 use cartwheel_protocol::bucket::RestoreId;
 
 use crate::{error::BackupError, rename::abort_id};

@@ -10,7 +10,6 @@ use std::{
 };
 
 use cartwheel_client::{
-    catalogue::{ConfirmError, Revision},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::{self, Welcome},
     members::{ChangePreview, Members, NewChange, StageError},
@@ -174,10 +173,6 @@ impl ClientApi for Link {
 
     async fn barrier(self, _: Context, _: Option<PassScope>) -> Vec<BarrierStatus> {
         Vec::new()
-    }
-
-    async fn confirm(self, _: Context, _: Vec<Revision>) -> Result<Members, ConfirmError> {
-        Err(ConfirmError::Forbidden)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cartwheel_protocol::{
-    bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
+    bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
     id::{NodeId, Zone},
     layout::{Command, Member},
     membership,
@@ -11,7 +11,6 @@ use cartwheel_protocol::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    catalogue::SYSTEM_BUCKET,
     ids::new_change_id,
     members::ChangePreview,
     service::{BucketEntry, MemberEntry},
@@ -249,7 +248,7 @@ fn check_not_reserved(bucket: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "bucket {bucket} is reserved for tables and access keys; it cannot be created or \
+        "bucket {bucket} is reserved for the cluster's own records; it cannot be created or \
          deleted, and only its spread can be changed"
     ))
 }

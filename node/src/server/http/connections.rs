@@ -59,7 +59,7 @@ impl Caller {
     }
 
     /// Returns whether the caller's last request succeeded.
-    pub(super) fn is_known(&self) -> bool {
+    fn is_known(&self) -> bool {
         self.activity().succeeded_at.is_some()
     }
 

@@ -1,4 +1,4 @@
-//! In-process access to the node for its own gateway, without a connection.
+//! In-process access to the node for its own HTTP API, without a connection.
 
 use std::{
     sync::{Arc, Weak},
@@ -6,16 +6,13 @@ use std::{
 };
 
 use cartwheel_protocol::{id::NodeId, request::Request};
-use cartwheel_rpc::{
-    members::Standing,
-    service::{LocalNode, LocalResponse, RequestError},
-};
+use cartwheel_rpc::service::{LocalNode, LocalResponse, RequestError};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Pages;
 use crate::{load::memory::Part, server::NodeService, shard::Router, system::clock::WallClock};
 
-/// The gateway's handle to its own node. [`Pages`] owns the gateway, so a strong reference would
+/// The HTTP API's handle to its own node. [`Pages`] owns the API, so a strong reference would
 /// form a cycle.
 #[derive(Debug)]
 pub(crate) struct OwnNode {
@@ -35,15 +32,6 @@ impl OwnNode {
 impl LocalNode for OwnNode {
     fn id(&self) -> Option<NodeId> {
         self.pages.upgrade()?.serving().map(|(node, _)| node.id())
-    }
-
-    fn is_member(&self) -> bool {
-        let Some(pages) = self.pages.upgrade() else { return false };
-        pages.serving().is_some_and(|(node, _)| node.standing() == Standing::Member)
-    }
-
-    fn wire_version(&self) -> Option<u8> {
-        self.pages.upgrade()?.serving().and_then(|(node, _)| node.wire_version())
     }
 
     fn clock(&self) -> Duration {

@@ -1,5 +1,5 @@
 //! HTTP port: serves `/health`, `/ready`, `/metrics`, and the routes that the caller adds, such as
-//! the gateway's. Connections, header size and request time are bounded.
+//! the HTTP API. Connections, header size and request time are bounded.
 
 mod connections;
 pub(crate) mod local;
@@ -20,9 +20,8 @@ use axum::{
     routing::get,
 };
 use cartwheel_rpc::{
-    catalogue::CatalogueCopy,
     connect::set_options,
-    service::{KnownConnection, LocalNode},
+    service::{LocalNode, TokenReport},
     tls::Tls,
 };
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -30,6 +29,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{counter, gauge};
 use tokio::{
     net::{TcpListener, TcpStream},
+    sync::watch,
     time::timeout,
 };
 use tower_service::Service as _;
@@ -60,9 +60,8 @@ const RESPONSE_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of a request's headers, in bytes.
 const HEADER_BYTES: usize = 32 << 10;
 
-/// Starts the gateway of a node with an HTTP port, and returns its routes and its copy of the
-/// catalogue.
-pub type Routes = Arc<dyn Fn(Site) -> (Router, Arc<dyn CatalogueCopy>) + Send + Sync>;
+/// Starts the HTTP API of a node, and returns its routes and its report on the token file.
+pub type Routes = Arc<dyn Fn(Site) -> (Router, watch::Receiver<TokenReport>) + Send + Sync>;
 
 /// The node's settings and handles that are passed to [`Routes`].
 #[derive(Debug)]
@@ -75,14 +74,12 @@ pub struct Site {
     pub tls: Option<Tls>,
     /// Whether the HTTP port is on loopback.
     pub is_local: bool,
-    /// Whether requests must authenticate with an access key.
-    pub needs_keys: bool,
-    /// The name prefixes of the new DynamoDB tables that are atomic by default.
-    pub atomic_prefixes: Vec<String>,
+    /// Whether requests must authenticate with an access token.
+    pub needs_tokens: bool,
+    /// The file of access tokens.
+    pub token_file: Option<PathBuf>,
     /// The part of the memory budget that request bodies may use, in bytes.
     pub body_budget_bytes: usize,
-    /// The file in the data directory in which the gateway keeps tables and access keys.
-    pub catalogue_file: PathBuf,
     /// The node's protected endpoints (`/metrics`), which the returned routes must include.
     pub pages: Router,
 }
@@ -193,7 +190,7 @@ async fn serve_connection(
 async fn route(
     pages: &Pages,
     caller: &Caller,
-    mut request: Request<Incoming>,
+    request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
     caller.begin_request();
     let probe = match request.uri().path() {
@@ -206,9 +203,6 @@ async fn route(
         return Ok(page.into_response());
     }
     let Some(routes) = pages.routes.get() else { return Ok(StatusCode::NOT_FOUND.into_response()) };
-    if caller.is_known() {
-        request.extensions_mut().insert(KnownConnection);
-    }
     let result = timeout(REQUEST_TIMEOUT, routes.clone().call(request)).await;
     let response = result.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))?;
     caller.end_request(response.status().is_success());
@@ -241,9 +235,6 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
         let newest = view.next().unwrap_or(view.layout());
         gauge!("cartwheel_members").set(newest.members().len() as f64);
         gauge!("cartwheel_layout").set(newest.number() as f64);
-    }
-    if let Some(catalogue) = &node.catalogue {
-        gauge!("cartwheel_catalogue_age_seconds").set(catalogue.age().as_secs_f64());
     }
     if let Some(tls) = &node.tls {
         certificate::export(tls);

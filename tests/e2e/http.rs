@@ -1,0 +1,189 @@
+//! The HTTP API for carts and registers, on live nodes.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::{SocketAddr, TcpStream},
+    time::{Duration, UNIX_EPOCH},
+};
+
+use cartwheel_client::{MAX_VALUE, parse_add_id};
+use cartwheel_harness::{
+    cluster::Cluster,
+    fault::{Clock, NodeNumber},
+};
+use serde_json::{Value, json};
+use uuid::Builder;
+
+use crate::{
+    cluster::TestCluster,
+    running::{MAX_WAIT, eventually},
+};
+
+/// The HTTP address of a node, as its log has it.
+pub(crate) fn http(cluster: &TestCluster, node: usize) -> SocketAddr {
+    cluster.nodes.http_address(NodeNumber(node)).expect("the node has an HTTP port")
+}
+
+/// Sends a request with further `headers`, each with its line end. Returns the status and the JSON
+/// body, or any other body as a string.
+pub(crate) fn send(
+    to: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> (u16, Value) {
+    let request = format!(
+        "{method} {path} HTTP/1.1\r\nhost: {to}\r\nconnection: close\r\n{headers}\
+         content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    exchange(to, &request)
+}
+
+/// Sends a text over a connection of its own, and returns the response like [`send`].
+pub(crate) fn exchange(to: SocketAddr, request: &str) -> (u16, Value) {
+    let mut stream = TcpStream::connect(to).expect("the node listens");
+    stream.set_read_timeout(Some(MAX_WAIT)).expect("a timeout");
+    stream.write_all(request.as_bytes()).expect("it takes a request");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("it answers");
+    let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
+    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
+    (status.expect("a status"), serde_json::from_str(body).unwrap_or_else(|_| body.into()))
+}
+
+/// Sends a request for a path below `/v1`, without a token.
+fn v1(to: SocketAddr, method: &str, path: &str, body: &str) -> (u16, Value) {
+    send(to, method, &format!("/v1/{path}"), "", body)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn routes_apply_or_refuse_every_part_of_a_request() {
+    let cluster = TestCluster::start_with_http().await;
+    let node = http(&cluster, 0);
+    let ok = |method, path: &str, body| {
+        let (status, answer) = v1(node, method, path, body);
+        assert_eq!(status, 200, "{method} {path}: {answer}");
+        answer
+    };
+    let milk = r#"{"sku": "milk"}"#;
+    let added = ok("POST", "carts/ann/items?w=3&strict=true", milk);
+    assert_eq!(added["written"]["nodes"], 3);
+    let id = added["add_id"].as_str().expect("an id");
+
+    let random = "7c9e6679-7425-40de-944b-e07fc1f90ae7";
+    let tea = |id| json!({ "sku": "tea", "add_id": id }).to_string();
+    for (method, path, body, why) in [
+        ("GET", "carts/ann?r=9", "", "quorum is 9"),
+        ("GET", "carts/ann?w=1", "", "takes bucket, r, strict"),
+        ("GET", "carts/ann?bucket=missing", "", "no bucket"),
+        ("GET", "buckets/default/keys/k?r=9", "", "quorum is 9"),
+        ("PUT", "buckets/default/keys/k?w=9", "", "quorum is 9"),
+        ("DELETE", "buckets/default/keys/k?w=9", "", "quorum is 9"),
+        ("GET", "copies/carts/ann?r=1", "", "takes none"),
+        ("POST", "carts/ann/items", &tea(random), "not a version 7"),
+        ("POST", "carts/ann/items", &tea(id), "another item"),
+        ("DELETE", &format!("carts/ann/items/tea?add_ids={id}"), "", "another item"),
+        ("DELETE", &format!("carts/ann/items/tea?add_ids={random}"), "", "not a version 7"),
+        ("DELETE", "carts/ann/items/milk", r#"{"add_ids": []}"#, "no body"),
+    ] {
+        let (status, answer) = v1(node, method, path, body);
+        assert!(status == 400 && answer.to_string().contains(why), "{method} {path}: {answer}");
+    }
+    assert_eq!(v1(node, "GET", "carts/ann?bucket=system", "").0, 403);
+
+    // A late copy of a removal spares the addition that followed it.
+    let removal = format!("carts/ann/items/milk?add_ids={id}");
+    ok("DELETE", &removal, "");
+    let later = ok("POST", "carts/ann/items", milk);
+    ok("DELETE", &removal, "");
+    assert_eq!(ok("GET", "carts/ann", "")["items"][0]["add_ids"], json!([later["add_id"]]));
+
+    let largest = "x".repeat(MAX_VALUE);
+    assert_eq!(v1(node, "PUT", "buckets/default/keys/large", &largest).0, 200);
+    let too_large = format!(
+        "PUT /v1/buckets/default/keys/large HTTP/1.0\r\nhost: {node}\r\ncontent-length: {}\r\n\r\n",
+        MAX_VALUE + 1
+    );
+    let (status, answer) = exchange(node, &too_large);
+    assert!(status == 400 && answer.to_string().contains("at most 1048576 bytes"), "{answer}");
+
+    ok("PUT", "buckets/default/keys/session", "logged-in");
+    ok("DELETE", "buckets/default/keys/session", "");
+    assert_eq!(ok("GET", "buckets/default/keys/session", "")["values"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn routes_show_carts_and_siblings_and_serve_no_other_host() {
+    let cluster = TestCluster::start_with_http().await;
+    let [first, second] = [0, 1].map(|node| http(&cluster, node));
+    let ask = |to, method, path: &str, body| {
+        let (status, answer) = v1(to, method, path, body);
+        assert_eq!(status, 200, "{method} {path}: {answer}");
+        answer
+    };
+    let add = r#"{"sku": "milk", "quantity": 2, "add_id": "019b76da-ab93-7ea2-85e8-1eef41b81485"}"#;
+    ask(first, "POST", "carts/ann/items", add);
+    ask(second, "POST", "carts/ann/items", add);
+    let shown = ask(first, "GET", "carts/ann", "");
+    assert_eq!(
+        (&shown["items"][0]["sku"], &shown["items"][0]["quantity"]),
+        (&json!("milk"), &json!(2))
+    );
+    let copies = ask(second, "GET", "copies/carts/ann", "");
+    assert!(copies["copies"].to_string().contains("2 × milk"), "{copies}");
+    assert!((0..3).any(|at| copies["copies"][at]["clock"][0][1].as_u64() > Some(0)), "{copies}");
+    let status = ask(first, "GET", "status", "");
+    assert!(status["verdict"].to_string().contains("healthy: all 3 nodes answer"), "{status}");
+    assert_eq!(send(first, "GET", "/", "", "").0, 200);
+
+    ask(first, "DELETE", "carts/ann/items/milk", "");
+    assert_eq!(ask(second, "GET", "carts/ann", "")["items"], json!([]));
+
+    ask(first, "PUT", "buckets/default/keys/colour", "red");
+    ask(second, "PUT", "buckets/default/keys/colour", "blue");
+    let found = ask(first, "GET", "buckets/default/keys/colour", "");
+    assert_eq!(found["values"].as_array().map(Vec::len), Some(2), "siblings: {found}");
+    let context = found["context"].as_str().expect("a context");
+    ask(first, "PUT", &format!("buckets/default/keys/colour?context={context}"), "green");
+    let found = ask(second, "GET", "buckets/default/keys/colour", "");
+    assert_eq!(found["values"], json!([{ "text": "green" }]));
+
+    // The reserved bucket is closed even where no tokens are required (rule S2).
+    assert_eq!(v1(first, "PUT", "buckets/system/keys/k", "junk").0, 403);
+
+    let (status, answer) = v1(first, "GET", "buckets/no/keys/k", "");
+    assert!(status == 400 && answer["error"].is_string(), "{answer}");
+    assert_eq!(exchange(first, "GET /v1/carts/ann HTTP/1.0\r\nhost: shop.example\r\n\r\n").0, 403);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_whose_clock_is_ahead_reports_it_and_judges_ids_by_the_clusters_time() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    let cluster = TestCluster::start_with_http().await;
+    let node_s = 30 * DAY.as_secs() as i64;
+    let ahead = Clock { node: NodeNumber(0), node_s, clients_s: 0, operator_s: 0 };
+    cluster.nodes.begin(0, &ahead.into()).await.expect("the node restarts");
+    let log = || std::fs::read_to_string(cluster.log(0)).expect("a log");
+    eventually("the node warns and serves", || {
+        let log = log();
+        log.contains("far from the cluster's time") && log.matches("the node serves").count() > 1
+    });
+    let node = http(&cluster, 0);
+    let (_, metrics) = send(node, "GET", "/metrics", "", "");
+    let mut lines = metrics.as_str().expect("a text").lines();
+    let skew_s = lines.find_map(|line| line.strip_prefix("cartwheel_clock_skew_seconds "));
+    let skew_s: f64 = skew_s.expect("the gauge").parse().expect("a number");
+    assert_eq!((skew_s / DAY.as_secs_f64()).round(), 30.0);
+
+    let tomorrow = UNIX_EPOCH.elapsed().expect("it is after 1970") + DAY;
+    let tomorrow_ms = tomorrow.as_millis() as u64;
+    let (status, added) = v1(node, "POST", "carts/ann/items", r#"{"sku": "milk"}"#);
+    assert_eq!(status, 200, "{added}");
+    let minted = added["add_id"].as_str().and_then(parse_add_id).expect("an id");
+    assert!(minted.time_ms() < tomorrow_ms, "{added}");
+    let future = Builder::from_unix_timestamp_millis(tomorrow_ms, &[1; 10]).into_uuid();
+    let tea = json!({ "sku": "tea", "add_id": future.to_string() }).to_string();
+    assert_eq!(v1(node, "POST", "carts/ann/items", &tea).0, 400);
+}
