@@ -1,12 +1,12 @@
 # Prometheus alert rules. They expect a scrape job named `cartwheel`, such as this one, whose access
-# key comes from `cartwheel access-key create --right read`:
+# token comes from `cartwheel token create prometheus --right read >prometheus.token`:
 #
 #   rule_files: [alerts.yaml]
 #   scrape_configs:
 #     - job_name: cartwheel
 #       scheme: https
 #       tls_config: { ca_file: ca.crt }
-#       basic_auth: { username: ACCESS_KEY_ID, password_file: secret }
+#       basic_auth: { username: prometheus, password_file: prometheus.token }
 #       static_configs: [{ targets: ["n1.shop.example:7480", "n2.shop.example:7480"] }]
 #
 # Some counters appear only with their first event, which increase() would miss. Their rules compare

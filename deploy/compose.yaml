@@ -1,7 +1,13 @@
 # A three-node cluster for trying Cartwheel:    docker compose -f deploy/compose.yaml up --build
 #
-# Ports are published on loopback only, and any container on the same network has full access
-# (--insecure). For TLS, see "Secure it" in docs/how-to/operations.md.
+# The HTTP ports are published on loopback only. They require an access token, which is also the
+# console's password. The nodes share one token file, so create it on any of them:
+#
+#   docker compose -f deploy/compose.yaml exec n1 \
+#     cartwheel token create me --right admin --file /etc/cartwheel/tokens/tokens.toml
+#
+# Any container on the same network has full access through port 7400 (--insecure). For TLS, see
+# "Secure it" in docs/how-to/operations.md.
 name: cartwheel
 
 x-node: &node
@@ -21,25 +27,28 @@ services:
     command: >-
       serve --data /var/lib/cartwheel/store --name n1 --advertise n1:7400
       --listen 0.0.0.0:7400 --http 0.0.0.0:7480 --insecure
+      --tokens /etc/cartwheel/tokens/tokens.toml
       --seed n1:7400 --seed n2:7400 --seed n3:7400 --join
     ports: ["127.0.0.1:7480:7480"]
-    volumes: ["n1:/var/lib/cartwheel"]
+    volumes: ["n1:/var/lib/cartwheel", "tokens:/etc/cartwheel/tokens"]
   n2:
     <<: *node
     command: >-
       serve --data /var/lib/cartwheel/store --name n2 --advertise n2:7400
       --listen 0.0.0.0:7400 --http 0.0.0.0:7480 --insecure
+      --tokens /etc/cartwheel/tokens/tokens.toml
       --seed n1:7400 --seed n2:7400 --seed n3:7400 --join
     ports: ["127.0.0.1:7481:7480"]
-    volumes: ["n2:/var/lib/cartwheel"]
+    volumes: ["n2:/var/lib/cartwheel", "tokens:/etc/cartwheel/tokens"]
   n3:
     <<: *node
     command: >-
       serve --data /var/lib/cartwheel/store --name n3 --advertise n3:7400
       --listen 0.0.0.0:7400 --http 0.0.0.0:7480 --insecure
+      --tokens /etc/cartwheel/tokens/tokens.toml
       --seed n1:7400 --seed n2:7400 --seed n3:7400 --join
     ports: ["127.0.0.1:7482:7480"]
-    volumes: ["n3:/var/lib/cartwheel"]
+    volumes: ["n3:/var/lib/cartwheel", "tokens:/etc/cartwheel/tokens"]
   # Bootstraps the cluster on the first start.
   init:
     image: cartwheel
@@ -48,4 +57,4 @@ services:
     restart: "no"
     command: init n1:7400 --expect 3 --if-needed --timeout 2m
 
-volumes: { n1: {}, n2: {}, n3: {} }
+volumes: { n1: {}, n2: {}, n3: {}, tokens: {} }

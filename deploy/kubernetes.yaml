@@ -3,14 +3,20 @@
 #
 #   cartwheel cert node cartwheel --host cartwheel-api.default.svc --host '*.cartwheel.default.svc'
 #   cartwheel cert admin operator
+#   cartwheel token create shop --prefix carts >shop.token
 #   kubectl create secret generic cartwheel-node --from-file=certs/cartwheel
 #   kubectl create secret generic cartwheel-operator --from-file=certs/operator
+#   kubectl create secret generic cartwheel-tokens --from-file=tokens.toml
 #   kubectl apply -f deploy/kubernetes.yaml
 #
 # Applications use https://cartwheel-api.default.svc:7480, and Prometheus scrapes each pod as
 # cartwheel-0.cartwheel.default.svc:7480. Add a --host for any other name that HTTPS clients use.
 # cert-manager certificates also work if their dnsNames include node.cartwheel.internal or
 # admin.cartwheel.internal.
+#
+# To create or revoke an access token, change tokens.toml and update the secret cartwheel-tokens.
+# The kubelet takes a minute or two to update the pods, and `cartwheel status --verbose` then shows
+# the new fingerprint for each. They need no restart.
 #
 # A ready pod permits restarting the next one. Before you delete a volume or scale down, follow
 # docs/how-to/operations.md: run `cartwheel wait`, or `cartwheel member leave`.
@@ -75,6 +81,7 @@ spec:
             - --seed=cartwheel-2.cartwheel:7400
             - --join
             - --tls=/etc/cartwheel/tls
+            - --tokens=/etc/cartwheel/tokens/tokens.toml
           env: [{ name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }]
           ports: [{ containerPort: 7400 }, { containerPort: 7480 }]
           # The node budgets 512 MiB for caches and queues; the rest is for the page cache.
@@ -99,7 +106,11 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/cartwheel }
             - { name: tls, mountPath: /etc/cartwheel/tls, readOnly: true }
-      volumes: [{ name: tls, secret: { secretName: cartwheel-node, defaultMode: 0440 } }]
+            # A subPath mount would never be updated, and so would miss revocations.
+            - { name: tokens, mountPath: /etc/cartwheel/tokens, readOnly: true }
+      volumes:
+        - { name: tls, secret: { secretName: cartwheel-node, defaultMode: 0440 } }
+        - { name: tokens, secret: { secretName: cartwheel-tokens, defaultMode: 0440 } }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec: { accessModes: [ReadWriteOnce], resources: { requests: { storage: 10Gi } } }

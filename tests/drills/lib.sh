@@ -61,6 +61,12 @@ endpoint=https://localhost:7511
 
 https() { curl --silent --show-error --fail-with-body --cacert certs/ca.crt "$@"; }
 
+# Sends a request with the guide's access token, which is valid for the bucket carts.
+as_shop() { https --oauth2-bearer "$(<shop.token)" "$@"; }
+
+# Sends a request with a token for all buckets, as a Basic password.
+as_operator() { https --user "operator:$(<operator.token)" "$@"; }
+
 # Bootstraps the cluster of the operations guide, and fills it.
 set_up() {
     recipe functions
@@ -68,10 +74,10 @@ set_up() {
     populate
 }
 
-# Creates two access keys and the first data, and starts the shoppers.
+# Creates two access tokens and the first data, and starts the shoppers.
 populate() {
-    recipe access-key >access-key.txt
-    admin_key=$(cartwheel access-key create --right admin --json | jq -r '.id + ":" + .secret')
+    cartwheel token create operator --right admin >operator.token
+    recipe create-token
     start_shoppers
     write_additions first
     write_registers first
@@ -83,14 +89,14 @@ carts="{ann,$(seq --separator , --format cart-%g 19)}"
 
 # Adds the SKU to every cart, and records the acknowledged additions.
 write_additions() {
-    https --user "$admin_key" --header 'Content-Type: application/json' --fail-early \
+    as_shop --header 'Content-Type: application/json' --fail-early \
         --data "{\"sku\": \"$1\", \"quantity\": 2}" "$endpoint/v1/carts/$carts/items" |
         jq -er --arg sku "$1" '"\($sku) 2 \(.add_id // error)"' >>additions.txt
 }
 
 # Writes 20 registers whose keys start with the argument, and records it once all are acknowledged.
 write_registers() {
-    https --user "$admin_key" --fail-early --request PUT --data "$1" \
+    as_operator --fail-early --request PUT --data "$1" \
         "$endpoint/v1/buckets/default/keys/$1-[1-20]" >/dev/null
     echo "$1" >>registers.txt
 }
@@ -102,14 +108,14 @@ same_lines() {
 }
 
 check_additions() {
-    https --user "$admin_key" --fail-early "$endpoint/v1/carts/$carts" |
+    as_shop --fail-early "$endpoint/v1/carts/$carts" |
         jq -r '.items[] | "\(.sku) \(.quantity) \(.add_ids | join(" "))"' | same_lines additions.txt
 }
 
 check_registers() {
     local value
     while read -r value; do
-        https --user "$admin_key" --fail-early "$endpoint/v1/buckets/default/keys/$value-[1-20]" |
+        as_operator --fail-early "$endpoint/v1/buckets/default/keys/$value-[1-20]" |
             jq -se --arg value "$value" 'map(.values) == [range(20) | [{text: $value}]]' || return
     done <registers.txt
 }

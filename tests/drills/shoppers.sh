@@ -1,15 +1,14 @@
 # Background shoppers, which add to carts throughout a drill. Every addition has its own SKU, and
 # shopped.txt lists the acknowledged ones. Failed requests are expected, and are only logged.
-# shellcheck disable=SC2154 # lib.sh sets admin_key and endpoint.
+# shellcheck disable=SC2154 # lib.sh sets endpoint.
 
-# One shopper uses the HTTP API with an access key. The other uses the RPC API with a certificate,
-# which a new cluster accepts before any access key is restored.
+# One shopper uses the HTTP API with an access token, and the other the RPC API with a certificate.
 shoppers=(http rpc)
 shopper_carts=20
 
 # add_by_SHOPPER CART SKU
 add_by_http() {
-    https --user "$admin_key" --header 'Content-Type: application/json' --max-time 10 \
+    as_shop --header 'Content-Type: application/json' --max-time 10 \
         --data "{\"sku\": \"$2\"}" "https://localhost:751$((RANDOM % 3 + 1))/v1/carts/$1/items"
 }
 add_by_rpc() { cartwheel cart add "$1" "$2"; }
@@ -75,7 +74,7 @@ check_shopped() {
         echo "no traffic: $1 lists no addition" >&2
         return 1
     fi
-    https --user "$admin_key" --fail-early "$endpoint/v1/carts/shopper-[1-$shopper_carts]" |
+    as_shop --fail-early "$endpoint/v1/carts/shopper-[1-$shopper_carts]" |
         jq -r '.items[] | select(.quantity == 1) | .sku' | sort >in-carts.txt || return
     wrong=$(sort "$1" | comm -23 - in-carts.txt | paste --serial --delimiters ' ') || return
     if [ -n "$wrong" ]; then

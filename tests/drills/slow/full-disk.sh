@@ -11,7 +11,7 @@ cartwheel bucket create logs
 # The values are random, so that the engine cannot compress them. A refused write is retried,
 # because a running compaction can cause a shortage that passes by itself.
 head --bytes 1000000 /dev/urandom >value
-fails https --user "$admin_key" --fail-early --retry 15 --retry-delay 1 \
+fails as_operator --fail-early --retry 15 --retry-delay 1 \
     --request PUT --data-binary @value "$endpoint/v1/buckets/logs/keys/[1-300]" >responses.txt
 tail --bytes 300 responses.txt | grep space
 fails cartwheel status
