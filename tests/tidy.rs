@@ -19,7 +19,7 @@ struct Source {
 type Complaint = String;
 
 /// Allowed dependencies between crates (ARCHITECTURE.md):
-/// `model, simulator → properties → protocol ← rpc ← client, node`, `gateway, backup → client`,
+/// `model, simulator → properties → protocol ← rpc ← client, node`, `http, backup → client`,
 /// `campaign → checker, simulator`, `harness → campaign, client` and those two, the command → all.
 /// `campaign, client, model → atomic`, which like the checker depends on none of ours. Whatever
 /// parses user input may use `args`.
@@ -34,7 +34,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("rpc", &["protocol"]),
     ("client", &["atomic", "protocol", "rpc"]),
     ("node", &["args", "protocol", "rpc"]),
-    ("gateway", &["client"]),
+    ("http", &["client"]),
     ("backup", &["client", "protocol"]),
     ("campaign", &["args", "atomic", "checker", "simulator"]),
     ("harness", &["args", "campaign", "checker", "client", "simulator"]),

@@ -264,7 +264,7 @@ fn http_api(site: Site) -> (Router, watch::Receiver<TokenReport>) {
         body_budget_bytes,
         pages,
     } = site;
-    cartwheel_gateway::start(cartwheel_gateway::Site {
+    cartwheel_http::start(cartwheel_http::Site {
         node,
         local: Some(local),
         tls,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use cartwheel_args::duration_in;
-use cartwheel_gateway::tokens::{self, Grant, Right, TokenError};
+use cartwheel_http::tokens::{self, Grant, Right, TokenError};
 use clap::Subcommand;
 use serde_json::json;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use cartwheel_client::{
     Cart, CartContents, Client, Error, Written, add_id_text, check_add_id, new_add_id, parse_add_id,
 };
-use cartwheel_gateway::cluster_time;
+use cartwheel_http::cluster_time;
 use cartwheel_protocol::{id::AddId, object::Addition};
 use serde_json::json;
 
