@@ -1,8 +1,8 @@
 //! HTTP bodies: limits and memory accounting (rule O4).
 //!
-//! A request's body waits for memory twice: to be *received*, and then to be *processed*. Each stage
-//! has its own pool, so clients that stall while sending cannot take the memory of those that have
-//! finished, and a request never waits for a pool of which it holds a part.
+//! A request's body waits for memory twice: to be *received*, and then to be *processed*. Each
+//! stage has its own pool, so clients that stall while sending cannot take the memory of those that
+//! have finished, and a request never waits for a pool of which it holds a part.
 //!
 //! A response can be far larger than its request, and stays in memory until the client has read it.
 //! It counts against the second pool, but cannot wait for it, so a read is refused instead. A write
@@ -34,8 +34,8 @@ const SMALL_BYTES: usize = 16 << 10;
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(50);
 /// The interval at which a request that waits for memory reports the shortage.
 const REPORT_EVERY: Duration = Duration::from_millis(500);
-/// The copies of a body while it is processed: as received, in the request to the store, and encoded
-/// for an attempt and its hedge.
+/// The copies of a body while it is processed: as received, in the request to the store, and
+/// encoded for an attempt and its hedge.
 const COPIES: usize = 4;
 
 /// The memory for the bodies of requests and responses.
