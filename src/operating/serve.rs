@@ -131,7 +131,7 @@ fn flag(option: &NodeOption) -> Arg {
         Allowed::Switch | Allowed::Text | Allowed::TextOfUpTo(_) | Allowed::OneOf(_) => flag
             .value_name(match option.name {
                 "data" | "tls" => "DIR",
-                "cluster" | "tokens" => "FILE",
+                "tokens" => "FILE",
                 _ => "NAME",
             }),
     }
@@ -152,18 +152,8 @@ fn list_options() {
 }
 
 /// Options that `dev`, `bench` and campaigns set for each node themselves.
-const SET_FOR_EACH_NODE: [&str; 10] = [
-    "data",
-    "name",
-    "cluster",
-    "zone",
-    "seed",
-    "join",
-    "listen",
-    "advertise",
-    "http",
-    "die_with_parent",
-];
+const SET_FOR_EACH_NODE: [&str; 9] =
+    ["data", "name", "zone", "seed", "join", "listen", "advertise", "http", "die_with_parent"];
 
 /// Checks options for the nodes of a cluster before any node is started: names with dashes or
 /// underscores, and values.
