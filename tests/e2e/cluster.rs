@@ -122,17 +122,6 @@ impl TestCluster {
         self.nodes.end(node).await.expect("a start");
     }
 
-    /// Starts a killed node again, and waits until it serves and has logged its HTTP address.
-    pub(crate) async fn restart_and_wait(&self, node: usize) {
-        let starts = || {
-            let log = std::fs::read_to_string(self.log(node)).expect("the node has a log");
-            log.matches("the node serves").count()
-        };
-        let before = starts();
-        self.restart(node).await;
-        eventually("the node serves again", || starts() > before);
-    }
-
     /// Adds one article to a cart. `node` is asked first.
     pub(crate) async fn add(
         &self,
