@@ -192,7 +192,7 @@ pub(crate) fn failure_in(client: &Client, bucket: &str, error: Error) -> Failure
 
 /// The failure for a bucket that does not exist.
 pub(crate) fn no_bucket(directory: &Directory, name: &str) -> Failure {
-    let names: Vec<&str> = directory.buckets.iter().map(|bucket| bucket.name.as_str()).collect();
+    let names: Vec<&str> = directory.buckets().map(|bucket| bucket.name.as_str()).collect();
     Failure::arguments(unknown_name("bucket", name, &names))
 }
 

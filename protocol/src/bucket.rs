@@ -1,6 +1,6 @@
 //! Buckets: namespaces that set the replication factor, quorums and data type of their keys.
 
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{format, string::String, sync::Arc, vec::Vec};
 use core::{fmt, num::NonZeroU32};
 
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
@@ -16,6 +16,7 @@ pub struct BucketName(Arc<str>);
 
 /// The data type of a bucket's keys.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Kind {
     /// Opaque bytes: the paper's `get` and `put`.
     Register,
@@ -25,6 +26,7 @@ pub enum Kind {
 
 /// The conflict resolution for concurrent puts to a register.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Conflict {
     /// All are kept and returned; the client resolves them (paper §4.4).
     Siblings,
@@ -35,6 +37,7 @@ pub enum Conflict {
 
 /// The failure domain that a write quorum counts. Owners span zones with either value.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum Spread {
     /// Distinct nodes.
     Node,
@@ -101,6 +104,14 @@ impl BucketName {
         valid.then(|| Self(Arc::from(name)))
     }
 
+    /// Parses a bucket name that a user has given.
+    ///
+    /// # Errors
+    /// Returns a message that names the allowed characters.
+    pub fn parse(name: &str) -> Result<Self, String> {
+        Self::new(name).ok_or_else(|| format!("invalid bucket {name:?}: {}", BucketError::Name))
+    }
+
     /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -130,6 +141,12 @@ impl Bucket {
     /// node purges it and a new bucket with the same name cannot expose leftover records.
     pub fn is_deleted(&self) -> bool {
         self.restore == Some(RestoreId::NEVER)
+    }
+
+    /// Returns whether the bucket refuses clients' requests, because it is being restored or was
+    /// deleted.
+    pub fn is_closed(&self) -> bool {
+        self.restore.is_some()
     }
 
     /// The maximum replication factor.
@@ -238,6 +255,15 @@ impl fmt::Display for Kind {
         f.write_str(match self {
             Self::Register => "register",
             Self::Cart => "cart",
+        })
+    }
+}
+
+impl fmt::Display for Conflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Siblings => "siblings",
+            Self::LastWriteWins => "last-write-wins",
         })
     }
 }

@@ -145,7 +145,7 @@ fn check_existing(args: &Args, existing: &Bootstrapped) -> Result<(), Failure> {
     let differs = |how: String| {
         Err(Failure::new(Exit::Failed, format!("cluster {cluster} already exists, but {how}")))
     };
-    let partitions = directory.partitions;
+    let partitions = directory.partitions();
     if let Some(asked) = args.partitions.map(Partitions::count).filter(|asked| *asked != partitions)
     {
         return differs(format!("it has {partitions} partitions, not {asked}"));
@@ -172,7 +172,7 @@ fn report(args: &Args, address: &str, bootstrapped: &Bootstrapped) -> Result<(),
     members.sort_by(|a, b| name_order(a, b));
     let zones = zones(directory);
     let spread = spread(directory);
-    let quorum = directory.buckets.iter().map(|bucket| bucket.r.max(bucket.w)).max();
+    let quorum = directory.buckets().map(|bucket| bucket.r.max(bucket.w)).max();
     let quorum = quorum.map_or(1, usize::from);
     let has_quorum = members.len() >= quorum;
     if args.json {
@@ -203,15 +203,15 @@ fn report(args: &Args, address: &str, bootstrapped: &Bootstrapped) -> Result<(),
 
 /// Returns the members' zones, sorted.
 fn zones(directory: &Directory) -> Vec<&str> {
-    let zones: BTreeSet<&str> = directory.members.iter().map(|member| &*member.zone).collect();
+    let zones: BTreeSet<&str> = directory.members.iter().map(|member| &*member.zone.0).collect();
     zones.into_iter().collect()
 }
 
 /// Returns `Zone` if every built-in bucket counts zones.
 fn spread(directory: &Directory) -> Spread {
     let counts_zones = |built_in: &Bucket| {
-        let mut buckets = directory.buckets.iter();
-        buckets.any(|bucket| bucket.name == built_in.name.as_str() && bucket.is_spread_over_zones)
+        let mut buckets = directory.buckets();
+        buckets.any(|bucket| bucket.name == built_in.name && bucket.spread == Spread::Zone)
     };
     if Bucket::built_in().iter().all(counts_zones) { Spread::Zone } else { Spread::Node }
 }

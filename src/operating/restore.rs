@@ -116,7 +116,7 @@ fn select(args: &Args, dir: &BackupDir) -> BTreeMap<String, String> {
         Some(name) => [(name.clone(), args.as_name.as_ref().unwrap_or(name).clone())].into(),
         None => {
             let saved = dir.manifest().buckets.iter();
-            saved.map(|bucket| (bucket.name.clone(), bucket.name.clone())).collect()
+            saved.map(|bucket| (bucket.name.to_string(), bucket.name.to_string())).collect()
         }
     }
 }

@@ -1,13 +1,9 @@
 //! `cartwheel ring`: which nodes store which partitions.
 
-use cartwheel_client::{
-    members::name_order,
-    service::{Directory, MemberEntry},
-};
+use cartwheel_client::{members::name_order, service::Directory};
 use cartwheel_protocol::{
-    bucket::BucketName,
-    id::NodeId,
     key::{Key, Partition},
+    layout::Member,
 };
 use serde_json::json;
 
@@ -56,59 +52,60 @@ fn print_key(
     key: &[u8],
     as_json: bool,
 ) -> Result<Exit, Failure> {
-    let names = || no_bucket(directory, bucket);
-    let known = directory.bucket(bucket).ok_or_else(names)?;
-    let name = BucketName::new(&known.name).ok_or_else(names)?;
-    let key = Key::new(name, key);
+    let known = directory.bucket(bucket).ok_or_else(|| no_bucket(directory, bucket))?;
+    let key = Key::new(known.name.clone(), key);
     let owners = directory.owners(&key);
-    let partition = directory.partition(&key).unwrap_or(Partition(0));
+    let partition = directory.view.partitions().of(&key);
     if as_json {
-        let owners: Vec<&str> = owners.iter().map(|seat| seat.name.as_str()).collect();
+        let owners: Vec<&str> = owners.iter().map(|seat| &*seat.name).collect();
         output::json(&json!({ "partition": partition.0, "owners": owners }))?;
         return Ok(Exit::Done);
     }
-    output::line(format!("{key} is in partition {} of {}", partition.0, directory.partitions));
-    owners.iter().for_each(|seat| output::line(format!("  {seat}")));
+    output::line(format!("{key} is in partition {} of {}", partition.0, directory.partitions()));
+    for Member { name, id, address, .. } in owners {
+        output::line(format!("  {name} {id} ({address})"));
+    }
     Ok(Exit::Done)
 }
 
 /// Prints how much every member owns.
 fn print_members(directory: &Directory, as_json: bool) -> Result<Exit, Failure> {
-    let owned = |index: usize| {
-        directory.owners.iter().filter(|owner| usize::from(**owner) == index).count()
+    let layout = directory.layout();
+    let owners = || layout.partitions().iter().map(|partition| layout.owners(partition));
+    let owned = |seat: &Member| owners().flatten().filter(|owner| *owner == seat.id).count();
+    let first = |seat: &Member| {
+        owners().filter_map(|mut owners| owners.next()).filter(|owner| *owner == seat.id).count()
     };
-    let first = |index: usize| {
-        let width = usize::from(directory.width.max(1));
-        directory.owners.iter().step_by(width).filter(|o| usize::from(**o) == index).count()
-    };
-    let mut seats: Vec<(usize, &MemberEntry)> = directory.members.iter().enumerate().collect();
-    seats.sort_by(|(_, a), (_, b)| name_order(&a.name, &b.name));
+    let mut seats: Vec<&Member> = directory.members.iter().collect();
+    seats.sort_by(|a, b| name_order(&a.name, &b.name));
     if as_json {
-        let member = |(index, seat): (usize, &MemberEntry)| {
-            json!({ "name": seat.name, "id": NodeId(seat.node).to_string(), "zone": seat.zone,
-                "address": seat.address, "weight": seat.weight, "slots": owned(index),
-                "first": first(index) })
+        let member = |seat: &Member| {
+            json!({ "name": seat.name, "id": seat.id.to_string(), "zone": seat.zone,
+                "address": seat.address, "weight": seat.weight, "slots": owned(seat),
+                "first": first(seat) })
         };
         let members: Vec<_> = seats.into_iter().map(member).collect();
-        output::json(&json!({ "layout": directory.layout, "members": members }))?;
+        output::json(&json!({ "layout": layout.number(), "members": members }))?;
         return Ok(Exit::Done);
     }
     output::line(format!(
         "layout {}, {} partitions, {} replicas each",
-        directory.layout, directory.partitions, directory.width
+        layout.number(),
+        directory.partitions(),
+        layout.owners(Partition(0)).len()
     ));
     output::line(format!(
         "{:<10} {:<6} {:>6} {:>6} {:>6}  address",
         "name", "zone", "weight", "slots", "first"
     ));
-    for (index, seat) in seats {
+    for seat in seats {
         output::line(format!(
             "{:<10} {:<6} {:>6} {:>6} {:>6}  {}",
             seat.name,
-            seat.zone,
+            seat.zone.0,
             seat.weight,
-            owned(index),
-            first(index),
+            owned(seat),
+            first(seat),
             seat.address
         ));
     }

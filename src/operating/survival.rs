@@ -6,11 +6,10 @@
 use std::collections::BTreeMap;
 
 use cartwheel_client::{
-    SYSTEM_BUCKET,
     members::{MemberStatus, Members, ViewSeen},
-    service::BucketEntry,
     verdict::Answer,
 };
+use cartwheel_protocol::bucket::{Bucket, SYSTEM_BUCKET, Spread};
 
 /// Returns the number of members in each zone.
 pub(crate) fn zone_sizes(members: &Members) -> BTreeMap<&str, usize> {
@@ -84,15 +83,19 @@ fn claim(view: &ViewSeen, zones: &BTreeMap<&str, usize>) -> String {
 }
 
 /// Returns the least number of zones in which an acknowledged write stays.
-fn zones_written(view: &ViewSeen, bucket: &BucketEntry) -> usize {
+fn zones_written(view: &ViewSeen, bucket: &Bucket) -> usize {
     let ranges = view.zones.iter().filter(|range| range.n == bucket.n);
     let spanned = ranges.map(|range| range.zones).min().unwrap_or(1);
     // Writes to the reserved bucket are strict, so no fallback counts for them.
-    let has_distinct_zones = bucket.name == SYSTEM_BUCKET && spanned == bucket.n;
-    if bucket.is_spread_over_zones || has_distinct_zones { bucket.w.min(spanned).into() } else { 1 }
+    let has_distinct_zones = bucket.name.as_str() == SYSTEM_BUCKET && spanned == bucket.n;
+    if bucket.spread == Spread::Zone || has_distinct_zones {
+        bucket.w.min(spanned).into()
+    } else {
+        1
+    }
 }
 
-fn names<'a>(buckets: impl IntoIterator<Item = &'a BucketEntry>) -> String {
+fn names<'a>(buckets: impl IntoIterator<Item = &'a Bucket>) -> String {
     buckets.into_iter().map(|bucket| bucket.name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
@@ -104,8 +107,8 @@ fn count(number: usize, noun: &str) -> String {
 mod tests {
     use cartwheel_client::{members::ZoneRange, service::Status};
     use cartwheel_protocol::bucket::{
-        Bucket, BucketName, Kind,
-        Spread::{self, Node, Zone},
+        BucketName, Kind,
+        Spread::{Node, Zone},
     };
 
     use super::*;
@@ -120,7 +123,7 @@ mod tests {
         let rows: Vec<MemberStatus> = (1..).zip(zones.chars()).map(row).collect();
         let entry = |&(name, spread, w): &(&str, Spread, u8)| {
             let name = BucketName::new(name).expect("a valid name");
-            BucketEntry::new(&Bucket { spread, w, ..Bucket::new(name, Kind::Cart, 3) })
+            Bucket { spread, w, ..Bucket::new(name, Kind::Cart, 3) }
         };
         let spanned = "abc".chars().filter(|zone| zones.contains(*zone)).count() as u8;
         let view = ViewSeen {

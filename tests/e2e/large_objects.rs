@@ -82,15 +82,15 @@ impl Stage {
         let partition = Partition { shape, connections, cut: cut.collect() };
         self.cluster.nodes.begin(0, &partition.into()).await.expect("the links are cut");
         let members = self.client.directory().expect("a layout").members.clone();
-        let write = |node: u64| async move {
-            let alone = options().with_quorums(Some(1), Some(1)).at(Target::First(NodeId(node)));
+        let write = |node: NodeId| async move {
+            let alone = options().with_quorums(Some(1), Some(1)).at(Target::First(node));
             for number in 0..APART * KEYS {
                 let value = vec![number as u8; VALUE_BYTES];
                 let key = key(number % KEYS);
                 self.client.put(&key, None, &value, &alone).await.expect("one copy is enough");
             }
         };
-        stream::iter(&members).for_each_concurrent(None, |seat| write(seat.node)).await;
+        stream::iter(&members).for_each_concurrent(None, |seat| write(seat.id)).await;
         self.cluster.nodes.end(0).await.expect("the links heal");
     }
 

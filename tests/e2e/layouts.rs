@@ -7,10 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_client::{
-    Client,
-    service::{Directory, MemberEntry},
-};
+use cartwheel_client::{Client, Directory, NodeId, Zone, members::Member};
 use cartwheel_harness::{
     fault::{Fault, Join, Leave, NodeNumber, Replace, Weight, ZoneNumber},
     rng::Rng,
@@ -118,7 +115,7 @@ async fn layout_of(client: &Client, members: &BTreeMap<String, u32>) -> Arc<Dire
     let deadline = Instant::now() + CHANGE_WITHIN;
     loop {
         let directory = client.refresh().await.expect("a layout");
-        let named = directory.members.iter().map(|seat| (seat.name.clone(), seat.weight));
+        let named = directory.members.iter().map(|seat| (seat.name.to_string(), seat.weight));
         if named.collect::<BTreeMap<_, _>>() == *members {
             return directory;
         }
@@ -137,26 +134,39 @@ async fn live_through(zones: usize, commands: &[Step], targets: &Targets) {
         let carried = cluster.nodes.carry_through(number, fault.clone(), CHANGE_WITHIN).await;
         carried.unwrap_or_else(|why| panic!("{why:#}, of {commands:?}"));
         let after = layout_of(&client, members).await;
-        let checked = check(&before, &after, zones, targets);
+        let checked = check(&Placement::of(&before), &Placement::of(&after), zones, targets);
         checked.unwrap_or_else(|why| panic!("{why} after {fault:?} of {commands:?}"));
         before = after;
     }
     cluster.nodes.stop().await;
 }
 
-/// The owners of each partition.
-fn owners(directory: &Directory) -> Vec<Vec<&MemberEntry>> {
-    let rows = directory.owners.chunks(directory.width.into());
-    rows.map(|row| row[..N].iter().map(|at| &directory.members[usize::from(*at)]).collect())
-        .collect()
+/// The members of a layout, and the owners of each partition as indexes into them.
+struct Placement {
+    members: Vec<Member>,
+    rows: Vec<Vec<u16>>,
+}
+
+impl Placement {
+    fn of(directory: &Directory) -> Self {
+        let layout = directory.layout();
+        let rows = layout.partitions().iter().map(|at| layout.owner_indexes(at)[..N].to_vec());
+        Self { members: layout.members().to_vec(), rows: rows.collect() }
+    }
+
+    /// The owners of each partition.
+    fn owners(&self) -> Vec<Vec<&Member>> {
+        let member = |at: &u16| &self.members[usize::from(*at)];
+        self.rows.iter().map(|row| row.iter().map(member).collect()).collect()
+    }
 }
 
 /// The share of a node, in slots. With as many zones as owners each zone has one slot of every
 /// partition; with one zone all slots are dealt out over all nodes. No node has more than one slot
 /// of a partition.
-fn share(directory: &Directory, node: &MemberEntry, zones: usize) -> f64 {
-    let partitions = f64::from(directory.partitions);
-    let group = directory.members.iter().filter(|seat| zones == 1 || seat.zone == node.zone);
+fn share(placement: &Placement, node: &Member, zones: usize) -> f64 {
+    let partitions = placement.rows.len() as f64;
+    let group = placement.members.iter().filter(|seat| zones == 1 || seat.zone == node.zone);
     let mut weights: Vec<f64> = group.map(|seat| f64::from(seat.weight)).collect();
     weights.sort_by(|a, b| b.total_cmp(a));
     let mut slots = if zones == 1 { N as f64 * partitions } else { partitions };
@@ -173,34 +183,34 @@ fn share(directory: &Directory, node: &MemberEntry, zones: usize) -> f64 {
 
 /// Checks a layout, and what moved since the one before it.
 fn check(
-    before: &Directory,
-    after: &Directory,
+    before: &Placement,
+    after: &Placement,
     zones: usize,
     targets: &Targets,
 ) -> Result<(), String> {
-    let rows = owners(after);
+    let rows = after.owners();
     for seat in &after.members {
-        let load = rows.iter().flatten().filter(|owner| owner.node == seat.node).count() as f64;
+        let load = rows.iter().flatten().filter(|owner| owner.id == seat.id).count() as f64;
         let share = share(after, seat, zones);
         if load > (targets.load * share).max((share - 1e-6).ceil()) {
             return Err(format!("{} has {load} slots, its share is {share:.1}", seat.name));
         }
     }
     for (number, row) in rows.iter().enumerate() {
-        let mut spanned: Vec<&str> = row.iter().map(|owner| owner.zone.as_str()).collect();
+        let mut spanned: Vec<&str> = row.iter().map(|owner| &*owner.zone.0).collect();
         spanned.sort_unstable();
         spanned.dedup();
         if spanned.len() < zones {
             return Err(format!("partition {number} spans {spanned:?} of {zones} zones"));
         }
     }
-    let is_new = |seat: &&MemberEntry| before.members.iter().all(|known| known.node != seat.node);
-    let stay = before.members.iter().all(|seat| after.members.iter().any(|s| s.node == seat.node));
+    let is_new = |seat: &&Member| before.members.iter().all(|known| known.id != seat.id);
+    let stay = before.members.iter().all(|seat| after.members.iter().any(|s| s.id == seat.id));
     let Some(joiner) = after.members.iter().find(is_new).filter(|_| stay) else { return Ok(()) };
-    let moved = |(old, new): (&Vec<&MemberEntry>, &Vec<&MemberEntry>)| {
-        new.iter().filter(|owner| old.iter().all(|seat| seat.node != owner.node)).count()
+    let moved = |(old, new): (&Vec<&Member>, &Vec<&Member>)| {
+        new.iter().filter(|owner| old.iter().all(|seat| seat.id != owner.id)).count()
     };
-    let moved = owners(before).iter().zip(&rows).map(moved).sum::<usize>() as f64;
+    let moved = before.owners().iter().zip(&rows).map(moved).sum::<usize>() as f64;
     let share = share(after, joiner, zones);
     if moved > targets.join * share {
         return Err(format!("the join of {} moved {moved}, its share is {share:.1}", joiner.name));
@@ -210,40 +220,31 @@ fn check(
 
 #[test]
 fn layouts_that_miss_a_target_are_noticed() {
-    let seat = |node: u64, zone: u64| MemberEntry {
-        node,
-        name: format!("n{node}"),
+    let seat = |node: u64, zone: u64| Member {
+        id: NodeId(node),
+        name: format!("n{node}").into(),
         address: "nowhere:1".into(),
-        zone: format!("z{zone}"),
+        zone: Zone(format!("z{zone}").into()),
         weight: 1,
     };
-    let directory = |members: u64, zones: u64, owners: &[[u16; 3]]| Directory {
-        decree: 0,
-        next: None,
-        cluster: 1,
-        layout: 1,
-        hash: 0,
-        partitions: owners.len() as u32,
+    let placement = |members: u64, zones: u64, owners: &[[u16; 3]]| Placement {
         members: (0..members).map(|node| seat(node, node % zones)).collect(),
-        buckets: Vec::new(),
-        restores: Vec::new(),
-        width: 3,
-        owners: owners.concat(),
+        rows: owners.iter().map(|row| row.to_vec()).collect(),
     };
     let targets = Targets { load: 1.05, join: 1.2 };
-    let said = |before: &Directory, after: &Directory, zones| {
+    let said = |before: &Placement, after: &Placement, zones| {
         check(before, after, zones, &targets).expect_err("it misses a target")
     };
-    let even = directory(4, 1, &[[0, 1, 2], [1, 2, 3], [2, 3, 0], [3, 0, 1]]);
+    let even = placement(4, 1, &[[0, 1, 2], [1, 2, 3], [2, 3, 0], [3, 0, 1]]);
     assert_eq!(check(&even, &even, 1, &targets), Ok(()));
-    let uneven = directory(4, 1, &[[0, 1, 2], [0, 2, 3], [2, 3, 0], [3, 0, 1]]);
+    let uneven = placement(4, 1, &[[0, 1, 2], [0, 2, 3], [2, 3, 0], [3, 0, 1]]);
     assert!(said(&even, &uneven, 1).contains("n0 has 4 slots"));
-    let zoned = directory(6, 3, &[[0, 1, 2], [3, 4, 5], [0, 1, 2], [3, 4, 5]]);
+    let zoned = placement(6, 3, &[[0, 1, 2], [3, 4, 5], [0, 1, 2], [3, 4, 5]]);
     assert_eq!(check(&zoned, &zoned, 3, &targets), Ok(()));
-    let crowded = directory(6, 3, &[[0, 3, 2], [1, 4, 5], [0, 1, 2], [3, 4, 5]]);
+    let crowded = placement(6, 3, &[[0, 3, 2], [1, 4, 5], [0, 1, 2], [3, 4, 5]]);
     assert!(said(&zoned, &crowded, 3).contains("partition 0 spans"));
-    let three = directory(3, 1, &[[0, 1, 2]; 4]);
+    let three = placement(3, 1, &[[0, 1, 2]; 4]);
     assert_eq!(check(&three, &even, 1, &targets), Ok(()));
-    let shuffled = directory(5, 1, &[[3, 4, 0], [0, 4, 1], [1, 2, 4], [2, 3, 1]]);
+    let shuffled = placement(5, 1, &[[3, 4, 0], [0, 4, 1], [1, 2, 4], [2, 3, 1]]);
     assert!(said(&even, &shuffled, 1).contains("the join of n4 moved 7, its share is 2.4"));
 }

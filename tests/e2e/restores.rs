@@ -63,9 +63,9 @@ async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() 
 
     let new = TestCluster::start(3).await;
     let client = connect(&new).await;
-    let layout = client.refresh().await.expect("a layout").layout;
+    let layout = client.refresh().await.expect("a layout").layout().number();
     assert_refused(&new, &format!("restore {corrupt}"), "corrupt at byte");
-    assert_eq!(client.refresh().await.expect("a layout").layout, layout);
+    assert_eq!(client.refresh().await.expect("a layout").layout().number(), layout);
     assert!(new.run("restore --abort").contains("no restore is unfinished"));
 
     // Tuesday's restore leaves a cancellation of the addition that Monday's has.
@@ -114,7 +114,7 @@ async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
 
     interrupt_restore(&client, &monday, Mode::Merge).await;
     assert_refused(&new, "restore --abort", "a merge cannot be aborted");
-    assert_eq!(client.refresh().await.expect("a layout").restores.len(), 2, "both stay closed");
+    assert_eq!(client.refresh().await.expect("a layout").restores().len(), 2, "both stay closed");
     let said = assert_refused(&new, &format!("restore {monday} --merge"), "keys not restored: 1;");
     assert!(said.contains("bucket carts: merged") && said.contains("may be back"), "{said}");
     assert!(said.contains("lock: not restored") && !said.contains("other: not"), "{said}");
@@ -292,7 +292,8 @@ async fn a_restore_notices_layout_changes_that_overlap_it() {
     };
     let is_closing = async |bucket: &str| {
         let directory = observer.refresh().await.expect("a layout");
-        directory.layouts().any(|layout| layout.restore_of(bucket).is_some())
+        let mut buckets = directory.view.layouts().flat_map(|layout| layout.live_buckets());
+        buckets.any(|known| known.name.as_str() == bucket && known.is_closed())
     };
     // The change takes only milliseconds, so this polls without a pause.
     let until_closing = async |bucket: &str| {

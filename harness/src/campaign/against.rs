@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, ensure};
 use cartwheel_campaign::driver::{Against, CampaignPlan, PROBE_CART, Stop, Totals};
 use cartwheel_checker::Verdict;
-use cartwheel_client::{Tls, service::BucketEntry};
+use cartwheel_client::{Bucket, Tls};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
@@ -176,12 +176,12 @@ fn read_faults(path: &Path) -> Result<FaultFile, BadArguments> {
 /// Returns the plan with the bucket's quorums, the cluster's size and the user's faults.
 fn adapt(
     plan: &CampaignPlan,
-    bucket: &BucketEntry,
+    bucket: &Bucket,
     nodes: usize,
     faults: Vec<Planned>,
 ) -> anyhow::Result<CampaignPlan> {
     let name = &bucket.name;
-    ensure!(bucket.w > 0, "the bucket '{name}' is closed for a restore");
+    ensure!(!bucket.is_closed(), "the bucket '{name}' is closed for a restore");
     let replicas = nodes.min(bucket.n.into());
     let needed = bucket.strict_r.max(bucket.strict_w).max(bucket.r).max(bucket.w);
     ensure!(
@@ -212,7 +212,7 @@ fn adapt(
 }
 
 /// Prints what is tested, and where its keys are in case the harness is killed.
-fn announce(cluster: &RunningCluster, plan: &CampaignPlan, bucket: &BucketEntry, dir: &RunDir) {
+fn announce(cluster: &RunningCluster, plan: &CampaignPlan, bucket: &Bucket, dir: &RunDir) {
     for (number, node) in cluster.nodes() {
         say(&format!("{number} is {node}"));
     }
@@ -235,6 +235,7 @@ fn announce(cluster: &RunningCluster, plan: &CampaignPlan, bucket: &BucketEntry,
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_client::{BucketName, Kind, RestoreId};
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
@@ -278,17 +279,12 @@ mod tests {
 
     #[test]
     fn plan_follows_the_buckets_quorums() {
-        let bucket = |n: u8, w| BucketEntry {
-            name: CART_BUCKET.to_owned(),
-            n,
-            is_cart: true,
-            is_last_write_wins: false,
-            is_spread_over_zones: false,
+        let name = BucketName::new(CART_BUCKET).expect("a valid name");
+        let bucket = |n: u8, w| Bucket {
             strict_r: n.div_ceil(2),
-            strict_w: n / 2 + 1,
-            cancelled_bound: 2_048,
             r: 1,
             w,
+            ..Bucket::new(name.clone(), Kind::Cart, n)
         };
         let adapted = |flags, bucket, nodes| {
             let plan = parse(flags).expect("valid flags").plan(1).expect("a plan");
@@ -299,7 +295,8 @@ mod tests {
         assert_eq!(adapted("--against a:1", bucket(5, 3), 7), Some(Some(2)));
         assert_eq!(adapted("--against a:1", bucket(3, 3), 7), Some(Some(0)));
         assert_eq!(adapted("--against a:1", bucket(3, 2), 1), None);
-        assert_eq!(adapted("--against a:1", bucket(3, 0), 3), None);
+        let closed = Bucket { restore: RestoreId::new(1), ..bucket(3, 2) };
+        assert_eq!(adapted("--against a:1", closed, 3), None);
         assert_eq!(adapted("--against a:1 --w 3", bucket(2, 2), 3), None);
         assert_eq!(adapted("--against a:1 --w 1", bucket(3, 3), 3), None);
     }

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_client::{AddId, Client, Item, NodeId, NodeReport, Options, Target};
+use cartwheel_client::{AddId, Client, Item, NodeReport, Options, Target};
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -138,7 +138,7 @@ impl Shopper {
 /// membership change may be moving the cart.
 async fn read_every_node(client: &Client, cart: &str) -> Option<BTreeSet<AddId>> {
     let ring = client.directory()?;
-    if !is_stable(client, ring.layout).await {
+    if !is_stable(client, ring.layout().number()).await {
         return None;
     }
     let owners = ring.owners_of(CART_BUCKET, cart.as_bytes())?;
@@ -147,11 +147,11 @@ async fn read_every_node(client: &Client, cart: &str) -> Option<BTreeSet<AddId>>
     // A fallback drops a hint only after an owner has stored it. Reading the owners last therefore
     // cannot miss a hint that is handed off in between.
     for node in fallbacks.chain(owners.iter().copied()) {
-        let options = options().at(Target::Only(NodeId(node.node)));
+        let options = options().at(Target::Only(node.id));
         let replica = client.cart_with(cart, options).show_local().await.ok()?;
         stored.extend(add_ids(&replica.content));
     }
-    is_stable(client, ring.layout).await.then_some(stored)
+    is_stable(client, ring.layout().number()).await.then_some(stored)
 }
 
 /// Returns whether all nodes answer and use this layout, with no membership change in progress.

@@ -5,9 +5,9 @@ use std::{path::Path, sync::Arc, time::Duration};
 use cartwheel_client::{
     Client,
     copies::{CopyPage, CopyQuery},
-    service::{BucketEntry, Directory},
+    service::Directory,
 };
-use cartwheel_protocol::id::NodeId;
+use cartwheel_protocol::{bucket::Bucket, id::NodeId, key::Partition};
 use futures::future::{join_all, try_join_all};
 
 use crate::{
@@ -46,10 +46,12 @@ pub async fn back_up(
 ) -> Result<BackupDir, BackupError> {
     let unreachable = |error| BackupError::Cluster(format!("{error}"));
     let directory = client.refresh().await.map_err(unreachable)?;
-    let buckets = select_buckets(&directory.buckets, only)?;
-    let origin =
-        Origin { cluster: format!("{:016x}", directory.cluster), partitions: directory.partitions };
-    let merger = Merger::new(&buckets)?;
+    let buckets = select_buckets(directory.layout(), only)?;
+    let origin = Origin {
+        cluster: format!("{:016x}", directory.cluster),
+        partitions: directory.partitions(),
+    };
+    let merger = Merger::new(&buckets);
     let cluster = Cluster { client: client.clone(), directory: directory.clone(), timeout };
     let mut collectors = cluster.collectors();
     let mut walk = Walk::new(NewBackup::begin(path)?, origin);
@@ -76,7 +78,7 @@ pub async fn back_up(
 /// node does not answer, or cannot read all of its records.
 pub(crate) async fn scan(
     client: &Client,
-    buckets: &[BucketEntry],
+    buckets: &[Bucket],
     timeout: Duration,
     visit: impl AsyncFn(Merged) -> Result<(), BackupError>,
 ) -> Result<(), BackupError> {
@@ -84,10 +86,10 @@ pub(crate) async fn scan(
         return Ok(());
     }
     // With several buckets all records are read, because one pass costs less than many.
-    let only = if let [bucket] = buckets { Some(bucket.name.clone()) } else { None };
-    let merger = Merger::new(buckets)?;
+    let only = if let [bucket] = buckets { Some(bucket.name.to_string()) } else { None };
+    let merger = Merger::new(buckets);
     let directory = client.refresh().await.map_err(|why| BackupError::Cluster(why.to_string()))?;
-    let mut partitions = 0..directory.partitions;
+    let mut partitions = 0..directory.partitions();
     let mut collectors = Cluster { client: client.clone(), directory, timeout }.collectors();
     while !partitions.is_empty() {
         let reading =
@@ -169,15 +171,9 @@ impl Nodes for Cluster {
     }
 
     fn owned_sizes(&self, node: u64, partition: u32) -> u8 {
-        let Directory { members, buckets, owners, width, .. } = &*self.directory;
-        let width = usize::from(*width);
-        let row = owners.iter().skip(partition as usize * width).take(width);
-        let mut row = row.map(|owner| members.get(usize::from(*owner)).map(|member| member.node));
-        let Some(place) = row.position(|owner| owner == Some(node)) else { return 0 };
-        let mut sizes: Vec<u8> = buckets.iter().map(|bucket| bucket.n).collect();
-        sizes.sort_unstable();
-        sizes.dedup();
-        sizes.iter().filter(|n| place < usize::from(**n)).count() as u8
+        let layout = self.directory.layout();
+        let owns = |n: &u8| layout.owns(NodeId(node), Partition(partition), *n);
+        layout.sizes().into_iter().filter(owns).count() as u8
     }
 
     async fn copies(&self, node: &NodeInfo, query: CopyQuery) -> Result<CopyPage, String> {

@@ -5,7 +5,10 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use cartwheel_client::{SYSTEM_BUCKET, service::BucketEntry};
+use cartwheel_protocol::{
+    bucket::{Bucket, SYSTEM_BUCKET},
+    layout::Layout,
+};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -60,7 +63,7 @@ pub struct Manifest {
     /// The cluster, or the stores, that it is of.
     pub origin: Origin,
     /// The definitions of the buckets.
-    pub buckets: Vec<BucketEntry>,
+    pub buckets: Vec<Bucket>,
     /// The parts, in the order of their partitions.
     pub parts: Vec<Part>,
     /// The copies that could not be read in full.
@@ -95,10 +98,9 @@ impl Manifest {
     pub fn buckets_at_risk(&self) -> Vec<&str> {
         let Coverage { max_incomplete, is_unsettled, .. } = self.coverage;
         let is_at_risk = |w: u8| is_unsettled || max_incomplete >= usize::from(w);
-        let buckets = self
-            .buckets
-            .iter()
-            .filter(|bucket| is_at_risk(bucket.w) || self.coverage.closed.contains(&bucket.name));
+        let buckets = self.buckets.iter().filter(|bucket| {
+            is_at_risk(bucket.w) || self.coverage.closed.contains(bucket.name.as_str())
+        });
         buckets.map(|bucket| bucket.name.as_str()).collect()
     }
 
@@ -132,14 +134,11 @@ impl Manifest {
 ///
 /// # Errors
 /// [`BackupError::Refused`] if `only` names no such bucket.
-pub fn select_buckets(
-    buckets: &[BucketEntry],
-    only: Option<&str>,
-) -> Result<Vec<BucketEntry>, BackupError> {
-    let allowed = || buckets.iter().filter(|bucket| bucket.name != SYSTEM_BUCKET);
+pub fn select_buckets(layout: &Layout, only: Option<&str>) -> Result<Vec<Bucket>, BackupError> {
+    let allowed = || layout.live_buckets().filter(|bucket| bucket.name.as_str() != SYSTEM_BUCKET);
     let Some(only) = only else { return Ok(allowed().cloned().collect()) };
-    let bucket = allowed().find(|bucket| bucket.name == only).ok_or_else(|| {
-        let names = allowed().map(|bucket| &*bucket.name).collect::<Vec<_>>().join(", ");
+    let bucket = allowed().find(|bucket| bucket.name.as_str() == only).ok_or_else(|| {
+        let names = allowed().map(|bucket| bucket.name.as_str()).collect::<Vec<_>>().join(", ");
         BackupError::Refused(format!("no bucket {only} can be backed up; expected one of {names}"))
     })?;
     Ok(vec![bucket.clone()])

@@ -2,15 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use cartwheel_client::service::BucketEntry;
 use cartwheel_protocol::{
-    bucket::BucketName,
+    bucket::{Bucket, BucketName},
     key::RecordKey,
     object::{MergePolicy, Object},
     rules::Rules,
 };
-
-use crate::error::BackupError;
 
 /// How the objects of each bucket merge.
 #[derive(Debug)]
@@ -19,25 +16,12 @@ pub(crate) struct Merger(BTreeMap<BucketName, MergePolicy>);
 /// Copies merged by key.
 pub(crate) type Merged = BTreeMap<RecordKey, Object>;
 
-/// Returns a valid definition of `bucket`. A closed bucket reports no quorums, so it gets its
-/// strict ones.
-pub(crate) fn with_quorums(bucket: &BucketEntry) -> BucketEntry {
-    if bucket.is_closed() {
-        BucketEntry { r: bucket.strict_r, w: bucket.strict_w, ..bucket.clone() }
-    } else {
-        bucket.clone()
-    }
-}
-
 impl Merger {
     /// The merger for these buckets.
-    pub(crate) fn new(buckets: &[BucketEntry]) -> Result<Self, BackupError> {
-        let policy = |entry: &BucketEntry| {
-            let bucket = with_quorums(entry).to_core().map_err(BackupError::Cluster)?;
-            let policy = MergePolicy::of(&bucket, Rules::sound());
-            Ok((bucket.name, policy))
-        };
-        buckets.iter().map(policy).collect::<Result<_, _>>().map(Self)
+    pub(crate) fn new(buckets: &[Bucket]) -> Self {
+        let policy =
+            |bucket: &Bucket| (bucket.name.clone(), MergePolicy::of(bucket, Rules::sound()));
+        Self(buckets.iter().map(policy).collect())
     }
 
     /// Merges one more copy. One of any other bucket is left out.

@@ -1,8 +1,7 @@
 //! Samples for the tests of this crate: buckets, keys and objects.
 
-use cartwheel_client::service::BucketEntry;
 use cartwheel_protocol::{
-    bucket::BucketName,
+    bucket::{Bucket, BucketName},
     id::{AddId, Incarnation, PutId},
     key::{Key, Partition, RecordKey},
     object::{Addition, Entry, Object, Value},
@@ -10,20 +9,8 @@ use cartwheel_protocol::{
 };
 
 /// The two buckets that every cluster has.
-pub(crate) fn buckets() -> Vec<BucketEntry> {
-    let bucket = |name: &str, is_cart| BucketEntry {
-        name: name.into(),
-        n: 3,
-        is_cart,
-        is_last_write_wins: false,
-        is_spread_over_zones: false,
-        strict_r: 2,
-        strict_w: 2,
-        cancelled_bound: 2_048,
-        r: 2,
-        w: 2,
-    };
-    vec![bucket("carts", true), bucket("default", false)]
+pub(crate) fn buckets() -> Vec<Bucket> {
+    Bucket::built_in()
 }
 
 pub(crate) fn key(partition: u32, bucket: &str, name: &str) -> RecordKey {

@@ -4,8 +4,7 @@
 
 use std::iter::Peekable;
 
-use cartwheel_client::service::BucketEntry;
-use cartwheel_protocol::{key::RecordKey, object::Object};
+use cartwheel_protocol::{bucket::Bucket, key::RecordKey, object::Object};
 
 use crate::{
     dir::{BackupDir, NewBackup},
@@ -32,10 +31,10 @@ pub fn back_up_stores(
     stores: impl Stores,
     backup: NewBackup,
     origin: Origin,
-    buckets: &[BucketEntry],
+    buckets: &[Bucket],
     mut on_progress: impl FnMut(Progress),
 ) -> Result<BackupDir, BackupError> {
-    let merger = Merger::new(buckets)?;
+    let merger = Merger::new(buckets);
     let mut records: Vec<_> = stores.records().into_iter().map(Iterator::peekable).collect();
     let mut walk = Walk::new(backup, origin);
     for partition in walk.left() {

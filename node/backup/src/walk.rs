@@ -2,13 +2,12 @@
 
 use std::ops::Range;
 
-use cartwheel_client::service::BucketEntry;
+use cartwheel_protocol::bucket::Bucket;
 
 use crate::{
     dir::{BackupDir, NewBackup},
     error::BackupError,
     manifest::{Coverage, Origin},
-    merge::with_quorums,
     part::{Part, PartWriter},
 };
 
@@ -76,12 +75,13 @@ impl Walk {
     /// Ends the backup, of which all partitions are written.
     pub(crate) fn complete(
         self,
-        buckets: &[BucketEntry],
+        buckets: &[Bucket],
         mut coverage: Coverage,
     ) -> Result<BackupDir, BackupError> {
         let closed = buckets.iter().filter(|bucket| bucket.is_closed());
-        coverage.closed = closed.map(|bucket| bucket.name.clone()).collect();
-        let buckets = buckets.iter().map(with_quorums).collect();
+        coverage.closed = closed.map(|bucket| bucket.name.to_string()).collect();
+        let opened = |bucket: &Bucket| Bucket { restore: None, ..bucket.clone() };
+        let buckets = buckets.iter().map(opened).collect();
         self.backup.complete(self.origin, buckets, self.finished, coverage)
     }
 }

@@ -208,17 +208,7 @@ impl Client {
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node responds.
     pub async fn progress(&self, change: &NewChange, timeout: Duration) -> Result<Progress, Error> {
-        let members = self.members(timeout).await?;
-        let progress = members.progress(change, &[]);
-        let Progress::GivenUp { layout } = progress else { return Ok(progress) };
-        if !change.change.is_of_a_bucket() {
-            return Ok(progress);
-        }
-        // Members carry no buckets; the directory does.
-        let directory = self.refresh().await?;
-        let is_older = directory.layout < layout;
-        let settled = Progress::Settled { next: layout };
-        Ok(if is_older { settled } else { members.progress(change, &directory.buckets) })
+        Ok(self.members(timeout).await?.progress(change))
     }
 
     /// Returns whether the current layout reflects `change`, according to [`Client::members`].
@@ -226,11 +216,7 @@ impl Client {
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node responds.
     pub async fn fulfils(&self, change: &NewChange, timeout: Duration) -> Result<bool, Error> {
-        let members = self.members(timeout).await?;
-        if !change.change.is_of_a_bucket() {
-            return Ok(members.fulfils(change, &[]));
-        }
-        Ok(members.fulfils(change, &self.refresh().await?.buckets))
+        Ok(self.members(timeout).await?.fulfils(change))
     }
 
     /// Starts *reaping* (garbage collection of tombstones) on the node at `address`, for the

@@ -9,6 +9,7 @@ use cartwheel_protocol::{limits::MAX_VALUE, request::Refusal};
 use tokio::time::sleep;
 
 use crate::{
+    Conflict,
     client::Client,
     error::Error,
     service::Directory,
@@ -190,8 +191,7 @@ impl Atomic {
     async fn check_bucket(&self) -> Result<(), Error> {
         let name = &self.options.bucket;
         let keeps_siblings = |directory: &Directory| {
-            let bucket = directory.buckets.iter().find(|bucket| bucket.name == *name);
-            bucket.map(|bucket| !bucket.is_last_write_wins)
+            directory.bucket(name).map(|bucket| bucket.conflict == Conflict::Siblings)
         };
         let known = match self.client.directory().as_deref().and_then(keeps_siblings) {
             Some(known) => Some(known),

@@ -223,7 +223,7 @@ impl<'a> Attempts<'a> {
         }
         !self.log.has_met_overload()
             || routes.directory().is_none_or(|directory| {
-                directory.owners(&self.request.key).iter().any(|owner| owner.address == address)
+                directory.owners(&self.request.key).iter().any(|owner| *owner.address == *address)
             })
     }
 

@@ -10,7 +10,8 @@ use cartwheel_rpc::{
     bootstrap::{BootstrapId, NewCluster},
     connect::dial,
     handshake::{HandshakeError, Hello, Kind, Refused},
-    service::{Directory, MemberEntry},
+    members::Member,
+    service::Directory,
 };
 use futures::future::join_all;
 use tokio::time::sleep;
@@ -203,17 +204,17 @@ async fn layout_at(
 async fn check_members(
     directory: &Directory,
     how: &ConnectOptions,
-    ready: &mut Vec<u64>,
+    ready: &mut Vec<NodeId>,
 ) -> Result<(), String> {
-    let pending = directory.members.iter().filter(|member| !ready.contains(&member.node));
+    let pending = directory.members.iter().filter(|member| !ready.contains(&member.id));
     let checks = pending.map(|member| async move {
         (member, member_progress(member, &directory.members, how).await)
     });
     let mut silent = None;
     let mut behind = None;
-    for (MemberEntry { node, name, address, .. }, progress) in join_all(checks).await {
+    for (Member { id, name, address, .. }, progress) in join_all(checks).await {
         match progress {
-            Ok(None) => ready.push(*node),
+            Ok(None) => ready.push(*id),
             Ok(Some(lacks)) => behind = Some(format!("{name} {lacks}")),
             Err(why) => silent = Some(format!("{name} at {address}: {why}")),
         }
@@ -223,19 +224,19 @@ async fn check_members(
 
 /// Returns what a member still lacks, or `None` if it is ready.
 async fn member_progress(
-    member: &MemberEntry,
-    all: &[MemberEntry],
+    member: &Member,
+    all: &[Member],
     how: &ConnectOptions,
 ) -> Result<Option<String>, ConnectionError> {
     let connection = Connection::open(&member.address, how).await?;
-    let expected = NodeId(member.node);
+    let expected = member.id;
     let found = connection.node();
     if found != expected {
         return Err(HandshakeError::WrongNode { expected, found }.into());
     }
     let connected = connection.status(ONE_NODE_TIMEOUT).await?.connected;
-    let mut others = all.iter().filter(|other| other.node != member.node);
-    if let Some(other) = others.find(|other| !connected.contains(&other.node)) {
+    let mut others = all.iter().filter(|other| other.id != member.id);
+    if let Some(other) = others.find(|other| !connected.contains(&other.id.0)) {
         return Ok(Some(format!("is not connected to {}", other.name)));
     }
     let directory = connection.directory(ONE_NODE_TIMEOUT).await?;

@@ -4,7 +4,6 @@ use std::{sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
     bucket::{BucketName, Kind},
-    id::NodeId,
     key::Key,
     object::{Entry, Object},
     request::{Operation, Refusal, Request, Response},
@@ -282,8 +281,8 @@ impl Client {
         request.strict = false;
         let first = self.routes.candidates(&request.key, options.target).into_iter().next()?;
         let directory = self.directory()?;
-        let member = directory.members.iter().find(|member| member.address == first)?;
-        let options = options.clone().at(Target::Only(NodeId(member.node)));
+        let member = directory.members.iter().find(|member| *member.address == first)?;
+        let options = options.clone().at(Target::Only(member.id));
         match self.execute(request, &options).await.ok()? {
             Response::Held { object, .. } => Some(object),
             Response::Found { .. } | Response::Written { .. } | Response::Refused(_) => None,

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
 
-use crate::{client::Client, connection::Connection, error::Error, service::MemberEntry};
+use crate::{client::Client, connection::Connection, error::Error, members::Member};
 
 /// A reading of one node's wall clock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -35,7 +35,7 @@ impl Client {
         Box::pin(async move {
             self.routes().maybe_refresh(false);
             let Some(directory) = self.directory() else { return Vec::new() };
-            let mut members: Vec<&MemberEntry> = directory.members.iter().collect();
+            let mut members: Vec<&Member> = directory.members.iter().collect();
             while members.len() > count {
                 members.swap_remove(rand::random_range(0..members.len()));
             }
@@ -52,13 +52,13 @@ impl Client {
         self.call_at(address, timeout, async |connection| connection.clock(timeout).await).await
     }
 
-    async fn clock_of(&self, member: &MemberEntry, timeout: Duration) -> Option<ClockReading> {
+    async fn clock_of(&self, member: &Member, timeout: Duration) -> Option<ClockReading> {
         let read = async |connection: &Connection| {
             let sent = Instant::now();
             let time = connection.clock(timeout).await?;
             let reading = ClockReading { time, sent, received: Instant::now() };
             // A node that has taken over another's address must not count twice (rule I1).
-            Ok((connection.node().0 == member.node).then_some(reading))
+            Ok((connection.node() == member.id).then_some(reading))
         };
         self.call_at(&member.address, timeout, read).await.unwrap_or_else(|error| {
             tracing::debug!(%error, "a member's clock could not be read");

@@ -31,7 +31,7 @@ use tokio::task::JoinHandle;
 
 use crate::{
     copies::{CopyError, CopyPage, CopyQuery},
-    members::{ChangePreview, Members, NewChange, StageError, name_order},
+    members::{ChangePreview, Command, Members, NewChange, StageError, name_order},
     reaping::{ReapError, ReapSeen},
     service::{Directory, RequestError, Status},
 };
@@ -234,15 +234,11 @@ impl Connection {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<ChangePreview, StageError>, ConnectionError>> {
         Box::pin(async move {
-            for new in &changes {
-                match new.change.wire_version() {
-                    Ok(needed) if needed > self.welcome.format => {
-                        let nodes = vec![self.status(timeout).await?.name];
-                        return Ok(Err(StageError::Unsupported { needed, nodes }));
-                    }
-                    Ok(_) => {}
-                    Err(why) => return Ok(Err(StageError::Invalid(why))),
-                }
+            let commands = changes.iter().filter_map(|new| new.change.command());
+            let needed = commands.map(Command::wire_version).max();
+            if let Some(needed) = needed.filter(|needed| *needed > self.welcome.format) {
+                let nodes = vec![self.status(timeout).await?.name];
+                return Ok(Err(StageError::Unsupported { needed, nodes }));
             }
             boxed_call(timeout, move |context| self.api.stage(context, changes, only_plan)).await
         })

@@ -98,8 +98,8 @@ pub use cart::{AddError, Added, Cart, CartContents, Item, Removed};
 pub use cartwheel_atomic::{Update, Versioned};
 /// Protocol types that appear in this crate's API.
 pub use cartwheel_protocol::{
-    bucket::SYSTEM_BUCKET,
-    id::{AddId, ClusterId, NodeId},
+    bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
+    id::{AddId, ClusterId, NodeId, Zone},
     limits::{MAX_ADDITIONS, MAX_SKU, MAX_VALUE},
     object::Addition,
     request::Refusal,
@@ -111,7 +111,7 @@ pub use cartwheel_rpc::{
     ids::{add_id_text, new_add_id, new_change_id, parse_add_id, parse_node_id},
     members::{self, Progress},
     reaping,
-    service::{BucketEntry, Directory},
+    service::Directory,
     tls::{Role, Tls, TlsError},
 };
 pub use client::{Client, ClientConfig};

@@ -3,9 +3,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use cartwheel_protocol::bucket::{Bucket, Spread};
 use cartwheel_rpc::{
     members::{Disposition, MemberStatus, Members, ShardSeen, ViewSeen},
-    service::{BucketEntry, Status},
+    service::Status,
 };
 use futures::future::BoxFuture;
 
@@ -150,17 +151,17 @@ pub fn lost_majority(view: &ViewSeen, is_up: impl Fn(&u64) -> bool) -> Option<St
 }
 
 /// Returns the larger of a bucket's default quorums.
-fn quorum(bucket: &BucketEntry) -> usize {
+fn quorum(bucket: &Bucket) -> usize {
     bucket.r.max(bucket.w).into()
 }
 
 /// Returns the reasons for which buckets refuse or fail requests even when every member is up.
 fn unavailable_buckets(view: &ViewSeen) -> Vec<String> {
-    let lacks_zones = |bucket: &BucketEntry| {
+    let lacks_zones = |bucket: &Bucket| {
         let mut ranges = view.zones.iter().filter(|range| range.n == bucket.n);
-        bucket.is_spread_over_zones && ranges.any(|range| range.zones < bucket.w)
+        bucket.spread == Spread::Zone && ranges.any(|range| range.zones < bucket.w)
     };
-    let named = |what: &str, is_so: &dyn Fn(&BucketEntry) -> bool| {
+    let named = |what: &str, is_so: &dyn Fn(&Bucket) -> bool| {
         let buckets = view.buckets.iter().filter(|bucket| is_so(bucket));
         let names = list(&buckets.map(|bucket| bucket.name.as_str()).collect::<Vec<_>>())?;
         Some(format!("{what} {names}"))
@@ -168,7 +169,7 @@ fn unavailable_buckets(view: &ViewSeen) -> Vec<String> {
     let reasons = [
         named("too few members for the quorums of", &|bucket| quorum(bucket) > view.voters.len()),
         named("too few zones for the write quorum of", &lacks_zones),
-        named("closed until a restore is finished or aborted:", &BucketEntry::is_closed),
+        named("closed until a restore is finished or aborted:", &Bucket::is_closed),
     ];
     reasons.into_iter().flatten().collect()
 }
@@ -225,7 +226,7 @@ fn list(names: &[&str]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_protocol::bucket::Bucket;
+    use cartwheel_protocol::bucket::RestoreId;
     use cartwheel_rpc::members::{StagedSeen, ZoneRange};
 
     use super::*;
@@ -239,7 +240,7 @@ mod tests {
             weight: Some(1),
             ..MemberStatus::default()
         };
-        let buckets = Bucket::built_in().iter().map(BucketEntry::new).collect();
+        let buckets = Bucket::built_in();
         let view =
             ViewSeen { layout: 2, voters: (1..=5).collect(), buckets, ..ViewSeen::default() };
         let shards = vec![ShardSeen::default(); 2];
@@ -277,11 +278,12 @@ mod tests {
             "not healthy: too few members for the quorums of carts, default; layout 2"
         );
         let said = with_view(|view| {
-            view.buckets[0].is_spread_over_zones = true;
+            view.buckets[0].spread = Spread::Zone;
             view.zones = vec![ZoneRange { n: 3, first: 0, last: 7, zones: 1 }];
         });
         assert_eq!(said, "not healthy: too few zones for the write quorum of carts; layout 2");
-        assert!(with_view(|view| view.buckets[1].r = 0).contains("finished or aborted: default"));
+        let said = with_view(|view| view.buckets[1].restore = RestoreId::new(1));
+        assert!(said.contains("finished or aborted: default"), "{said}");
 
         let suspecting = |suspected: &[u64]| {
             judged(|node, answer| {

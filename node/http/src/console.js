@@ -198,7 +198,7 @@ function showCopies() {
   actors.sort();
   const clock = copy => (copy.clock ?? [])
     .map(([actor, counter]) => `a${actors.indexOf(actor) + 1}:${counter}`).join(" ");
-  const isCart = cluster.ring.buckets.find(bucket => bucket.name === lookup.bucket)?.is_cart;
+  const isCart = cluster.ring.buckets.find(bucket => bucket.name === lookup.bucket)?.kind === "cart";
   const content = copy => {
     if (copy.why) return html("td", { class: "bad" }, copy.why);
     if (!copy.content.length) return html("td", { class: "soft" }, "nothing");

@@ -9,8 +9,10 @@ use axum::{
     response::IntoResponse,
 };
 use cartwheel_client::{
-    Client, ConnectOptions, Error, Item, LocalReplica, NodeId, Options, Target,
-    members::MemberStatus, service::Status, verdict,
+    Client, ConnectOptions, Directory, Error, Item, Kind, LocalReplica, Options, Target,
+    members::{Member, MemberStatus},
+    service::Status,
+    verdict,
 };
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
@@ -75,16 +77,25 @@ pub(crate) async fn status(
     Ok(Answer(json!({
         "healthy": verdict.is_healthy,
         "verdict": verdict.summary,
-        "ring": {
-            "layout": ring.layout,
-            "partitions": ring.partitions,
-            "width": ring.width,
-            "owners": ring.owners,
-            "members": ring.members,
-            "buckets": ring.buckets,
-        },
+        "ring": ring_json(&ring),
         "nodes": answers.iter().map(node).collect::<Vec<_>>(),
     })))
+}
+
+/// Describes the current layout. `owners` has `width` indexes into `members` for each partition.
+fn ring_json(directory: &Directory) -> Json {
+    let layout = directory.layout();
+    let partitions = layout.partitions().iter();
+    let owners: Vec<&u16> = partitions.flat_map(|at| layout.owner_indexes(at)).collect();
+    let member = |member: &Member| json!({ "name": member.name });
+    json!({
+        "layout": layout.number(),
+        "partitions": directory.partitions(),
+        "width": owners.len() / directory.partitions() as usize,
+        "owners": owners,
+        "members": Vec::from_iter(directory.members.iter().map(member)),
+        "buckets": Vec::from_iter(directory.buckets()),
+    })
 }
 
 /// Returns the replicas of a key: each owner's in preference order, then the fallbacks' hints.
@@ -99,16 +110,16 @@ pub(crate) async fn copies(
     let client = api.client().await?;
     let ring = client.refresh().await?;
     let owners = ring.owners_of(&bucket, key.as_bytes()).unwrap_or_default();
-    let is_cart = ring.bucket(&bucket).is_some_and(|bucket| bucket.is_cart);
+    let is_cart = ring.bucket(&bucket).is_some_and(|bucket| bucket.kind == Kind::Cart);
     let fallbacks = ring.members.iter().filter(|member| !owners.contains(member));
     let copies = owners.iter().copied().chain(fallbacks).map(async |node| {
         let options = Options::bucket(bucket.as_str()).with_timeout(NODE_TIMEOUT);
-        let options = options.at(Target::Only(NodeId(node.node)));
+        let options = options.at(Target::Only(node.id));
         let replica = read_replica(client, &key, is_cart, options).await;
         let is_owner = owners.contains(&node);
         let is_listed = is_owner || replica.as_ref().is_ok_and(|replica| replica.is_stored);
         let mut copy = describe(replica);
-        copy["name"] = node.name.as_str().into();
+        copy["name"] = json!(node.name);
         copy["is_owner"] = is_owner.into();
         is_listed.then_some(copy)
     });

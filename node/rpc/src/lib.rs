@@ -13,6 +13,7 @@ pub mod bootstrap;
 pub mod codec;
 pub mod connect;
 pub mod copies;
+mod directory;
 pub mod handshake;
 pub mod ids;
 pub mod listing;

@@ -14,11 +14,8 @@ use cartwheel_protocol::{
     shard_of,
     view::{View, ViewId},
 };
-use cartwheel_rpc::{
-    members::{
-        MemberStatus, Members, ShardSeen, StagedSeen, Standing, TreeRange, ViewSeen, ZoneRange,
-    },
-    service::BucketEntry,
+use cartwheel_rpc::members::{
+    MemberStatus, Members, ShardSeen, StagedSeen, Standing, TreeRange, ViewSeen, ZoneRange,
 };
 
 use crate::shard::ShardStatus;
@@ -70,7 +67,7 @@ impl Snapshot {
 
 fn awaits_members(view: &View) -> bool {
     let members = view.layout().members().len();
-    let mut buckets = view.layout().buckets().iter().filter(|bucket| !bucket.is_deleted());
+    let mut buckets = view.layout().live_buckets();
     view.next().is_some() && buckets.any(|bucket| usize::from(bucket.r.max(bucket.w)) > members)
 }
 
@@ -181,18 +178,18 @@ fn shard_seen(shard: &ShardStatus) -> ShardSeen {
 }
 
 fn view_seen(view: &View) -> ViewSeen {
-    let buckets = view.layout().buckets().iter().filter(|bucket| !bucket.is_deleted());
     ViewSeen {
         id: view.id().to_string(),
         layout: view.layout().number(),
         hash: view.layout().hash().0,
+        wire_version: view.wire_version(),
         next: view.next().map(|next| next.number()),
         in_progress: view.change().commands.iter().map(|staged| staged.id).collect(),
         settled: view.change().settled.to_vec(),
         draining: view.layout().draining().iter().map(|member| member.id.0).collect(),
         zones: ZoneRange::of(view.layout()),
         voters: view.layout().members().iter().map(|member| member.id.0).collect(),
-        buckets: buckets.map(BucketEntry::new).collect(),
+        buckets: view.layout().live_buckets().cloned().collect(),
     }
 }
 

@@ -33,9 +33,9 @@ pub(super) fn check(
     }
     let base = view.layout().number();
     let mut new = Vec::with_capacity(changes.len());
-    for NewChange { id, change, accept_loss, force } in changes {
-        let change = change.to_core(*accept_loss, *force).map_err(StageError::Invalid)?;
-        new.push(Staged { id: *id, base, change });
+    for change in changes {
+        change.check().map_err(StageError::Invalid)?;
+        new.push(Staged { id: change.id, base, change: change.change.clone() });
     }
     if let Some(why) = new.iter().find_map(|staged| replaces_by_member(view, staged)) {
         return Err(StageError::Invalid(why));

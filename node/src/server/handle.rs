@@ -325,14 +325,7 @@ impl NodeService for NodeHandle {
 
     fn directory(&self) -> Option<Directory> {
         let snapshot = self.snapshot();
-        let mut directory = Directory::of_view(self.cluster, snapshot.view.as_deref()?);
-        let next = directory.next.iter_mut().flat_map(|next| &mut next.members);
-        for member in directory.members.iter_mut().chain(next) {
-            if let Some(address) = snapshot.addresses.get(&NodeId(member.node)) {
-                member.address = address.to_string();
-            }
-        }
-        Some(directory)
+        Some(Directory::new(self.cluster, snapshot.view.as_deref()?, &snapshot.addresses))
     }
 
     fn status(&self) -> Status {

@@ -14,15 +14,16 @@ use std::{
 
 use cartwheel_protocol::{
     format::Formats,
-    id::{ClusterId, NodeId},
+    id::{ClusterId, NodeId, Zone},
+    layout::{Command, Member, StagedChange},
     membership::PersistentState,
 };
 use cartwheel_rpc::{
     codec::Frames,
     connect::dial,
     handshake::{Hello, Kind},
-    members::{Members, NewChange, StagedChange},
-    service::{ClientApiClient, MemberEntry},
+    members::{Members, NewChange},
+    service::ClientApiClient,
 };
 use tarpc::{client, context};
 use tokio::time::sleep;
@@ -267,15 +268,15 @@ impl Replacement<'_> {
 
     /// Builds the changes that replace the old node. They update its address first, because the
     /// layout may still list a previous one.
-    fn replacement(NodeId(old): NodeId, new_member: MemberEntry) -> Vec<NewChange> {
-        let place = StagedChange::Address(old, new_member.address.clone());
-        let changes = [place, StagedChange::Replace { old, new: new_member }];
-        changes.map(|change| NewChange::new(change, false)).into()
+    fn replacement(old: NodeId, new_member: Member) -> Vec<NewChange> {
+        let place = Command::Address(old, new_member.address.clone());
+        let changes = [place, Command::Replace { old, new: new_member }];
+        changes.map(NewChange::of).into()
     }
 
     /// Builds the new node's member entry. Fails unless a majority of the members is up and the old
     /// node is suspected.
-    fn new_member(&self, old: NodeId, members: &Members) -> Result<MemberEntry, String> {
+    fn new_member(&self, old: NodeId, members: &Members) -> Result<Member, String> {
         let listed = || members.rows.iter().filter(|row| members.lists(row.node));
         let all = listed().count();
         let live = listed().filter(|row| !row.is_suspected).count();
@@ -284,11 +285,11 @@ impl Replacement<'_> {
         }
         let row = listed().find(|row| row.node == old.0 && row.is_suspected);
         let row = row.ok_or("the node is not suspected yet")?;
-        Ok(MemberEntry {
-            node: self.new.0,
-            name: row.name.clone(),
-            address: self.config.advertise.clone().unwrap_or_else(|| row.address.clone()),
-            zone: row.zone.clone().unwrap_or_else(|| self.config.zone().to_owned()),
+        Ok(Member {
+            id: self.new,
+            name: row.name.as_str().into(),
+            address: self.config.advertise.as_ref().unwrap_or(&row.address).as_str().into(),
+            zone: Zone(row.zone.as_deref().unwrap_or(self.config.zone()).into()),
             weight: self.config.weight,
         })
     }
@@ -296,7 +297,7 @@ impl Replacement<'_> {
     /// Withdraws the staged replacement, since the old store is kept and may serve again.
     async fn withdraw(&self) {
         let Some(replacement) = self.changes.last() else { return };
-        let withdrawal = NewChange::new(StagedChange::Withdraw(replacement.id), false);
+        let withdrawal = NewChange::new(StagedChange::Withdraw(replacement.id));
         for seed in &self.config.seed {
             if let Ok(SeedResponse { client: member, .. }) = self.members_at(seed).await
                 && let Ok(Ok(_)) =
@@ -334,7 +335,7 @@ mod tests {
         let asked = |suspected: &[u64]| {
             replacement.new_member(NodeId(1), &members(suspected)).map(|new_member| new_member.zone)
         };
-        assert_eq!(asked(&[1, 2]), Ok("z1".to_owned()));
+        assert_eq!(asked(&[1, 2]), Ok(Zone("z1".into())));
         assert!(asked(&[2]).expect_err("not suspected").contains("not suspected yet"));
         assert!(asked(&[1, 2, 3]).expect_err("no majority").contains("2 of 5 members are up"));
     }

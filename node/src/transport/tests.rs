@@ -25,7 +25,7 @@ use cartwheel_protocol::{
 use cartwheel_rpc::{
     connect::ConnectionError,
     handshake::{self, Hello, HelloResponse, Kind, Refused},
-    members::{self, NewChange, StageError},
+    members::{NewChange, StageError},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -395,7 +395,7 @@ async fn old_peer_gets_no_new_command_and_is_disconnected_once_the_version_is_in
         let formats = Formats { oldest: 1, newest: 1 };
         let old_client = ConnectOptions { formats, ..ConnectOptions::default() };
         let connection = Connection::open(&address, &old_client).await.unwrap();
-        let upgrade = NewChange::new(members::StagedChange::Upgrade(2), false);
+        let upgrade = NewChange::of(Command::Upgrade(2));
         let staged = connection.stage(vec![upgrade], true, Duration::from_secs(30)).await.unwrap();
         assert!(matches!(staged, Err(StageError::Unsupported { needed: 2, .. })), "{staged:?}");
         peers.shutdown().await;

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, ops::Range};
 
 use cartwheel_client::{
     BootstrapError, BootstrapOptions, Bootstrapped, Client, ConnectionError, NodeId,
-    Options as RequestOptions, bootstrap_cluster,
+    Options as RequestOptions, Spread, bootstrap_cluster,
     handshake::{HandshakeError, HelloResponse, Kind, greet, read_hello, respond},
     ports::Reservation,
 };
@@ -233,7 +233,7 @@ async fn bootstrap_whose_response_is_lost_is_recognized_and_complete() {
     };
     let directory = bootstrapped.directory;
     assert!(bootstrapped.is_new && directory.members.len() == 3, "{directory:?}");
-    assert!(directory.buckets.iter().all(|bucket| bucket.is_spread_over_zones), "{directory:?}");
+    assert!(directory.buckets().all(|bucket| bucket.spread == Spread::Zone), "{directory:?}");
 }
 
 /// Bootstraps four nodes, while the last is cut off from the news: it has no seeds, and its

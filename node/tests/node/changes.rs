@@ -10,10 +10,14 @@ use std::{
 
 use cartwheel_client::{
     AddId, Client, Error, NodeId, Options, Progress, Target,
-    members::{NewChange, StageError, StagedChange, Standing},
-    service::{BucketEntry, RequestError},
+    members::{Command, NewChange, StageError, Standing},
+    service::RequestError,
 };
 use cartwheel_node::{EngineKind, NodeConfig};
+use cartwheel_protocol::{
+    bucket::{Bucket, BucketName, Kind},
+    id::Zone,
+};
 
 use crate::cluster::{self, Cluster, TIMEOUT, put, reserve};
 
@@ -102,7 +106,7 @@ pub(crate) fn id(cluster: &Cluster, node: usize) -> u64 {
 }
 
 /// Stages a change and waits until it is carried out.
-pub(crate) async fn change(client: &Client, change: StagedChange) {
+pub(crate) async fn change(client: &Client, change: Command) {
     let change = stage(client, change).await.expect("the change is staged");
     within("the change is done", async || {
         let progress = client.progress(&change, TIMEOUT).await.ok()?;
@@ -116,8 +120,8 @@ pub(crate) async fn change(client: &Client, change: StagedChange) {
     .await;
 }
 
-async fn stage(client: &Client, change: StagedChange) -> Result<NewChange, StageError> {
-    let change = NewChange::new(change, false);
+async fn stage(client: &Client, change: Command) -> Result<NewChange, StageError> {
+    let change = NewChange::of(change);
     let staged = client.stage(vec![change.clone()], false, TIMEOUT).await.expect("a response");
     staged.map(|_| change)
 }
@@ -202,7 +206,7 @@ async fn a_node_leaves_while_carts_are_written_and_is_done_when_it_has_drained()
     let writers = Writers::start(&client);
     writers.go_on_for(50).await;
     let leaver = id(&cluster, 3);
-    change(&client, StagedChange::Leave(leaver)).await;
+    change(&client, Command::Leave(NodeId(leaver))).await;
     writers.go_on_for(50).await;
     let acknowledged = writers.end().await;
     converge(&client).await;
@@ -283,7 +287,7 @@ async fn node_with_an_unusable_store_is_replaced_by_a_new_node() {
     writers.go_on_for(50).await;
     let acknowledged = writers.end().await;
     // The old disk is lost for good.
-    change(&client, StagedChange::Forget(old)).await;
+    change(&client, Command::Forget(NodeId(old))).await;
     converge(&client).await;
     let directory = client.refresh().await.expect("a layout");
     assert!(directory.member(NodeId(old)).is_none() && directory.members.len() == 3);
@@ -305,29 +309,19 @@ async fn refused_change_is_not_staged_and_valid_change_can_be_previewed() {
     let cluster = Cluster::start(3, EngineKind::Memory).await;
     let client = client(&cluster, &[0]).await;
     let refused =
-        stage(&client, StagedChange::Leave(0xbad)).await.expect_err("there is no such node");
+        stage(&client, Command::Leave(NodeId(0xbad))).await.expect_err("there is no such node");
     assert!(refused.to_string().contains("nbad is not a member"), "{refused}");
-    let refused = stage(&client, StagedChange::Zone(id(&cluster, 0), String::new())).await;
+    let refused = stage(&client, Command::Zone(NodeId(id(&cluster, 0)), Zone("".into()))).await;
     assert!(matches!(refused, Err(StageError::Invalid(_))), "{refused:?}");
-    let plan = NewChange::new(StagedChange::Weight(id(&cluster, 0), 3), false);
+    let plan = NewChange::of(Command::Weight(NodeId(id(&cluster, 0)), 3));
     let plan = client.stage(vec![plan], true, TIMEOUT).await.expect("a response");
     let plan = plan.expect("the change is valid");
     assert_eq!((plan.from, plan.to, plan.changes.len()), (1, 2, 1));
     let members = client.members(TIMEOUT).await.expect("a response");
     assert!(members.staged.is_empty() && members.view.is_some_and(|view| view.layout == 1));
-    let bucket = BucketEntry {
-        name: "lists".into(),
-        n: 2,
-        is_cart: true,
-        is_last_write_wins: false,
-        is_spread_over_zones: false,
-        strict_r: 2,
-        strict_w: 1,
-        cancelled_bound: 2_048,
-        r: 1,
-        w: 1,
-    };
-    change(&client, StagedChange::BucketCreate(bucket)).await;
+    let name = BucketName::new("lists").expect("a valid name");
+    let bucket = Bucket { strict_w: 1, r: 1, w: 1, ..Bucket::new(name, Kind::Cart, 2) };
+    change(&client, Command::BucketCreate(bucket)).await;
     // A change counts as done once one node has the new layout. Wait for the others, which do not
     // know the bucket until then.
     cluster.wait_for("all use the new layout", |status| status.view.starts_with("v2")).await;
@@ -352,7 +346,7 @@ async fn member_that_restarts_at_a_new_address_is_updated_in_the_layout() {
     within("the layout lists it there", async || {
         let directory = client.refresh().await.ok()?;
         let member = directory.member(NodeId(moved))?;
-        (member.address == elsewhere.to_string()).then_some(())
+        (*member.address == elsewhere.to_string()).then_some(())
     })
     .await;
     cluster.wait_for("all are connected", |status| status.connected.len() == 2).await;

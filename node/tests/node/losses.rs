@@ -1,9 +1,8 @@
 //! Accepted data loss: validation and previews of changes that give up the data of dead owners.
 
 use cartwheel_client::{
-    Client, NodeId,
-    members::{ChangePreview, NewChange, SizeChange, StageError, StagedChange},
-    service::MemberEntry,
+    Client, NodeId, Zone,
+    members::{ChangePreview, Command, Member, NewChange, SizeChange, StageError, StagedChange},
 };
 use cartwheel_node::EngineKind;
 
@@ -11,10 +10,10 @@ use crate::cluster::{Cluster, TIMEOUT};
 
 async fn plan(
     client: &Client,
-    change: StagedChange,
+    command: Command,
     accept_loss: bool,
 ) -> Result<ChangePreview, StageError> {
-    let change = NewChange::new(change, accept_loss);
+    let change = NewChange::new(StagedChange::Change { command, accept_loss, force: false });
     client.stage(vec![change], true, TIMEOUT).await.expect("a response")
 }
 
@@ -31,7 +30,7 @@ async fn accept_loss_requires_a_suspected_owner_and_the_preview_counts_losses() 
         Client::connect([cluster.configs[0].listen.to_string()]).await.expect("a response");
     let id = |cluster: &Cluster, node: usize| cluster.node(node).status().node;
     let ids = [0, 1, 2].map(|node| id(&cluster, node));
-    let removes = StagedChange::Remove(ids[2]);
+    let removes = Command::Remove(NodeId(ids[2]));
     let refused = plan(&client, removes.clone(), true).await.expect_err("it is alive");
     let living = format!("{} is not suspected", NodeId(ids[2]));
     assert!(refused.to_string().contains(&living), "{refused}");
@@ -50,7 +49,8 @@ async fn accept_loss_requires_a_suspected_owner_and_the_preview_counts_losses() 
     assert_eq!((preview.from, preview.to), (1, 2), "a refusal includes the preview");
     let preview = plan(&client, removes, true).await.expect("its loss is accepted");
     assert_eq!(figures(&preview), (0, all), "the living owner stays");
-    let preview = plan(&client, StagedChange::Leave(ids[0]), false).await.expect("it is not dead");
+    let preview =
+        plan(&client, Command::Leave(NodeId(ids[0])), false).await.expect("it is not dead");
     assert_eq!(figures(&preview), (all, all), "no living owner stays");
 }
 
@@ -60,15 +60,15 @@ async fn a_blocked_removal_of_a_dead_joiner_names_the_join_to_withdraw() {
     let client =
         Client::connect([cluster.configs[0].listen.to_string()]).await.expect("a response");
     let joins = [8, 9].map(|node| {
-        let name = format!("dead{node}");
-        let address = format!("127.0.0.1:{node}");
-        let member = MemberEntry { node, name, address, zone: "z1".to_owned(), weight: 1 };
-        NewChange::new(StagedChange::Join(member), false)
+        let name = format!("dead{node}").into();
+        let address = format!("127.0.0.1:{node}").into();
+        let member = Member { id: NodeId(node), name, address, zone: Zone("z1".into()), weight: 1 };
+        NewChange::of(Command::Join(member))
     });
     client.stage(joins.to_vec(), false, TIMEOUT).await.expect("a response").expect("both may join");
     cluster.wait_for("both are suspected", |status| status.suspected.len() == 2).await;
 
-    let blocked = plan(&client, StagedChange::Remove(9), false).await.expect_err("two are dead");
+    let blocked = plan(&client, Command::Remove(NodeId(9)), false).await.expect_err("two are dead");
     let advice = format!("cartwheel member withdraw {:032x}", joins[1].id);
     assert!(blocked.to_string().contains(&advice), "{blocked}");
 }

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use cartwheel_client::{
-    Client,
-    members::{NewChange, StagedChange},
+    Client, NodeId,
+    members::{Command, NewChange},
 };
 use cartwheel_node::{EngineKind, Node, NodeConfig, Options};
 use cartwheel_protocol::bucket::{Bucket, BucketName, Kind};
@@ -52,7 +52,7 @@ async fn node_is_ready_from_the_end_of_its_join_until_it_has_left() {
     probe(joiner_http, 200, "is ready").await;
 
     let client = Client::connect([cluster.configs[0].listen.to_string()]).await.expect("a client");
-    let leave = NewChange::new(StagedChange::Leave(cluster.node(joiner).status().node), false);
+    let leave = NewChange::of(Command::Leave(NodeId(cluster.node(joiner).status().node)));
     client.stage(vec![leave], false, TIMEOUT).await.expect("a response").expect("it is staged");
     probe(joiner_http, 503, "was removed").await;
 }
@@ -119,7 +119,7 @@ async fn hints_are_counted_while_their_owners_are_down() {
         let key = format!("k{number}");
         writer.write(&put(&key, b"v")).await;
         let owners = directory.owners_of("default", key.as_bytes()).expect("the bucket exists");
-        owed += owners.iter().filter(|owner| dead.contains(&owner.node)).count() as u64;
+        owed += owners.iter().filter(|owner| dead.contains(&owner.id.0)).count() as u64;
     }
     within(&format!("{owed} hints are reported"), async || {
         let hints = (0..3).filter_map(|node| cluster.node(node).status().count("hints"));

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use cartwheel_client::{NodeId, members::StagedChange};
+use cartwheel_client::{NodeId, members::Command};
 use cartwheel_node::{EngineKind, NodeError, set_aside_stores, store_id};
 
 use crate::{
@@ -81,7 +81,7 @@ async fn node_that_left_rejoins_on_its_old_directory() {
         cluster.client(3).await.write(&put(&format!("k{key}"), b"v")).await;
     }
     let old = id(&cluster, 3);
-    change(&client, StagedChange::Leave(old)).await;
+    change(&client, Command::Leave(NodeId(old))).await;
     cluster.kill(3).await;
     cluster.restart(3).await.expect("the store is intact");
     assert_eq!(id(&cluster, 3), old, "it was not asked to join");
@@ -102,8 +102,8 @@ async fn forgotten_node_keeps_its_store_while_it_holds_records() {
     }
     let old = id(&cluster, 3);
     cluster.kill(3).await;
-    change(&client, StagedChange::Remove(old)).await;
-    change(&client, StagedChange::Forget(old)).await;
+    change(&client, Command::Remove(NodeId(old))).await;
+    change(&client, Command::Forget(NodeId(old))).await;
     // With two owners of every key down, the node learns of its removal but cannot hand off.
     cluster.kill(1).await;
     cluster.kill(2).await;

@@ -98,6 +98,11 @@ impl Layout {
         &self.buckets
     }
 
+    /// The buckets that are not deleted, sorted by name.
+    pub fn live_buckets(&self) -> impl Iterator<Item = &Bucket> {
+        self.buckets.iter().filter(|bucket| !bucket.is_deleted())
+    }
+
     /// The bucket with this name.
     pub fn bucket(&self, name: &BucketName) -> Option<&Bucket> {
         let index = self.buckets.binary_search_by(|bucket| bucket.name.cmp(name)).ok()?;

@@ -57,10 +57,7 @@ impl Staged {
 
     /// The staged command, or `None` for a withdrawal.
     pub(crate) fn command(&self) -> Option<&Command> {
-        match &self.change {
-            StagedChange::Change { command, .. } => Some(command),
-            StagedChange::Withdraw(_) => None,
-        }
+        self.change.command()
     }
 
     /// The id of the withdrawn change, if this is a withdrawal.
@@ -68,6 +65,16 @@ impl Staged {
         match self.change {
             StagedChange::Withdraw(id) => Some(id),
             StagedChange::Change { .. } => None,
+        }
+    }
+}
+
+impl StagedChange {
+    /// The command, or `None` for a withdrawal.
+    pub fn command(&self) -> Option<&Command> {
+        match self {
+            Self::Change { command, .. } => Some(command),
+            Self::Withdraw(_) => None,
         }
     }
 }

@@ -9,7 +9,6 @@ use cartwheel_backup::{
     Coverage, NewBackup, Origin, select_buckets,
     stores::{Stores, back_up_stores},
 };
-use cartwheel_client::service::Directory;
 use cartwheel_node::{Salvage, set_aside_stores};
 use cartwheel_protocol::{id::ClusterId, key::RecordKey, object::Object, view::View};
 
@@ -67,8 +66,7 @@ pub(super) fn run(args: &Args, to: &Path) -> Result<Exit, Failure> {
         let why = "none of the stores has a readable layout; add another from the same cluster";
         Failure::new(Exit::Failed, why)
     })?;
-    let buckets = Directory::new(cluster, view.layout()).buckets;
-    let buckets = select_buckets(&buckets, args.bucket.as_deref()).map_err(failure)?;
+    let buckets = select_buckets(view.layout(), args.bucket.as_deref()).map_err(failure)?;
     let origin = Origin { cluster: cluster.to_string(), partitions: view.partitions().count() };
     let stores = Salvaged { stores, view };
     let mut shown = Progress::new("partitions");

@@ -1,8 +1,10 @@
 //! `cartwheel bucket`: bucket definitions are part of the layout, so they are staged like
 //! membership changes.
 
-use cartwheel_client::{SYSTEM_BUCKET, members::StagedChange, service::BucketEntry};
-use cartwheel_protocol::bucket::{Bucket, Spread};
+use cartwheel_protocol::{
+    bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
+    layout::Command,
+};
 
 use super::{ChangeFlags, apply};
 use crate::{
@@ -112,23 +114,27 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                 let majority = n / 2 + 1;
                 let w = w.unwrap_or(majority);
                 let strict_w = strict_w.unwrap_or(majority);
-                let is_spread_over_zones = match spread {
-                    Some(spread) => spread == "zone",
-                    None => default_spread(w.max(strict_w), &flags.target).await? == Spread::Zone,
+                let name = BucketName::parse(name).map_err(Failure::arguments)?;
+                let spread = match spread {
+                    Some(spread) => spread_named(spread),
+                    None => default_spread(w.max(strict_w), &flags.target).await?,
                 };
-                let entry = BucketEntry {
-                    name: name.clone(),
-                    n: *n,
-                    is_cart: kind == "cart",
-                    is_last_write_wins: conflict == "last-write-wins",
-                    is_spread_over_zones,
+                let kind = if kind == "cart" { Kind::Cart } else { Kind::Register };
+                let has_siblings = conflict == "siblings";
+                let bucket = Bucket {
+                    conflict: if has_siblings {
+                        Conflict::Siblings
+                    } else {
+                        Conflict::LastWriteWins
+                    },
+                    spread,
                     strict_r: strict_r.unwrap_or(majority),
                     strict_w,
-                    cancelled_bound: Bucket::CANCELLED_BOUND,
                     r: r.unwrap_or(majority),
                     w,
+                    ..Bucket::new(name, kind, *n)
                 };
-                (flags, StagedChange::BucketCreate(entry))
+                (flags, Command::BucketCreate(bucket))
             }
             BucketCommand::Delete { name, flags, .. } => {
                 if Bucket::built_in().iter().any(|bucket| bucket.name.as_str() == name) {
@@ -137,31 +143,37 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                     )));
                 }
                 let directory = flags.target.directory().await?;
-                directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
-                (flags, StagedChange::bucket_delete(name))
+                let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
+                let name = known.name.clone();
+                (flags, Command::BucketRestore { name, restore: Some(RestoreId::NEVER) })
             }
             BucketCommand::Set { name, spread, r, w, flags } => {
                 let directory = flags.target.directory().await?;
                 let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
-                let name = name.clone();
+                let name = known.name.clone();
                 let r = r.unwrap_or(known.r);
                 let w = w.unwrap_or(known.w);
                 let change = match spread {
-                    Some(to) => StagedChange::BucketSpread { name, over_zones: to == "zone" },
-                    None => StagedChange::BucketSet { name, r, w },
+                    Some(to) => Command::BucketSpread { name, spread: spread_named(to) },
+                    None => Command::BucketSet { name, r, w },
                 };
                 (flags, change)
             }
         };
-        let needs_wait = matches!(change, StagedChange::BucketSpread { over_zones: true, .. });
+        let needs_wait = matches!(change, Command::BucketSpread { spread: Spread::Zone, .. });
         let client = flags.target.connect().await?;
         let members = client.members(flags.target.timeout).await.map_err(failure)?;
-        let exit = apply(&client, &members, vec![change], flags).await?;
+        let exit = apply(&client, &members, vec![flags.change(change)], flags).await?;
         if needs_wait && !flags.plan && !flags.target.json {
             output::line("run `cartwheel wait`: until then, a write may be in one zone only");
         }
         Ok(exit)
     })
+}
+
+/// Converts a value of `--spread`.
+fn spread_named(name: &str) -> Spread {
+    if name == "zone" { Spread::Zone } else { Spread::Node }
 }
 
 /// Returns the spread of a new bucket with write quorum `w`, and says why if there is a choice.
@@ -183,21 +195,18 @@ async fn default_spread(w: u8, target: &Target) -> Result<Spread, Failure> {
 async fn buckets(target: &Target) -> Result<Exit, Failure> {
     let directory = target.directory().await?;
     if target.json {
-        output::json(&directory.buckets)?;
+        output::json(&Vec::from_iter(directory.buckets()))?;
         return Ok(Exit::Done);
     }
-    let rows = directory.buckets.iter().map(|bucket| {
-        let kind = if bucket.is_cart { "cart" } else { "register" };
-        let conflict = if bucket.is_last_write_wins { "last-write-wins" } else { "siblings" };
-        let spread = if bucket.is_spread_over_zones { "zone" } else { "node" };
-        let BucketEntry { name, n, r, w, strict_r, strict_w, .. } = bucket;
-        let reserved = if name == SYSTEM_BUCKET { " (reserved)" } else { "" };
+    let rows = directory.buckets().map(|bucket| {
+        let Bucket { name, kind, conflict, spread, n, r, w, strict_r, strict_w, .. } = bucket;
+        let reserved = if name.as_str() == SYSTEM_BUCKET { " (reserved)" } else { "" };
         let closed = if bucket.is_closed() { " (closed for a restore)" } else { "" };
         [
             format!("{name}{reserved}{closed}"),
-            kind.to_owned(),
-            conflict.to_owned(),
-            spread.to_owned(),
+            kind.to_string(),
+            conflict.to_string(),
+            spread.to_string(),
             n.to_string(),
             r.to_string(),
             w.to_string(),

@@ -2,10 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use cartwheel_client::{
-    Client, Progress,
-    members::{Disposition, NewChange, StagedChange},
-};
+use cartwheel_client::{Client, Progress, members::NewChange};
 use serde_json::json;
 
 use super::{ChangeFlags, no_majority};
@@ -35,10 +32,6 @@ pub(super) async fn follow(
             Ok(progress) => progress,
             Err(error) => Progress::Staged(error.to_string()),
         };
-        if matches!((&progress, &change.change), (Progress::Done { .. }, StagedChange::Upgrade(_)))
-        {
-            confirm_upgrade(client, &change.change, flags).await?;
-        }
         if progress == Progress::Unknown {
             let since = *unknown_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= UNKNOWN_TIMEOUT {
@@ -79,22 +72,6 @@ pub(super) async fn follow(
         }
         tokio::time::sleep(POLL_EVERY).await;
     }
-}
-
-/// Checks that a settled upgrade was applied and not withdrawn: another one must have no effect.
-async fn confirm_upgrade(
-    client: &Client,
-    upgrade: &StagedChange,
-    flags: &ChangeFlags,
-) -> Result<(), Failure> {
-    let again = NewChange::new(upgrade.clone(), false);
-    let id = again.id;
-    let plan = client.stage(vec![again], true, flags.target.timeout).await.map_err(failure)?;
-    let plan = plan.map_err(|why| Failure::new(Exit::Unknown, why))?;
-    if plan.change(id).is_some_and(|change| change.disposition == Disposition::Done) {
-        return Ok(());
-    }
-    Err(Failure::new(Exit::Unknown, "the upgrade may have been withdrawn; run the command again"))
 }
 
 /// The outcome of a change that the asked node does not know any more: as the layout shows it, or

@@ -15,11 +15,15 @@ use std::{
 use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
     Client,
-    members::{Disposition, MemberStatus, Members, NewChange, StageError, StagedChange},
-    service::{MemberEntry, Status},
+    members::{Disposition, MemberStatus, Members, NewChange, StageError},
+    service::Status,
     verdict::{lost_majority, state_of},
 };
-use cartwheel_protocol::format::Formats;
+use cartwheel_protocol::{
+    format::Formats,
+    id::{NodeId, Zone},
+    layout::{Command, Member, StagedChange},
+};
 
 pub(crate) use self::buckets::{BucketArgs, bucket};
 use crate::{
@@ -172,34 +176,42 @@ impl MemberCommand {
     }
 
     /// The changes to stage, with ids for the nodes' names.
-    fn changes(&self, all: &Members) -> Result<Vec<StagedChange>, Failure> {
-        let change = match self {
+    fn changes(&self, all: &Members, flags: &ChangeFlags) -> Result<Vec<StagedChange>, Failure> {
+        let id = |member: &String| find(all, member).map(|row| NodeId(row.node));
+        let command = match self {
             Self::List { .. } => return Ok(Vec::new()),
             Self::Join { member, zone, .. } => {
-                StagedChange::Join(seat(find(all, member)?, join_zone(all, zone.as_deref())?, 1))
+                Command::Join(seat(find(all, member)?, join_zone(all, zone.as_deref())?, 1))
             }
-            Self::Leave { member, .. } => StagedChange::Leave(find(all, member)?.node),
+            Self::Leave { member, .. } => Command::Leave(id(member)?),
             Self::Remove { members, .. } => {
-                let nodes = members.iter().map(|member| Ok(find(all, member)?.node));
-                let nodes: BTreeSet<u64> = nodes.collect::<Result<_, Failure>>()?;
-                return Ok(nodes.into_iter().map(StagedChange::Remove).collect());
+                let nodes: BTreeSet<NodeId> = members.iter().map(id).collect::<Result<_, _>>()?;
+                let remove = |node| flags.change(Command::Remove(node));
+                return Ok(nodes.into_iter().map(remove).collect());
             }
             Self::Replace { old, new, .. } => replace(all, old, new)?,
-            Self::Weight { member, weight, .. } => {
-                StagedChange::Weight(find(all, member)?.node, *weight)
-            }
+            Self::Weight { member, weight, .. } => Command::Weight(id(member)?, *weight),
             Self::Zone { member, zone, .. } => {
-                StagedChange::Zone(find(all, member)?.node, zone.clone())
+                Command::Zone(id(member)?, Zone(zone.as_str().into()))
             }
             Self::Forget { member, .. } => {
                 // Another node may have the name by now.
                 let node = all.draining_node(member).map_or_else(|| find(all, member), Ok)?;
-                StagedChange::Forget(node.node)
+                Command::Forget(NodeId(node.node))
             }
-            Self::FinalizeUpgrade { .. } => StagedChange::Upgrade(Formats::SUPPORTED.newest),
-            Self::Withdraw { id, .. } => StagedChange::Withdraw(change_id(all, id)?),
+            Self::FinalizeUpgrade { .. } => Command::Upgrade(Formats::SUPPORTED.newest),
+            Self::Withdraw { id, .. } => {
+                return Ok(vec![StagedChange::Withdraw(change_id(all, id)?)]);
+            }
         };
-        Ok(vec![change])
+        Ok(vec![flags.change(command)])
+    }
+}
+
+impl ChangeFlags {
+    /// Returns the change that applies `command` with these flags.
+    fn change(&self, command: Command) -> StagedChange {
+        StagedChange::Change { command, accept_loss: self.accept_loss, force: self.force }
     }
 }
 
@@ -212,7 +224,7 @@ pub(crate) fn member(args: &MemberArgs) -> Result<Exit, Failure> {
         };
         let client = flags.target.connect().await?;
         let members = client.members(flags.target.timeout).await.map_err(failure)?;
-        apply(&client, &members, args.command.changes(&members)?, flags).await
+        apply(&client, &members, args.command.changes(&members, flags)?, flags).await
     })
 }
 
@@ -239,15 +251,15 @@ fn join_zone<'a>(all: &Members, given: Option<&'a str>) -> Result<&'a str, Failu
     }
 }
 
-fn seat(row: &MemberStatus, zone: &str, weight: u32) -> MemberEntry {
-    let name = row.name.clone();
-    let address = row.address.clone();
-    MemberEntry { node: row.node, name, address, zone: zone.to_owned(), weight }
+fn seat(row: &MemberStatus, zone: &str, weight: u32) -> Member {
+    let name = row.name.as_str().into();
+    let address = row.address.as_str().into();
+    Member { id: NodeId(row.node), name, address, zone: Zone(zone.into()), weight }
 }
 
 /// A replacement, in which the new node takes the zone and the weight of the old one. If both have
 /// the same name, the old node is the member and the new one is not a member yet.
-fn replace(all: &Members, old: &str, new: &str) -> Result<StagedChange, Failure> {
+fn replace(all: &Members, old: &str, new: &str) -> Result<Command, Failure> {
     let old = find(all, old)?;
     let is_new =
         |row: &&MemberStatus| row.name == new && row.zone.is_none() && row.status == "joining";
@@ -257,7 +269,7 @@ fn replace(all: &Members, old: &str, new: &str) -> Result<StagedChange, Failure>
     };
     let zone = old.zone.clone().unwrap_or_else(|| "z1".to_owned());
     let weight = old.weight.unwrap_or(1);
-    Ok(StagedChange::Replace { old: old.node, new: seat(new, &zone, weight) })
+    Ok(Command::Replace { old: NodeId(old.node), new: seat(new, &zone, weight) })
 }
 
 /// Finds a staged or running change by the beginning of its id.
@@ -318,9 +330,7 @@ async fn apply(
     if !withdraws && let Some(why) = no_majority(members, &flags.target).await? {
         return Err(Failure::new(Exit::Failed, why));
     }
-    let new =
-        |change| NewChange { force: flags.force, ..NewChange::new(change, flags.accept_loss) };
-    let changes: Vec<NewChange> = changes.into_iter().map(new).collect();
+    let changes: Vec<NewChange> = changes.into_iter().map(NewChange::new).collect();
     let within = flags.target.timeout;
     let staged = client.stage(changes.clone(), flags.plan, within).await.map_err(|error| {
         if error.is_definite() {

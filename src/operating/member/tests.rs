@@ -31,6 +31,14 @@ fn members() -> Members {
     Members { rows, staged: staged.map(change).into(), ..Members::default() }
 }
 
+/// Returns the layout commands that a command line stages.
+fn commands(line: &[&str], all: &Members) -> Vec<Command> {
+    let command = Cli::parse_from(line).args.command;
+    let Ok(flags) = command.flags() else { panic!("{line:?} changes nothing") };
+    let changes = command.changes(all, flags).expect("the nodes are known");
+    changes.iter().map(|change| change.command().expect("no withdrawal").clone()).collect()
+}
+
 #[test]
 fn names_prefer_members_and_ids_match_any_node() {
     let all = members();
@@ -51,11 +59,8 @@ fn forget_resolves_a_name_to_the_draining_node() {
     all.rows.splice(0..0, former);
     let view = cartwheel_client::members::ViewSeen { draining: vec![7, 8], ..Default::default() };
     all.view = Some(view);
-    let forgets = |all: &Members| {
-        let target = Cli::parse_from(["member", "forget", "n2"]);
-        target.args.command.changes(all).expect("it is known")
-    };
-    assert_eq!(forgets(&all), [StagedChange::Forget(8)], "the one that is away");
+    let forgets = commands(&["member", "forget", "n2"], &all);
+    assert_eq!(forgets, [Command::Forget(NodeId(8))], "the one that is away");
     assert_eq!(find(&all, "n2").map(|row| row.node).ok(), Some(2), "all else is for the member");
     let said = all.draining_text(8);
     assert!(said.contains("n8") && said.contains("`cartwheel member forget n2`"), "{said}");
@@ -73,16 +78,15 @@ fn join_needs_a_zone_once_the_cluster_uses_zones() {
 
 #[test]
 fn several_members_are_removed_together_and_each_once() {
-    let command = Cli::parse_from(["member", "remove", "n2", "n1", "n2"]).args.command;
-    let changes = command.changes(&members()).expect("they are known");
-    assert_eq!(changes, [1, 2].map(StagedChange::Remove));
+    let removes = commands(&["member", "remove", "n2", "n1", "n2"], &members());
+    assert_eq!(removes, [1, 2].map(NodeId).map(Command::Remove));
 }
 
 #[test]
 fn replacement_with_the_same_name_inherits_zone_and_weight() {
     let change = replace(&members(), "n2", "n2").expect("both are there");
-    let StagedChange::Replace { old: 2, new } = change else { panic!("{change:?}") };
-    assert_eq!((new.node, new.zone.as_str(), new.weight), (3, "b", 2));
+    let Command::Replace { old: NodeId(2), new } = change else { panic!("{change:?}") };
+    assert_eq!((new.id.0, &*new.zone.0, new.weight), (3, "b", 2));
 }
 
 #[test]

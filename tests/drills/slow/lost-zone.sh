@@ -9,7 +9,7 @@ recipe bootstrap-zones
 populate
 eventually survives '^new writes survive the loss of one zone (of east, north, west)$'
 cartwheel bucket create orders
-cartwheel bucket list --json | jq -e 'all(.is_spread_over_zones)'
+cartwheel bucket list --json | jq -e 'all(.spread == "zone")'
 
 # Go back to the buckets of a cluster that has gained its zones later.
 for bucket in carts default; do cartwheel bucket set "$bucket" --spread node; done

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_client::members::{Members, NewChange, StagedChange};
+use cartwheel_client::members::{Command, Members, NewChange, StagedChange};
 use uuid::Uuid;
 
 use crate::fault::NodeNumber;
@@ -41,7 +41,7 @@ pub struct NodeRun {
 /// One membership change.
 #[derive(Debug)]
 struct Change {
-    change: StagedChange,
+    change: Command,
     id: u128,
     /// The name under which its completion is counted.
     counts_as: Option<&'static str>,
@@ -96,38 +96,27 @@ impl<'a> NewestView<'a> {
 
     /// Whether a change needs no more waiting: it is fulfilled, or its member is gone.
     fn is_over(self, change: &NewChange) -> bool {
-        let has_gone = match &change.change {
-            StagedChange::Weight(node, _)
-            | StagedChange::Zone(node, _)
-            | StagedChange::Address(node, _) => self.is_single() && !self.lists(*node),
-            StagedChange::Join(_)
-            | StagedChange::Leave(_)
-            | StagedChange::Remove(_)
-            | StagedChange::Replace { .. }
-            | StagedChange::Forget(_)
-            | StagedChange::Upgrade(_)
-            | StagedChange::BucketCreate(_)
-            | StagedChange::BucketSet { .. }
-            | StagedChange::BucketSpread { .. }
-            | StagedChange::BucketRestore { .. }
-            | StagedChange::Withdraw(_) => false,
-        };
-        has_gone || self.0.fulfils(change, &[])
+        let has_gone = matches!(
+            change.change.command(),
+            Some(Command::Weight(node, _) | Command::Zone(node, _) | Command::Address(node, _))
+                if self.is_single() && !self.lists(node.0)
+        );
+        has_gone || self.0.fulfils(change)
     }
 }
 
 impl Changes {
     /// Begins a change. Its completion is counted as `counts_as`, if there is such a name.
-    pub fn begin(&mut self, change: StagedChange, counts_as: Option<&'static str>) {
+    pub fn begin(&mut self, change: Command, counts_as: Option<&'static str>) {
         self.add(change, counts_as, false);
     }
 
     /// Follows a change that the node which it makes a member stages by itself.
-    pub fn expect(&mut self, change: StagedChange, counts_as: &'static str) {
+    pub fn expect(&mut self, change: Command, counts_as: &'static str) {
         self.add(change, Some(counts_as), true);
     }
 
-    fn add(&mut self, change: StagedChange, counts_as: Option<&'static str>, is_of_node: bool) {
+    fn add(&mut self, change: Command, counts_as: Option<&'static str>, is_of_node: bool) {
         self.pending.push(Change {
             change,
             id: Uuid::new_v4().as_u128(),
@@ -146,7 +135,7 @@ impl Changes {
     }
 
     /// Whether an equal change was begun and is not completed.
-    pub fn has(&self, change: &StagedChange) -> bool {
+    pub fn has(&self, change: &Command) -> bool {
         self.pending.iter().any(|pending| pending.change == *change)
     }
 
@@ -154,15 +143,14 @@ impl Changes {
     pub fn awaits_replacement_by(&self, node: u64) -> bool {
         self.pending.iter().any(|pending| {
             !pending.is_of_node
-                && matches!(&pending.change, StagedChange::Replace { new, .. } if new.node == node)
+                && matches!(&pending.change, Command::Replace { new, .. } if new.id.0 == node)
         })
     }
 
     /// The number of pending changes that take a member away.
     pub fn shrinking(&self) -> usize {
-        let shrinks = |change: &&Change| {
-            matches!(change.change, StagedChange::Leave(_) | StagedChange::Remove(_))
-        };
+        let shrinks =
+            |change: &&Change| matches!(change.change, Command::Leave(_) | Command::Remove(_));
         self.pending.iter().filter(shrinks).count()
     }
 
@@ -180,7 +168,7 @@ impl Changes {
         let sentence = |change: &Change| {
             let why = change.refused.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
             let name = change.counts_as.unwrap_or("forgotten");
-            format!("not yet {name}: {:?}{why}", change.change)
+            format!("not yet {name}: {}{why}", change.change)
         };
         self.pending.iter().map(sentence).collect()
     }
@@ -241,8 +229,8 @@ enum Next {
 impl Change {
     fn next(&mut self, view: NewestView<'_>, now: Instant, runs: impl Fn(NodeRun) -> bool) -> Next {
         // Only a former member can be forgotten: it is one once it was removed or replaced.
-        let is_early = matches!(self.change, StagedChange::Forget(node) if !view.drains(node));
-        let is_late = matches!(self.change, StagedChange::Leave(node) if view.drains(node));
+        let is_early = matches!(self.change, Command::Forget(node) if !view.drains(node.0));
+        let is_late = matches!(self.change, Command::Leave(node) if view.drains(node.0));
         if self.is_of_node || view.is_on_its_way(self.id) || is_early || is_late {
             return Next::Wait;
         }
@@ -263,7 +251,9 @@ impl Change {
     }
 
     fn to_stage(&self) -> NewChange {
-        NewChange { id: self.id, change: self.change.clone(), accept_loss: false, force: true }
+        let command = self.change.clone();
+        let change = StagedChange::Change { command, accept_loss: false, force: true };
+        NewChange { id: self.id, change }
     }
 }
 
@@ -272,8 +262,8 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use cartwheel_client::{
-        members::{MemberStatus, Members, StagedChange, ViewSeen},
-        service::MemberEntry,
+        NodeId, Zone,
+        members::{Command, Member, MemberStatus, Members, ViewSeen},
     };
 
     use super::{Changes, NEW_ID_AFTER, NewestView, NodeRun, STAGE_EVERY};
@@ -291,10 +281,11 @@ mod tests {
     const RUNS: NodeRun = NodeRun { slot: NodeNumber(0), pid: 10 };
     const ENDED: NodeRun = NodeRun { slot: NodeNumber(0), pid: 9 };
 
-    fn staged(changes: &mut Changes, members: &Members, now: Instant) -> Vec<StagedChange> {
+    fn staged(changes: &mut Changes, members: &Members, now: Instant) -> Vec<Command> {
         let reports = [Members::default(), members.clone()];
         let view = NewestView::of(&reports).expect("one has a view");
-        changes.due(view, now, |taker| taker == RUNS).into_iter().map(|new| new.change).collect()
+        let due = changes.due(view, now, |taker| taker == RUNS);
+        due.iter().map(|new| new.change.command().expect("no withdrawal").clone()).collect()
     }
 
     #[test]
@@ -311,14 +302,14 @@ mod tests {
     fn a_removed_node_is_forgotten_only_after_it_was_removed() {
         let mut changes = Changes::default();
         let now = Instant::now();
-        changes.begin(StagedChange::Remove(2), Some("removals-completed"));
-        changes.begin(StagedChange::Forget(2), None);
+        changes.begin(Command::Remove(NodeId(2)), Some("removals-completed"));
+        changes.begin(Command::Forget(NodeId(2)), None);
         let before = report(1, &[1, 2], &[]);
-        assert_eq!(staged(&mut changes, &before, now), [StagedChange::Remove(2)]);
+        assert_eq!(staged(&mut changes, &before, now), [Command::Remove(NodeId(2))]);
         assert_eq!(staged(&mut changes, &before, now), [], "it was just tried");
-        assert_eq!(staged(&mut changes, &before, now + STAGE_EVERY), [StagedChange::Remove(2)]);
+        assert_eq!(staged(&mut changes, &before, now + STAGE_EVERY), [Command::Remove(NodeId(2))]);
         let after = report(2, &[1, 2], &[2]);
-        assert_eq!(staged(&mut changes, &after, now), [StagedChange::Forget(2)]);
+        assert_eq!(staged(&mut changes, &after, now), [Command::Forget(NodeId(2))]);
         assert_eq!(changes.completed()["removals-completed"], 1);
         assert_eq!(changes.waits_for().len(), 1);
         assert_eq!(staged(&mut changes, &report(3, &[1], &[]), now), []);
@@ -329,15 +320,16 @@ mod tests {
     fn a_node_that_left_again_between_two_polls_has_joined() {
         let mut changes = Changes::default();
         let now = Instant::now();
-        let member = |node| MemberEntry {
-            node,
-            name: "n3".to_owned(),
-            address: "127.0.0.1:9".to_owned(),
-            zone: "z1".to_owned(),
+        let member = |node| Member {
+            id: NodeId(node),
+            name: "n3".into(),
+            address: "127.0.0.1:9".into(),
+            zone: Zone("z1".into()),
             weight: 1,
         };
-        changes.begin(StagedChange::Replace { old: 2, new: member(3) }, Some("replaces-completed"));
-        changes.begin(StagedChange::Join(member(4)), Some("joins-completed"));
+        changes
+            .begin(Command::Replace { old: NodeId(2), new: member(3) }, Some("replaces-completed"));
+        changes.begin(Command::Join(member(4)), Some("joins-completed"));
         let mut members = report(3, &[1, 3], &[3]);
         assert_eq!(staged(&mut changes, &members, now).len(), 1, "the join is yet to come");
         members.rows.push(MemberStatus {
@@ -356,20 +348,20 @@ mod tests {
         let now = Instant::now();
         let before = report(1, &[1, 2], &[]);
         let later = now + 2 * STAGE_EVERY;
-        changes.begin(StagedChange::Leave(2), Some("leaves-completed"));
-        assert_eq!(staged(&mut changes, &before, now), [StagedChange::Leave(2)]);
+        changes.begin(Command::Leave(NodeId(2)), Some("leaves-completed"));
+        assert_eq!(staged(&mut changes, &before, now), [Command::Leave(NodeId(2))]);
         let id = changes.pending[0].id;
         changes.note_staged(id, Err("nobody answers".into()));
         assert_eq!(
             staged(&mut changes, &before, later),
-            [StagedChange::Leave(2)],
+            [Command::Leave(NodeId(2))],
             "nobody took it"
         );
         changes.note_staged(id, Ok(RUNS));
         assert_eq!(staged(&mut changes, &before, later + 2 * STAGE_EVERY), [], "it was taken");
         assert_eq!(changes.completed()["wishes-staged-again"], 0);
         changes.note_staged(id, Ok(ENDED));
-        assert_eq!(staged(&mut changes, &before, later), [StagedChange::Leave(2)]);
+        assert_eq!(staged(&mut changes, &before, later), [Command::Leave(NodeId(2))]);
         assert_eq!((changes.completed()["wishes-staged-again"], changes.pending[0].id), (1, id));
     }
 
@@ -377,7 +369,7 @@ mod tests {
     fn a_change_that_a_node_stages_by_itself_is_only_followed() {
         let mut changes = Changes::default();
         let now = Instant::now();
-        changes.expect(StagedChange::Remove(2), "removals-completed");
+        changes.expect(Command::Remove(NodeId(2)), "removals-completed");
         assert_eq!(staged(&mut changes, &report(1, &[1, 2], &[]), now), []);
         assert_eq!(changes.waits_for().len(), 1);
         assert_eq!(staged(&mut changes, &report(2, &[1], &[]), now), []);
@@ -388,7 +380,7 @@ mod tests {
     fn a_running_change_is_awaited_and_an_abandoned_one_is_restaged() {
         let mut changes = Changes::default();
         let now = Instant::now();
-        changes.begin(StagedChange::Leave(2), Some("leaves-completed"));
+        changes.begin(Command::Leave(NodeId(2)), Some("leaves-completed"));
         assert_eq!(changes.shrinking(), 1);
         let id = changes.pending[0].id;
         let mut members = report(1, &[1, 2], &[]);
@@ -399,7 +391,7 @@ mod tests {
         (view.next, view.in_progress, view.settled) = (None, vec![], vec![id]);
         assert_eq!(staged(&mut changes, &members, now), [], "it may be draining next");
         let later = now + NEW_ID_AFTER + Duration::from_millis(1);
-        assert_eq!(staged(&mut changes, &members, later), [StagedChange::Leave(2)]);
+        assert_eq!(staged(&mut changes, &members, later), [Command::Leave(NodeId(2))]);
         assert_ne!(changes.pending[0].id, id);
         assert_eq!(changes.completed()["wished-anew"], 1);
         assert_eq!(staged(&mut changes, &report(2, &[1], &[2]), later), [], "it drains");

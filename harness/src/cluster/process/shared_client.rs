@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::Context as _;
 use cartwheel_checker::cart::Item;
 use cartwheel_client::{
-    Addition, Atomic, AtomicError, Client, ClientConfig, ConnectOptions, Context, Error,
+    Addition, Atomic, AtomicError, Client, ClientConfig, ConnectOptions, Context, Error, Kind,
     LocalReplica, NodeId, Options, Target, Update, add_id_text, parse_add_id, service::Directory,
 };
 use cartwheel_simulator::protocol::requests::retry::Failure;
@@ -86,7 +86,9 @@ impl SharedClient {
         };
         let is_cart = client
             .directory()
-            .and_then(|directory| directory.bucket(&call.bucket).map(|bucket| bucket.is_cart))
+            .and_then(|directory| {
+                directory.bucket(&call.bucket).map(|bucket| bucket.kind == Kind::Cart)
+            })
             .unwrap_or(false);
         carry_out(&client, is_cart, call, options).await
     }
@@ -115,7 +117,7 @@ impl SharedClient {
         let owners = owners.context("there is no such bucket")?;
         let number =
             |node: u64| self.roster.present_slot(node).context("an owner is a stranger or gone");
-        owners.iter().map(|member| number(member.node)).collect()
+        owners.iter().map(|member| number(member.id.0)).collect()
     }
 
     /// The nodes that the library may ask for a call.

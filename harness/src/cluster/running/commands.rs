@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use cartwheel_args::format_duration;
-use cartwheel_client::service::MemberEntry;
+use cartwheel_client::members::Member;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{process::Command, sync::Mutex};
 
@@ -46,7 +46,7 @@ impl Commands {
     }
 
     /// Begins the fault `name`, on `node` if its scope is a node. It is active even if this fails.
-    pub(super) async fn begin(&self, name: &str, node: &MemberEntry) -> anyhow::Result<()> {
+    pub(super) async fn begin(&self, name: &str, node: &Member) -> anyhow::Result<()> {
         let definition = self.file.definition(name)?.clone();
         let variables = match definition.scope {
             Scope::Node => variables(node),
@@ -130,19 +130,21 @@ async fn wait(
 }
 
 /// The environment variables that describe a node to a command.
-fn variables(node: &MemberEntry) -> Vec<(&'static str, String)> {
+fn variables(node: &Member) -> Vec<(&'static str, String)> {
     let (host, port) = node.address.rsplit_once(':').unwrap_or((&node.address, ""));
     vec![
-        ("NODE_NAME", node.name.clone()),
+        ("NODE_NAME", node.name.to_string()),
         ("NODE_HOST", host.trim_matches(['[', ']']).to_owned()),
         ("NODE_PORT", port.to_owned()),
-        ("NODE_ZONE", node.zone.clone()),
+        ("NODE_ZONE", node.zone.to_string()),
     ]
 }
 
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+
+    use cartwheel_client::{NodeId, Zone};
 
     use super::*;
 
@@ -152,9 +154,9 @@ mod tests {
         Commands::new(file, dir.join("log"), dir.join("heal.sh"))
     }
 
-    fn node() -> MemberEntry {
-        let address = "[::1]:7400".to_owned();
-        MemberEntry { node: 1, name: "it's".to_owned(), address, zone: "z1".to_owned(), weight: 1 }
+    fn node() -> Member {
+        let address = "[::1]:7400".into();
+        Member { id: NodeId(1), name: "it's".into(), address, zone: Zone("z1".into()), weight: 1 }
     }
 
     #[tokio::test]

@@ -15,8 +15,7 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use cartwheel_campaign::driver::Stop;
 use cartwheel_client::{
-    Client, ConnectOptions, NodeId, NodeReport, Tls,
-    service::{Directory, MemberEntry},
+    Client, ConnectOptions, NodeId, NodeReport, Tls, members::Member, service::Directory,
 };
 use futures::future::LocalBoxFuture;
 use uuid::Uuid;
@@ -53,7 +52,7 @@ pub struct RunningCluster {
     client: Client,
     roster: Arc<Roster>,
     /// Every member seen so far. The index is its [`NodeNumber`].
-    seats: Mutex<Vec<MemberEntry>>,
+    seats: Mutex<Vec<Member>>,
     commands: Option<Commands>,
     /// How long the nodes may take to respond after a fault.
     ready_within: Duration,
@@ -111,7 +110,7 @@ impl RunningCluster {
 
     /// The name and address of every member seen so far, by its name in the history.
     pub fn nodes(&self) -> Vec<(NodeNumber, String)> {
-        let describe = |seat: &MemberEntry| format!("{} at {}", seat.name, seat.address);
+        let describe = |seat: &Member| format!("{} at {}", seat.name, seat.address);
         (0..).map(NodeNumber).zip(self.seats().iter().map(describe)).collect()
     }
 
@@ -144,7 +143,7 @@ impl RunningCluster {
         Ok(())
     }
 
-    fn seats(&self) -> MutexGuard<'_, Vec<MemberEntry>> {
+    fn seats(&self) -> MutexGuard<'_, Vec<Member>> {
         self.seats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -155,15 +154,15 @@ impl RunningCluster {
         members.sort_by_key(|seat| (seat.name.len(), seat.name.clone()));
         let mut seats = self.seats();
         for seat in &members {
-            if let Some(NodeNumber(number)) = self.roster.slot(seat.node) {
+            if let Some(NodeNumber(number)) = self.roster.slot(seat.id.0) {
                 seats[number] = seat.clone();
             } else {
-                let id = NodeId(seat.node).to_string();
+                let id = seat.id.to_string();
                 self.roster.maybe_put(NodeNumber(seats.len()), &id).context("invalid node id")?;
                 seats.push(seat.clone());
             }
         }
-        self.roster.set_members(|node| members.iter().any(|seat| seat.node == node));
+        self.roster.set_members(|node| members.iter().any(|seat| seat.id.0 == node));
         Ok(())
     }
 

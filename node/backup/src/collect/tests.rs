@@ -92,7 +92,7 @@ fn collector(guessed: [u8; 2], state: State) -> Collector<Fake> {
 /// Reads the whole partition.
 fn read(collector: &mut Collector<Fake>) -> (Merged, Vec<Range>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    let merger = Merger::new(&buckets()).expect("buckets");
+    let merger = Merger::new(&buckets());
     runtime.expect("a runtime").block_on(async {
         let mut query = CopyQuery { partition: 0, bucket: None, after: None };
         let mut all = Merged::new();
@@ -190,7 +190,7 @@ fn views_that_never_agree_are_reported() {
 #[test]
 fn a_failure_of_all_nodes_is_reported_with_its_cause() {
     let mut collector = collector([1, 0], State { silent: vec![1, 2], ..State::default() });
-    let merger = Merger::new(&buckets()).expect("buckets");
+    let merger = Merger::new(&buckets());
     let query = CopyQuery { partition: 0, bucket: None, after: None };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let result = runtime.expect("a runtime").block_on(collector.range(&query, &merger));

@@ -10,7 +10,8 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
-use cartwheel_client::{new_change_id, service::BucketEntry};
+use cartwheel_client::new_change_id;
+use cartwheel_protocol::bucket::Bucket;
 
 use crate::{
     error::{BackupError, Fault},
@@ -83,7 +84,7 @@ impl NewBackup {
     pub(crate) fn complete(
         mut self,
         origin: Origin,
-        buckets: Vec<BucketEntry>,
+        buckets: Vec<Bucket>,
         parts: Vec<Part>,
         coverage: Coverage,
     ) -> Result<BackupDir, BackupError> {

@@ -7,10 +7,13 @@ use std::{
 
 use cartwheel_client::{
     Client,
-    members::{Disposition, NewChange, Progress, StagedChange},
-    service::{BucketEntry, Directory},
+    members::{Disposition, NewChange, Progress},
+    service::Directory,
 };
-use cartwheel_protocol::bucket::RestoreId;
+use cartwheel_protocol::{
+    bucket::{Bucket, BucketName, RestoreId},
+    layout::Command,
+};
 
 use super::unreachable;
 use crate::{error::BackupError, rename::abort_id};
@@ -44,13 +47,13 @@ impl Step {
         }
     }
 
-    fn change(self, name: &str, restore: RestoreId) -> StagedChange {
+    fn command(self, name: BucketName, restore: RestoreId) -> Command {
         let restore = match self {
-            Self::Close => restore.0.get(),
-            Self::Fence => abort_id(restore).0.get(),
-            Self::Open => 0,
+            Self::Close => Some(restore),
+            Self::Fence => Some(abort_id(restore)),
+            Self::Open => None,
         };
-        StagedChange::BucketRestore { name: name.to_owned(), restore }
+        Command::BucketRestore { name, restore }
     }
 }
 
@@ -58,26 +61,27 @@ impl Step {
 /// Returns when it applies to none.
 pub(super) async fn change(
     client: &Client,
-    new: Vec<BucketEntry>,
+    new: Vec<Bucket>,
     step: Step,
-    restores: &[(String, RestoreId)],
+    restores: &[(BucketName, RestoreId)],
     timeout: Duration,
 ) -> Result<(), BackupError> {
     if restores.is_empty() {
         return Ok(());
     }
-    let pending = |directory: &Directory| -> Vec<StagedChange> {
-        let due =
-            restores.iter().filter(|(name, id)| step.applies(*id, directory.restore_of(name)));
-        due.map(|(name, id)| step.change(name, *id)).collect()
+    let pending = |directory: &Directory| -> Vec<Command> {
+        let due = restores
+            .iter()
+            .filter(|(name, id)| step.applies(*id, directory.restore_of(name.as_str())));
+        due.map(|(name, id)| step.command(name.clone(), *id)).collect()
     };
     let directory = client.refresh().await.map_err(unreachable)?;
     let sets = pending(&directory);
     if sets.is_empty() {
-        return wait_for_all(client, directory.layout, timeout).await;
+        return wait_for_all(client, directory.layout().number(), timeout).await;
     }
-    let changes = new.into_iter().map(StagedChange::BucketCreate).chain(sets);
-    let changes: Vec<_> = changes.map(|change| NewChange::new(change, false)).collect();
+    let changes = new.into_iter().map(Command::BucketCreate).chain(sets);
+    let changes: Vec<_> = changes.map(NewChange::of).collect();
     let staged = client.stage(changes.clone(), false, timeout).await.map_err(unreachable)?;
     staged.map_err(|why| BackupError::Refused(why.to_string()))?;
     let ended = poll(async || {
@@ -89,7 +93,7 @@ pub(super) async fn change(
         let why = "the layout change was withdrawn, or undone by another restore or an abort";
         return Err(BackupError::Cluster(why.to_owned()));
     }
-    wait_for_all(client, directory.layout, timeout).await
+    wait_for_all(client, directory.layout().number(), timeout).await
 }
 
 /// Returns whether one of `changes` is known to have been withdrawn, or reverted by a later one.
@@ -111,7 +115,7 @@ pub(super) async fn settled(
     poll(async || {
         let staged = client.members(timeout).await.ok()?.staged;
         let is_due = staged.iter().any(|change| change.disposition == Disposition::Next);
-        client.refresh().await.ok().filter(|directory| !is_due && directory.next.is_none())
+        client.refresh().await.ok().filter(|directory| !is_due && directory.view.next().is_none())
     })
     .await
 }

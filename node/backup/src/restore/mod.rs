@@ -20,12 +20,9 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_client::{
-    AtomicRecord, Client, Error, SYSTEM_BUCKET,
-    service::{BucketEntry, Directory},
-};
+use cartwheel_client::{AtomicRecord, Client, Error, SYSTEM_BUCKET, service::Directory};
 use cartwheel_protocol::{
-    bucket::RestoreId,
+    bucket::{Bucket, BucketName, Conflict, RestoreId, Spread},
     id::AddId,
     key::Key,
     object::{Entry, Object},
@@ -96,14 +93,14 @@ struct Existing {
 #[must_use = "its buckets are still closed"]
 pub struct Committed<'a> {
     client: &'a Client,
-    restores: Vec<(String, RestoreId)>,
+    restores: Vec<(BucketName, RestoreId)>,
     timeout: Duration,
 }
 
 /// A bucket to close and fill.
 struct Target {
     /// Its definition under the new name.
-    bucket: BucketEntry,
+    bucket: Bucket,
     restore: RestoreId,
     mode: Mode,
     state: State,
@@ -141,11 +138,10 @@ impl<'a> Restore<'a> {
         };
         let mut targets = BTreeMap::new();
         for (old, new) in buckets {
-            let bucket = BucketEntry { name: new.clone(), ..saved_bucket(dir, old)?.clone() };
+            let name = BucketName::parse(new).map_err(BackupError::Refused)?;
+            let bucket = Bucket { name, ..saved_bucket(dir, old)?.clone() };
             // An open bucket to which nothing would be written stays in use.
-            if with_records.contains(old)
-                || directory.bucket(new).is_none_or(BucketEntry::is_closed)
-            {
+            if with_records.contains(old) || directory.bucket(new).is_none_or(Bucket::is_closed) {
                 targets.insert(old.clone(), target(dir, &directory, old, bucket, mode)?);
             }
         }
@@ -155,9 +151,9 @@ impl<'a> Restore<'a> {
         }
         for Target { bucket, restore, state, .. } in targets.values() {
             if *state == State::Closed
-                && is_aborted(client, &bucket.name, *restore, timeout).await?
+                && is_aborted(client, bucket.name.as_str(), *restore, timeout).await?
             {
-                return Err(unfinished(&bucket.name));
+                return Err(unfinished(bucket.name.as_str()));
             }
         }
         let plan = Self { client, dir, timeout, targets, existing: Existing::default() };
@@ -167,7 +163,7 @@ impl<'a> Restore<'a> {
 
     /// Returns the cluster's buckets into which the backup is merged.
     pub fn merged_buckets(&self) -> Vec<String> {
-        self.merges().map(|target| target.bucket.name.clone()).collect()
+        self.merges().map(|target| target.bucket.name.to_string()).collect()
     }
 
     /// Creates and closes the buckets.
@@ -178,9 +174,10 @@ impl<'a> Restore<'a> {
     pub async fn close(&mut self) -> Result<(), BackupError> {
         // An abort learns of a restore from the layout, so this decision always precedes it.
         for Target { bucket, restore, .. } in self.merges() {
-            let decided = decide(self.client, &bucket.name, *restore, Outcome::Merge, self.timeout);
+            let decided =
+                decide(self.client, bucket.name.as_str(), *restore, Outcome::Merge, self.timeout);
             if decided.await? != Outcome::Merge {
-                return Err(interfered(&bucket.name));
+                return Err(interfered(bucket.name.as_str()));
             }
         }
         let new = self.targets.values().filter(|target| target.state == State::Missing);
@@ -243,13 +240,14 @@ impl<'a> Restore<'a> {
         let Self { client, timeout, .. } = self;
         let directory = client.refresh().await.map_err(unreachable)?;
         let mut restores = Vec::new();
-        for Target { bucket: BucketEntry { name, .. }, restore, .. } in self.targets.into_values() {
-            if directory.layouts().any(|layout| layout.restore_of(&name) != Some(restore)) {
-                return Err(interfered(&name));
+        for Target { bucket: Bucket { name, .. }, restore, .. } in self.targets.into_values() {
+            let mut states = directory.view.layouts().map(|layout| layout.bucket(&name)?.restore);
+            if states.any(|state| state != Some(restore)) {
+                return Err(interfered(name.as_str()));
             }
-            match decide(client, &name, restore, Outcome::Committed, timeout).await? {
+            match decide(client, name.as_str(), restore, Outcome::Committed, timeout).await? {
                 Outcome::Committed | Outcome::Merge => restores.push((name, restore)),
-                Outcome::Aborted => return Err(interfered(&name)),
+                Outcome::Aborted => return Err(interfered(name.as_str())),
             }
         }
         Ok(Committed { client, restores, timeout })
@@ -261,7 +259,7 @@ impl<'a> Restore<'a> {
         let cancelled = self.existing.cancelled.get(&target.key(key));
         let object = avoiding(object, cancelled.map_or(&[], Vec::as_slice));
         let write = |object| Write {
-            bucket: target.bucket.name.clone(),
+            bucket: target.bucket.name.to_string(),
             restore: target.restore,
             key: key.name.clone(),
             object,
@@ -281,7 +279,7 @@ impl<'a> Restore<'a> {
 
     /// Returns the target that is the cluster's bucket `name`.
     fn target_named(&self, name: &str) -> Option<&Target> {
-        self.targets.values().find(|target| target.bucket.name == name)
+        self.targets.values().find(|target| target.bucket.name.as_str() == name)
     }
 
     /// Reads the records of the target buckets, and refuses those that the mode forbids.
@@ -297,7 +295,8 @@ impl<'a> Restore<'a> {
         };
         let directory = self.client.refresh().await.map_err(unreachable)?;
         let buckets = self.targets.values().map(|target| target.bucket.clone());
-        let known: Vec<_> = buckets.filter(|of| directory.bucket(&of.name).is_some()).collect();
+        let known: Vec<_> =
+            buckets.filter(|of| directory.bucket(of.name.as_str()).is_some()).collect();
         scan(self.client, &known, self.timeout, check).await?;
         Ok(existing.into_inner())
     }
@@ -331,7 +330,7 @@ impl Existing {
 impl Target {
     /// Returns the key of the same name in this bucket.
     fn key(&self, key: &Key) -> TargetKey {
-        (self.bucket.name.clone(), key.name.clone())
+        (self.bucket.name.to_string(), key.name.clone())
     }
 }
 
@@ -342,7 +341,7 @@ impl Committed<'_> {
     /// [`BackupError`] if the layout cannot be changed. The restore can then be repeated.
     pub async fn open(self) -> Result<Vec<String>, BackupError> {
         layout::change(self.client, Vec::new(), Step::Open, &self.restores, self.timeout).await?;
-        Ok(self.restores.into_iter().map(|(name, _)| name).collect())
+        Ok(self.restores.into_iter().map(|(name, _)| name.to_string()).collect())
     }
 }
 
@@ -358,15 +357,15 @@ pub async fn abort(
 ) -> Result<BTreeMap<String, Outcome>, BackupError> {
     let directory = layout::settled(client, timeout).await?;
     let mut outcomes = BTreeMap::new();
-    for (name, restore) in &directory.restores {
-        let outcome = decide(client, name, *restore, Outcome::Aborted, timeout).await?;
-        outcomes.insert(name.clone(), outcome);
+    for (name, restore) in directory.restores() {
+        let outcome = decide(client, name.as_str(), restore, Outcome::Aborted, timeout).await?;
+        outcomes.insert(name.to_string(), outcome);
     }
-    let mut aborted = directory.restores.clone();
-    aborted.retain(|(name, _)| outcomes[name] == Outcome::Aborted);
+    let mut aborted = directory.restores();
+    aborted.retain(|(name, _)| outcomes[name.as_str()] == Outcome::Aborted);
     layout::change(client, Vec::new(), Step::Fence, &aborted, timeout).await?;
     let buckets: Vec<_> =
-        aborted.iter().filter_map(|(name, _)| directory.bucket(name)).cloned().collect();
+        aborted.iter().filter_map(|(name, _)| directory.bucket(name.as_str())).cloned().collect();
     let delete = async |records: Merged| {
         let mut writer = Writer::new(client);
         for (place, stored) in records {
@@ -380,8 +379,8 @@ pub async fn abort(
         writer.finish().await
     };
     scan(client, &buckets, timeout, delete).await?;
-    let mut ended = directory.restores.clone();
-    ended.retain(|(name, _)| outcomes[name] != Outcome::Merge);
+    let mut ended = directory.restores();
+    ended.retain(|(name, _)| outcomes[name.as_str()] != Outcome::Merge);
     layout::change(client, Vec::new(), Step::Open, &ended, timeout).await?;
     Ok(outcomes)
 }
@@ -401,10 +400,10 @@ fn buckets_with_records(dir: &BackupDir) -> Result<BTreeSet<String>, BackupError
     Ok(found)
 }
 
-fn saved_bucket<'a>(dir: &'a BackupDir, name: &str) -> Result<&'a BucketEntry, BackupError> {
+fn saved_bucket<'a>(dir: &'a BackupDir, name: &str) -> Result<&'a Bucket, BackupError> {
     let buckets = &dir.manifest().buckets;
-    buckets.iter().find(|bucket| bucket.name == name).ok_or_else(|| {
-        let names: Vec<&str> = buckets.iter().map(|bucket| &*bucket.name).collect();
+    buckets.iter().find(|bucket| bucket.name.as_str() == name).ok_or_else(|| {
+        let names: Vec<&str> = buckets.iter().map(|bucket| bucket.name.as_str()).collect();
         let names = names.join(", ");
         BackupError::Refused(format!("the backup has no bucket {name}; it has {names}"))
     })
@@ -415,22 +414,23 @@ fn target(
     dir: &BackupDir,
     directory: &Directory,
     old: &str,
-    bucket: BucketEntry,
+    bucket: Bucket,
     mode: Mode,
 ) -> Result<Target, BackupError> {
-    let name = &bucket.name;
+    let name = bucket.name.as_str();
     if name == SYSTEM_BUCKET {
         let why = format!("bucket {SYSTEM_BUCKET} is reserved");
         return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
     }
-    bucket.to_core().map_err(BackupError::Refused)?;
+    bucket.check().map_err(|why| BackupError::Refused(format!("bucket {name}: {why}")))?;
     check_size(directory, &bucket)?;
     let id_of = |mode, layout| {
         let suffix = if mode == Mode::Merge { " merge" } else { "" };
         restore_id(&format!("{} {old}{suffix}", dir.manifest().id), layout)
     };
     if let Some(restore) = directory.restore_of(name) {
-        let began_in = |mode: &Mode| (0..directory.layout).any(|at| id_of(*mode, at) == restore);
+        let began_in =
+            |mode: &Mode| (0..directory.layout().number()).any(|at| id_of(*mode, at) == restore);
         let mode = [Mode::Fill, Mode::Merge].into_iter().find(began_in);
         let mode = mode.ok_or_else(|| unfinished(name))?;
         return Ok(Target { bucket, restore, mode, state: State::Closed });
@@ -443,27 +443,28 @@ fn target(
             return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
         }
     };
-    let mode = if bucket.is_last_write_wins { Mode::Fill } else { mode };
-    Ok(Target { bucket, restore: id_of(mode, directory.layout), mode, state })
+    let mode = if bucket.conflict == Conflict::LastWriteWins { Mode::Fill } else { mode };
+    Ok(Target { bucket, restore: id_of(mode, directory.layout().number()), mode, state })
 }
 
 /// Returns whether the definitions differ only in what `bucket set` can change. An existing bucket
 /// keeps its own values of those.
-fn is_compatible(known: &BucketEntry, saved: &BucketEntry) -> bool {
-    let BucketEntry { r, w, is_spread_over_zones, .. } = *known;
-    *known == BucketEntry { r, w, is_spread_over_zones, ..saved.clone() }
+fn is_compatible(known: &Bucket, saved: &Bucket) -> bool {
+    let Bucket { r, w, spread, .. } = *known;
+    *known == Bucket { r, w, spread, ..saved.clone() }
 }
 
 /// Refuses a bucket whose writes need more nodes or zones than the cluster has: each write would
 /// wait for them.
-fn check_size(directory: &Directory, bucket: &BucketEntry) -> Result<(), BackupError> {
-    let known = directory.bucket(&bucket.name);
-    // A closed bucket tells no `w`, and is checked for the least that a strict write needs.
+fn check_size(directory: &Directory, bucket: &Bucket) -> Result<(), BackupError> {
+    let known = directory.bucket(bucket.name.as_str());
     let needed = known.map_or(bucket.w, |known| known.w).max(bucket.strict_w);
-    let zones: BTreeSet<&str> = directory.members.iter().map(|member| &*member.zone).collect();
-    let (count, what, hint) = match known.unwrap_or(bucket).is_spread_over_zones {
-        true => (zones.len(), "zones", "add zones, or create or set the bucket with --spread node"),
-        false => (directory.members.len(), "nodes", "let more nodes join first"),
+    let zones = directory.layout().zones();
+    let (count, what, hint) = match known.unwrap_or(bucket).spread {
+        Spread::Zone => {
+            (zones.len(), "zones", "add zones, or create or set the bucket with --spread node")
+        }
+        Spread::Node => (directory.members.len(), "nodes", "let more nodes join first"),
     };
     if count >= usize::from(needed) {
         return Ok(());
@@ -476,10 +477,10 @@ fn is_atomic(entry: &Entry) -> bool {
     matches!(entry, Entry::Value(value) if AtomicRecord::decode(&[&value.bytes]).is_ok())
 }
 
-fn not_empty(bucket: &BucketEntry, key: &Key) -> BackupError {
-    let advice = match bucket.is_last_write_wins {
-        true => "a merge would lose writes in a last-write-wins bucket, so",
-        false => "add the backup to its contents with --merge, or",
+fn not_empty(bucket: &Bucket, key: &Key) -> BackupError {
+    let advice = match bucket.conflict {
+        Conflict::LastWriteWins => "a merge would lose writes in a last-write-wins bucket, so",
+        Conflict::Siblings => "add the backup to its contents with --merge, or",
     };
     let why = format!("bucket {} is not empty: it contains {key}", bucket.name);
     BackupError::Refused(format!("{why}; {advice} {ANOTHER_NAME}"))
@@ -502,55 +503,57 @@ fn unreachable(error: Error) -> BackupError {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_client::service::{BucketEntry, Directory, MemberEntry};
+    use std::{collections::BTreeMap, sync::Arc};
+
+    use cartwheel_client::service::Directory;
+    use cartwheel_protocol::{
+        bucket::{Bucket, Spread},
+        id::{ClusterId, NodeId, Zone},
+        key::Partitions,
+        layout::{Command, Layout, Member},
+        view::View,
+    };
 
     use super::{check_size, is_compatible};
     use crate::samples::buckets;
 
     /// Checks a cluster with a node in each of these zones. Returns why it is too small.
-    fn refusal(zones: &[&str], known: Option<&BucketEntry>, bucket: &BucketEntry) -> String {
-        let member = |(node, zone): (usize, &&str)| MemberEntry {
-            node: node as u64,
-            name: format!("n{node}"),
-            address: String::new(),
-            zone: (*zone).to_owned(),
+    fn refusal(zones: &[&str], known: Option<&Bucket>, bucket: &Bucket) -> String {
+        let member = |(node, zone): (u64, &&str)| Member {
+            id: NodeId(node),
+            name: format!("n{node}").into(),
+            address: format!("n{node}:1").into(),
+            zone: Zone((*zone).into()),
             weight: 1,
         };
-        let directory = Directory {
-            decree: 0,
-            next: None,
-            cluster: 1,
-            layout: 1,
-            hash: 0,
-            partitions: 0,
-            members: zones.iter().enumerate().map(member).collect(),
-            buckets: known.into_iter().cloned().collect(),
-            restores: Vec::new(),
-            width: 0,
-            owners: Vec::new(),
-        };
+        let members = (1..).zip(zones).map(member);
+        let layout = Layout::form(members, Partitions::DEFAULT, [buckets()[1].clone()]);
+        let creates = Vec::from_iter(known.cloned().map(Command::BucketCreate));
+        let layout = layout.and_then(|layout| layout.step(&creates, true)).expect("a layout");
+        let view = View::new(Arc::new(layout));
+        let directory = Directory::new(ClusterId(1), &view, &BTreeMap::new());
         check_size(&directory, bucket).err().map_or_else(String::new, |why| why.to_string())
     }
 
     #[test]
     fn a_cluster_that_is_too_small_for_a_write_is_refused_at_once() {
-        let bucket = BucketEntry { w: 3, strict_w: 2, ..buckets()[0].clone() };
+        let bucket = Bucket { w: 3, strict_w: 2, ..buckets()[0].clone() };
         let said = refusal(&["z1", "z1"], None, &bucket);
         assert!(said.contains("needs 3 nodes") && said.contains("has 2"), "{said}");
         assert_eq!(refusal(&["z1", "z1", "z1"], None, &bucket), "");
-        let known = BucketEntry { w: 1, ..bucket.clone() };
+        let known = Bucket { w: 1, ..bucket.clone() };
         assert_eq!(refusal(&["z1", "z1"], Some(&known), &bucket), "", "its own w counts");
         assert!(refusal(&["z1"], Some(&known), &bucket).contains("needs 2 nodes"));
-        let zoned = BucketEntry { is_spread_over_zones: true, ..bucket };
+        let zoned = Bucket { spread: Spread::Zone, ..bucket };
         assert!(refusal(&["z1", "z2", "z1"], None, &zoned).contains("needs 3 zones"));
     }
 
     #[test]
     fn existing_bucket_keeps_its_own_spread() {
         let plain = buckets()[0].clone();
-        let zoned = BucketEntry { is_spread_over_zones: true, ..plain.clone() };
+        let zoned = Bucket { spread: Spread::Zone, ..plain.clone() };
         assert!(is_compatible(&plain, &zoned) && is_compatible(&zoned, &plain));
-        assert!(!is_compatible(&plain, &BucketEntry { n: 5, ..plain.clone() }));
+        assert!(!is_compatible(&plain, &Bucket { n: 5, ..plain.clone() }));
         assert_eq!(refusal(&["z1"; 3], Some(&plain), &zoned), "");
         assert!(refusal(&["z1"; 3], Some(&zoned), &plain).contains("needs 2 zones"));
     }

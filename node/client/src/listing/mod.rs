@@ -22,7 +22,8 @@ use cartwheel_protocol::{
 use cartwheel_rpc::{
     copies::CopyError,
     listing::{ListPage, ListQuery, Position},
-    service::{Directory, MemberEntry},
+    members::Member,
+    service::Directory,
 };
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::time::sleep;
@@ -74,7 +75,7 @@ enum Incomplete {
 impl Client {
     /// Returns the number of partitions in the cluster. Partitions are numbered from 0.
     pub fn partitions(&self) -> u32 {
-        self.directory().map_or(0, |directory| directory.partitions)
+        self.directory().map_or(0, |directory| directory.partitions())
     }
 
     /// Returns the partition of `key` in `bucket`, or `None` if the bucket name is invalid. No
@@ -105,7 +106,7 @@ impl Client {
 
     fn position_of(&self, bucket: &str, key: &[u8]) -> Option<Position> {
         let key = Key::new(BucketName::new(bucket)?, key);
-        let partition = self.directory()?.partition(&key)?;
+        let partition = self.directory()?.view.partitions().of(&key);
         Some(Position::of(&RecordKey { partition, key }))
     }
 }
@@ -200,10 +201,12 @@ impl Listing<'_> {
         }
     }
 
-    /// Fetches the layout, and returns it if it differs from `view`.
+    /// Fetches the layout, and returns it if its epoch or addresses differ from those of `view`.
     async fn renew(&self, view: &Directory, deadline: Instant) -> Option<Arc<Directory>> {
         let renewed = self.client.routes().refresh(left(deadline)).await;
-        renewed.ok().filter(|renewed| **renewed != *view)
+        renewed
+            .ok()
+            .filter(|renewed| (renewed.epoch(), &renewed.members) != (view.epoch(), &view.members))
     }
 
     /// Asks all owners at once, so that a slow one delays nothing, until their pages are a quorum.
@@ -230,10 +233,10 @@ impl Listing<'_> {
             let Some((seat, response)) = response else {
                 return Err(Incomplete::Failed(shortfall));
             };
-            match response.map(|page| page.map(|page| tally.add(seat.node, page))) {
+            match response.map(|page| page.map(|page| tally.add(seat.id.0, page))) {
                 Ok(Ok(Ok(()))) => {}
                 Ok(Ok(Err(PageMismatch::NewerView))) => {
-                    return Err(Incomplete::NewerView(seat.address.clone()));
+                    return Err(Incomplete::NewerView(seat.address.to_string()));
                 }
                 Ok(Ok(Err(PageMismatch::OlderView)) | Err(CopyError::Busy | CopyError::NoView)) => {
                     let pause = began.elapsed().min(left(deadline) / 2);
@@ -254,11 +257,11 @@ impl Listing<'_> {
 
     async fn ask<'s>(
         &self,
-        seat: &'s MemberEntry,
+        seat: &'s Member,
         query: &ListQuery,
         pause: Duration,
         deadline: Instant,
-    ) -> (&'s MemberEntry, Result<Result<ListPage, CopyError>, Error>) {
+    ) -> (&'s Member, Result<Result<ListPage, CopyError>, Error>) {
         if !pause.is_zero() {
             sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
         }

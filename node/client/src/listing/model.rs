@@ -4,14 +4,19 @@
 //! Node 6 never owns it. The model enumerates the view of each node and of the client, the replicas
 //! of the write, the nodes that respond, and a reused address, within rules L2 and L3.
 
+use std::{collections::BTreeMap, sync::Arc};
+
 use cartwheel_protocol::{
-    id::Incarnation,
+    bucket::{Bucket, BucketName, Kind},
+    id::{ClusterId, Incarnation, NodeId, Zone},
+    key::Partitions,
+    layout::{Command, Layout, Member},
     version::{Actor, Dot, VersionVector},
-    view::ViewId,
+    view::{Change, View, ViewId},
 };
 use cartwheel_rpc::{
     listing::{ListPage, ListQuery, Position, Versions},
-    service::{BucketEntry, Directory, MemberEntry},
+    service::Directory,
 };
 
 use super::tally::{MUTANT, Mutant, Tally};
@@ -100,39 +105,25 @@ fn view_id(phase: Phase) -> ViewId {
 }
 
 fn directory(phase: Phase) -> Directory {
-    let member = |node| MemberEntry {
-        node,
-        name: String::new(),
-        address: String::new(),
-        zone: String::new(),
+    let member = |node| Member {
+        id: NodeId(node),
+        name: format!("n{node}").into(),
+        address: format!("n{node}:1").into(),
+        zone: Zone("z".into()),
         weight: 1,
     };
-    let bucket = BucketEntry {
-        name: "b".into(),
-        n: 3,
-        is_cart: false,
-        is_last_write_wins: false,
-        is_spread_over_zones: false,
-        strict_r: 2,
-        strict_w: 2,
-        cancelled_bound: 0,
-        r: 2,
-        w: 2,
+    let bucket = Bucket::new(BucketName::new("b").expect("a valid name"), Kind::Register, 3);
+    let partitions = Partitions::new(1).expect("a power of two");
+    let old = Layout::form(OLD_OWNERS.map(member), partitions, [bucket]).expect("a layout");
+    let replace = |(old, new)| Command::Replace { old: NodeId(old), new: member(new) };
+    let new = old.step(&[(1, 4), (2, 5)].map(replace), false).expect("a layout");
+    let old = View::new(Arc::new(old));
+    let view = match phase {
+        Phase::Old => old,
+        Phase::Joint => old.joint(1, Arc::new(new), Change::default(), old.reaped()),
+        Phase::New => View::new(Arc::new(new)),
     };
-    let owners = if phase == Phase::New { NEW_OWNERS } else { OLD_OWNERS };
-    Directory {
-        cluster: 1,
-        layout: view_id(phase).layout,
-        decree: view_id(phase).decree,
-        hash: 0,
-        partitions: 1,
-        members: (1..=NON_OWNER).map(member).collect(),
-        buckets: vec![bucket],
-        restores: Vec::new(),
-        width: 3,
-        owners: owners.map(|node| node as u16 - 1).into(),
-        next: (phase == Phase::Joint).then(|| Box::new(directory(Phase::New))),
-    }
+    Directory::new(ClusterId(1), &view, &BTreeMap::new())
 }
 
 fn query() -> ListQuery {

@@ -10,10 +10,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use cartwheel_protocol::{key::Partition, version::Dot};
+use cartwheel_protocol::{bucket::Bucket, key::Partition, version::Dot};
 use cartwheel_rpc::{
     listing::{ListPage, ListQuery, Position, Versions},
-    service::{Directory, MemberEntry},
+    members::Member,
+    service::Directory,
 };
 
 use super::{Listed, RecordVersion};
@@ -70,15 +71,12 @@ impl<'a> Tally<'a> {
     }
 
     /// Returns the nodes to ask: each owner of a queried partition in any layout, once.
-    pub(super) fn owners(&self) -> Vec<&'a MemberEntry> {
-        let mut owners = BTreeMap::new();
-        for layout in self.view.layouts() {
-            for partition in (self.query.from.partition..self.query.end).map(Partition) {
-                let members = layout.owners_in(&self.query.bucket, partition);
-                owners.extend(members.into_iter().map(|member| (member.node, member)));
-            }
-        }
-        owners.into_values().collect()
+    pub(super) fn owners(&self) -> Vec<&'a Member> {
+        let Directory { view, members, joining, .. } = self.view;
+        let Some(bucket) = self.view.bucket(&self.query.bucket) else { return Vec::new() };
+        let partitions = (self.query.from.partition..self.query.end).map(Partition);
+        let owners: BTreeSet<_> = partitions.flat_map(|at| view.all_owners(at, bucket.n)).collect();
+        members.iter().chain(joining).filter(|member| owners.contains(&member.id)).collect()
     }
 
     /// Checks that every partition up to the end of the shortest page has a quorum in every layout.
@@ -87,14 +85,15 @@ impl<'a> Tally<'a> {
         let partitions = self.query.from.partition..self.query.end;
         let partitions = partitions.take_while(|partition| Position::start_of(*partition) < end);
         let layouts = if Mutant::OneLayoutCounts.is_on() { 1 } else { 2 };
-        for layout in self.view.layouts().take(layouts) {
+        for layout in self.view.view.layouts().take(layouts) {
             // The next layout may delete the bucket.
-            let Some(bucket) = layout.bucket(&self.query.bucket) else { continue };
+            let is_listed = |bucket: &&Bucket| bucket.name.as_str() == self.query.bucket;
+            let Some(bucket) = layout.live_buckets().find(is_listed) else { continue };
             for partition in partitions.clone() {
-                let owners = layout.owners_in(&bucket.name, Partition(partition));
+                let owners =
+                    Vec::from_iter(layout.owners(Partition(partition)).take(bucket.n.into()));
                 let counts = |node: &&u64| {
-                    owners.iter().any(|member| member.node == **node)
-                        || Mutant::NonOwnerCounts.is_on()
+                    owners.iter().any(|owner| owner.0 == **node) || Mutant::NonOwnerCounts.is_on()
                 };
                 let have = self.pages.keys().filter(counts).count() as u8;
                 let all = owners.len() as u8;

@@ -12,7 +12,7 @@ use cartwheel_protocol::{
 };
 
 use super::{InFlight, Routes, lock};
-use crate::service::{Directory, MemberEntry};
+use crate::{members::Member, service::Directory};
 
 /// The expected timing of a request to one address; zero if no member has that address.
 #[derive(Clone, Copy, Default)]
@@ -30,10 +30,10 @@ impl Routes {
     pub(crate) fn expected(&self, address: &str, operation: &Operation) -> Expected {
         let directory = self.directory();
         let mut members = directory.iter().flat_map(|directory| &directory.members);
-        let Some(member) = members.find(|member| member.address == address) else {
+        let Some(member) = members.find(|member| *member.address == *address) else {
             return Expected::default();
         };
-        let node = NodeId(member.node);
+        let node = member.id;
         let latencies = lock(&self.latencies);
         Expected {
             node: Some(node),
@@ -56,7 +56,7 @@ impl Routes {
         let local = self.local.as_ref().and_then(|local| local.id());
         let members = directory.members.iter();
         let mut latencies = lock(&self.latencies);
-        latencies.set_members(members.map(|member| (NodeId(member.node), member.zone.as_str())));
+        latencies.set_members(members.map(|member| (member.id, &*member.zone.0)));
         if let Some(local) = local {
             latencies.connected(local, Duration::ZERO);
         }
@@ -65,21 +65,21 @@ impl Routes {
         }
     }
 
-    pub(super) fn sort_by_distance(&self, members: &mut [&MemberEntry]) {
-        lock(&self.latencies).sort(members, |member| NodeId(member.node));
+    pub(super) fn sort_by_distance(&self, members: &mut [&Member]) {
+        lock(&self.latencies).sort(members, |member| member.id);
     }
 
     /// Pings those owners in the background whose round trip is due to be measured. This also opens
     /// the connections that a failover needs.
-    pub(super) fn maybe_ping(self: &Arc<Self>, owners: &[&MemberEntry], now: Instant) {
+    pub(super) fn maybe_ping(self: &Arc<Self>, owners: &[&Member], now: Instant) {
         let mut latencies = lock(&self.latencies);
         for owner in owners {
-            if latencies.start_ping(NodeId(owner.node), now - self.started) {
+            if latencies.start_ping(owner.id, now - self.started) {
                 let routes = self.clone();
                 let address = owner.address.clone();
                 tokio::spawn(async move {
                     if let Err(why) = routes.ping(&address).await {
-                        tracing::debug!(address, why, "a ping failed");
+                        tracing::debug!(%address, why, "a ping failed");
                     }
                 });
             }

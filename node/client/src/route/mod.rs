@@ -146,7 +146,7 @@ impl Routes {
     /// The node in this process, if the layout lists it under this address.
     pub(crate) fn local_at(&self, address: &str) -> Option<&dyn LocalNode> {
         let local = self.local.as_deref()?;
-        (self.directory()?.member(local.id()?)?.address == address).then_some(local)
+        (*self.directory()?.member(local.id()?)?.address == *address).then_some(local)
     }
 
     pub(crate) fn directory(&self) -> Option<Arc<Directory>> {
@@ -163,7 +163,7 @@ impl Routes {
         let directory = self.directory();
         let address = |node: NodeId| {
             let directory = directory.as_ref()?;
-            directory.member(node).map(|member| member.address.clone())
+            directory.member(node).map(|member| member.address.to_string())
         };
         if let Target::Only(node) = target {
             return Vec::from_iter(address(node));
@@ -181,25 +181,26 @@ impl Routes {
                 is_remote: owner != local,
             }
         };
-        let mut ranked: Vec<(Rank, &String)> = Vec::new();
+        let mut ranked: Vec<(Rank, &str)> = Vec::new();
         if let Some(directory) = &directory {
             let mut owners = directory.owners(key);
             let mut members: Vec<_> = directory.members.iter().collect();
             self.sort_by_distance(&mut owners);
             self.sort_by_distance(&mut members);
             self.maybe_ping(&owners, now);
-            let owners = owners.into_iter().map(|member| (member, Some(NodeId(member.node))));
+            let owners = owners.into_iter().map(|member| (member, Some(member.id)));
             for (member, owner) in owners.chain(members.into_iter().map(|member| (member, None))) {
-                if ranked.iter().all(|(_, address)| **address != member.address) {
+                if ranked.iter().all(|(_, address)| **address != *member.address) {
                     ranked.push((rank(&member.address, owner), &member.address));
                 }
             }
         } else {
-            ranked.extend(self.seeds.iter().map(|seed| (rank(seed, None), seed)));
+            ranked.extend(self.seeds.iter().map(|seed| (rank(seed, None), &**seed)));
         }
         drop(endpoints);
         ranked.sort_by_key(|(rank, _)| *rank);
-        let mut candidates: Vec<_> = ranked.iter().map(|&(_, address)| address.clone()).collect();
+        let mut candidates: Vec<_> =
+            ranked.iter().map(|&(_, address)| address.to_owned()).collect();
         if let Target::First(node) = target
             && let Some(first) = address(node)
         {
@@ -222,12 +223,12 @@ impl Routes {
         let connection = self.connection(address).await?;
         let directory = self.directory();
         let members = directory.iter().flat_map(|directory| &directory.members);
-        let mut listed = members.filter(|member| member.address == address).peekable();
-        let Some(first) = listed.peek().map(|member| NodeId(member.node)) else {
+        let mut listed = members.filter(|member| *member.address == *address).peekable();
+        let Some(first) = listed.peek().map(|member| member.id) else {
             return Ok(connection);
         };
         let found = connection.node();
-        if listed.any(|member| member.node == found.0) {
+        if listed.any(|member| member.id == found) {
             lock(&self.latencies).connected(found, connection.round_trip);
             return Ok(connection);
         }
@@ -320,7 +321,7 @@ impl Routes {
             let known = self.directory();
             let mut addresses: Vec<String> = self.seeds.clone();
             if let Some(directory) = &known {
-                addresses.extend(directory.members.iter().map(|member| member.address.clone()));
+                addresses.extend(directory.members.iter().map(|member| member.address.to_string()));
             }
             let now = Instant::now();
             *lock(&self.refreshed) = Some(now);
@@ -363,7 +364,7 @@ impl Routes {
         let now = Instant::now();
         let directory = self.directory();
         let members = directory.iter().flat_map(|directory| &directory.members);
-        let mut addresses: Vec<String> = members.map(|member| member.address.clone()).collect();
+        let mut addresses: Vec<String> = members.map(|member| member.address.to_string()).collect();
         addresses.sort_by_key(|address| self.has_failed_recently(address, now));
         addresses.extend_from_slice(&self.seeds);
         let mut listed = HashSet::new();
@@ -407,9 +408,7 @@ impl Routes {
             }
             closed.to_string()
         })?;
-        let directory = answered.ok_or_else(|| "the node has no layout yet".to_owned())?;
-        directory.check().map_err(|bad| bad.to_string())?;
-        Ok(directory)
+        answered.ok_or_else(|| "the node has no layout yet".to_owned())
     }
 
     /// Returns whether the node responds with a layout. Discards the connection if the probe times

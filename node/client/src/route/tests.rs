@@ -1,42 +1,27 @@
-use cartwheel_protocol::bucket::BucketName;
+use cartwheel_protocol::{
+    bucket::{Bucket, BucketName},
+    id::Zone,
+    key::{Partition, Partitions},
+    layout::{Layout, Member},
+    view::View,
+};
 
 use super::*;
-use crate::service::{BucketEntry, MemberEntry};
 
 /// Four nodes; the first three own everything, in this order.
 fn routes() -> Arc<Routes> {
-    let member = |at: u64| MemberEntry {
-        node: at,
-        name: format!("n{at}"),
-        address: format!("n{at}"),
-        zone: "z".into(),
+    let member = |at: u64| Member {
+        id: NodeId(at),
+        name: format!("n{at}").into(),
+        address: format!("n{at}").into(),
+        zone: Zone("z".into()),
         weight: 1,
     };
-    let bucket = BucketEntry {
-        name: "default".into(),
-        n: 3,
-        is_cart: false,
-        is_last_write_wins: false,
-        is_spread_over_zones: false,
-        strict_r: 2,
-        strict_w: 2,
-        cancelled_bound: 2_048,
-        r: 2,
-        w: 2,
-    };
-    let directory = Directory {
-        decree: 0,
-        next: None,
-        cluster: 1,
-        layout: 1,
-        hash: 1,
-        partitions: 1,
-        members: (1..=4).map(member).collect(),
-        buckets: vec![bucket],
-        restores: Vec::new(),
-        width: 3,
-        owners: vec![0, 1, 2],
-    };
+    let partitions = Partitions::new(1).expect("a power of two");
+    let layout = Layout::form((1..=4).map(member), partitions, Bucket::built_in());
+    let view = View::new(Arc::new(layout.expect("a layout")));
+    assert_eq!(view.owners(Partition(0), 3), [1, 2, 3].map(NodeId));
+    let directory = Directory::new(ClusterId(1), &view, &BTreeMap::new());
     let routes = Routes::new(ConnectOptions::default(), Vec::new());
     *lock(&routes.directory) = Some(Arc::new(directory));
     Arc::new(routes)

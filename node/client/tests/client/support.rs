@@ -1,7 +1,7 @@
 //! Scripted nodes: each answers clients' requests by a list that the test gives, over real sockets.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -14,13 +14,18 @@ use cartwheel_client::{
     handshake::{self, Welcome},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
-    service::{BucketEntry, ClientApi, Directory, MemberEntry, RequestError, Status},
+    service::{ClientApi, Directory, RequestError, Status},
 };
 use cartwheel_protocol::{
-    BarrierStatus, PassScope, format,
-    id::{ClusterId, NodeId},
+    BarrierStatus, PassScope,
+    bucket::Bucket,
+    format,
+    id::{ClusterId, NodeId, Zone},
+    key::{Partition, Partitions},
+    layout::{Layout, Member},
     membership::Run,
     request::{Request, Response},
+    view::View,
 };
 use cartwheel_rpc::{
     codec::{Bytes, EncodedResponse, Frames},
@@ -276,38 +281,18 @@ impl Cluster {
     }
 
     fn directory(&self) -> Directory {
-        let member = |(at, address): (usize, &String)| MemberEntry {
-            node: node_id(at).0,
-            name: format!("n{}", at + 1),
-            address: address.clone(),
-            zone: "z".into(),
+        let member = |(at, address): (usize, &String)| Member {
+            id: node_id(at),
+            name: format!("n{}", at + 1).into(),
+            address: address.as_str().into(),
+            zone: Zone("z".into()),
             weight: 1,
         };
-        let bucket = |name: &str, is_cart| BucketEntry {
-            name: name.into(),
-            n: 3,
-            is_cart,
-            is_last_write_wins: false,
-            is_spread_over_zones: false,
-            strict_r: 2,
-            strict_w: 2,
-            cancelled_bound: 2_048,
-            r: 2,
-            w: 2,
-        };
-        Directory {
-            decree: 0,
-            next: None,
-            cluster: CLUSTER.0,
-            layout: 1,
-            hash: 1,
-            partitions: 1,
-            members: self.addresses.iter().enumerate().map(member).collect(),
-            buckets: vec![bucket("carts", true), bucket("default", false)],
-            restores: Vec::new(),
-            width: 3,
-            owners: vec![0, 1, 2],
-        }
+        let members = self.addresses.iter().enumerate().map(member);
+        let layout = Layout::form(members, Partitions::new(1).unwrap(), Bucket::built_in());
+        let view = View::new(Arc::new(layout.unwrap()));
+        assert_eq!(view.owners(Partition(0), 3), [0, 1, 2].map(node_id));
+        Directory::new(CLUSTER, &view, &BTreeMap::new())
     }
 
     /// Closes a node at once; its address refuses connections from then on.

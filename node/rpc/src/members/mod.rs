@@ -14,15 +14,16 @@ mod staged;
 
 use std::{cmp::Ordering, fmt};
 
-use cartwheel_protocol::{id::NodeId, layout::Layout};
+pub use cartwheel_protocol::layout::{Command, Member, StagedChange};
+use cartwheel_protocol::{bucket::Bucket, id::NodeId, layout::Layout};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
     preview::{ChangePreview, Disposition, LoadChange, SizeChange, StagedSeen},
     progress::Progress,
-    staged::{NewChange, StageError, StagedChange},
+    staged::{NewChange, StageError},
 };
-use crate::{ids::parse_node_id, service::BucketEntry};
+use crate::ids::parse_node_id;
 
 /// A node's membership state, as it sees it.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -83,7 +84,8 @@ pub struct TreeRange {
     pub repaired: u64,
 }
 
-/// A node's view: its current layout, and the next one during a change.
+/// A summary of a node's view. It leaves out the owners of the partitions, because tools poll it
+/// from every node; the [`Directory`](crate::service::Directory) has the whole view.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ViewSeen {
     /// The view's version as text: `v3`, or `v3.1` during the change from layout 3 to 4.
@@ -92,6 +94,8 @@ pub struct ViewSeen {
     pub layout: u64,
     /// The hash of that layout.
     pub hash: u128,
+    /// The wire version that the cluster uses (rule U1).
+    pub wire_version: u8,
     /// The version of the next layout, during a change.
     pub next: Option<u64>,
     /// The ids of the changes that the next layout applies.
@@ -105,7 +109,7 @@ pub struct ViewSeen {
     /// The ids of the current layout's members. Every change needs a majority of them.
     pub voters: Vec<u64>,
     /// The buckets of the current layout, without the deleted ones.
-    pub buckets: Vec<BucketEntry>,
+    pub buckets: Vec<Bucket>,
 }
 
 /// A range of partitions whose owners span the same number of zones.

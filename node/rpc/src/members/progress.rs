@@ -5,10 +5,13 @@
 
 use std::fmt;
 
-use crate::{
-    members::{Members, NewChange, StagedChange},
-    service::BucketEntry,
+use cartwheel_protocol::{
+    bucket::{Bucket, BucketName, RestoreId},
+    id::NodeId,
+    layout::{Command, StagedChange},
 };
+
+use crate::members::{Members, NewChange};
 
 /// The progress of a staged layout change.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -46,24 +49,9 @@ pub enum Progress {
     },
 }
 
-impl StagedChange {
-    /// Returns whether the change creates, alters or deletes a bucket.
-    pub fn is_of_a_bucket(&self) -> bool {
-        matches!(
-            self,
-            Self::BucketCreate(_)
-                | Self::BucketSet { .. }
-                | Self::BucketRestore { .. }
-                | Self::BucketSpread { .. }
-        )
-    }
-}
-
 impl Members {
     /// Returns the progress of `change`. A leave is done only when the node has drained.
-    ///
-    /// For a bucket change, `buckets` must come from this layout or a later one.
-    pub fn progress(&self, change: &NewChange, buckets: &[BucketEntry]) -> Progress {
+    pub fn progress(&self, change: &NewChange) -> Progress {
         let id = change.id;
         let Some(view) = &self.view else { return Progress::Unknown };
         if let (Some(next), true) = (view.next, view.in_progress.contains(&id)) {
@@ -71,7 +59,8 @@ impl Members {
             let caught_up = must.clone().filter(|row| row.has_caught_up).count();
             return Progress::UnderWay { next, caught_up, must: must.count() };
         }
-        let drains = matches!(change.change, StagedChange::Leave(node) if self.drains(node));
+        let drains =
+            matches!(change.change.command(), Some(Command::Leave(node)) if self.drains(node.0));
         let withdrawn = withdraws(&change.change);
         // Changes in progress are among the settled ones, and can be withdrawn.
         let is_late = withdrawn.is_some_and(|target| {
@@ -81,7 +70,7 @@ impl Members {
             if let Some(next) = view.next.filter(|_| withdrawn.is_none()) {
                 return Progress::Settled { next };
             }
-            return match (drains, self.fulfils(change, buckets)) {
+            return match (drains, self.fulfils(change)) {
                 (true, _) => Progress::Draining,
                 (false, true) => Progress::Done { layout: view.layout },
                 (false, false) => Progress::GivenUp { layout: view.layout },
@@ -95,51 +84,48 @@ impl Members {
 
     /// Returns whether the layout reflects `change`. Except for withdrawals, this is `false` during
     /// any layout change. A node that joined and has since left counts as joined.
-    pub fn fulfils(&self, change: &NewChange, buckets: &[BucketEntry]) -> bool {
+    pub fn fulfils(&self, change: &NewChange) -> bool {
         let Some(view) = self.view.as_ref() else { return false };
-        if view.next.is_some() && withdraws(&change.change).is_none() {
+        // The decree that withdraws a change settles both; that also holds while the cluster
+        // changes.
+        let Some(command) = change.change.command() else {
+            return view.settled.contains(&change.id);
+        };
+        if view.next.is_some() {
             return false;
         }
-        let is_gone = |node: &u64| !self.lists(*node);
-        let member = |node: &u64| self.row(*node).filter(|_| self.lists(*node));
-        let bucket = |name: &str| buckets.iter().find(|bucket| bucket.name == name);
-        match &change.change {
-            // The decree that withdraws a change settles both; that also holds while the cluster
-            // changes.
-            StagedChange::Withdraw(_) => view.settled.contains(&change.id),
-            // `Members` lacks the wire version, so a withdrawn upgrade counts too. A dry run of
-            // another upgrade tells the two apart.
-            StagedChange::Upgrade(_) => view.settled.contains(&change.id),
-            StagedChange::Join(member) => self.has_listed(member.node),
-            StagedChange::Remove(node) => is_gone(node),
-            StagedChange::Leave(node) | StagedChange::Forget(node) => {
-                is_gone(node) && !self.drains(*node)
-            }
-            StagedChange::Replace { old, new } => self.has_listed(new.node) && is_gone(old),
-            StagedChange::Weight(node, weight) => {
+        let is_gone = |node: &NodeId| !self.lists(node.0);
+        let member = |node: &NodeId| self.row(node.0).filter(|_| self.lists(node.0));
+        let bucket = |name: &BucketName| view.buckets.iter().find(|bucket| bucket.name == *name);
+        match command {
+            Command::Upgrade(version) => view.wire_version >= *version,
+            Command::Join(member) => self.has_listed(member.id.0),
+            Command::Remove(node) => is_gone(node),
+            Command::Leave(node) | Command::Forget(node) => is_gone(node) && !self.drains(node.0),
+            Command::Replace { old, new } => self.has_listed(new.id.0) && is_gone(old),
+            Command::Weight(node, weight) => {
                 member(node).is_some_and(|row| row.weight == Some(*weight))
             }
-            StagedChange::Zone(node, zone) => {
-                member(node).is_some_and(|row| row.zone.as_ref() == Some(zone))
+            Command::Zone(node, zone) => {
+                member(node).is_some_and(|row| row.zone.as_deref() == Some(&*zone.0))
             }
-            StagedChange::Address(node, address) => {
-                member(node).is_some_and(|row| row.address == *address)
+            Command::Address(node, address) => {
+                member(node).is_some_and(|row| row.address == **address)
             }
-            StagedChange::BucketCreate(entry) => bucket(&entry.name)
-                .is_some_and(|is| *is == BucketEntry { r: is.r, w: is.w, ..entry.clone() }),
-            StagedChange::BucketSet { name, r, w } => {
+            Command::BucketCreate(new) => bucket(&new.name).is_some_and(|is| {
+                *is == Bucket { r: is.r, w: is.w, restore: is.restore, ..new.clone() }
+            }),
+            Command::BucketSet { name, r, w } => {
                 bucket(name).is_some_and(|bucket| (bucket.r, bucket.w) == (*r, *w))
             }
-            StagedChange::BucketSpread { name, over_zones } => {
-                bucket(name).is_some_and(|bucket| bucket.is_spread_over_zones == *over_zones)
+            Command::BucketSpread { name, spread } => {
+                bucket(name).is_some_and(|bucket| bucket.spread == *spread)
             }
-            StagedChange::BucketRestore { name, .. }
-                if change.change == StagedChange::bucket_delete(name) =>
-            {
+            Command::BucketRestore { name, restore: Some(RestoreId::NEVER) } => {
                 bucket(name).is_none()
             }
-            StagedChange::BucketRestore { name, restore } => {
-                bucket(name).is_some_and(|bucket| bucket.is_closed() == (*restore != 0))
+            Command::BucketRestore { name, restore } => {
+                bucket(name).is_some_and(|bucket| bucket.is_closed() == restore.is_some())
             }
         }
     }
@@ -184,14 +170,17 @@ impl fmt::Display for Progress {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{
-        members::{MemberStatus, StagedSeen, ViewSeen},
-        service::MemberEntry,
+    use cartwheel_protocol::{
+        bucket::{Kind, Spread},
+        id::Zone,
+        layout::Member,
     };
 
-    fn change(change: StagedChange) -> NewChange {
-        NewChange { id: 5, change, accept_loss: false, force: false }
+    use super::*;
+    use crate::members::{MemberStatus, StagedSeen, ViewSeen};
+
+    fn change(command: Command) -> NewChange {
+        NewChange { id: 5, ..NewChange::of(command) }
     }
 
     /// Layout 3 of n1 with weight 2, in zone a.
@@ -217,9 +206,9 @@ mod tests {
         let mut leaver = members.rows[0].clone();
         leaver.node = 7;
         members.rows.push(leaver);
-        let leaves = change(StagedChange::Leave(7));
-        let removes = change(StagedChange::Remove(7));
-        let progress = |members: &Members, change| members.progress(change, &[]);
+        let leaves = change(Command::Leave(NodeId(7)));
+        let removes = change(Command::Remove(NodeId(7)));
+        let progress = |members: &Members, change| members.progress(change);
         assert_eq!(progress(&members, &leaves), Progress::Unknown);
         let why = String::from("is carried out next");
         members.staged.push(StagedSeen { id: 5, why: why.clone(), ..Default::default() });
@@ -240,61 +229,53 @@ mod tests {
 
     #[test]
     fn a_settled_change_is_done_only_where_the_layout_shows_it() {
-        let member = |node| MemberEntry {
-            node,
+        let member = |node| Member {
+            id: NodeId(node),
             name: "n".into(),
             address: "127.0.0.1:1".into(),
-            zone: "a".into(),
+            zone: Zone("a".into()),
             weight: 1,
         };
-        let bucket = BucketEntry {
-            name: "orders".into(),
-            n: 3,
-            is_cart: true,
-            is_last_write_wins: false,
-            is_spread_over_zones: false,
-            strict_r: 2,
-            strict_w: 2,
-            cancelled_bound: 9,
-            r: 1,
-            w: 3,
-        };
-        let set = |w| StagedChange::BucketSet { name: "orders".into(), r: 1, w };
-        let other = BucketEntry { n: 2, ..bucket.clone() };
+        let name = || BucketName::new("orders").expect("a valid name");
+        let bucket = Bucket { r: 1, w: 3, ..Bucket::new(name(), Kind::Cart, 3) };
+        let set = |w| Command::BucketSet { name: name(), r: 1, w };
+        let other = Bucket { n: 2, ..bucket.clone() };
         let cases = [
-            (StagedChange::Join(member(1)), true),
-            (StagedChange::Join(member(9)), false),
-            (StagedChange::Leave(9), true),
-            (StagedChange::Leave(1), false),
-            (StagedChange::Remove(1), false),
-            (StagedChange::Replace { old: 9, new: member(1) }, true),
-            (StagedChange::Replace { old: 1, new: member(9) }, false),
-            (StagedChange::Replace { old: 8, new: member(9) }, false),
-            (StagedChange::Forget(9), true),
-            (StagedChange::Weight(1, 2), true),
-            (StagedChange::Weight(1, 3), false),
-            (StagedChange::Weight(9, 2), false),
-            (StagedChange::Zone(1, "a".into()), true),
-            (StagedChange::Zone(1, "b".into()), false),
-            (StagedChange::BucketCreate(BucketEntry { w: 2, ..bucket.clone() }), true),
-            (StagedChange::BucketCreate(other), false),
-            (StagedChange::BucketSpread { name: "orders".into(), over_zones: false }, true),
-            (StagedChange::BucketSpread { name: "orders".into(), over_zones: true }, false),
+            (Command::Join(member(1)), true),
+            (Command::Join(member(9)), false),
+            (Command::Leave(NodeId(9)), true),
+            (Command::Leave(NodeId(1)), false),
+            (Command::Remove(NodeId(1)), false),
+            (Command::Replace { old: NodeId(9), new: member(1) }, true),
+            (Command::Replace { old: NodeId(1), new: member(9) }, false),
+            (Command::Replace { old: NodeId(8), new: member(9) }, false),
+            (Command::Forget(NodeId(9)), true),
+            (Command::Weight(NodeId(1), 2), true),
+            (Command::Weight(NodeId(1), 3), false),
+            (Command::Weight(NodeId(9), 2), false),
+            (Command::Zone(NodeId(1), Zone("a".into())), true),
+            (Command::Zone(NodeId(1), Zone("b".into())), false),
+            (Command::BucketCreate(Bucket { w: 2, ..bucket.clone() }), true),
+            (Command::BucketCreate(other), false),
+            (Command::BucketSpread { name: name(), spread: Spread::Node }, true),
+            (Command::BucketSpread { name: name(), spread: Spread::Zone }, false),
             (set(3), true),
             (set(2), false),
+            (Command::BucketRestore { name: name(), restore: None }, true),
+            (Command::BucketRestore { name: name(), restore: RestoreId::new(7) }, false),
+            (Command::BucketRestore { name: name(), restore: Some(RestoreId::NEVER) }, false),
+            (Command::Upgrade(3), true),
+            (Command::Upgrade(4), false),
         ];
         let mut members = members();
+        view(&mut members).buckets = vec![bucket];
+        view(&mut members).wire_version = 3;
         for (staged, is_shown) in cases {
             let staged = change(staged);
-            let progress =
-                |members: &Members| members.progress(&staged, std::slice::from_ref(&bucket));
+            let progress = |members: &Members| members.progress(&staged);
             view(&mut members).settled = vec![];
             assert_eq!(progress(&members), Progress::Unknown, "{staged:?}");
-            assert_eq!(
-                members.fulfils(&staged, std::slice::from_ref(&bucket)),
-                is_shown,
-                "{staged:?}"
-            );
+            assert_eq!(members.fulfils(&staged), is_shown, "{staged:?}");
             view(&mut members).settled = vec![5];
             let done = Progress::Done { layout: 3 };
             let given_up = Progress::GivenUp { layout: 3 };
@@ -308,14 +289,14 @@ mod tests {
     #[test]
     fn a_change_is_withdrawn_only_where_it_was_not_carried_out_before() {
         let mut members = members();
-        let withdrawn = change(StagedChange::Withdraw(6));
-        assert_eq!(members.progress(&withdrawn, &[]), Progress::Unknown);
+        let withdrawn = NewChange { id: 5, change: StagedChange::Withdraw(6) };
+        assert_eq!(members.progress(&withdrawn), Progress::Unknown);
         view(&mut members).settled = vec![6];
         let late = Progress::GivenUp { layout: 3 };
-        assert_eq!(members.progress(&withdrawn, &[]), late, "another decree settled it");
+        assert_eq!(members.progress(&withdrawn), late, "another decree settled it");
         let seen = view(&mut members);
         (seen.next, seen.in_progress) = (Some(4), vec![8]);
         view(&mut members).settled = vec![6, 5];
-        assert_eq!(members.progress(&withdrawn, &[]), Progress::Done { layout: 3 });
+        assert_eq!(members.progress(&withdrawn), Progress::Done { layout: 3 });
     }
 }

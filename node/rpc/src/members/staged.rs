@@ -1,75 +1,13 @@
 //! Layout changes as operators request them, and their validation.
 
-use std::sync::Arc;
-
 use cartwheel_protocol::{
-    bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
-    id::{NodeId, Zone},
-    layout::{Command, Member},
-    membership,
+    bucket::{BucketName, SYSTEM_BUCKET},
+    id::Zone,
+    layout::{Command, Member, StagedChange},
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    ids::new_change_id,
-    members::ChangePreview,
-    service::{BucketEntry, MemberEntry},
-};
-
-/// A change to the cluster layout. Nodes are identified by their ids.
-#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub enum StagedChange {
-    /// Adds a member.
-    Join(MemberEntry),
-    /// Decommissions a live member, which hands off its records first.
-    Leave(u64),
-    /// Removes a dead member.
-    Remove(u64),
-    /// Replaces a member with a new node in the same zone, which inherits its partitions.
-    Replace {
-        /// The member to replace.
-        old: u64,
-        /// The replacement.
-        new: MemberEntry,
-    },
-    /// Stops waiting for a draining former member. Records that only it holds are lost.
-    Forget(u64),
-    /// Sets a member's weight.
-    Weight(u64, u32),
-    /// Sets a member's zone.
-    Zone(u64, String),
-    /// Sets a member's advertised address.
-    Address(u64, String),
-    /// Creates a bucket.
-    BucketCreate(BucketEntry),
-    /// Sets a bucket's default quorums.
-    BucketSet {
-        /// The bucket's name.
-        name: String,
-        /// The default read quorum R.
-        r: u8,
-        /// The default write quorum W.
-        w: u8,
-    },
-    /// Withdraws the change with this id.
-    Withdraw(u128),
-    /// Closes a bucket for a restore, or reopens it.
-    BucketRestore {
-        /// The bucket's name.
-        name: String,
-        /// The id of the restore, or 0 to reopen the bucket.
-        restore: u32,
-    },
-    /// Sets whether a bucket's write quorum counts zones or nodes.
-    BucketSpread {
-        /// The bucket's name.
-        name: String,
-        /// Whether it counts zones.
-        over_zones: bool,
-    },
-    /// Raises the cluster's wire version to this one, after which older binaries are refused.
-    Upgrade(u8),
-}
+use crate::{ids::new_change_id, members::ChangePreview};
 
 /// A layout change with a unique id, which makes staging it idempotent across nodes.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -78,11 +16,6 @@ pub struct NewChange {
     pub id: u128,
     /// The change to apply.
     pub change: StagedChange,
-    /// Whether to proceed even if records held only by dead owners are lost, or partitions span
-    /// fewer zones.
-    pub accept_loss: bool,
-    /// Whether to proceed even if a bucket is left with fewer members than its quorums need.
-    pub force: bool,
 }
 
 /// The reason why a node rejected changes. None of them was staged.
@@ -145,141 +78,117 @@ impl StageError {
 }
 
 impl NewChange {
-    /// Wraps `change` with a newly generated id. It is not forced.
-    pub fn new(change: StagedChange, accept_loss: bool) -> Self {
-        Self { id: new_change_id(), change, accept_loss, force: false }
-    }
-}
-
-impl StagedChange {
-    /// Returns the change that permanently deletes a bucket. Reaping frees its records, and its
-    /// name cannot be reused.
-    pub fn bucket_delete(name: &str) -> Self {
-        Self::BucketRestore { name: name.to_owned(), restore: RestoreId::NEVER.0.get() }
+    /// Wraps `change` with a newly generated id.
+    pub fn new(change: StagedChange) -> Self {
+        Self { id: new_change_id(), change }
     }
 
-    /// Returns the wire version that a node must support to decode the change.
-    ///
-    /// # Errors
-    /// Fails like [`StagedChange::to_core`].
-    pub fn wire_version(&self) -> Result<u8, String> {
-        Ok(match self.to_core(false, false)? {
-            membership::StagedChange::Change { command, .. } => command.wire_version(),
-            membership::StagedChange::Withdraw(_) => 1,
-        })
+    /// Wraps `command` with a newly generated id. It accepts no loss, and is not forced.
+    pub fn of(command: Command) -> Self {
+        Self::new(StagedChange::Change { command, accept_loss: false, force: false })
     }
 
-    /// Converts the change to the protocol's type.
+    /// Validates the fields that do not depend on the layout. A node does so before it stages a
+    /// client's change.
     ///
     /// # Errors
     /// Returns a message that names the invalid field and the allowed values.
-    pub fn to_core(
-        &self,
-        accept_loss: bool,
-        force: bool,
-    ) -> Result<membership::StagedChange, String> {
-        let command = match self {
-            Self::Withdraw(id) => return Ok(membership::StagedChange::Withdraw(*id)),
-            Self::Join(seat) => Command::Join(member(seat)?),
-            Self::Leave(node) => Command::Leave(NodeId(*node)),
-            Self::Remove(node) => Command::Remove(NodeId(*node)),
-            Self::Replace { old, new } => Command::Replace { old: NodeId(*old), new: member(new)? },
-            Self::Upgrade(version) => Command::Upgrade(*version),
-            Self::Forget(node) => Command::Forget(NodeId(*node)),
-            Self::Weight(node, weight) => Command::Weight(NodeId(*node), *weight),
-            Self::Zone(node, zone) => Command::Zone(NodeId(*node), self::zone(zone)?),
-            Self::Address(node, address) => {
-                Command::Address(NodeId(*node), self::address(address)?)
-            }
-            Self::BucketCreate(entry) => {
-                check_not_reserved(&entry.name)?;
-                Command::BucketCreate(entry.to_core()?)
-            }
-            Self::BucketSet { name, r, w } => {
+    pub fn check(&self) -> Result<(), String> {
+        let Some(command) = self.change.command() else { return Ok(()) };
+        match command {
+            Command::Join(new) | Command::Replace { new, .. } => check_member(new),
+            Command::Zone(_, zone) => check_zone(zone),
+            Command::Address(_, address) => check_address(address),
+            Command::BucketCreate(bucket) => {
+                let name = &bucket.name;
                 check_not_reserved(name)?;
-                Command::BucketSet { name: bucket_name(name)?, r: *r, w: *w }
+                if bucket.is_closed() {
+                    return Err(format!("bucket {name}: a new bucket must be open"));
+                }
+                bucket.check().map_err(|error| format!("bucket {name}: {error}"))
             }
-            Self::BucketRestore { name, restore } => {
-                let restore = RestoreId::new(*restore);
-                check_not_reserved(name)?;
-                Command::BucketRestore { name: bucket_name(name)?, restore }
+            Command::BucketSet { name, .. } | Command::BucketRestore { name, .. } => {
+                check_not_reserved(name)
             }
-            Self::BucketSpread { name, over_zones } => {
-                let spread = if *over_zones { Spread::Zone } else { Spread::Node };
-                Command::BucketSpread { name: bucket_name(name)?, spread }
-            }
+            Command::Leave(_)
+            | Command::Remove(_)
+            | Command::Forget(_)
+            | Command::Weight(..)
+            | Command::BucketSpread { .. }
+            | Command::Upgrade(_) => Ok(()),
+        }
+    }
+}
+
+fn check_member(Member { name, address, zone, .. }: &Member) -> Result<(), String> {
+    if !(1..=64).contains(&name.len()) || name.contains(char::is_control) {
+        return Err(format!("invalid node name {name:?}: expected 1 to 64 bytes"));
+    }
+    check_address(address)?;
+    check_zone(zone)
+}
+
+fn check_address(address: &str) -> Result<(), String> {
+    let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    if port.is_none() || address.len() > 255 {
+        return Err(format!("invalid address {address:?}: expected HOST:PORT"));
+    }
+    Ok(())
+}
+
+fn check_zone(Zone(zone): &Zone) -> Result<(), String> {
+    if !(1..=64).contains(&zone.len()) {
+        return Err(format!("invalid zone {zone:?}: expected 1 to 64 bytes"));
+    }
+    Ok(())
+}
+
+fn check_not_reserved(bucket: &BucketName) -> Result<(), String> {
+    if bucket.as_str() == SYSTEM_BUCKET {
+        return Err(format!(
+            "bucket {bucket} is reserved for the cluster's own records; it cannot be created or \
+             deleted, and only its spread can be changed"
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_protocol::{
+        bucket::{Bucket, Kind, RestoreId},
+        id::NodeId,
+    };
+
+    use super::*;
+
+    #[test]
+    fn invalid_fields_of_a_command_are_named() {
+        let member = Member {
+            id: NodeId(1),
+            name: "n1".into(),
+            address: "host:1".into(),
+            zone: Zone("a".into()),
+            weight: 1,
         };
-        Ok(membership::StagedChange::Change { command, accept_loss, force })
-    }
-}
-
-fn member(seat: &MemberEntry) -> Result<Member, String> {
-    let is_name = |name: &str| (1..=64).contains(&name.len()) && !name.contains(char::is_control);
-    if !is_name(&seat.name) {
-        return Err(format!("invalid node name {:?}: expected 1 to 64 bytes", seat.name));
-    }
-    Ok(Member {
-        id: NodeId(seat.node),
-        name: seat.name.as_str().into(),
-        address: address(&seat.address)?,
-        zone: zone(&seat.zone)?,
-        weight: seat.weight,
-    })
-}
-
-fn address(text: &str) -> Result<Arc<str>, String> {
-    let port = text.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-    match port {
-        Some(_) if text.len() <= 255 => Ok(text.into()),
-        Some(_) | None => Err(format!("invalid address {text:?}: expected HOST:PORT")),
-    }
-}
-
-fn zone(text: &str) -> Result<Zone, String> {
-    if (1..=64).contains(&text.len()) {
-        Ok(Zone(text.into()))
-    } else {
-        Err(format!("invalid zone {text:?}: expected 1 to 64 bytes"))
-    }
-}
-
-fn check_not_reserved(bucket: &str) -> Result<(), String> {
-    if bucket != SYSTEM_BUCKET {
-        return Ok(());
-    }
-    Err(format!(
-        "bucket {bucket} is reserved for the cluster's own records; it cannot be created or \
-         deleted, and only its spread can be changed"
-    ))
-}
-
-fn bucket_name(name: &str) -> Result<BucketName, String> {
-    BucketName::new(name).ok_or_else(|| {
-        format!("invalid bucket name {name:?}: expected 1 to 64 of a-z, 0-9, - and _")
-    })
-}
-
-impl BucketEntry {
-    /// Converts the definition to the protocol's type.
-    ///
-    /// # Errors
-    /// Returns a message that names the invalid field and the allowed values.
-    pub fn to_core(&self) -> Result<Bucket, String> {
-        let lasts = self.is_last_write_wins;
-        let bucket = Bucket {
-            name: bucket_name(&self.name)?,
-            n: self.n,
-            kind: if self.is_cart { Kind::Cart } else { Kind::Register },
-            conflict: if lasts { Conflict::LastWriteWins } else { Conflict::Siblings },
-            spread: if self.is_spread_over_zones { Spread::Zone } else { Spread::Node },
-            strict_r: self.strict_r,
-            strict_w: self.strict_w,
-            cancelled_bound: self.cancelled_bound,
-            r: self.r,
-            w: self.w,
-            restore: None,
-        };
-        bucket.check().map_err(|error| format!("bucket {}: {error}", self.name))?;
-        Ok(bucket)
+        let name = |name| BucketName::new(name).expect("a valid name");
+        let bucket = Bucket::new(name("orders"), Kind::Cart, 3);
+        let check = |command| NewChange::of(command).check();
+        assert_eq!(check(Command::Join(member.clone())), Ok(()));
+        assert_eq!(check(Command::BucketCreate(bucket.clone())), Ok(()));
+        let deleted = Some(RestoreId::NEVER);
+        let without_port = Member { address: "host".into(), ..member.clone() };
+        let cases = [
+            (Command::Join(Member { name: "n\n".into(), ..member }), "invalid node name"),
+            (Command::Replace { old: NodeId(2), new: without_port }, "invalid address"),
+            (Command::Zone(NodeId(1), Zone("".into())), "invalid zone"),
+            (Command::BucketCreate(Bucket { w: 4, ..bucket.clone() }), "w is 4"),
+            (Command::BucketCreate(Bucket { restore: deleted, ..bucket }), "must be open"),
+            (Command::BucketRestore { name: name(SYSTEM_BUCKET), restore: deleted }, "reserved"),
+        ];
+        for (command, expected) in cases {
+            let why = check(command).expect_err(expected);
+            assert!(why.contains(expected), "{why}");
+        }
     }
 }

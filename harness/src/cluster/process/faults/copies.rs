@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use cartwheel_client::{NodeId, ports::reserve};
+use cartwheel_client::ports::reserve;
 
 use crate::{
     cluster::process::{
@@ -58,7 +58,7 @@ impl ProcessCluster {
         self.copy_store(number).await?;
         // Not until it is connected to all: other faults may be in progress.
         self.wait_until_it_answers(number, Instant::now() + READY_WITHIN).await?;
-        let id = NodeId(self.node_id(number)?).to_string();
+        let id = self.node_id(number)?.to_string();
         let (listen, reserved) = reserve().context("there is no free port")?;
         let slots = self.slots.lock().await;
         let slot = slots.get(&number).context("there is no such slot")?;

@@ -102,7 +102,7 @@ impl ProcessCluster {
                 before
             };
             tracing::info!("{} has come up as another node", run.slot);
-            self.replace(before, run.slot).await?;
+            self.replace(NodeId(before), run.slot).await?;
         }
         Ok(())
     }

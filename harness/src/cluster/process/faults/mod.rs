@@ -16,7 +16,7 @@ mod upgrades;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use cartwheel_client::members::StagedChange;
+use cartwheel_client::members::Command;
 
 use crate::{
     cluster::{
@@ -56,15 +56,15 @@ impl ProcessCluster {
             Fault::Join(join) => {
                 self.start_fresh(join.node, join.zone, true).await?;
                 let seat = self.seat(join.node).await?;
-                self.changes().expect(StagedChange::Join(seat), "joins-completed");
+                self.changes().expect(Command::Join(seat), "joins-completed");
             }
             Fault::Leave(leave) => {
-                let change = StagedChange::Leave(self.node_id(leave.node)?);
+                let change = Command::Leave(self.node_id(leave.node)?);
                 self.set_role(leave.node, Role::Drains).await;
                 self.changes().begin(change, Some("leaves-completed"));
             }
             Fault::Remove(remove) => {
-                let change = StagedChange::Remove(self.node_id(remove.node)?);
+                let change = Command::Remove(self.node_id(remove.node)?);
                 self.changes().begin(change, Some("removals-completed"));
             }
             Fault::Replace(replace) => {
@@ -74,7 +74,7 @@ impl ProcessCluster {
             }
             Fault::Command(_) => anyhow::bail!("{fault} needs --against"),
             Fault::Weight(weight) => {
-                let change = StagedChange::Weight(self.node_id(weight.node)?, weight.weight);
+                let change = Command::Weight(self.node_id(weight.node)?, weight.weight);
                 self.changes().begin(change, Some("weights-completed"));
             }
             Fault::Wipe(wipe) => self.wipe(wipe.node, wipe.way).await?,

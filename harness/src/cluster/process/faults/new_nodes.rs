@@ -3,7 +3,10 @@
 use std::{io, net::SocketAddr, path::Path};
 
 use anyhow::Context as _;
-use cartwheel_client::{members::StagedChange, service::MemberEntry};
+use cartwheel_client::{
+    NodeId, Zone,
+    members::{Command, Member},
+};
 
 use crate::{
     cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, SEEDS},
@@ -49,12 +52,12 @@ impl ProcessCluster {
         let seat = self.seat(number).await?;
         let mut changes = self.changes();
         if way == Rejoin::Join {
-            changes.begin(StagedChange::Remove(old), Some("removals-completed"));
-            changes.begin(StagedChange::Forget(old), None);
-            changes.expect(StagedChange::Join(seat), "joins-completed");
+            changes.begin(Command::Remove(old), Some("removals-completed"));
+            changes.begin(Command::Forget(old), None);
+            changes.expect(Command::Join(seat), "joins-completed");
         } else {
-            changes.expect(StagedChange::Replace { old, new: seat }, "replaces-completed");
-            changes.begin(StagedChange::Forget(old), None);
+            changes.expect(Command::Replace { old, new: seat }, "replaces-completed");
+            changes.begin(Command::Forget(old), None);
         }
         Ok(())
     }
@@ -75,18 +78,18 @@ impl ProcessCluster {
     }
 
     /// Has the node in a slot take another node's seat; the other one is forgotten.
-    pub(super) async fn replace(&self, old: u64, new: NodeNumber) -> anyhow::Result<()> {
+    pub(super) async fn replace(&self, old: NodeId, new: NodeNumber) -> anyhow::Result<()> {
         let seat = self.seat(new).await?;
         let mut changes = self.changes();
-        changes.begin(StagedChange::Replace { old, new: seat }, Some("replaces-completed"));
-        changes.begin(StagedChange::Forget(old), None);
+        changes.begin(Command::Replace { old, new: seat }, Some("replaces-completed"));
+        changes.begin(Command::Forget(old), None);
         Ok(())
     }
 
     /// Gives up a removed node that does not come back: its disk is erased, and the cluster forgets
     /// it.
     pub(super) async fn give_up(&self, number: NodeNumber) -> anyhow::Result<()> {
-        let node = self.roster.node(number);
+        let node = self.roster.node(number).map(NodeId);
         self.roster.remove(number);
         let mut slots = self.slots.lock().await;
         let slot = slots.get_mut(&number).context("there is no such slot")?;
@@ -94,7 +97,7 @@ impl ProcessCluster {
         slot.role = Role::Over;
         erase(&slot.data)?;
         // A replaced node is forgotten as soon as it was replaced.
-        let forget = StagedChange::Forget(node.context("the slot was empty")?);
+        let forget = Command::Forget(node.context("the slot was empty")?);
         let mut changes = self.changes();
         if !changes.has(&forget) {
             changes.begin(forget, None);
@@ -111,21 +114,24 @@ impl ProcessCluster {
     }
 
     /// The seat of the node in a slot, as a layout lists it.
-    pub(super) async fn seat(&self, number: NodeNumber) -> anyhow::Result<MemberEntry> {
+    pub(super) async fn seat(&self, number: NodeNumber) -> anyhow::Result<Member> {
         let slots = self.slots.lock().await;
         let slot = slots.get(&number).context("there is no such slot")?;
-        Ok(MemberEntry {
-            node: self.node_id(number)?,
-            name: number.to_string(),
-            address: slot.address.to_string(),
-            zone: slot.zone.to_string(),
+        Ok(Member {
+            id: self.node_id(number)?,
+            name: number.to_string().into(),
+            address: slot.address.to_string().into(),
+            zone: Zone(slot.zone.to_string().into()),
             weight: 1,
         })
     }
 
     /// The id of the node in a slot.
-    pub(super) fn node_id(&self, number: NodeNumber) -> anyhow::Result<u64> {
-        self.roster.node(number).with_context(|| format!("the slot of {number} is empty"))
+    pub(super) fn node_id(&self, number: NodeNumber) -> anyhow::Result<NodeId> {
+        self.roster
+            .node(number)
+            .map(NodeId)
+            .with_context(|| format!("the slot of {number} is empty"))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Address changes: nodes restart on new ports.
 
 use anyhow::Context as _;
-use cartwheel_client::{NodeId, ports::reserve};
+use cartwheel_client::ports::reserve;
 
 use crate::{
     cluster::process::{NodeSlot, Prepared, ProcessCluster, Role},
@@ -61,7 +61,7 @@ impl ProcessCluster {
 
     /// Gives a slot, whose process is down, another port and another proxy.
     async fn move_slot(&self, slot: &mut NodeSlot) -> anyhow::Result<()> {
-        let id = NodeId(self.node_id(slot.number)?).to_string();
+        let id = self.node_id(slot.number)?.to_string();
         let (listen, reserved) = reserve().context("there is no free port")?;
         let mut node = Prepared { listen, ..Prepared::again(slot, id) };
         let proxy = self.network.attach(&mut node, 0, &self.roster).await?;
