@@ -62,16 +62,15 @@ async fn page(args: &Args) -> Result<Vec<Vec<u8>>, Failure> {
     if let Some(known) = client.directory().filter(|known| known.bucket(bucket).is_none()) {
         return Err(no_bucket(&known, bucket));
     }
-    let mut listing = client.list([], &Options::bucket(bucket).with_timeout(args.target.timeout));
+    let mut listing = client.list(&Options::bucket(bucket).with_timeout(args.target.timeout));
     if let Some(after) = &after {
-        listing = listing.starting_at(after);
+        listing = listing.after(after);
     }
     let mut keys = Vec::new();
     while keys.len() <= args.limit as usize
         && let Some(page) = listing.next_page().await.map_err(failure)?
     {
-        let page = page.into_iter().map(|listed| listed.key);
-        keys.extend(page.filter(|key| Some(key) != after.as_ref()));
+        keys.extend(page);
     }
     Ok(keys)
 }

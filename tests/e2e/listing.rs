@@ -27,7 +27,7 @@ async fn busy_and_stale_clients_list_every_key_while_three_nodes_become_six() {
     wait();
     // An idle client keeps its layout, whose owners will have handed off their records.
     let stale = Client::connect([&node]).await.expect("a layout");
-    let before = stale.list([], &options).all().await.expect("a listing");
+    let before = stale.list(&options).all().await.expect("a listing");
     assert_eq!(before.len(), KEYS);
 
     let joins = async {
@@ -39,7 +39,7 @@ async fn busy_and_stale_clients_list_every_key_while_three_nodes_become_six() {
     let listings = async {
         loop {
             // The rule allows a listing to fail, but not to be incomplete.
-            if let Ok(listed) = busy.list([], &options).all().await {
+            if let Ok(listed) = busy.list(&options).all().await {
                 assert_eq!(listed, before);
             }
         }
@@ -49,5 +49,5 @@ async fn busy_and_stale_clients_list_every_key_while_three_nodes_become_six() {
         () = listings => {}
     }
     wait();
-    assert_eq!(stale.list([], &options).all().await, Ok(before));
+    assert_eq!(stale.list(&options).all().await, Ok(before));
 }

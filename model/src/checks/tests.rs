@@ -532,6 +532,9 @@ fn incomplete_backup_pages_are_detected() {
     };
     assert_eq!(check(|_| {}), None);
     assert_eq!(check(|page| page.copies.clear()), Some(Property::BackupsAreComplete));
-    assert_eq!(check(|page| page.corrupt += 1), Some(Property::BackupsAreComplete));
+    let claims_corruption = |page: &mut CopyPage| {
+        page.corrupt.extend(page.copies.iter().map(|(key, _)| key.clone()));
+    };
+    assert_eq!(check(claims_corruption), Some(Property::BackupsAreComplete));
     assert_eq!(check(|page| page.listed.clear()), Some(Property::BackupsAreComplete));
 }

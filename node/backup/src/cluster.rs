@@ -59,8 +59,8 @@ pub async fn back_up(
     while !walk.left().is_empty() {
         // Most partitions have one range. What is left of a large one is read as it is written.
         let begins = collectors.iter_mut().zip(walk.left()).map(|(collector, partition)| {
-            collector.begin(partition);
-            let query = CopyQuery { partition, bucket: only.map(str::to_owned), after: None };
+            let query = first_page(partition, &buckets);
+            collector.begin(query.partition);
             async {
                 let range = collector.range(&query, &merger).await;
                 (collector, query, range)
@@ -85,8 +85,6 @@ pub(crate) async fn scan(
     if buckets.is_empty() {
         return Ok(());
     }
-    // With several buckets all records are read, because one pass costs less than many.
-    let only = if let [bucket] = buckets { Some(bucket.name.to_string()) } else { None };
     let merger = Merger::new(buckets);
     let directory = client.refresh().await.map_err(|why| BackupError::Cluster(why.to_string()))?;
     let mut partitions = 0..directory.partitions();
@@ -94,12 +92,18 @@ pub(crate) async fn scan(
     while !partitions.is_empty() {
         let reading =
             collectors.iter_mut().zip(partitions.by_ref()).map(|(collector, partition)| {
-                let query = CopyQuery { partition, bucket: only.clone(), after: None };
-                scan_partition(collector, &merger, query, &visit)
+                scan_partition(collector, &merger, first_page(partition, buckets), &visit)
             });
         try_join_all(reading).await?;
     }
     Ok(())
+}
+
+/// Returns the query for the first page of these buckets in a partition.
+fn first_page(partition: u32, buckets: &[Bucket]) -> CopyQuery {
+    // With several buckets all records are read, because one pass costs less than many.
+    let bucket = if let [only] = buckets { Some(only.name.clone()) } else { None };
+    CopyQuery { partition: Partition(partition), bucket, after: None, with_values: true }
 }
 
 async fn scan_partition<N: Nodes>(
@@ -125,7 +129,7 @@ async fn scan_partition<N: Nodes>(
         }
         visit(range.merged).await?;
         let Some(next) = range.next else { return Ok(()) };
-        query.after = Some(next.into());
+        query.after = Some(next);
     }
 }
 
@@ -144,7 +148,7 @@ async fn copy<N: Nodes>(
             writer.push(&key, object)?;
         }
         let Some(next) = range.next else { return Ok(()) };
-        query.after = Some(next.into());
+        query.after = Some(next);
         range = collector.range(&query, merger).await?;
     }
 }
@@ -165,14 +169,14 @@ impl Nodes for Cluster {
         let listed = rows.filter(|row| row.is_member() || draining.contains(&row.node));
         let seen = listed.map(|row| {
             let name = format!("{} ({})", row.name, NodeId(row.node));
-            NodeInfo { id: row.node, name, address: row.address }
+            NodeInfo { id: NodeId(row.node), name, address: row.address }
         });
         Ok(seen.collect())
     }
 
-    fn owned_sizes(&self, node: u64, partition: u32) -> u8 {
+    fn owned_sizes(&self, node: NodeId, partition: Partition) -> u8 {
         let layout = self.directory.layout();
-        let owns = |n: &u8| layout.owns(NodeId(node), Partition(partition), *n);
+        let owns = |n: &u8| layout.owns(node, partition, *n);
         layout.sizes().into_iter().filter(owns).count() as u8
     }
 

@@ -18,7 +18,6 @@ use cartwheel_rpc::{
     codec::{Bytes, Frames, MAX_FRAME, Received},
     connect::timed_dial,
     handshake::{Hello, Kind, Welcome},
-    listing::{ListPage, ListQuery},
     service::ClientApiClient,
     tls::Tls,
 };
@@ -277,15 +276,6 @@ impl Connection {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<CopyPage, CopyError>, ConnectionError>> {
         boxed_call(timeout, |context| self.api.copies(context, query))
-    }
-
-    /// Returns one page of this node's keys.
-    pub(crate) fn list(
-        &self,
-        query: ListQuery,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<Result<ListPage, CopyError>, ConnectionError>> {
-        boxed_call(timeout, |context| self.api.list(context, query))
     }
 
     /// Polls this node for a barrier.

@@ -118,7 +118,7 @@ pub use client::{Client, ClientConfig};
 pub use connection::{AddressTranslator, ConnectOptions, ConnectionError};
 pub use dev_cluster::DevCluster;
 pub use error::Error;
-pub use listing::{Listed, Listing, RecordVersion};
+pub use listing::Listing;
 pub use resolver::{Resolved, Resolver};
 pub use values::{Context, Found, LocalReplica, Options, Target, Written};
 

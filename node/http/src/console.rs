@@ -110,6 +110,7 @@ pub(crate) async fn copies(
     let client = api.client().await?;
     let ring = client.refresh().await?;
     let owners = ring.owners_of(&bucket, key.as_bytes()).unwrap_or_default();
+    let partition = ring.partition_of(&bucket, key.as_bytes());
     let is_cart = ring.bucket(&bucket).is_some_and(|bucket| bucket.kind == Kind::Cart);
     let fallbacks = ring.members.iter().filter(|member| !owners.contains(member));
     let copies = owners.iter().copied().chain(fallbacks).map(async |node| {
@@ -124,9 +125,7 @@ pub(crate) async fn copies(
         is_listed.then_some(copy)
     });
     let copies: Vec<Json> = join_all(copies).await.into_iter().flatten().collect();
-    Ok(ReadAnswer(
-        json!({ "partition": client.partition_of(&bucket, key.as_bytes()), "copies": copies }),
-    ))
+    Ok(ReadAnswer(json!({ "partition": partition, "copies": copies })))
 }
 
 /// Reads one node's replica, with a line of text for each cart item or sibling.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, RestoreId},
     id::{ClusterId, NodeId},
-    key::Key,
+    key::{Key, Partition},
     layout::{Layout, Member},
     view::{Epoch, View},
 };
@@ -82,6 +82,11 @@ impl Directory {
     /// Returns the member of the current layout with the id `node`, if there is one.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         self.members.iter().find(|member| member.id == node)
+    }
+
+    /// Returns the partition of `key` in `bucket`, or `None` if the bucket does not exist.
+    pub fn partition_of(&self, bucket: &str, key: &[u8]) -> Option<Partition> {
+        Some(self.view.partitions().of(&Key::new(self.bucket(bucket)?.name.clone(), key)))
     }
 
     /// Returns the owners of `key` in `bucket`, or `None` if the bucket does not exist.

@@ -16,7 +16,6 @@ pub mod copies;
 mod directory;
 pub mod handshake;
 pub mod ids;
-pub mod listing;
 pub mod members;
 pub mod ports;
 pub mod reaping;

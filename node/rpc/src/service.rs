@@ -18,7 +18,6 @@ pub use crate::directory::Directory;
 use crate::{
     codec::{Bytes, EncodedResponse},
     copies::{CopyError, CopyPage, CopyQuery},
-    listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
 };
@@ -55,8 +54,6 @@ pub trait ClientApi {
     async fn reaping() -> ReapSeen;
     /// Returns one page of the records that the node stores for a partition, hints included.
     async fn copies(query: CopyQuery) -> Result<CopyPage, CopyError>;
-    /// Returns one page of the keys that the node stores in a range of partitions.
-    async fn list(query: ListQuery) -> Result<ListPage, CopyError>;
     /// Returns the node's wall clock, as the time since the Unix epoch.
     async fn clock() -> Duration;
     /// Requests a barrier pass of every shard, if a scope is given, and then returns the status of

@@ -339,7 +339,8 @@ async fn view_reaches_peers_shards_and_clients_only_after_its_commit() {
         node.gossip(MemberMessage::AskView);
         let gossiped = node.gossiped(&peers).await;
         let Some(MemberMessage::View(sent)) = gossiped.last() else { panic!("{gossiped:?}") };
-        let query = CopyQuery { partition: Partition(0), bucket: None, after: None };
+        let query =
+            CopyQuery { partition: Partition(0), bucket: None, after: None, with_values: true };
         assert_eq!(node.router.copies(query).await.unwrap().view, sent.id(), "the shard's view");
         let published = node.snapshot.borrow().view.as_ref().unwrap().id();
         assert_eq!(published, sent.id(), "the clients' view");

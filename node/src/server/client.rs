@@ -13,7 +13,6 @@ use cartwheel_rpc::{
     codec::{Bytes, EncodedResponse, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
-    listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
     service::{ClientApi, ClientApiRequest, Directory, RequestError, Status},
@@ -185,13 +184,6 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
             return Err(CopyError::Forbidden);
         }
         self.service.copies(query).await
-    }
-
-    async fn list(self, _: Context, query: ListQuery) -> Result<ListPage, CopyError> {
-        if !self.caller.is_operator() {
-            return Err(CopyError::Forbidden);
-        }
-        self.service.list(query).await
     }
 
     async fn barrier(self, _: Context, request: Option<PassScope>) -> Vec<BarrierStatus> {

@@ -15,7 +15,6 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
-    listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError, Standing},
     reaping::{Freed, ReapError, ReapSeen},
     service::{Directory, RequestError, Status, TokenReport},
@@ -302,17 +301,11 @@ impl NodeService for NodeHandle {
     }
 
     async fn copies(&self, query: CopyQuery) -> Result<CopyPage, CopyError> {
-        let query = query.to_core()?;
-        let partition = query.partition;
-        let page = CopyPage::new(self.id(), partition, self.router.copies(query).await?);
-        // Throttle backups like other background work, in proportion to the page size.
-        let share = page.bytes().min(FULL_PAGE_BYTES) as f64 / FULL_PAGE_BYTES as f64;
+        let page = self.router.copies(query).await?;
+        // Throttle scans like other background work, in proportion to the page size.
+        let share = page.size_hint().min(FULL_PAGE_BYTES) as f64 / FULL_PAGE_BYTES as f64;
         tokio::time::sleep(self.throttle.page_pause().mul_f64(share)).await;
         Ok(page)
-    }
-
-    async fn list(&self, query: ListQuery) -> Result<ListPage, CopyError> {
-        self.router.list(self.id(), query).await
     }
 
     fn clock(&self) -> Duration {

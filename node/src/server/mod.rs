@@ -43,7 +43,6 @@ use cartwheel_rpc::{
     connect::set_options,
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::{self, Hello, HelloResponse, Kind, Refused, Welcome},
-    listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
     service::{Directory, RequestError, Status},
@@ -108,9 +107,6 @@ pub(crate) trait NodeService: Send + Sync + 'static {
 
     /// Returns a page of the node's local records in one partition.
     fn copies(&self, query: CopyQuery) -> impl Future<Output = Result<CopyPage, CopyError>> + Send;
-
-    /// Returns a page of the keys that the node itself stores.
-    fn list(&self, query: ListQuery) -> impl Future<Output = Result<ListPage, CopyError>> + Send;
 
     /// Requests a barrier pass, if a scope is given, and returns the status of all shards or none.
     fn barrier(

@@ -51,9 +51,6 @@ impl Counted {
         if matches!(response, ClientApiResponse::Copies(_)) && !memory.admit_response(bytes) {
             return Self::new(ClientApiResponse::Copies(Err(CopyError::Busy)), memory);
         }
-        if matches!(response, ClientApiResponse::List(_)) && !memory.admit_response(bytes) {
-            return Self::new(ClientApiResponse::List(Err(CopyError::Busy)), memory);
-        }
         Self { response, keeper: memory.hold_response(bytes).map(|held| Box::new(held) as Keeper) }
     }
 }
@@ -175,11 +172,11 @@ mod tests {
     #[test]
     fn responses_to_other_calls_count_too() {
         let memory = Memory::new(1 << 20, 0);
-        let large = || ClientApiResponse::List(Err(CopyError::Invalid(" ".repeat(100_000))));
+        let large = || ClientApiResponse::Copies(Err(CopyError::Invalid(" ".repeat(100_000))));
         let _unread = Counted::new(large(), &memory);
         assert!(memory.part(Part::Responses).in_use() > 100_000);
         let refused = Counted::new(large(), &memory).response;
-        assert!(matches!(refused, ClientApiResponse::List(Err(CopyError::Busy))));
+        assert!(matches!(refused, ClientApiResponse::Copies(Err(CopyError::Busy))));
     }
 
     #[tokio::test]

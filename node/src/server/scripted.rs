@@ -17,7 +17,6 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
-    listing::{ListPage, ListQuery},
     members::{ChangePreview, Members, NewChange, StageError},
     ports::{Reservation, reserve},
     reaping::{ReapError, ReapSeen},
@@ -125,10 +124,6 @@ impl NodeService for Node {
     }
 
     async fn copies(&self, _: CopyQuery) -> Result<CopyPage, CopyError> {
-        Err(CopyError::NoView)
-    }
-
-    async fn list(&self, _: ListQuery) -> Result<ListPage, CopyError> {
         Err(CopyError::NoView)
     }
 

@@ -11,7 +11,7 @@ use cartwheel_protocol::{
     id::NodeId,
     key::{Partition, RecordKey},
     record::{Record, Stored},
-    view::{View, ViewId},
+    view::View,
 };
 
 /// The number of a shard's pending hints: one per record and target owner.
@@ -44,17 +44,12 @@ impl HintCount {
         self.total.max(self.scanned)
     }
 
-    /// Returns the id of the shard's view, once it has one.
-    pub(super) fn view(&self) -> Option<ViewId> {
-        self.view.as_deref().map(View::id)
-    }
-
     /// Detects whether `input` is a handoff step, and restarts the pass count on a newer view.
     pub(super) fn begin_step(&mut self, input: &Input) {
         self.is_handing_off = matches!(input, Input::Timeout(Timer::Handoff));
         // The replica ignores a view that is not newer than its own.
         if let Input::View(view) = input
-            && self.view() < Some(view.id())
+            && self.view.as_deref().map(View::id) < Some(view.id())
         {
             self.view = Some(view.clone());
             self.begin_pass();

@@ -14,14 +14,11 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    BarrierStatus, CopyPage, CopyQuery, Input, Message, format,
-    id::NodeId,
-    view::{View, ViewId},
+    BarrierStatus, CopyPage, CopyQuery, Input, Message, format, id::NodeId, view::View,
 };
-use cartwheel_rpc::listing::ListQuery;
 use tokio::sync::oneshot;
 
-use super::{Call, listing::ShardPage};
+use super::Call;
 use crate::{
     load::memory::{Memory, Part},
     sync::{Gate, Wakeup},
@@ -45,11 +42,8 @@ pub(crate) enum ShardEvent {
     View(Arc<View>),
     /// A locally generated input: a suspicion, a change in free disk space, or a command.
     Input(Input),
-    /// A backup's request for a page of records. The reply is `None` before the first view.
+    /// A request for a page of records. The reply is `None` before the first view.
     Copies { query: CopyQuery, reply: oneshot::Sender<Option<CopyPage>> },
-    /// A request for a page of keys. The reply includes the shard's view id, and is `None` before
-    /// the first view.
-    List { query: Arc<ListQuery>, reply: oneshot::Sender<Option<(ViewId, ShardPage)>> },
     /// A request for the state of barrier passes. The reply is `None` before the first view.
     BarrierStatus(oneshot::Sender<Option<BarrierStatus>>),
     /// The committer has made more of the shard's steps durable.
@@ -223,7 +217,6 @@ impl InboxReceiver {
             | ShardEvent::Connected { .. }
             | ShardEvent::Input(_)
             | ShardEvent::Copies { .. }
-            | ShardEvent::List { .. }
             | ShardEvent::BarrierStatus(_)
             | ShardEvent::Durable
             | ShardEvent::Stop => {}

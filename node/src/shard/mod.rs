@@ -18,7 +18,6 @@ mod exchanges;
 mod hints;
 mod inbox;
 mod key_trace;
-mod listing;
 mod page_queue;
 pub(crate) mod pool;
 mod reply;
@@ -263,18 +262,11 @@ impl<O: Outbound> Shard<O> {
                 self.step(input);
                 Some(1)
             }
+            // The client already has a quorum from other nodes, or has timed out.
+            ShardEvent::Copies { reply, .. } if reply.is_closed() => Some(1),
             ShardEvent::Copies { query, reply } => {
                 let page = self.parts.replica.copies(&self.parts.storage, &query);
                 // The requester may have disconnected.
-                let _ = reply.send(page);
-                Some(1)
-            }
-            // The client already has a quorum from other nodes, or has timed out.
-            ShardEvent::List { reply, .. } if reply.is_closed() => Some(1),
-            ShardEvent::List { query, reply } => {
-                let storage = &mut self.parts.storage;
-                let page = storage.view().map(|view| (view, storage.list(&query)));
-                // The client may have disconnected meanwhile.
                 let _ = reply.send(page);
                 Some(1)
             }

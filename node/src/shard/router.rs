@@ -13,17 +13,13 @@ use std::{
 
 use cartwheel_protocol::{
     BarrierStatus, CopyPage, CopyQuery, Input, Message, PassScope,
-    bucket::BucketName,
     id::NodeId,
     key::{Partition, Partitions},
     limits::MAX_KEY,
     request::{Operation, Refusal, Request, Response},
     view::View,
 };
-use cartwheel_rpc::{
-    copies::CopyError,
-    listing::{ListPage, ListQuery, PAGE_KEYS, Position},
-};
+use cartwheel_rpc::copies::CopyError;
 use metrics::{Counter, counter};
 use tokio::sync::oneshot;
 
@@ -147,7 +143,7 @@ impl Router {
         reply
     }
 
-    /// Reads a page of a partition's local records, for a backup.
+    /// Reads a page of a partition's local records, for a backup or a listing.
     pub(crate) async fn copies(&self, query: CopyQuery) -> Result<CopyPage, CopyError> {
         let partitions = self.partitions.get().ok_or(CopyError::NoView)?;
         if query.partition.0 >= partitions.count() {
@@ -155,58 +151,13 @@ impl Router {
             let why = format!("there is no partition {}; the last is q{last}", query.partition);
             return Err(CopyError::Invalid(why));
         }
+        if query.after.as_ref().is_some_and(|key| key.name.len() > MAX_KEY) {
+            return Err(CopyError::Invalid(format!("a key has at most {MAX_KEY} bytes")));
+        }
         let (reply, receiver) = oneshot::channel();
         let queued = self.inbox(query.partition).notify(ShardEvent::Copies { query, reply });
         queued.map_err(|_: Refused| CopyError::Busy)?;
         receiver.await.map_err(|_| CopyError::Busy)?.ok_or(CopyError::NoView)
-    }
-
-    /// Reads a page of keys from every shard that the query concerns, and merges them into the page
-    /// of `node`.
-    pub(crate) async fn list(&self, node: NodeId, query: ListQuery) -> Result<ListPage, CopyError> {
-        let count = self.partitions.get().ok_or(CopyError::NoView)?.count();
-        let partitions = query.from.partition..query.end;
-        if partitions.is_empty() || partitions.end > count {
-            let why = format!("partitions {partitions:?}: expected a nonempty part of 0..{count}");
-            return Err(CopyError::Invalid(why));
-        }
-        if BucketName::new(&query.bucket).is_none() {
-            return Err(CopyError::Invalid(format!("invalid bucket name {:?}", query.bucket)));
-        }
-        // A position can be the successor of the longest key.
-        if query.prefix.len() > MAX_KEY || query.from.name.len() > MAX_KEY + 1 {
-            return Err(CopyError::Invalid(format!("a key has at most {MAX_KEY} bytes")));
-        }
-        let query = Arc::new(query);
-        let mut receivers = Vec::new();
-        // Consecutive partitions belong to different shards.
-        for partition in partitions.take(self.inboxes.len()) {
-            let (reply, receiver) = oneshot::channel();
-            let event = ShardEvent::List { query: query.clone(), reply };
-            self.inbox(Partition(partition)).notify(event).map_err(|_| CopyError::Busy)?;
-            receivers.push(receiver);
-        }
-        let mut views = Vec::new();
-        let mut keys = Vec::new();
-        let mut next = Position::start_of(query.end);
-        for receiver in receivers {
-            let (view, page) =
-                receiver.await.map_err(|_| CopyError::Busy)?.ok_or(CopyError::NoView)?;
-            views.push(view);
-            keys.extend(page.keys);
-            next = next.min(page.next);
-        }
-        let view = views[0];
-        if views.iter().any(|other| other.epoch() != view.epoch()) {
-            return Err(CopyError::Busy);
-        }
-        keys.retain(|(position, _)| *position < next);
-        keys.sort_by(|(left, _), (right, _)| left.cmp(right));
-        if let Some((first_omitted, _)) = keys.get(PAGE_KEYS) {
-            next = first_omitted.clone();
-            keys.truncate(PAGE_KEYS);
-        }
-        Ok(ListPage { node: node.0, view, keys, next })
     }
 
     /// Requests a barrier pass of every shard, if a scope is given, and then returns their

@@ -18,17 +18,10 @@ use cartwheel_protocol::{
     id::NodeId,
     key::{Partition, RecordKey},
     record::{Record, Storage, Stored},
-    view::ViewId,
 };
-use cartwheel_rpc::listing::ListQuery;
 use metrics::Counter;
 
-use super::{
-    cache::RecordCache,
-    hints::HintCount,
-    key_trace::KeyTrace,
-    listing::{PrefixIndexes, ShardPage},
-};
+use super::{cache::RecordCache, hints::HintCount, key_trace::KeyTrace};
 use crate::{
     committer::{Commit, Overlay, ShardId},
     engine::{EngineError, Entry, Unreadable, checksum},
@@ -44,7 +37,6 @@ const MAX_LOGGED: usize = 1_024;
 pub(crate) struct ShardStorage {
     overlay: Overlay,
     cache: RefCell<RecordCache>,
-    indexes: PrefixIndexes,
     shard: ShardId,
     /// Number of shards of the node.
     shards: u16,
@@ -79,7 +71,6 @@ impl ShardStorage {
         Self {
             overlay,
             cache,
-            indexes: PrefixIndexes::default(),
             shard,
             shards,
             has_written: false,
@@ -150,33 +141,12 @@ impl ShardStorage {
         self.overlay.trim(durable);
     }
 
-    /// Reads a page of the keys that `query` asks for.
-    pub(super) fn list(&mut self, query: &ListQuery) -> ShardPage {
-        let mut indexes = std::mem::take(&mut self.indexes);
-        let page = indexes.page(self, query);
-        self.indexes = indexes;
-        page
-    }
-
-    /// Returns the shard's view, once it has one.
-    pub(super) fn view(&self) -> Option<ViewId> {
-        self.hints.borrow().view()
-    }
-
-    /// Returns the first `limit` encoded record keys from `from` on, each with the size of its
-    /// record in bytes. They may belong to other shards.
-    pub(super) fn scan_sizes(&self, from: &[u8], limit: usize) -> Vec<(Bytes, usize)> {
-        let page = self.overlay.scan(&[&[RECORDS], from].concat(), Some(RECORDS_END), limit);
-        let page = page.unwrap_or_else(|error| fail_stop(&error)).into_iter();
-        page.map(|(key, value)| (key.slice(1..), value.map_or(0, |value| value.len()))).collect()
-    }
-
-    pub(super) fn is_own(&self, partition: Partition) -> bool {
+    fn is_own(&self, partition: Partition) -> bool {
         shard_of(partition, self.shards) == self.shard
     }
 
     /// Next partition of this shard after `partition`.
-    pub(super) fn next_own(&self, partition: Partition) -> Partition {
+    fn next_own(&self, partition: Partition) -> Partition {
         let shards = u32::from(self.shards);
         let next = partition.0 + 1;
         let ahead = (u32::from(self.shard.0) + shards - next % shards) % shards;
@@ -282,7 +252,6 @@ impl Storage for ShardStorage {
         let sealed =
             record.map(|record| checksum::seal_owned(&bytes, format::encode_record(&record)));
         self.has_written = true;
-        self.indexes.update(&key, sealed.is_some());
         self.cache.get_mut().set(&bytes, sealed.as_deref());
         self.overlay.write(bytes, sealed);
     }
@@ -329,6 +298,7 @@ mod tests {
         key::Key,
         record::HintTargets,
         version::{Actor, Dot},
+        view::ViewId,
     };
 
     use super::*;

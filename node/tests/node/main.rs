@@ -16,6 +16,7 @@ mod flipped_node;
 mod flipped_store;
 mod flips;
 mod identity;
+mod listing;
 mod losses;
 mod readiness;
 mod reaping;

@@ -9,6 +9,7 @@
 use alloc::{sync::Arc, vec::Vec};
 
 use crate::{
+    bucket::BucketName,
     config::Config,
     env::Env,
     key::{Key, Partition, RecordKey},
@@ -79,7 +80,7 @@ pub(crate) struct KeyPageReply {
 
 /// Reads a page, beginning with the key `from`.
 pub(crate) fn read<S: Storage>(storage: &S, from: RecordKey, limit: PageLimit) -> Page {
-    read_filtered(storage, from, None, limit, |_| true)
+    read_filtered(storage, from, None, limit, |_| false, |_| true)
 }
 
 /// Reads a page of a partition, starting after the key `after` if given, and returns the records
@@ -96,17 +97,43 @@ pub(crate) fn read_partition<S: Storage>(
         None => RecordKey::start_of(partition),
     };
     let until = Some(Partition(partition.0 + 1));
-    let page = read_filtered(storage, from, until, limit, |place| keep(&place.key));
-    let records = page.records.into_iter().map(|(place, stored)| (place.key, stored));
-    PartitionPage { records: records.collect(), last: page.last.map(|place| place.key) }
+    read_filtered(storage, from, until, limit, |_| false, |place| keep(&place.key)).into()
 }
 
-/// Reads records up to the limit, and returns those that `keep` accepts.
+/// Reads a page of one bucket in a partition, or of all buckets, starting after the key `after` if
+/// given. The page ends with the bucket, so a small bucket is cheap beside a large one.
+pub(crate) fn read_buckets<S: Storage>(
+    storage: &S,
+    partition: Partition,
+    only: Option<&BucketName>,
+    after: Option<&Key>,
+    limit: PageLimit,
+) -> PartitionPage {
+    let Some(bucket) = only else {
+        return read_partition(storage, partition, after, limit, |_| true);
+    };
+    let start = Key::start_of(bucket.clone(), 0);
+    let from = RecordKey { partition, key: after.map_or(&start, |key| key.max(&start)).clone() };
+    let until = Some(Partition(partition.0 + 1));
+    let is_beyond = |place: &RecordKey| place.key.bucket != *bucket;
+    read_filtered(storage, from.successor(), until, limit, is_beyond, |_| true).into()
+}
+
+impl From<Page> for PartitionPage {
+    fn from(page: Page) -> Self {
+        let records = page.records.into_iter().map(|(place, stored)| (place.key, stored));
+        Self { records: records.collect(), last: page.last.map(|place| place.key) }
+    }
+}
+
+/// Reads records up to the limit or the first one that `is_beyond` the range, and returns those
+/// that `keep` accepts.
 fn read_filtered<S: Storage>(
     storage: &S,
     from: RecordKey,
     until: Option<Partition>,
     limit: PageLimit,
+    is_beyond: impl Fn(&RecordKey) -> bool,
     keep: impl Fn(&RecordKey) -> bool,
 ) -> Page {
     let mut records = Vec::new();
@@ -120,6 +147,9 @@ fn read_filtered<S: Storage>(
         let may_have_more = read.len() == count;
         let mut last = None;
         for (place, stored) in read {
+            if is_beyond(&place) {
+                return Page { records, last: None };
+            }
             bytes += size_of(&stored);
             last = Some(place.clone());
             if keep(&place) {
@@ -224,6 +254,15 @@ mod tests {
                 assert!(sizes.iter().all(|size| *size <= fit), "{bytes} bytes: {sizes:?}");
             }
         }
+    }
+
+    #[test]
+    fn page_of_a_bucket_ends_with_that_bucket() {
+        let storage = stored(100 << 10);
+        let limit = PageLimit { records: 256, bytes: PAGE_BYTES };
+        let empty = BucketName::new("carts");
+        let page = read_buckets(&storage, Partition(0), empty.as_ref(), None, limit);
+        assert!(page.records.is_empty() && page.last.is_none(), "it reads on in the next bucket");
     }
 
     #[test]

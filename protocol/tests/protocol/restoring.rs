@@ -197,7 +197,8 @@ fn backup_scan_returns_each_key_of_the_requested_bucket_once() {
         }
     }
     for (bucket, expected) in [(None, 1_200), (BucketName::new("carts"), 600)] {
-        let mut query = CopyQuery { partition: Partition(0), bucket, after: None };
+        let mut query =
+            CopyQuery { partition: Partition(0), bucket, after: None, with_values: true };
         let mut keys = Vec::new();
         loop {
             let page = replica.copies(&disk, &query).expect("the replica has a view");
@@ -210,5 +211,31 @@ fn backup_scan_returns_each_key_of_the_requested_bucket_once() {
         }
         assert!(keys.is_sorted_by(|a, b| a < b), "duplicate or unsorted key");
         assert_eq!(keys.len(), expected, "{:?}", query.bucket);
+    }
+}
+
+#[test]
+fn scan_without_values_shows_only_which_writes_are_live() {
+    let view = view(1..=3, 1);
+    let (replica, mut disk) = started(&view);
+    let dot = Dot { actor: RESTORED, counter: 1 };
+    let objects = |text: &str| {
+        let value = Value { put_id: PutId(1), time_us: 0, bytes: text.as_bytes().into() };
+        let addition = Addition { add_id: AddId(1), sku: text.into(), quantity: 1 };
+        let object = |entry| {
+            Object::from_parts(VersionVector::from_dots([dot]), vec![(dot, entry)], Vec::new())
+        };
+        [
+            (key("carts", "k"), object(Entry::Addition(addition))),
+            (key("default", "k"), object(Entry::Value(value))),
+        ]
+    };
+    for (key, object) in objects("milk") {
+        disk.insert(view.place(key), Record { object, ..Record::default() });
+    }
+    for (with_values, text) in [(true, "milk"), (false, "")] {
+        let query = CopyQuery { partition: Partition(0), bucket: None, after: None, with_values };
+        let page = replica.copies(&disk, &query).expect("the replica has a view");
+        assert_eq!(page.copies, objects(text));
     }
 }

@@ -28,14 +28,14 @@ pub fn check_backup(
     let records: Vec<_> = records_after(storage, partition, None).collect();
     let buckets = view.layout().buckets().iter().map(|bucket| Some(bucket.name.clone()));
     for bucket in [None].into_iter().chain(buckets) {
-        let mut query = CopyQuery { partition, bucket, after: None };
+        let mut query = CopyQuery { partition, bucket, after: None, with_values: true };
         let mut copies = Vec::new();
         let mut reported = 0;
         loop {
             let page = read(&query);
             check_header(node, view, partition, &page)?;
             copies.extend(page.copies);
-            reported += page.corrupt;
+            reported += page.corrupt.len();
             if page.next.is_none() {
                 break;
             }
@@ -52,7 +52,7 @@ pub fn check_backup(
                 corrupt += 1;
                 continue;
             };
-            corrupt += u32::from(record.corrupt.is_some());
+            corrupt += usize::from(record.corrupt.is_some());
             let copy = copies.next();
             let is_copied = copy.is_some_and(|copy| copy.0 == key.key && copy.1 == record.object);
             require(is_copied, BackupsAreComplete, || {
@@ -77,7 +77,8 @@ fn check_header(
     page: &CopyPage,
 ) -> Result<(), Violation> {
     let owned = view.layout().sizes().into_iter().filter(|n| view.owns(node, partition, *n));
-    let is_true = page.view == view.id()
+    let is_true = page.node == node
+        && page.view == view.id()
         && page.listed == view.listed()
         && usize::from(page.owned_sizes) == owned.count();
     require(is_true, BackupsAreComplete, || {

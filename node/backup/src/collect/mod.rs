@@ -18,6 +18,10 @@ use cartwheel_client::{
     PageMismatch, check_page,
     copies::{CopyPage, CopyQuery},
 };
+use cartwheel_protocol::{
+    id::NodeId,
+    key::{Key, Partition, RecordKey},
+};
 use futures::future::join_all;
 
 use crate::{
@@ -29,7 +33,7 @@ use crate::{
 /// A node of the cluster that is read.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct NodeInfo {
-    pub(crate) id: u64,
+    pub(crate) id: NodeId,
     /// Its name and id, for people.
     pub(crate) name: String,
     pub(crate) address: String,
@@ -41,7 +45,7 @@ pub(crate) trait Nodes {
     async fn listed(&self) -> Result<Vec<NodeInfo>, String>;
 
     /// For how many sizes of bucket the node probably owns the partition.
-    fn owned_sizes(&self, node: u64, partition: u32) -> u8;
+    fn owned_sizes(&self, node: NodeId, partition: Partition) -> u8;
 
     /// Asks a node for a page.
     async fn copies(&self, node: &NodeInfo, query: CopyQuery) -> Result<CopyPage, String>;
@@ -94,8 +98,8 @@ struct Silence {
 #[derive(Debug, Default)]
 pub(crate) struct Range {
     pub(crate) merged: Merged,
-    /// The place after which the next range begins; `None` at the end of the partition.
-    pub(crate) next: Option<Vec<u8>>,
+    /// The key after which the next range begins; `None` at the end of the partition.
+    pub(crate) next: Option<Key>,
     /// The nodes that were away.
     pub(crate) away: Vec<String>,
     /// The nodes that reported corrupt records.
@@ -132,7 +136,7 @@ impl<N: Nodes> Collector<N> {
     }
 
     /// Begins a partition.
-    pub(crate) fn begin(&mut self, partition: u32) {
+    pub(crate) fn begin(&mut self, partition: Partition) {
         for row in &mut self.table {
             row.owned_sizes = self.nodes.owned_sizes(row.node.id, partition);
         }
@@ -172,10 +176,16 @@ impl<N: Nodes> Collector<N> {
             }
             let silent = self.table.iter().filter(|row| row.silence.is_some());
             let away = silent.map(|row| row.node.name.clone()).collect();
-            let is_damaged = |id| pages.iter().any(|page| page.node == id && page.damaged > 0);
+            let is_damaged =
+                |id| pages.iter().any(|page| page.node == id && !page.corrupt.is_empty());
             let damaged = self.table.iter().filter(|row| is_damaged(row.node.id));
             let damaged = damaged.map(|row| row.node.name.clone()).collect();
-            return Ok(Range { away, damaged, is_unsettled, ..merge(&pages, merger)? });
+            return Ok(Range {
+                away,
+                damaged,
+                is_unsettled,
+                ..merge(query.partition, &pages, merger)
+            });
         }
     }
 
@@ -184,7 +194,7 @@ impl<N: Nodes> Collector<N> {
     }
 
     /// Asks for the list of nodes again, and keeps what is known of each.
-    async fn refresh(&mut self, partition: u32) -> Result<(), BackupError> {
+    async fn refresh(&mut self, partition: Partition) -> Result<(), BackupError> {
         let listed = match self.nodes.listed().await {
             Ok(listed) => listed,
             // The known ones will do until one of them answers.
@@ -204,7 +214,7 @@ impl<N: Nodes> Collector<N> {
     }
 
     /// Asks all nodes, those that own less first, and records who was silent. Returns their pages,
-    /// and whether all were read in the view of the first (rule G6).
+    /// and whether all were read in the view of the first (rule S1).
     async fn query_all(&mut self, query: &CopyQuery) -> (Vec<CopyPage>, bool) {
         let orders: BTreeSet<u8> = self.table.iter().map(|row| row.owned_sizes).collect();
         let mut pages: Vec<CopyPage> = Vec::new();
@@ -247,7 +257,7 @@ impl<N: Nodes> Collector<N> {
         if self.table.iter().any(|row| row.silence.is_some_and(may_be_slow)) {
             return Err(RetryReason::Silent);
         }
-        let is_known = |node: &u64| self.table.iter().any(|row| row.node.id == *node);
+        let is_known = |node: &NodeId| self.table.iter().any(|row| row.node.id == *node);
         if !views_agree || !pages.iter().flat_map(|page| &page.listed).all(is_known) {
             return Err(RetryReason::Views);
         }
@@ -274,20 +284,15 @@ impl Silence {
 }
 
 /// Merges pages up to the first key with which one of them ends.
-fn merge(pages: &[CopyPage], merger: &Merger) -> Result<Range, BackupError> {
-    let next = pages.iter().filter_map(|page| page.next.as_ref()).map(|place| &place.0).min();
+fn merge(partition: Partition, pages: &[CopyPage], merger: &Merger) -> Range {
+    let next = CopyPage::common_end(pages);
     let mut merged = Merged::new();
-    for page in pages {
-        for (key, record) in &page.copies {
-            if next.is_some_and(|next| key.0 > *next) {
-                break;
-            }
-            let bad = |why| BackupError::Cluster(format!("a copy cannot be decoded: {why}"));
-            let (key, object) = CopyPage::decode(key, record).map_err(bad)?;
-            merger.add(&mut merged, key, object);
+    for (key, object) in pages.iter().flat_map(|page| &page.copies) {
+        if next.is_none_or(|next| key <= next) {
+            merger.add(&mut merged, RecordKey { partition, key: key.clone() }, object.clone());
         }
     }
-    Ok(Range { merged, next: next.cloned(), ..Range::default() })
+    Range { merged, next: next.cloned(), ..Range::default() }
 }
 
 #[cfg(test)]

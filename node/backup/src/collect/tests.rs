@@ -2,13 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap};
 
-use cartwheel_protocol::{
-    CopyPage as CorePage,
-    id::NodeId,
-    key::{Partition, RecordKey},
-    object::Object,
-    view::ViewId,
-};
+use cartwheel_protocol::{object::Object, view::ViewId};
 
 use super::*;
 use crate::samples::{buckets, dot, key, register};
@@ -29,7 +23,7 @@ struct State {
     page: usize,
     silent: Vec<u64>,
     /// The number of corrupt records that each node reports per page.
-    damaged: [u32; 2],
+    damaged: [usize; 2],
     /// The layout by which each node goes.
     layouts: [u64; 2],
 }
@@ -44,22 +38,23 @@ impl State {
 
 impl Nodes for Fake {
     async fn listed(&self) -> Result<Vec<NodeInfo>, String> {
-        let seen = |id: u64| NodeInfo { id, name: format!("n{id}"), address: String::new() };
+        let seen =
+            |id: u64| NodeInfo { id: NodeId(id), name: format!("n{id}"), address: String::new() };
         Ok(vec![seen(1), seen(2)])
     }
 
-    fn owned_sizes(&self, node: u64, _: u32) -> u8 {
+    fn owned_sizes(&self, NodeId(node): NodeId, _: Partition) -> u8 {
         self.guessed[node as usize - 1]
     }
 
     async fn copies(&self, node: &NodeInfo, query: CopyQuery) -> Result<CopyPage, String> {
         let mut state = self.state.borrow_mut();
-        state.asked.push(node.id);
-        if state.silent.contains(&node.id) {
+        state.asked.push(node.id.0);
+        if state.silent.contains(&node.id.0) {
             return Err("silent".to_owned());
         }
-        let at = node.id as usize - 1;
-        let after = query.to_core().expect("a query").after;
+        let at = node.id.0 as usize - 1;
+        let after = query.after;
         let is_later = |key: &&RecordKey| after.as_ref().is_none_or(|after| key.key > *after);
         let page = state.page;
         let store = &state.stores[at];
@@ -67,18 +62,19 @@ impl Nodes for Fake {
         let next = found.get(page - 1).filter(|_| found.len() > page).map(|key| key.key.clone());
         let copies = found.into_iter().take(page);
         let copies = copies.map(|key| (key.key.clone(), store[&key].clone()));
-        let page = CorePage {
+        let page = CopyPage {
+            node: node.id,
             view: ViewId::of_layout(state.layouts[at]),
             listed: vec![NodeId(1), NodeId(2)],
-            owned_sizes: u8::from(node.id == 1),
+            owned_sizes: u8::from(node.id.0 == 1),
             copies: copies.collect(),
-            corrupt: state.damaged[at],
+            corrupt: vec![key(0, "default", "corrupt").key; state.damaged[at]],
             next,
         };
         if let Some(then) = state.then {
             then(&mut state);
         }
-        Ok(CopyPage::new(NodeId(node.id), Partition(0), page))
+        Ok(page)
     }
 }
 
@@ -89,18 +85,22 @@ fn collector(guessed: [u8; 2], state: State) -> Collector<Fake> {
     Collector::new(Fake { state: RefCell::new(state), guessed }, timeouts)
 }
 
+fn first_page() -> CopyQuery {
+    CopyQuery { partition: Partition(0), bucket: None, after: None, with_values: true }
+}
+
 /// Reads the whole partition.
 fn read(collector: &mut Collector<Fake>) -> (Merged, Vec<Range>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let merger = Merger::new(&buckets());
     runtime.expect("a runtime").block_on(async {
-        let mut query = CopyQuery { partition: 0, bucket: None, after: None };
+        let mut query = first_page();
         let mut all = Merged::new();
         let mut ranges = Vec::new();
         loop {
             let mut range = collector.range(&query, &merger).await.expect("somebody answers");
             all.append(&mut range.merged);
-            query.after = range.next.clone().map(Into::into);
+            query.after = range.next.clone();
             ranges.push(range);
             if query.after.is_none() {
                 return (all, ranges);
@@ -191,7 +191,7 @@ fn views_that_never_agree_are_reported() {
 fn a_failure_of_all_nodes_is_reported_with_its_cause() {
     let mut collector = collector([1, 0], State { silent: vec![1, 2], ..State::default() });
     let merger = Merger::new(&buckets());
-    let query = CopyQuery { partition: 0, bucket: None, after: None };
+    let query = first_page();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let result = runtime.expect("a runtime").block_on(collector.range(&query, &merger));
     let error = result.expect_err("no node responds").to_string();

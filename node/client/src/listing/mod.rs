@@ -1,140 +1,108 @@
-//! Key listing that is complete or fails (rule G6).
+//! Key listing that is complete or fails (rule S1).
 //!
-//! Each page is a quorum read of a range of partitions. This module makes the requests, one to
-//! each node that owns a part of the range; [`tally`] decides which responses count.
+//! A listing uses the scan that backups use, without the values. Each of its pages is a quorum read
+//! of a few partitions. This module makes the requests, and [`tally`] decides which responses
+//! count.
 
 #[cfg(test)]
 mod model;
 mod tally;
 
 use std::{
-    ops::Range,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{
-    bucket::BucketName,
-    key::{Key, RecordKey},
+    bucket::Bucket,
+    key::{Key, Partition},
+    layout::Member,
     request::Refusal,
-    version::Dot,
 };
 use cartwheel_rpc::{
-    copies::CopyError,
-    listing::{ListPage, ListQuery, Position},
-    members::Member,
+    copies::{CopyError, CopyPage, CopyQuery},
     service::Directory,
 };
-use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use futures::{
+    StreamExt,
+    future::{BoxFuture, try_join_all},
+    stream::FuturesUnordered,
+};
 use tokio::time::sleep;
 
-use self::tally::Tally;
+use self::tally::{KeyPage, Tally};
 pub use self::tally::{PageMismatch, check_page};
-use crate::{admin::left, client::Client, connection::Connection, error::Error, values::Options};
+use crate::{admin::left, client::Client, error::Error, values::Options};
 
 /// The pause before a node that is busy, or in another view, is asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// The limit up to which that pause doubles. A new view takes a while to reach a large cluster.
 const MAX_RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// The maximum number of partitions that are read concurrently.
+const MAX_WINDOW: u32 = 32;
 
 /// A listing of keys in progress; see [`Client::list`].
 pub struct Listing<'a> {
     client: &'a Client,
     options: Options,
-    prefix: Vec<u8>,
-    /// The position at which the next page begins.
-    from: Position,
-    /// The partition at which the listing ends, exclusive.
-    end: u32,
-    /// The number of partitions that the next page asks for. It is twice what the last page
-    /// covered, so that nodes do not read far ahead in a large bucket.
+    /// The position at which the next page begins, or `None` at the end.
+    cursor: Option<Cursor>,
+    /// The number of partitions that the next page reads. It is twice what the last page finished,
+    /// so that a small bucket takes few round trips, and nodes do not read far ahead in a large
+    /// one.
     window: u32,
 }
 
-/// A key in a listing.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Listed {
-    /// The key.
-    pub key: Vec<u8>,
-    /// The record's version, or `None` if a replica is corrupt. Only a read can then tell whether
-    /// the key exists.
-    pub version: Option<RecordVersion>,
+/// A position in a bucket.
+enum Cursor {
+    /// Before the first key of this partition.
+    StartOf(Partition),
+    /// After the key with this name.
+    After(Arc<[u8]>),
 }
 
-/// The version of a record. Two listings that show equal versions of a key saw the same contents.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct RecordVersion(Vec<Dot>);
+/// The keys that one round of requests has found.
+struct Round {
+    keys: Vec<Vec<u8>>,
+    /// The number of partitions that were read to their end.
+    finished: u32,
+    next: Option<Cursor>,
+}
 
 /// The reason why one round of requests gave no page.
 enum Incomplete {
     /// The node at this address is in a newer view than the client.
-    NewerView(String),
+    NewerView(Arc<str>),
     Failed(Error),
 }
 
 impl Client {
-    /// Returns the number of partitions in the cluster. Partitions are numbered from 0.
-    pub fn partitions(&self) -> u32 {
-        self.directory().map_or(0, |directory| directory.partitions())
-    }
-
-    /// Returns the partition of `key` in `bucket`, or `None` if the bucket name is invalid. No
-    /// request is made.
-    pub fn partition_of(&self, bucket: &str, key: impl AsRef<[u8]>) -> Option<u32> {
-        self.position_of(bucket, key.as_ref()).map(|position| position.partition)
-    }
-
-    /// Begins a listing of the keys with `prefix` in [`Options::bucket`], in the order of their
-    /// hashes. Deleted registers and empty carts are left out. With TLS this requires an admin
-    /// certificate.
+    /// Begins a listing of the keys in [`Options::bucket`], in the order of their hashes. Deleted
+    /// registers and empty carts are left out, unless a replica is corrupt. No values are
+    /// transferred. With TLS this requires an admin certificate.
     ///
     /// The listing shows every key that a strict read would find, also while the layout changes.
     /// Without [`Options::strict`] it also reads at least N − W + 1 owners, for the bucket's
     /// default W. It can miss a write that is still held as hints, and it is not a snapshot.
     /// [`Options::timeout`] applies to each page.
-    pub fn list(&self, prefix: impl AsRef<[u8]>, options: &Options) -> Listing<'_> {
-        let prefix = prefix.as_ref();
-        Listing {
-            client: self,
-            options: options.clone(),
-            prefix: prefix.to_vec(),
-            from: Position::default(),
-            end: self.partitions(),
-            window: self.partitions(),
-        }
-    }
-
-    fn position_of(&self, bucket: &str, key: &[u8]) -> Option<Position> {
-        let key = Key::new(BucketName::new(bucket)?, key);
-        let partition = self.directory()?.view.partitions().of(&key);
-        Some(Position::of(&RecordKey { partition, key }))
+    pub fn list(&self, options: &Options) -> Listing<'_> {
+        let cursor = Some(Cursor::StartOf(Partition(0)));
+        Listing { client: self, options: options.clone(), cursor, window: 1 }
     }
 }
 
 impl Listing<'_> {
-    /// Restricts the listing to a range of partitions.
+    /// Resumes an earlier listing after `key`, which need not exist any more.
     #[must_use]
-    pub fn partitions(mut self, partitions: Range<u32>) -> Self {
-        self.from = self.from.max(Position::start_of(partitions.start));
-        self.end = self.end.min(partitions.end);
-        self
-    }
-
-    /// Skips the keys that are listed before `key`, which need not exist.
-    #[must_use]
-    pub fn starting_at(mut self, key: impl AsRef<[u8]>) -> Self {
-        // An invalid bucket name is reported with the first page.
-        let position =
-            self.client.position_of(&self.options.bucket, key.as_ref()).unwrap_or_default();
-        self.from = self.from.max(position);
-        self
+    pub fn after(self, key: impl AsRef<[u8]>) -> Self {
+        Self { cursor: Some(Cursor::After(key.as_ref().into())), ..self }
     }
 
     /// Returns all remaining keys.
     ///
     /// # Errors
     /// See [`Listing::next_page`].
-    pub async fn all(mut self) -> Result<Vec<Listed>, Error> {
+    pub async fn all(mut self) -> Result<Vec<Vec<u8>>, Error> {
         let mut all = Vec::new();
         while let Some(page) = self.next_page().await? {
             all.extend(page);
@@ -150,100 +118,127 @@ impl Listing<'_> {
     /// [`Error::BucketName`] if the bucket does not exist, [`Error::Refused`] while it is being
     /// restored, and [`Error::Forbidden`] without an admin certificate. The listing has not
     /// advanced then, and it is safe to retry.
-    pub fn next_page(&mut self) -> BoxFuture<'_, Result<Option<Vec<Listed>>, Error>> {
+    pub fn next_page(&mut self) -> BoxFuture<'_, Result<Option<Vec<Vec<u8>>>, Error>> {
         Box::pin(async move {
-            if self.from.partition >= self.end {
-                return Ok(None);
-            }
-            let (keys, next) = self.read_page().await?;
-            self.window = (2 * (next.partition - self.from.partition)).max(1);
-            self.from = next;
+            let Some(cursor) = &self.cursor else { return Ok(None) };
+            let Round { keys, finished, next } = self.read_page(cursor).await?;
+            self.window = (2 * finished).clamp(1, MAX_WINDOW);
+            self.cursor = next;
             Ok(Some(keys))
         })
     }
 
-    /// Returns the fraction of the bucket's hash space that lies before the next page, from 0 to 1.
-    pub fn progress(&self) -> f64 {
-        let within_partition = f64::from(self.from.leaf) / f64::from(1u32 << u16::BITS);
-        (f64::from(self.from.partition) + within_partition) / f64::from(self.client.partitions())
-    }
-
     /// Reads a page, and starts over whenever the cached layout turns out to be stale.
-    async fn read_page(&self) -> Result<(Vec<Listed>, Position), Error> {
+    async fn read_page(&self, cursor: &Cursor) -> Result<Round, Error> {
         let deadline = Instant::now() + self.options.timeout;
         let routes = self.client.routes();
         routes.maybe_refresh(false);
-        let query = ListQuery {
-            bucket: self.options.bucket.clone(),
-            prefix: self.prefix.clone(),
-            from: self.from.clone(),
-            end: self.end.min(self.from.partition + self.window),
-        };
-        let mut view = match self.client.directory() {
-            Some(view) => view,
+        let mut directory = match self.client.directory() {
+            Some(directory) => directory,
             None => self.client.refresh().await?,
         };
         loop {
-            view = match self.read_in(&view, &query, deadline).await {
-                Ok(page) => return Ok(page),
+            directory = match self.read_window(&directory, cursor, deadline).await {
+                Ok(round) => return Ok(round),
                 Err(Incomplete::NewerView(address)) => {
                     match routes.refresh_from(&address, left(deadline)).await {
-                        Ok(renewed) if renewed.epoch() > view.epoch() => renewed,
+                        Ok(renewed) if renewed.epoch() > directory.epoch() => renewed,
                         // The next round asks the node again, or fails at the deadline.
                         Ok(_) | Err(_) => {
                             sleep(RETRY_PAUSE).await;
-                            view
+                            directory
                         }
                     }
                 }
-                Err(Incomplete::Failed(error)) => self.renew(&view, deadline).await.ok_or(error)?,
+                Err(Incomplete::Failed(error)) => {
+                    self.renew(&directory, deadline).await.ok_or(error)?
+                }
             };
         }
     }
 
-    /// Fetches the layout, and returns it if its epoch or addresses differ from those of `view`.
-    async fn renew(&self, view: &Directory, deadline: Instant) -> Option<Arc<Directory>> {
-        let renewed = self.client.routes().refresh(left(deadline)).await;
-        renewed
-            .ok()
-            .filter(|renewed| (renewed.epoch(), &renewed.members) != (view.epoch(), &view.members))
+    /// Fetches the directory, and returns it if its epoch or addresses differ from the `known` one.
+    async fn renew(&self, known: &Directory, deadline: Instant) -> Option<Arc<Directory>> {
+        let renewed = self.client.routes().refresh(left(deadline)).await.ok()?;
+        (renewed.epoch() != known.epoch() || renewed.members != known.members).then_some(renewed)
+    }
+
+    /// Reads a page of each partition in the window, and joins them up to the first one that does
+    /// not reach the end of its partition.
+    async fn read_window(
+        &self,
+        directory: &Directory,
+        cursor: &Cursor,
+        deadline: Instant,
+    ) -> Result<Round, Incomplete> {
+        let name = &self.options.bucket;
+        let Some(bucket) = directory.bucket(name) else {
+            return Err(Incomplete::Failed(Error::BucketName(name.clone())));
+        };
+        if bucket.is_closed() {
+            return Err(Incomplete::Failed(Error::Refused(Refusal::Closed)));
+        }
+        let (Partition(first), mut after) = match cursor {
+            Cursor::StartOf(partition) => (*partition, None),
+            Cursor::After(name) => {
+                let key = Key::new(bucket.name.clone(), name.clone());
+                (directory.view.partitions().of(&key), Some(key))
+            }
+        };
+        let end = directory.partitions().min(first + self.window);
+        let mut reads = Vec::new();
+        for partition in (first..end).map(Partition) {
+            let only = Some(bucket.name.clone());
+            let query =
+                CopyQuery { partition, bucket: only, after: after.take(), with_values: false };
+            reads.push(self.read_partition(directory, bucket, query, deadline));
+        }
+        let next = (end < directory.partitions()).then_some(Cursor::StartOf(Partition(end)));
+        let mut round = Round { keys: Vec::new(), finished: 0, next };
+        for KeyPage { keys, next } in try_join_all(reads).await? {
+            round.keys.extend(keys.iter().map(|key| key.name.to_vec()));
+            if let Some(key) = next {
+                round.next = Some(Cursor::After(key.name));
+                break;
+            }
+            round.finished += 1;
+        }
+        Ok(round)
     }
 
     /// Asks all owners at once, so that a slow one delays nothing, until their pages are a quorum.
-    async fn read_in(
+    async fn read_partition(
         &self,
-        view: &Directory,
-        query: &ListQuery,
+        directory: &Directory,
+        bucket: &Bucket,
+        query: CopyQuery,
         deadline: Instant,
-    ) -> Result<(Vec<Listed>, Position), Incomplete> {
-        match view.bucket(&query.bucket) {
-            None => return Err(Incomplete::Failed(Error::BucketName(query.bucket.clone()))),
-            Some(bucket) if bucket.is_closed() => {
-                return Err(Incomplete::Failed(Error::Refused(Refusal::Closed)));
-            }
-            Some(_) => {}
-        }
+    ) -> Result<KeyPage, Incomplete> {
         let began = Instant::now();
-        let mut tally = Tally::new(view, query, self.options.strict);
-        let ask = |seat, pause| self.ask(seat, query, pause, deadline);
-        let mut asked: FuturesUnordered<_> =
-            tally.owners().into_iter().map(|seat| ask(seat, Duration::ZERO)).collect();
+        let mut tally = Tally::new(&directory.view, bucket, query.partition, self.options.strict);
+        let ask = |owner, pause| self.ask(owner, &query, pause, deadline);
+        let mut asked = FuturesUnordered::new();
+        for member in directory.members.iter().chain(&directory.joining) {
+            if directory.view.owns(member.id, query.partition, bucket.n) {
+                asked.push(ask(member, Duration::ZERO));
+            }
+        }
         while let Err(shortfall) = tally.check_quorum() {
             let response = if left(deadline).is_zero() { None } else { asked.next().await };
-            let Some((seat, response)) = response else {
+            let Some((owner, response)) = response else {
                 return Err(Incomplete::Failed(shortfall));
             };
-            match response.map(|page| page.map(|page| tally.add(seat.id.0, page))) {
+            match response.map(|page| page.map(|page| tally.add(owner.id, page))) {
                 Ok(Ok(Ok(()))) => {}
                 Ok(Ok(Err(PageMismatch::NewerView))) => {
-                    return Err(Incomplete::NewerView(seat.address.to_string()));
+                    return Err(Incomplete::NewerView(owner.address.clone()));
                 }
                 Ok(Ok(Err(PageMismatch::OlderView)) | Err(CopyError::Busy | CopyError::NoView)) => {
                     let pause = began.elapsed().min(left(deadline) / 2);
-                    asked.push(ask(seat, pause.clamp(RETRY_PAUSE, MAX_RETRY_PAUSE)));
+                    asked.push(ask(owner, pause.clamp(RETRY_PAUSE, MAX_RETRY_PAUSE)));
                 }
                 Ok(Ok(Err(PageMismatch::WrongNode))) => {
-                    tracing::debug!(%seat, "another node answers at this member's address");
+                    tracing::debug!(%owner, "another node answers at this member's address");
                 }
                 Ok(Err(CopyError::Forbidden)) => return Err(Incomplete::Failed(Error::Forbidden)),
                 Ok(Err(CopyError::Invalid(why))) => {
@@ -255,19 +250,18 @@ impl Listing<'_> {
         Ok(tally.into_page())
     }
 
-    async fn ask<'s>(
+    async fn ask<'m>(
         &self,
-        seat: &'s Member,
-        query: &ListQuery,
+        owner: &'m Member,
+        query: &CopyQuery,
         pause: Duration,
         deadline: Instant,
-    ) -> (&'s Member, Result<Result<ListPage, CopyError>, Error>) {
+    ) -> (&'m Member, Result<Result<CopyPage, CopyError>, Error>) {
         if !pause.is_zero() {
             sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
         }
         // A call without time would mark a healthy node as failed.
         let timeout = left(deadline).max(RETRY_PAUSE);
-        let list = async |connection: &Connection| connection.list(query.clone(), timeout).await;
-        (seat, self.client.call_at(&seat.address, timeout, list).await)
+        (owner, self.client.copies_at(&owner.address, query.clone(), timeout).await)
     }
 }

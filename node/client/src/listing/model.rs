@@ -4,19 +4,17 @@
 //! Node 6 never owns it. The model enumerates the view of each node and of the client, the replicas
 //! of the write, the nodes that respond, and a reused address, within rules L2 and L3.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use cartwheel_protocol::{
+    CopyPage,
     bucket::{Bucket, BucketName, Kind},
-    id::{ClusterId, Incarnation, NodeId, Zone},
-    key::Partitions,
+    id::{Incarnation, NodeId, PutId, Zone},
+    key::{Key, Partition, Partitions},
     layout::{Command, Layout, Member},
+    object::{Entry, Object, Value},
     version::{Actor, Dot, VersionVector},
     view::{Change, View, ViewId},
-};
-use cartwheel_rpc::{
-    listing::{ListPage, ListQuery, Position, Versions},
-    service::Directory,
 };
 
 use super::tally::{MUTANT, Mutant, Tally};
@@ -87,12 +85,12 @@ impl Cluster {
         has_caught_up || (replicas.contains(&node) && !has_handed_off)
     }
 
-    fn page(&self, node: u64, client: Phase) -> ListPage {
+    fn page(&self, node: u64, client: Phase) -> CopyPage {
         if node == NON_OWNER {
-            return page(node, client, &[]);
+            return page(node, client, Vec::new());
         }
-        let keys = self.stores(node).then(|| (1, Some(versions(1, true))));
-        page(node, self.phase(node), keys.as_slice())
+        let copy = self.stores(node).then(|| (key(1), register(1, true)));
+        page(node, self.phase(node), Vec::from_iter(copy))
     }
 }
 
@@ -104,7 +102,11 @@ fn view_id(phase: Phase) -> ViewId {
     }
 }
 
-fn directory(phase: Phase) -> Directory {
+fn bucket() -> Bucket {
+    Bucket::new(BucketName::new("b").expect("a valid name"), Kind::Register, 3)
+}
+
+fn view(phase: Phase) -> View {
     let member = |node| Member {
         id: NodeId(node),
         name: format!("n{node}").into(),
@@ -112,58 +114,62 @@ fn directory(phase: Phase) -> Directory {
         zone: Zone("z".into()),
         weight: 1,
     };
-    let bucket = Bucket::new(BucketName::new("b").expect("a valid name"), Kind::Register, 3);
     let partitions = Partitions::new(1).expect("a power of two");
-    let old = Layout::form(OLD_OWNERS.map(member), partitions, [bucket]).expect("a layout");
+    let old = Layout::form(OLD_OWNERS.map(member), partitions, [bucket()]).expect("a layout");
     let replace = |(old, new)| Command::Replace { old: NodeId(old), new: member(new) };
     let new = old.step(&[(1, 4), (2, 5)].map(replace), false).expect("a layout");
     let old = View::new(Arc::new(old));
-    let view = match phase {
+    match phase {
         Phase::Old => old,
         Phase::Joint => old.joint(1, Arc::new(new), Change::default(), old.reaped()),
         Phase::New => View::new(Arc::new(new)),
-    };
-    Directory::new(ClusterId(1), &view, &BTreeMap::new())
+    }
 }
 
-fn query() -> ListQuery {
-    ListQuery { bucket: "b".into(), prefix: Vec::new(), from: Position::default(), end: 1 }
+fn key(number: u8) -> Key {
+    Key::new(bucket().name, [number])
 }
 
-fn position(key: u8) -> Position {
-    Position { name: vec![key], ..Position::default() }
-}
-
-fn versions(counter: u64, is_live: bool) -> Versions {
+/// A register that has seen the writes up to `counter`, and has the last one's value if `is_live`.
+fn register(counter: u64, is_live: bool) -> Object {
     let dot = Dot { actor: Actor { incarnation: Incarnation(1), n: 1 }, counter };
-    Versions { seen: VersionVector::from_dots([dot]), live: Vec::from_iter(is_live.then_some(dot)) }
+    let value = Value { put_id: PutId(counter.into()), time_us: 0, bytes: Arc::default() };
+    let entries = Vec::from_iter(is_live.then_some((dot, Entry::Value(value))));
+    Object::from_parts(VersionVector::from_dots([dot]), entries, Vec::new())
 }
 
-fn page(node: u64, phase: Phase, keys: &[(u8, Option<Versions>)]) -> ListPage {
-    let keys = keys.iter().map(|(key, versions)| (position(*key), versions.clone())).collect();
-    ListPage { node, view: view_id(phase), keys, next: Position::start_of(1) }
+fn page(node: u64, phase: Phase, copies: Vec<(Key, Object)>) -> CopyPage {
+    CopyPage {
+        node: NodeId(node),
+        view: view_id(phase),
+        listed: Vec::new(),
+        owned_sizes: 1,
+        copies,
+        corrupt: Vec::new(),
+        next: None,
+    }
 }
 
 /// Returns the number of listings that succeed, or the first one that misses the write.
 fn explore() -> Result<usize, String> {
-    let query = query();
+    let bucket = bucket();
     let mut complete = 0;
     for client in PHASES {
-        let view = directory(client);
+        let view = view(client);
         // The client has its view from some node.
         for cluster in Cluster::all().filter(|of| of.phases.iter().any(|phase| *phase >= client)) {
             // Bits 1 to 6 are the nodes that respond. With bit 0, node 6 has node 1's address.
             for network in 0..128u8 {
-                let mut tally = Tally::new(&view, &query, true);
+                let mut tally = Tally::new(&view, &bucket, Partition(0), true);
                 for asked in (1..=NON_OWNER).filter(|node| network & (1 << node) != 0) {
                     let node = if asked == 1 && network & 1 != 0 { NON_OWNER } else { asked };
                     // A page that does not count is like no response.
-                    tally.add(asked, cluster.page(node, client)).unwrap_or_default();
+                    tally.add(NodeId(asked), cluster.page(node, client)).unwrap_or_default();
                 }
                 if tally.check_quorum().is_err() {
                     continue;
                 }
-                if tally.into_page().0.is_empty() {
+                if tally.into_page().keys.is_empty() {
                     return Err(format!("{cluster:?}, client in {client:?}, {network:#b}"));
                 }
                 complete += 1;
@@ -191,21 +197,34 @@ fn model_catches_every_mutant() {
 
 #[test]
 fn merged_page_ends_with_the_shortest_and_omits_only_keys_known_to_be_deleted() {
-    let view = directory(Phase::Old);
-    let query = query();
-    let live = |counter| Some(versions(counter, true));
-    let deleted = || Some(versions(1, false));
-    let one = [(1, live(1)), (2, deleted()), (3, live(1)), (4, live(2)), (9, live(1))];
-    let other = [(1, deleted()), (2, None), (3, live(2)), (5, live(1))];
-    let mut tally = Tally::new(&view, &query, true);
-    assert_eq!(tally.add(1, page(1, Phase::Old, &one)), Ok(()));
+    let mut keys = [1, 2, 3, 4, 5, 6].map(key);
+    keys.sort();
+    let [deleted, corrupt, rewritten, on_one, on_other, beyond] = keys;
+    let one = vec![
+        (deleted.clone(), register(1, true)),
+        (corrupt.clone(), register(1, false)),
+        (rewritten.clone(), register(1, false)),
+        (on_one.clone(), register(1, true)),
+        (beyond, register(1, true)),
+    ];
+    let other = vec![
+        (deleted, register(1, false)),
+        (rewritten.clone(), register(2, true)),
+        (on_other.clone(), register(1, true)),
+    ];
+    let other = CopyPage {
+        corrupt: vec![corrupt.clone()],
+        next: Some(on_other.clone()),
+        ..page(2, Phase::Old, other)
+    };
+    let view = view(Phase::Old);
+    let bucket = bucket();
+    let mut tally = Tally::new(&view, &bucket, Partition(0), true);
+    assert_eq!(tally.add(NodeId(1), page(1, Phase::Old, one)), Ok(()));
     assert_eq!(tally.check_quorum(), Err(Error::Unavailable { have: 1, need: 2 }));
-    assert_eq!(tally.add(2, ListPage { next: position(6), ..page(2, Phase::Old, &other) }), Ok(()));
+    assert_eq!(tally.add(NodeId(2), other), Ok(()));
     assert_eq!(tally.check_quorum(), Ok(()));
-    let (listed, next) = tally.into_page();
-    assert_eq!(next, position(6));
-    assert_eq!(Vec::from_iter(listed.iter().map(|listed| listed.key[0])), [2, 3, 4, 5]);
-    assert_eq!(listed[0].version, None, "a corrupt replica may have held a newer write");
-    assert_eq!(listed[1].version, listed[2].version);
-    assert_ne!(listed[1].version, listed[3].version);
+    let merged = tally.into_page();
+    assert_eq!(merged.next.as_ref(), Some(&on_other));
+    assert_eq!(merged.keys, [corrupt, rewritten, on_one, on_other].into());
 }

@@ -29,7 +29,6 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     codec::{Bytes, EncodedResponse, Frames},
-    listing::{ListPage, ListQuery},
     ports::{Reservation, reserve},
 };
 use futures::StreamExt;
@@ -165,10 +164,6 @@ impl ClientApi for Link {
     }
 
     async fn copies(self, _: Context, _: CopyQuery) -> Result<CopyPage, CopyError> {
-        Err(CopyError::NoView)
-    }
-
-    async fn list(self, _: Context, _: ListQuery) -> Result<ListPage, CopyError> {
         Err(CopyError::NoView)
     }
 
