@@ -17,7 +17,7 @@ use cartwheel_harness::{
 use cartwheel_protocol::{bucket::Spread, key::Partitions};
 use tempfile::TempDir;
 
-use crate::{command::cartwheel, running::eventually};
+use crate::command::cartwheel;
 
 /// Timeout of one operation.
 const TIMEOUT: Duration = Duration::from_secs(5);
