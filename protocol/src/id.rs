@@ -62,13 +62,6 @@ impl AddId {
     pub const fn first_at(time_ms: u64) -> Self {
         Self((time_ms as u128) << 80)
     }
-
-    /// Returns the 56 bits after the timestamp, which are random in a UUIDv7. A client that retries
-    /// an operation under new ids keeps these bits equal to link the attempts; zero means unlinked
-    /// (rule T1).
-    pub const fn operation(self) -> u64 {
-        (self.0 >> 24) as u64 & ((1 << 56) - 1)
-    }
 }
 
 impl fmt::Display for NodeId {

@@ -43,9 +43,8 @@ pub struct Reapable {
 pub enum ReapScope {
     /// The whole object: nothing in it is live.
     Whole,
-    /// Obsolete metadata only: cancelled add ids at or below the floor whose operations have no
-    /// live attempt, and the version-vector entries of these actors (sorted) if they have no live
-    /// value.
+    /// Obsolete metadata only: cancelled add ids at or below the floor, and the version-vector
+    /// entries of these actors (sorted) if they have no live value.
     Spent(#[serde(deserialize_with = "sorted_actors")] Arc<[Actor]>),
 }
 
@@ -70,7 +69,7 @@ impl ReapScope {
         bound: Option<AddId>,
         has_ended: impl Fn(Actor) -> bool,
     ) -> Option<(Self, Option<AddId>)> {
-        let newest = object.reapable(bound).pop();
+        let newest = object.reapable(bound).last().copied();
         if object.is_new() {
             return None;
         }
@@ -135,10 +134,7 @@ mod tests {
     use super::*;
     use crate::{
         id::Incarnation,
-        versions::{
-            object::{Addition, Entry},
-            version::{Dot, VersionVector},
-        },
+        versions::version::{Dot, VersionVector},
     };
 
     /// Regression: an empty record stayed on one owner forever, while the other owners had none.
@@ -150,25 +146,5 @@ mod tests {
         let spent = ReapScope::Spent([actor].into());
         assert_eq!(spent.leaves(&object, Some(AddId(5))), None);
         assert!(spent.leaves(&object, Some(AddId(4))).is_some(), "a cancellation is left");
-    }
-
-    /// The gateway ignores a live entry if another attempt of its write is cancelled. Without that
-    /// cancellation the write would count again.
-    #[test]
-    fn cancelled_attempt_stays_while_another_attempt_of_its_operation_is_live() {
-        let attempt = |time_ms: u128, operation: u128| AddId(time_ms << 80 | operation << 24);
-        let dot = Dot { actor: Actor { incarnation: Incarnation(1), n: 1 }, counter: 1 };
-        let cart = |cancelled: &[AddId]| {
-            let add_id = AddId(attempt(9, 7).0 | 5);
-            let retry = Entry::Addition(Addition { add_id, sku: "milk".into(), quantity: 1 });
-            let seen = VersionVector::from_dots([dot]);
-            Object::from_parts(seen, Vec::from([(dot, retry)]), cancelled.to_vec())
-        };
-        let bound = Some(attempt(10, 0));
-        let before = cart(&[attempt(1, 7), attempt(2, 8)]);
-        let (scope, floor) = ReapScope::of(&before, bound, |_| false).expect("one id is reapable");
-        let after = cart(&[attempt(1, 7)]);
-        assert_eq!(scope.leaves(&before, floor).as_ref(), Some(&after));
-        assert_eq!(ReapScope::of(&after, bound, |_| false), None);
     }
 }
