@@ -71,10 +71,9 @@ async fn inspect(path: &Path) -> anyhow::Result<(Binary, RangeInclusive<u8>)> {
     Ok((Binary { path, version: version.to_owned() }, formats))
 }
 
-/// Parses `cartwheel 0.2.0 (formats 1 to 2 on the wire, …)`, or `cartwheel 0.1.0 (formats 1 to 1)`.
+/// Parses `cartwheel 0.4.0 (formats 3 to 4)`.
 fn parse_version(line: &str) -> Option<(&str, RangeInclusive<u8>)> {
     let (version, formats) = line.strip_prefix("cartwheel ")?.split_once(" (formats ")?;
     let (oldest, newest) = formats.strip_suffix(')')?.split_once(" to ")?;
-    let newest = newest.split(' ').next()?;
     Some((version, oldest.parse().ok()?..=newest.parse().ok()?))
 }

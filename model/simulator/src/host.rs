@@ -51,7 +51,7 @@ pub(crate) struct Host {
     pub(crate) deferred: Option<Vec<Event>>,
     /// The free space of the disk.
     pub(crate) space: FreeSpace,
-    /// Whether the node supports only the oldest wire version.
+    /// Whether the node has yet to be upgraded.
     pub(crate) has_old_binary: bool,
     /// Whether the disk's syncs never complete.
     pub(crate) is_hung: bool,

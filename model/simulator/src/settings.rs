@@ -87,7 +87,7 @@ pub struct Adversary {
     pub changes_spread: bool,
     /// Whether they include addresses, restores and upgrades, and sometimes come in bursts.
     pub uses_all_commands: bool,
-    /// Whether the nodes start with the oldest wire version, and are upgraded one by one.
+    /// Whether the nodes are upgraded one by one to a pretended next wire version.
     pub upgrades: bool,
     /// The probability per gossip period that a node's free disk space gets a random level.
     pub fill_ppm: u64,

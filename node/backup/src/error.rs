@@ -43,8 +43,8 @@ pub enum Fault {
     /// The file begins with other bytes.
     #[error("not a backup file")]
     NotABackup,
-    /// The file was written by a newer program.
-    #[error("backup format {0}; this build reads {reads}", reads = crate::part::FORMAT)]
+    /// The file was written by another version.
+    #[error("backup format {0}; this version reads format {reads} only, so use the version that wrote it", reads = crate::part::FORMAT)]
     Format(u32),
     /// The file ends too early.
     #[error("truncated after {0} bytes")]

@@ -26,7 +26,7 @@ use crate::{
 pub const MAGIC: &[u8; 16] = b"CARTWHEEL BACKUP";
 
 /// The number of the format that this build reads and writes.
-pub const FORMAT: u32 = 1;
+pub const FORMAT: u32 = format::BASE_VERSION as u32;
 
 /// The extension of a part's file name.
 pub(crate) const EXTENSION: &str = "cwb";

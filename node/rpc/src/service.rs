@@ -57,7 +57,7 @@ pub trait ClientApi {
     /// Returns the node's wall clock, as the time since the Unix epoch.
     async fn clock() -> Duration;
     /// Requests a barrier pass of every shard, if a scope is given, and then returns the status of
-    /// each; none if the node is not serving. Requires wire version 2.
+    /// each; none if the node is not serving.
     async fn barrier(request: Option<PassScope>) -> Vec<BarrierStatus>;
 }
 

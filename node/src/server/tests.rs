@@ -95,7 +95,7 @@ async fn invalid_frame_closes_only_its_connection() {
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
     let too_long = (MAX_FRAME as u32 + 1).to_be_bytes().to_vec();
     let other_format = vec![0, 0, 0, 3, 9, 0, 0];
-    let garbage = vec![0, 0, 0, 5, 1, 255, 255, 255, 255];
+    let garbage = vec![0, 0, 0, 5, format::BASE_VERSION, 255, 255, 255, 255];
     let mut closed = 0;
     for kind in [peer(), Kind::Client] {
         for bytes in [&too_long, &other_format, &garbage] {
@@ -155,7 +155,10 @@ async fn a_batch_that_cannot_be_decoded_is_refused_and_the_connection_ends() {
     ];
     for batch in parts {
         let stream = greet(&cluster.addresses[0], peer()).await;
-        let peer = PeerClient::new(client::Config::default(), Frames::of_dialler(1).over(stream));
+        let peer = PeerClient::new(
+            client::Config::default(),
+            Frames::of_dialler(format::BASE_VERSION).over(stream),
+        );
         let peer = peer.spawn();
         let refused = peer.deliver(context::current(), batch).await;
         // The client receives an error response, unless the connection closes first.
@@ -176,7 +179,7 @@ async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
 
     let cluster = Cluster::start(&Limits::default()).await;
     let stream = greet(&cluster.addresses[0], Kind::Client).await;
-    let mut wire = Frames::<(), _>::of_dialler(1).over(stream);
+    let mut wire = Frames::<(), _>::of_dialler(format::BASE_VERSION).over(stream);
     // These responses exceed the buffers of both sockets.
     *cluster.nodes[0].seeds.lock().unwrap() = vec![" ".repeat(1 << 20)];
     for id in 0..32 {
@@ -195,7 +198,10 @@ async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
 async fn corrupt_requests_are_refused_before_dispatch() {
     let cluster = Cluster::start(&Limits::default()).await;
     let stream = greet(&cluster.addresses[0], Kind::Client).await;
-    let api = ClientApiClient::new(client::Config::default(), Frames::of_dialler(1).over(stream));
+    let api = ClientApiClient::new(
+        client::Config::default(),
+        Frames::of_dialler(format::BASE_VERSION).over(stream),
+    );
     let api = api.spawn();
     let mut request = get(5_000);
     let binding = Binding::new(CLUSTER, &request.key);
@@ -312,7 +318,7 @@ async fn extreme_deadlines_are_clamped_or_refused() {
     let cluster = Cluster::start(&Limits::default()).await;
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
     let stream = greet(&cluster.addresses[0], Kind::Client).await;
-    let frames = Frames::<tarpc::Response<ClientApiResponse>, _>::of_dialler(1);
+    let frames = Frames::<tarpc::Response<ClientApiResponse>, _>::of_dialler(format::BASE_VERSION);
     let mut wire = frames.over(stream);
     let mut context = context::current();
     context.deadline += Duration::from_secs(100 * 365 * 24 * 3_600);
@@ -326,7 +332,7 @@ async fn extreme_deadlines_are_clamped_or_refused() {
 
     // A request whose deadline overflows `Instant`.
     let mut stream = greet(&cluster.addresses[0], Kind::Client).await;
-    let mut frame = vec![0, 0, 0, 13, 1, 0];
+    let mut frame = vec![0, 0, 0, 13, format::BASE_VERSION, 0];
     frame.extend([255; 9]);
     frame.extend([1, 0]);
     stream.write_all(&frame).await.unwrap();

@@ -3,7 +3,7 @@
 
 use std::{fs, io, path::Path};
 
-use cartwheel_protocol::id::ClusterId;
+use cartwheel_protocol::{format::BASE_VERSION, id::ClusterId};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -13,7 +13,7 @@ use super::{Binding, StoreError, StoreId};
 use crate::{engine::EngineKind, system::durable};
 
 /// Format of the data directory. A store of any other format is refused.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = BASE_VERSION as u32;
 pub(crate) const IDENTITY: &str = "node.toml";
 
 /// Content of the identity file, without its checksum.
@@ -27,6 +27,12 @@ struct Identity {
     cluster: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     engine: Option<EngineKind>,
+}
+
+/// The one field that the identity file has in every format.
+#[derive(Deserialize)]
+struct FormatHeader {
+    format: u32,
 }
 
 /// Returns the file's last line, which has the checksum of the text before it.
@@ -58,14 +64,15 @@ pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), S
     let bad = |reason: String| StoreError::Identity { path: path.clone(), reason };
     let fields = verified(&text).map_err(&bad)?;
     // An intact file that cannot be parsed was written by another version, so it is not corrupt.
-    let identity: Identity = toml::from_str(fields).map_err(|error| StoreError::OtherFormat {
-        path: data.to_owned(),
-        found: format!("{IDENTITY} has other fields ({})", error.message().replace('\n', " ")),
-    })?;
-    if identity.format != FORMAT {
-        let found = format!("it has format {}", identity.format);
-        return Err(StoreError::OtherFormat { path: data.to_owned(), found });
+    let other = |found| StoreError::OtherFormat { path: data.to_owned(), found };
+    let unparsable = |error: toml::de::Error| {
+        other(format!("{IDENTITY} has other fields ({})", error.message().replace('\n', " ")))
+    };
+    let FormatHeader { format } = toml::from_str(fields).map_err(unparsable)?;
+    if format != FORMAT {
+        return Err(other(format!("it has format {format}")));
     }
+    let identity: Identity = toml::from_str(fields).map_err(unparsable)?;
     let id = parse_node_id(&identity.id).ok_or_else(|| {
         bad(format!("invalid id {}: expected n and 1 to 16 hexadecimal digits", identity.id))
     })?;
@@ -137,7 +144,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         for (fields, found) in [
             ("format = 9\nid = \"n1\"\nname = \"n1\"\n", "it has format 9"),
-            ("format = 9\nshape = 1\n", "unknown field `shape`"),
+            ("format = 1\nshape = 1\n", "it has format 1"),
+            ("format = 3\nshape = 1\n", "unknown field `shape`"),
         ] {
             let text = format!("{fields}{}", checksum_line(fields));
             fs::write(dir.path().join(IDENTITY), text).expect("a file");

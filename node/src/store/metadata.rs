@@ -37,7 +37,7 @@ pub(crate) fn read_membership(engine: &dyn Engine) -> Result<Option<PersistentSt
     let bytes = checksum::open(KEY, &sealed).map_err(|error| corrupt(error.to_string()))?;
     match format::decode_persistent_state(&bytes) {
         Ok(saved) => Ok(Some(saved)),
-        Err(newer @ (DecodeError::Format(_) | DecodeError::WireVersion(_))) => {
+        Err(newer @ DecodeError::Format(_)) => {
             Err(EngineError::Newer(format!("the node's view has {newer}")))
         }
         Err(error) => Err(corrupt(error.to_string())),
@@ -206,13 +206,11 @@ mod tests {
     }
 
     #[test]
-    fn newer_disk_format_or_wire_version_is_not_corruption() {
-        for header in [[99, 0, 0], [2, 99, 1]] {
-            let engine = MemoryEngine::new();
-            let mut batch = Batch::new();
-            batch.write(Bytes::from_static(KEY), Some(checksum::seal(KEY, &header)));
-            engine.commit(batch).expect("it is written");
-            assert!(matches!(read_membership(&engine), Err(EngineError::Newer(_))), "{header:?}");
-        }
+    fn newer_format_is_not_corruption() {
+        let engine = MemoryEngine::new();
+        let mut batch = Batch::new();
+        batch.write(Bytes::from_static(KEY), Some(checksum::seal(KEY, &[99, 0, 0])));
+        engine.commit(batch).expect("it is written");
+        assert!(matches!(read_membership(&engine), Err(EngineError::Newer(_))));
     }
 }

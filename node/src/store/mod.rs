@@ -113,7 +113,8 @@ pub enum StoreError {
     },
     /// The store has an on-disk format that this version does not read.
     #[error(
-        "the store in {} cannot be read: {found}, and this version reads format {FORMAT} only",
+        "the store in {} cannot be read: {found}, and this version reads format {FORMAT} only. \
+         Nothing was changed; use the version that wrote the store, or an empty directory",
         path.display()
     )]
     OtherFormat {

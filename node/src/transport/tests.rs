@@ -46,7 +46,7 @@ use crate::{
 
 pub(crate) const DIALER: NodeId = NodeId(0xd1);
 
-/// Decodes the sample messages from the golden file of format 1.
+/// Decodes the sample messages from the golden file.
 fn messages() -> Vec<Message> {
     let golden = include_str!("../../../protocol/tests/golden_bytes/data.txt");
     let lines = golden.lines().filter(|line| !line.starts_with(['#', 'r']));
@@ -89,11 +89,11 @@ pub(crate) fn get(timeout_ms: u32) -> Request {
     Request { key, operation: Operation::Get, quorum: None, strict: false, timeout_ms }
 }
 
-/// Opens a connection of wire version 1, for which the callers write their frames.
+/// Opens a connection, for which the callers write their frames.
 pub(crate) async fn greet(address: &str, kind: Kind) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let cluster = Some(CLUSTER);
-    let formats = Formats { oldest: 1, newest: 1 };
+    let formats = Formats::SUPPORTED;
     let hello = Hello { kind, cluster, formats };
     handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await.unwrap();
     stream
@@ -264,7 +264,7 @@ async fn full_queue_drops_messages_and_unresponsive_peer_times_out() {
             let welcome = handshake::Welcome {
                 cluster: CLUSTER,
                 node: node_id(0),
-                format: 1,
+                format: format::BASE_VERSION,
                 run: Run::UNKNOWN,
             };
             handshake::receive(&mut stream, Duration::from_secs(5), |_| {
@@ -367,8 +367,10 @@ async fn wrong_node_at_a_known_address_is_rejected() {
 
 #[tokio::test]
 async fn old_peer_gets_no_new_command_and_is_disconnected_once_the_version_is_in_use() {
+    let current = Formats::SUPPORTED.newest;
+    let next = current + 1;
     let change =
-        StagedChange::Change { command: Command::Upgrade(2), accept_loss: false, force: false };
+        StagedChange::Change { command: Command::Upgrade(next), accept_loss: false, force: false };
     let staged = [Staged { id: 1, base: 1, change }].into();
     let new = MemberMessage::GossipOk { beats: [].into(), rows: [].into(), staged, wants: None };
     for is_dialer_old in [true, false] {
@@ -376,28 +378,27 @@ async fn old_peer_gets_no_new_command_and_is_disconnected_once_the_version_is_in
         let address = listener.local_addr().unwrap().to_string();
         let mut dialer = identity(DIALER, "127.0.0.1:1");
         let mut acceptor = identity(node_id(0), &address);
-        let (old, upgraded) =
-            if is_dialer_old { (&mut dialer, &acceptor) } else { (&mut acceptor, &dialer) };
-        old.formats = Formats { oldest: 1, newest: 1 };
+        let upgraded = if is_dialer_old { &mut acceptor } else { &mut dialer };
+        upgraded.formats.newest = next;
         let required = upgraded.required_version.clone();
         let _server = Server::start(listener, acceptor, quick(), Arc::new(Node::default()));
         let memory = Arc::new(Gate::new(usize::MAX));
         let peers = TcpPeers::new(dialer, quick(), Arc::new(Events::default()), memory);
         peers.set_peers([(node_id(0), address.as_str().into())]);
-        until("the peer is connected", || peers.wire_version(node_id(0)) == Some(1)).await;
+        until("the peer is connected", || peers.wire_version(node_id(0)) == Some(current)).await;
         assert_eq!(peers.gossip(node_id(0), &new), Err(Dropped::NotConnected));
 
-        required.store(2, Ordering::Relaxed);
+        required.store(next, Ordering::Relaxed);
         peers.gossip(node_id(0), &MemberMessage::AskView).unwrap();
         let is_refused =
             || peers.connect_errors().iter().any(|(_, why)| why.contains("no common format"));
         until("the handshake is refused", is_refused).await;
-        let formats = Formats { oldest: 1, newest: 1 };
-        let old_client = ConnectOptions { formats, ..ConnectOptions::default() };
-        let connection = Connection::open(&address, &old_client).await.unwrap();
-        let upgrade = NewChange::of(Command::Upgrade(2));
+        let connection = Connection::open(&address, &ConnectOptions::default()).await.unwrap();
+        let upgrade = NewChange::of(Command::Upgrade(next));
         let staged = connection.stage(vec![upgrade], true, Duration::from_secs(30)).await.unwrap();
-        assert!(matches!(staged, Err(StageError::Unsupported { needed: 2, .. })), "{staged:?}");
+        let is_unsupported =
+            matches!(staged, Err(StageError::Unsupported { needed, .. }) if needed == next);
+        assert!(is_unsupported, "{staged:?}");
         peers.shutdown().await;
     }
 }

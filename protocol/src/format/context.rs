@@ -7,12 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    format::postcard_io,
+    format::{BASE_VERSION, postcard_io},
     versions::context::{Binding, Context, CorruptContext},
 };
 
-/// The first byte of an encoded context.
-const FORMAT: u8 = 1;
 const CHECKSUM_BYTES: usize = 8;
 
 impl Context {
@@ -20,7 +18,7 @@ impl Context {
     /// clients.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(1 + 8 + 1 + 20 * self.seen().len() + CHECKSUM_BYTES);
-        bytes.push(FORMAT);
+        bytes.push(BASE_VERSION);
         bytes.extend_from_slice(&self.binding().0.to_le_bytes());
         let mut bytes = postcard_io::append(bytes, self.seen());
         let checksum = xxh3_64(&bytes);
@@ -39,7 +37,7 @@ impl Context {
         }
         let ([format], rest) = body.split_first_chunk().ok_or(CorruptContext)?;
         let (binding, clock) = rest.split_first_chunk().ok_or(CorruptContext)?;
-        if *format != FORMAT {
+        if *format != BASE_VERSION {
             return Err(CorruptContext);
         }
         let seen = postcard_io::parse("version vector", clock).map_err(|_| CorruptContext)?;

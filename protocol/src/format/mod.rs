@@ -2,22 +2,17 @@
 //!
 //! Every encoded value is one version byte followed by the postcard encoding of the type, which
 //! derives `Serialize` and `Deserialize`. Random ids and hashes are fixed-width, other integers are
-//! varints. The byte is a wire version ([`Formats::SUPPORTED`]) in a value that is sent, and a disk
-//! format ([`Formats::ON_DISK`]) in one that is stored. A value that needs nothing new keeps the
-//! bytes of release 0.1.0, so that a node can be rolled back.
+//! varints.
 //!
 //! Decoding never panics: any input yields a value or a [`DecodeError`]. Each type validates its
 //! own invariants (sorted, distinct, valid names, checksums) in `try_from` or `deserialize_with`.
 //!
 //! # Changing a type
 //!
-//! Format 1 is frozen since release 0.1.0: no sample in `protocol/tests/golden_bytes/` may change.
-//! Postcard is positional, so adding or reordering a field changes the bytes and fails the golden
-//! test. To change an encoding, keep a copy of the old types and raise the version.
-//!
-//! Anything new may be sent or stored only once [`View::wire_version`] has reached the version that
-//! introduced it (rule U1). A new disk format therefore needs a new wire version too, but not the
-//! other way round.
+//! Postcard is positional, so adding or reordering a field changes the bytes and fails the test of
+//! the samples in `protocol/tests/golden_bytes/`. "Formats" in `CONTRIBUTING.md` says when they may
+//! change. Once a format is released, anything new may be sent or stored only after
+//! [`View::wire_version`] has reached the version that introduced it (rule U1).
 //!
 //! The test also fails for a new message variant until `tests/samples.rs` has a sample of it.
 //! Regenerate the files with `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol golden`.
@@ -32,7 +27,7 @@ mod size;
 #[cfg(test)]
 mod tests;
 
-use alloc::{string::String, sync::Arc, vec::Vec};
+use alloc::{string::String, vec::Vec};
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -52,11 +47,9 @@ use crate::{
     versions::context::CorruptContext,
 };
 
-/// The version byte of the encodings of release 0.1.0, on the wire and on disk.
-const VERSION: u8 = 1;
-/// The disk format of a membership state that needs a wire version above 1. Two bytes follow: the
-/// version that the view and the vote need, and the view's own.
-const STATE_WITH_VERSIONS: u8 = 2;
+/// The version that introduced every present encoding, message and command. The numbers 1 and 2
+/// were never released, and are refused.
+pub const BASE_VERSION: u8 = 3;
 
 /// An error from decoding a value.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -65,8 +58,6 @@ pub enum DecodeError {
     Empty,
     /// The version byte names a format that this build does not support.
     Format(u8),
-    /// The value needs a wire version that this build does not support.
-    WireVersion(u8),
     /// The input is truncated or is not a valid encoding.
     Malformed {
         /// The name of the type being decoded.
@@ -141,7 +132,7 @@ pub fn decode_response(bytes: &[u8]) -> Result<Response, DecodeError> {
 
 /// Encodes a membership message.
 pub fn encode_member_message(message: &MemberMessage) -> Vec<u8> {
-    postcard_io::append([message.wire_version()].into(), message)
+    encode(0, message)
 }
 
 /// Decodes the output of [`encode_member_message`].
@@ -149,18 +140,12 @@ pub fn encode_member_message(message: &MemberMessage) -> Vec<u8> {
 /// # Errors
 /// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
 pub fn decode_member_message(bytes: &[u8]) -> Result<MemberMessage, DecodeError> {
-    let (version, content) = split_wire_version(bytes)?;
-    let mut message = postcard_io::parse("member message", content)?;
-    if let MemberMessage::View(view) = &mut message {
-        *view = Arc::new(view.with_wire_version(version));
-    }
-    check_declared(version, message.wire_version())?;
-    Ok(message)
+    decode("member message", bytes)
 }
 
 /// Encodes a view with its layouts.
 pub fn encode_view(view: &View) -> Vec<u8> {
-    postcard_io::append([view.wire_version()].into(), view)
+    encode(0, view)
 }
 
 /// Decodes the output of [`encode_view`].
@@ -168,20 +153,16 @@ pub fn encode_view(view: &View) -> Vec<u8> {
 /// # Errors
 /// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
 pub fn decode_view(bytes: &[u8]) -> Result<View, DecodeError> {
-    let (version, content) = split_wire_version(bytes)?;
-    Ok(postcard_io::parse::<View>("view", content)?.with_wire_version(version))
+    decode("view", bytes)
 }
 
 /// Encodes the durable state of membership.
 ///
-/// The header keeps an older binary from opening the store. It covers an undecided vote too, which
-/// that binary would otherwise take for corruption.
+/// The first byte is the wire version that the state needs, which keeps an older binary from
+/// opening the store (rule U1). It covers an undecided vote too, which that binary would otherwise
+/// take for corruption.
 pub fn encode_persistent_state(saved: &PersistentState) -> Vec<u8> {
-    let header = match saved.wire_version() {
-        1 => [VERSION].into(),
-        needed => [STATE_WITH_VERSIONS, needed, saved.view.wire_version()].into(),
-    };
-    postcard_io::append(header, saved)
+    postcard_io::append([saved.wire_version()].into(), saved)
 }
 
 /// Decodes the output of [`encode_persistent_state`].
@@ -189,19 +170,12 @@ pub fn encode_persistent_state(saved: &PersistentState) -> Vec<u8> {
 /// # Errors
 /// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
 pub fn decode_persistent_state(bytes: &[u8]) -> Result<PersistentState, DecodeError> {
-    let (needed, (in_use, content)) = match bytes {
-        [] => return Err(DecodeError::Empty),
-        [VERSION, content @ ..] => (1, (1, content)),
-        [STATE_WITH_VERSIONS, rest @ ..] => {
-            let (needed, rest) = split_wire_version(rest)?;
-            (needed, split_wire_version(rest)?)
-        }
-        [other, ..] => return Err(DecodeError::Format(*other)),
-    };
-    let mut saved: PersistentState = postcard_io::parse("saved membership", content)?;
-    saved.view = Arc::new(saved.view.with_wire_version(in_use));
-    check_declared(needed, saved.wire_version())?;
-    Ok(saved)
+    let (&version, content) = bytes.split_first().ok_or(DecodeError::Empty)?;
+    let Formats { oldest, newest } = Formats::SUPPORTED;
+    if !(oldest..=newest).contains(&version) {
+        return Err(DecodeError::Format(version));
+    }
+    postcard_io::parse("saved membership", content)
 }
 
 /// Encodes a list of incarnations: a store's own, or the last seen ones of its peers.
@@ -232,7 +206,7 @@ pub fn decode_trees(bytes: &[u8]) -> Result<KeptTrees, DecodeError> {
 
 fn encode(size_hint: usize, value: &(impl Serialize + ?Sized)) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(1 + size_hint);
-    bytes.push(VERSION);
+    bytes.push(BASE_VERSION);
     postcard_io::append(bytes, value)
 }
 
@@ -242,28 +216,9 @@ fn decode<'de, T: Deserialize<'de>>(
 ) -> Result<T, DecodeError> {
     match bytes {
         [] => Err(DecodeError::Empty),
-        [VERSION, content @ ..] => postcard_io::parse(what, content),
+        [BASE_VERSION, content @ ..] => postcard_io::parse(what, content),
         [other, ..] => Err(DecodeError::Format(*other)),
     }
-}
-
-/// Splits off the first byte, which must be a supported wire version.
-fn split_wire_version(bytes: &[u8]) -> Result<(u8, &[u8]), DecodeError> {
-    let (&version, rest) = bytes.split_first().ok_or(DecodeError::Empty)?;
-    let Formats { oldest, newest } = Formats::SUPPORTED;
-    if !(oldest..=newest).contains(&version) {
-        return Err(DecodeError::WireVersion(version));
-    }
-    Ok((version, rest))
-}
-
-/// Checks that a value's header has the wire version that its content needs.
-fn check_declared(declared: u8, needed: u8) -> Result<(), DecodeError> {
-    if declared == needed {
-        return Ok(());
-    }
-    let why = alloc::format!("the header has wire version {declared}; the content has {needed}");
-    Err(DecodeError::Invalid(why))
 }
 
 impl fmt::Display for DecodeError {
@@ -271,9 +226,6 @@ impl fmt::Display for DecodeError {
         match self {
             Self::Empty => f.write_str("empty input: missing format version"),
             Self::Format(format) => write!(f, "format {format}, which this build cannot read"),
-            Self::WireVersion(version) => {
-                write!(f, "wire version {version}; this build supports {}", Formats::SUPPORTED)
-            }
             Self::Malformed { what, why } => write!(f, "not a {what}: {why}"),
             Self::Trailing { what, bytes } => write!(f, "{bytes} bytes left over after a {what}"),
             Self::CorruptContext => CorruptContext.fmt(f),

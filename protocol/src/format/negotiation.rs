@@ -21,11 +21,8 @@ pub struct DisjointFormats {
 }
 
 impl Formats {
-    /// The wire versions that this build supports. Version 2 adds the commands `BucketSpread` and
-    /// `Upgrade`.
-    pub const SUPPORTED: Self = Self { oldest: 1, newest: 2 };
-    /// The disk formats that this build reads. Format 2 adds a header to the membership state.
-    pub const ON_DISK: Self = Self { oldest: 1, newest: 2 };
+    /// The versions that this build supports, on the wire and on disk.
+    pub const SUPPORTED: Self = Self { oldest: 3, newest: 3 };
 
     /// Returns the highest format in both ranges.
     ///

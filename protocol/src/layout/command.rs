@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     bucket::{Bucket, BucketName, RestoreId, Spread},
+    format::BASE_VERSION,
     id::{NodeId, Zone},
 };
 
@@ -100,9 +101,9 @@ impl Command {
             | Self::Address(..)
             | Self::BucketCreate(_)
             | Self::BucketSet { .. }
-            | Self::BucketRestore { .. } => 1,
-            Self::BucketSpread { .. } => 2,
-            Self::Upgrade(version) => (*version).max(2),
+            | Self::BucketRestore { .. }
+            | Self::BucketSpread { .. } => BASE_VERSION,
+            Self::Upgrade(version) => (*version).max(BASE_VERSION),
         }
     }
 

@@ -204,10 +204,8 @@ fn fingerprint(layout: &Layout) -> LayoutHash {
         hasher.update(&[bucket.n, kind, conflict, spread]);
         hasher.update(&quorums);
         hasher.update(&bucket.cancelled_bound.to_le_bytes());
-        // Hash the id only if it is set, to stay compatible with builds that predate this field.
-        if let Some(RestoreId(restore)) = bucket.restore {
-            hasher.update(&restore.get().to_le_bytes());
-        }
+        let restore = bucket.restore.map_or(0, |RestoreId(restore)| restore.get());
+        hasher.update(&restore.to_le_bytes());
     }
     hasher.update(&[*width]);
     for owner in owners.iter() {

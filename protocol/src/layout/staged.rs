@@ -4,7 +4,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{layout::command::Command, serde_fields::fixed};
+use crate::{format::BASE_VERSION, layout::command::Command, serde_fields::fixed};
 
 /// A staged change. It spreads by gossip and waits until a decree settles it.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
@@ -47,12 +47,12 @@ impl Staged {
 
     /// The wire version that the change needs.
     pub(crate) fn wire_version(&self) -> u8 {
-        self.command().map_or(1, Command::wire_version)
+        self.command().map_or(BASE_VERSION, Command::wire_version)
     }
 
     /// The wire version that a list of changes needs.
     pub(crate) fn wire_version_of_all(changes: &[Self]) -> u8 {
-        changes.iter().map(Self::wire_version).fold(1, u8::max)
+        changes.iter().map(Self::wire_version).fold(BASE_VERSION, u8::max)
     }
 
     /// The staged command, or `None` for a withdrawal.

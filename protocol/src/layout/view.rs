@@ -37,7 +37,6 @@ pub struct View {
     reaped: Reaped,
     /// The page of the reap round that begins with this view.
     page: Option<Arc<ReapPage>>,
-    /// Not among the serialized fields, which are frozen: [`crate::format`] puts it in a header.
     wire_version: u8,
 }
 
@@ -50,6 +49,7 @@ struct ViewParts {
     change: Change,
     reaped: Reaped,
     page: Option<Arc<ReapPage>>,
+    wire_version: u8,
 }
 
 /// Metadata of the layout change in progress. In a single view, all fields but `settled` are empty.
@@ -151,12 +151,6 @@ impl View {
     #[must_use]
     pub fn carrying(&self, reaped: Reaped) -> Self {
         Self { reaped, ..self.clone() }
-    }
-
-    /// Returns a copy with the given wire version.
-    #[must_use]
-    pub fn with_wire_version(&self, wire_version: u8) -> Self {
-        Self { wire_version, ..self.clone() }
     }
 
     /// The wire version that the cluster uses (U1). Its messages and encodings may be used, and
@@ -337,9 +331,9 @@ impl Ranked {
 }
 
 impl From<View> for ViewParts {
-    fn from(View { id, present, next, change, reaped, page, wire_version: _ }: View) -> Self {
+    fn from(View { id, present, next, change, reaped, page, wire_version }: View) -> Self {
         let next = next.map(|next| next.layout);
-        Self { id, present: present.layout, next, change, reaped, page }
+        Self { id, present: present.layout, next, change, reaped, page, wire_version }
     }
 }
 
@@ -347,7 +341,10 @@ impl TryFrom<ViewParts> for View {
     type Error = &'static str;
 
     fn try_from(parts: ViewParts) -> Result<Self, Self::Error> {
-        let ViewParts { id, present, next, change, reaped, page } = parts;
+        let ViewParts { id, present, next, change, reaped, page, wire_version } = parts;
+        if wire_version < Staged::wire_version_of_all(&change.commands) {
+            return Err("a view's wire version is lower than its content needs");
+        }
         if change.settled.len() > Change::MAX_SETTLED {
             return Err("a view has settled too many changes");
         }
@@ -370,7 +367,7 @@ impl TryFrom<ViewParts> for View {
             return Err("a view's id does not match its layouts");
         }
         let next = next.map(Ranked::new);
-        Ok(Self { id, present: Ranked::new(present), next, change, reaped, page, wire_version: 1 })
+        Ok(Self { id, present: Ranked::new(present), next, change, reaped, page, wire_version })
     }
 }
 

@@ -4,7 +4,6 @@
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
 use crate::{
-    format::Formats,
     id::NodeId,
     layout::{
         Command, Layout, LayoutError, Placement, Staged, StagedChange,
@@ -26,9 +25,6 @@ pub struct Progress {
 /// Applies `decree` to `view`. Returns `None` if the decree is invalid in that view, which
 /// indicates a faulty peer.
 pub fn outcome(view: &View, decree: &Decree) -> Option<View> {
-    if decree.wire_version() > Formats::SUPPORTED.newest {
-        return None;
-    }
     match decree {
         Decree::Finish => view.finished(),
         Decree::Joint { commands, withdrawn, reaped } => {

@@ -6,6 +6,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    format::BASE_VERSION,
     layout::{Staged, reap_page::Reaped},
     serde_fields::fixed,
 };
@@ -63,7 +64,7 @@ impl Decree {
     pub(crate) fn wire_version(&self) -> u8 {
         match self {
             Self::Joint { commands, .. } => Staged::wire_version_of_all(commands),
-            Self::Finish => 1,
+            Self::Finish => BASE_VERSION,
         }
     }
 }

@@ -6,6 +6,7 @@ use core::fmt;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
+    format::BASE_VERSION,
     id::NodeId,
     layout::{
         LayoutHash, Staged,
@@ -95,7 +96,7 @@ impl MemberMessage {
             | Self::Accepted(..)
             | Self::Rejected(..)
             | Self::AskClock
-            | Self::Clock(_) => 1,
+            | Self::Clock(_) => BASE_VERSION,
         }
     }
 }

@@ -8,6 +8,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    format::BASE_VERSION,
     id::NodeId,
     layout::{
         Staged,
@@ -194,7 +195,8 @@ impl PersistentState {
 
     /// The wire version that the view and the vote need.
     pub(crate) fn wire_version(&self) -> u8 {
-        let of_vote = self.accepted.as_ref().map_or(1, |vote| vote.decree.wire_version());
+        let of_vote =
+            self.accepted.as_ref().map_or(BASE_VERSION, |vote| vote.decree.wire_version());
         self.view.wire_version().max(of_vote)
     }
 }

@@ -2,6 +2,7 @@
 //! wire versions.
 
 use super::{Body, DeltaBody, Message};
+use crate::format::BASE_VERSION;
 
 /// The names of all message kinds, as printed in traces.
 pub const MESSAGE_KINDS: [&str; 26] = [
@@ -97,7 +98,7 @@ impl Body {
             | Self::Delta(DeltaBody::GetOk { .. })
             | Self::Delta(DeltaBody::Put { .. })
             | Self::Delta(DeltaBody::PutLacks { .. })
-            | Self::Delta(DeltaBody::Repair { .. }) => 1,
+            | Self::Delta(DeltaBody::Repair { .. }) => BASE_VERSION,
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Pinned hashes of full-size layout histories.
 //!
 //! Each node derives layouts itself, so all binaries in a cluster must derive the same ones. These
-//! hashes are those of release 0.1.0 and must never change: a different placement needs a new wire
-//! version (rule U1).
+//! hashes are part of the format: after its release, a different placement needs a new wire version
+//! (rule U1).
 
 use cartwheel_protocol::{id::Zone, layout::Command};
 use xxhash_rust::xxh3::Xxh3;

@@ -3,41 +3,49 @@
 use std::sync::Arc;
 
 use cartwheel_protocol::{
+    format::Formats,
     id::{NodeId, Zone},
     key::Partitions,
     layout::{Command, Layout, Member},
     membership::{
-        Decree, Disposition, GossipDigest, MemberConfig, MemberEffect, MemberEffects, MemberInput,
-        MemberMessage, MemberTimer, Membership, PersistentState, Staged, outcome,
+        Ballot, Decree, Disposition, GossipDigest, MemberConfig, MemberEffect, MemberEffects,
+        MemberInput, MemberMessage, MemberTimer, Membership, PersistentState, Proposal, Staged,
+        outcome,
     },
     view::View,
 };
 use cartwheel_simulator::scripted::members::{bucket, change};
+
+const OLD: u8 = Formats::SUPPORTED.newest;
+/// A pretended next version.
+const NEW: u8 = OLD + 1;
 
 fn member(id: u64) -> Member {
     let name = format!("n{id}").into();
     Member { id: NodeId(id), name, address: "host:1".into(), zone: Zone("z".into()), weight: 1 }
 }
 
-/// Returns a view of wire version 1 with the members n1 to n3, and n4 draining.
+/// Returns a view of the old wire version with the members n1 to n3, and n4 draining.
 fn old_view() -> View {
     let partitions = Partitions::new(4).expect("a power of two");
     let layout = Layout::form((1..=4).map(member), partitions, [bucket(2, 2)]).expect("a layout");
     let layout = layout.step(&[Command::Leave(NodeId(4))], false).expect("n4 is a member");
-    View::new(Arc::new(layout)).with_wire_version(1)
+    View::new(Arc::new(layout))
 }
 
 fn upgrade() -> Staged {
-    change(1, 2, Command::Upgrade(2))
+    change(1, 2, Command::Upgrade(NEW))
 }
 
-/// The node n1.
+/// The node n1, which supports the new version.
 struct Node(Membership);
 
 impl Node {
     /// Starts the node with connections of these wire versions to n2, n3 and n4.
     fn start(versions: [Option<u8>; 3]) -> Self {
-        let mut node = Self(Membership::new(NodeId(1), MemberConfig::new("n1", "host:1")));
+        let formats = Formats { oldest: OLD, newest: NEW };
+        let config = MemberConfig { formats, ..MemberConfig::new("n1", "host:1") };
+        let mut node = Self(Membership::new(NodeId(1), config));
         node.step(MemberInput::Start(Some(Arc::new(PersistentState::new(Arc::new(old_view()))))));
         for (peer, version) in (2..).zip(versions) {
             node.connect(peer, version);
@@ -68,29 +76,31 @@ impl Node {
 #[test]
 fn old_and_disconnected_nodes_are_named_including_draining_ones() {
     assert_eq!(
-        Node::start([Some(1), None, Some(1)]).dispositions(&[upgrade()]),
-        ["needs wire version 2 on every node; upgrade n2, n4; \
-             not connected, so possibly older: n3"]
+        Node::start([Some(OLD), None, Some(OLD)]).dispositions(&[upgrade()]),
+        [format!(
+            "needs wire version {NEW} on every node; upgrade n2, n4; \
+             not connected, so possibly older: n3"
+        )]
     );
 }
 
 #[test]
 fn an_old_joiner_holds_the_command_back_and_still_joins() {
-    let mut node = Node::start([Some(2); 3]);
-    node.connect(5, Some(1));
+    let mut node = Node::start([Some(NEW); 3]);
+    node.connect(5, Some(OLD));
     let next = Disposition::Next.to_string();
     assert_eq!(node.dispositions(&[upgrade()]), [next.as_str()]);
     assert_eq!(
         node.dispositions(&[upgrade(), change(2, 2, Command::Join(member(5)))]),
-        [next.as_str(), "needs wire version 2 on every node; upgrade n5"]
+        [next, format!("needs wire version {NEW} on every node; upgrade n5")]
     );
 }
 
 #[test]
 fn a_rollback_after_staging_postpones_the_proposal() {
-    let mut node = Node::start([Some(2); 3]);
+    let mut node = Node::start([Some(NEW); 3]);
     node.step(MemberInput::Stage(upgrade()));
-    for (version, proposes) in [(None, false), (Some(1), false), (Some(2), true)] {
+    for (version, proposes) in [(None, false), (Some(OLD), false), (Some(NEW), true)] {
         node.connect(3, version);
         assert_eq!(node.starts_a_ballot(), proposes, "n3 has version {version:?}");
     }
@@ -98,9 +108,9 @@ fn a_rollback_after_staging_postpones_the_proposal() {
 
 #[test]
 fn gossip_to_an_old_node_omits_the_command() {
-    let mut node = Node::start([Some(1), Some(2), None]);
+    let mut node = Node::start([Some(OLD), Some(NEW), None]);
     node.step(MemberInput::Stage(upgrade()));
-    for (peer, expected) in [(2, 1), (3, 2), (4, 1)] {
+    for (peer, expected) in [(2, OLD), (3, NEW), (4, OLD)] {
         let digest = GossipDigest { row_digests: [].into(), staged: [].into() };
         let message = MemberMessage::Gossip { digest, view: None };
         let effects = node.step(MemberInput::Message { from: NodeId(peer), message });
@@ -116,10 +126,25 @@ fn only_a_new_command_raises_the_version_and_nothing_lowers_it() {
         outcome(view, &Decree::Joint { commands, withdrawn: [].into(), reaped: view.reaped() })
     };
     let weighted = decide(&old_view(), &[change(2, 2, Command::Weight(NodeId(1), 2))]);
-    assert_eq!(weighted.map(|view| view.wire_version()), Some(1));
+    assert_eq!(weighted.map(|view| view.wire_version()), Some(OLD));
     let raised = decide(&old_view(), &[upgrade()]).expect("the decree is valid");
     let aborted = decide(&raised, &[]).expect("the decree is valid");
     let finished = aborted.finished().expect("the view is joint");
-    assert_eq!(finished.bumped(NodeId(1)).wire_version(), 2);
-    assert_eq!(decide(&finished, &[change(3, 3, Command::Upgrade(u8::MAX))]), None);
+    assert_eq!(finished.bumped(NodeId(1)).wire_version(), NEW);
+}
+
+#[test]
+fn a_node_votes_only_for_a_version_that_it_supports() {
+    for (version, votes) in [(NEW, true), (NEW + 1, false)] {
+        let view = old_view();
+        let commands = [change(1, 2, Command::Upgrade(version))].into();
+        let decree = Decree::Joint { commands, withdrawn: [].into(), reaped: view.reaped() };
+        let ballot = Ballot { round: 1, proposer: 2 };
+        let message =
+            MemberMessage::Accept(view.id(), ballot, Proposal { decree, is_bound: false });
+        let mut node = Node::start([Some(NEW); 3]);
+        let effects = node.step(MemberInput::Message { from: NodeId(2), message });
+        let saves = effects.iter().any(|effect| matches!(effect, MemberEffect::Save { .. }));
+        assert_eq!(saves, votes, "version {version}: {effects:?}");
+    }
 }

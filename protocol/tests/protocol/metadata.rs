@@ -9,7 +9,7 @@ use crate::support::metadata::{Workload, WrittenKey};
 
 /// An upper bound on the fixed overhead of an encoded record or context, in bytes.
 const FIXED_BYTES: usize = 128;
-/// Bytes of a version vector's entry in format 1: a random incarnation, and two small numbers.
+/// Bytes of a version vector's entry: a random incarnation, and two small numbers.
 const ENTRY_BYTES: usize = 8 + 2 + 3;
 /// Bytes of a cancelled add_id.
 const CANCELLED_BYTES: usize = 16;

@@ -6,7 +6,6 @@
 
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, RestoreId, Spread},
-    format::Formats,
     id::Zone,
     layout::{Command, Member},
     membership::{Disposition, Membership, Staged, StagedChange},
@@ -102,7 +101,7 @@ impl Cluster {
             (11, _) => {
                 Command::BucketRestore { name, restore: RestoreId::new(rng.below(2) as u32) }
             }
-            (12, _) => Command::Upgrade(Formats::SUPPORTED.newest),
+            (12, _) => self.upgrade_command(),
             (13, Some(dead)) => Command::Address(dead, format!("nowhere:{}", rng.below(9)).into()),
             _ => {
                 let open = staged.iter().chain(view.change().commands.iter());

@@ -28,7 +28,6 @@ use std::{
 use cartwheel_properties::{Behaviour, Decrees, Ledger, Violation};
 use cartwheel_protocol::{
     Effect, Input, ReplicationPath,
-    format::Formats,
     id::NodeId,
     key::Partitions,
     layout::{Layout, LayoutError, Member},
@@ -221,10 +220,7 @@ impl Cluster {
         let members: Vec<Member> = zones.map(|(host, zone)| member(host, 0, *zone)).collect();
         let partitions: Partitions = settings.partitions;
         let layout = Layout::form(members.clone(), partitions, settings.buckets.clone())?;
-        let mut view = View::new(Arc::new(layout));
-        if settings.upgrades() {
-            view = view.with_wire_version(Formats::SUPPORTED.oldest);
-        }
+        let view = View::new(Arc::new(layout));
         let saved = Arc::new(PersistentState::new(Arc::new(view)));
         let hosts = members.into_iter().zip(&settings.zones).map(|(member, zone)| {
             let mut host = Host::new(member, *zone, settings.shards);

@@ -89,6 +89,7 @@ impl Cluster {
 
     /// Creates the process on `host`, without passing it any input.
     pub(super) fn spawn(&mut self, host: usize, incarnation: Incarnation) -> Run {
+        let formats = self.formats(host);
         let at = &mut self.hosts[host];
         at.runs += 1;
         let run = Run { host, number: at.runs };
@@ -103,6 +104,7 @@ impl Cluster {
             backoff_ms: self.settings.backoff_ms,
             run: at.disk.past.last(),
             joins: at.joins.clone(),
+            formats,
             rules: core.rules,
             ..MemberConfig::new(&at.member.name, &at.member.address)
         };

@@ -1,8 +1,9 @@
-//! Rolling upgrades: the cluster starts with the oldest wire version, and its nodes are upgraded
-//! one by one while the adversary stages commands that need the newest (rule U1).
+//! Rolling upgrades: the cluster starts with this build's wire version, and its nodes are upgraded
+//! one by one to a pretended next version, while the adversary stages a command that needs it (rule
+//! U1).
 //!
-//! An old node runs the same core as the others. It only announces the old version in its
-//! handshakes, and must never learn of anything that an old binary could not decode.
+//! Old and new nodes run the same core, and differ only in the versions that they support. An old
+//! node must never learn of anything that needs the next version.
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
@@ -14,7 +15,21 @@ use cartwheel_protocol::{
 
 use super::{Cluster, FollowUp};
 
+/// The versions that an upgraded node supports.
+const NEXT: Formats = Formats { newest: Formats::SUPPORTED.newest + 1, ..Formats::SUPPORTED };
+
 impl Cluster {
+    /// Returns the wire versions that a host's binary supports.
+    pub(super) fn formats(&self, host: usize) -> Formats {
+        let is_upgraded = self.settings.upgrades() && !self.hosts[host].has_old_binary;
+        if is_upgraded { NEXT } else { Formats::SUPPORTED }
+    }
+
+    /// Returns the command that raises the cluster to the newest version of this run.
+    pub(super) fn upgrade_command(&self) -> Command {
+        Command::Upgrade(if self.settings.upgrades() { NEXT } else { Formats::SUPPORTED }.newest)
+    }
+
     /// Restarts a node with the new binary, if it has the old one.
     pub(super) fn upgrade(&mut self, host: usize) {
         if std::mem::take(&mut self.hosts[host].has_old_binary) {
@@ -26,10 +41,8 @@ impl Cluster {
     pub(super) fn report_wire_version(&mut self, host: usize, node: NodeId) {
         let process = self.hosts[host].process.as_ref();
         let Some(process) = process.filter(|_| self.settings.upgrades()) else { return };
-        let version = process.connected.get(&node).map(|peer| {
-            let is_old = self.hosts[host].has_old_binary || self.hosts[*peer].has_old_binary;
-            if is_old { Formats::SUPPORTED.oldest } else { Formats::SUPPORTED.newest }
-        });
+        let peer = process.connected.get(&node);
+        let version = peer.map(|peer| self.formats(host).newest.min(self.formats(*peer).newest));
         let input = MemberInput::WireVersion { node, version };
         self.follow_ups.push_back(FollowUp::Member(host, input));
     }
@@ -40,7 +53,7 @@ impl Cluster {
         let at = &self.hosts[host];
         let Some(process) = &at.process else { return Ok(()) };
         let Some(view) = process.membership.view() else { return Ok(()) };
-        let is_raised = view.wire_version() > Formats::SUPPORTED.oldest;
+        let is_raised = view.wire_version() == NEXT.newest;
         let is_old_member = |other: &&super::Host| other.has_old_binary && view.lists(other.id());
         let what = if at.has_old_binary
             && let Some(staged) = process.membership.staged().find(|of| is_new(&of.change))
@@ -60,10 +73,10 @@ impl Cluster {
     }
 }
 
-/// Whether the oldest binary lacks a change's command. The core's own answer is under test.
+/// Whether the old binary lacks a change's command. The core's own answer is under test.
 pub(super) fn is_new(change: &StagedChange) -> bool {
     let StagedChange::Change { command, .. } = change else { return false };
-    matches!(command, Command::BucketSpread { .. } | Command::Upgrade(_))
+    *command == Command::Upgrade(NEXT.newest)
 }
 
 #[cfg(test)]
@@ -76,7 +89,7 @@ mod tests {
         let adversary = Some(Adversary { upgrades: true, ..Adversary::default() });
         let settings = Settings { adversary, ..Settings::new(1, 3) };
         let mut cluster = Cluster::new(settings).expect("the layout forms");
-        let newest = Formats::SUPPORTED.newest;
+        let newest = NEXT.newest;
         cluster.upgrade(0);
         cluster.upgrade(1);
         cluster.stage(0, 1, Command::Upgrade(newest)).expect("the command is valid");

@@ -125,8 +125,8 @@ fn unknown_formats_and_foreign_files_are_distinguished_from_corruption() {
 
     let manifest = path.join(MANIFEST);
     let text = fs::read_to_string(&manifest).expect("it is there");
-    fs::write(&manifest, text.replace("\"format\": 1", "\"format\": 2")).expect("room");
-    assert_eq!(fault(&path), Fault::Format(2));
+    fs::write(&manifest, text.replace("\"format\": 3", "\"format\": 1")).expect("room");
+    assert_eq!(fault(&path), Fault::Format(1));
     fs::write(&manifest, text.replace("\"records\": 2", "\"records\": 1")).expect("room");
     assert_eq!(fault(&path), Fault::Edited);
 }

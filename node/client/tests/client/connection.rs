@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use cartwheel_client::{Attempt, ConnectOptions, Connection, handshake, handshake::HelloResponse};
 use cartwheel_protocol::{
     bucket::BucketName,
+    format::BASE_VERSION,
     id::PutId,
     key::Key,
     membership::Run,
@@ -22,8 +23,12 @@ async fn call_times_out_when_the_node_does_not_read() {
     let address = listener.local_addr().unwrap().to_string();
     let deaf = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        let welcome =
-            handshake::Welcome { cluster: CLUSTER, node: node_id(0), format: 1, run: Run::UNKNOWN };
+        let welcome = handshake::Welcome {
+            cluster: CLUSTER,
+            node: node_id(0),
+            format: BASE_VERSION,
+            run: Run::UNKNOWN,
+        };
         handshake::receive(&mut stream, Duration::from_secs(5), |_| {
             HelloResponse::Welcome(welcome)
         })

@@ -177,7 +177,7 @@ impl ClientApi for Link {
 }
 
 fn welcome(cluster: ClusterId, node: NodeId) -> Welcome {
-    Welcome { cluster, node, format: 1, run: Run::UNKNOWN }
+    Welcome { cluster, node, format: format::BASE_VERSION, run: Run::UNKNOWN }
 }
 
 /// Serves connections until it is aborted, which closes them all.

@@ -67,14 +67,7 @@ pub(super) fn membership() -> Vec<Sample> {
     );
     let incarnations =
         encoded!(member_samples::incarnations(), encode_incarnations, decode_incarnations, no_text);
-    views.chain(messages).chain(saved).chain(incarnations).chain(version_2()).collect()
-}
-
-fn version_2() -> impl Iterator<Item = Sample> {
-    let messages = member_samples::version_2_messages();
-    let messages = encoded!(messages, encode_member_message, decode_member_message, no_text);
-    let saved = member_samples::version_2_saved();
-    messages.chain(encoded!(saved, encode_persistent_state, decode_persistent_state, no_text))
+    views.chain(messages).chain(saved).chain(incarnations).collect()
 }
 
 fn trees() -> Vec<Sample> {
@@ -134,16 +127,7 @@ fn every_variant_has_a_golden_sample() {
     assert_all_variants(samples::responses().into_iter().map(|(_, response)| response));
     assert_all_variants(samples::refusals());
     assert_all_variants(member_samples::messages().into_iter().map(|(_, message)| message));
-    let commands = member_samples::commands().into_iter().chain(member_samples::restores());
-    assert_all_variants(commands.chain(member_samples::version_2_commands()));
-}
-
-/// Release 0.1.0 tells a newer value from a corrupt one by its first byte.
-#[test]
-fn values_of_version_2_declare_it() {
-    for Sample { name, bytes, .. } in version_2() {
-        assert_eq!(bytes[0], 2, "{name}");
-    }
+    assert_all_variants(member_samples::commands());
 }
 
 #[test]

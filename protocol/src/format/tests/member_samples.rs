@@ -5,6 +5,7 @@ use alloc::{sync::Arc, vec, vec::Vec};
 use super::samples;
 use crate::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
+    format::BASE_VERSION,
     id::{AddId, Incarnation, NodeId, Zone},
     key::{Partition, Partitions},
     layout::{
@@ -49,18 +50,21 @@ pub(super) fn commands() -> Vec<Command> {
         Command::Zone(NodeId(1), Zone("north".into())),
         Command::Address(NodeId(1), "other:1".into()),
         Command::BucketCreate(more),
-        Command::BucketSet { name, r: 1, w: 3 },
+        Command::BucketSet { name: name.clone(), r: 1, w: 3 },
+        closes(),
+        Command::BucketRestore { name: name.clone(), restore: None },
+        Command::BucketSpread { name, spread: Spread::Zone },
+        Command::Upgrade(BASE_VERSION),
     ]
 }
 
-/// Returns the commands that close a bucket for a restore and reopen it.
-pub(super) fn restores() -> [Command; 2] {
+/// Returns the command that closes a bucket for a restore.
+fn closes() -> Command {
     let name = BucketName::new("default").expect("a valid name");
-    let restore = RestoreId::new(u32::MAX - 1);
-    [restore, None].map(|restore| Command::BucketRestore { name: name.clone(), restore })
+    Command::BucketRestore { name, restore: RestoreId::new(u32::MAX - 1) }
 }
 
-fn staged(number: u128, command: Command) -> Staged {
+pub(super) fn staged(number: u128, command: Command) -> Staged {
     let change =
         StagedChange::Change { command, accept_loss: number % 2 == 1, force: number % 3 == 1 };
     Staged { id: number << 64 | 5, base: 3, change }
@@ -75,14 +79,13 @@ fn every_change() -> Arc<[Staged]> {
 pub(super) fn single() -> View {
     let partitions = Partitions::new(4).expect("a power of two");
     let layout = Layout::form((1..=4).map(member), partitions, buckets()).expect("a valid layout");
-    View::new(Arc::new(layout)).with_wire_version(1)
+    View::new(Arc::new(layout))
 }
 
 /// Returns a view with a bucket that is closed for a restore.
 fn closed() -> View {
-    let [closes, _] = restores();
-    let next = single().layout().step(&[closes], false).expect("the bucket exists");
-    View::new(Arc::new(next)).with_wire_version(1)
+    let next = single().layout().step(&[closes()], false).expect("the bucket exists");
+    View::new(Arc::new(next))
 }
 
 pub(super) fn joint() -> View {
@@ -148,13 +151,6 @@ pub(super) fn messages() -> Vec<(&'static str, MemberMessage)> {
     let nothing = MemberMessage::Gossip { digest: empty, view: None };
     let staged = every_change();
     let wants = Some(known);
-    let restores = restores().into_iter().zip(1..).map(|(command, at)| self::staged(at, command));
-    let restoring = MemberMessage::GossipOk {
-        beats: [].into(),
-        rows: [].into(),
-        staged: restores.collect(),
-        wants: None,
-    };
     let beat = |node, heartbeat| Beat { node: NodeId(node), heartbeat, start: 3, commits: 5 };
     let beats: Arc<[Beat]> = Arc::from([beat(4, 300), beat(u64::MAX, 1)]);
     let ballot = Ballot { round: 300, proposer: 0x0303 };
@@ -181,7 +177,6 @@ pub(super) fn messages() -> Vec<(&'static str, MemberMessage)> {
         ("rejected", MemberMessage::Rejected(at, ballot)),
         ("ask clock", MemberMessage::AskClock),
         ("clock", MemberMessage::Clock(1_766_000_000_000)),
-        ("gossip ok restores", restoring),
     ]
 }
 
@@ -202,34 +197,4 @@ pub(super) fn incarnations() -> Vec<(&'static str, Vec<LastSeenIncarnation>)> {
     let last_seen =
         |id| LastSeenIncarnation { node: NodeId(id), run: run(id), address: "høst:1".into() };
     vec![("runs", vec![last_seen(1), last_seen(u64::MAX)]), ("no runs", vec![])]
-}
-
-/// Returns the commands that wire version 2 adds.
-pub(super) fn version_2_commands() -> [Command; 2] {
-    let name = BucketName::new("default").expect("a valid name");
-    [Command::BucketSpread { name, spread: Spread::Zone }, Command::Upgrade(2)]
-}
-
-fn version_2_vote(command: Command) -> Vote {
-    let commands = [staged(1, command)].into();
-    let decree = Decree::Joint { commands, withdrawn: [].into(), reaped: Reaped::default() };
-    Vote { ballot: Ballot::default(), decree }
-}
-
-pub(super) fn version_2_messages() -> Vec<(&'static str, MemberMessage)> {
-    let at = samples::view();
-    let [spread, upgrade] = version_2_commands().map(version_2_vote);
-    let proposal = Proposal { decree: spread.decree, is_bound: false };
-    vec![
-        ("accept spread", MemberMessage::Accept(at, spread.ballot, proposal)),
-        ("promise voted upgrade", MemberMessage::Promise(at, upgrade.ballot, Some(upgrade))),
-        ("view upgraded", MemberMessage::View(Arc::new(single().with_wire_version(2)))),
-    ]
-}
-
-pub(super) fn version_2_saved() -> Vec<(&'static str, PersistentState)> {
-    let accepted = Some(version_2_vote(Command::Upgrade(2)));
-    let undecided = PersistentState { accepted, ..PersistentState::new(Arc::new(single())) };
-    let upgraded = PersistentState::new(Arc::new(single().with_wire_version(2)));
-    vec![("saved undecided upgrade", undecided), ("saved upgraded", upgraded)]
 }

@@ -16,8 +16,8 @@ use crate::{
     bucket::Bucket,
     format::*,
     key::Partitions,
-    layout::{Layout, reap_page::Reaped, view::Change},
-    membership::GossipDigest,
+    layout::{Command, Layout, reap_page::Reaped, view::Change},
+    membership::{Ballot, Decree, GossipDigest, Vote, outcome},
 };
 
 proptest! {
@@ -42,7 +42,7 @@ proptest! {
 
     #[test]
     fn random_bytes_never_panic(mut bytes in proptest::collection::vec(any::<u8>(), 1..300)) {
-        bytes[0] = VERSION;
+        bytes[0] = BASE_VERSION;
         for reencode in [
             |bytes: &[u8]| decode_view(bytes).map(|view| encode_view(&view)),
             |bytes: &[u8]| decode_member_message(bytes).map(|m| encode_member_message(&m)),
@@ -59,9 +59,10 @@ proptest! {
 #[test]
 fn any_flipped_bit_in_a_layout_is_detected() {
     let bytes = encode_view(&samples::single());
-    // The layout follows the format version and the view id, and precedes four zero bytes.
+    // The layout follows the format version and the view id, and precedes four zero bytes and the
+    // wire version.
     let start = 1 + 1 + 1 + 1 + 8;
-    let end = bytes.len() - 4;
+    let end = bytes.len() - 5;
     for at in start..end {
         let mut corrupt = bytes.clone();
         corrupt[at] ^= 1;
@@ -81,9 +82,9 @@ fn invalid_view_is_rejected() {
     let mut bytes = encode_view(&samples::single());
     bytes[2] = 1;
     assert!(reason(decode_view(&bytes)).contains("does not match its layouts"));
-    // Insert an accepted loss. That list precedes the other empty lists of the change and the three
-    // bytes of empty reap state.
-    let at = bytes.len() - 6;
+    // Insert an accepted loss. That list precedes the other empty lists of the change, the three
+    // bytes of empty reap state and the wire version.
+    let at = bytes.len() - 7;
     bytes.splice(at..=at, [1].into_iter().chain([0; 8]));
     assert!(reason(decode_view(&bytes)).contains("no next layout"));
     let joint = encode_view(&samples::joint());
@@ -95,6 +96,24 @@ fn invalid_view_is_rejected() {
         [2].into_iter().chain(loss),
     );
     assert!(reason(decode_view(&twice)).contains("accepted losses"));
+    let mut bytes = encode_view(&samples::single());
+    *bytes.last_mut().expect("the wire version is last") -= 1;
+    assert!(reason(decode_view(&bytes)).contains("wire version is lower"));
+}
+
+#[test]
+fn saved_state_with_a_view_or_vote_of_a_newer_version_is_refused() {
+    let next = Formats::SUPPORTED.newest + 1;
+    let view = samples::single();
+    let commands = [samples::staged(1, Command::Upgrade(next))].into();
+    let decree = Decree::Joint { commands, withdrawn: [].into(), reaped: Reaped::default() };
+    let upgraded = outcome(&view, &decree).expect("the decree is valid");
+    let accepted = Some(Vote { ballot: Ballot::default(), decree });
+    let undecided = PersistentState { accepted, ..PersistentState::new(Arc::new(view)) };
+    for saved in [undecided, PersistentState::new(Arc::new(upgraded))] {
+        let bytes = encode_persistent_state(&saved);
+        assert_eq!(decode_persistent_state(&bytes), Err(DecodeError::Format(next)));
+    }
 }
 
 #[test]

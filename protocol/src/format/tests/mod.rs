@@ -40,7 +40,7 @@ const RESPONSE: Codec<Response> = Codec { encode: encode_response, decode: decod
 impl<T: Debug + PartialEq> Codec<T> {
     fn round_trips(&self, value: &T) -> Result<(), TestCaseError> {
         let bytes = (self.encode)(value);
-        prop_assert_eq!(bytes[0], VERSION);
+        prop_assert_eq!(bytes[0], BASE_VERSION);
         let decoded = (self.decode)(&bytes);
         prop_assert_eq!(decoded.as_ref(), Ok(value));
         Ok(())
@@ -115,7 +115,7 @@ proptest! {
         if let Ok(seen) = decode_version_vector(&bytes) {
             prop_assert_eq!(decode_version_vector(&encode_version_vector(&seen)), Ok(seen));
         }
-        for first in [None, Some(VERSION)] {
+        for first in [None, Some(BASE_VERSION)] {
             if let (Some(first), Some(byte)) = (first, bytes.first_mut()) {
                 *byte = first;
             }
@@ -197,7 +197,7 @@ fn invalid_record_is_rejected() {
     };
     let seen = |dots: &[Vec<u8>]| [vec![dots.len() as u8], dots.concat()].concat();
     let record = |seen: Vec<u8>, entries: Vec<u8>, cancelled: Vec<u8>, targets: Vec<u8>| {
-        [vec![VERSION], seen, entries, cancelled, vec![0], targets, vec![0]].concat()
+        [vec![BASE_VERSION], seen, entries, cancelled, vec![0], targets, vec![0]].concat()
     };
     let none = || vec![0];
     let addition = |at: Vec<u8>| [at, vec![1], vec![0; 16], vec![1, b'x', 1]].concat();
@@ -292,9 +292,9 @@ fn huge_length_is_rejected_without_allocating() {
     let huge = postcard_io::append(Vec::new(), &(usize::MAX / 2));
     // The lengths of a record's version vector, entries and cancelled ids.
     for empty_lists in 0..3 {
-        let bytes = [&[VERSION][..], &vec![0; empty_lists], &huge].concat();
+        let bytes = [&[BASE_VERSION][..], &vec![0; empty_lists], &huge].concat();
         assert!(matches!(decode_record(&bytes), Err(DecodeError::Malformed { .. })));
     }
-    let key_name = [&[VERSION, 1, b'b'][..], &huge].concat();
+    let key_name = [&[BASE_VERSION, 1, b'b'][..], &huge].concat();
     assert!(matches!(decode_request(&key_name), Err(DecodeError::Malformed { .. })));
 }

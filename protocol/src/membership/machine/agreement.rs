@@ -161,7 +161,7 @@ impl Membership {
     }
 
     /// Votes for a proposal, or rejects it if a higher ballot is already promised. Ignores invalid
-    /// decrees, and unbound proposals that would lose a reap round.
+    /// and unsupported decrees, and unbound proposals that would lose a reap round.
     fn vote(
         &mut self,
         to: NodeId,
@@ -170,8 +170,9 @@ impl Membership {
         effects: &mut MemberEffects,
     ) {
         let Some(view) = &self.view else { return };
-        if change::outcome(view, &decree).is_none() || !is_bound && self.forgets_reap_round(&decree)
-        {
+        let is_supported = decree.wire_version() <= self.config.formats.newest;
+        let is_valid = is_supported && change::outcome(view, &decree).is_some();
+        if !is_valid || !is_bound && self.forgets_reap_round(&decree) {
             return;
         }
         let after = view.id();

@@ -18,6 +18,7 @@ use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
 pub use self::upgrade::OldNodes;
 use crate::{
+    format::Formats,
     id::NodeId,
     invariants::{debug_invariant, invariant},
     layout::{
@@ -60,6 +61,8 @@ pub struct MemberConfig {
     /// The command that makes the node a member. The node stages it automatically when it receives
     /// a view that does not list it.
     pub joins: Option<Command>,
+    /// The wire versions that the node supports (U1).
+    pub formats: Formats,
     /// The protocol rules in force; a mutant disables one.
     pub rules: Rules,
 }
@@ -130,6 +133,7 @@ impl MemberConfig {
             address: address.into(),
             run: Run::UNKNOWN,
             joins: None,
+            formats: Formats::SUPPORTED,
             rules: Rules::sound(),
         }
     }

@@ -14,7 +14,6 @@ use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::fmt;
 
 use crate::{
-    format::Formats,
     id::NodeId,
     layout::{Command, Staged},
     membership::machine::Membership,
@@ -42,7 +41,7 @@ impl Membership {
 
     /// Whether `staged` may be sent to `node`.
     pub(super) fn may_gossip(&self, node: NodeId, staged: &Staged) -> bool {
-        let in_use = self.view.as_ref().map_or(Formats::SUPPORTED.oldest, |v| v.wire_version());
+        let in_use = self.view.as_ref().map_or(self.config.formats.oldest, |v| v.wire_version());
         let needed = staged.wire_version();
         needed <= in_use || Some(needed) <= self.wire_version_of(node)
     }
@@ -78,7 +77,7 @@ impl Membership {
 
     fn wire_version_of(&self, node: NodeId) -> Option<u8> {
         if node == self.me {
-            return Some(Formats::SUPPORTED.newest);
+            return Some(self.config.formats.newest);
         }
         self.wire_versions.get(&node).copied()
     }

@@ -32,7 +32,7 @@ pub(crate) struct Cost {
     pub(crate) clock_entries: usize,
     /// Bytes of the context that a reader gets.
     pub(crate) context_bytes: usize,
-    /// Bytes of the record in format 1.
+    /// Bytes of the encoded record.
     pub(crate) record_bytes: usize,
     /// The payload size: values, SKUs and quantities.
     pub(crate) content_bytes: usize,
