@@ -1,4 +1,4 @@
-//! Campaigns with `--binary`: a rolling upgrade and downgrade, and binaries that are refused.
+//! Upgrades: campaigns that roll nodes between two binaries, and binaries that are refused.
 
 use std::{fs, path::Path};
 
@@ -22,12 +22,8 @@ fn script(dir: &Path, name: &str, body: &str) -> String {
     path.to_str().expect("a path in UTF-8").to_owned()
 }
 
-#[test]
-#[ignore = "slow: runs a live campaign"]
-fn a_node_is_upgraded_and_downgraded_under_load() {
-    let dir = tempfile::tempdir().expect("a directory");
-    // The same build, behind a script that logs each start.
-    let old = script(dir.path(), "old", &format!("echo $1 >> \"$0.log\"; exec '{BINARY}' \"$@\""));
+/// Runs a valid campaign in which n2 is upgraded and downgraded, and checks its record of that.
+fn roll_one_node(dir: &Path, more: &[&str]) {
     let roll = |at_ms: u64, to: &str| {
         let fault = json!({ "kind": "upgrade", "to": to, "nodes": ["n2"] });
         json!({ "at_ms": at_ms, "for_ms": 2_000, "fault": fault })
@@ -36,15 +32,30 @@ fn a_node_is_upgraded_and_downgraded_under_load() {
         "seed": 1, "nodes": 3, "zones": 1, "time_limit_ms": 8_000,
         "faults": [roll(1_000, "new"), roll(5_000, "old")], "quiet_at_ms": [],
     });
-    let path = dir.path().join("schedule.json");
+    let path = dir.join("schedule.json");
     fs::write(&path, schedule.to_string()).expect("a file");
     let path = path.to_str().expect("a path in UTF-8");
-    let arguments = ["--time-limit", "8s", "--nodes", "3", "--binary", &old, "--schedule", path];
-    let (code, results, said) = campaign(dir.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
+    let arguments = ["--time-limit", "8s", "--nodes", "3", "--schedule", path];
+    let (code, results, said) = campaign(dir, &[&arguments[..], more, &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["faults"]["upgrade"]), (0, &json!(2)), "{said}");
     assert!(said.contains("n1 n3 old; n2 old→new→old"), "{said}");
     assert_eq!(results["node-versions"]["old"]["version"], env!("CARGO_PKG_VERSION"));
     assert_eq!(results["node-versions"]["nodes"]["n2"][1]["build"], "new");
+}
+
+#[test]
+#[ignore = "slow: runs a live campaign"]
+fn a_node_rolls_between_two_copies_of_this_build() {
+    roll_one_node(tempfile::tempdir().expect("a directory").path(), &[]);
+}
+
+#[test]
+#[ignore = "slow: runs a live campaign"]
+fn a_node_is_upgraded_and_downgraded_under_load() {
+    let dir = tempfile::tempdir().expect("a directory");
+    // The same build, behind a script that logs each start.
+    let old = script(dir.path(), "old", &format!("echo $1 >> \"$0.log\"; exec '{BINARY}' \"$@\""));
+    roll_one_node(dir.path(), &["--binary", &old]);
     let log = fs::read_to_string(format!("{old}.log")).expect("the script's log");
     let starts = log.lines().filter(|command| *command == "serve").count();
     assert_eq!(starts, 4, "three nodes and one downgrade:\n{log}");
@@ -60,9 +71,7 @@ fn unusable_binaries_are_refused_before_anything_starts() {
     let Formats { oldest, newest } = Formats::SUPPORTED;
     let ranges = format!("formats 200 to 201 and this binary {oldest} to {newest}");
     for (arguments, expected) in [
-        (&["--nemesis", "upgrade"][..], "needs --binary"),
-        (&["--nemesis", "upgrade", "--binary", &future], ranges.as_str()),
-        (&["--nemesis", "upgrade", "--binary", BINARY], "it is this binary"),
+        (&["--nemesis", "upgrade", "--binary", &future][..], ranges.as_str()),
         (&["--binary", &ancient], "formats 0 to 0"),
         (&["--binary", &other], "it printed 'etcd 3.5'"),
         (&["--binary", "missing"], "expected the path of a Cartwheel binary"),

@@ -8,25 +8,23 @@ use cartwheel_campaign::driver::{Binaries, Binary, CampaignPlan};
 use tokio::{process::Command, time::timeout};
 
 use super::args::CampaignArgs;
-use crate::{backend::Backend, fault::Need, runtime};
+use crate::{backend::Backend, fault::Nemesis, runtime};
 
 /// The timeout of `--version`.
 const VERSION_WITHIN: Duration = Duration::from_secs(30);
 
-/// Returns the two binaries of a campaign with `--binary`; `own` is the harness's.
+/// Returns the two binaries of a campaign with `--binary` or the nemesis `upgrade`. `own` is the
+/// harness's, which is also the old one unless `--binary` is given.
 ///
 /// # Errors
-/// A nemesis needs `--binary` and it is missing, or the file is no compatible Cartwheel binary.
+/// Fails if the file is not a compatible Cartwheel binary.
 pub(super) fn identify(
     args: &CampaignArgs,
     plan: &CampaignPlan,
     own: &Path,
 ) -> anyhow::Result<Option<Binaries>> {
-    let upgrades = plan.nemeses.iter().any(|nemesis| nemesis.needs(Need::OldBinary));
-    let Some(path) = &args.binary else {
-        ensure!(!upgrades, "the nemesis upgrade needs --binary FILE, the binary to upgrade from");
-        return Ok(None);
-    };
+    let upgrades = plan.schedule.nemeses().contains(&Nemesis::UPGRADE);
+    let Some(path) = args.binary.as_deref().or(upgrades.then_some(own)) else { return Ok(None) };
     ensure!(args.on == Backend::Processes, "--binary needs --on processes");
     let invalid = || format!("invalid value '{}' for --binary", path.display());
     let runtime = runtime::of_one_thread()?;
@@ -41,11 +39,6 @@ pub(super) fn identify(
         theirs.end(),
         ours.start(),
         ours.end()
-    );
-    ensure!(
-        !upgrades || old.path != new.path,
-        "{}: it is this binary; the nemesis upgrade needs another version, or a copy",
-        invalid()
     );
     Ok(Some(Binaries { old, new }))
 }

@@ -1,4 +1,4 @@
-//! The record of which binary each node ran, in campaigns with `--binary`.
+//! The record of which binary each node ran, in campaigns with `--binary` or the nemesis `upgrade`.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -46,7 +46,7 @@ pub struct Versions {
 
 impl Versions {
     /// Describes the record in one line. Nodes with the same sequence of binaries are grouped:
-    /// `old 0.1.0, new 0.2.0; n1 n3 old→new→old; n2 old`.
+    /// `old 0.3.0, new 0.4.0; n1 n3 old→new→old; n2 old`.
     pub fn summary(&self) -> String {
         let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (node, changes) in &self.nodes {

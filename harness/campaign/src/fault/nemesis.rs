@@ -34,8 +34,6 @@ pub enum Need {
     LoopDevices,
     /// A network that filters packets: `--network kernel`.
     KernelNetwork,
-    /// A second binary to upgrade from.
-    OldBinary,
     /// Real processes: a simulated cluster has no such fault.
     Processes,
 }

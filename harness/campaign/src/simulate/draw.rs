@@ -314,7 +314,7 @@ fn draw_schedule(
         Need::Zones => zones > 1,
         Need::SecondCopy => copies > 1,
         Need::Links | Need::OwnDisks => true,
-        Need::Processes | Need::KernelNetwork | Need::OldBinary => false,
+        Need::Processes | Need::KernelNetwork => false,
         // Every simulated crash already drops unsynced writes.
         Need::LoopDevices => false,
     };

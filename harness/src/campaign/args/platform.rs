@@ -93,7 +93,6 @@ mod tests {
             Need::SecondCopy => Some("W ≥ 2"),
             Need::OwnDisks => Some("root"),
             Need::LoopDevices => Some("loop devices"),
-            Need::OldBinary => Some("`--binary`"),
             Need::KernelNetwork | Need::Processes => None,
         }
     }

@@ -12,6 +12,7 @@ use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 
+use crate::fault::Build;
 use crate::{
     cluster::{
         log::log_tail,
@@ -27,6 +28,7 @@ pub struct NodeProcess {
     name: String,
     host: Host,
     binary: PathBuf,
+    build: Build,
     arguments: Vec<String>,
     log: PathBuf,
     /// The length of the log when the process was last started, in bytes.
@@ -45,6 +47,7 @@ impl NodeProcess {
             name,
             host: Host::default(),
             binary,
+            build: Build::Old,
             arguments,
             log,
             log_start: 0,
@@ -96,13 +99,14 @@ impl NodeProcess {
         std::mem::replace(&mut self.clock_ms, ahead_ms) != ahead_ms
     }
 
-    /// The binary that it runs.
-    pub fn binary(&self) -> &Path {
-        &self.binary
+    /// Which side of a rolling upgrade the process is on. Both sides may have the same binary.
+    pub fn build(&self) -> Build {
+        self.build
     }
 
-    /// Sets the binary, from its next start on.
-    pub fn set_binary(&mut self, binary: &Path) {
+    /// Sets the side of a rolling upgrade and its binary, from the next start on.
+    pub fn set_build(&mut self, build: Build, binary: &Path) {
+        self.build = build;
         binary.clone_into(&mut self.binary);
     }
 

@@ -23,7 +23,7 @@ use crate::{
         rolling::{Job, Next, Rolling},
         wait_until_quiet,
     },
-    fault::{Fault, NodeNumber},
+    fault::{Build, Fault, NodeNumber},
 };
 
 /// The time between two polls of a change that is carried through.
@@ -147,20 +147,20 @@ impl ProcessCluster {
         if ahead_ms < 0 { SystemTime::now() - ahead } else { SystemTime::now() + ahead }
     }
 
-    /// Restarts a node gracefully, on `binary` if one is given. Returns `false` if the node is down
-    /// or paused, or runs `binary` already.
+    /// Restarts a node gracefully, on another build and its binary if they are given. Returns
+    /// `false` if the node is down or paused, or runs that build already.
     pub(super) async fn restart(
         &self,
         node: NodeNumber,
-        binary: Option<&Path>,
+        switch: Option<(Build, &Path)>,
     ) -> anyhow::Result<bool> {
         let mut slots = self.slots.lock().await;
         let can_restart =
             |slot: &&mut NodeSlot| slot.is_in_use() && slot.is_running() && !slot.damaged;
         let Some(slot) = slots.get_mut(&node).filter(can_restart) else { return Ok(false) };
-        match binary {
-            Some(binary) if binary == slot.process.binary() => return Ok(false),
-            Some(binary) => slot.process.set_binary(binary),
+        match switch {
+            Some((build, _)) if build == slot.process.build() => return Ok(false),
+            Some((build, binary)) => slot.process.set_build(build, binary),
             None => {}
         }
         if let Some(error) = slot.process.stop(STOP_WITHIN).await? {

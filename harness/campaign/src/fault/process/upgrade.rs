@@ -11,8 +11,8 @@ use crate::fault::{
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "upgrade",
-    about: "roll the nodes from --binary to this binary, and back",
-    needs: &[Need::Processes, Need::OldBinary],
+    about: "roll the nodes from --binary, or this binary, to this binary and back",
+    needs: &[Need::Processes],
     costs_disks: false,
     restarts_nodes: true,
     lasts_ms: 8_000..=15_000,

@@ -25,7 +25,7 @@ impl ProcessCluster {
             Build::Old => &self.spec.binary,
             Build::New => self.spec.new_binary.as_ref().context("there is no second binary")?,
         };
-        let has_switched = self.restart(node, Some(binary)).await?;
+        let has_switched = self.restart(node, Some((to, binary))).await?;
         self.record_versions().await;
         Ok(has_switched)
     }
@@ -42,8 +42,7 @@ impl ProcessCluster {
         let slots = self.slots.lock().await;
         let mut versions = self.versions();
         for slot in slots.values().filter(|slot| slot.process.is_up()) {
-            let is_old = slot.process.binary() == self.spec.binary;
-            let build = if is_old { Build::Old } else { Build::New };
+            let build = slot.process.build();
             let changes = versions.entry(slot.number).or_default();
             if changes.last().is_none_or(|since| since.build != build) {
                 changes.push(RunningSince { time_ms: self.now().as_millis() as u64, build });
