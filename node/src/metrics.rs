@@ -117,7 +117,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("cartwheel_members", "Members in the newest layout known to the node"),
     ("cartwheel_layout", "Number of the newest layout known to the node"),
     ("cartwheel_build_info", "Always 1; the version is in the label"),
-    ("cartwheel_cluster_time_known", "1 once the node has learned the cluster's time"),
+    ("cartwheel_cluster_time_known", "1 while the node has an agreed cluster time"),
     ("cartwheel_clock_skew_seconds", "The node's wall clock minus the cluster's time"),
     (
         "cartwheel_certificate_expiry_timestamp_seconds",

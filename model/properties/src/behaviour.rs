@@ -87,7 +87,8 @@ impl Behaviour {
         match effect {
             MemberEffect::Send { to, message } => {
                 self.describe(format_args!("{at} → {to} {message}"));
-                self.add(format_args!("{at} to {to}"), &encode_member_message(message));
+                let bytes = encode_member_message(&message.clone().into());
+                self.add(format_args!("{at} to {to}"), &bytes);
             }
             MemberEffect::Save { saved, token: _ } => {
                 let view = saved.view.id();

@@ -135,6 +135,8 @@ pub enum Property {
     SuspicionFollowsEvidence,
     /// No command of a newer wire version reaches an older node, or is decided while one is listed.
     UpgradesWait,
+    /// While at most one node's clock is wrong, a time that a node takes for agreed is correct.
+    NoClockDecidesAlone,
 }
 
 impl Property {
@@ -199,7 +201,7 @@ impl Property {
     ];
 
     /// The properties of claims, which the simulator checks. Some are in [`Self::OF_WORLDS`] too.
-    pub const OF_CLAIMS: [Self; 10] = [
+    pub const OF_CLAIMS: [Self; 11] = [
         Self::BarriersHold,
         Self::CaughtUpHoldsStrictWrites,
         Self::QuorumsShareAView,
@@ -210,6 +212,7 @@ impl Property {
         Self::NodesStayListed,
         Self::SuspicionFollowsEvidence,
         Self::UpgradesWait,
+        Self::NoClockDecidesAlone,
     ];
 
     /// Returns the name used in reports and replay files.
@@ -265,6 +268,7 @@ impl Property {
             Self::NodesStayListed => "nodes stay listed until forgotten",
             Self::SuspicionFollowsEvidence => "suspicion follows evidence",
             Self::UpgradesWait => "upgrades wait for every node",
+            Self::NoClockDecidesAlone => "no single clock decides the time",
         }
     }
 
@@ -348,6 +352,9 @@ impl Property {
                 "A node keeps an accepted change until it is applied, withdrawn or redundant."
             }
             Self::UpgradesWait => "A new command waits until every node supports it (rule U1).",
+            Self::NoClockDecidesAlone => {
+                "One wrong clock cannot move the cluster's time (rule K1)."
+            }
             Self::NodesStayListed => "A node that may hold data is listed until it is forgotten.",
             Self::SuspicionFollowsEvidence => {
                 "A node suspects a peer that failed to respond, until the peer responds."

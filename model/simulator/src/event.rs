@@ -6,7 +6,7 @@ use cartwheel_protocol::{
     Message, Timer,
     id::NodeId,
     key::RecordKey,
-    membership::{Evidence, MemberMessage, MemberTimer},
+    membership::{Evidence, MemberTimer, Stamped},
     request::{Request, Response},
 };
 
@@ -41,7 +41,7 @@ pub(crate) enum Envelope {
     /// A message between shards.
     Shard(Box<Message>),
     /// A message between membership state machines.
-    Member(Box<MemberMessage>),
+    Member(Box<Stamped>),
 }
 
 /// A fault that the adversary injects.

@@ -13,7 +13,7 @@ use cartwheel_protocol::{
     key::{Partition, RecordKey},
     latency::Stopwatch,
     layout::{Command, Member},
-    membership::{Contacts, MemberSyncToken, MemberTimer, Membership, Staged},
+    membership::{ClusterClock, Contacts, MemberSyncToken, MemberTimer, Membership, Staged},
     request::Request,
     shard_of,
     view::{Epoch, View, ViewId},
@@ -66,6 +66,7 @@ pub(crate) struct Host {
 pub(crate) struct Process {
     pub(crate) run: Run,
     pub(crate) membership: Membership,
+    pub(crate) clock: ClusterClock,
     /// The changes that the node has accepted from operators and still has staged.
     pub(crate) accepted: Vec<Staged>,
     pub(crate) member_timers: BTreeMap<MemberTimer, u64>,

@@ -96,7 +96,8 @@ impl World {
             | Property::AcceptedChangesAreKept
             | Property::NodesStayListed
             | Property::SuspicionFollowsEvidence
-            | Property::UpgradesWait => false,
+            | Property::UpgradesWait
+            | Property::NoClockDecidesAlone => false,
         }
     }
 

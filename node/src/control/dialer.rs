@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use cartwheel_protocol::{
     id::NodeId,
-    membership::{Contacts, MemberMessage},
+    membership::{Contacts, Stamped},
 };
 use metrics::{Counter, counter};
 use tokio::runtime::Handle;
@@ -39,7 +39,7 @@ impl Dialer {
     }
 
     /// Sends a message at most once. The membership protocol treats a drop as message loss.
-    pub(crate) fn send(&self, to: NodeId, message: &MemberMessage) {
+    pub(crate) fn send(&self, to: NodeId, message: &Stamped) {
         match self.transport.gossip(to, message) {
             Ok(()) => self.sent.increment(1),
             Err(Dropped::Full) => self.full.increment(1),

@@ -12,7 +12,7 @@ use std::{
 use cartwheel_protocol::{
     Report,
     id::{AddId, NodeId},
-    membership::{Evidence, LastSeenIncarnation, MemberMessage},
+    membership::{Evidence, LastSeenIncarnation, Stamped},
 };
 use cartwheel_rpc::{
     connect::ConnectionError,
@@ -41,7 +41,7 @@ pub(crate) enum ControlEvent {
     /// The handshake with a peer took this long.
     RoundTrip(NodeId, Duration),
     /// A membership message from a peer.
-    Message { from: NodeId, message: MemberMessage },
+    Message { from: NodeId, message: Stamped },
     /// A shard's report on its own state.
     Report { shard: u16, report: Report },
     /// Some nodes have newer views: see [`Newer`].
@@ -136,7 +136,7 @@ impl ControlInbox {
     }
 
     /// Queues a membership message from a peer. Returns false if the queue is full.
-    pub(crate) fn message(&self, from: NodeId, message: MemberMessage) -> bool {
+    pub(crate) fn message(&self, from: NodeId, message: Stamped) -> bool {
         let is_admitted = self.gates.messages.enter(1);
         if is_admitted {
             self.send(ControlEvent::Message { from, message });
@@ -235,7 +235,7 @@ impl ControlReceiver {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_protocol::view::ViewId;
+    use cartwheel_protocol::{membership::MemberMessage, view::ViewId};
 
     use super::*;
 
@@ -250,8 +250,8 @@ mod tests {
             inbox.report(0, Report::Silent(NodeId(2)));
         }
         assert_eq!(waiting(&receiver), MAX_EVIDENCE);
-        let took =
-            (0..2 * MAX_MESSAGES).filter(|_| inbox.message(NodeId(2), MemberMessage::AskView));
+        let took = (0..2 * MAX_MESSAGES)
+            .filter(|_| inbox.message(NodeId(2), MemberMessage::AskView.into()));
         assert_eq!(took.count(), MAX_MESSAGES);
         assert_eq!(waiting(&receiver), MAX_MESSAGES);
         for layout in 0..3_000 {

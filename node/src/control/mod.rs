@@ -8,6 +8,7 @@
 //! **Invariant:** this module contains no membership rules. A view reaches the shards only as an
 //! effect of the core, which first asks for it to be persisted.
 
+mod cluster_time;
 mod dialer;
 mod inbox;
 mod incarnations;
@@ -33,7 +34,7 @@ use cartwheel_protocol::{
     id::{AddId, NodeId},
     membership::{
         Evidence, LastSeenIncarnation, MemberEffect, MemberEffects, MemberInput, MemberSyncToken,
-        MemberTimer, Membership, PersistentState, RowDigest,
+        MemberTimer, Membership, PersistentState, RowDigest, Stamped,
     },
     view::{Epoch, View},
 };
@@ -45,6 +46,7 @@ use metrics::counter;
 use tokio::sync::watch;
 
 pub(crate) use self::{
+    cluster_time::SharedClock,
     dialer::Dialer,
     inbox::{ControlEvent, ControlInbox, ControlReceiver, inbox},
     reaping::{Reaping, Schedule},
@@ -75,6 +77,7 @@ pub(crate) struct Parts {
     /// Whether the node was started with `--join` but without `--zone`.
     pub(crate) joins_without_zone: bool,
     pub(crate) membership: Membership,
+    pub(crate) clock: Arc<SharedClock>,
     pub(crate) receiver: ControlReceiver,
     /// Sends membership state to the committer.
     pub(crate) writer: Writer,
@@ -100,6 +103,8 @@ pub(crate) struct Control {
     disagreeing: BTreeMap<NodeId, Epoch>,
     /// Time of the last view change.
     changed: Instant,
+    /// Whether the node's own clock was far from the cluster's time in the last gossip period.
+    is_skewed: bool,
     /// Whether the committer has stopped the node.
     has_stopped: bool,
     /// The reason why this process must stop, if there is one.
@@ -121,6 +126,7 @@ impl Control {
             reachability: Reachability::default(),
             disagreeing: BTreeMap::new(),
             changed: Instant::now(),
+            is_skewed: false,
             has_stopped: false,
             failure: None,
             saved_incarnations: (Instant::now(), Vec::new()),
@@ -175,6 +181,7 @@ impl Control {
                 self.publish_lasting_suspicions();
                 if let Evidence::Opened(node) = evidence {
                     self.maybe_ask_for_view(node);
+                    self.maybe_query_clock(node);
                 }
                 if let Evidence::Closed(node) = evidence
                     && self.parts.dialer.contacts.closed(node)
@@ -183,7 +190,10 @@ impl Control {
                 }
             }
             ControlEvent::RoundTrip(node, took) => self.parts.router.connected(node, took),
-            ControlEvent::Message { from, message } => {
+            ControlEvent::Message { from, message: Stamped { stamp, message } } => {
+                if let Some(stamp) = stamp {
+                    self.parts.clock.observe(from, stamp);
+                }
                 if self.parts.dialer.contacts.heard_from(from) {
                     self.dial();
                 }
@@ -258,6 +268,7 @@ impl Control {
             self.dial();
         }
         self.maybe_ask_for_view(node);
+        self.maybe_query_clock(node);
     }
 
     /// Treats a peer as a seed while this node has no view: it may be the only configured seed and
@@ -266,6 +277,14 @@ impl Control {
     fn maybe_ask_for_view(&mut self, node: NodeId) {
         if self.parts.membership.view().is_none() {
             self.step(MemberInput::Seed(node));
+        }
+    }
+
+    /// Requests a peer's clock while the cluster's time is not agreed. The exchange needs a
+    /// connection in each direction, so it is tried whenever one of them opens.
+    fn maybe_query_clock(&self, peer: NodeId) {
+        if let Some(query) = self.parts.clock.query() {
+            self.parts.dialer.send(peer, &self.parts.clock.stamp(peer, query));
         }
     }
 
@@ -287,6 +306,7 @@ impl Control {
                 self.announce_commits();
                 self.update_incarnations();
                 self.step(MemberInput::Timeout(timer));
+                self.is_skewed = self.parts.clock.report_skew(self.is_skewed);
                 self.publish_lasting_suspicions();
             }
         }
@@ -376,7 +396,9 @@ impl Control {
     /// Applies an effect, and returns the resulting input, if any.
     fn apply_effect(&mut self, effect: MemberEffect) -> Option<MemberInput> {
         match effect {
-            MemberEffect::Send { to, message } => self.parts.dialer.send(to, &message),
+            MemberEffect::Send { to, message } => {
+                self.parts.dialer.send(to, &self.parts.clock.stamp(to, message));
+            }
             MemberEffect::Save { saved, token } => self.save(&saved, token),
             MemberEffect::View(view) => self.adopt(&view),
             MemberEffect::Suspect { node, suspected } => self.set_suspected(node, suspected),
@@ -417,6 +439,7 @@ impl Control {
         self.changed = Instant::now();
         tracing::info!(view = %view.id(), layout = %view.layout(), "the node has a new view");
         self.parts.dialer.transport.require_wire_version(view.wire_version());
+        self.parts.clock.set_view(view);
         self.parts.router.adopt(view);
         self.publish();
     }

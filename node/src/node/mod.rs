@@ -32,7 +32,7 @@ use crate::{
     config::NodeConfig,
     control::{
         self, Control, ControlEvent, ControlInbox, ControlReceiver, Dialer, Parts, Reaping,
-        Schedule, Snapshot, outbound::ShardOutbound, watch_seeds,
+        Schedule, SharedClock, Snapshot, outbound::ShardOutbound, watch_seeds,
     },
     error::NodeError,
     load::{
@@ -329,11 +329,13 @@ impl Starting {
         let (snapshot, snapshot_now) = watch::channel(Snapshot::default());
         let writer = shards.take_writer().expect("the writer is taken only once");
         let schedule = Schedule::from_config(&config);
+        let clock = Arc::new(SharedClock::new(store.id.id, incarnation, router.clock()));
         let parts = Parts {
             me: store.id.id,
             name: store.id.name.clone(),
             joins_without_zone: config.join && config.zone.is_none(),
             membership,
+            clock: clock.clone(),
             receiver,
             writer,
             router: router.clone(),
@@ -356,6 +358,7 @@ impl Starting {
             seeds: config.seed.clone(),
             router: router.clone(),
             snapshot: snapshot_now.clone(),
+            clock,
             control: control.clone(),
             peers: peers.clone(),
             shards: shards.statuses(),

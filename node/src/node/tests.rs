@@ -20,7 +20,7 @@ use cartwheel_protocol::{
     id::{AddId, NodeId, Zone},
     key::{Key, Partition, Partitions},
     layout::{Layout, Member},
-    membership::{Ballot, Decree, MemberMessage, Proposal},
+    membership::{Ballot, Decree, MemberMessage, Proposal, Stamped},
     object::Addition,
     request::{Operation, Request, Response},
     view::View,
@@ -136,6 +136,7 @@ impl Threads {
             shards: shards.statuses(),
             reaping: Reaping::new(shards.statuses(), None, None),
             incarnations: Arc::default(),
+            clock: Arc::new(SharedClock::new(me, common.incarnation, router.clock())),
             joins_without_zone: false,
         };
         let saved = Arc::new(PersistentState::new(view.clone()));
@@ -187,19 +188,19 @@ impl Threads {
     /// Returns the membership messages that the first of the mock `peers` has received, after a
     /// barrier.
     async fn gossiped(&self, peers: &Cluster) -> Vec<MemberMessage> {
-        let is_barrier = |message: &MemberMessage| matches!(message, MemberMessage::Clock(_));
+        let is_barrier = |sent: &Stamped| matches!(sent.message, MemberMessage::Clock(_));
         let received = &peers.nodes[0].gossip;
         self.gossip(MemberMessage::AskClock);
         let has_barrier = || received.lock().unwrap().iter().any(|(_, sent)| is_barrier(sent));
         until("the control thread responds", has_barrier).await;
         let mut received = received.lock().unwrap();
-        received.retain(|(_, message)| !is_barrier(message));
-        received.iter().map(|(_, message)| message.clone()).collect()
+        received.retain(|(_, sent)| !is_barrier(sent));
+        received.iter().map(|(_, sent)| sent.message.clone()).collect()
     }
 
     /// Queues a membership message from the first mock peer.
     fn gossip(&self, message: MemberMessage) {
-        assert!(self.control.message(node_id(0), message));
+        assert!(self.control.message(node_id(0), message.into()));
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
 use cartwheel_protocol::{
     BarrierStatus, Message, PassScope,
     id::{AddId, ClusterId, Incarnation, NodeId},
-    membership::{LastSeenIncarnation, MemberMessage},
+    membership::{LastSeenIncarnation, Stamped},
     request::Request,
     rules::HAS_MUTANTS,
 };
@@ -24,7 +24,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::{NodeService, Overloaded};
 use crate::{
-    control::{ControlEvent, ControlInbox, Snapshot},
+    control::{ControlEvent, ControlInbox, SharedClock, Snapshot},
     engine::{Engine, EngineKind},
     load::{
         memory::{Memory, Part},
@@ -60,6 +60,7 @@ pub(crate) struct NodeHandle {
     pub(crate) seeds: Vec<String>,
     pub(crate) router: Arc<Router>,
     pub(crate) snapshot: watch::Receiver<Snapshot>,
+    pub(crate) clock: Arc<SharedClock>,
     pub(crate) control: ControlInbox,
     pub(crate) peers: Arc<TcpPeers>,
     pub(crate) shards: Vec<Arc<ShardStatus>>,
@@ -251,7 +252,7 @@ impl NodeService for NodeHandle {
         self.control.notify(ControlEvent::Greeted(peer));
     }
 
-    fn gossip(&self, from: NodeId, message: MemberMessage) -> Result<(), Overloaded> {
+    fn gossip(&self, from: NodeId, message: Stamped) -> Result<(), Overloaded> {
         if self.control.message(from, message) { Ok(()) } else { Err(Overloaded) }
     }
 

@@ -35,7 +35,7 @@ use std::{
 use cartwheel_protocol::{
     BarrierStatus, Message, PassScope,
     id::{AddId, NodeId},
-    membership::{LastSeenIncarnation, MemberMessage},
+    membership::{LastSeenIncarnation, Stamped},
     request::Request,
 };
 use cartwheel_rpc::{
@@ -84,7 +84,7 @@ pub(crate) trait NodeService: Send + Sync + 'static {
     fn greeted(&self, peer: LastSeenIncarnation);
 
     /// Queues a membership message from a peer, without blocking.
-    fn gossip(&self, from: NodeId, message: MemberMessage) -> Result<(), Overloaded>;
+    fn gossip(&self, from: NodeId, message: Stamped) -> Result<(), Overloaded>;
 
     /// Returns the error to send if the node currently refuses all client requests.
     fn refusal(&self) -> Option<RequestError>;

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, atomic::Ordering};
 use cartwheel_protocol::{
     Message, format,
     id::NodeId,
-    membership::{LastSeenIncarnation, MemberMessage, Run},
+    membership::{LastSeenIncarnation, Run, Stamped},
 };
 use cartwheel_rpc::{
     codec::Frames,
@@ -75,7 +75,7 @@ impl<S: NodeService> PeerLink<S> {
         Ok(messages)
     }
 
-    fn decode_gossip(&self, chunk: Chunk) -> Result<Option<MemberMessage>, String> {
+    fn decode_gossip(&self, chunk: Chunk) -> Result<Option<Stamped>, String> {
         let mut assembler = self.assemblers[1].lock().unwrap_or_else(PoisonError::into_inner);
         let Some(bytes) = assembler.add(chunk).map_err(|error| error.to_string())? else {
             return Ok(None);

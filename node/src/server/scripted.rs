@@ -12,7 +12,7 @@ use cartwheel_protocol::{
     BarrierStatus, Message, PassScope,
     format::Formats,
     id::{AddId, ClusterId, NodeId},
-    membership::{LastSeenIncarnation, MemberMessage},
+    membership::{LastSeenIncarnation, Stamped},
     request::{Request, Response},
 };
 use cartwheel_rpc::{
@@ -50,7 +50,7 @@ pub(crate) struct Node {
     pub(crate) acts: Mutex<VecDeque<Act>>,
     pub(crate) requests: Mutex<Vec<Request>>,
     pub(crate) delivered: Mutex<Vec<(NodeId, Message)>>,
-    pub(crate) gossip: Mutex<Vec<(NodeId, MemberMessage)>>,
+    pub(crate) gossip: Mutex<Vec<(NodeId, Stamped)>>,
     pub(crate) rejects_batches: Mutex<bool>,
     /// The seeds in the status, with which a test makes that response large.
     pub(crate) seeds: Mutex<Vec<String>>,
@@ -95,7 +95,7 @@ impl NodeService for Node {
 
     fn greeted(&self, _: LastSeenIncarnation) {}
 
-    fn gossip(&self, from: NodeId, message: MemberMessage) -> Result<(), Overloaded> {
+    fn gossip(&self, from: NodeId, message: Stamped) -> Result<(), Overloaded> {
         if *self.rejects_batches.lock().unwrap() {
             return Err(Overloaded);
         }

@@ -1,6 +1,6 @@
 //! A node's wall clock: the system clock plus an offset, with which campaigns inject clock skew. It
-//! timestamps last-write-wins puts, schedules reaps, and is reported to peers on request (T1). The
-//! nodes derive the cluster time from it (G5).
+//! timestamps last-write-wins puts, schedules reaps, bounds reap floors (T1), and is this node's
+//! share in the cluster's time (K1).
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

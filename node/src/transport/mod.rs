@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_protocol::{Message, format, id::NodeId, membership::MemberMessage};
+use cartwheel_protocol::{Message, format, id::NodeId, membership::Stamped};
 use cartwheel_rpc::{
     codec::Frames,
     connect::{ConnectionError, timed_dial},
@@ -157,11 +157,11 @@ impl TcpPeers {
     ///
     /// # Errors
     /// Fails if the peer is unknown or disconnected, or its queue is full.
-    pub(crate) fn gossip(&self, to: NodeId, message: &MemberMessage) -> Result<(), Dropped> {
+    pub(crate) fn gossip(&self, to: NodeId, stamped: &Stamped) -> Result<(), Dropped> {
         let link = self.routes.borrow().get(&to).cloned().ok_or(Dropped::UnknownPeer)?;
         link.push_gossip(
-            format::encode_member_message(message),
-            message.wire_version(),
+            format::encode_member_message(stamped),
+            stamped.message.wire_version(),
             &self.limits,
         )
     }

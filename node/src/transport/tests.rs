@@ -136,9 +136,11 @@ async fn messages_arrive_in_order_whole_or_in_parts() {
 
 #[tokio::test]
 async fn gossip_arrives_in_order_and_is_dropped_under_overload() {
-    let gossip = |count: u128| MemberMessage::Gossip {
-        digest: GossipDigest { row_digests: [].into(), staged: (0..count).collect() },
-        view: None,
+    let gossip = |count: u128| {
+        Stamped::from(MemberMessage::Gossip {
+            digest: GossipDigest { row_digests: [].into(), staged: (0..count).collect() },
+            view: None,
+        })
     };
     for chunk_bytes in [1 << 20, 50] {
         let cluster = Cluster::start(&Limits::default()).await;
@@ -146,7 +148,7 @@ async fn gossip_arrives_in_order_and_is_dropped_under_overload() {
         assert_eq!(peers.gossip(node_id(0), &gossip(1)), Err(Dropped::UnknownPeer));
         peers.set_peers([(node_id(0), cluster.addresses[0].as_str().into())]);
         until("the peer is connected", || peers.connected() == [node_id(0)]).await;
-        let sent: Vec<MemberMessage> = (0..30).map(gossip).collect();
+        let sent: Vec<Stamped> = (0..30).map(gossip).collect();
         for message in &sent {
             peers.gossip(node_id(0), message).unwrap();
             peers.send(node_id(0), &messages()[0]).unwrap();
@@ -373,6 +375,7 @@ async fn old_peer_gets_no_new_command_and_is_disconnected_once_the_version_is_in
         StagedChange::Change { command: Command::Upgrade(next), accept_loss: false, force: false };
     let staged = [Staged { id: 1, base: 1, change }].into();
     let new = MemberMessage::GossipOk { beats: [].into(), rows: [].into(), staged, wants: None };
+    let new = Stamped::from(new);
     for is_dialer_old in [true, false] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -389,7 +392,7 @@ async fn old_peer_gets_no_new_command_and_is_disconnected_once_the_version_is_in
         assert_eq!(peers.gossip(node_id(0), &new), Err(Dropped::NotConnected));
 
         required.store(next, Ordering::Relaxed);
-        peers.gossip(node_id(0), &MemberMessage::AskView).unwrap();
+        peers.gossip(node_id(0), &MemberMessage::AskView.into()).unwrap();
         let is_refused =
             || peers.connect_errors().iter().any(|(_, why)| why.contains("no common format"));
         until("the handshake is refused", is_refused).await;

@@ -39,7 +39,7 @@ pub use self::{
 };
 use crate::{
     layout::view::View,
-    membership::{LastSeenIncarnation, MemberMessage, PersistentState},
+    membership::{LastSeenIncarnation, PersistentState, Stamped},
     merkle::KeptTrees,
     message::Message,
     record::Record,
@@ -130,8 +130,8 @@ pub fn decode_response(bytes: &[u8]) -> Result<Response, DecodeError> {
     decode("response", bytes)
 }
 
-/// Encodes a membership message.
-pub fn encode_member_message(message: &MemberMessage) -> Vec<u8> {
+/// Encodes a membership message with its clock reading.
+pub fn encode_member_message(message: &Stamped) -> Vec<u8> {
     encode(0, message)
 }
 
@@ -139,7 +139,7 @@ pub fn encode_member_message(message: &MemberMessage) -> Vec<u8> {
 ///
 /// # Errors
 /// Fails if the format version is unsupported, or the bytes are not exactly one valid value.
-pub fn decode_member_message(bytes: &[u8]) -> Result<MemberMessage, DecodeError> {
+pub fn decode_member_message(bytes: &[u8]) -> Result<Stamped, DecodeError> {
     decode("member message", bytes)
 }
 

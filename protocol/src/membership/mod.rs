@@ -8,7 +8,8 @@
 //!
 //! *Failure detection* is local to each node and does not affect safety (`detector.rs`). A node
 //! compares its store's incarnation history with the incarnations that its peers have seen, to
-//! detect a cloned or rolled-back disk (`runs.rs`).
+//! detect a cloned or rolled-back disk (`runs.rs`). Messages carry their sender's clock, from which
+//! each node derives the cluster's time (`cluster_clock/`).
 //!
 //! A node without a view is not yet a member: it fetches one from its seeds, and stages its own
 //! join if it is configured to. A node that is no longer a member hands off its data, and is then
@@ -28,12 +29,14 @@ mod paxos;
 mod selection;
 mod settled;
 
+mod cluster_clock;
 mod machine;
 #[cfg(feature = "mutants")]
 mod mutants;
 
 pub use self::{
     change::{Progress, may_finish, nodes_to_catch_up, outcome},
+    cluster_clock::{ClusterClock, ClusterTime, LocalTime, Stamp, Stamped},
     contacts::Contacts,
     decree::{Ballot, Decree, Proposal, Vote},
     detector::Evidence,

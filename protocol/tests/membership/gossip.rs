@@ -63,7 +63,8 @@ impl Nodes {
         for effect in effects {
             match effect {
                 MemberEffect::Send { to, message } => {
-                    self.bytes += format::encode_member_message(&message).len() as u64;
+                    let encoded = format::encode_member_message(&message.clone().into());
+                    self.bytes += encoded.len() as u64;
                     let from = NodeId(at as u64);
                     let input = MemberInput::Message { from, message };
                     self.in_flight.push_back((to.0 as usize, input));

@@ -283,9 +283,9 @@ impl Cluster {
 fn kind_of(envelope: &Envelope) -> u64 {
     let message = match envelope {
         Envelope::Shard(message) => return 8 + message.kind() as u64,
-        Envelope::Member(message) => message,
+        Envelope::Member(stamped) => &stamped.message,
     };
-    match **message {
+    match message {
         MemberMessage::Gossip { .. } | MemberMessage::GossipOk { .. } => 0,
         MemberMessage::AskView | MemberMessage::View(_) => 1,
         MemberMessage::Prepare(..) => 2,

@@ -3,7 +3,7 @@
 use cartwheel_protocol::{
     Message, format,
     id::NodeId,
-    membership::{Evidence, MemberMessage},
+    membership::{Evidence, Stamped},
 };
 
 use crate::{
@@ -214,7 +214,7 @@ impl Envelope {
             Self::Member(message) => {
                 let bytes = format::encode_member_message(&message);
                 traffic.member_bytes += bytes.len() as u64;
-                let received: Result<MemberMessage, _> = format::decode_member_message(&bytes);
+                let received: Result<Stamped, _> = format::decode_member_message(&bytes);
                 Self::Member(Box::new(received.expect("an encoded message decodes")))
             }
         }

@@ -3,10 +3,11 @@
 //! The other modules extend [`Cluster`] by concern: `steps` executes the core's effects, `links`
 //! and `peers` model the network, `nodes` and `adversary` inject faults, `operator` runs
 //! administrative commands, `commands`, `requests` and `upgrades` add random inputs, and `checks`,
-//! `quiet` and `entry_trace` observe the result.
+//! `clocks`, `quiet` and `entry_trace` observe the result.
 
 mod adversary;
 mod checks;
+mod clocks;
 mod commands;
 pub(crate) mod entry_trace;
 pub(crate) mod links;
@@ -21,7 +22,7 @@ mod steps;
 mod upgrades;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -31,7 +32,7 @@ use cartwheel_protocol::{
     id::NodeId,
     key::Partitions,
     layout::{Layout, LayoutError, Member},
-    membership::{MemberEffect, MemberInput, MemberTimer, PersistentState},
+    membership::{MemberEffect, MemberInput, MemberTimer, PersistentState, Stamped},
     record::Stored,
     request::{Operation, Request},
     shard_of,
@@ -68,6 +69,8 @@ pub struct Cluster {
     pub(crate) fit_rounds: u64,
     /// The lowest minimum age of the reap runs so far.
     min_age_ms: Option<u64>,
+    /// The nodes that have ever read a wrong wall clock.
+    wrong_clocks: BTreeSet<NodeId>,
     /// Queued inputs caused by the current event.
     follow_ups: VecDeque<FollowUp>,
     effects: Vec<Effect>,
@@ -240,6 +243,7 @@ impl Cluster {
             part,
             fit_rounds: 0,
             min_age_ms: None,
+            wrong_clocks: BTreeSet::new(),
             follow_ups: VecDeque::new(),
             effects: Vec::new(),
             member_effects: Vec::new(),
@@ -455,12 +459,16 @@ impl Cluster {
                 }
                 self.step_shard(to, shard, Input::Message { from, message: *message });
             }
-            Envelope::Member(message) => {
+            Envelope::Member(stamped) => {
+                let Stamped { stamp, message } = *stamped;
                 if process.contacts.heard_from(from) {
                     self.dial_contacts(to);
                 }
+                if let Some(stamp) = stamp {
+                    self.observe_stamp(to, from, stamp);
+                }
                 let before = self.known_before(to, &message);
-                self.step_member(to, MemberInput::Message { from, message: *message });
+                self.step_member(to, MemberInput::Message { from, message });
                 before.iter().for_each(|before| self.check_known(to, before));
             }
         }

@@ -8,7 +8,9 @@ use cartwheel_protocol::{
     key::RecordKey,
     latency::Stopwatch,
     layout::{Command, Member},
-    membership::{Claim, Contacts, LastSeenIncarnation, MemberConfig, MemberInput, Membership},
+    membership::{
+        Claim, ClusterClock, Contacts, LastSeenIncarnation, MemberConfig, MemberInput, Membership,
+    },
 };
 
 use super::{Cluster, FollowUp, Purpose, RequestOutcome};
@@ -120,6 +122,7 @@ impl Cluster {
         at.process = Some(Process {
             run,
             membership: Membership::new(me, config),
+            clock: ClusterClock::new(me, incarnation),
             accepted: Vec::new(),
             member_timers: BTreeMap::new(),
             contacts: Contacts::new(me),

@@ -227,9 +227,7 @@ impl Cluster {
             self.record_violation(check_member_effect(at.id(), durable, &effect));
         }
         match effect {
-            MemberEffect::Send { to, message } => {
-                self.send(host, to, Envelope::Member(Box::new(message)));
-            }
+            MemberEffect::Send { to, message } => self.send_stamped(host, to, message),
             MemberEffect::Save { saved, token } => {
                 if self.checks_claims() {
                     self.check_save(host, &saved);
@@ -244,6 +242,7 @@ impl Cluster {
             MemberEffect::View(view) => {
                 self.check_view(host, &view);
                 self.check_listed(&view);
+                self.set_clock_view(host, &view);
                 self.notify_shards(host, &Input::View(view));
             }
             MemberEffect::Suspect { node, suspected } => {

@@ -57,7 +57,9 @@ fn data() -> Vec<Sample> {
 
 pub(super) fn membership() -> Vec<Sample> {
     let views = encoded!(member_samples::views(), encode_view, decode_view, no_text);
-    let messages = member_samples::messages();
+    let messages = member_samples::messages().into_iter();
+    let messages = messages.map(|(name, message)| (name, Stamped::from(message)));
+    let messages = messages.chain([("stamped", member_samples::stamped())]);
     let messages = encoded!(messages, encode_member_message, decode_member_message, no_text);
     let saved = encoded!(
         member_samples::saved(),

@@ -14,8 +14,9 @@ use crate::{
         view::{Change, View, ViewBump, ViewId},
     },
     membership::{
-        Ballot, Beat, Decree, GossipDigest, Label, LastSeenIncarnation, MemberMessage,
-        PersistentState, Proposal, Row, RowDigest, Run, Staged, StagedChange, Status, Vote,
+        Ballot, Beat, ClusterClock, Decree, GossipDigest, Label, LastSeenIncarnation, LocalTime,
+        MemberMessage, PersistentState, Proposal, Row, RowDigest, Run, Staged, StagedChange,
+        Stamped, Status, Vote,
     },
 };
 
@@ -178,6 +179,16 @@ pub(super) fn messages() -> Vec<(&'static str, MemberMessage)> {
         ("ask clock", MemberMessage::AskClock),
         ("clock", MemberMessage::Clock(1_766_000_000_000)),
     ]
+}
+
+/// Returns a response with a clock reading, which echoes the stamp of its request.
+pub(super) fn stamped() -> Stamped {
+    let now = LocalTime { wall_ms: 1_766_000_000_000, monotonic_ms: 70_000 };
+    let asker = ClusterClock::new(NodeId(1), Incarnation(u64::MAX - 1));
+    let request = asker.stamp(NodeId(2), MemberMessage::AskClock, now);
+    let mut responder = ClusterClock::new(NodeId(2), Incarnation(5));
+    responder.observe(NodeId(1), request.stamp.expect("it is stamped"), now);
+    responder.stamp(NodeId(1), MemberMessage::Clock(now.wall_ms), now)
 }
 
 pub(super) fn saved() -> Vec<(&'static str, PersistentState)> {

@@ -17,7 +17,7 @@ use crate::{
     format::*,
     key::Partitions,
     layout::{Command, Layout, reap_page::Reaped, view::Change},
-    membership::{Ballot, Decree, GossipDigest, Vote, outcome},
+    membership::{Ballot, Decree, GossipDigest, MemberMessage, Vote, outcome},
 };
 
 proptest! {
@@ -131,12 +131,12 @@ fn unsorted_gossip_is_rejected() {
     let mut reversed = row_digests.to_vec();
     reversed.reverse();
     let message = gossip(reversed.into(), staged.clone());
-    let bytes = encode_member_message(&message);
+    let bytes = encode_member_message(&message.into());
     assert!(reason(decode_member_message(&bytes)).contains("nodes of a gossip digest"));
     let mut reversed = staged.to_vec();
     reversed.reverse();
     let message = gossip(row_digests, reversed.into());
-    let bytes = encode_member_message(&message);
+    let bytes = encode_member_message(&message.into());
     assert!(reason(decode_member_message(&bytes)).contains("ids of staged changes"));
 }
 

@@ -304,8 +304,8 @@ impl Members {
             }
             return true;
         };
-        let is_gossip = matches!(&event, Event::Envelope { envelope: Envelope::Member(message), .. }
-            if matches!(**message, MemberMessage::GossipOk { .. }));
+        let is_gossip = matches!(&event, Event::Envelope { envelope: Envelope::Member(sent), .. }
+            if matches!(sent.message, MemberMessage::GossipOk { .. }));
         let learner = event.receiver().0.filter(|_| is_gossip);
         self.cluster.handle(event);
         // The cluster checks monotonicity only across a gossip step. Check the steps between too.

@@ -1,0 +1,100 @@
+//! The cluster's time: stamps membership messages, and checks that one wrong clock does not decide
+//! that time (rule K1).
+
+use cartwheel_properties::{Property, Violation};
+use cartwheel_protocol::{
+    id::NodeId,
+    membership::{ClusterClock, LocalTime, MemberMessage, Stamp},
+    view::View,
+};
+
+use super::Cluster;
+use crate::event::Envelope;
+
+/// The largest error of an agreed time: a wrong clock within the tolerance, read after a delay.
+const MAX_ERROR_MS: u64 = ClusterClock::TOLERANCE_MS + ClusterClock::MAX_ROUND_TRIP_MS;
+
+impl Cluster {
+    /// Stamps a membership message with the sender's clock, and sends it.
+    pub(super) fn send_stamped(&mut self, host: usize, to: NodeId, message: MemberMessage) {
+        let now = self.local_time(host);
+        let Some(process) = &self.hosts[host].process else { return };
+        let stamped = process.clock.stamp(to, message, now);
+        self.send(host, to, Envelope::Member(Box::new(stamped)));
+    }
+
+    /// Gives a new view to a node's clock.
+    pub(super) fn set_clock_view(&mut self, host: usize, view: &View) {
+        let now = self.local_time(host);
+        if let Some(process) = &mut self.hosts[host].process {
+            process.clock.set_view(view, now);
+        }
+    }
+
+    /// Gives a received stamp to a node's clock, and checks the resulting time.
+    pub(super) fn observe_stamp(&mut self, host: usize, from: NodeId, stamp: Stamp) {
+        let now = self.local_time(host);
+        if let Some(process) = &mut self.hosts[host].process {
+            process.clock.observe(from, stamp, now);
+        }
+        self.record_violation(self.check_cluster_time(host, now));
+    }
+
+    fn check_cluster_time(&self, host: usize, now: LocalTime) -> Result<(), Violation> {
+        let at = &self.hosts[host];
+        let Some(process) = &at.process else { return Ok(()) };
+        let members = process.membership.view().map_or(0, |view| view.layout().members().len());
+        let time = process.clock.time(now);
+        let error_ms = time.unix_ms.abs_diff(self.wall_clock_ms());
+        if !time.is_agreed || error_ms <= MAX_ERROR_MS || members < 2 || self.wrong_clocks.len() > 1
+        {
+            return Ok(());
+        }
+        let why = format!("{} has agreed on a time that is {error_ms} ms off", at.member.name);
+        Err(Violation { property: Property::NoClockDecidesAlone, about: None, why })
+    }
+
+    /// Reads a node's clocks, and records the node if its wall clock is wrong.
+    fn local_time(&mut self, host: usize) -> LocalTime {
+        if self.hosts[host].clock_ms != 0 {
+            self.wrong_clocks.insert(self.hosts[host].id());
+        }
+        LocalTime { wall_ms: self.clock_ms(host), monotonic_ms: self.now_us / 1_000 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Settings;
+
+    const DAY_MS: i64 = 86_400_000;
+
+    #[test]
+    fn gossip_gives_every_node_the_time_despite_a_wrong_clock() {
+        for nodes in [3, 64] {
+            let mut cluster = Cluster::new(Settings::new(1, nodes)).expect("the layout forms");
+            cluster.set_clock(0, DAY_MS);
+            cluster.run_until(10_000 * u64::from(cluster.settings.gossip_every_ms));
+            assert_eq!(cluster.violation(), None);
+            for host in 0..nodes {
+                let now = cluster.local_time(host);
+                let time = cluster.hosts[host].process.as_ref().expect("it runs").clock.time(now);
+                let error_ms = time.unix_ms.abs_diff(cluster.wall_clock_ms());
+                assert!(time.is_agreed && error_ms < 100, "host {host} of {nodes}: {time:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_wrong_time_is_detected() {
+        let mut cluster = Cluster::new(Settings::new(1, 3)).expect("the layout forms");
+        (0..2).for_each(|host| cluster.set_clock(host, DAY_MS));
+        cluster.run_until(10_000_000);
+        assert_eq!(cluster.violation(), None, "two wrong clocks are excused");
+        cluster.wrong_clocks.clear();
+        let now = cluster.local_time(2);
+        let violated = cluster.check_cluster_time(2, now).map_err(|of| of.property);
+        assert_eq!(violated, Err(Property::NoClockDecidesAlone));
+    }
+}
