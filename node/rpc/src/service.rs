@@ -2,8 +2,8 @@
 //!
 //! Protocol messages, requests and responses are opaque bytes here, encoded by
 //! [`cartwheel_protocol::format`]. Methods, fields and variants are encoded by position, so their
-//! order is part of the wire format; add new methods at the end, and call them only on a
-//! connection whose handshake chose a wire version that has them (rule U1).
+//! order is part of the wire format. Once that is released, add new methods at the end, and call
+//! them only on a connection whose handshake chose a wire version that has them (rule U1).
 
 use std::{fmt, pin::Pin, time::Duration};
 
