@@ -15,6 +15,7 @@ mod command;
 mod console;
 mod dev;
 mod durability;
+mod formats;
 mod fuzz;
 mod http;
 mod large_objects;

@@ -304,7 +304,6 @@ impl Store {
         }
         let engine = engine::open(engine_kind, &engine_kind.dir(data), options)?;
         restrict_to_owner(&engine_kind.dir(data));
-        check_key_space(data, engine.as_ref())?;
         let cluster = served.map(|served| served.cluster);
         let was_clean = data.join(CLEAN).exists() || cluster.is_none();
         let data = data.to_owned();
@@ -372,16 +371,6 @@ fn check_records_exist(data: &Path, engine: EngineKind) -> Result<(), StoreError
             Ok(Some(Err(source))) | Err(source) => Err(StoreError::Io { path: records, source }),
         },
     }
-}
-
-/// Refuses a store with keys between the node's metadata and its records. This format defines none
-/// there, and if they are records, they would read as absent.
-pub(crate) fn check_key_space(data: &Path, engine: &dyn Engine) -> Result<(), StoreError> {
-    const METADATA_END: u8 = 4;
-    let page = engine.scan(&[METADATA_END], Some(&[RECORDS]), 1)?;
-    let Some((key, _)) = page.first() else { return Ok(()) };
-    let found = format!("it holds keys of another format (prefix {:#04x})", key[0]);
-    Err(StoreError::OtherFormat { path: data.to_owned(), found })
 }
 
 /// Returns whether the engine holds any record, hints and tombstones included.

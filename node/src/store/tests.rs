@@ -183,14 +183,3 @@ fn clean_shutdown_is_detected_at_the_next_start() {
     drop(second);
     assert!(open(dir.path(), ENGINE).expect("a third run").was_clean);
 }
-
-#[test]
-fn store_with_keys_of_another_format_is_refused() {
-    let dir = dir();
-    format_store(dir.path(), "n1").expect("a store");
-    let mut batch = engine::Batch::new();
-    batch.write(vec![RECORDS - 1, 7].into(), Some("a record".into()));
-    open(dir.path(), ENGINE).expect("a first run").engine.commit(batch).expect("it commits");
-    let message = refused(open(dir.path(), ENGINE));
-    assert!(message.contains("keys of another format"), "{message}");
-}

@@ -17,7 +17,7 @@ use cartwheel_protocol::{
     layout::{Command, Staged, StagedChange},
     membership::{
         GossipDigest, IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, MemberMessage,
-        Run,
+        Run, Stamped,
     },
     request::{Operation, Request},
     rules::Rules,

@@ -28,7 +28,7 @@ use cartwheel_protocol::{
 };
 
 use super::{
-    LOCK, RECORDS, StoreError, check_key_space,
+    LOCK, RECORDS, StoreError,
     identity::read_identity,
     metadata::{read_membership, read_own_incarnations, read_peer_incarnations},
 };
@@ -107,11 +107,7 @@ impl Salvage {
             // Its records may have encodings that this build would discard as corrupt.
             return Err(newer.into());
         }
-        match readable(|| Ok(check_key_space(data, salvage.engine.as_ref()))) {
-            Some(Err(error @ StoreError::OtherFormat { .. })) => Err(error),
-            // An unreadable key range is counted when the records are read.
-            Some(_) | None => Ok(salvage),
-        }
+        Ok(salvage)
     }
 
     /// Returns the node's id and name, if the identity file is readable.
