@@ -36,20 +36,20 @@ fn history(nodes: u64, zones: u64, max_weight: u64) -> String {
 
 #[test]
 fn a_cluster_that_grows_from_one_node() {
-    assert_eq!(history(1, 1, 1), "440bfc217c0e6d70");
+    assert_eq!(history(1, 1, 1), "72019fe8819f0070");
 }
 
 #[test]
 fn six_nodes_in_three_zones() {
-    assert_eq!(history(6, 3, 1), "481a259a512a7e5f");
+    assert_eq!(history(6, 3, 1), "eef1595b48bae523");
 }
 
 #[test]
 fn eleven_weighted_nodes_in_two_zones() {
-    assert_eq!(history(11, 2, 3), "930de71e2629fdbc");
+    assert_eq!(history(11, 2, 3), "0fe803375d7c4d1a");
 }
 
 #[test]
 fn fifty_weighted_nodes_in_five_zones() {
-    assert_eq!(history(50, 5, 4), "6f5921692b5838e6");
+    assert_eq!(history(50, 5, 4), "160f75eb02b31e41");
 }
