@@ -143,7 +143,7 @@ impl Reaper<'_> {
         let away = ReapSeen { end: Some(ReapEnd::Away(row.node)), ..ReapSeen::default() };
         let begin = async {
             // The node derives the minimum age from `up_to`, so a fast clock here must not count.
-            let clock = UNIX_EPOCH + self.client.clock_at(&row.address, within).await?;
+            let clock = UNIX_EPOCH + self.client.clocks_at(&row.address, within).await?.wall;
             let up_to = made_before(clock.min(SystemTime::now()), self.args.older_than);
             self.client.reap_at(&row.address, Some(up_to), within).await
         };

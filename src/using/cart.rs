@@ -5,7 +5,6 @@ use std::time::{Duration, UNIX_EPOCH};
 use cartwheel_client::{
     Cart, CartContents, Client, Error, Written, add_id_text, check_add_id, new_add_id, parse_add_id,
 };
-use cartwheel_http::cluster_time;
 use cartwheel_protocol::{id::AddId, object::Addition};
 use serde_json::json;
 
@@ -179,7 +178,7 @@ async fn check_id(client: &Client, add_id: AddId, timeout: Duration) -> Result<(
     if check_add_id(add_id, UNIX_EPOCH.elapsed().ok()).is_ok() {
         return Ok(());
     }
-    check_add_id(add_id, cluster_time(client, timeout).await.ok())
+    check_add_id(add_id, client.cluster_time(timeout).await)
 }
 
 async fn change(

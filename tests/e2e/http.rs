@@ -3,16 +3,15 @@
 use std::{
     io::{Read as _, Write as _},
     net::{SocketAddr, TcpStream},
-    time::{Duration, UNIX_EPOCH},
+    time::UNIX_EPOCH,
 };
 
-use cartwheel_client::{MAX_VALUE, parse_add_id};
+use cartwheel_client::{MAX_VALUE, add_id_text, new_add_id_at, parse_add_id};
 use cartwheel_harness::{
     cluster::Cluster,
     fault::{Clock, NodeNumber},
 };
 use serde_json::{Value, json};
-use uuid::Builder;
 
 use crate::{
     cluster::TestCluster,
@@ -159,31 +158,36 @@ async fn routes_show_carts_and_siblings_and_serve_no_other_host() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_whose_clock_is_ahead_reports_it_and_judges_ids_by_the_clusters_time() {
-    const DAY: Duration = Duration::from_secs(86_400);
+async fn node_with_a_wrong_clock_reports_it_and_mints_and_judges_ids_by_the_clusters_time() {
+    const DAY_S: i64 = 86_400;
+    const MINUTE_MS: u64 = 60_000;
+    let now_ms = || UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis() as u64;
     let cluster = TestCluster::start_with_http().await;
-    let node_s = 30 * DAY.as_secs() as i64;
-    let ahead = Clock { node: NodeNumber(0), node_s, clients_s: 0, operator_s: 0 };
-    cluster.nodes.begin(0, &ahead.into()).await.expect("the node restarts");
-    let log = || std::fs::read_to_string(cluster.log(0)).expect("a log");
-    eventually("the node warns and serves", || {
-        let log = log();
-        log.contains("far from the cluster's time") && log.matches("the node serves").count() > 1
-    });
-    let node = http(&cluster, 0);
-    let (_, metrics) = send(node, "GET", "/metrics", "", "");
-    let mut lines = metrics.as_str().expect("a text").lines();
-    let skew_s = lines.find_map(|line| line.strip_prefix("cartwheel_clock_skew_seconds "));
-    let skew_s: f64 = skew_s.expect("the gauge").parse().expect("a number");
-    assert_eq!((skew_s / DAY.as_secs_f64()).round(), 30.0);
+    let count_in_log =
+        |text| std::fs::read_to_string(cluster.log(0)).expect("a log").matches(text).count();
+    for (restarts, days) in [(1, 30), (2, -30)] {
+        let skew = Clock { node: NodeNumber(0), node_s: days * DAY_S, clients_s: 0, operator_s: 0 };
+        cluster.nodes.begin(restarts, &skew.into()).await.expect("the node restarts");
+        eventually("the node warns and serves", || {
+            count_in_log("far from the cluster's time") >= restarts
+                && count_in_log("the node serves") > restarts
+        });
+        let node = http(&cluster, 0);
+        let (_, metrics) = send(node, "GET", "/metrics", "", "");
+        let mut lines = metrics.as_str().expect("a text").lines();
+        let skew_s = lines.find_map(|line| line.strip_prefix("cartwheel_clock_skew_seconds "));
+        let skew_s: f64 = skew_s.expect("the gauge").parse().expect("a number");
+        assert_eq!((skew_s / DAY_S as f64).round() as i64, days);
 
-    let tomorrow = UNIX_EPOCH.elapsed().expect("it is after 1970") + DAY;
-    let tomorrow_ms = tomorrow.as_millis() as u64;
-    let (status, added) = v1(node, "POST", "carts/ann/items", r#"{"sku": "milk"}"#);
-    assert_eq!(status, 200, "{added}");
-    let minted = added["add_id"].as_str().and_then(parse_add_id).expect("an id");
-    assert!(minted.time_ms() < tomorrow_ms, "{added}");
-    let future = Builder::from_unix_timestamp_millis(tomorrow_ms, &[1; 10]).into_uuid();
-    let tea = json!({ "sku": "tea", "add_id": future.to_string() }).to_string();
-    assert_eq!(v1(node, "POST", "carts/ann/items", &tea).0, 400);
+        let (status, added) = v1(node, "POST", "carts/ann/items", r#"{"sku": "milk"}"#);
+        assert_eq!(status, 200, "{added}");
+        let minted = added["add_id"].as_str().and_then(parse_add_id).expect("an id");
+        assert!(minted.time_ms().abs_diff(now_ms()) < 10 * MINUTE_MS, "{days} days: {added}");
+        for (ahead_ms, expected) in [(0, 200), (24 * 60 * MINUTE_MS, 400)] {
+            let add_id = add_id_text(new_add_id_at(now_ms() + ahead_ms));
+            let tea = json!({ "sku": "tea", "add_id": add_id }).to_string();
+            let (status, answer) = v1(node, "POST", "carts/ann/items", &tea);
+            assert_eq!(status, expected, "{days} days: {answer}");
+        }
+    }
 }

@@ -32,7 +32,7 @@ use crate::{
     copies::{CopyError, CopyPage, CopyQuery},
     members::{ChangePreview, Command, Members, NewChange, StageError, name_order},
     reaping::{ReapError, ReapSeen},
-    service::{Directory, RequestError, Status},
+    service::{Clocks, Directory, RequestError, Status},
 };
 
 /// Options for opening connections to nodes.
@@ -287,11 +287,11 @@ impl Connection {
         boxed_call(timeout, move |context| self.api.barrier(context, request))
     }
 
-    /// Returns this node's wall clock, as the time since the Unix epoch.
+    /// Returns this node's wall clock and the cluster's time.
     pub(crate) fn clock(
         &self,
         timeout: Duration,
-    ) -> BoxFuture<'_, Result<Duration, ConnectionError>> {
+    ) -> BoxFuture<'_, Result<Clocks, ConnectionError>> {
         boxed_call(timeout, |context| self.api.clock(context))
     }
 }

@@ -108,7 +108,7 @@ pub use cartwheel_protocol::{
 pub use cartwheel_rpc::{
     TARPC_LOG_FILTER,
     bootstrap::NewCluster,
-    ids::{add_id_text, new_add_id, new_change_id, parse_add_id, parse_node_id},
+    ids::{add_id_text, new_add_id, new_add_id_at, new_change_id, parse_add_id, parse_node_id},
     members::{self, Progress},
     reaping,
     service::Directory,
@@ -128,7 +128,6 @@ pub use {
     barrier::obstacles,
     cartwheel_atomic::Record as AtomicRecord,
     cartwheel_rpc::{copies, handshake, ids::new_put_id, ports, service},
-    clocks::ClockReading,
     connection::{Attempt, Connection},
     listing::{PageMismatch, check_page},
 };

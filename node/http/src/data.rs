@@ -14,7 +14,7 @@ use axum::{
 };
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
 use cartwheel_client::{
-    AddId, Addition, Cart, Error, Item, Removed, Written, add_id_text, parse_add_id,
+    AddId, Addition, Cart, Error, Item, Removed, Written, add_id_text, new_add_id_at, parse_add_id,
 };
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value as Json, json};
@@ -113,14 +113,14 @@ pub(crate) async fn add_item(
         serde_json::from_slice(&body).map_err(|error| bad_request(&error.to_string()))?;
     let cart = api.client().await?.cart_with(cart, options);
     let Some(text) = add_id else {
-        let added = cart.add_with_fresh_id(api.now().add_id(), &sku, quantity).await;
+        let added = cart.add_with_fresh_id(api.new_add_id().await, &sku, quantity).await;
         let added = added.map_err(Error::from)?;
         return Ok(Answer(
             json!({ "add_id": add_id_text(added.add_id), "written": written(added.written) }),
         ));
     };
     let add_id = parse_add_id(&text).ok_or_else(|| {
-        let example = add_id_text(api.now().add_id());
+        let example = add_id_text(new_add_id_at(api.now().as_millis() as u64));
         bad_request(&format!("add_id {text:?} is not a version 7 UUID such as {example}"))
     })?;
     api.check_add_id(add_id).await?;

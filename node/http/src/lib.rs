@@ -9,12 +9,11 @@
 
 mod access;
 mod body;
-mod clock;
 mod console;
 mod data;
-mod mutants;
 mod parameters;
 mod response;
+mod time;
 pub mod tokens;
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc};
@@ -32,7 +31,6 @@ use cartwheel_client::{
 };
 use tokio::sync::{OnceCell, watch};
 
-pub use self::clock::cluster_time;
 use self::{
     access::Access,
     body::{Bodies, Buffered},
@@ -67,12 +65,11 @@ struct Api {
     tls: Option<Tls>,
     access: Access,
     client: OnceCell<Client>,
-    clock: clock::SharedClock,
     bodies: Bodies,
 }
 
-/// Starts the API, and returns its router and its report on the token file. Its background tasks
-/// run on the current tokio runtime until the router is dropped.
+/// Starts the API, and returns its router and its report on the token file. The task that reloads
+/// that file runs on the current tokio runtime until the router is dropped.
 pub fn start(site: Site) -> (Router, watch::Receiver<TokenReport>) {
     let Site { node, local, tls, is_local, needs_tokens, token_file, body_budget_bytes, pages } =
         site;
@@ -84,9 +81,7 @@ pub fn start(site: Site) -> (Router, watch::Receiver<TokenReport>) {
         (Access::Open { is_local }, watch::channel(report).1)
     };
     let bodies = Bodies::new(body_budget_bytes, local.as_ref());
-    let clock = clock::SharedClock::default();
-    let api = Arc::new(Api { node, local, tls, access, client: OnceCell::new(), clock, bodies });
-    tokio::spawn(clock::follow_cluster_time(Arc::downgrade(&api)));
+    let api = Arc::new(Api { node, local, tls, access, client: OnceCell::new(), bodies });
     (routes(api, pages), report)
 }
 
@@ -118,7 +113,7 @@ async fn admit(
     next: Next,
 ) -> Result<Response, Failure> {
     let (mut head, body) = request.into_parts();
-    let authenticate = || api.access.authenticate(&head.headers, api.now().seconds());
+    let authenticate = || api.access.authenticate(&head.headers, api.now().as_secs());
     authenticate()?;
     let Buffered { bytes, reservation } = api.bodies.receive(&head, body).await?;
     // A slow body must not carry a request past the revocation or expiry of its token.

@@ -12,12 +12,14 @@ pub fn new_add_id() -> AddId {
 /// Generates a UUIDv7 whose timestamp is one millisecond after that of `floor`. A client whose
 /// clock is behind uses it to retry an addition that was refused as too old.
 pub fn new_add_id_above(floor: AddId) -> AddId {
-    const TIME_SHIFT: u32 = 80;
-    let after_ms = (floor.0 >> TIME_SHIFT) as u64 + 1;
+    new_add_id_at(floor.time_ms() + 1)
+}
+
+/// Generates a UUIDv7 with this timestamp, in milliseconds since the Unix epoch.
+pub fn new_add_id_at(time_ms: u64) -> AddId {
     let mut random = [0; 10];
     random.copy_from_slice(&Uuid::new_v4().as_bytes()[..10]);
-    let id = uuid::Builder::from_unix_timestamp_millis(after_ms, &random).into_uuid();
-    AddId(id.as_u128())
+    AddId(uuid::Builder::from_unix_timestamp_millis(time_ms, &random).into_uuid().as_u128())
 }
 
 /// Generates an id for a layout change. Ids are time-ordered, and older changes are applied first.

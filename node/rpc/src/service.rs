@@ -7,6 +7,7 @@
 
 use std::{fmt, pin::Pin, time::Duration};
 
+pub use cartwheel_protocol::membership::ClusterTime;
 use cartwheel_protocol::{
     BarrierStatus, PassScope,
     id::NodeId,
@@ -54,11 +55,20 @@ pub trait ClientApi {
     async fn reaping() -> ReapSeen;
     /// Returns one page of the records that the node stores for a partition, hints included.
     async fn copies(query: CopyQuery) -> Result<CopyPage, CopyError>;
-    /// Returns the node's wall clock, as the time since the Unix epoch.
-    async fn clock() -> Duration;
+    /// Returns the node's wall clock and the cluster's time. Clients also use it as a ping.
+    async fn clock() -> Clocks;
     /// Requests a barrier pass of every shard, if a scope is given, and then returns the status of
     /// each; none if the node is not serving.
     async fn barrier(request: Option<PassScope>) -> Vec<BarrierStatus>;
+}
+
+/// A node's clocks, as times since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub struct Clocks {
+    /// The node's own wall clock.
+    pub wall: Duration,
+    /// The cluster's time, if it is agreed (rule K1).
+    pub cluster: Option<Duration>,
 }
 
 /// The future returned by [`LocalNode::request`].
@@ -69,8 +79,11 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
     /// Returns the node's id, or `None` while it is not serving.
     fn id(&self) -> Option<NodeId>;
 
-    /// Returns the node's wall clock, as the time since the Unix epoch.
-    fn clock(&self) -> Duration;
+    /// Returns the cluster's time (rule K1).
+    fn cluster_time(&self) -> ClusterTime;
+
+    /// Waits until the cluster's time is agreed, but only in the first seconds after a start.
+    fn await_cluster_time(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 
     /// Executes one request. Dropping the future does not cancel a write.
     fn request(&self, request: Request) -> LocalResponse;

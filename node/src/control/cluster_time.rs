@@ -17,7 +17,7 @@ use tokio::{sync::watch, time::timeout_at};
 use crate::system::clock::WallClock;
 
 /// The time after its first view during which a node's requests wait for an agreed time.
-const STARTUP_WAIT: Duration = Duration::from_secs(3);
+const STARTUP_WAIT: Duration = Duration::from_secs(2);
 
 /// A node's [`ClusterClock`] and the system's clocks that it needs.
 #[derive(Debug)]
@@ -39,17 +39,16 @@ impl SharedClock {
         self.clock.borrow().time(self.local())
     }
 
-    /// Returns the cluster's time. A node that has just started waits briefly for its peers'
-    /// readings, so that it does not use its own clock although it could know better.
-    pub(crate) async fn now_after_startup(&self) -> ClusterTime {
+    /// Waits until the time is agreed, for at most [`STARTUP_WAIT`] after the first view, so that a
+    /// starting node does not use its own clock although it could know better.
+    pub(crate) async fn await_agreement(&self) {
         let deadline = self.first_view.get().map(|at| *at + STARTUP_WAIT);
         if let Some(deadline) = deadline.filter(|deadline| Instant::now() < *deadline) {
             let mut clock = self.clock.subscribe();
             let agreed = clock.wait_for(|clock| clock.time(self.local()).is_agreed);
-            // After the deadline, the result says that the time is not agreed.
+            // After a timeout, the caller finds that the time is not agreed.
             drop(timeout_at(deadline.into(), agreed).await);
         }
-        self.now()
     }
 
     pub(super) fn set_view(&self, view: &View) {

@@ -15,7 +15,7 @@ use cartwheel_rpc::{
     handshake::Welcome,
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
-    service::{ClientApi, ClientApiRequest, Directory, RequestError, Status},
+    service::{ClientApi, ClientApiRequest, Clocks, Directory, RequestError, Status},
     stream::Stream,
     tls::Role,
 };
@@ -190,7 +190,7 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
         self.service.barrier(request).await
     }
 
-    async fn clock(self, _: Context) -> Duration {
+    async fn clock(self, _: Context) -> Clocks {
         self.service.clock()
     }
 }

@@ -17,7 +17,7 @@ use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
     members::{ChangePreview, Members, NewChange, StageError, Standing},
     reaping::{Freed, ReapError, ReapSeen},
-    service::{Directory, RequestError, Status, TokenReport},
+    service::{Clocks, Directory, RequestError, Status, TokenReport},
     tls::Tls,
 };
 use tokio::sync::{oneshot, watch};
@@ -309,8 +309,10 @@ impl NodeService for NodeHandle {
         Ok(page)
     }
 
-    fn clock(&self) -> Duration {
-        self.router.clock().since_1970()
+    fn clock(&self) -> Clocks {
+        let time = self.clock.now();
+        let cluster = time.is_agreed.then_some(Duration::from_millis(time.unix_ms));
+        Clocks { wall: self.router.clock().since_1970(), cluster }
     }
 
     async fn barrier(&self, request: Option<PassScope>) -> Vec<BarrierStatus> {

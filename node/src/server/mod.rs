@@ -45,7 +45,7 @@ use cartwheel_rpc::{
     handshake::{self, Hello, HelloResponse, Kind, Refused, Welcome},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
-    service::{Directory, RequestError, Status},
+    service::{Clocks, Directory, RequestError, Status},
     tls::{self, Role},
 };
 use futures::FutureExt;
@@ -114,8 +114,8 @@ pub(crate) trait NodeService: Send + Sync + 'static {
         request: Option<PassScope>,
     ) -> impl Future<Output = Vec<BarrierStatus>> + Send;
 
-    /// Returns the node's wall clock, as the time since the Unix epoch.
-    fn clock(&self) -> Duration;
+    /// Returns the node's wall clock and the cluster's time.
+    fn clock(&self) -> Clocks;
 
     /// Returns the layout for clients; `None` before the node has a view.
     fn directory(&self) -> Option<Directory>;

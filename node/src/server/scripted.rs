@@ -20,7 +20,7 @@ use cartwheel_rpc::{
     members::{ChangePreview, Members, NewChange, StageError},
     ports::{Reservation, reserve},
     reaping::{ReapError, ReapSeen},
-    service::{Directory, RequestError, Status},
+    service::{Clocks, Directory, RequestError, Status},
 };
 use tokio::{net::TcpListener, sync::Notify};
 
@@ -127,8 +127,8 @@ impl NodeService for Node {
         Err(CopyError::NoView)
     }
 
-    fn clock(&self) -> Duration {
-        Duration::ZERO
+    fn clock(&self) -> Clocks {
+        Clocks::default()
     }
 
     async fn barrier(&self, _: Option<PassScope>) -> Vec<BarrierStatus> {

@@ -14,7 +14,7 @@ use cartwheel_client::{
     handshake::{self, Welcome},
     members::{ChangePreview, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
-    service::{ClientApi, Directory, RequestError, Status},
+    service::{ClientApi, Clocks, Directory, RequestError, Status},
 };
 use cartwheel_protocol::{
     BarrierStatus, PassScope,
@@ -167,8 +167,8 @@ impl ClientApi for Link {
         Err(CopyError::NoView)
     }
 
-    async fn clock(self, _: Context) -> Duration {
-        Duration::ZERO
+    async fn clock(self, _: Context) -> Clocks {
+        Clocks::default()
     }
 
     async fn barrier(self, _: Context, _: Option<PassScope>) -> Vec<BarrierStatus> {

@@ -1,16 +1,17 @@
 //! In-process access to the node for its own HTTP API, without a connection.
 
-use std::{
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::sync::{Arc, Weak};
 
 use cartwheel_protocol::{id::NodeId, request::Request};
-use cartwheel_rpc::service::{LocalNode, LocalResponse, RequestError};
+use cartwheel_rpc::service::{ClusterTime, LocalNode, LocalResponse, RequestError};
+use futures::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Pages;
-use crate::{load::memory::Part, server::NodeService, shard::Router, system::clock::WallClock};
+use crate::{
+    control::SharedClock, load::memory::Part, server::NodeService, shard::Router,
+    system::clock::WallClock,
+};
 
 /// The HTTP API's handle to its own node. [`Pages`] owns the API, so a strong reference would
 /// form a cycle.
@@ -21,6 +22,11 @@ pub(crate) struct OwnNode {
 }
 
 impl OwnNode {
+    /// Returns the node's estimate of the cluster's time, or `None` while it is not serving.
+    fn shared_clock(&self) -> Option<Arc<SharedClock>> {
+        self.pages.upgrade()?.serving().map(|(node, _)| node.clock.clone())
+    }
+
     /// Applies the RPC server's admission control to an in-process request.
     fn admit(&self) -> Result<(Arc<Router>, OwnedSemaphorePermit), RequestError> {
         let pages = self.pages.upgrade().ok_or(RequestError::ShuttingDown)?;
@@ -34,8 +40,22 @@ impl LocalNode for OwnNode {
         self.pages.upgrade()?.serving().map(|(node, _)| node.id())
     }
 
-    fn clock(&self) -> Duration {
-        self.clock.since_1970()
+    fn cluster_time(&self) -> ClusterTime {
+        match self.shared_clock() {
+            Some(clock) => clock.now(),
+            None => ClusterTime {
+                unix_ms: self.clock.since_1970().as_millis() as u64,
+                is_agreed: false,
+            },
+        }
+    }
+
+    fn await_cluster_time(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if let Some(clock) = self.shared_clock() {
+                clock.await_agreement().await;
+            }
+        })
     }
 
     fn request(&self, request: Request) -> LocalResponse {

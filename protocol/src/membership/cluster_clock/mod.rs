@@ -66,7 +66,7 @@ pub struct ClusterTime {
     /// The best estimate, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
     /// Whether a quorum of clocks has agreed on it. Otherwise it may stamp an id or a write, but
-    /// MUST NOT be a reason to refuse or remove anything.
+    /// MUST NOT be a reason to refuse an id or to remove data.
     pub is_agreed: bool,
 }
 
