@@ -52,6 +52,7 @@ pub struct RestoreId(pub NonZeroU32);
 
 /// A bucket's settings. Only `spread`, `r`, `w` and `restore` can change after creation.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(deny_unknown_fields)]
 pub struct Bucket {
     /// The bucket's name.
     pub name: BucketName,
