@@ -8,20 +8,22 @@ use cartwheel_protocol::{
 
 use super::*;
 
-/// Four nodes; the first three own everything, in this order.
+/// Four nodes. Those at the addresses n1, n2 and n3 own everything, in this order.
 fn routes() -> Arc<Routes> {
     let member = |at: u64| Member {
         id: NodeId(at),
-        name: format!("n{at}").into(),
-        address: format!("n{at}").into(),
+        name: format!("node{at}").into(),
+        address: format!("outdated{at}").into(),
         zone: Zone("z".into()),
         weight: 1,
     };
     let partitions = Partitions::new(1).expect("a power of two");
     let layout = Layout::form((1..=4).map(member), partitions, Bucket::built_in());
     let view = View::new(Arc::new(layout.expect("a layout")));
-    assert_eq!(view.owners(Partition(0), 3), [1, 2, 3].map(NodeId));
-    let directory = Directory::new(ClusterId(1), &view, &BTreeMap::new());
+    let ranked = view.layout().preference_list(Partition(0), 3);
+    let addresses =
+        ranked.into_iter().zip(1..).map(|(node, rank)| (node, format!("n{rank}").into()));
+    let directory = Directory::new(ClusterId(1), &view, &addresses.collect());
     let routes = Routes::new(ConnectOptions::default(), Vec::new());
     *lock(&routes.directory) = Some(Arc::new(directory));
     Arc::new(routes)
@@ -106,12 +108,14 @@ fn an_owner_with_many_requests_is_silent_as_soon_as_a_later_one_is_answered_else
 fn nearest_owner_is_tried_first_until_its_response_is_overdue() {
     let routes = routes();
     let ms = Duration::from_millis;
+    let directory = routes.directory().expect("a layout");
+    let ranked = directory.layout().preference_list(Partition(0), 3);
     let mut latencies = lock(&routes.latencies);
-    latencies.set_members((1..).map(NodeId).zip(["c", "b", "a", "a"]));
-    for (node, round_trip) in [(1, 140), (2, 70), (4, 1)] {
-        latencies.connected(NodeId(node), ms(round_trip));
+    latencies.set_members(ranked.iter().copied().zip(["c", "b", "a", "a"]));
+    for (node, round_trip) in [(ranked[0], 140), (ranked[1], 70), (ranked[3], 1)] {
+        latencies.connected(node, ms(round_trip));
         // No ping is due during the test.
-        latencies.start_ping(NodeId(node), Duration::from_secs(3_600));
+        latencies.start_ping(node, Duration::from_secs(3_600));
     }
     drop(latencies);
     let waiting = routes.track("n3", ms(70));

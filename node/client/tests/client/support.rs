@@ -1,7 +1,7 @@
 //! Scripted nodes: each answers clients' requests by a list that the test gives, over real sockets.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     sync::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -251,8 +251,22 @@ pub(crate) struct Cluster {
     _reserved: Vec<Reservation>,
 }
 
+/// The id of the node at this place in the preference list.
 pub(crate) fn node_id(at: usize) -> NodeId {
-    NodeId(at as u64 + 1)
+    view().owners(Partition(0), 3)[at]
+}
+
+/// Three members and one partition. The directory supplies their addresses.
+fn view() -> View {
+    let member = |id| Member {
+        id: NodeId(id),
+        name: format!("node{id}").into(),
+        address: format!("outdated:{id}").into(),
+        zone: Zone("z".into()),
+        weight: 1,
+    };
+    let layout = Layout::form((1..=3).map(member), Partitions::new(1).unwrap(), Bucket::built_in());
+    View::new(Arc::new(layout.unwrap()))
 }
 
 impl Cluster {
@@ -276,18 +290,12 @@ impl Cluster {
     }
 
     fn directory(&self) -> Directory {
-        let member = |(at, address): (usize, &String)| Member {
-            id: node_id(at),
-            name: format!("n{}", at + 1).into(),
-            address: address.as_str().into(),
-            zone: Zone("z".into()),
-            weight: 1,
-        };
-        let members = self.addresses.iter().enumerate().map(member);
-        let layout = Layout::form(members, Partitions::new(1).unwrap(), Bucket::built_in());
-        let view = View::new(Arc::new(layout.unwrap()));
-        assert_eq!(view.owners(Partition(0), 3), [0, 1, 2].map(node_id));
-        Directory::new(CLUSTER, &view, &BTreeMap::new())
+        let addresses = self.addresses.iter().enumerate();
+        let addresses = addresses.map(|(at, address)| (node_id(at), address.as_str().into()));
+        let mut directory = Directory::new(CLUSTER, &view(), &addresses.collect());
+        // Administrative calls try the members in this order.
+        directory.members.sort_by_key(|member| (0..3).position(|at| node_id(at) == member.id));
+        directory
     }
 
     /// Closes a node at once; its address refuses connections from then on.
