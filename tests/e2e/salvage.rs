@@ -48,14 +48,13 @@ fn damaged_and_absent_stores_count_against_w() {
             let command = ["backup", "--to", &to, "--bucket", "default", "--from-stores"];
             let (code, said) = cartwheel(&[&command, stores].concat());
             assert!(code == exit && said.contains(&format!(" {KEYS} records")), "{code}: {said}");
-            let verified = format!("all checksums match; tables: none\n{said}");
+            let verified = format!("all checksums match\n{said}");
             assert_eq!(cartwheel(&["backup", "verify", &to]), (code, verified));
             said
         };
 
         let said = salvage("whole", &stores, 0);
-        let remarks: Vec<_> = said.lines().skip(1).collect();
-        assert_eq!(remarks, ["tables cannot be restored from the backup of a single bucket"]);
+        assert_eq!(said.lines().count(), 1, "a complete backup needs no remark: {said}");
         corrupt(&cluster.store(0), &value(1));
         let said = salvage("one-damaged", &stores, 0);
         assert!(said.contains("damaged: n1 ") && said.contains("present W"), "{said}");

@@ -1,4 +1,4 @@
-# An item is removed by mistake, and reaped. The backup must show it without undoing later writes.
+# An item is removed by mistake. The backup must show it without undoing later writes.
 source "$(dirname "$0")/../lib.sh"
 set_up
 recipe backup

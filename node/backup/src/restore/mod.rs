@@ -16,6 +16,7 @@ mod writer;
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    slice,
     sync::Arc,
     time::Duration,
 };
@@ -148,6 +149,8 @@ impl<'a> Restore<'a> {
         // The outcome is decided in the reserved bucket, without which no bucket would open again.
         if let Some(system) = directory.bucket(SYSTEM_BUCKET) {
             check_size(&directory, system)?;
+            // A restore needs every node. This finds an absent one even if all targets are new.
+            scan(client, slice::from_ref(system), timeout, async |_| Ok(())).await?;
         }
         for Target { bucket, restore, state, .. } in targets.values() {
             if *state == State::Closed
