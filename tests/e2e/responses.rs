@@ -12,9 +12,9 @@ use crate::{
     running::MAX_WAIT,
 };
 
-/// Returns a text whose JSON is six times as large.
+/// Returns a text whose JSON is twice as large.
 fn swelling(bytes: usize) -> String {
-    "\u{1}".repeat(bytes)
+    "\"".repeat(bytes)
 }
 
 fn request(method: &str, key: &str, body: &str) -> String {
@@ -42,7 +42,7 @@ fn begin_to_read(node: SocketAddr) -> Option<TcpStream> {
 async fn slow_readers_are_limited_by_the_budget_and_evicted_for_others() {
     let cluster = TestCluster::start_with_http_and(&[("memory", "64MiB")]).await;
     let node = http(&cluster, 0);
-    for _ in 0..2 {
+    for _ in 0..6 {
         assert_eq!(exchange(node, &request("PUT", "large", &swelling(800_000))).0, 200);
     }
     let stalled: Vec<_> = (0..10).map_while(|_| begin_to_read(node)).collect();

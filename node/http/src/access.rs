@@ -62,16 +62,23 @@ impl Access {
 impl Grant {
     /// Checks that the caller has the right `needed` to a bucket.
     pub(crate) fn check(&self, needed: Right, bucket: &str) -> Result<(), Failure> {
-        let Self { right, prefix } = self;
+        let prefix = &self.prefix;
         let why = if bucket == SYSTEM_BUCKET {
             format!("bucket {bucket} is reserved for the cluster's own records")
         } else if !bucket.starts_with(prefix) {
             format!("bucket {bucket}: the token is for buckets whose names start with {prefix:?}")
-        } else if *right < needed {
-            format!("this needs the right {needed}, and the token has {right}")
         } else {
-            return Ok(());
+            return self.check_right(needed);
         };
+        Err(Failure::new(StatusCode::FORBIDDEN, why))
+    }
+
+    /// Checks that the caller has the right `needed` to any bucket.
+    pub(crate) fn check_right(&self, needed: Right) -> Result<(), Failure> {
+        if self.right >= needed {
+            return Ok(());
+        }
+        let why = format!("this needs the right {needed}, and the token has {}", self.right);
         Err(Failure::new(StatusCode::FORBIDDEN, why))
     }
 }

@@ -98,7 +98,11 @@ impl Bodies {
         if !encodings.all(|encoding| encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
             return Err(bad_request("Content-Encoding is not supported; send the body as it is"));
         }
-        let max_bytes = if head.method == Method::POST { MAX_JSON_BYTES } else { MAX_VALUE };
+        let max_bytes = match head.method {
+            Method::PUT => MAX_VALUE,
+            Method::POST => MAX_JSON_BYTES,
+            _ => SMALL_BYTES,
+        };
         let too_long = || bad_request(&format!("the body may have at most {max_bytes} bytes"));
         let limit = match body.size_hint().exact() {
             Some(announced) if announced > max_bytes as u64 => return Err(too_long()),
@@ -242,6 +246,7 @@ mod tests {
             (Method::PUT, "identity", vec![0; MAX_VALUE + 1].into(), "at most 1048576 bytes"),
             (Method::PUT, "identity", stalled(MAX_VALUE + 1), "at most 1048576 bytes"),
             (Method::POST, "identity", stalled(MAX_JSON_BYTES + 1), "at most 65536 bytes"),
+            (Method::GET, "identity", stalled(SMALL_BYTES + 1), "at most 16384 bytes"),
             (Method::PUT, "gzip", Body::empty(), "not supported"),
         ] {
             let failure = bodies.receive(&head(method, encoding), body).await.err().expect(why);

@@ -1,7 +1,7 @@
 //! The routes for carts and registers, which expose siblings and causal contexts.
 //!
-//! A register's value is the body of a `PUT`. It is returned as text if it is UTF-8, and in Base64
-//! otherwise.
+//! A register's value is the body of a `PUT`. It is returned as text if it is printable UTF-8, and
+//! in Base64 otherwise.
 
 use std::sync::Arc;
 
@@ -64,6 +64,16 @@ enum ShownValue {
     Text(String),
     #[serde(serialize_with = "in_base64")]
     Base64(Vec<u8>),
+}
+
+impl From<Vec<u8>> for ShownValue {
+    /// JSON needs six bytes for most control characters, so a value with one is not sent as text.
+    fn from(bytes: Vec<u8>) -> Self {
+        if bytes.iter().any(|byte| *byte < b' ' && !b"\t\n\r".contains(byte)) {
+            return Self::Base64(bytes);
+        }
+        String::from_utf8(bytes).map_or_else(|error| Self::Base64(error.into_bytes()), Self::Text)
+    }
 }
 
 fn one() -> u32 {
@@ -182,11 +192,7 @@ pub(crate) async fn get_key(
     let options = Parameters::parse(query.as_deref(), &["r", "strict"])?.options(bucket);
     let client = api.client().await?;
     let found = client.get(key.as_bytes(), &options).await?;
-    let value = |bytes| match String::from_utf8(bytes) {
-        Ok(text) => ShownValue::Text(text),
-        Err(error) => ShownValue::Base64(error.into_bytes()),
-    };
-    let values = found.values.into_iter().map(value).collect();
+    let values = found.values.into_iter().map(ShownValue::from).collect();
     Ok(ReadAnswer(ShownRegister { context: found.context.to_string(), values }))
 }
 
@@ -235,4 +241,19 @@ fn written(Written { slots, nodes, zones }: Written) -> Json {
 
 fn in_base64<S: Serializer>(bytes: &[u8], serializer: S) -> std::result::Result<S::Ok, S::Error> {
     serializer.collect_str(&Base64Display::new(bytes, &STANDARD))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_value_more_than_doubles_in_json() {
+        let json = |bytes: Vec<u8>| serde_json::to_string(&ShownValue::from(bytes)).expect("JSON");
+        for byte in 0..=u8::MAX {
+            assert!(json(vec![byte; 1_000]).len() <= 2_020, "{byte}");
+        }
+        assert_eq!(json("thé\n".into()), r#"{"text":"thé\n"}"#);
+        assert_eq!(json(vec![0]), r#"{"base64":"AA=="}"#);
+    }
 }

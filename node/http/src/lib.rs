@@ -35,6 +35,7 @@ use self::{
     access::Access,
     body::{Bodies, Buffered},
     response::Failure,
+    tokens::Right,
 };
 
 /// The configuration of the API: how it reaches the cluster, and whom it serves.
@@ -114,7 +115,8 @@ async fn admit(
 ) -> Result<Response, Failure> {
     let (mut head, body) = request.into_parts();
     let authenticate = || api.access.authenticate(&head.headers, api.now().as_secs());
-    authenticate()?;
+    // Only writers may take memory for a large body.
+    authenticate()?.check_right(if head.method.is_safe() { Right::Read } else { Right::Write })?;
     let Buffered { bytes, reservation } = api.bodies.receive(&head, body).await?;
     // A slow body must not carry a request past the revocation or expiry of its token.
     let grant = authenticate()?;

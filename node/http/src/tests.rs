@@ -108,6 +108,17 @@ async fn request_without_a_valid_token_is_refused_before_its_body_is_read() {
 }
 
 #[tokio::test]
+async fn write_with_a_read_token_is_refused_before_its_body_is_read() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("tokens");
+    let reader = create(&file, "reader", Right::Read, "");
+    let endless = Body::from_stream(stream::pending::<io::Result<Vec<u8>>>());
+    let path = "/v1/buckets/default/keys/k";
+    let response = call(&mut router(true, Some(&file)), &reader, "PUT", path, endless).await;
+    assert_eq!(response.status(), StatusCode::FORBIDDEN);
+}
+
+#[tokio::test]
 async fn every_route_checks_right_prefix_and_the_reserved_bucket() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("tokens");

@@ -35,12 +35,16 @@ pub(crate) fn start(
         tokio::spawn(publisher.follow(path.into()));
     }
     if receivers.0.borrow().by_hash.is_empty() {
-        tracing::warn!(
-            "there are no access tokens, so the HTTP port serves only /health and /ready; see \
-             `cartwheel help token`"
-        );
+        warn_of_no_tokens();
     }
     receivers
+}
+
+fn warn_of_no_tokens() {
+    tracing::warn!(
+        "there are no access tokens, so the HTTP port serves only /health and /ready; see \
+         `cartwheel help token`"
+    );
 }
 
 impl Publisher {
@@ -70,6 +74,9 @@ impl Publisher {
             Ok(tokens) if tokens == **self.tokens.borrow() => {}
             Ok(tokens) => {
                 report.in_use = tokens.fingerprint();
+                if tokens.by_hash.is_empty() {
+                    warn_of_no_tokens();
+                }
                 self.tokens.send_replace(Arc::new(tokens));
                 tracing::info!(tokens = %report.in_use, "loaded the token file");
             }
