@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use cartwheel_protocol::{
-    bucket::{Bucket, Kind},
+    bucket::Kind,
     id::AddId,
     object::{Addition, Object},
     request::{Operation, Refusal},
@@ -128,9 +128,6 @@ impl Client {
 }
 
 impl Cart {
-    /// The most add_ids that one change may cancel in a bucket with the default settings.
-    pub const MAX_CANCELS: usize = Bucket::CANCELLED_BOUND as usize;
-
     /// Reads the cart from R replicas and returns the merged contents.
     ///
     /// # Errors

@@ -83,11 +83,6 @@ impl Record {
         postcard::to_extend(self, MAGIC.to_vec()).expect("writing to a vector cannot fail")
     }
 
-    /// Returns the value of the highest accepted ballot, which may not be decided.
-    pub fn into_value(self) -> Option<Vec<u8>> {
-        self.state.current.value
-    }
-
     /// Returns whether a read may report the value without a round (A2).
     pub(crate) fn is_decided(&self) -> bool {
         self.is_marked || self.accepted == Ballot::default()

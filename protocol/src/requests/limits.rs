@@ -5,7 +5,7 @@
 pub const MAX_KEY: usize = 1_024;
 /// The maximum length of a register's value, in bytes.
 pub const MAX_VALUE: usize = 1 << 20;
-/// The maximum length of an addition's SKU, including any data encoded in it, in bytes.
+/// The maximum length of an addition's SKU, in bytes.
 pub const MAX_SKU: usize = 8_192;
 /// The maximum number of additions in one cart change. At [`MAX_SKU`] bytes each, they fill half an
 /// RPC frame.

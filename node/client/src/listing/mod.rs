@@ -242,7 +242,7 @@ impl Listing<'_> {
                 }
                 Ok(Err(CopyError::Forbidden)) => return Err(Incomplete::Failed(Error::Forbidden)),
                 Ok(Err(CopyError::Invalid(why))) => {
-                    return Err(Incomplete::Failed(Error::Unexpected(why)));
+                    return Err(Incomplete::Failed(Error::Invalid(why)));
                 }
                 Err(error) => tracing::debug!(%error, "an owner returned no listing"),
             }
