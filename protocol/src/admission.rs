@@ -87,3 +87,22 @@ pub(crate) fn has_space_for_merge(
 fn is_system(key: &Key) -> bool {
     key.bucket.as_str() == SYSTEM_BUCKET
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{bucket::BucketName, id::PutId};
+
+    #[test]
+    fn full_disk_accepts_puts_only_to_the_system_bucket() {
+        let accepts = |bucket| {
+            let key = Key::new(BucketName::new(bucket).expect("a valid name"), *b"k");
+            let value = [1].into();
+            let operation = Operation::Put { context: None, put_id: PutId(1), time_us: 0, value };
+            let request = Request { key, operation, quorum: None, strict: true, timeout_ms: 1 };
+            has_space_for_request(FreeSpace::Critical, &request)
+        };
+        assert!(accepts(SYSTEM_BUCKET));
+        assert!(!accepts("default"));
+    }
+}
