@@ -68,6 +68,7 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("staged::MAX", Test("tests/membership/staging.rs")),
     ("contacts::MAX_ANNOUNCED", Test("tests/membership/addresses.rs")),
     ("contacts::MAX_DIALLED_BACK", Test("tests/membership/addresses.rs")),
+    ("mod::LARGE_QUORUM", Test("src/membership/cluster_clock/tests.rs")),
     ("bucket::MAX_LEN", Test("tests/protocol/limits.rs")),
     ("layout::MAX_MEMBERS", Test("tests/protocol/limits.rs")),
 ];
