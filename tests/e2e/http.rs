@@ -162,15 +162,14 @@ async fn node_with_a_wrong_clock_reports_it_and_mints_and_judges_ids_by_the_clus
     const DAY_S: i64 = 86_400;
     const MINUTE_MS: u64 = 60_000;
     let now_ms = || UNIX_EPOCH.elapsed().expect("it is after 1970").as_millis() as u64;
-    let cluster = TestCluster::start_with_http().await;
-    let count_in_log =
-        |text| std::fs::read_to_string(cluster.log(0)).expect("a log").matches(text).count();
-    for (restarts, days) in [(1, 30), (2, -30)] {
+    for days in [30, -30] {
+        let cluster = TestCluster::start_with_http().await;
         let skew = Clock { node: NodeNumber(0), node_s: days * DAY_S, clients_s: 0, operator_s: 0 };
-        cluster.nodes.begin(restarts, &skew.into()).await.expect("the node restarts");
+        cluster.nodes.begin(0, &skew.into()).await.expect("the node restarts");
         eventually("the node warns and serves", || {
-            count_in_log("far from the cluster's time") >= restarts
-                && count_in_log("the node serves") > restarts
+            let log = std::fs::read_to_string(cluster.log(0)).expect("a log");
+            log.contains("far from the cluster's time")
+                && log.matches("the node serves").count() > 1
         });
         let node = http(&cluster, 0);
         let (_, metrics) = send(node, "GET", "/metrics", "", "");
