@@ -109,6 +109,8 @@ struct Estimate {
     origin_ms: u64,
     /// The origin of the node's own wall clock at that moment.
     own_origin_ms: u64,
+    /// Whether every later reading contradicts it. Both of a frozen machine's clocks fall behind.
+    is_disputed: bool,
 }
 
 /// Deliberate violations of rule K1. The models have no time, so this module's tests catch them.
@@ -126,6 +128,8 @@ enum Mutant {
     ReadingsNeverExpire,
     /// The monotonic clock is trusted although the machine may have been suspended.
     JumpIgnored,
+    /// An estimate stays agreed although every peer contradicts it.
+    DisputeIgnored,
 }
 
 impl ClusterClock {
@@ -186,12 +190,11 @@ impl ClusterClock {
             return ClusterTime { unix_ms: now.wall_ms, is_agreed: true };
         }
         let (origin_ms, is_agreed) = match self.estimate {
-            Some(estimate) => (estimate.origin_ms, !self.has_jumped(estimate.own_origin_ms, now)),
-            None => match self.origins(now).as_slice() {
-                // Of two clocks that disagree, either may be right.
-                [_] | [_, _] => return ClusterTime { unix_ms: now.wall_ms, is_agreed: false },
-                origins => (median(origins), false),
-            },
+            Some(Estimate { origin_ms, own_origin_ms, is_disputed }) => {
+                (origin_ms, !is_disputed && !self.has_jumped(own_origin_ms, now))
+            }
+            // Of two clocks this takes the slower, because an id from the future would be refused.
+            None => (median(&self.origins(now)), false),
         };
         ClusterTime { unix_ms: origin_ms.saturating_add(now.monotonic_ms), is_agreed }
     }
@@ -223,7 +226,14 @@ impl ClusterClock {
         let agreeing = origins.iter().filter(|other| agree(**other, origin_ms)).count();
         let quorum = majority(peers.len() + 1).clamp(2, LARGE_QUORUM).max(majority(origins.len()));
         if agreeing >= quorum || self.is_broken(Mutant::NoQuorum) {
-            self.estimate = Some(Estimate { origin_ms, own_origin_ms: now.origin_ms() });
+            let own_origin_ms = now.origin_ms();
+            self.estimate = Some(Estimate { origin_ms, own_origin_ms, is_disputed: false });
+        } else if !self.readings.is_empty()
+            && !self.is_broken(Mutant::DisputeIgnored)
+            && let Some(estimate) = &mut self.estimate
+        {
+            let confirms = |reading: &Reading| agree(reading.origin_ms, estimate.origin_ms);
+            estimate.is_disputed = !self.readings.values().any(confirms);
         }
     }
 

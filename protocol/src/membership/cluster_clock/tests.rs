@@ -103,7 +103,10 @@ impl World {
 fn explore(world: &World, wrong: usize, was_agreed: bool, depth: usize) -> Outcome {
     let nodes = world.skews_ms.len();
     let was_agreed = was_agreed || world.is_agreed();
-    let may_be_wrong = world.skews_ms[0] != 0 && !was_agreed;
+    // Before the first agreement, the time may be behind. It is ahead only if no peer was heard.
+    let is_behind = world.clock.time(world.local(0)).unix_ms < world.true_ms;
+    let is_own_error = world.skews_ms[0] != 0 && world.clock.readings.is_empty();
+    let may_be_wrong = !was_agreed && (is_behind || is_own_error);
     world.require(world.is_right() || may_be_wrong, "one wrong clock has decided the time")?;
     let mut connected = world.clone();
     connected.gossip(1..nodes);
@@ -170,7 +173,19 @@ fn a_suspended_machine_learns_the_time_again(mutant: Option<Mutant>) -> Outcome 
     world.require(world.is_agreed() && world.is_right(), "old readings outvote new ones")
 }
 
-const SCENARIOS: [Scenario; 5] = [
+fn a_frozen_machine_without_a_quorum_refuses_nothing(mutant: Option<Mutant>) -> Outcome {
+    let mut world = World::new(&[0; 3], mutant);
+    world.gossip([1, 2]);
+    world.pass(HOUR_MS);
+    // Both clocks of node 0 stand still, and node 2 is down.
+    world.true_ms += 2 * HOUR_MS as u64;
+    world.skews_ms[0] = -2 * HOUR_MS;
+    world.gossip([1]);
+    world.require(!world.is_agreed(), "a time that every peer contradicts is agreed")
+}
+
+const SCENARIOS: [Scenario; 6] = [
+    a_frozen_machine_without_a_quorum_refuses_nothing,
     responses_to_a_paused_process_do_not_count,
     responses_to_an_earlier_process_do_not_count,
     clocks_that_are_wrong_in_turn_do_not_add_up,
@@ -187,7 +202,8 @@ fn every_scenario_holds() {
 
 #[test]
 fn every_mutant_fails_a_scenario() {
-    let caught: [(Mutant, Scenario); 6] = [
+    let caught: [(Mutant, Scenario); 7] = [
+        (Mutant::DisputeIgnored, a_frozen_machine_without_a_quorum_refuses_nothing),
         (Mutant::OwnClockDecides, one_wrong_clock_never_decides),
         (Mutant::NoQuorum, one_wrong_clock_never_decides),
         (Mutant::DelayedReadingCounts, responses_to_a_paused_process_do_not_count),
