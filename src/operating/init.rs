@@ -29,6 +29,9 @@ use crate::{
 /// Retries are silent for this long, because nodes are often started just before `init`.
 const WARN_AFTER: Duration = Duration::from_secs(2);
 
+/// How long `init` without `--expect` waits for three nodes.
+const PATIENCE: Duration = Duration::from_secs(3);
+
 /// Arguments of `cartwheel init`.
 #[derive(clap::Args)]
 #[command(after_help = "Example:
@@ -43,15 +46,16 @@ that start later join the running cluster. The command returns when all members 
 can be repeated after a failure. Nodes never bootstrap on their own, so one that loses its disk
 rejoins its old cluster.
 
-Exit codes: 0 done, 1 refused, 2 timed out, 254 bad arguments, 255 the node is unreachable.")]
+Exit codes: 0 done, 1 refused or nodes are still missing, 2 the cluster may exist but is not ready,
+254 bad arguments, 255 the node is unreachable.")]
 pub(crate) struct Args {
     /// The node that creates the cluster [default: 127.0.0.1:7400]
     #[arg(value_name = "HOST:PORT", conflicts_with = "node")]
     address: Option<String>,
-    /// Wait until at least this many nodes can become members
-    #[arg(long, default_value_t = 1, value_name = "N",
+    /// Wait until at least this many nodes can become members [default: 3, or after 3 s any number]
+    #[arg(long, value_name = "N",
         value_parser = value_parser!(u16).range(1..=Layout::MAX_MEMBERS as i64))]
-    expect: u16,
+    expect: Option<u16>,
     /// Number of partitions, a power of two; it can never change [default: 1024]
     #[arg(long, value_name = "N", value_parser = parse_partitions)]
     partitions: Option<Partitions>,
@@ -109,13 +113,14 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let address = args.address()?;
     let options = BootstrapOptions {
         cluster: NewCluster {
-            min_members: args.expect.into(),
+            min_members: args.expect.map_or(1, usize::from),
             partitions: args.partitions.unwrap_or(Partitions::DEFAULT),
             spread: args.spread(),
             buckets: Vec::new(),
             despite_silence: args.despite_silence,
         },
         if_needed: args.if_needed,
+        patience: if args.expect.is_some() { Duration::ZERO } else { PATIENCE },
         connecting: ConnectOptions { tls: args.certificate.read()?, ..ConnectOptions::default() },
         timeout: args.timeout,
     };
@@ -195,7 +200,8 @@ fn report(args: &Args, address: &str, bootstrapped: &Bootstrapped) -> Result<(),
     if !has_quorum {
         output::line(format!(
             "too few members for the default quorums, which need {quorum}; start more nodes with \
-             --seed {address} --join"
+             --seed {address} --join, and if they span three zones, use `cartwheel bucket set \
+             --spread zone`"
         ));
     }
     Ok(())

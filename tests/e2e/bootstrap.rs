@@ -52,13 +52,14 @@ fn node_waits_for_init_and_bootstraps_only_once() {
     let _node = Running::start(&[&serve[..], &no_reserve].concat(), dir.path());
     let ask = ["get", "colour", "--node", &address];
     assert_eq!(until(&ask, &format!("cartwheel init {address}")), 255, "clients are told");
-    let (code, said) = cartwheel(&["init", &address, "--spread", "zone"]);
+    let (code, said) = cartwheel(&["init", &address, "--expect", "1", "--spread", "zone"]);
     assert!(
         code == 1 && said.contains("writes to 2 zones, but the nodes are in 1"),
         "{code}: {said}"
     );
     let (code, said) = cartwheel(&["init", &address, "--partitions", "8"]);
     assert!(code == 0 && said.contains("too few members"), "{code}: {said}");
+    assert!(said.contains("found 1 of 3 expected nodes"), "it waits for a quorum first: {said}");
     let id = said.split("cluster ").nth(1).and_then(|rest| rest.get(..16)).expect("its id");
     let ring_of = |cluster| cartwheel(&["ring", "--node", &address, "--cluster", cluster]);
     assert_eq!(ring_of(id).0, 0);
@@ -110,9 +111,9 @@ fn init_retries_until_the_nodes_are_up_and_returns_when_the_cluster_serves() {
     await_warning("cannot connect");
     let _first = serve(1);
     await_warning("is unreachable");
-    let _second = serve(2);
+    let second = serve(2);
     await_warning("found 2 of 3 expected nodes");
-    let _third = serve(3);
+    let third = serve(3);
     let output = init.wait_with_output().expect("it ends");
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && said.ends_with("members: n1, n2, n3\n"), "{output:?}");
@@ -120,6 +121,13 @@ fn init_retries_until_the_nodes_are_up_and_returns_when_the_cluster_serves() {
     assert_eq!(written["nodes"], 3, "{written}");
     let (code, said) = cartwheel(&["status", "--node", addresses[1]]);
     assert!(code == 0 && said.contains("layout 1"), "{code}: {said}");
+
+    let again = |timeout| cartwheel(&["init", addresses[0], "--if-needed", "--timeout", timeout]);
+    drop(third);
+    assert_eq!(again("60s").0, 0);
+    drop(second);
+    let (code, said) = again("2s");
+    assert!(code == 2 && said.contains("no majority"), "{code}: {said}");
 }
 
 /// A published container port or a load balancer accepts connections before the node listens.

@@ -23,6 +23,8 @@ use crate::{
 
 /// The time limit of one bootstrap request, after which its response counts as lost.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The number of members that the default replication factor needs.
+const DESIRED_MEMBERS: usize = 3;
 /// The minimum delay before a retry.
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 /// The maximum delay before a retry.
@@ -34,8 +36,11 @@ pub struct BootstrapOptions {
     /// The settings of the new cluster.
     pub cluster: NewCluster,
     /// Whether to succeed if the node already belongs to a cluster, once that has
-    /// [`NewCluster::min_members`] members. Its settings may differ, and its members may be down.
+    /// [`NewCluster::min_members`] members. Its settings may differ, and a minority may be down.
     pub if_needed: bool,
+    /// How long to wait for three members before settling for [`NewCluster::min_members`], from the
+    /// node's first response. The spread depends on the zones of the first members. Defaults to 0.
+    pub patience: Duration,
     /// How to connect to the nodes. With TLS, a bootstrap requires an admin certificate.
     pub connecting: ConnectOptions,
     /// How long to retry the request, and then how long to wait for the members. Defaults to 30 s.
@@ -47,6 +52,7 @@ impl Default for BootstrapOptions {
         Self {
             cluster: NewCluster::default(),
             if_needed: false,
+            patience: Duration::ZERO,
             connecting: ConnectOptions::default(),
             timeout: Duration::from_secs(30),
         }
@@ -111,6 +117,8 @@ pub async fn bootstrap_cluster(
             let directory = layout_at(address, &how, options.cluster.min_members).await?;
             if is_new {
                 check_members(&directory, &how, &mut ready).await?;
+            } else {
+                check_majority(&directory, &how).await?;
             }
             Ok(directory)
         };
@@ -133,18 +141,29 @@ async fn request(
 ) -> Result<(ClusterId, NodeId), ConnectionError> {
     let how = &options.connecting;
     let address = how.translate(address)?;
-    let kind = Kind::Bootstrap { id, cluster: options.cluster.clone() };
-    let hello = Hello { kind, cluster: None, formats: how.formats };
     let attempt_timeout = options.timeout.min(ATTEMPT_TIMEOUT);
     let began = Instant::now();
+    let patience = options.patience.min(options.timeout / 2);
+    let mut first_response: Option<Instant> = None;
     loop {
+        let mut cluster = options.cluster.clone();
+        if first_response.map_or(Duration::ZERO, |at| at.elapsed()) < patience {
+            cluster.min_members = cluster.min_members.max(DESIRED_MEMBERS);
+        }
+        let kind = Kind::Bootstrap { id, cluster };
+        let hello = Hello { kind, cluster: None, formats: how.formats };
         match dial(&address, &hello, how.tls.as_ref(), how.connect, attempt_timeout).await {
             Ok((_, welcome)) => return Ok((welcome.cluster, welcome.node)),
             Err(ConnectionError::Handshake(HandshakeError::Refused(Refused::HasCluster {
                 cluster,
                 node,
             }))) => return Ok((cluster, node)),
-            Err(why) if is_transient(&why) && began.elapsed() < options.timeout => on_retry(&why),
+            Err(why) if is_transient(&why) && began.elapsed() < options.timeout => {
+                if matches!(why, ConnectionError::Handshake(HandshakeError::Refused(_))) {
+                    first_response.get_or_insert_with(Instant::now);
+                }
+                on_retry(&why);
+            }
             Err(why) => return Err(why),
         }
         pause(began).await;
@@ -228,12 +247,7 @@ async fn member_progress(
     all: &[Member],
     how: &ConnectOptions,
 ) -> Result<Option<String>, ConnectionError> {
-    let connection = Connection::open(&member.address, how).await?;
-    let expected = member.id;
-    let found = connection.node();
-    if found != expected {
-        return Err(HandshakeError::WrongNode { expected, found }.into());
-    }
+    let connection = connect_to(member, how).await?;
     let connected = connection.status(ONE_NODE_TIMEOUT).await?.connected;
     let mut others = all.iter().filter(|other| other.id != member.id);
     if let Some(other) = others.find(|other| !connected.contains(&other.id.0)) {
@@ -241,4 +255,28 @@ async fn member_progress(
     }
     let directory = connection.directory(ONE_NODE_TIMEOUT).await?;
     Ok(directory.is_none().then(|| "has no layout yet".to_owned()))
+}
+
+/// Checks that a majority of the members of an existing cluster respond at their addresses.
+async fn check_majority(directory: &Directory, how: &ConnectOptions) -> Result<(), String> {
+    let members = &directory.members;
+    let checks = members.iter().map(|member| async move {
+        let why = connect_to(member, how).await.err()?;
+        Some(format!("{} at {}: {why}", member.name, member.address))
+    });
+    let silent: Vec<String> = join_all(checks).await.into_iter().flatten().collect();
+    if 2 * silent.len() < members.len() {
+        return Ok(());
+    }
+    Err(format!("no majority of its members responds: {}", silent.join("; ")))
+}
+
+async fn connect_to(member: &Member, how: &ConnectOptions) -> Result<Connection, ConnectionError> {
+    let connection = Connection::open(&member.address, how).await?;
+    let expected = member.id;
+    let found = connection.node();
+    if found != expected {
+        return Err(HandshakeError::WrongNode { expected, found }.into());
+    }
+    Ok(connection)
 }

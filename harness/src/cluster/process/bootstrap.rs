@@ -1,6 +1,8 @@
 //! Bootstrap as in the operations guide: certificates, `serve --seed --join` and `init`. Only
 //! clusters on a kernel network have TLS.
 
+use std::time::Duration;
+
 use std::{net::SocketAddr, path::PathBuf};
 
 use anyhow::{Context as _, bail};
@@ -54,6 +56,7 @@ impl ClusterSpec {
             },
             // An earlier start in the same directory may have been interrupted.
             if_needed: true,
+            patience: Duration::ZERO,
             connecting: connecting.clone(),
             timeout: READY_WITHIN,
         };
