@@ -23,7 +23,7 @@ use crate::{
 #[derive(clap::Args)]
 #[command(after_long_help = "Examples:
   cartwheel restore /backups/monday --merge
-  cartwheel restore /backups/monday --bucket carts --as carts-monday
+  cartwheel restore /backups/monday --bucket carts --as monday-carts
   cartwheel restore --abort
 
 A restore verifies the backup and the cluster before it changes anything, and never overwrites data.

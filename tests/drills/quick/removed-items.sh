@@ -9,6 +9,6 @@ recipe reclaim
 fails check_additions
 
 remedy restore-as
-cartwheel cart show ann --bucket carts-monday --json | jq -e '[.items[].sku] == ["first"]'
+cartwheel cart show ann --bucket monday-carts --json | jq -e '[.items[].sku] == ["first"]'
 sed --in-place "/$removed/d" additions.txt
 check_cluster

@@ -73,16 +73,6 @@ pub fn revoke(path: &Path, name: &str) -> Result<Tokens, TokenError> {
     })
 }
 
-/// Reads a token file, which has no tokens if it is missing.
-pub(super) fn read_if_present(path: &Path) -> Result<Tokens, TokenError> {
-    match read(path) {
-        Err(TokenError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
-            Ok(Tokens::default())
-        }
-        result => result,
-    }
-}
-
 /// Applies `edit` to the file durably, and returns the new tokens. The error of `edit` is a phrase
 /// that follows the file's name.
 fn change(
@@ -97,7 +87,10 @@ fn change(
     // itself cannot carry the lock, because it is replaced.
     let locked = File::open(dir).map_err(failed(dir))?;
     locked.lock().map_err(failed(dir))?;
-    let mut tokens = read_if_present(&target)?;
+    let mut tokens = match read(&target) {
+        Err(error) if error.is_missing() => Tokens::default(),
+        result => result?,
+    };
     let refused = |why| TokenError::Refused(format!("{} {why}", path.display()));
     edit(&mut tokens).map_err(refused)?;
     let text = tokens.to_toml();

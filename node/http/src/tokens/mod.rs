@@ -107,6 +107,12 @@ pub enum TokenError {
     Refused(String),
 }
 
+impl TokenError {
+    fn is_missing(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+}
+
 impl Tokens {
     /// Returns the tokens by name.
     pub fn by_name(&self) -> BTreeMap<&str, &Token> {

@@ -1,7 +1,8 @@
 //! Reloading of a node's token file.
 //!
-//! A missing or empty file has no tokens, so every request is refused. A file that is unreadable or
-//! broken changes nothing and is reported, so that a bad edit locks no application out.
+//! A missing or empty file has no tokens, so every request is refused; one that disappears is also
+//! reported. A file that is unreadable or broken changes nothing and is reported, so that a bad edit
+//! locks no application out.
 
 use std::{
     path::{Path, PathBuf},
@@ -12,7 +13,7 @@ use std::{
 use cartwheel_client::service::TokenReport;
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 
-use super::{TokenError, Tokens, file::read_if_present};
+use super::{TokenError, Tokens, read};
 
 /// The pause between two reads of the file. Comparing modification times instead could miss a
 /// revocation.
@@ -31,7 +32,7 @@ pub(crate) fn start(
     let publisher = Publisher::new();
     let receivers = (publisher.tokens.subscribe(), publisher.report.subscribe());
     if let Some(path) = path {
-        publisher.publish(read_if_present(&path));
+        publisher.publish(read(&path));
         tokio::spawn(publisher.follow(path.into()));
     }
     if receivers.0.borrow().by_hash.is_empty() {
@@ -59,8 +60,8 @@ impl Publisher {
             sleep(RELOAD_INTERVAL).await;
             let path = path.clone();
             // A disk that hangs must not block the threads that serve requests.
-            match spawn_blocking(move || read_if_present(&path)).await {
-                Ok(read) => self.publish(read),
+            match spawn_blocking(move || read(&path)).await {
+                Ok(result) => self.publish(result),
                 Err(error) => tracing::debug!(%error, "the token file was not read"),
             }
         }
@@ -68,9 +69,19 @@ impl Publisher {
 
     /// Applies the result of a read. The report follows the tokens, so a fingerprint that `status`
     /// shows is already enforced.
-    fn publish(&self, read: Result<Tokens, TokenError>) {
+    fn publish(&self, result: Result<Tokens, TokenError>) {
         let mut report = TokenReport { problem: None, ..self.report.borrow().clone() };
-        match read {
+        let result = match result {
+            Err(error) if error.is_missing() => {
+                let had_file = !self.tokens.borrow().by_hash.is_empty()
+                    || self.report.borrow().problem.is_some();
+                report.problem =
+                    had_file.then(|| format!("cannot load {error}; no token is valid"));
+                Ok(Tokens::default())
+            }
+            result => result,
+        };
+        match result {
             Ok(tokens) if tokens == **self.tokens.borrow() => {}
             Ok(tokens) => {
                 report.in_use = tokens.fingerprint();
@@ -109,18 +120,21 @@ mod tests {
         let good = fs::read_to_string(&path).expect("a file");
         let publisher = Publisher::new();
         for (contents, is_accepted, has_problem) in [
+            (None, false, false),
             (Some("[shop"), false, true),
             (Some(&*good), true, false),
             (Some("[shop"), true, true),
             (Some(""), false, false),
             (Some(&*good), true, false),
-            (None, false, false),
+            (None, false, true),
+            (None, false, true),
         ] {
             match contents {
                 Some(text) => fs::write(&path, text).expect("it is written"),
-                None => fs::remove_file(&path).expect("it is removed"),
+                None if path.exists() => fs::remove_file(&path).expect("it is removed"),
+                None => {}
             }
-            publisher.publish(read_if_present(&path));
+            publisher.publish(read(&path));
             let report = publisher.report.borrow().clone();
             let found = publisher.tokens.borrow().find(&secret).is_some();
             assert_eq!(found, is_accepted, "{contents:?}");
