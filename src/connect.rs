@@ -141,6 +141,9 @@ impl Target {
             if error.to_string().contains("TLS") {
                 return Failure::crashed(format!("{error} (--tls DIR, or CARTWHEEL_TLS)"));
             }
+            if error.to_string().contains("waiting for a cluster") {
+                return Failure::crashed(error);
+            }
             let hint = "is a cluster running? Start one with `cartwheel dev`, or use --node";
             Failure::crashed(format!("{error}; {hint}"))
         })

@@ -252,9 +252,9 @@ pub enum EngineError {
     /// Stored data exists but cannot be read.
     #[error("the store is corrupt: {0}")]
     Corrupt(String),
-    /// A value is intact, but its format is newer than this build.
-    #[error("{0}; it was written by a newer version, which is needed to read it")]
-    Newer(String),
+    /// A value is intact, but this build does not support its format.
+    #[error("{0}; it was written by another version, which is needed to read it")]
+    Format(String),
     /// An I/O error.
     #[error("the store's disk failed: {0}")]
     Io(#[from] io::Error),

@@ -30,15 +30,15 @@ const _: () = assert!(KEY[0] > STEP_PREFIX, "metadata must sort after the commit
 /// Reads the persistent membership state; `None` if the store never had a view.
 ///
 /// # Errors
-/// Fails if the read fails, or if the value is corrupt or has a newer format.
+/// Fails if the read fails, or if the value is corrupt or has another format.
 pub(crate) fn read_membership(engine: &dyn Engine) -> Result<Option<PersistentState>, EngineError> {
     let Some(sealed) = engine.read(KEY)? else { return Ok(None) };
     let corrupt = |why: String| EngineError::Corrupt(format!("the node's view: {why}"));
     let bytes = checksum::open(KEY, &sealed).map_err(|error| corrupt(error.to_string()))?;
     match format::decode_persistent_state(&bytes) {
         Ok(saved) => Ok(Some(saved)),
-        Err(newer @ DecodeError::Format(_)) => {
-            Err(EngineError::Newer(format!("the node's view has {newer}")))
+        Err(format @ DecodeError::Format(_)) => {
+            Err(EngineError::Format(format!("the node's view has {format}")))
         }
         Err(error) => Err(corrupt(error.to_string())),
     }
@@ -159,7 +159,7 @@ fn read_incarnations(
     match format::decode_incarnations(&bytes) {
         Ok(incarnations) => Ok(incarnations),
         Err(DecodeError::Format(format)) => {
-            Err(EngineError::Newer(format!("the incarnation list has format {format}")))
+            Err(EngineError::Format(format!("the incarnation list has format {format}")))
         }
         Err(error) => Err(corrupt(error.to_string())),
     }
@@ -211,6 +211,6 @@ mod tests {
         let mut batch = Batch::new();
         batch.write(Bytes::from_static(KEY), Some(checksum::seal(KEY, &[99, 0, 0])));
         engine.commit(batch).expect("it is written");
-        assert!(matches!(read_membership(&engine), Err(EngineError::Newer(_))));
+        assert!(matches!(read_membership(&engine), Err(EngineError::Format(_))));
     }
 }

@@ -238,7 +238,7 @@ fn is_unusable(error: &StoreError) -> bool {
                 true
             }
             // None of these implies corruption, not even a newer format.
-            EngineError::InUse { .. } | EngineError::Newer(_) | EngineError::Io(_) => false,
+            EngineError::InUse { .. } | EngineError::Format(_) | EngineError::Io(_) => false,
         },
         StoreError::NotFormatted { .. }
         | StoreError::NotEmpty { .. }
@@ -449,7 +449,7 @@ mod tests {
         store.engine.commit(batch).expect("it is written");
         drop(store);
         let message = reopen(&data, ENGINE).err().expect("it is refused").to_string();
-        assert!(message.contains("format 255") && message.contains("a newer version"), "{message}");
+        assert!(message.contains("format 255") && message.contains("another version"), "{message}");
         assert!(data.join("sled").join("db").exists(), "it is left where it was");
     }
 

@@ -248,13 +248,21 @@ impl ClusterSpec {
     /// # Errors
     /// It holds a cluster with another number of nodes.
     pub(super) fn is_bootstrapped(&self) -> anyhow::Result<bool> {
-        let mut clusters = Vec::new();
-        let next = |stores| self.data.join(NodeNumber(stores).to_string());
-        while let Some(stored) = stored_identity(&next(clusters.len()))? {
-            clusters.push(stored.cluster);
+        let mut stores = 0;
+        let mut joined = 0;
+        let entries = match std::fs::read_dir(&self.data) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+            entries => entries.with_context(|| self.data.display().to_string())?,
+        };
+        for entry in entries {
+            let entry = entry?;
+            if let Ok(NodeNumber(index)) = entry.file_name().to_string_lossy().parse()
+                && let Some(stored) = stored_identity(&entry.path())?
+            {
+                stores = stores.max(index + 1);
+                joined += usize::from(stored.cluster.is_some());
+            }
         }
-        let stores = clusters.len();
-        let joined = clusters.iter().flatten().count();
         if joined > 0 && stores != self.nodes {
             bail!("{} holds a cluster of {stores} nodes, not {}", self.data.display(), self.nodes);
         }

@@ -97,7 +97,7 @@ impl Salvage {
             .map(|(store, binding)| (store.id, store.name, binding.map(|binding| binding.cluster)));
         let (view, newer) = match readable(|| Ok(read_membership(engine.as_ref()))) {
             Some(Ok(saved)) => (saved.map(|saved| saved.view), None),
-            Some(Err(newer @ EngineError::Newer(_))) => (None, Some(newer)),
+            Some(Err(other @ EngineError::Format(_))) => (None, Some(other)),
             Some(Err(_)) | None => (None, None),
         };
         let runs = readable(|| Incarnations::read(engine.as_ref()));
