@@ -7,7 +7,7 @@
 #     cartwheel token create me --right admin --file /etc/cartwheel/tokens/tokens.toml
 #
 # Any container on the same network has full access through port 7400 (--insecure). For TLS, see
-# "Secure it" in docs/how-to/operations.md.
+# docs/how-to/security.md.
 name: cartwheel
 
 x-node: &node

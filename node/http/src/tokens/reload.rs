@@ -1,8 +1,8 @@
 //! Reloading of a node's token file.
 //!
 //! A missing or empty file has no tokens, so every request is refused; one that disappears is also
-//! reported. A file that is unreadable or broken changes nothing and is reported, so that a bad edit
-//! locks no application out.
+//! reported. A file that is unreadable or broken changes nothing and is reported, so that a bad
+//! edit locks no application out.
 
 use std::{
     path::{Path, PathBuf},
