@@ -29,7 +29,7 @@ pub(super) struct Observations<'a> {
     pub(super) target: Option<String>,
     /// Whether that store promises that no read is stale.
     pub(super) fresh_reads: bool,
-    /// Tries the flags and the seed of a failed campaign in the simulator, and describes the result.
+    /// Tries the flags and seed of a failed campaign in the simulator, and describes the result.
     pub(super) reproduce: Option<fn(&CampaignArgs, u64) -> String>,
 }
 

@@ -44,7 +44,11 @@ pub enum Fault {
     #[error("not a backup file")]
     NotABackup,
     /// The file was written by another version.
-    #[error("backup format {0}; this version reads format {reads} only, so use the version that wrote it", reads = crate::part::FORMAT)]
+    #[error(
+        "backup format {0}; this version reads format {reads} only, so use the version that \
+         wrote it",
+        reads = crate::part::FORMAT
+    )]
     Format(u32),
     /// The file ends too early.
     #[error("truncated after {0} bytes")]

@@ -51,7 +51,7 @@ pub struct CampaignPlan {
     pub pinned_clients: u64,
     /// The number of carts or registers in use at a time.
     pub carts: usize,
-    /// The number of additions to a cart, or of operations on a register, after which it is retired.
+    /// The number of additions to a cart, or of operations on a register, until it is retired.
     pub cart_size: u64,
     /// The operations to replay; `None` generates random ones.
     pub operations: Option<Vec<PlannedOperation>>,
