@@ -65,8 +65,10 @@ fn a_node_is_upgraded_and_downgraded_under_load() {
 fn unusable_binaries_are_refused_before_anything_starts() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = dir.path().join("store");
-    let future = script(dir.path(), "future", "echo 'cartwheel 9.0.0 (formats 200 to 201)'");
-    let ancient = script(dir.path(), "ancient", "echo 'cartwheel 0.0.1 (formats 0 to 0)'");
+    let future =
+        script(dir.path(), "future", "echo 'cartwheel 9.0.0 (formats 200 to 201 on the wire)'");
+    let ancient =
+        script(dir.path(), "ancient", "echo 'cartwheel 0.0.1 (formats 0 to 0 on the wire)'");
     let other = script(dir.path(), "other", "echo 'etcd 3.5'");
     let Formats { oldest, newest } = Formats::SUPPORTED;
     let ranges = format!("formats 200 to 201 and this binary {oldest} to {newest}");

@@ -57,16 +57,16 @@ async fn inspect(path: &Path) -> anyhow::Result<(Binary, RangeInclusive<u8>)> {
     let Some((version, formats)) = parse_version(line).filter(|_| output.status.success()) else {
         bail!(
             "expected a Cartwheel binary, whose --version prints 'cartwheel VERSION (formats A to \
-             B)'; it printed '{line:.80}' ({})",
+             B on the wire …)'; it printed '{line:.80}' ({})",
             output.status
         );
     };
     Ok((Binary { path, version: version.to_owned() }, formats))
 }
 
-/// Parses `cartwheel 0.4.0 (formats 3 to 4)`.
+/// Parses `cartwheel 0.4.0 (formats 3 to 4 on the wire and on disk)`.
 fn parse_version(line: &str) -> Option<(&str, RangeInclusive<u8>)> {
     let (version, formats) = line.strip_prefix("cartwheel ")?.split_once(" (formats ")?;
-    let (oldest, newest) = formats.strip_suffix(')')?.split_once(" to ")?;
+    let (oldest, newest) = formats.split_once(" on the wire")?.0.split_once(" to ")?;
     Some((version, oldest.parse().ok()?..=newest.parse().ok()?))
 }
