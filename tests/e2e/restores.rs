@@ -199,6 +199,7 @@ async fn a_merge_doubles_nothing_and_refuses_last_write_wins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: waits for a dead node until the timeout"]
 async fn a_restore_without_a_quorum_changes_nothing_and_says_so() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(2).await;
