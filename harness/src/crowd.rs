@@ -1,8 +1,9 @@
 //! A crowd: open-loop additions to large carts, for the nemesis `overload` and `bench --overload`.
 //!
 //! An addition to a large cart costs the nodes far more than its sender, so a generator on the
-//! nodes' machine can exceed their capacity. The additions repeat their ids, which keeps the carts
-//! at one size. A repeated addition is still synced and replicated (rule C1).
+//! nodes' machine can exceed their capacity. The additions repeat one id, which keeps the carts at
+//! one size and out of the nodes' count of additions in shared changes. A repeated addition is still
+//! synced and replicated (rule C1).
 
 use std::{
     sync::Arc,
@@ -59,8 +60,7 @@ impl Crowd {
     /// Makes the addition with this number. Consecutive ones go to different carts.
     pub(crate) async fn add(&self, number: usize) -> Result<(), Error> {
         let cart = &self.carts[number % self.carts.len()];
-        let item = &self.items[number / self.carts.len() % ITEMS];
-        cart.change(&[], std::slice::from_ref(item)).await.map(drop)
+        cart.change(&[], &self.items[..1]).await.map(drop)
     }
 
     /// Sends `per_s` additions per second from `start` on, and returns when all have ended. Those

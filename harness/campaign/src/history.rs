@@ -260,6 +260,11 @@ impl Recorder {
         self.log().faults.entry(id).and_modify(|interval| interval.to = Some(now));
     }
 
+    /// Whether fault `id` has taken effect and has not ended.
+    pub fn is_fault_active(&self, id: usize) -> bool {
+        self.log().faults.get(&id).is_some_and(|interval| interval.to.is_none())
+    }
+
     /// The faults that have taken effect so far, in the order of the schedule.
     pub fn faults(&self) -> Vec<FaultInterval> {
         self.log().faults.values().cloned().collect()

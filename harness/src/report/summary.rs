@@ -167,6 +167,7 @@ impl Summary {
         let versions = results.node_versions.as_ref();
         summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
         summary.facts.extend(availability(check, history));
+        summary.facts.extend(results.shared_count.map(shared));
         summary.facts.extend(results.versions.as_ref().and_then(statistics::versions));
         summary.facts.push(("report", page.display().to_string()));
         summary.facts.push(("reproduce", results.command.clone()));
@@ -285,6 +286,11 @@ fn lacking(results: &Results<impl Check>) -> Option<Row> {
     });
     let nodes: Vec<_> = nodes.collect();
     (!nodes.is_empty()).then(|| ("additions", nodes.join(", ")))
+}
+
+/// Reports how many additions the nodes merged into shared changes.
+fn shared(count: u64) -> Row {
+    ("hot keys", format!("{} acknowledged in shared changes", counted(count, "addition")))
 }
 
 /// Formats counts by name: `3 kill, 2 pause`.

@@ -102,6 +102,12 @@ pub trait Cluster {
         Box::pin(async { None })
     }
 
+    /// Reads the nodes' counters of additions in shared changes (rule O2), and returns their sum,
+    /// including the last readings of processes that have ended. `None` if no node has the counter.
+    fn shared_additions(&self) -> LocalBoxFuture<'_, Option<u64>> {
+        Box::pin(async { None })
+    }
+
     /// Returns the PIDs of the local node processes to monitor for stalls, excluding paused ones.
     /// `None` if they are currently unknown.
     fn running_pids(&self) -> Option<Vec<u32>> {

@@ -1,10 +1,12 @@
 //! The campaign driver: runs clients and the nemesis against any [`Cluster`], then the final phase.
 //!
-//! A [`CampaignPlan`] fixes everything in advance. Workers issue the client operations, the
-//! injector applies the fault schedule, and both record their events in one history. The final
-//! phase heals the cluster, waits for the replicas to converge and reads every cart. [`Results`]
-//! combines what the checkers found with the evidence that the campaign tested something.
+//! A [`CampaignPlan`] fixes everything in advance. Workers issue the client operations, bursts
+//! add to hot carts, the injector applies the fault schedule, and all record their events in one
+//! history. The final phase heals the cluster, waits for the replicas to converge and reads every
+//! cart. [`Results`] combines what the checkers found with the evidence that the campaign tested
+//! something.
 
+mod bursts;
 mod convergence;
 mod evidence;
 mod final_phase;
@@ -26,7 +28,8 @@ mod tests;
 use std::{cell::RefCell, collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{
-    future::{Either, LocalBoxFuture, join, select},
+    channel::mpsc,
+    future::{Either, LocalBoxFuture, join3, select},
     stream::{FuturesOrdered, StreamExt},
 };
 
@@ -40,6 +43,7 @@ pub use stop::Stop;
 pub use versions::{Binaries, Binary, RunningSince, Versions};
 
 use self::{
+    bursts::Bursts,
     injector::Injector,
     registers::Registers,
     worker::{Shared, Worker},
@@ -47,11 +51,13 @@ use self::{
 use crate::{
     cluster::Cluster,
     history::Recorder,
-    workload::{Carts, VersionCounts},
+    workload::{Carts, VersionCounts, Workload},
 };
 
 /// The time between two polls of the cluster.
 const POLL_EVERY: Duration = Duration::from_millis(200);
+/// The time between two readings of the nodes' counters, which a restart resets.
+const COUNT_EVERY: Duration = Duration::from_secs(1);
 
 /// The state that clients, nemesis and final phase share.
 pub struct Campaign<'a> {
@@ -95,6 +101,8 @@ pub struct Run {
     pub samples: Samples,
     /// How many versions the reads of registers returned.
     pub versions: VersionCounts,
+    /// See [`Results::shared_count`].
+    pub shared_additions: Option<u64>,
 }
 
 impl Run {
@@ -111,6 +119,7 @@ impl Run {
             node_versions: None,
             samples: Samples::default(),
             versions: VersionCounts::default(),
+            shared_additions: None,
         }
     }
 }
@@ -154,10 +163,13 @@ impl Campaign<'_> {
         };
         let workers = (0..self.plan.concurrency)
             .map(|thread| Worker::new(self, thread, &shared, clients).run());
-        let injector = Injector::new(self, began);
+        let (overloads, begun) = mpsc::unbounded();
+        let injector = Injector::new(self, began, overloads);
+        let bursts = Bursts::new(self, &shared);
         // Unlike `join_all` this polls only the workers that were woken.
         let workers = workers.collect::<FuturesOrdered<_>>().collect::<Vec<_>>();
-        let (processes, injected) = join(workers, injector.run()).await;
+        let (processes, injected, ()) = join3(workers, injector.run(), bursts.run(begun)).await;
+        let shared_additions = self.shared_additions().await;
         let samples = Samples {
             requests: shared.samples.take(),
             is_partial: self.stop.is_requested(),
@@ -185,6 +197,7 @@ impl Campaign<'_> {
             node_versions: None,
             samples,
             versions: shared.versions,
+            shared_additions,
         }
     }
 
@@ -201,9 +214,21 @@ impl Campaign<'_> {
         due()
     }
 
+    async fn shared_additions(&self) -> Option<u64> {
+        if self.plan.workload != Workload::Cart {
+            return None;
+        }
+        self.cluster.shared_additions().await
+    }
+
     /// Polls the cluster periodically, and returns the first error.
     async fn poll(&self) -> anyhow::Error {
+        let mut counted = self.cluster.now();
         loop {
+            if self.cluster.now() >= counted + COUNT_EVERY {
+                self.shared_additions().await;
+                counted = self.cluster.now();
+            }
             if let Err(error) = self.cluster.poll().await {
                 return error;
             }

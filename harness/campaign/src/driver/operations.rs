@@ -9,7 +9,9 @@ use cartwheel_checker::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{cluster::AtomicAction, fault::NodeNumber, workload::Workload};
+use crate::{
+    cluster::AtomicAction, driver::bursts::FIRST_PROCESS, fault::NodeNumber, workload::Workload,
+};
 
 /// One client operation on a register or a cart. With neither `cancel` nor `add`, a cart is read.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -48,12 +50,13 @@ fn is_false(value: &bool) -> bool {
 }
 
 impl PlannedOperation {
-    /// Extracts the operations from a history, except the final reads. The last `pinned_clients` of
-    /// the `threads` clients do not fail over.
+    /// Extracts the operations from a history, except the final reads and the volleys, which a
+    /// replay generates again. The last `pinned_clients` of the `threads` clients do not fail over.
     pub fn of_history(events: &[Event], threads: u64, pinned_clients: u64) -> Vec<Self> {
         let operation = |event: &Event| {
             let Process::Client(process) = event.process else { return None };
-            if event.event_type != EventType::Invoke || event.final_read {
+            if event.event_type != EventType::Invoke || event.final_read || process >= FIRST_PROCESS
+            {
                 return None;
             }
             let thread = process % threads.max(1);

@@ -87,6 +87,10 @@ pub struct Results<C = cart::Results> {
     /// How many versions the reads of the `paper-cart` workload returned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub versions: Option<VersionCounts>,
+    /// The number of additions that the nodes acknowledged as part of a shared change (rule O2).
+    /// It is a lower bound for real nodes, whose counters are sampled, and `None` if unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_count: Option<u64>,
     /// The version of the harness, and of the nodes unless `node_versions` is present.
     pub version: &'static str,
     /// Which binary each node ran, if they did not start on the harness's own.
@@ -205,6 +209,7 @@ impl<C: Check> Results<C> {
             always_writable,
             sla,
             versions: (plan.workload == Workload::PaperCart).then_some(run.versions),
+            shared_count: run.shared_additions,
             version: env!("CARGO_PKG_VERSION"),
             node_versions: run.node_versions,
             seed: plan.seed,

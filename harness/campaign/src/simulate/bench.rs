@@ -36,6 +36,7 @@ fn measure(seed: u64) -> f64 {
         adds: 50,
         removes: 25,
         strict: 30,
+        volley_every_ms: None,
     };
     let cluster = &mut scenario.cluster;
     (cluster.n, cluster.partitions, cluster.shards) = (3, 64, 1);

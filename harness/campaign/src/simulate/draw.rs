@@ -188,6 +188,7 @@ impl Scenario {
             adds: rng.between(25, 60) as u8,
             removes: rng.between(20, 90) as u8,
             strict: 30,
+            volley_every_ms: None,
         };
         let storm = Storm::draw(&mut rng);
         if let Some(storm) = storm {
@@ -299,6 +300,12 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
     }
 }
 
+/// Whether the schedules of seeds may include this nemesis. They are too short for a burst and the
+/// recovery from it.
+pub(super) fn is_drawn(nemesis: &Nemesis) -> bool {
+    !nemesis.needs(Need::Processes) && nemesis != Nemesis::OVERLOAD
+}
+
 /// Generates a schedule from a random subset of the nemeses in `only`, or of all if it is empty.
 /// `max_interval_ms` bounds the mean interval between faults.
 fn draw_schedule(
@@ -320,7 +327,7 @@ fn draw_schedule(
     };
     let may_act = |nemesis: &&&'static Nemesis| {
         let is_asked = only.is_empty() || only.contains(&nemesis.name);
-        is_asked && nemesis.needs.iter().all(|need| has(*need))
+        is_asked && is_drawn(nemesis) && nemesis.needs.iter().all(|need| has(*need))
     };
     let mut nemeses: Vec<&'static Nemesis> = NEMESES.iter().filter(may_act).copied().collect();
     rng.shuffle(&mut nemeses);

@@ -1,7 +1,7 @@
 //! Scenarios: the cluster, its network and disks, its clients and its faults, generated from a seed
 //! or read from a file.
 
-use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
+use std::{collections::BTreeMap, fmt, num::NonZeroU64, str::FromStr, time::Duration};
 
 use cartwheel_checker::writable::Quorums;
 use cartwheel_simulator::{
@@ -169,6 +169,10 @@ pub struct ClientPlan {
     /// The percentage of operations that use strict quorums.
     #[serde(default = "default_strict")]
     pub strict: u8,
+    /// The time between two volleys of simultaneous additions to one cart, in milliseconds. Only
+    /// the `cart` workload has volleys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volley_every_ms: Option<NonZeroU64>,
 }
 
 impl fmt::Display for Fork {
@@ -271,6 +275,7 @@ impl Scenario {
             pinned_clients: PINNED_CLIENTS,
             carts: clients.carts,
             cart_size: clients.cart_size,
+            volley_every: clients.volley_every_ms.map(|ms| Duration::from_millis(ms.get())),
             operations: operations.clone(),
             n: cluster.n,
             r: None,

@@ -193,7 +193,7 @@ impl Summary {
     /// Returns the combinations of nemesis and replication path that never occurred. Small batches
     /// always miss some.
     pub fn uncovered(&self) -> Vec<String> {
-        let nemeses = NEMESES.iter().filter(|nemesis| !nemesis.needs(Need::Processes));
+        let nemeses = NEMESES.iter().filter(|nemesis| super::draw::is_drawn(nemesis));
         let nemeses = nemeses.filter(|nemesis| !nemesis.needs(Need::LoopDevices));
         let cells = nemeses.flat_map(|nemesis| {
             let covered = self.covered.get(nemesis.name).copied().unwrap_or_default();

@@ -120,7 +120,7 @@ impl Shrinking {
 
     /// Tries to simplify the cluster, one setting at a time.
     fn simplify_cluster(&mut self) {
-        let simpler: [fn(&mut Scenario); 27] = [
+        let simpler: [fn(&mut Scenario); 28] = [
             |scenario| scenario.cluster.tries_outages = false,
             |scenario| scenario.cluster.runs_barriers = false,
             |scenario| scenario.cluster.abandons_reaps = false,
@@ -136,6 +136,7 @@ impl Shrinking {
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.withhold_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.starves = false),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.hangs_disks = false),
+            |scenario| scenario.clients.volley_every_ms = None,
             |scenario| scenario.cluster.writes_all = false,
             |scenario| scenario.cluster.uses_other = false,
             |scenario| scenario.cluster.reaping = None,

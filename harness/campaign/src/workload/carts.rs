@@ -26,10 +26,10 @@ impl Carts {
         Self { begun, size: size.max(1) }
     }
 
-    /// Picks an active cart, and counts one addition towards its retirement.
-    pub fn for_addition(&self, rng: &mut Rng) -> String {
+    /// Picks an active cart, and counts `count` additions towards its retirement.
+    pub fn for_additions(&self, count: u64, rng: &mut Rng) -> String {
         let slot = rng.below(self.begun.len() as u64);
-        let begun = self.begun[slot as usize].fetch_add(1, Ordering::Relaxed);
+        let begun = self.begun[slot as usize].fetch_add(count, Ordering::Relaxed);
         self.name(slot, begun / self.size)
     }
 
@@ -70,7 +70,7 @@ mod tests {
         let mut rng = Rng::new(4);
         let mut additions = BTreeMap::<_, u32>::new();
         for _ in 0..300 {
-            *additions.entry(carts.for_addition(&mut rng)).or_default() += 1;
+            *additions.entry(carts.for_additions(1, &mut rng)).or_default() += 1;
         }
         assert!(additions.values().all(|count| *count <= 10), "{additions:?}");
         assert!(additions.len() >= 30, "{additions:?}");
@@ -84,7 +84,7 @@ mod tests {
     fn one_endless_cart_is_possible() {
         let carts = Carts::new(1, u64::MAX);
         let mut rng = Rng::new(4);
-        let names: Vec<_> = (0..100).map(|_| carts.for_addition(&mut rng)).collect();
+        let names: Vec<_> = (0..100).map(|_| carts.for_additions(1, &mut rng)).collect();
         assert!(names.iter().all(|name| name == "cart-0"));
         assert_eq!(carts.in_use(&mut rng), "cart-0");
     }

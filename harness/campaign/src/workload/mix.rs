@@ -89,7 +89,7 @@ impl Generator {
         let value = match removal {
             Some(removal) => removal,
             None if self.rng.chance(self.mix.adds) => {
-                let cart = self.carts.for_addition(&mut self.rng);
+                let cart = self.carts.for_additions(1, &mut self.rng);
                 CartValue::Add { cart, item: self.item(now) }
             }
             None if self.rng.chance(self.mix.removes) => {

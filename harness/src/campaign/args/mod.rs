@@ -49,6 +49,8 @@ const CARTS: u64 = 20;
 const CLIENTS_PER_REGISTER: u64 = 4;
 /// The default number of additions to a cart.
 const CART_SIZE: u64 = 40;
+/// The number of the clients' additions for each volley.
+const ADDITIONS_PER_VOLLEY: f64 = 400.0;
 /// The default number of operations on a register.
 const REGISTER_OPERATIONS: u64 = 300;
 
@@ -342,6 +344,7 @@ impl CampaignArgs {
             pinned_clients: self.pinned_clients.unwrap_or(u64::from(self.sla.is_none())),
             carts: self.carts.unwrap_or(in_use) as usize,
             cart_size: self.cart_size.unwrap_or(size),
+            volley_every: self.volley_every(),
             operations: None,
             n: N,
             r: self.r,
@@ -366,6 +369,15 @@ impl CampaignArgs {
         }
         let planned = self.rate as f64 * self.time_limit.as_secs_f64() * self.add_fraction;
         (planned as u64 / 4).clamp(MIN_ADDITIONS, MAX_AWAITED_ADDITIONS)
+    }
+
+    /// The time between two volleys. They would distort the open loop of an SLA, and other stores
+    /// have no shared changes.
+    fn volley_every(&self) -> Option<Duration> {
+        let seconds = ADDITIONS_PER_VOLLEY / (self.rate as f64 * self.add_fraction);
+        let has_volleys = self.sla.is_none() && self.target.is_none();
+        (has_volleys && seconds <= 2.0 * self.time_limit.as_secs_f64())
+            .then(|| Duration::from_secs_f64(seconds))
     }
 
     /// The nodes' repair interval, which is not known if an option changes the pace of repair.
@@ -467,6 +479,11 @@ impl CampaignArgs {
         } else if self.single_faults && self.nemesis.0.iter().any(|n| !Nemesis::DEFAULT.contains(n))
         {
             "only kill, pause and partition with --single-faults".to_owned()
+        } else if self.on == Backend::Simulator
+            && self.workload != Workload::Cart
+            && self.nemesis.0.contains(&Nemesis::OVERLOAD)
+        {
+            "a list without overload, whose simulated bursts need --workload cart".to_owned()
         } else if self.zones < 2 && needs(Need::Zones) {
             format!("{}, or --zones 2 or more", without(Need::Zones))
         } else if self.may_lose() == 0 && needs(Need::SecondCopy) {

@@ -45,6 +45,7 @@ fn plan(workload: Workload) -> CampaignPlan {
         pinned_clients: 1,
         carts: 3,
         cart_size: 20,
+        volley_every: None,
         operations: None,
         n: 3,
         r: None,
@@ -152,6 +153,28 @@ fn with_three_nodes_down_only_a_cluster_with_fallbacks_is_writable() {
     let verdict = |fallbacks| simulated(&plan, fallbacks).always_writable.map(|it| it.verdict());
     assert_eq!(verdict(true), Some(Verdict::Valid));
     assert_eq!(verdict(false), Some(Verdict::Invalid));
+}
+
+#[test]
+fn volleys_are_recorded_and_an_overload_adds_a_bounded_number() {
+    let run = |faults: &[(u64, Fault)]| {
+        let mut plan = CampaignPlan {
+            rate: 20.0,
+            mix: Mix { adds: 0.0, removes: 0.0, ..Mix::default() },
+            volley_every: Some(Duration::from_secs(1)),
+            time_limit: Duration::from_secs(2),
+            timeout: Duration::from_secs(1),
+            quiet_within: Duration::from_secs(60),
+            ..plan_of(faults, &[])
+        };
+        plan.schedule.faults.iter_mut().for_each(|planned| planned.for_ms = 1_000);
+        let check = simulated(&plan, true).check;
+        assert_eq!((check.lost_count, check.phantom_count), (Some(0), 0));
+        check.due_count
+    };
+    assert_eq!(run(&[]), 2 * 16);
+    let overload = r#"{"kind": "overload", "carts": 1, "per_s": 20000}"#;
+    assert_eq!(run(&[(0, serde_json::from_str(overload).expect("a fault"))]), (2 + 32) * 16);
 }
 
 #[test]
@@ -344,7 +367,8 @@ async fn an_aimed_fault_begins_and_ends_on_the_node_that_led_at_its_start() {
         gate: &Gate::default(),
         epoch: Duration::ZERO,
     };
-    super::Injector::new(&campaign, Duration::ZERO).run().await;
+    let (overloads, _) = futures::channel::mpsc::unbounded();
+    super::Injector::new(&campaign, Duration::ZERO, overloads).run().await;
     recorder.finish().expect("written");
     let history = std::fs::read_to_string(path).expect("a history");
     let events = history.lines().map(|line| serde_json::from_str(line).expect("JSON"));

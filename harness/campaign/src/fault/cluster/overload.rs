@@ -5,19 +5,20 @@ use std::num::{NonZeroU8, NonZeroU32};
 use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Events, Need, Nemesis, NodeNumber, describe::Describe};
+use crate::fault::{Events, Nemesis, NodeNumber, describe::Describe};
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "overload",
     about: "send an open-loop burst of additions to a few large carts",
-    needs: &[Need::Processes],
+    needs: &[],
     costs_disks: false,
     restarts_nodes: false,
     lasts_ms: 2_000..=4_000,
 };
 
-/// A separate client adds to carts of its own at a fixed rate, however the cluster responds. Its
-/// requests are not in the history.
+/// Additions go to a few carts at a fixed rate, however the cluster responds. Up to 500 per second
+/// have fresh ids and are in the history. Real nodes also get `per_s` repetitions of one addition,
+/// from a separate client and on other carts, which are only load.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Overload {

@@ -61,7 +61,9 @@ impl SimulatedCluster {
             | Fault::Power(_)
             | Fault::DiskFull(_)
             | Fault::Impostor(_) => return changed,
-            Fault::Command(_) | Fault::Overload(_) => return false,
+            Fault::Command(_) => return false,
+            // The driver sends the additions.
+            Fault::Overload(_) => {}
             Fault::Join(join) => self.join(join.node, join.zone),
             Fault::Leave(leave) => {
                 self.state().roles.insert(leave.node, Role::Drains);

@@ -1,4 +1,5 @@
-//! The `overload` fault: a crowd with a client, and thus a retry budget, of its own.
+//! The load of the `overload` fault: a crowd with a client, and thus a retry budget, of its own.
+//! The campaign's driver sends the additions that the history records.
 
 use std::time::{Duration, Instant};
 
