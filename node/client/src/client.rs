@@ -7,14 +7,14 @@ use cartwheel_protocol::{
     key::Key,
     object::{Entry, Object},
     request::{Operation, Refusal, Request, Response},
-    requests::retry::{Ambiguity, GRACE, HEDGE_DELAY},
+    requests::retry::{Ambiguity, Candidate, DIRECTORY_MAX_AGE, GRACE, HEDGE_DELAY, Policy},
 };
 use cartwheel_rpc::ids::new_put_id;
 use futures::{FutureExt, future::BoxFuture};
 use tokio::time::Instant;
 
 use crate::{
-    attempts::{Attempts, OperationResult, RetryLimits},
+    attempts::{self, OperationResult},
     connection::ConnectOptions,
     error::Error,
     route::Routes,
@@ -59,7 +59,6 @@ impl Default for ClientConfig {
 #[derive(Clone)]
 pub struct Client {
     routes: Arc<Routes>,
-    pub(crate) retry_limits: Arc<RetryLimits>,
     pub(crate) config: ClientConfig,
 }
 
@@ -99,7 +98,7 @@ impl Client {
         );
         let timeout = config.connecting.connect + config.connecting.handshake;
         routes.refresh(timeout.max(Duration::from_secs(5))).await.map_err(Error::Unreachable)?;
-        Ok(Self { routes, retry_limits: Arc::new(RetryLimits::new()), config })
+        Ok(Self { routes, config })
     }
 
     /// Returns the cached layout, which may be out of date. Requests refresh it in the background
@@ -279,7 +278,8 @@ impl Client {
     pub(crate) async fn peek(&self, key: &[u8], options: &Options) -> Option<Object> {
         let mut request = request(key, Operation::GetLocal, None, options).ok()?;
         request.strict = false;
-        let first = self.routes.candidates(&request.key, options.target).into_iter().next()?;
+        let candidates = self.routes.candidates(&request.key, options.target);
+        let first = candidates.into_iter().min_by_key(Candidate::rank)?.node;
         let directory = self.directory()?;
         let member = directory.members.iter().find(|member| *member.address == first)?;
         let options = options.clone().at(Target::Only(member.id));
@@ -307,8 +307,14 @@ impl Client {
     /// Carries a request out at one node after the other until one answers it or the time is over.
     /// Boxed: else every caller's future holds it, and every caller's crate compiles it.
     fn execute(&self, request: Request, options: &Options) -> BoxFuture<'_, OperationResult> {
-        self.routes.maybe_refresh(false);
-        Attempts::new(self, request, options).execute().boxed()
+        self.routes.maybe_refresh(DIRECTORY_MAX_AGE);
+        let policy = Policy {
+            timeout: options.timeout,
+            hedge_delay: self.config.hedge_delay,
+            grace: self.config.grace,
+            is_single: matches!(options.target, Target::Only(_)),
+        };
+        attempts::execute(&self.routes, request, options.target, policy).boxed()
     }
 }
 

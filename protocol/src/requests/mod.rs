@@ -4,9 +4,8 @@
 //! (`validate.rs`) and either forwards it to an owner (`forward.rs`) or coordinates it. The
 //! coordinator applies a write to its own replica (`coordinate.rs`) and tracks the request
 //! (`in_flight/`) until the read or write quorum is reached (`get.rs`, `put.rs`). [`retry`] is the
-//! client's retry policy, and [`budget`] limits its retries.
+//! client's retry loop.
 
-pub mod budget;
 pub mod limits;
 pub mod request;
 pub mod retry;

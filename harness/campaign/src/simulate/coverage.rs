@@ -69,6 +69,7 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("contacts::MAX_ANNOUNCED", Test("tests/membership/addresses.rs")),
     ("contacts::MAX_DIALLED_BACK", Test("tests/membership/addresses.rs")),
     ("mod::LARGE_QUORUM", Test("src/membership/cluster_clock/tests.rs")),
+    ("budget::MAX_BACKING_OFF", Test("src/requests/retry/tests.rs")),
     ("bucket::MAX_LEN", Test("tests/protocol/limits.rs")),
     ("layout::MAX_MEMBERS", Test("tests/protocol/limits.rs")),
 ];

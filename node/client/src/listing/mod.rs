@@ -18,6 +18,7 @@ use cartwheel_protocol::{
     key::{Key, Partition},
     layout::Member,
     request::Refusal,
+    requests::retry::DIRECTORY_MAX_AGE,
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
@@ -132,7 +133,7 @@ impl Listing<'_> {
     async fn read_page(&self, cursor: &Cursor) -> Result<Round, Error> {
         let deadline = Instant::now() + self.options.timeout;
         let routes = self.client.routes();
-        routes.maybe_refresh(false);
+        routes.maybe_refresh(DIRECTORY_MAX_AGE);
         let mut directory = match self.client.directory() {
             Some(directory) => directory,
             None => self.client.refresh().await?,

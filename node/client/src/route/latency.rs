@@ -9,44 +9,34 @@ use cartwheel_protocol::{
     id::NodeId,
     latency::Access,
     request::{Operation, Response},
+    requests::retry::Expected,
 };
 
 use super::{InFlight, Routes, lock};
 use crate::{members::Member, service::Directory};
 
-/// The expected timing of a request to one address; zero if no member has that address.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Expected {
-    /// The member at the address.
-    pub(crate) node: Option<NodeId>,
-    /// The network's round trip.
-    pub(crate) round_trip: Duration,
-    /// The response time, which includes the quorum.
-    pub(crate) response: Duration,
-}
-
 impl Routes {
-    /// Returns the expected timing of an operation at `address`.
+    /// Returns the expected timing of an operation at `address`; zero if no member has that address.
     pub(crate) fn expected(&self, address: &str, operation: &Operation) -> Expected {
-        let directory = self.directory();
-        let mut members = directory.iter().flat_map(|directory| &directory.members);
-        let Some(member) = members.find(|member| *member.address == *address) else {
-            return Expected::default();
-        };
-        let node = member.id;
+        let Some(node) = self.member_at(address) else { return Expected::default() };
         let latencies = lock(&self.latencies);
         Expected {
-            node: Some(node),
             round_trip: latencies.round_trip(node),
             response: latencies.expected(node, Access::of(operation)),
         }
     }
 
     /// Records the response time of a request.
-    pub(crate) fn record_response(&self, node: NodeId, response: &Response, request: &InFlight) {
-        let sent = request.sent - self.started;
-        let now = self.started.elapsed();
-        lock(&self.latencies).responded(node, response, sent, now);
+    pub(crate) fn record_response(&self, response: &Response, request: &InFlight) {
+        if let Some(node) = self.member_at(&request.address) {
+            let sent = request.sent - self.started;
+            lock(&self.latencies).responded(node, response, sent, self.now());
+        }
+    }
+
+    fn member_at(&self, address: &str) -> Option<NodeId> {
+        let directory = self.directory()?;
+        directory.members.iter().find(|member| *member.address == *address).map(|member| member.id)
     }
 
     /// Starts to measure the members of a directory that was fetched from `source`. The handshake

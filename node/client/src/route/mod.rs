@@ -1,9 +1,7 @@
-//! Request routing: the cached layout, one connection per node, and the order in which nodes are
-//! tried.
+//! Request routing: the cached layout, one connection per node, and what is known of each node.
 //!
-//! A key's owners are tried first, then the other members, each from near to far. An owner with
-//! overdue responses moves behind the other owners, and a node that failed recently moves to the
-//! end. A node at which a request was abandoned stays there until it answers a background probe.
+//! [`Candidate::rank`] orders the nodes by these facts. A node at which a request was abandoned is
+//! avoided until it answers a background probe.
 //!
 //! A connection on which a probe times out is discarded and the node is dialled again: after a
 //! partition that drops packets, TCP's retransmission backoff can keep the old connection silent
@@ -24,20 +22,18 @@ use cartwheel_protocol::{
     id::{ClusterId, NodeId},
     key::Key,
     latency::{Coordinators, fallback_delay},
+    requests::retry::{Candidate, DIRECTORY_MAX_AGE, FAILURE_PENALTY, RetryBudget},
 };
 use cartwheel_rpc::handshake::HandshakeError;
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use tokio::{runtime::Handle, time::sleep};
 
-pub(crate) use self::latency::Expected;
 use crate::{
     connection::{ConnectOptions, Connection, ConnectionError},
     service::{Directory, LocalNode},
     values::Target,
 };
 
-/// A node that failed is tried last for this long.
-const FAILURE_PENALTY: Duration = Duration::from_secs(1);
 /// An owner that has answered none of its requests for this long is tried after the other owners.
 /// Short, because what it is sent meanwhile waits with the rest, and a put that was sent is not
 /// repeated elsewhere. An owner that is only slow loses nothing but its turn, and if all are slow
@@ -49,10 +45,6 @@ const SILENT_AFTER: Duration = Duration::from_millis(10);
 const OVERTAKEN_THRESHOLD: usize = 8;
 /// The interval between probes of a suspected node.
 const PROBE_EVERY: Duration = Duration::from_millis(100);
-/// The directory is fetched again after this time: layouts change, and no answer says so.
-const DIRECTORY_MAX_AGE: Duration = Duration::from_secs(3);
-/// The directory is fetched again after this time if a node's refusal hints at a new layout.
-const DIRECTORY_MIN_AGE: Duration = Duration::from_millis(200);
 /// The pause after a failed dial before the same node is dialled again.
 const REDIAL_AFTER: Duration = Duration::from_millis(20);
 
@@ -67,17 +59,9 @@ pub(crate) struct Routes {
     /// The time at which the newest of all requests with a result was sent.
     newest_ended: Mutex<Option<Instant>>,
     latencies: Mutex<Coordinators>,
-    /// The origin of the times in `latencies`.
+    budget: Mutex<RetryBudget<String>>,
+    /// The origin of the times in `latencies` and `budget`.
     started: Instant,
-}
-
-/// A node's place among the candidates for a request: the least is asked first.
-#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-struct Rank {
-    is_avoided: bool,
-    is_non_owner: bool,
-    is_silent: bool,
-    is_remote: bool,
 }
 
 /// The opening of a connection.
@@ -135,6 +119,7 @@ impl Routes {
             local: None,
             newest_ended: Mutex::default(),
             latencies: Mutex::default(),
+            budget: Mutex::default(),
             started: Instant::now(),
         }
     }
@@ -153,59 +138,64 @@ impl Routes {
         lock(&self.directory).clone()
     }
 
-    /// Returns the addresses to try, in order: owners, silent ones after the others, then the other
-    /// members, or the seeds if nothing else is known. Those that failed lately come last.
-    pub(crate) fn candidates(self: &Arc<Self>, key: &Key, target: Target) -> Vec<String> {
+    /// Returns the time since the client was created.
+    pub(crate) fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    pub(crate) fn budget(&self) -> MutexGuard<'_, RetryBudget<String>> {
+        lock(&self.budget)
+    }
+
+    /// Returns the addresses that can be asked: the owners and then the other members, each from
+    /// near to far, or the seeds if nothing else is known.
+    pub(crate) fn candidates(
+        self: &Arc<Self>,
+        key: &Key,
+        target: Target,
+    ) -> Vec<Candidate<String>> {
         self.candidates_at(key, target, Instant::now())
     }
 
-    fn candidates_at(self: &Arc<Self>, key: &Key, target: Target, now: Instant) -> Vec<String> {
-        let directory = self.directory();
-        let address = |node: NodeId| {
-            let directory = directory.as_ref()?;
-            directory.member(node).map(|member| member.address.to_string())
-        };
-        if let Target::Only(node) = target {
-            return Vec::from_iter(address(node));
-        }
+    fn candidates_at(
+        self: &Arc<Self>,
+        key: &Key,
+        target: Target,
+        now: Instant,
+    ) -> Vec<Candidate<String>> {
         let local = self.local.as_ref().and_then(|local| local.id());
         let newest_ended = *lock(&self.newest_ended);
-        let is_silent = |endpoint: &Arc<Endpoint>| endpoint.is_silent(now, newest_ended);
-        let endpoints = lock(&self.endpoints);
-        let rank = |address: &str, owner: Option<NodeId>| {
+        let candidate = |address: &str, node: Option<NodeId>, is_owner| {
+            let endpoints = lock(&self.endpoints);
             let endpoint = endpoints.get(address);
-            Rank {
+            Candidate {
+                node: address.to_owned(),
+                is_preferred: node.map(Target::First) == Some(target),
                 is_avoided: endpoint.is_some_and(|endpoint| endpoint.is_avoided(now)),
-                is_non_owner: owner.is_none(),
-                is_silent: owner.and(endpoint).is_some_and(is_silent),
-                is_remote: owner != local,
+                is_owner,
+                is_overdue: endpoint.is_some_and(|endpoint| endpoint.is_silent(now, newest_ended)),
+                is_local: node.is_some() && node == local,
             }
         };
-        let mut ranked: Vec<(Rank, &str)> = Vec::new();
-        if let Some(directory) = &directory {
-            let mut owners = directory.owners(key);
-            let mut members: Vec<_> = directory.members.iter().collect();
-            self.sort_by_distance(&mut owners);
-            self.sort_by_distance(&mut members);
-            self.maybe_ping(&owners, now);
-            let owners = owners.into_iter().map(|member| (member, Some(member.id)));
-            for (member, owner) in owners.chain(members.into_iter().map(|member| (member, None))) {
-                if ranked.iter().all(|(_, address)| **address != *member.address) {
-                    ranked.push((rank(&member.address, owner), &member.address));
-                }
-            }
-        } else {
-            ranked.extend(self.seeds.iter().map(|seed| (rank(seed, None), &**seed)));
+        let directory = self.directory();
+        if let Target::Only(node) = target {
+            let member = directory.as_ref().and_then(|directory| directory.member(node));
+            return Vec::from_iter(member.map(|it| candidate(&it.address, Some(node), true)));
         }
-        drop(endpoints);
-        ranked.sort_by_key(|(rank, _)| *rank);
-        let mut candidates: Vec<_> =
-            ranked.iter().map(|&(_, address)| address.to_owned()).collect();
-        if let Target::First(node) = target
-            && let Some(first) = address(node)
-        {
-            candidates.retain(|address| *address != first);
-            candidates.insert(0, first);
+        let Some(directory) = &directory else {
+            return self.seeds.iter().map(|seed| candidate(seed, None, true)).collect();
+        };
+        let mut owners = directory.owners(key);
+        let mut members: Vec<_> = directory.members.iter().collect();
+        self.sort_by_distance(&mut owners);
+        self.sort_by_distance(&mut members);
+        self.maybe_ping(&owners, now);
+        let mut candidates: Vec<Candidate<String>> = Vec::new();
+        let owners = owners.into_iter().map(|member| (member, true));
+        for (member, is_owner) in owners.chain(members.into_iter().map(|member| (member, false))) {
+            if candidates.iter().all(|listed| *listed.node != *member.address) {
+                candidates.push(candidate(&member.address, Some(member.id), is_owner));
+            }
         }
         candidates
     }
@@ -372,11 +362,10 @@ impl Routes {
         addresses
     }
 
-    /// Fetches the directory again in the background if it is old; earlier if `is_outdated`.
-    pub(crate) fn maybe_refresh(self: &Arc<Self>, is_outdated: bool) {
-        let age = if is_outdated { DIRECTORY_MIN_AGE } else { DIRECTORY_MAX_AGE };
+    /// Fetches the directory again in the background, unless that was done within `max_age`.
+    pub(crate) fn maybe_refresh(self: &Arc<Self>, max_age: Duration) {
         let mut refreshed = lock(&self.refreshed);
-        if refreshed.is_some_and(|at| at.elapsed() < age) {
+        if refreshed.is_some_and(|at| at.elapsed() < max_age) {
             return;
         }
         *refreshed = Some(Instant::now());
@@ -387,11 +376,6 @@ impl Routes {
                 tracing::debug!(why, "the layout could not be fetched again");
             }
         });
-    }
-
-    /// Whether the last fetch of the directory is long enough ago for another.
-    pub(crate) fn may_refresh(&self) -> bool {
-        lock(&self.refreshed).is_none_or(|at| at.elapsed() >= FAILURE_PENALTY)
     }
 
     async fn directory_of(

@@ -31,7 +31,9 @@ fn routes() -> Arc<Routes> {
 
 fn candidates_at(routes: &Arc<Routes>, now: Instant) -> Vec<String> {
     let bucket = BucketName::new("default").expect("a name");
-    routes.candidates_at(&Key::new(bucket, *b"k"), Target::Owners, now)
+    let mut candidates = routes.candidates_at(&Key::new(bucket, *b"k"), Target::Owners, now);
+    candidates.sort_by_key(Candidate::rank);
+    candidates.into_iter().map(|candidate| candidate.node).collect()
 }
 
 #[test]

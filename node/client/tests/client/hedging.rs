@@ -13,7 +13,7 @@ use cartwheel_protocol::{
     key::Key,
     object::{Entry, Object, Value},
     request::{Refusal, Response},
-    requests::budget::MAX_TOKENS,
+    requests::retry::MAX_TOKENS,
     version::{Actor, Dot, VersionVector},
 };
 use futures::future::{join_all, select_all};

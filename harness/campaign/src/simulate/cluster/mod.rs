@@ -24,7 +24,7 @@ use cartwheel_simulator::{
         context::Context,
         key::Key,
         latency::Coordinators,
-        requests::budget::RetryBudget,
+        requests::retry::RetryBudget,
         view::{View, ViewId},
     },
 };
@@ -95,7 +95,7 @@ struct State {
     members: Vec<NodeNumber>,
     /// The clients' cached view, with the time at which it was fetched.
     directory: Option<(Duration, Arc<View>)>,
-    /// The time of each node's last connection failure.
+    /// The time of each node's last failure.
     failed: BTreeMap<NodeNumber, Duration>,
     /// The measurements of each zone's clients.
     latencies: BTreeMap<Option<ZoneNumber>, Coordinators>,

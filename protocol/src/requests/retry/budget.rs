@@ -10,9 +10,10 @@
 //! operation and no busy one has. In an overload all nodes serve some operations, and in a stall
 //! none does.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::time::Duration;
 
+use super::Reply;
 use crate::request::{Refusal, Request, Response};
 
 /// The capacity of the token bucket.
@@ -21,6 +22,9 @@ pub const MAX_TOKENS: u32 = 32;
 const TOKEN: Duration = Duration::from_millis(100);
 /// The number of successes that earn one token.
 const SUCCESSES_PER_TOKEN: u32 = 10;
+/// The maximum number of operations that back off after a refusal for overload. A few callers thus
+/// outlast a shortage, whereas a crowd is refused at once.
+pub(super) const MAX_BACKING_OFF: usize = 64;
 
 /// A client's budget for hedges and retries. `N` identifies a node.
 #[derive(Debug)]
@@ -31,11 +35,17 @@ pub struct RetryBudget<N> {
     last_reads: BTreeMap<N, Duration>,
     /// The same for writes, because a node with a hung disk still serves reads.
     last_writes: BTreeMap<N, Duration>,
+    /// Each clone of this is a permit that an operation holds.
+    permits: BackoffPermit,
 }
+
+/// An operation's place among the [`MAX_BACKING_OFF`], which is free again once this is dropped.
+#[derive(Clone, Debug, Default)]
+pub(super) struct BackoffPermit(Arc<()>);
 
 /// The attempts of one operation that may have reached a node.
 #[derive(Debug)]
-pub struct AttemptLog<N> {
+pub(super) struct AttemptLog<N> {
     is_read: bool,
     attempts: Vec<LoggedAttempt<N>>,
 }
@@ -50,7 +60,7 @@ struct LoggedAttempt<N> {
 
 /// How an attempt has ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum AttemptEnd {
+pub(super) enum AttemptEnd {
     /// The node reached a quorum.
     Served,
     /// The node refused the request for overload.
@@ -63,14 +73,19 @@ pub enum AttemptEnd {
 
 impl<N> Default for RetryBudget<N> {
     fn default() -> Self {
-        Self { full_at: Duration::ZERO, last_reads: BTreeMap::new(), last_writes: BTreeMap::new() }
+        Self {
+            full_at: Duration::ZERO,
+            last_reads: BTreeMap::new(),
+            last_writes: BTreeMap::new(),
+            permits: BackoffPermit::default(),
+        }
     }
 }
 
 impl<N: Clone + Ord> RetryBudget<N> {
     /// Returns whether an operation may make an attempt at `node` now, and if so logs it. A node
     /// counts as serving if it has had a success within the operation's `hedge_delay`.
-    pub fn admit(
+    pub(super) fn admit(
         &mut self,
         log: &mut AttemptLog<N>,
         node: &N,
@@ -93,7 +108,13 @@ impl<N: Clone + Ord> RetryBudget<N> {
     ///
     /// # Panics
     /// Panics if no such attempt was admitted.
-    pub fn record(&mut self, log: &mut AttemptLog<N>, node: N, end: AttemptEnd, now: Duration) {
+    pub(super) fn record(
+        &mut self,
+        log: &mut AttemptLog<N>,
+        node: N,
+        end: AttemptEnd,
+        now: Duration,
+    ) {
         let at = log.attempts.iter().rposition(|it| it.node == node && it.end.is_none());
         let at = at.expect("a client makes only the attempts that were admitted");
         log.attempts[at].end = Some(end);
@@ -112,6 +133,11 @@ impl<N: Clone + Ord> RetryBudget<N> {
         }
     }
 
+    /// Returns a permit to back off after a refusal for overload, unless all are taken.
+    pub(super) fn try_back_off(&self) -> Option<BackoffPermit> {
+        (Arc::strong_count(&self.permits.0) <= MAX_BACKING_OFF).then(|| self.permits.clone())
+    }
+
     fn is_failover(&self, log: &AttemptLog<N>, to: &N, since: Duration) -> bool {
         let last = if log.is_read { &self.last_reads } else { &self.last_writes };
         let is_serving = |node: &N| last.get(node).is_some_and(|at| *at > since);
@@ -124,23 +150,25 @@ impl<N: Clone + Ord> RetryBudget<N> {
 
 impl<N> AttemptLog<N> {
     /// Starts the log of an operation.
-    pub fn new(request: &Request) -> Self {
+    pub(super) fn new(request: &Request) -> Self {
         Self { is_read: request.operation.is_read(), attempts: Vec::new() }
     }
 
     /// Returns whether a node has refused the operation for overload.
-    pub fn has_met_overload(&self) -> bool {
+    pub(super) fn has_met_overload(&self) -> bool {
         self.attempts.iter().any(|attempt| attempt.end == Some(AttemptEnd::Overloaded))
     }
 }
 
 impl AttemptEnd {
-    /// Classifies a node's response.
-    pub fn of(response: &Response) -> Self {
-        match response {
-            Response::Found { .. } | Response::Written { .. } => Self::Served,
-            Response::Refused(Refusal::Overloaded) => Self::Overloaded,
-            Response::Held { .. } | Response::Refused(_) => Self::Other,
+    pub(super) fn of(reply: &Reply) -> Self {
+        if reply.refusal() == Some(Refusal::Overloaded) {
+            return Self::Overloaded;
+        }
+        match reply {
+            Reply::Answered(Response::Found { .. } | Response::Written { .. }) => Self::Served,
+            Reply::NotSent(_) => Self::NotSent,
+            Reply::Answered(_) | Reply::Rejected(_) | Reply::Silent(_) => Self::Other,
         }
     }
 }

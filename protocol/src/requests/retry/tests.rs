@@ -1,0 +1,160 @@
+//! The decisions of an operation, against scripted nodes in virtual time.
+
+use alloc::{sync::Arc, vec, vec::Vec};
+use core::{cell::RefCell, ops::DerefMut, time::Duration};
+
+use super::{budget::MAX_BACKING_OFF, *};
+use crate::{
+    bucket::BucketName,
+    id::PutId,
+    key::Key,
+    request::{Operation, Refusal, Request, Response},
+};
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+const WRITTEN: Response = Response::Written { slots: 2, nodes: 2, zones: 1 };
+
+/// A client of the nodes 1 to 5, of which the first three own every key.
+#[derive(Default)]
+struct Client {
+    budget: RefCell<RetryBudget<u8>>,
+}
+
+impl Routing for Client {
+    type Node = u8;
+
+    fn candidates(&self, _: &Key) -> Vec<Candidate<u8>> {
+        let candidate = |node| Candidate {
+            node,
+            is_preferred: false,
+            is_avoided: false,
+            is_owner: node <= 3,
+            is_overdue: false,
+            is_local: false,
+        };
+        (1..=5).map(candidate).collect()
+    }
+
+    fn expected(&self, _: &u8, _: &Operation) -> Expected {
+        Expected::default()
+    }
+
+    fn generation(&self, _: &u8) -> u64 {
+        0
+    }
+
+    fn received(&self, _: &u8) -> usize {
+        0
+    }
+
+    fn mark_failed(&self, _: &u8, _: &str) {}
+
+    fn mark_ok(&self, _: &u8) {}
+
+    fn maybe_refresh(&self, _: Duration) {}
+
+    fn budget(&self) -> impl DerefMut<Target = RetryBudget<u8>> {
+        self.budget.borrow_mut()
+    }
+}
+
+fn begin(operation: Operation) -> Attempts<u8> {
+    let key = Key::new(BucketName::new("b").expect("a valid name"), *b"k");
+    let request = Request { key, operation, quorum: None, strict: false, timeout_ms: 0 };
+    let policy =
+        Policy { timeout: TIMEOUT, hedge_delay: HEDGE_DELAY, grace: GRACE, is_single: false };
+    Attempts::new(request, policy, Duration::ZERO)
+}
+
+fn change() -> Operation {
+    Operation::Change { cancel: Arc::from([]), add: Arc::from([]), context: None }
+}
+
+fn put() -> Operation {
+    Operation::Put { context: None, put_id: PutId(1), time_us: 0, value: [].into() }
+}
+
+fn refused(refusal: Refusal) -> Reply {
+    Reply::Answered(Response::Refused(refusal))
+}
+
+/// Runs an operation of a new client, and returns the nodes that it asked and its result. A node
+/// replies at once, or never if `reply` returns `None`.
+fn run(
+    operation: Operation,
+    mut reply: impl FnMut(u8) -> Option<Reply>,
+) -> (Vec<u8>, Result<Response, Failure>) {
+    let client = Client::default();
+    let mut attempts = begin(operation);
+    let mut now = Duration::ZERO;
+    let mut asked = Vec::new();
+    let mut unanswered = Vec::new();
+    loop {
+        match attempts.poll(&client, now, || 0.5) {
+            Next::Send(Attempt { id, node, .. }) => {
+                asked.push(node);
+                match reply(node) {
+                    Some(reply) => attempts.record(&client, id, reply, now),
+                    None => unanswered.push(id),
+                }
+            }
+            Next::Wait(Some(until)) => now = until,
+            Next::Wait(None) => {
+                now = TIMEOUT + GRACE;
+                let id = unanswered.pop().expect("an attempt is running");
+                attempts.record(&client, id, Reply::Silent("timed out".into()), now);
+            }
+            Next::Done(result) => return (asked, result),
+        }
+    }
+}
+
+#[test]
+fn cart_operation_is_hedged_but_a_register_put_is_not() {
+    let only_last_answers = |node| (node == 5).then_some(Reply::Answered(WRITTEN));
+    assert_eq!(run(change(), only_last_answers), (vec![1, 2, 3, 4, 5], Ok(WRITTEN)));
+    let unknown = Failure::Unknown(Ambiguity::Silence("timed out".into()));
+    assert_eq!(run(put(), only_last_answers), (vec![1], Err(unknown)));
+}
+
+#[test]
+fn unanswered_read_is_not_sent_to_the_same_node_again() {
+    let unreachable = Failure::Unreachable("timed out".into());
+    assert_eq!(run(Operation::Get, |_| None), (vec![1, 2, 3, 4, 5], Err(unreachable)));
+}
+
+#[test]
+fn refusal_is_not_definite_while_another_attempt_runs() {
+    let (_, result) = run(change(), |node| (node == 2).then(|| refused(Refusal::CartFull(1))));
+    assert!(matches!(result, Err(Failure::Unknown(_))), "{result:?}");
+}
+
+#[test]
+fn overload_is_retried_only_at_owners_and_within_the_budget() {
+    let (asked, result) = run(change(), |_| Some(refused(Refusal::Overloaded)));
+    assert_eq!(result, Err(Failure::Refused(Refusal::Overloaded)));
+    assert!(asked.iter().all(|node| *node <= 3), "{asked:?}");
+    let tokens = MAX_TOKENS as usize + 10 * TIMEOUT.as_secs() as usize;
+    assert!((4..=1 + tokens).contains(&asked.len()), "{asked:?}");
+}
+
+#[test]
+fn only_so_many_overloaded_operations_back_off() {
+    let client = Client::default();
+    let back_off = || {
+        let mut attempts = begin(change());
+        loop {
+            match attempts.poll(&client, Duration::ZERO, || 0.5) {
+                Next::Send(Attempt { id, .. }) => {
+                    attempts.record(&client, id, refused(Refusal::Overloaded), Duration::ZERO);
+                }
+                Next::Wait(_) => return Some(attempts),
+                Next::Done(_) => return None,
+            }
+        }
+    };
+    let mut waiting: Vec<_> = (0..2 * MAX_BACKING_OFF).filter_map(|_| back_off()).collect();
+    assert_eq!(waiting.len(), MAX_BACKING_OFF);
+    waiting.pop();
+    assert!(back_off().is_some(), "a dropped operation frees its place");
+}
