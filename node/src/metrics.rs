@@ -6,7 +6,7 @@ use std::{sync::OnceLock, time::Duration};
 
 use cartwheel_protocol::{
     Compared, Freed,
-    request::{Operation, Refusal, Response},
+    request::{OperationKind, Refusal, Response},
 };
 use metrics::{
     Counter, Histogram, counter, describe_counter, describe_gauge, describe_histogram, histogram,
@@ -60,6 +60,7 @@ pub const METRICS: [MetricGroup; 3] = [
 
 const COUNTERS: &[(&str, &str)] = &[
     ("cartwheel_requests_total", "Client requests answered, by kind and outcome"),
+    ("cartwheel_shared_additions_total", "Cart additions acknowledged in a change with others"),
     ("cartwheel_steps_total", "Inputs processed by the protocol state machines"),
     ("cartwheel_commit_steps_total", "Protocol steps made durable by group commit"),
     ("cartwheel_commit_bytes_total", "Bytes made durable by group commit"),
@@ -162,46 +163,16 @@ fn describe() {
     HISTOGRAMS.iter().for_each(|(name, help)| describe_histogram!(*name, *help));
 }
 
-/// Kind of a client's request.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub(crate) enum RequestKind {
-    Get,
-    GetLocal,
-    AcceptLoss,
-    Put,
-    Delete,
-    Change,
-    Restore,
-}
-
-impl RequestKind {
-    const ALL: [(Self, &'static str); 7] = [
-        (Self::Get, "get"),
-        (Self::GetLocal, "get-local"),
-        (Self::AcceptLoss, "accept-loss"),
-        (Self::Put, "put"),
-        (Self::Delete, "delete"),
-        (Self::Change, "change"),
-        (Self::Restore, "restore"),
-    ];
-
-    /// Returns whether the request is read-only.
-    pub(crate) fn is_read(self) -> bool {
-        matches!(self, Self::Get | Self::GetLocal)
-    }
-
-    pub(crate) fn of(operation: &Operation) -> Self {
-        match operation {
-            Operation::Get => Self::Get,
-            Operation::GetLocal => Self::GetLocal,
-            Operation::AcceptLoss => Self::AcceptLoss,
-            Operation::Put { .. } => Self::Put,
-            Operation::Delete { .. } => Self::Delete,
-            Operation::Change { .. } => Self::Change,
-            Operation::Restore { .. } => Self::Restore,
-        }
-    }
-}
+/// The kinds of client requests with their labels, in discriminant order.
+const KINDS: [(OperationKind, &str); 7] = [
+    (OperationKind::Get, "get"),
+    (OperationKind::GetLocal, "get-local"),
+    (OperationKind::AcceptLoss, "accept-loss"),
+    (OperationKind::Put, "put"),
+    (OperationKind::Delete, "delete"),
+    (OperationKind::Change, "change"),
+    (OperationKind::Restore, "restore"),
+];
 
 /// Outcome of a request, as a label.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -265,11 +236,11 @@ impl RequestMetrics {
             Outcome::ALL.into_iter().map(count).collect()
         };
         let seconds = |kind: &'static str| histogram!("cartwheel_request_seconds", "kind" => kind);
-        let kinds = RequestKind::ALL.map(|(_, kind)| (outcomes(kind), seconds(kind)));
+        let kinds = KINDS.map(|(_, kind)| (outcomes(kind), seconds(kind)));
         Self { kinds: kinds.into() }
     }
 
-    pub(crate) fn record_response(&self, kind: RequestKind, response: &Response, took: Duration) {
+    pub(crate) fn record_response(&self, kind: OperationKind, response: &Response, took: Duration) {
         let (outcomes, seconds) = &self.kinds[kind as usize];
         outcomes[Outcome::of(response) as usize].increment(1);
         seconds.record(took);
@@ -321,7 +292,7 @@ impl ShardMetrics {
         }
     }
 
-    pub(crate) fn record_response(&self, kind: RequestKind, response: &Response, took: Duration) {
+    pub(crate) fn record_response(&self, kind: OperationKind, response: &Response, took: Duration) {
         self.requests.record_response(kind, response, took);
     }
 
@@ -352,7 +323,7 @@ mod tests {
 
     #[test]
     fn kinds_and_outcomes_are_in_the_order_of_their_numbers() {
-        for (number, (kind, _)) in RequestKind::ALL.into_iter().enumerate() {
+        for (number, (kind, _)) in KINDS.into_iter().enumerate() {
             assert_eq!(kind as usize, number);
         }
         assert_eq!(Outcome::ALL[Outcome::Node as usize], "node");

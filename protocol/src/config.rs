@@ -111,6 +111,17 @@ pub struct Config {
     /// Minimum expected throughput for reading, sending and storing objects, in bytes per second.
     /// It extends `fallback_after_ms` in proportion to the object's size.
     pub object_bytes_per_s: u32,
+    /// Maximum number of changes that the additions to one cart run at once. Few suffice, because
+    /// the additions that [wait](crate::queue) share a change.
+    pub max_running_shared: usize,
+    /// Total size of the objects that one key's running requests may hold, in bytes. A cart of more
+    /// than 1/256 of this also needs room in the window.
+    pub max_running_bytes: usize,
+    /// Maximum number of requests of one kind and quorum that wait for one key.
+    pub max_waiting: usize,
+    /// Size of the window in which large carts take turns: the total size of the carts in running
+    /// changes, in bytes.
+    pub window_bytes: usize,
     /// The protocol rules in force: all of them, unless a mutant is enabled.
     pub rules: Rules,
 }
@@ -162,6 +173,10 @@ impl Config {
             max_object_bytes: 128 << 20,
             large_object_bytes: 64 << 10,
             object_bytes_per_s: 16 << 20,
+            max_running_shared: 4,
+            max_running_bytes: 2 << 20,
+            max_waiting: 1_000,
+            window_bytes: 512 << 10,
             rules: Rules::sound(),
         }
     }
@@ -189,6 +204,10 @@ impl Config {
             "max-replied" => Some(&mut self.max_replied),
             "max-object-bytes" => Some(&mut self.max_object_bytes),
             "large-object-bytes" => Some(&mut self.large_object_bytes),
+            "max-running-shared" => Some(&mut self.max_running_shared),
+            "max-running-bytes" => Some(&mut self.max_running_bytes),
+            "max-waiting" => Some(&mut self.max_waiting),
+            "window-bytes" => Some(&mut self.window_bytes),
             _ => None,
         }
     }

@@ -123,6 +123,11 @@ impl Memory {
         self.waiting_limit
     }
 
+    /// Returns the number of bytes that [`Part::InFlight`] leaves of the limit.
+    pub(crate) fn free_in_flight(&self) -> usize {
+        self.waiting_limit.saturating_sub(self.part(Part::InFlight).in_use())
+    }
+
     /// Returns the number of bytes within which the HTTP API must keep [`Part::Bodies`].
     pub(crate) fn body_limit(&self) -> usize {
         self.waiting_limit * COPIES / 2

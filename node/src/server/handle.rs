@@ -153,6 +153,11 @@ impl NodeHandle {
         self.shards.iter().map(entries).max().unwrap_or(0)
     }
 
+    /// Returns the number of additions that were acknowledged in shared changes since startup.
+    pub(crate) fn shared_additions(&self) -> u64 {
+        self.shards.iter().map(|shard| shard.shared_additions.load(Ordering::Relaxed)).sum()
+    }
+
     /// Returns the number of hints that await handoff.
     pub(crate) fn hints(&self) -> u64 {
         self.shards.iter().map(|shard| shard.hints.load(Ordering::Relaxed)).sum()
@@ -178,6 +183,7 @@ impl NodeHandle {
             ("steps".into(), sum(|shard| shard.step.load(Ordering::Relaxed))),
             ("catching-up".into(), sum(|shard| shard.catching_up.load(Ordering::Relaxed) as u64)),
             ("unrepaired".into(), sum(|shard| shard.unrepaired.load(Ordering::Relaxed) as u64)),
+            ("shared-additions".into(), self.shared_additions()),
             ("most-clock-entries".into(), self.clock_entries() as u64),
             ("hints".into(), self.hints()),
             ("waiting-requests".into(), waiting_requests as u64),

@@ -12,6 +12,8 @@ use super::Exchanges;
 pub(crate) struct ShardStatus {
     /// Number of requests in flight.
     pub(crate) pending: AtomicUsize,
+    /// Number of additions that were acknowledged in shared changes since startup.
+    pub(crate) shared_additions: AtomicU64,
     /// Number of requested fsyncs that have not completed.
     pub(crate) unsynced: AtomicUsize,
     /// Sequence number of the last step sent to the committer.

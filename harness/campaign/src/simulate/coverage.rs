@@ -71,6 +71,13 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("mod::LARGE_QUORUM", Test("src/membership/cluster_clock/tests.rs")),
     ("budget::MAX_BACKING_OFF", Test("src/requests/retry/tests.rs")),
     ("bucket::MAX_LEN", Test("tests/protocol/limits.rs")),
+    ("mod::MAX_STARTS", Test("src/queue/tests.rs")),
+    ("mod::FREE_PER_WAITING_BYTE", Test("src/queue/tests.rs")),
+    ("lane::MAX_RUNNING", Test("src/queue/tests.rs")),
+    ("lane::MIN_RUNNING", Test("src/queue/tests.rs")),
+    ("shedder::MIN_BACKLOG", Test("src/queue/tests.rs")),
+    ("window::MIN_CHANGES", Test("src/queue/tests.rs")),
+    ("window::MAX_CARTS", Test("src/queue/tests.rs")),
     ("layout::MAX_MEMBERS", Test("tests/protocol/limits.rs")),
 ];
 

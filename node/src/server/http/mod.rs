@@ -250,6 +250,7 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     counter!("cartwheel_undecodable_total").absolute(seen.undecodable);
     let overloaded = seen.overloaded_requests + node.router.overloaded();
     counter!("cartwheel_overloaded_requests_total").absolute(overloaded);
+    counter!("cartwheel_shared_additions_total").absolute(node.shared_additions());
     counter!("cartwheel_overloaded_batches_total").absolute(seen.overloaded_batches);
     if let Ok(bytes) = node.engine().size_bytes() {
         gauge!("cartwheel_store_bytes").set(bytes as f64);

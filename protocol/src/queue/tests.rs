@@ -1,34 +1,41 @@
 //! Tests of the request queue, in simulated time.
 
-use cartwheel_protocol::{bucket::BucketName, id::AddId, request::Refusal};
+use alloc::format;
 
 use super::{
+    lane::{MAX_PAUSE, MIN_RUNNING},
     shedder::{INTERVAL, MIN_BACKLOG, TARGET_DELAY},
-    window::{LEASE, MIN_CHANGES, WINDOW_BYTES},
+    window::{LEASE, MIN_CHANGES},
     *,
 };
+use crate::{bucket::BucketName, id::ClusterId, key::Key, limits::MAX_ADDITIONS};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const LATE: Duration = TARGET_DELAY.saturating_mul(2);
 const WRITTEN: Response = Response::Written { slots: 2, nodes: 2, zones: 1 };
 
 struct Fixture {
-    queue: RequestQueue,
-    now: Instant,
-    /// One receiver per call. Dropping it abandons the call.
-    clients: Vec<oneshot::Receiver<Reply>>,
+    /// The queue. Its clients are numbered from 1, in the order of their calls.
+    queue: RequestQueue<usize>,
+    config: Arc<Config>,
+    now: Duration,
+    clients: usize,
+    abandoned: Vec<usize>,
+    memory_bytes: usize,
 }
 
 impl Fixture {
     fn new() -> Self {
-        let queue = RequestQueue::new(ShardId(0), 1, Arc::new(Memory::new(64 << 20, 0)));
-        Self { queue, now: Instant::now() + TIMEOUT, clients: Vec::new() }
+        let config = Arc::new(Config::new(ClusterId(1)));
+        let queue = RequestQueue::new(config.clone(), 0, 1);
+        let memory_bytes = 16 << 20;
+        Self { queue, config, now: TIMEOUT, clients: 0, abandoned: Vec::new(), memory_bytes }
     }
 
-    /// Returns a queue in which request 0 and others fill the lane, and the additions `ids` wait.
+    /// Returns a queue in which request 1 and others fill the lane, and the additions `ids` wait.
     fn with_waiting(ids: impl IntoIterator<Item = u128>) -> Self {
         let mut this = Self::new();
-        for _ in 0..MAX_RUNNING_SHARED {
+        for _ in 0..this.config.max_running_shared {
             assert!(this.admit(add([0])).is_some());
         }
         for id in ids {
@@ -43,16 +50,16 @@ impl Fixture {
         let add_to = |cart, id| request(&format!("large{cart}"), add([id]).operation);
         for cart in 0..carts {
             let number = this.admit(add_to(cart, 0)).expect("its size is unknown").number;
-            this.queue.record_size(number, WINDOW_BYTES, this.now);
+            this.queue.record_size(number, this.config.window_bytes, this.now);
             if cart >= MIN_CHANGES {
-                this.queue.finish(number, &WRITTEN);
+                this.finish(number, WRITTEN);
             }
         }
         for cart in 0..carts {
             assert!(this.admit(add_to(cart, 1)).is_none());
             assert!(this.admit(add_to(cart, 2)).is_none());
         }
-        assert!(this.queue.start_due(this.now).is_none());
+        assert!(this.start_due().is_none());
         this
     }
 
@@ -61,9 +68,24 @@ impl Fixture {
     }
 
     fn admit_after(&mut self, request: Request, delay: Duration, backlog: usize) -> Option<Start> {
-        let (reply, client) = oneshot::channel();
-        self.clients.push(client);
-        self.queue.admit(Call { request, reply, arrived: self.now - delay }, backlog, self.now)
+        self.clients += 1;
+        let call = Call { request, client: self.clients, arrived: self.now - delay };
+        let free_bytes = self.memory_bytes.saturating_sub(self.queue.waiting_bytes());
+        self.queue.admit(call, Load { backlog, free_bytes }, self.now, |_| false)
+    }
+
+    fn start_due(&mut self) -> Option<Start> {
+        self.queue.start_due(self.now, |client| self.abandoned.contains(client))
+    }
+
+    /// Ends a request, and returns the number of calls that are answered.
+    fn finish(&mut self, number: u64, response: Response) -> usize {
+        self.queue.finish(number, response).count()
+    }
+
+    /// Ends the turn, and returns the number of calls that were shed.
+    fn end_turn(&mut self) -> usize {
+        self.queue.end_turn().count()
     }
 
     fn serves(&mut self, delay: Duration, backlog: usize) -> bool {
@@ -72,8 +94,8 @@ impl Fixture {
 
     /// Acknowledges a request, and returns the one that starts in its place.
     fn succeed(&mut self, number: u64) -> Start {
-        self.queue.finish(number, &WRITTEN);
-        self.queue.start_due(self.now).expect("a call waits")
+        self.finish(number, WRITTEN);
+        self.start_due().expect("a call waits")
     }
 }
 
@@ -121,7 +143,7 @@ fn standing_queue_sheds_late_requests_until_it_runs_empty() {
     assert!(!node.serves(LATE, MIN_BACKLOG));
     assert!(node.serves(LATE, MIN_BACKLOG - 1), "the machine is slow, but lightly loaded");
     assert!(!node.serves(TIMEOUT - LATE, 0), "it would hardly finish in time");
-    assert_eq!(node.queue.end_turn().len(), 2);
+    assert_eq!(node.end_turn(), 2);
     node.queue.inbox_emptied();
     assert!(node.serves(LATE, MIN_BACKLOG));
 }
@@ -129,14 +151,14 @@ fn standing_queue_sheds_late_requests_until_it_runs_empty() {
 #[test]
 fn shared_change_omits_abandoned_and_expired_calls_and_has_the_latest_deadline() {
     let mut node = Fixture::with_waiting([1, 2]);
-    node.clients.pop();
+    node.abandoned.push(node.clients);
     node.admit(Request { timeout_ms: 10, ..add([3]) });
     node.admit(Request { timeout_ms: 20, ..add([4]) });
     node.now += Duration::from_millis(10);
-    assert!(node.queue.start_due(node.now).is_none());
-    let shared = node.succeed(0);
+    assert!(node.start_due().is_none());
+    let shared = node.succeed(1);
     assert_eq!(shared.request, Request { timeout_ms: 4_990, ..add([1, 4]) });
-    assert_eq!(node.queue.end_turn().len(), 1);
+    assert_eq!(node.end_turn(), 1);
 }
 
 #[test]
@@ -144,23 +166,26 @@ fn shared_change_stays_within_the_limit_on_additions() {
     let mut node = Fixture::with_waiting([0]);
     node.admit(add(1..MAX_ADDITIONS as u128));
     node.admit(add([7_000]));
-    assert_eq!(ids(&node.succeed(0).request).len(), MAX_ADDITIONS);
-    assert_eq!(ids(&node.succeed(1).request), [7_000]);
+    assert_eq!(ids(&node.succeed(1).request).len(), MAX_ADDITIONS);
+    assert_eq!(ids(&node.succeed(2).request), [7_000]);
 }
 
 #[test]
 fn shared_change_with_an_unknown_outcome_is_not_repeated() {
     let mut node = Fixture::with_waiting([1, 2]);
-    let shared = node.succeed(0);
+    let shared = node.succeed(1);
     let unknown = Response::Refused(Refusal::Unavailable { have: 1, need: 2 });
-    assert_eq!(node.queue.finish(shared.number, &unknown).len(), 2);
+    assert_eq!(node.finish(shared.number, unknown), 2);
     assert_eq!(node.queue.next_due(node.now), None);
 }
 
 #[test]
 fn full_lane_refuses_only_its_own_requests() {
-    let mut node = Fixture::with_waiting(0..=MAX_WAITING as u128);
-    assert_eq!(node.queue.end_turn().len(), 1);
+    let mut node = Fixture::with_waiting([]);
+    for id in 0..=node.config.max_waiting {
+        node.admit(add([id as u128]));
+    }
+    assert_eq!(node.end_turn(), 1);
     for other in [
         request("cold", add([1]).operation),
         request("hot", Operation::Get),
@@ -176,35 +201,36 @@ fn full_lane_refuses_only_its_own_requests() {
 fn crowd_on_a_full_cart_gets_one_step_per_turn() {
     let mut node = Fixture::new();
     let first = node.admit(add([1])).expect("it starts");
-    assert_eq!(node.queue.finish(first.number, &Response::Refused(Refusal::CartFull(1))).len(), 1);
+    assert_eq!(node.finish(first.number, Response::Refused(Refusal::CartFull(1))), 1);
     assert!(node.admit(add([2])).is_none());
-    assert!(node.queue.start_due(node.now).is_none());
-    assert!(node.queue.end_turn().is_empty());
-    assert!(node.queue.start_due(node.now).is_some());
+    assert!(node.start_due().is_none());
+    assert_eq!(node.end_turn(), 0);
+    assert!(node.start_due().is_some());
 }
 
 #[test]
 fn large_carts_take_turns_and_small_ones_do_not_wait() {
     let mut node = Fixture::with_large_carts(10);
     assert!(node.admit(add([1])).is_some());
-    let next = node.succeed(0);
+    let next = node.succeed(1);
     assert_eq!(ids(&next.request), [1, 2]);
-    node.queue.record_size(next.number, WINDOW_BYTES, node.now);
-    assert!(node.queue.start_due(node.now).is_none());
+    node.queue.record_size(next.number, node.config.window_bytes, node.now);
+    assert!(node.start_due().is_none());
     assert_eq!(node.queue.next_due(node.now), Some(node.now + LEASE));
-    assert!(node.queue.start_due(node.now + LEASE).is_some(), "stuck changes stop counting");
+    node.now += LEASE;
+    assert!(node.start_due().is_some(), "stuck changes stop counting");
 }
 
 #[test]
 fn standing_queue_of_large_carts_is_shed() {
     let mut node = Fixture::with_large_carts(2 * MIN_BACKLOG);
     node.now += LATE;
-    node.succeed(0);
-    assert!(node.queue.end_turn().is_empty());
-    node.now += INTERVAL;
     node.succeed(1);
+    assert_eq!(node.end_turn(), 0);
+    node.now += INTERVAL;
+    node.succeed(2);
     assert!(node.queue.parked.len() < MIN_BACKLOG);
-    assert!(!node.queue.end_turn().is_empty());
+    assert!(node.end_turn() > 0);
 }
 
 #[test]
@@ -212,35 +238,36 @@ fn stuck_requests_do_not_block_their_key() {
     let mut node = Fixture::with_waiting([1, 2]);
     node.now += MAX_PAUSE;
     assert_eq!(node.queue.next_due(node.now), Some(node.now));
-    assert_eq!(ids(&node.queue.start_due(node.now).expect("it is due").request), [1, 2]);
+    assert_eq!(ids(&node.start_due().expect("it is due").request), [1, 2]);
 }
 
 #[test]
 fn hot_keys_together_leave_memory_for_others() {
     let mut node = Fixture::new();
     let large = replace(2_000).operation;
-    for number in 0..8 * MAX_WAITING {
+    for number in 0..8 * node.config.max_waiting {
         node.admit(request(&format!("hot{}", number % 8), large.clone()));
     }
-    assert!(node.queue.memory.has_room());
+    assert!(node.end_turn() > 0);
+    assert!(node.queue.waiting_bytes() < node.memory_bytes);
 }
 
 #[test]
 fn crowd_on_a_large_object_is_shed_alone() {
     let mut node = Fixture::new();
-    for _ in 0..MAX_WAITING {
+    for _ in 0..node.config.max_waiting {
         if let Some(start) = node.admit(replace(2_000)) {
-            node.queue.record_size(start.number, 2 * MAX_RUNNING_BYTES, node.now);
+            node.queue.record_size(start.number, 2 * node.config.max_running_bytes, node.now);
         }
     }
     assert_eq!(node.queue.running.len(), MIN_RUNNING);
-    assert!(!node.queue.end_turn().is_empty());
+    assert!(node.end_turn() > 0);
     node.now += LATE;
-    assert_eq!(node.succeed(0).request.operation, replace(2_000).operation);
-    assert!(node.queue.end_turn().is_empty());
+    assert_eq!(node.succeed(1).request.operation, replace(2_000).operation);
+    assert_eq!(node.end_turn(), 0);
     node.now += INTERVAL;
-    node.succeed(1);
-    assert!(!node.queue.end_turn().is_empty());
+    node.succeed(2);
+    assert!(node.end_turn() > 0);
     assert!(node.serves(LATE, MIN_BACKLOG));
 }
 
@@ -248,12 +275,49 @@ fn crowd_on_a_large_object_is_shed_alone() {
 fn ended_and_abandoned_requests_leave_nothing_behind() {
     let mut node = Fixture::with_waiting([1, 2]);
     let read = node.admit(request("hot", Operation::Get)).expect("it starts");
-    node.clients.clear();
-    assert_eq!(node.queue.abandon_reads(), [read.number]);
-    for number in 0..read.number {
-        node.queue.finish(number, &WRITTEN);
+    node.abandoned.extend(1..=node.clients);
+    assert_eq!(node.queue.abandon_reads(|_| true), [read.number]);
+    for number in 1..read.number {
+        node.finish(number, WRITTEN);
     }
-    assert!(node.queue.start_due(node.now).is_none());
+    assert!(node.start_due().is_none());
     assert!(node.queue.lanes.is_empty() && node.queue.due.is_empty());
-    assert_eq!(node.queue.memory.part(Part::InFlight).in_use(), 0);
+    assert_eq!(node.queue.waiting_bytes(), 0);
+}
+
+#[test]
+fn turn_starts_a_limited_number_of_waiting_requests() {
+    let mut node = Fixture::new();
+    let started = (0..2 * MAX_RUNNING).filter_map(|_| node.admit(replace(1))).collect::<Vec<_>>();
+    assert_eq!(started.len(), MAX_RUNNING);
+    for start in started {
+        node.finish(start.number, WRITTEN);
+    }
+    assert_eq!(iter::from_fn(|| node.start_due()).count(), MAX_STARTS);
+    node.end_turn();
+    assert!(node.start_due().is_some());
+}
+
+#[test]
+fn only_distinct_acknowledged_additions_count_as_shared() {
+    let unknown = Response::Refused(Refusal::Unavailable { have: 1, need: 2 });
+    for (ids, response, count) in
+        [([1, 2, 1], WRITTEN, 2), ([1, 1, 1], WRITTEN, 0), ([1, 2, 3], unknown, 0)]
+    {
+        let mut node = Fixture::with_waiting(ids);
+        let shared = node.succeed(1);
+        assert_eq!(node.finish(shared.number, response), 3);
+        assert_eq!(node.queue.shared_additions(), count);
+    }
+}
+
+#[test]
+fn carts_that_were_large_long_ago_are_forgotten() {
+    let mut window = Window::new(1);
+    let lane = |cart| LaneId::of(&request(&format!("large{cart}"), add([1]).operation));
+    for cart in 0..=2 * window::MAX_CARTS {
+        assert_eq!(window.applies_to(&lane(0)), cart > 0);
+        window.enter(1, &lane(cart), 1, TIMEOUT);
+    }
+    assert!(!window.applies_to(&lane(0)));
 }

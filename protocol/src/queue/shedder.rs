@@ -3,7 +3,7 @@
 //! The backlog after a stall or a burst drains by itself, and is served. Only a *standing* queue,
 //! which does not run empty, means that requests arrive faster than they are served.
 
-use std::time::{Duration, Instant};
+use core::time::Duration;
 
 use super::Call;
 
@@ -16,16 +16,16 @@ pub(super) const INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const MIN_BACKLOG: usize = 64;
 
 /// Watches the delay of one queue.
-#[derive(Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Shedder {
     /// When the first late request left the queue since it was last empty.
-    late_since: Option<Instant>,
+    late_since: Option<Duration>,
 }
 
 impl Shedder {
     /// Returns whether to refuse a call that leaves the queue with `backlog` others behind it.
-    pub(super) fn sheds(&mut self, call: &Call, backlog: usize, now: Instant) -> bool {
-        let delay = now.duration_since(call.arrived);
+    pub(super) fn sheds<C>(&mut self, call: &Call<C>, backlog: usize, now: Duration) -> bool {
+        let delay = now.saturating_sub(call.arrived);
         if delay <= TARGET_DELAY {
             return false;
         }

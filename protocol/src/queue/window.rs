@@ -4,44 +4,46 @@
 //! that work if many large carts are busy, and it would queue at the replicas, which can neither
 //! share nor shed it. Such carts therefore take turns. Other keys never wait for the window.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
-
-use quick_cache::unsync::Cache;
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::{mem, time::Duration};
 
 use super::LaneId;
-use crate::metrics::RequestKind;
+use crate::request::OperationKind;
 
-/// The total size of the carts in running changes at which the window is full.
-pub(super) const WINDOW_BYTES: usize = 512 << 10;
 /// The number of changes that fit however large their carts are.
 pub(super) const MIN_CHANGES: usize = 4;
 /// How long a change counts at most. After that it is probably waiting for a failed node.
 pub(super) const LEASE: Duration = Duration::from_millis(500);
-/// The number of large carts that are remembered.
-const MAX_CARTS: usize = 4_096;
+/// The number of large carts that are remembered at least.
+pub(super) const MAX_CARTS: usize = 4_096;
 
 /// The running changes of large carts.
+#[derive(Clone, Debug)]
 pub(super) struct Window {
-    /// The key hashes of the carts that were large at a recent change.
-    large: Cache<u128, ()>,
+    /// The total size of the carts in running changes at which the window is full.
+    max_bytes: usize,
+    /// The key hashes of the carts that were large at a recent change, in two generations. The
+    /// first replaces the second when it has [`MAX_CARTS`] entries.
+    large: [BTreeSet<u128>; 2],
     /// The end of each change's lease and its bytes, by request number and thus oldest first.
-    running: BTreeMap<u64, (Instant, usize)>,
+    running: BTreeMap<u64, (Duration, usize)>,
 }
 
 impl Window {
-    pub(super) fn new() -> Self {
-        Self { large: Cache::new(MAX_CARTS), running: BTreeMap::new() }
+    pub(super) fn new(max_bytes: usize) -> Self {
+        Self { max_bytes, large: Default::default(), running: BTreeMap::new() }
     }
 
     /// Counts a request with a large object, if it is a sloppy change. Strict ones would fill the
     /// window whenever owners are down.
-    pub(super) fn enter(&mut self, number: u64, lane: &LaneId, bytes: usize, now: Instant) {
+    pub(super) fn enter(&mut self, number: u64, lane: &LaneId, bytes: usize, now: Duration) {
         if is_sloppy_change(lane) {
-            self.large.insert(lane.key.hash128(), ());
-            self.running.insert(number, (now + LEASE, bytes.min(WINDOW_BYTES / MIN_CHANGES)));
+            if self.large[0].len() >= MAX_CARTS {
+                self.large[1] = mem::take(&mut self.large[0]);
+            }
+            self.large[0].insert(lane.key.hash128());
+            self.running
+                .insert(number, (now + LEASE, bytes.min(self.max_bytes.div_ceil(MIN_CHANGES))));
         }
     }
 
@@ -52,20 +54,20 @@ impl Window {
 
     /// Returns whether the lane needs room in the window.
     pub(super) fn applies_to(&self, lane: &LaneId) -> bool {
-        is_sloppy_change(lane) && self.large.contains_key(&lane.key.hash128())
+        is_sloppy_change(lane) && self.large.iter().any(|of| of.contains(&lane.key.hash128()))
     }
 
     /// If the window is full, returns when it has room again at the latest.
-    pub(super) fn full_until(&self, now: Instant) -> Option<Instant> {
+    pub(super) fn full_until(&self, now: Duration) -> Option<Duration> {
         let mut total = 0;
         let mut leased = self.running.values().rev().take_while(|(end, _)| *end > now);
         leased.find_map(|(end, bytes)| {
             total += bytes;
-            (total >= WINDOW_BYTES).then_some(*end)
+            (total >= self.max_bytes).then_some(*end)
         })
     }
 }
 
 fn is_sloppy_change(lane: &LaneId) -> bool {
-    lane.kind == RequestKind::Change && !lane.strict
+    lane.kind == OperationKind::Change && !lane.strict
 }

@@ -1,0 +1,408 @@
+//! Request queue: decides when a client's request starts, and which ones never do (rules O1, O2).
+//!
+//! Requests of one kind and quorum for one key form a *lane*. A lane runs a limited number of
+//! requests at once and queues the rest, so a hot key cannot fill the inboxes, the disk and the
+//! links that all keys share. Additions that wait in a lane start as one change, so a longer queue
+//! makes each of them cheaper. The lanes of large carts also share a window (`window.rs`).
+//!
+//! To the [`Replica`](crate::Replica), the queue is just a client. It delays or refuses only
+//! requests that have not started, and a shared change is one that any client could have sent (C1).
+//!
+//! # Driving the queue
+//!
+//! A driver keeps one queue per shard, and supplies the time as the duration since any fixed
+//! instant. It works in *turns*:
+//!
+//! 1. It passes each new call to [`RequestQueue::admit`].
+//! 2. It calls [`RequestQueue::start_due`] until that returns nothing.
+//! 3. It sends the refusals that [`RequestQueue::end_turn`] returns, and begins the next turn by
+//!    [`RequestQueue::next_due`].
+//!
+//! It passes each [`Start`] to the replica and then calls [`RequestQueue::record_size`], and it
+//! passes each of the replica's replies to [`RequestQueue::finish`].
+
+mod lane;
+mod shedder;
+mod window;
+
+use alloc::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+    vec::Vec,
+};
+use core::{iter, mem, time::Duration};
+
+use self::{
+    lane::{Lane, LaneId, MAX_RUNNING, shareable},
+    shedder::Shedder,
+    window::Window,
+};
+use crate::{
+    config::Config,
+    id::AddId,
+    object::Addition,
+    request::{Operation, Refusal, Request, Response},
+};
+
+/// The most waiting requests that start in one turn. Each causes several inputs, so more would let
+/// hot keys fill the shard's inbox faster than it drains.
+const MAX_STARTS: usize = 16;
+/// A lane queues requests while this multiple of its bytes is still free, so that each further hot
+/// key gets less memory and some remains for other keys.
+const FREE_PER_WAITING_BYTE: usize = 3;
+
+/// The client requests of one shard, from their arrival to their response. `C` is the driver's
+/// handle for replying to a client.
+#[derive(Clone, Debug)]
+pub struct RequestQueue<C> {
+    config: Arc<Config>,
+    /// The lanes that have running or waiting requests.
+    lanes: BTreeMap<LaneId, Lane<C>>,
+    /// The lanes that have waiting requests, by the time from which they may start one.
+    due: BTreeSet<(Duration, LaneId)>,
+    window: Window,
+    /// The lanes that were due and wait for room in the window, in order.
+    parked: VecDeque<LaneId>,
+    /// Watches the delay of the parked lanes.
+    parked_shedder: Shedder,
+    /// The lanes that yield until the end of this turn.
+    yielding: Vec<LaneId>,
+    /// The number of waiting requests that have started in this turn.
+    starts: usize,
+    /// The requests in the replica, by request number.
+    running: BTreeMap<u64, Running<C>>,
+    /// The last request number. Numbers are unique across all shards of this incarnation.
+    last_number: u64,
+    shards: u16,
+    /// Watches the delay in the shard's inbox.
+    inbox_shedder: Shedder,
+    shed: Vec<Call<C>>,
+    waiting_bytes: usize,
+    shared_additions: u64,
+    /// A buffer for counting the additions of a shared change.
+    add_ids: Vec<AddId>,
+}
+
+/// A client's request.
+#[derive(Clone, Debug)]
+pub struct Call<C> {
+    /// The request as the client sent it.
+    pub request: Request,
+    /// The handle for the reply.
+    pub client: C,
+    /// When the node received the request. Its timeout counts from then.
+    pub arrived: Duration,
+}
+
+/// The load of a node when a call leaves its shard's inbox.
+#[derive(Clone, Copy, Debug)]
+pub struct Load {
+    /// The number of requests behind the call in the inbox.
+    pub backlog: usize,
+    /// The memory that is left for the waiting and running requests of all shards, in bytes.
+    pub free_bytes: usize,
+}
+
+/// A request that the driver must pass to the replica as [`Input::Request`](crate::Input::Request).
+#[derive(Clone, Debug)]
+pub struct Start {
+    /// The request's number.
+    pub number: u64,
+    /// The request, with what is left of its timeout.
+    pub request: Request,
+}
+
+#[derive(Clone, Debug)]
+struct Running<C> {
+    lane: LaneId,
+    first: Call<C>,
+    /// The other calls of a shared change. Most requests have none, and so allocate nothing.
+    others: Vec<Call<C>>,
+}
+
+impl<C> RequestQueue<C> {
+    /// Creates the queue of the shard with this index, at a node with `shards` shards.
+    pub fn new(config: Arc<Config>, shard: u16, shards: u16) -> Self {
+        Self {
+            window: Window::new(config.window_bytes),
+            config,
+            lanes: BTreeMap::new(),
+            due: BTreeSet::new(),
+            parked: VecDeque::new(),
+            parked_shedder: Shedder::default(),
+            yielding: Vec::new(),
+            starts: 0,
+            running: BTreeMap::new(),
+            last_number: shard.into(),
+            shards,
+            inbox_shedder: Shedder::default(),
+            shed: Vec::new(),
+            waiting_bytes: 0,
+            shared_additions: 0,
+            add_ids: Vec::new(),
+        }
+    }
+
+    /// Starts, queues or sheds a call that has left the inbox. `is_abandoned` returns whether a
+    /// client has stopped waiting, in which case its call is dropped without a reply.
+    pub fn admit(
+        &mut self,
+        call: Call<C>,
+        load: Load,
+        now: Duration,
+        is_abandoned: impl Fn(&C) -> bool,
+    ) -> Option<Start> {
+        if is_abandoned(&call.client) {
+            return None;
+        }
+        let id = LaneId::of(&call.request);
+        if self.lanes.get(&id).is_some_and(Lane::is_busy) || self.must_park(&id, now) {
+            let lane = self.lanes.entry(id.clone());
+            let lane = lane.or_insert_with(|| Lane::new(&id, &self.config, now));
+            if lane.waiting() >= self.config.max_waiting
+                || lane.waiting_bytes >= load.free_bytes / FREE_PER_WAITING_BYTE
+            {
+                self.shed.push(call);
+            } else {
+                self.waiting_bytes += lane.push(call);
+            }
+            self.schedule(&id);
+            return None;
+        }
+        if self.inbox_shedder.sheds(&call, load.backlog, now) || call.deadline() <= now {
+            self.shed.push(call);
+            return None;
+        }
+        Some(self.start(Running { lane: id, first: call, others: Vec::new() }, now))
+    }
+
+    /// Records that the shard has caught up with its inbox.
+    pub fn inbox_emptied(&mut self) {
+        self.inbox_shedder.reset();
+    }
+
+    /// Starts waiting calls of the lane that has been due longest. Returns `None` if no lane is due
+    /// or the turn has had its share of starts. `is_abandoned` is as for [`Self::admit`].
+    pub fn start_due(&mut self, now: Duration, is_abandoned: impl Fn(&C) -> bool) -> Option<Start> {
+        while self.starts < MAX_STARTS {
+            let id = self.unpark(now).or_else(|| self.first_due(now))?;
+            let lane = self.lanes.get_mut(&id).expect("a lane with waiting calls is kept");
+            self.waiting_bytes -= lane.waiting_bytes;
+            let mut others = lane.take(now, &is_abandoned, &mut self.shed);
+            self.waiting_bytes += lane.waiting_bytes;
+            let start = (!others.is_empty()).then(|| {
+                let first = others.remove(0);
+                self.start(Running { lane: id.clone(), first, others }, now)
+            });
+            self.schedule(&id);
+            if start.is_some() {
+                self.starts += 1;
+                return start;
+            }
+        }
+        None
+    }
+
+    /// Records the size of the record that a request has read as it started, unless the request
+    /// has ended already.
+    pub fn record_size(&mut self, number: u64, bytes: usize, now: Duration) {
+        if bytes > self.config.max_running_bytes / MAX_RUNNING
+            && let Some(id) = self.running.get(&number).map(|running| running.lane.clone())
+            && let Some(lane) = self.lanes.get_mut(&id)
+        {
+            lane.limit_running(self.config.max_running_bytes / bytes);
+            self.window.enter(number, &id, bytes, now);
+            self.schedule(&id);
+        }
+    }
+
+    /// Ends a request with the replica's response, and returns the calls to answer.
+    ///
+    /// A shared change may be refused because of one addition, or because they do not all fit. It
+    /// has then had no effect, and its calls start again in halves until each has its own result.
+    ///
+    /// # Panics
+    /// If the request is not running.
+    pub fn finish(
+        &mut self,
+        number: u64,
+        response: Response,
+    ) -> impl Iterator<Item = (Call<C>, Response)> + use<C> {
+        let Some(running) = self.running.remove(&number) else {
+            unreachable!("the replica replied to request {number}, which is not in flight");
+        };
+        if matches!(response, Response::Written { .. }) && !running.others.is_empty() {
+            self.count_shared(&running);
+        }
+        let Running { lane: id, first, others } = running;
+        let count = 1 + others.len();
+        let mut calls = iter::once(first).chain(others);
+        let lane = self.lanes.get_mut(&id).expect("a lane with running requests is kept");
+        lane.running -= 1;
+        self.window.leave(number);
+        if let Response::Refused(refusal) = response
+            && refusal.is_definite()
+            && !refusal.is_node_specific()
+        {
+            lane.is_yielding = true;
+            self.yielding.push(id.clone());
+            if count > 1 {
+                for call in calls.by_ref().rev() {
+                    self.waiting_bytes += lane.insert(0, call, count.div_ceil(2));
+                }
+            }
+        }
+        self.schedule(&id);
+        calls.zip(iter::repeat_n(response, count))
+    }
+
+    /// Ends the running reads whose clients have stopped waiting, and returns their numbers for
+    /// [`Input::Abandon`](crate::Input::Abandon). A write that has started is never cancelled.
+    pub fn abandon_reads(&mut self, is_abandoned: impl Fn(&C) -> bool) -> Vec<u64> {
+        let mut abandoned = Vec::new();
+        self.running.retain(|number, Running { lane, first, .. }| {
+            let is_kept = !first.request.operation.is_read() || !is_abandoned(&first.client);
+            if !is_kept {
+                abandoned.push((*number, lane.clone()));
+            }
+            is_kept
+        });
+        for (_, id) in &abandoned {
+            self.lanes.get_mut(id).expect("a lane with running requests is kept").running -= 1;
+            self.schedule(id);
+        }
+        abandoned.into_iter().map(|(number, _)| number).collect()
+    }
+
+    /// Ends a turn, and returns the calls that were shed, each with its refusal. None of them has
+    /// had an effect.
+    pub fn end_turn(&mut self) -> impl Iterator<Item = (Call<C>, Response)> + use<C> {
+        self.starts = 0;
+        while let Some(id) = self.yielding.pop() {
+            if let Some(lane) = self.lanes.get_mut(&id) {
+                lane.is_yielding = false;
+                self.schedule(&id);
+            }
+        }
+        let shed = mem::take(&mut self.shed);
+        shed.into_iter().map(|call| (call, Response::Refused(Refusal::Overloaded)))
+    }
+
+    /// Returns the time at which the next lane is due, which may have passed.
+    pub fn next_due(&self, now: Duration) -> Option<Duration> {
+        let parked = self.parked.front().map(|_| self.window.full_until(now).unwrap_or(now));
+        self.due.first().map(|(due, _)| *due).into_iter().chain(parked).min()
+    }
+
+    /// Returns the approximate size of the waiting requests, in bytes.
+    pub fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+
+    /// Returns the number of additions in the shared changes that were acknowledged so far. Retries
+    /// of one addition count once, and a change that has nothing else does not count.
+    pub fn shared_additions(&self) -> u64 {
+        self.shared_additions
+    }
+
+    /// Returns the first due lane that need not wait for the window, and parks those before it.
+    fn first_due(&mut self, now: Duration) -> Option<LaneId> {
+        loop {
+            let (_, id) = self.due.first().filter(|(due, _)| *due <= now)?.clone();
+            if !self.must_park(&id, now) {
+                return Some(id);
+            }
+            self.lanes.get_mut(&id).expect("a lane with waiting calls is kept").is_parked = true;
+            self.schedule(&id);
+            self.parked.push_back(id);
+        }
+    }
+
+    fn must_park(&self, id: &LaneId, now: Duration) -> bool {
+        (!self.parked.is_empty() || self.window.full_until(now).is_some())
+            && self.window.applies_to(id)
+    }
+
+    /// Takes the first parked lane if the window has room. Sheds its calls if all of them are late.
+    fn unpark(&mut self, now: Duration) -> Option<LaneId> {
+        if self.window.full_until(now).is_some() {
+            return None;
+        }
+        let id = self.parked.pop_front()?;
+        let lane = self.lanes.get_mut(&id).expect("a lane with waiting calls is kept");
+        lane.is_parked = false;
+        if self.parked.is_empty() {
+            self.parked_shedder.reset();
+        } else if let Some(newest) = lane.newest()
+            && self.parked_shedder.sheds(newest, self.parked.len(), now)
+        {
+            self.waiting_bytes -= lane.waiting_bytes;
+            self.shed.extend(lane.drain());
+        }
+        Some(id)
+    }
+
+    /// Starts calls as one request. It has the latest of their deadlines, so that an impatient
+    /// client fails no other.
+    fn start(&mut self, running: Running<C>, now: Duration) -> Start {
+        let Running { lane: id, first, others } = &running;
+        let left = others.iter().map(Call::deadline).fold(first.deadline(), Duration::max) - now;
+        let timeout_ms = u32::try_from(left.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX);
+        let mut request = Request { timeout_ms, ..first.request.clone() };
+        if !others.is_empty() {
+            let add = running.additions().cloned().collect();
+            request.operation = Operation::Change { cancel: [].into(), add, context: None };
+        }
+        let lane = self.lanes.entry(id.clone()).or_insert_with(|| Lane::new(id, &self.config, now));
+        lane.running += 1;
+        lane.last_start = now;
+        self.last_number += u64::from(self.shards);
+        self.running.insert(self.last_number, running);
+        Start { number: self.last_number, request }
+    }
+
+    /// Updates when a lane is due, and removes it if it is idle.
+    fn schedule(&mut self, id: &LaneId) {
+        let Some(lane) = self.lanes.get_mut(id) else { return };
+        let due = lane.next_start();
+        if due != lane.due {
+            if let Some(before) = mem::replace(&mut lane.due, due) {
+                self.due.remove(&(before, id.clone()));
+            }
+            self.due.extend(due.map(|due| (due, id.clone())));
+        }
+        if lane.running == 0 && !lane.is_busy() {
+            self.lanes.remove(id);
+        }
+    }
+
+    fn count_shared(&mut self, change: &Running<C>) {
+        self.add_ids.clear();
+        self.add_ids.extend(change.additions().map(|added| added.add_id));
+        self.add_ids.sort_unstable();
+        self.add_ids.dedup();
+        if self.add_ids.len() > 1 {
+            self.shared_additions += self.add_ids.len() as u64;
+        }
+    }
+}
+
+impl<C> Call<C> {
+    fn timeout(&self) -> Duration {
+        Duration::from_millis(self.request.timeout_ms.into())
+    }
+
+    fn deadline(&self) -> Duration {
+        self.arrived + self.timeout()
+    }
+}
+
+impl<C> Running<C> {
+    /// Returns the additions of a shared change, in the order of their calls.
+    fn additions(&self) -> impl Iterator<Item = &Addition> {
+        iter::once(&self.first).chain(&self.others).flat_map(|call| shareable(&call.request))
+    }
+}
+
+#[cfg(test)]
+mod tests;
