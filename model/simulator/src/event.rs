@@ -19,6 +19,8 @@ pub(crate) enum Event {
     Timer { of: Run, shard: u16, timer: Timer, set: u64 },
     /// A membership timer fires, unless it was reset after event number `set`.
     MemberTimer { of: Run, timer: MemberTimer, set: u64 },
+    /// A shard's request queue is due, unless a turn has since been scheduled for another time.
+    Turn { of: Run, shard: u16, due_us: u64 },
     /// All writes up to this step are on disk.
     Synced { of: Run, step: u64 },
     /// A node tries to connect to a peer.
@@ -97,7 +99,7 @@ impl Event {
         match self {
             Self::Envelope { to, envelope: Envelope::Shard(_), .. } => (Some(*to), 0),
             Self::Envelope { to, envelope: Envelope::Member(_), .. } => (Some(*to), 1),
-            Self::Timer { of, .. } => (Some(of.host), 2),
+            Self::Timer { of, .. } | Self::Turn { of, .. } => (Some(of.host), 2),
             Self::MemberTimer { of, .. } => (Some(of.host), 3),
             Self::Synced { of, .. } => (Some(of.host), 4),
             Self::Dial { of, .. } => (Some(of.host), 5),

@@ -14,6 +14,7 @@ use cartwheel_protocol::{
     latency::Stopwatch,
     layout::{Command, Member},
     membership::{ClusterClock, Contacts, MemberSyncToken, MemberTimer, Membership, Staged},
+    queue::RequestQueue,
     request::Request,
     shard_of,
     view::{Epoch, View, ViewId},
@@ -77,11 +78,9 @@ pub(crate) struct Process {
     /// The sync tokens that wait for an fsync, in step order.
     pub(crate) pending_syncs: VecDeque<(u64, PendingSync)>,
     pub(crate) is_syncing: bool,
-    /// The number of client requests that the process has received.
-    pub(crate) taken: u64,
-    /// Pending requests: maps the per-process request number to the client's number and the shard.
-    pub(crate) requests: BTreeMap<u64, (u64, u16)>,
-    /// The pending writes that the node coordinates as an owner.
+    /// The shard of each request whose client waits for a response, by the client's number.
+    pub(crate) calls: BTreeMap<u64, u16>,
+    /// The pending writes that the node coordinates as an owner, by their number in the replica.
     pub(crate) writes: BTreeMap<u64, Write>,
     /// The garbage collection in progress, if any.
     pub(crate) reaping: Option<ReapRun>,
@@ -93,6 +92,10 @@ pub(crate) struct Process {
 #[derive(Clone, Debug)]
 pub(crate) struct Shard {
     pub(crate) replica: Replica,
+    /// The request queue. It identifies a client by the number of its request.
+    pub(crate) queue: RequestQueue<u64>,
+    /// The time of the queue's next scheduled turn, in microseconds.
+    pub(crate) next_turn_us: Option<u64>,
     pub(crate) stopwatch: Stopwatch,
     pub(crate) timers: BTreeMap<Timer, u64>,
     /// The shard's current view.
@@ -114,6 +117,7 @@ pub(crate) enum PendingSync {
 #[derive(Clone, Debug)]
 pub(crate) struct Write {
     pub(crate) key: RecordKey,
+    pub(crate) shard: u16,
     pub(crate) n: u8,
     pub(crate) quorum: u8,
     pub(crate) is_strict: bool,
@@ -122,12 +126,24 @@ pub(crate) struct Write {
 
 impl Write {
     /// Returns the write in `request`; `None` for reads and node-local operations.
-    pub(crate) fn of(key: RecordKey, request: &Request, bucket: &Bucket) -> Option<Self> {
+    pub(crate) fn of(
+        key: RecordKey,
+        shard: u16,
+        request: &Request,
+        bucket: &Bucket,
+    ) -> Option<Self> {
         let is_write = !request.operation.is_read() && !request.operation.is_local();
         let default = if request.strict { bucket.strict_w } else { bucket.w };
         let quorum = request.quorum.unwrap_or(default);
         let by_zone = bucket.spread == Spread::Zone;
-        is_write.then_some(Self { key, n: bucket.n, quorum, is_strict: request.strict, by_zone })
+        is_write.then_some(Self {
+            key,
+            shard,
+            n: bucket.n,
+            quorum,
+            is_strict: request.strict,
+            by_zone,
+        })
     }
 
     /// Whether a node has one of the key's n slots in a view.

@@ -28,8 +28,8 @@ const MAX_STRIKE_DELAY_US: u64 = 20_000;
 const POWER_LOSS_ONE_IN: u64 = 2;
 /// The probability per gossip period that an old node is upgraded.
 const UPGRADE_PER_PERIOD: f64 = 0.05;
-/// The timeout of an `AcceptLoss` request, in milliseconds.
-const ACCEPT_LOSS_TIMEOUT_MS: u32 = 2_000;
+/// The timeout of a request for a corrupt record, in milliseconds.
+const ACCESS_TIMEOUT_MS: u32 = 2_000;
 /// The first id of the adversary's changes, chosen not to collide with the ids of operators.
 const FIRST_CHANGE: u128 = 1 << 100;
 /// The maximum number of messages withheld from one host.
@@ -252,11 +252,9 @@ impl Cluster {
         disk.corrupt(key);
         self.trace_entry(host, || "the record is corrupted".to_owned());
         // Access the record, so that its repair races with the write that is still in progress.
-        let (operation, timeout_ms) = if self.accepts_losses() {
-            (Operation::AcceptLoss, ACCEPT_LOSS_TIMEOUT_MS)
-        } else {
-            (Operation::GetLocal, 0)
-        };
+        let operation =
+            if self.accepts_losses() { Operation::AcceptLoss } else { Operation::GetLocal };
+        let timeout_ms = ACCESS_TIMEOUT_MS;
         let key = key.key.clone();
         self.request(host, Request { key, operation, quorum: None, strict: false, timeout_ms });
         true

@@ -1,6 +1,6 @@
 //! The simulated cluster and its event loop.
 //!
-//! The other modules extend [`Cluster`] by concern: `steps` executes the core's effects, `links`
+//! The other modules extend [`Cluster`] by concern: `queue` and `steps` drive the core, `links`
 //! and `peers` model the network, `nodes` and `adversary` inject faults, `operator` runs
 //! administrative commands, `commands`, `requests` and `upgrades` add random inputs, and `checks`,
 //! `clocks`, `quiet` and `entry_trace` observe the result.
@@ -15,6 +15,7 @@ mod member_trace;
 mod nodes;
 mod operator;
 mod peers;
+mod queue;
 mod quiet;
 mod requests;
 pub mod scripted;
@@ -34,7 +35,7 @@ use cartwheel_protocol::{
     layout::{Layout, LayoutError, Member},
     membership::{MemberEffect, MemberInput, MemberTimer, PersistentState, Stamped},
     record::Stored,
-    request::{Operation, Request},
+    request::Request,
     shard_of,
     view::{View, ViewId},
 };
@@ -147,6 +148,8 @@ pub struct Counts {
     pub steps_lost: u64,
     /// Barriers that completed and were checked against the disks.
     pub barriers: u64,
+    /// Additions that were acknowledged in a change with others (rule O2).
+    pub shared_additions: u64,
     /// Messages that delivered copies, by replication path, in the order of [`REPLICATION_PATHS`].
     pub ways: [u64; REPLICATION_PATHS.len()],
 }
@@ -178,6 +181,7 @@ impl Counts {
             strikes: self.strikes + other.strikes,
             steps_lost: self.steps_lost + other.steps_lost,
             barriers: self.barriers + other.barriers,
+            shared_additions: self.shared_additions + other.shared_additions,
             ways: std::array::from_fn(|way| self.ways[way] + other.ways[way]),
         }
     }
@@ -188,6 +192,8 @@ impl Counts {
 enum FollowUp {
     Shard(usize, u16, Input),
     Member(usize, MemberInput),
+    /// The end of a turn of a shard's request queue.
+    Queue(usize, u16),
 }
 
 /// The purpose of a random number, which selects an independent random stream.
@@ -421,6 +427,14 @@ impl Cluster {
                     }
                 }
             }
+            Event::Turn { of, shard, due_us } => {
+                if let Some(process) = self.process_of(of)
+                    && let next_us = &mut process.shards[usize::from(shard)].next_turn_us
+                    && next_us.take_if(|next_us| *next_us == due_us).is_some()
+                {
+                    self.run_queue(of.host, shard);
+                }
+            }
             Event::Synced { of, step } => self.synced(of, step),
             Event::Dial { of, node } => self.dial(of, node),
             Event::Connection { of, evidence } => self.connection(of, evidence),
@@ -438,6 +452,7 @@ impl Cluster {
             match next {
                 FollowUp::Shard(host, shard, input) => self.step_shard(host, shard, input),
                 FollowUp::Member(host, input) => self.step_member(host, input),
+                FollowUp::Queue(host, shard) => self.run_queue(host, shard),
             }
         }
         self.run_probes();
@@ -474,27 +489,6 @@ impl Cluster {
         }
     }
 
-    fn accept_request(&mut self, to: usize, number: u64, mut request: Request) {
-        let time_us = self.clock_ms(to) * 1_000 + self.now_us % 1_000;
-        let Some(process) = &mut self.hosts[to].process else {
-            self.respond(to, number, RequestOutcome::Refused);
-            return;
-        };
-        if let Operation::Put { time_us: stamp, .. } = &mut request.operation {
-            *stamp = time_us;
-        }
-        let partition = self.settings.partitions.of(&request.key);
-        let shard = shard_of(partition, process.shards.len() as u16);
-        // Request numbers restart from one in every incarnation.
-        process.taken += 1;
-        let local_number = process.taken;
-        process.requests.insert(local_number, (number, shard));
-        let run = process.run;
-        self.maybe_strike_layout(run);
-        self.check_request(to, number, &request);
-        self.step_shard(to, shard, Input::Request { number: local_number, request });
-    }
-
     /// Delivers a request's outcome to its client after a network delay.
     pub(crate) fn respond(&mut self, from: usize, number: u64, outcome: RequestOutcome) {
         let mut at_us = self.now_us + self.client_delay_us(from);
@@ -502,18 +496,6 @@ impl Cluster {
             at_us += self.zone_delay_us(zone, from);
         }
         self.events.add(at_us, Event::RequestOutcome { number, outcome });
-    }
-
-    /// Cancels a read whose client has stopped waiting. A write continues.
-    pub fn abandon(&mut self, host: usize, number: u64) {
-        self.client_zones.remove(&number);
-        let process = self.hosts.get(host).and_then(|host| host.process.as_ref());
-        let mut requests = process.iter().flat_map(|process| &process.requests);
-        if let Some((local_number, (_, shard))) = requests.find(|(_, (of, _))| *of == number) {
-            let input = Input::Abandon { number: *local_number };
-            self.follow_ups.push_back(FollowUp::Shard(host, *shard, input));
-            self.settle();
-        }
     }
 
     /// The true wall-clock time, without skew, in milliseconds since 1970.

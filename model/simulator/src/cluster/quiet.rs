@@ -100,7 +100,7 @@ fn is_unsettled(host: &Host, process: &Process, newest: &View) -> Option<String>
         Some(format!("{name} has an undecided vote"))
     } else if process.reaping.is_some() || replicas().any(|replica| replica.is_purging()) {
         Some(format!("{name} is reaping"))
-    } else if replicas().any(|replica| replica.pending() > 0) {
+    } else if !process.calls.is_empty() || replicas().any(|replica| replica.pending() > 0) {
         Some(format!("{name} has pending requests"))
     } else if replicas().any(|replica| replica.catching_up() > 0) {
         Some(format!("{name} is catching up"))

@@ -32,7 +32,7 @@ pub(crate) use self::{
     views::Known,
 };
 use super::{Cluster, entry_trace::shows};
-use crate::host::{Host, Write, with_node_names};
+use crate::host::{Host, with_node_names};
 
 /// The disks of a cluster. With `must_run`, only copies on running nodes are counted.
 pub(crate) struct Disks<'a> {
@@ -159,21 +159,13 @@ impl Cluster {
     }
 
     /// Records the request that a node has just received, for later checks.
-    pub(crate) fn check_request(&mut self, host: usize, number: u64, request: &Request) {
+    pub(crate) fn check_request(&mut self, number: u64, request: &Request) {
         let buckets = &self.settings.buckets;
         if let Some(bucket) = buckets.iter().find(|bucket| bucket.name == request.key.bucket) {
             let partition = self.settings.partitions.of(&request.key);
             let key = RecordKey { partition, key: request.key.clone() };
             let cluster = self.settings.core.cluster;
             self.ledger.invoked(number, &key, request, bucket, cluster);
-            let at = &mut self.hosts[host];
-            let is_own =
-                |of: &Write| at.view_of(partition).is_some_and(|view| of.has_slot(at.id(), view));
-            if let Some(write) = Write::of(key, request, bucket).filter(is_own)
-                && let Some(process) = &mut at.process
-            {
-                process.writes.insert(process.taken, write);
-            }
         }
     }
 

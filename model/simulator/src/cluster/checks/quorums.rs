@@ -35,7 +35,7 @@ const MAX_PROBED_MEMBERS: usize = 64;
 /// The schedule of probes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Probes {
-    /// The writes to probe after the current event, as host and per-process request number.
+    /// The writes to probe after the current event, as host and the request's number in the replica.
     due: Vec<(usize, u64)>,
     next_us: u64,
 }
@@ -80,7 +80,6 @@ impl Cluster {
         let process = at.process.as_ref().filter(|_| self.settings.core.fallbacks)?;
         let write = process.writes.get(&number).filter(|of| !of.is_strict && of.quorum == 2)?;
         let view = at.view_of(write.key.partition)?;
-        let (_, shard) = process.requests.get(&number)?;
         let members = view.layout().members();
         let others = members.iter().filter(|member| {
             member.id != at.id() && (!write.by_zone || Some(&member.zone) != view.zone(at.id()))
@@ -91,7 +90,7 @@ impl Cluster {
         }
         Some(others.into_iter().try_for_each(|member| {
             let peer = Replica::new(member.id, Incarnation(u64::MAX), self.settings.core.clone());
-            if is_acknowledged(process, *shard, number, [at.id(), member.id], peer, view) {
+            if is_acknowledged(process, write.shard, number, [at.id(), member.id], peer, view) {
                 return Ok(());
             }
             let name = &at.member.name;

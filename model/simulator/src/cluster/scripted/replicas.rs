@@ -209,7 +209,7 @@ impl Replicas {
 
     /// Sends a client request with the given number, which must be unique within the process.
     pub fn request_as(&mut self, number: u64, id: NodeId, request: Request) -> Vec<NodeEffect> {
-        self.process_mut(id).requests.insert(number, (number, 0));
+        self.process_mut(id).calls.insert(number, 0);
         self.step(id, Input::Request { number, request })
     }
 
