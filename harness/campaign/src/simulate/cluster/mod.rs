@@ -238,6 +238,10 @@ impl Cluster for SimulatedCluster {
         Box::pin(self.execute(call))
     }
 
+    fn shared_additions(&self) -> LocalBoxFuture<'_, Option<u64>> {
+        Box::pin(async { Some(self.simulation().counts().shared_additions) })
+    }
+
     fn begin<'a>(
         &'a self,
         id: usize,
