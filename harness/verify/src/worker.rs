@@ -23,6 +23,7 @@ use cartwheel_model::{
     },
     presets::{Preset, Subject, drawn::draw},
     property::Behaviour,
+    reduction::Reductions,
 };
 use cartwheel_protocol::rules::Rules;
 
@@ -204,7 +205,7 @@ fn run(job: &Job, record: Record, within: Duration) -> anyhow::Result<Outcome> {
 fn run_atomic(name: &str) -> anyhow::Result<Outcome> {
     let preset = atomic::Preset::named(name).with_context(|| format!("no atomic preset {name}"))?;
     let mut outcome = Outcome::default();
-    match atomic::check(preset, preset.config()).verdict {
+    match atomic::check(preset, preset.config(), Reductions::default()).verdict {
         atomic::Verdict::Holds => {}
         atomic::Verdict::Violated(trace) => {
             let what = format!("has a history that is not linearizable\n\n{trace}\n");

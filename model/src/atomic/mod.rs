@@ -23,6 +23,8 @@ pub use presets::{PRESETS, Preset, preset_catching};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 use world::{Action, Witness, World};
 
+use crate::reduction::Reductions;
+
 /// The name of the model's only property.
 pub(crate) const LINEARIZABLE: &str = "the history is linearizable";
 
@@ -49,9 +51,9 @@ pub enum Verdict {
 }
 
 /// Explores every reachable state of `preset` breadth-first, up to the first violation.
-pub fn check(preset: &'static Preset, config: Config) -> Report {
+pub fn check(preset: &'static Preset, config: Config, reductions: Reductions) -> Report {
     let started = Instant::now();
-    let builder = AtomicModel { preset, config }.checker();
+    let builder = AtomicModel { preset, config, reductions }.checker();
     let checker = builder.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let mut discoveries = checker.discoveries();
     let witnesses = preset.witnesses.iter().map(|witness| witness.property().name);
@@ -67,6 +69,7 @@ pub fn check(preset: &'static Preset, config: Config) -> Report {
 struct AtomicModel {
     preset: &'static Preset,
     config: Config,
+    reductions: Reductions,
 }
 
 impl Model for AtomicModel {

@@ -12,7 +12,7 @@ use super::{
     register::{Puts, Register},
     spec::{Answer, Operation, Sequential},
 };
-use crate::hashed::Hashed;
+use crate::{hashed::Hashed, reduction::Reduction};
 
 #[derive(Clone, Debug, Hash, PartialEq)]
 pub(super) struct World {
@@ -178,7 +178,9 @@ impl World {
             }
             (Reaction::End(None), _) => {}
         }
-        self.forget_replaced_puts(model);
+        if model.reductions.has(Reduction::ReplacedPuts) {
+            self.forget_replaced_puts(model);
+        }
         reaction
     }
 

@@ -9,6 +9,7 @@ use clap::Args;
 use super::{Error, Outcome};
 use crate::{
     atomic::{LINEARIZABLE, PRESETS, Preset, Verdict, check, preset_catching},
+    reduction::Reductions,
     suggest::suggest,
 };
 
@@ -26,6 +27,9 @@ pub struct AtomicArgs {
     /// Break one rule and expect a violation (needs a build with `--features mutants`)
     #[arg(long, value_name = "NAME")]
     pub mutant: Option<String>,
+    /// Switch off a state-space reduction: `replaced-puts` is the only one of this model
+    #[arg(long, value_name = "NAME")]
+    pub no_reduction: Option<String>,
 }
 
 pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Error> {
@@ -35,13 +39,17 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
         ([], Some(mutant)) => vec![preset_catching(mutant)],
         (names, _) => names.iter().map(|name| preset_named(name)).collect::<Result<_, _>>()?,
     };
+    let mut reductions = Reductions::default();
+    if let Some(name) = &args.no_reduction {
+        reductions.switch_off(name)?;
+    }
     let mut outcome = Outcome::Holds;
     for preset in presets {
         let config = match mutant {
             Some(mutant) => preset.config().with_mutant(mutant).ok_or(NoMutants)?,
             None => preset.config(),
         };
-        let report = check(preset, config);
+        let report = check(preset, config, reductions);
         let (result, is_expected) = match (&report.verdict, mutant) {
             (Verdict::Holds, None) => ("holds", true),
             (Verdict::Vacuous(_), None) => ("VACUOUS", false),

@@ -48,8 +48,9 @@ impl Check {
             None if self.fast => fast_presets().iter().map(|preset| preset.name.as_str()).collect(),
             None => Preset::all().iter().map(|preset| preset.name.as_str()).collect(),
         };
+        let settings = self.all_settings();
         let find = |name: &str| {
-            let preset = Preset::find(name, &self.settings)?;
+            let preset = Preset::find(name, &settings)?;
             Ok(Scenario { preset, mutant })
         };
         let mut all = names.into_iter().map(find).collect::<Result<Vec<_>, ErrorMessage>>()?;
@@ -60,6 +61,12 @@ impl Check {
             Some(Err(no_mutants)) => Err(no_mutants.to_string()),
             Some(Ok(_)) | None => Ok(all),
         }
+    }
+
+    /// Returns the lines that the arguments add to each preset.
+    fn all_settings(&self) -> Vec<String> {
+        let switches = self.no_reduction.iter().map(|name| format!("no-reduction={name}"));
+        self.settings.iter().cloned().chain(switches).collect()
     }
 
     /// The presets that the arguments name. A subject stands for its presets, the smallest first.
@@ -79,7 +86,8 @@ impl Check {
 
     /// Whether it explores the presets of this crate as they are, and drawn ones as well.
     fn is_suite(&self) -> bool {
-        let changes = self.mutant.is_some() || self.steps.is_some() || !self.settings.is_empty();
+        let changes =
+            self.mutant.is_some() || self.steps.is_some() || !self.all_settings().is_empty();
         self.presets.is_empty() && !changes
     }
 
@@ -129,6 +137,7 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
     let begun = Instant::now();
     let mut worst = Outcome::Holds;
     let mut explored = 0;
+    let mut has_stale_count = false;
     let mut violations = Vec::new();
     let mut ticks = Ticks::default();
     let table = Table::begin(&scenarios, out)?;
@@ -146,6 +155,9 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
                 worst = worst.max(report::outcome(scenario, &report));
                 table.row(scenario, &report, out)?;
                 write_details(check, scenario, &report, out)?;
+                if let (Some(mode), Verdict::Complete) = (check.states, &report.verdict) {
+                    has_stale_count |= mode.apply(&scenario.preset, report.states, out)?;
+                }
                 if let Verdict::Violated(found) = report.verdict {
                     violations.push(found.summary(scenario));
                 }
@@ -178,6 +190,10 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
     let verdict = verdict(check, worst, &ticks, !violations.is_empty());
     writeln!(out, "\n{explored} of {total} presets, {elapsed:.1?}: {verdict}")?;
     violations.iter().try_for_each(|line| writeln!(out, "{line}"))?;
+    if has_stale_count {
+        writeln!(out, "A `states` line is stale; see above.")?;
+        return Ok(Outcome::Violated);
+    }
     Ok(worst)
 }
 

@@ -1,5 +1,5 @@
-//! Variants of the small presets, each with one more fault or one tighter limit. They find bugs
-//! that lie just outside what a preset's author had in mind.
+//! Variants of the small presets, each with one more fault, one tighter limit or no reductions.
+//! They find bugs that lie just outside what a preset's author had in mind.
 
 use std::{
     io::{self, Write},
@@ -38,7 +38,8 @@ const INCREMENTED_BUDGETS: [&str; 14] = [
     "raise",
 ];
 /// Settings and limits that few presets have.
-const SETTINGS: [&str; 6] = [
+const SETTINGS: [&str; 7] = [
+    "no-reduction=all",
     "large-object-bytes=1",
     "slow-disks=yes",
     "trees=yes",

@@ -25,6 +25,7 @@ use crate::{
     hashed::Hashed,
     observer::{Observer, Witness},
     property::Property,
+    reduction::Reduction,
 };
 
 /// The minimum age of reaped cancellations: one day.
@@ -92,6 +93,11 @@ impl Cluster {
         &self.setup
     }
 
+    /// Whether the plan applies a reduction.
+    fn reduces(&self, reduction: Reduction) -> bool {
+        self.setup.reductions.has(reduction)
+    }
+
     pub(super) fn host(&self, node: NodeId) -> &Host {
         &self.hosts[self.index(node)]
     }
@@ -152,8 +158,12 @@ impl Cluster {
                 self.start(usize::from(at), observer);
             }
         }
-        self.sync_safe_disks(observer);
-        self.drop_ignored_messages();
+        if self.reduces(Reduction::EagerSync) {
+            self.sync_safe_disks(observer);
+        }
+        if self.reduces(Reduction::IgnoredMessages) {
+            self.drop_ignored_messages();
+        }
     }
 
     /// Passes membership a shard's report about its current view.
@@ -276,7 +286,7 @@ impl Cluster {
         }
     }
 
-    /// Syncs the disks of nodes that cannot crash, where a delay makes no difference.
+    /// Syncs the disks of nodes that cannot crash.
     fn sync_safe_disks(&mut self, observer: &mut dyn Observer) {
         for at in 0..self.hosts.len() {
             while !self.hosts[at].tail.is_empty() && !self.may_crash(at) {
@@ -287,12 +297,13 @@ impl Cluster {
 
     /// Drops the messages that their receivers could only ignore.
     fn drop_ignored_messages(&mut self) {
-        let is_ignored = |packet: &Hashed<Packet>| self.host(packet.to).ignores(&packet.message);
-        if self.network.iter().any(is_ignored) {
-            let mut ignored = self.network.iter().filter(|packet| is_ignored(packet));
-            debug_assert!(ignored.all(|packet| self.host(packet.to).is_unaffected_by(packet)));
-            let left = self.network.iter().filter(|packet| !is_ignored(packet));
-            self.network = Hashed::new(left.cloned().collect());
+        for index in (0..self.network.len()).rev() {
+            let packet = &self.network[index];
+            let host = self.host(packet.to);
+            // The second condition keeps a stale response that a changed core would count.
+            if host.ignores(&packet.message) && host.is_unaffected_by(packet) {
+                self.network.make_mut().remove(index);
+            }
         }
     }
 
@@ -336,7 +347,7 @@ impl Cluster {
         }
     }
 
-    /// Puts a message in flight, unless the same one is in flight already.
+    /// Puts a message in flight.
     fn send(&mut self, packet: Packet, observer: &mut dyn Observer) {
         if matches!(packet.message, MemberMessage::Promise(..) | MemberMessage::Accepted(..)) {
             observer.exercise(Property::AcknowledgementsAreTrue.into());
@@ -355,8 +366,9 @@ impl Cluster {
                 observer.note(Witness::Rivals);
             }
         }
-        if let Err(at) = self.network.binary_search_by(|known| (**known).cmp(&packet)) {
-            self.network.make_mut().insert(at, Hashed::new(packet));
+        match self.network.binary_search_by(|known| (**known).cmp(&packet)) {
+            Ok(_) if self.reduces(Reduction::MessageSet) => {}
+            Ok(at) | Err(at) => self.network.make_mut().insert(at, Hashed::new(packet)),
         }
     }
 

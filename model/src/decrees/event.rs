@@ -49,14 +49,13 @@ impl Cluster {
             if !host.tail.is_empty() {
                 events.push(Event::Sync(node));
             }
-            if self.is_the_turn_of(node) && host.may_propose() && self.left(Budget::Propose) > 0 {
+            if host.propose_is_set && self.is_the_turn_of(node) && self.left(Budget::Propose) > 0 {
                 events.push(Event::Propose(node));
             }
             if !host.unreported.is_empty() {
                 events.push(Event::Report(node));
             }
-            let may_bump = self.setup().raising.contains(&node) && host.may_bump();
-            if may_bump && self.left(Budget::Raise) > 0 {
+            if self.setup().raising.contains(&node) && self.left(Budget::Raise) > 0 {
                 events.push(Event::Bump(node));
             }
             if self.setup().reaper == Some(node) && self.left(Budget::Reap) > 0 {

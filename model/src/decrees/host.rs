@@ -59,24 +59,9 @@ impl Host {
         self.membership.is_some()
     }
 
-    /// Whether the proposal timer is set and a proposal is due.
-    pub(super) fn may_propose(&self) -> bool {
-        let is_due = |membership: &Membership| {
-            let changes = membership.view().is_some_and(|view| view.next().is_some());
-            changes || membership.staged().next().is_some()
-        };
-        self.propose_is_set && self.membership.as_ref().is_some_and(is_due)
-    }
-
     /// Whether it has promised or voted in any ballot.
     pub(super) fn has_promised(&self) -> bool {
         self.newest_save().promised.round > 0
-    }
-
-    /// Whether a bumped view would differ from the current view in more than its id.
-    pub(super) fn may_bump(&self) -> bool {
-        let view = self.membership.as_ref().and_then(|membership| membership.view());
-        self.has_promised() || view.is_some_and(|view| view.next().is_some())
     }
 
     /// Returns the most recently written state, synced or not.
@@ -84,15 +69,18 @@ impl Host {
         self.tail.last().map_or(&self.saved, |pending| &pending.saved)
     }
 
-    /// Whether a message would have no effect now.
+    /// Whether a message that it [ignores](Self::ignores) really has no effect now.
     pub(super) fn is_unaffected_by(&self, packet: &Packet) -> bool {
-        let from = packet.from;
-        let message = packet.message.clone();
+        let Some(before) = &self.membership else { return true };
+        let mut after = before.clone();
         let mut effects = Vec::new();
-        if let Some(mut membership) = self.membership.clone() {
-            membership.step(MemberInput::Message { from, message }, &mut effects);
-        }
-        effects.is_empty()
+        let input = MemberInput::Message { from: packet.from, message: packet.message.clone() };
+        after.step(input, &mut effects);
+        // A proposer records a surplus promise for its ballot, but has already chosen its decree.
+        let promised = self.newest_save().promised;
+        let is_surplus =
+            matches!(packet.message, MemberMessage::Promise(_, ballot, _) if ballot == promised);
+        effects.is_empty() && (is_surplus || after == *before)
     }
 
     /// Whether a message can have no effect from now on, whatever else happens.

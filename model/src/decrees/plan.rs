@@ -14,7 +14,10 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use crate::budget::{Budget, Budgets};
+use crate::{
+    budget::{Budget, Budgets},
+    reduction::Reductions,
+};
 
 /// A small cluster of members, the changes that are staged in it, and its faults.
 #[derive(Clone, Debug)]
@@ -37,8 +40,7 @@ pub struct DecreePlan {
     pub proposing: Vec<u8>,
     /// The members that may crash, within the budget.
     pub crashing: Vec<u8>,
-    /// The members whose shards may request a view bump, within the budget, once the member has
-    /// made a promise. Before that, a bumped view differs from the first view only in its id.
+    /// The members whose shards may request a view bump, within the budget.
     pub raising: Vec<u8>,
     /// The member whose shard may begin a reap round, within the budget.
     pub reaper: Option<u8>,
@@ -46,6 +48,8 @@ pub struct DecreePlan {
     pub floor: AddId,
     /// How often each kind of event may happen.
     pub budgets: Budgets,
+    /// The reductions that are applied.
+    pub reductions: Reductions,
 }
 
 /// The constants shared by all states of a membership model.
@@ -65,6 +69,7 @@ pub(super) struct DecreeSetup {
     pub(super) raising: Vec<u8>,
     pub(super) reaper: Option<u8>,
     pub(super) floor: AddId,
+    pub(super) reductions: Reductions,
     /// The page of a reap round.
     pub(super) page: Arc<ReapPage>,
 }
@@ -92,6 +97,7 @@ impl DecreePlan {
             reaper: None,
             floor: AddId(1),
             budgets: Budgets::default(),
+            reductions: Reductions::default(),
         }
     }
 
@@ -147,6 +153,7 @@ impl DecreePlan {
             raising: self.raising.clone(),
             reaper: self.reaper,
             floor: self.floor,
+            reductions: self.reductions,
             page: Arc::new(page),
             nodes,
         }

@@ -125,6 +125,18 @@ impl Preset {
         Ok(preset)
     }
 
+    /// Returns the path of its file. That of a built-in preset is relative to the repository.
+    pub(crate) fn path(&self) -> String {
+        let name = &self.name;
+        let is_among = |presets: &[Self]| presets.iter().any(|preset| preset.name == *name);
+        match Subject::of(name) {
+            Some(subject) => format!("model/presets/{}/{name}.preset", subject.name),
+            None if is_among(Self::nightly()) => format!("model/presets/nightly/{name}.preset"),
+            None if is_among(Self::examples()) => format!("model/examples/{name}.preset"),
+            None => name.clone(),
+        }
+    }
+
     /// The text of its file.
     pub(crate) fn text(&self) -> &str {
         &self.text

@@ -177,7 +177,7 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           handoff-page first-source first-fallback read-all-one-in max-siblings \
                           max-cart-entries max-loss-requests tree-page reap-page max-marks \
                           repair-parallel max-pending max-replied max-object-bytes \
-                          large-object-bytes page-bytes key-owners";
+                          large-object-bytes page-bytes key-owners no-reduction";
 
 /// Returns the error for a key that is neither among `keys` nor a budget.
 fn unknown(key: &str, keys: &str) -> ErrorMessage {
@@ -207,6 +207,7 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         "strict-w" => plan.strict_w = Some(line.number()?),
         "clock-entries" => plan.clock_entries = Some(line.limit()?),
         "require" => plan.required.push(line.property(Property::OPT_IN)?),
+        "no-reduction" => plan.reductions.switch_off(line.value)?,
         "cancelled" => plan.cancelled_bound = line.number()?.into(),
         "other-owners" => plan.others.owners = line.number()?,
         "other-r" => plan.others.quorums.r = line.number()?,
@@ -298,7 +299,7 @@ pub(super) fn spread(name: &str) -> Result<Spread, ErrorMessage> {
 
 /// The keys of the membership model besides budgets, for suggestions.
 const DECREE_KEYS: &str = "voters owners change reports shards gossip proposing crashing raising \
-                           reaper floor why shows states";
+                           reaper floor no-reduction why shows states";
 
 /// Parses a membership-model plan.
 fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, ErrorMessage> {
@@ -320,6 +321,7 @@ fn set_decrees(plan: &mut DecreePlan, line: &Line<'_>) -> Result<bool, ErrorMess
         "owners" => plan.owners = line.number()?,
         "reports" => plan.reports = line.flag()?,
         "shards" => plan.shards = line.number()?.into(),
+        "no-reduction" => plan.reductions.switch_off(line.value)?,
         "gossip" => plan.gossip = line.flag()?,
         "proposing" => {
             plan.proposing = line.nodes()?;

@@ -19,6 +19,13 @@ impl fmt::Display for Preset {
             Plan::World(plan) => write_world(plan, f)?,
             Plan::Decrees(plan) => write_decrees(plan, f)?,
         }
+        let reductions = match &self.plan {
+            Plan::World(plan) => plan.reductions,
+            Plan::Decrees(plan) => plan.reductions,
+        };
+        reductions
+            .switched_off()
+            .try_for_each(|off| writeln!(f, "no-reduction: {}", off.name()))?;
         self.expects.map_or(Ok(()), |property| writeln!(f, "expect: {property}"))?;
         self.shows.iter().try_for_each(|witness| writeln!(f, "shows: {witness}"))?;
         self.states.map_or(Ok(()), |states| writeln!(f, "states: {states}"))

@@ -8,6 +8,7 @@ use cartwheel_protocol::{FreeSpace, Timer};
 use crate::{
     budget::Budget,
     hashed::FoldHasher,
+    reduction::Reduction,
     world::{World, plan::Suspicion},
 };
 
@@ -248,35 +249,25 @@ impl World {
     fn list_timers(&self, actions: &mut Vec<Action>) {
         for (at, host) in self.hosts.iter().enumerate() {
             for timer in &host.timers {
-                let matters = match timer {
-                    Timer::Recover => host.disk.has_corruption(),
-                    Timer::Handoff => self.may_hand_off(at),
-                    Timer::Fallback(_)
-                    | Timer::Deadline(_)
-                    | Timer::CatchUp
-                    | Timer::AntiEntropy
-                    | Timer::Trees
-                    | Timer::Barrier
-                    | Timer::Reap => true,
-                };
-                if budget_of(*timer).is_none_or(|budget| self.left(budget) > 0) && matters {
+                let is_idle = *timer == Timer::Handoff
+                    && self.reduces(Reduction::OwnerHandoff)
+                    && self.owns_every_key(at);
+                if budget_of(*timer).is_none_or(|budget| self.left(budget) > 0) && !is_idle {
                     actions.push(Action::Fire(at as u8, *timer));
                 }
             }
         }
     }
 
-    /// Whether the handoff timer can have an effect at a node. Owners store no hints, and a node
-    /// with an empty disk only has to report that it is drained. With several partitions, a pass
-    /// may be incomplete when the view changes.
-    fn may_hand_off(&self, at: usize) -> bool {
-        let host = &self.hosts[at];
+    /// Whether a node owns every partition in every bucket, so that it can hold no hint.
+    fn owns_every_key(&self, at: usize) -> bool {
+        let plan = &self.setup.plan;
+        let n = match plan.others.owners {
+            0 => plan.owners,
+            others => others.min(plan.owners),
+        };
         self.view_of(at).is_some_and(|view| {
-            let reports =
-                !self.setup.plan.decrees.is_empty() && !view.is_member(self.setup.nodes[at]);
-            let owns = self.setup.plan.partitions == 1
-                && self.setup.owns_in(at, view, &self.setup.keys[0]);
-            !owns && (!host.disk.is_empty() || reports)
+            view.partitions().iter().all(|partition| view.owns(self.setup.nodes[at], partition, n))
         })
     }
 
@@ -295,13 +286,8 @@ impl World {
         let host = &self.hosts[usize::from(node)];
         let is_among = |nodes: &[u8]| nodes.is_empty() || nodes.contains(&node);
         if host.is_up() && self.left(Budget::Crash) > 0 && is_among(&self.setup.plan.crashing) {
-            actions.push(Action::Crash { node, keep: 0 });
-            let tail = host.disk.tail().iter().enumerate();
-            // Keeping an empty batch is equivalent to losing it.
-            actions.extend(
-                tail.filter(|(_, batch)| !batch.is_empty())
-                    .map(|(keep, _)| Action::Crash { node, keep: keep as u8 + 1 }),
-            );
+            let keeps = 0..=host.disk.tail().len() as u8;
+            actions.extend(keeps.map(|keep| Action::Crash { node, keep }));
         }
         // The crashed process's remaining messages are dropped all together or not at all.
         // Delivering some after the restart and losing others requires the `drop` budget.

@@ -119,18 +119,6 @@ impl Disk {
         }
     }
 
-    /// Whether the disk has no durable records and no unsynced writes.
-    pub fn is_empty(&self) -> bool {
-        self.durable.is_empty() && self.tail.iter().all(|batch| batch.is_empty())
-    }
-
-    /// Whether a record is corrupt, or marked as corrupt and not repaired yet.
-    pub(crate) fn has_corruption(&self) -> bool {
-        let unsynced = self.tail.iter().flat_map(|batch| batch.writes.iter()).map(|(key, _)| key);
-        let mut keys = self.durable.iter().map(|(key, _)| key).chain(unsynced);
-        keys.any(|key| self.cell(key).is_some_and(|cell| !cell.is_intact()))
-    }
-
     /// Whether every durable record is readable and not marked corrupt.
     pub(crate) fn is_intact(&self) -> bool {
         self.durable.iter().all(|(_, cell)| cell.is_intact())

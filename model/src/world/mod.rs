@@ -45,6 +45,7 @@ use crate::{
     budget::{Budget, Budgets},
     hashed::Hashed,
     observer::{Observer, Witness},
+    reduction::Reduction,
 };
 
 /// The response time of a distant node in milliseconds, about the longest that can be measured.
@@ -98,10 +99,11 @@ impl World {
         for Suspicion { node, other } in plan.suspicions.iter().copied() {
             world.suspect(node, other, true, &mut ());
         }
-        // Start with fully built Merkle trees. Only a crash makes them incomplete again.
-        for at in 0..world.hosts.len() {
-            while world.hosts[at].timers.contains(&Timer::Trees) {
-                world.input(at, Input::Timeout(Timer::Trees), &mut ());
+        if world.reduces(Reduction::BuiltTrees) {
+            for at in 0..world.hosts.len() {
+                while world.hosts[at].timers.contains(&Timer::Trees) {
+                    world.input(at, Input::Timeout(Timer::Trees), &mut ());
+                }
             }
         }
         if let Some(op) = plan.begins_after {
@@ -128,6 +130,11 @@ impl World {
     /// Returns the remaining budget for this kind of event.
     pub fn left(&self, kind: Budget) -> u8 {
         self.left.left(kind)
+    }
+
+    /// Whether the plan applies a reduction.
+    fn reduces(&self, reduction: Reduction) -> bool {
+        self.setup.plan.reductions.has(reduction)
     }
 
     /// The id of the node with this number.
@@ -348,12 +355,12 @@ impl World {
         }
     }
 
-    /// Whether no crash can happen any more.
+    /// Whether disks sync at once, because no crash can happen any more.
     fn disks_are_safe(&self) -> bool {
-        self.left(Budget::Crash) == 0
+        self.left(Budget::Crash) == 0 && self.reduces(Reduction::EagerSync)
     }
 
-    /// Whether a node's fsync latency can be ignored: no crash is left and its disk is not slow.
+    /// Whether a node's fsync latency is ignored: no crash is left and its disk is not slow.
     fn is_safe(&self, at: usize) -> bool {
         let plan = &self.setup.plan;
         let may_be_slow = plan.slow.is_empty() || plan.slow.contains(&(at as u8));
@@ -420,7 +427,8 @@ impl World {
     fn send(&mut self, from: NodeId, to: NodeId, message: Message) {
         let is_lost = self.hosts[self.setup.index(to)].is_lost;
         if !is_lost {
-            self.network.make_mut().send(Packet { from, to, message });
+            let is_set = self.reduces(Reduction::MessageSet);
+            self.network.make_mut().send(Packet { from, to, message }, is_set);
         }
     }
 }

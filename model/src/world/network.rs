@@ -1,5 +1,4 @@
-//! The network: a set of messages in flight. Sending a message that is already in flight changes
-//! nothing.
+//! The network: the messages in flight, which may arrive in any order.
 
 use std::fmt;
 
@@ -28,10 +27,11 @@ impl Network {
         &self.0
     }
 
-    /// Puts a message in flight, unless an identical one is in flight already.
-    pub fn send(&mut self, packet: Packet) {
-        if let Err(at) = self.0.binary_search_by(|known| (**known).cmp(&packet)) {
-            self.0.insert(at, Hashed::new(packet));
+    /// Puts a message in flight, unless `is_set` and an identical one is in flight already.
+    pub fn send(&mut self, packet: Packet, is_set: bool) {
+        match self.0.binary_search_by(|known| (**known).cmp(&packet)) {
+            Ok(_) if is_set => {}
+            Ok(at) | Err(at) => self.0.insert(at, Hashed::new(packet)),
         }
     }
 

@@ -11,6 +11,7 @@ use cartwheel_protocol::{Effect, Input, Report, SyncToken, view::View};
 
 use crate::{
     hashed::{Hashed, IdentityHasher, fingerprint},
+    reduction::Reduction,
     world::{
         disk::{Batch, Replacement},
         host::Host,
@@ -99,8 +100,7 @@ impl Turn {
         })
     }
 
-    /// Runs the core. A batch becomes durable immediately if it is empty or `is_safe` is set,
-    /// because fsync latency is then irrelevant.
+    /// Runs the core. A batch becomes durable immediately if it is empty or `is_safe` is set.
     fn new(
         setup: &Setup,
         host: &Hashed<Host>,
@@ -128,7 +128,9 @@ impl Turn {
             }
             Cause::Sync => host.sync(setup, view, &mut acts),
         }
-        while host.is_up() && host.disk.tail().first().is_some_and(|b| is_safe || b.is_empty()) {
+        let skips_empty = setup.plan.reductions.has(Reduction::EmptySync);
+        let is_instant = |batch: &Hashed<Batch>| is_safe || (skips_empty && batch.is_empty());
+        while host.is_up() && host.disk.tail().first().is_some_and(is_instant) {
             host.sync(setup, view, &mut acts);
         }
         Self { host: after, acts }

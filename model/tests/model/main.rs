@@ -9,6 +9,7 @@ mod examples;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod presets;
+mod reductions;
 mod ticks;
 mod validation;
 

@@ -14,6 +14,7 @@ use self::decrees::PlannedDecree;
 use crate::{
     budget::{Budget, Budgets},
     property::Property,
+    reduction::Reductions,
     world::client::{Op, Script},
 };
 
@@ -72,6 +73,7 @@ pub struct WorldPlan {
     /// The script of each client.
     pub(crate) clients: Vec<Script>,
     pub(crate) budgets: Budgets,
+    pub(crate) reductions: Reductions,
     /// The last warm-up task. Its client runs up to and including this task before the exploration
     /// begins, with immediate message delivery and fsync.
     pub(crate) begins_after: Option<Op>,
@@ -163,6 +165,7 @@ impl WorldPlan {
             slow: Vec::new(),
             clients: Vec::new(),
             budgets: Budgets::default(),
+            reductions: Reductions::default(),
             begins_after: None,
             away: Vec::new(),
             possible_suspicions: Vec::new(),

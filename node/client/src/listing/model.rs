@@ -33,15 +33,19 @@ enum Phase {
 
 const PHASES: [Phase; 3] = [Phase::Old, Phase::Joint, Phase::New];
 
-/// The view in which the write was acknowledged and the nodes that did so, up to symmetry.
-const WRITES: [(Phase, &[u64]); 7] = [
+/// The view in which the write was acknowledged and the nodes that did so: every minimal quorum.
+const WRITES: [(Phase, &[u64]); 11] = [
     (Phase::Old, &[1, 2]),
+    (Phase::Old, &[1, 3]),
     (Phase::Old, &[2, 3]),
     (Phase::Joint, &[1, 2, 4, 5]),
+    (Phase::Joint, &[1, 3, 4]),
+    (Phase::Joint, &[1, 3, 5]),
     (Phase::Joint, &[2, 3, 4]),
-    (Phase::Joint, &[1, 2, 3, 4]),
-    (Phase::New, &[4, 5]),
+    (Phase::Joint, &[2, 3, 5]),
     (Phase::New, &[3, 4]),
+    (Phase::New, &[3, 5]),
+    (Phase::New, &[4, 5]),
 ];
 
 #[derive(Clone, Copy, Debug)]
