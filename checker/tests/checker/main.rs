@@ -5,3 +5,4 @@ mod formats;
 mod generated;
 mod jepsen;
 mod pairs;
+mod wait;

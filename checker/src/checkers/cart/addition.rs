@@ -32,6 +32,8 @@ pub(crate) struct Addition {
     pub(crate) in_final_read: bool,
     /// Whether a cancellation of this addition succeeded or has an unknown outcome.
     pub(crate) maybe_cancelled: bool,
+    /// Whether an acknowledgement of this addition was withdrawn because of a `wait`.
+    pub(crate) excused: bool,
     pub(crate) duplicated: bool,
     pub(crate) phantom: bool,
     pub(crate) resurrected: bool,
@@ -85,6 +87,7 @@ impl Addition {
             returned: false,
             in_final_read: false,
             maybe_cancelled: false,
+            excused: false,
             duplicated: false,
             phantom: false,
             resurrected: false,

@@ -4,7 +4,10 @@
 
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
-use super::argument::{Argument, Item, Object};
+use super::{
+    argument::{Argument, Item, Object},
+    wait::WaitEvent,
+};
 use crate::{
     format::draft::{Draft, Subject},
     history::{
@@ -13,13 +16,20 @@ use crate::{
     },
 };
 
-/// Operations in the order of the history.
+/// Events in the order of the history.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    pub(crate) operations: Vec<Operation>,
+    pub(crate) entries: Vec<Entry>,
     items: Vec<NamedItem>,
     /// All strings of the batch, concatenated.
     texts: String,
+}
+
+/// An event that the checker needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Entry {
+    Client(Operation),
+    Wait { event: WaitEvent, index: u64, time: i64 },
 }
 
 /// One event of a client.
@@ -103,20 +113,20 @@ impl Batch {
     /// Creates an empty batch, sized for `lines` lines of `bytes` bytes in total.
     pub(crate) fn with_capacity(lines: usize, bytes: usize) -> Self {
         Self {
-            operations: Vec::with_capacity(lines),
+            entries: Vec::with_capacity(lines),
             items: Vec::with_capacity(bytes / 64),
             texts: String::with_capacity(bytes / 2),
         }
     }
 
-    /// Removes all operations but keeps the allocations.
+    /// Removes all events but keeps the allocations.
     pub(crate) fn clear(&mut self) {
-        self.operations.clear();
+        self.entries.clear();
         self.items.clear();
         self.texts.clear();
     }
 
-    /// Appends a client event. Nemesis events are skipped.
+    /// Appends an event. Nemesis events are skipped, except those of `wait`.
     ///
     /// # Errors
     /// Fails if the event lacks a required key or is not a cart operation.
@@ -127,7 +137,15 @@ impl Batch {
         argument: Option<Argument<'_>>,
     ) -> Result<(), String> {
         let Subject { process, event_type, f } = event.subject()?;
-        let Process::Client(process) = *process else { return Ok(()) };
+        let Process::Client(process) = *process else {
+            let Draft { index, time, .. } = *event;
+            self.entries.extend(WaitEvent::named(f).map(|event| Entry::Wait {
+                event,
+                index,
+                time,
+            }));
+            return Ok(());
+        };
         let operation = Operation {
             line,
             index: event.index,
@@ -143,7 +161,7 @@ impl Batch {
             down_since: event.error.as_ref().and_then(parse_down_since),
             argument: argument.map(|argument| self.push_argument(&argument)).unwrap_or_default(),
         };
-        self.operations.push(operation);
+        self.entries.push(Entry::Client(operation));
         Ok(())
     }
 

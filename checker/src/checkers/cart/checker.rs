@@ -4,12 +4,13 @@
 use hashbrown::HashTable;
 
 use super::{
-    batch::{ArgumentSpans, Batch, Operation},
+    batch::{ArgumentSpans, Batch, Entry, Operation},
     results::OpCounts,
     rules::{Finding, Read, Recorder},
     session::Sessions,
     state::{Cart, Carts, FinalRead, LocalReplica},
     timeline::{Moment, Timeline, WriteGaps},
+    wait::{Waits, Write},
 };
 use crate::history::{EventType, cart::CartOperation};
 
@@ -25,6 +26,7 @@ pub(crate) struct CartChecker {
     pub(crate) nodes: Vec<String>,
     /// The anomalies found so far, at most one per addition and class.
     pub(crate) found: Vec<Finding>,
+    pub(crate) waits: Waits,
     processes: Processes,
     sessions: Sessions,
     reads: u32,
@@ -72,11 +74,31 @@ struct Pending {
 }
 
 impl CartChecker {
-    /// Processes the next client event.
+    /// Processes the next events.
     ///
     /// # Errors
-    /// Fails if the history is malformed at this event. The check must not continue after that.
-    pub(crate) fn observe(&mut self, batch: &Batch, event: &Operation) -> Result<(), String> {
+    /// Returns the line and the reason if the history is malformed. The check must not continue.
+    pub(crate) fn observe(&mut self, batch: &Batch) -> Result<(), (u64, String)> {
+        for entry in &batch.entries {
+            match entry {
+                Entry::Client(event) => {
+                    self.observe_client(batch, event).map_err(|reason| (event.line, reason))?;
+                }
+                Entry::Wait { event, index, time } => {
+                    let moment = self.timeline.push(*index, *time);
+                    self.waits.observe(*event, moment).iter().for_each(|write| self.excuse(write));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn excuse(&mut self, write: &Write) {
+        let (cart, mut recorder) = self.cart_and_recorder(write.cart);
+        cart.excuse(write, &mut recorder);
+    }
+
+    fn observe_client(&mut self, batch: &Batch, event: &Operation) -> Result<(), String> {
         let moment = self.timeline.push(event.index, event.time);
         match event.event_type {
             EventType::Invoke => self.invoke(batch, event, moment),
@@ -151,7 +173,7 @@ impl CartChecker {
                 EventType::Fail | EventType::Info | EventType::Invoke => Ok(()),
             };
         }
-        let Pending { cart: number, strict, add, cancel, .. } = pending;
+        let Pending { cart: number, invoked, strict, add, cancel, .. } = pending;
         match outcome {
             EventType::Ok => {
                 self.gaps.acknowledge(event.time);
@@ -160,6 +182,10 @@ impl CartChecker {
                 }
                 let cart = &mut self.carts.list[number as usize];
                 cart.acknowledge(add, &cancel, strict || event.strict, moment);
+                let write = Write { cart: number, add, cancel, invoked, acknowledged: moment };
+                if let Some(write) = self.waits.acknowledged(write) {
+                    self.excuse(&write);
+                }
             }
             EventType::Fail => {
                 self.gaps.give_up(event.time);

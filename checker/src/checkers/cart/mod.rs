@@ -13,6 +13,8 @@
 //! - Violations of the session guarantees *read your writes* and *monotonic reads* are also only
 //!   reported, unless they break the rule for strict reads. A strict read may return a write that
 //!   is not yet acknowledged, and the next one may miss it.
+//! - A write is [`Excused`] if it overlaps the span from the start of a `wait` to the destruction of
+//!   disks that follows. Its outcome then counts as unknown.
 //!
 //! Events are ordered by their position in the history, not by their timestamps. A harness marks
 //! reads as final (`final?`) only when repair has ended. Without final reads the verdict is
@@ -30,10 +32,12 @@ mod state;
 mod stream;
 mod timeline;
 mod tracker;
+mod wait;
 
 use std::path::Path;
 
-pub use results::{Anomaly, Availability, Class, Diverged, OpCounts, Results};
+pub use results::{Anomaly, Availability, Class, Diverged, Excused, OpCounts, Results};
+pub use wait::{DESTROY_DISKS, START_WAIT, STOP_WAIT};
 
 use self::{argument::Argument, batch::Batch, checker::CartChecker};
 pub use crate::history::cart::{CartValue, Item, down_since};
@@ -42,7 +46,7 @@ use crate::{
     history::Event,
 };
 
-/// Checks the history of a cart workload. Nemesis events are ignored.
+/// Checks the history of a cart workload. Nemesis events other than those of `wait` are ignored.
 ///
 /// If the history is malformed (for example, a completion has no invocation), the verdict is
 /// unknown and the result's `error` names the event.
@@ -92,5 +96,5 @@ fn observe(
     };
     batch.clear();
     batch.push(0, &draft, argument)?;
-    batch.operations.iter().try_for_each(|operation| checker.observe(batch, operation))
+    checker.observe(batch).map_err(|(_, reason)| reason)
 }

@@ -39,12 +39,17 @@ pub(crate) fn report(mut checker: CartChecker) -> Results {
             let failed = state.attempts > 0 && state.attempts == state.failed_attempts;
             if state.returned && failed {
                 add(Class::Denied, Moment::NEVER, Moment::NEVER);
-            } else if state.returned && state.attempts > 0 && !state.is_acknowledged() {
+            } else if state.returned && state.attempts > 0 && !was_acknowledged(state) {
                 recovered.push(cart.add_id(addition).to_owned());
             }
         }
     }
     fill(checker, &found, recovered)
+}
+
+/// Returns whether an addition was acknowledged, even if only by a write that is excused.
+fn was_acknowledged(state: &Addition) -> bool {
+    state.is_acknowledged() || state.excused
 }
 
 /// Returns whether an addition was acknowledged, cannot have been cancelled, and is in no final
@@ -96,8 +101,8 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
     let diverged = diverged(&checker);
     let unread = unread(&checker);
     let worst_stale = worst_stale(&checker, found);
-    let acknowledged_count = count(&checker, Addition::is_acknowledged);
-    let error = explain(&checker, acknowledged_count, &unread);
+    let acknowledged_count = count(&checker, was_acknowledged);
+    let error = explain(&checker, count(&checker, Addition::is_acknowledged), &unread);
     let sound = [&lost, &resurrected, &phantom, &duplicated, &denied, &stale_strict]
         .into_iter()
         .all(Vec::is_empty)
@@ -112,6 +117,7 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
         attempt_count: count(&checker, |state| state.attempts > 0),
         acknowledged_count,
         due_count: count(&checker, |state| state.is_acknowledged() && state.is_due()),
+        excused: checker.waits.excused,
         unknown_count,
         lost_count: (!lost.is_empty() || unknown_count == 0).then_some(lost.len() as u64),
         lost,
@@ -165,7 +171,8 @@ fn names(checker: &CartChecker, found: &[Finding], class: Class) -> Vec<String> 
 /// Returns the reason why the history is inconclusive, if it is.
 fn explain(checker: &CartChecker, acknowledged_count: u64, unread: &[u32]) -> Option<String> {
     if acknowledged_count == 0 {
-        return Some("no addition was acknowledged".to_owned());
+        let when = if checker.waits.excused.is_some() { " outside a wait" } else { "" };
+        return Some(format!("no addition was acknowledged{when}"));
     }
     let failed = |cart: &&Cart| !cart.failed_final_reads.is_empty();
     let failed: Vec<&str> = checker.carts.list.iter().filter(failed).map(|c| &*c.name).collect();

@@ -22,8 +22,12 @@ pub struct Results {
     pub attempt_count: u64,
     /// Additions that were acknowledged.
     pub acknowledged_count: u64,
-    /// Acknowledged additions that cannot have been cancelled. Only these can be lost.
+    /// Acknowledged additions that cannot have been cancelled and are not excused. Only these can
+    /// be lost.
     pub due_count: u64,
+    /// The writes that were allowed to be lost; `None` unless disks were destroyed after a `wait`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub excused: Option<Excused>,
     /// Due additions that no final read returned, but that an unread node might hold.
     pub unknown_count: u64,
     /// The length of `lost`; `None` instead of 0 if any addition is unknown.
@@ -94,6 +98,17 @@ pub struct Results {
     /// The number of carts with no final read after an acknowledged addition. Any such cart makes
     /// the history inconclusive.
     pub unread_count: u64,
+}
+
+/// The acknowledged writes that overlap the span from a [`START_WAIT`](super::START_WAIT) event to
+/// its last [`DESTROY_DISKS`](super::DESTROY_DISKS).
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Excused {
+    /// The number of writes.
+    pub write_count: u64,
+    /// The number of those that removed something.
+    pub removal_count: u64,
 }
 
 /// A cart whose replicas differ.
@@ -215,6 +230,7 @@ impl Results {
             attempt_count: 0,
             acknowledged_count: 0,
             due_count: 0,
+            excused: None,
             unknown_count: 0,
             lost_count: None,
             lost: Vec::new(),

@@ -8,6 +8,7 @@ use super::{
     state::{Cart, DeferredMiss},
     timeline::{Moment, Timeline},
     tracker::Miss,
+    wait::Write,
 };
 
 /// An anomaly of one addition.
@@ -138,6 +139,32 @@ impl Cart {
                 self.expected[kind as usize].enter(kind, addition, &mut self.additions);
             }
         }
+    }
+
+    /// Withdraws the acknowledgement of a write. Earlier reads that missed it still count, and so
+    /// does an earlier acknowledgement of the same addition or cancellation.
+    pub(crate) fn excuse(&mut self, write: &Write, recorder: &mut Recorder<'_>) {
+        let withdraw = |moment: &mut Moment| {
+            if *moment == write.acknowledged {
+                *moment = Moment::NEVER;
+            }
+        };
+        for &addition in &write.cancel {
+            let state = &mut self.additions[addition as usize];
+            withdraw(&mut state.cancelled);
+            withdraw(&mut state.cancelled_strictly);
+        }
+        let Some(addition) = write.add else { return };
+        for kind in ReadKind::ALL {
+            if self.additions[addition as usize].promised(kind) == write.acknowledged {
+                self.end_miss(kind, addition, recorder);
+                self.expected[kind as usize].leave(kind, addition, &mut self.additions);
+            }
+        }
+        let state = &mut self.additions[addition as usize];
+        withdraw(&mut state.acknowledged);
+        withdraw(&mut state.acknowledged_strictly);
+        state.excused = true;
     }
 
     /// Records that a write definitely failed.

@@ -38,11 +38,9 @@ pub(super) fn check(reader: impl BufRead + Send) -> Result<Results, ReadError> {
         let mut checker = CartChecker::default();
         // A closed channel marks the end of the file.
         for (batch, end) in parsers.iter().cycle().map_while(|batches| batches.recv().ok()) {
-            for operation in &batch.operations {
-                checker
-                    .observe(&batch, operation)
-                    .map_err(|reason| ReadError::Malformed { line: operation.line, reason })?;
-            }
+            checker
+                .observe(&batch)
+                .map_err(|(line, reason)| ReadError::Malformed { line, reason })?;
             end?;
         }
         Ok(report::report(checker))
