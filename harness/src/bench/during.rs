@@ -59,9 +59,10 @@ pub struct Phase {
 }
 
 /// Whether the nemesis works on a benchmark's cluster, which has one zone, mounts no disks and
-/// runs on loopback.
+/// runs on loopback. Only the driver of a campaign carries out `wait`.
 fn is_supported(nemesis: &Nemesis) -> bool {
-    !nemesis.needs(Need::Zones)
+    nemesis != Nemesis::WAIT
+        && !nemesis.needs(Need::Zones)
         && !nemesis.needs(Need::OwnDisks)
         && !nemesis.needs(Need::KernelNetwork)
 }
@@ -78,7 +79,7 @@ pub(super) fn parse(name: &str) -> Result<&'static Nemesis, String> {
     if is_supported(nemesis) {
         return Ok(nemesis);
     }
-    let reason = "it needs several zones or mounted disks, which only `campaign` sets up";
+    let reason = "it needs zones, mounted disks or a history, which only `campaign` sets up";
     Err(format!("{reason}; choose one of {}", supported()))
 }
 

@@ -11,14 +11,15 @@ use std::{
 use cartwheel_campaign::driver::Totals;
 use cartwheel_checker::{
     Event, EventType, Format, JsonLines, Process, Value,
-    cart::{CartValue, Item},
+    cart::{CartValue, Item, START_WAIT, STOP_WAIT},
     cas_register::CONDITION_FAILED,
     read_history,
     writable::{self, ClientKind},
 };
 
 /// Nemesis events that are not faults.
-const NOT_FAULTS: [&str; 4] = ["heal", "quiet", "waits-for", writable::STALL];
+const NOT_FAULTS: [&str; 6] =
+    ["heal", "quiet", "waits-for", START_WAIT, STOP_WAIT, writable::STALL];
 
 /// What was read from a history file.
 #[derive(Debug, Default)]

@@ -85,6 +85,11 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
             format!(", and possibly {unknown} more")
         };
     }
+    if let Some(excused) = check.excused {
+        kept.sentence +=
+            &format!("; {} during wait excused", counted(excused.write_count, "write"));
+    }
+    let removals = history.removals.saturating_sub(check.excused.unwrap_or_default().removal_count);
     let fresh = if check.fresh_reads {
         Property::new(
             "no read was stale",
@@ -105,7 +110,7 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
         kept,
         Property::new(
             "no removed item came back",
-            evidence(check.resurrected_count, history.removals, "removal"),
+            evidence(check.resurrected_count, removals, "removal"),
             format!("{} came back", counted(check.resurrected_count, "removed item")),
         ),
         Property::new(

@@ -52,7 +52,7 @@ pub use cartwheel_properties::{Behaviour, Property, Violation};
 /// The protocol core, re-exported for code that drives a cluster.
 pub use cartwheel_protocol as protocol;
 pub use cluster::{
-    Cluster, Counts, Observed, REPLICATION_PATHS,
+    BarrierCall, Cluster, Counts, Observed, REPLICATION_PATHS,
     entry_trace::{EntryEvent, Subject},
     links::{Cut, Link, Traffic},
     scripted,

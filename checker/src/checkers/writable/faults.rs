@@ -6,7 +6,10 @@ use std::{
 };
 
 use super::{OVERLOAD_RECOVERY_NS, RECONNECT_NS, RECOVERY_NS};
-use crate::history::{Event, Value};
+use crate::{
+    cart::{DESTROY_DISKS, START_WAIT, STOP_WAIT},
+    history::{Event, Value},
+};
 
 /// The faults of links, whose values end in a map from each receiver to its senders. A slow or
 /// lossy link counts as cut.
@@ -48,7 +51,7 @@ const TRANSIENT: [(&str, &str); 19] = [
     ("readdress", "after-readdress"),
 ];
 /// Faults that last until the next quiet point, each paired with its follow-up event.
-const PERSISTENT: [(&str, &str); 10] = [
+const PERSISTENT: [(&str, &str); 11] = [
     ("join", "after-join"),
     ("leave", "after-leave"),
     ("remove", "after-remove"),
@@ -56,6 +59,7 @@ const PERSISTENT: [(&str, &str); 10] = [
     ("weight", "after-weight"),
     ("wipe", "after-wipe"),
     (ZONE_GONE, ZONE_REPLACED),
+    (DESTROY_DISKS, STOP_WAIT),
     ("corrupt", "start-corrupted"),
     ("start-clone", "stop-clone"),
     ("copy-store", "roll-back"),
@@ -142,7 +146,7 @@ impl Faults {
             self.moved.clear();
         } else if f == "heal" {
             self.end_all(event.time, |fault| !fault.lasts);
-        } else if matches!(f, "quiet" | "waits-for")
+        } else if matches!(f, "quiet" | "waits-for" | START_WAIT)
             || PERSISTENT.iter().any(|(_, later)| *later == f)
         {
             // These events neither start nor end a fault.

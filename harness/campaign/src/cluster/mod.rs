@@ -97,6 +97,26 @@ pub trait Cluster {
     /// Describes the nodes that exited unexpectedly, each with its last log lines.
     fn unexpected_errors(&self) -> Vec<String>;
 
+    /// Runs a barrier, as `cartwheel wait` does (rule B1).
+    ///
+    /// # Errors
+    /// Fails with what the barrier still waits for after `timeout`.
+    fn barrier(&self, _timeout: Duration) -> LocalBoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Err("this cluster has no barrier".to_owned()) })
+    }
+
+    /// Kills all these nodes, then erases their disks and replaces them with empty nodes. That
+    /// takes `--accept-loss`, because some partitions have lost a quorum of their owners (rule L3).
+    ///
+    /// # Errors
+    /// Fails if that is impossible, which aborts the campaign.
+    fn destroy_disks<'a>(
+        &'a self,
+        _nodes: &'a [NodeNumber],
+    ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(async { anyhow::bail!("the disks of this cluster cannot be destroyed") })
+    }
+
     /// Returns the current leader, if the store has one and it is neither down nor paused.
     fn leader(&self) -> LocalBoxFuture<'_, Option<NodeNumber>> {
         Box::pin(async { None })

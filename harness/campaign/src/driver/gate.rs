@@ -56,9 +56,14 @@ impl Gate {
 
     /// Opens the gate, and adds `shut_for` to the time that the clock was paused.
     pub(super) fn open(&self, shut_for: Duration) {
-        self.paused_for.set(self.paused_for.get() + shut_for);
+        self.delay(shut_for);
         self.is_shut.set(false);
         self.wake();
+    }
+
+    /// Delays the clock by `more`, which postpones the schedule and the end of the workload.
+    pub(super) fn delay(&self, more: Duration) {
+        self.paused_for.set(self.paused_for.get() + more);
     }
 
     /// Delays the clock by `more` for clients that lag, but by at most `max` in total.

@@ -115,7 +115,7 @@ impl Events {
 }
 
 /// Encodes a list of nodes as an event value.
-pub(super) fn node_names(nodes: &[NodeNumber]) -> Value {
+pub(crate) fn node_names(nodes: &[NodeNumber]) -> Value {
     Value::Vector(nodes.iter().map(|node| node.to_string().into()).collect())
 }
 

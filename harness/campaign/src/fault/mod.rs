@@ -34,6 +34,7 @@ pub use nemesis::{Need, Nemesis};
 pub use network::shape::{Connections, Shape};
 pub use process::upgrade::Build;
 
+pub(crate) use describe::node_names;
 pub(crate) use process::clock::DAY_S;
 
 // One row per nemesis: its constant in `Nemesis`, its module and its fault types.
@@ -60,6 +61,7 @@ nemeses! {
     UPGRADE in process::upgrade: Upgrade;
     POWER in disk::power: Power;
     OVERLOAD in cluster::overload: Overload;
+    WAIT in disk::wait: Wait;
 }
 
 impl Nemesis {

@@ -24,6 +24,8 @@ pub struct Nemesis {
 pub enum Need {
     /// Links between nodes: two nodes or more.
     Links,
+    /// Five nodes or more, so that two are a minority.
+    FiveNodes,
     /// Two zones or more.
     Zones,
     /// At least two copies of every acknowledged write: W ≥ 2.

@@ -142,6 +142,7 @@ impl<'a> Attempt<'a> {
                 }
             }
         }
+        self.planner.make_way_for_barriers();
         (self.planner.faults, self.planner.quiet_at_ms)
     }
 
@@ -217,7 +218,7 @@ impl<'a> Attempt<'a> {
         let Generated { at_ms, fault } = generators::draw(nemesis, &mut self.planner, at_ms)?;
         let left = self.planner.end_ms.saturating_sub(at_ms + 1);
         let mut for_ms = fixed_ms.unwrap_or_else(|| self.duration_ms(nemesis)).min(left);
-        if nemesis == Nemesis::ZONE_DESTROY {
+        if nemesis == Nemesis::ZONE_DESTROY || nemesis == Nemesis::WAIT {
             // Leave time for the replacement to run under load.
             for_ms = for_ms.min(MIN_FAULT_MS.max(left / 2));
             self.planner.note_wipe(&fault.nodes(), at_ms + for_ms);

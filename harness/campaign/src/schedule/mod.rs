@@ -6,7 +6,7 @@
 //! remain, and all faults end before the time limit. At a *quiet point* no fault is active, clients
 //! pause, and the campaign's clock stops until the replicas have converged. The budget has two
 //! exceptions, which lose no durable write: all nodes may lose power together, and a long schedule
-//! may kill a majority.
+//! may kill a majority. A [`Wait`] counts as one lost disk.
 
 mod generate;
 mod generators;
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Fault, NEMESES, Nemesis, NodeNumber};
+use crate::fault::{Fault, NEMESES, Nemesis, NodeNumber, Wait};
 
 /// The minimum cluster size that a schedule leaves: the default replication factor.
 pub const MIN_MEMBERS: usize = 3;
@@ -184,6 +184,12 @@ pub enum ScheduleError {
         /// The fault's number, from 1.
         number: usize,
     },
+    /// A `wait` names one node twice.
+    #[error("fault {number} must name two different nodes")]
+    SameNode {
+        /// The fault's number, from 1.
+        number: usize,
+    },
     /// A fault is active at a quiet point.
     #[error("fault {number} is active at the quiet point at {at_ms} ms")]
     NotQuiet {
@@ -228,6 +234,9 @@ impl Schedule {
             }
             if planned.at_leader && !fault.can_aim() {
                 return Err(ScheduleError::CannotAim { number });
+            }
+            if matches!(fault, Fault::Wait(Wait { nodes: [one, other], .. }) if one == other) {
+                return Err(ScheduleError::SameNode { number });
             }
             if let Some(node) = cost.joins {
                 if !known.insert(node) {

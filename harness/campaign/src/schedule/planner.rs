@@ -118,6 +118,18 @@ impl<'a> Planner<'a> {
         self.rng.pick(&free).copied()
     }
 
+    /// Picks settled members that are up and may all go down within the budget.
+    pub(super) fn pick_members<const COUNT: usize>(
+        &mut self,
+        at_ms: u64,
+    ) -> Option<[NodeNumber; COUNT]> {
+        let mut free = self.free(self.members.settled(at_ms), at_ms);
+        self.rng.shuffle(&mut free);
+        let nodes = *free.first_chunk()?;
+        self.make_room(COUNT, at_ms)?;
+        Some(nodes)
+    }
+
     /// Picks a zone whose nodes are all up and may all go down within the budget. It is never the
     /// only zone.
     pub(super) fn pick_zone(&mut self, at_ms: u64) -> Option<(ZoneNumber, Vec<NodeNumber>)> {
@@ -207,10 +219,29 @@ impl<'a> Planner<'a> {
         Some(at_ms)
     }
 
-    /// Records when a destroyed zone loses its disks, which is at the end of the fault.
+    /// Records that nodes lose their disks at `at_ms`, which is the end of their fault.
     pub(super) fn note_wipe(&mut self, nodes: &[NodeNumber], at_ms: u64) {
         self.lost_at_ms = at_ms;
         nodes.iter().for_each(|node| self.members.unsettle(*node, at_ms));
+    }
+
+    /// Ends all other faults before each barrier, which they would block. Drops those that are then
+    /// too short.
+    pub(super) fn make_way_for_barriers(&mut self) {
+        let is_wait = |planned: &Planned| matches!(planned.fault, Fault::Wait(_));
+        let waits = self.faults.iter().filter(|planned| is_wait(planned));
+        for barrier_ms in waits.map(|wait| wait.at_ms + wait.for_ms).collect::<Vec<_>>() {
+            self.faults.retain_mut(|planned| {
+                if is_wait(planned)
+                    || planned.at_ms >= barrier_ms
+                    || !is_active(planned, barrier_ms)
+                {
+                    return true;
+                }
+                planned.for_ms = barrier_ms - 1 - planned.at_ms;
+                planned.for_ms >= MIN_FAULT_MS
+            });
+        }
     }
 
     /// Plans a quiet point and ends all active faults by then. Returns the time at which faults may

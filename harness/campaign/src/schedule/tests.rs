@@ -10,7 +10,7 @@ use crate::{
         ZoneDestroy, ZoneKill, ZoneNumber,
     },
     schedule::{
-        MIN_MEMBERS, Planned, Schedule, ScheduleError, ScheduleParams, generate::Profile,
+        Act, MIN_MEMBERS, Planned, Schedule, ScheduleError, ScheduleParams, generate::Profile,
         max_nodes_down,
     },
 };
@@ -383,12 +383,35 @@ fn every_nemesis_acts_however_short_the_time() {
 
 #[test]
 fn all_nemeses_fit_into_ninety_seconds() {
-    let nemeses = NEMESES.to_vec();
+    // `wait` excludes the other faults of disks.
+    let nemeses = NEMESES.iter().copied().filter(|nemesis| *nemesis != Nemesis::WAIT).collect();
     let params =
         ScheduleParams { nodes: 6, zones: 3, time_limit_ms: 90_000, nemeses, ..default_params() };
     for seed in 0..50 {
         let schedule = Schedule::generate(seed, &params);
         assert_eq!(schedule.nemeses(), params.nemeses, "seed {seed}: {:?}", schedule.counts());
+    }
+}
+
+#[test]
+fn no_other_fault_blocks_the_barrier_of_a_wait() {
+    let nemeses = nemeses("kill,pause,partition,wait");
+    let params = ScheduleParams { nemeses, ..default_params() };
+    for seed in 0..200 {
+        let schedule = Schedule::generate(seed, &params);
+        assert_eq!(schedule.nemeses(), params.nemeses, "seed {seed}");
+        let mut active = BTreeSet::new();
+        for timed in schedule.acts() {
+            match timed.act {
+                Act::Begin(id) => assert!(active.insert(id)),
+                Act::End(id) => {
+                    active.remove(&id);
+                    let is_wait = schedule.faults[id].fault.nemesis() == Nemesis::WAIT;
+                    assert!(!is_wait || active.is_empty(), "seed {seed}: {active:?} at {id}");
+                }
+                Act::Quiet => {}
+            }
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use cartwheel_simulator::{
 use super::scenario::{ClientPlan, ClusterPlan, Scenario};
 use crate::{
     driver::majority,
-    fault::{NEMESES, Need, Nemesis},
+    fault::{NEMESES, Need, Nemesis, Wait},
     rng::Rng,
     schedule::{Planned, Schedule, ScheduleParams},
     simulate::cluster::Reaping,
@@ -301,9 +301,9 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
 }
 
 /// Whether the schedules of seeds may include this nemesis. They are too short for a burst and the
-/// recovery from it.
+/// recovery from it, and `wait` excludes the disk faults that they and the adversary have.
 pub(super) fn is_drawn(nemesis: &Nemesis) -> bool {
-    !nemesis.needs(Need::Processes) && nemesis != Nemesis::OVERLOAD
+    !nemesis.needs(Need::Processes) && ![Nemesis::OVERLOAD, Nemesis::WAIT].contains(&nemesis)
 }
 
 /// Generates a schedule from a random subset of the nemeses in `only`, or of all if it is empty.
@@ -321,6 +321,7 @@ fn draw_schedule(
         Need::Zones => zones > 1,
         Need::SecondCopy => copies > 1,
         Need::Links | Need::OwnDisks => true,
+        Need::FiveNodes => nodes >= Wait::MIN_NODES,
         Need::Processes | Need::KernelNetwork => false,
         // Every simulated crash already drops unsynced writes.
         Need::LoopDevices => false,

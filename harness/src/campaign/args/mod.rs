@@ -24,7 +24,7 @@ use uuid::Uuid;
 use crate::{
     backend::Backend,
     cluster::process::{Hosts, NetworkKind, RESERVE_MIB},
-    fault::{NEMESES, Need, Nemesis},
+    fault::{NEMESES, Need, Nemesis, Wait},
     schedule::{Schedule, ScheduleParams},
     workload::{Mix, Workload},
 };
@@ -320,6 +320,7 @@ impl CampaignArgs {
         self.check_sla()?;
         self.check_network()?;
         self.check_nemesis()?;
+        self.check_wait()?;
         self.check_zone_latency()?;
         self.check_spread()?;
         let schedule = self.schedule(seed)?;
@@ -494,6 +495,23 @@ impl CampaignArgs {
         };
         let field = if self.schedule.is_some() { "the nemeses of --schedule" } else { "--nemesis" };
         Err(BadArguments::Field { field, value: self.nemesis.to_string(), allowed })
+    }
+
+    /// Checks that the campaign can survive and judge the destruction of disks after a barrier.
+    fn check_wait(&self) -> Result<(), BadArguments> {
+        let nemeses = &self.nemesis.0;
+        let why = if !nemeses.contains(&Nemesis::WAIT) {
+            return Ok(());
+        } else if usize::from(self.nodes) < Wait::MIN_NODES {
+            format!("they must be a minority: use --nodes {} or more", Wait::MIN_NODES)
+        } else if let Some(other) = nemeses.iter().find(|nemesis| Wait::excludes(nemesis)) {
+            format!("the last copy must be safe from other disk faults: leave out '{other}'")
+        } else if !self.workload.has_carts() {
+            "only the cart checker excuses concurrent writes: use --workload cart".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(BadArguments::Unusable(format!("the nemesis 'wait' destroys two disks, and {why}")))
     }
 
     /// Checks that faults of a fixed duration leave time for every nemesis.

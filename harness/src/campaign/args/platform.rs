@@ -89,6 +89,7 @@ mod tests {
     fn requirement(need: Need) -> Option<&'static str> {
         match need {
             Need::Links => Some("2 nodes"),
+            Need::FiveNodes => Some("5 nodes"),
             Need::Zones => Some("2 zones"),
             Need::SecondCopy => Some("W ≥ 2"),
             Need::OwnDisks => Some("root"),

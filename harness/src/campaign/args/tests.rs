@@ -35,6 +35,22 @@ fn live_campaign_waits_for_enough_additions() {
 }
 
 #[test]
+fn wait_is_refused_unless_its_lost_disks_are_a_minority_and_the_only_ones() {
+    let plan = |flags| parse(&format!("--nemesis wait,{flags}")).expect("flags").plan(1);
+    for (flags, remedy) in [
+        ("kill --nodes 4", "--nodes 5 or more"),
+        ("wipe", "leave out 'wipe'"),
+        ("membership", "leave out 'membership'"),
+        ("disk-full", "leave out 'disk-full'"),
+        ("kill --workload cas-register", "--workload cart"),
+    ] {
+        let error = plan(flags).expect_err(flags).to_string();
+        assert!(error.contains(remedy), "{error}");
+    }
+    assert!(plan("kill,pause,partition").expect("a plan").schedule.counts()["wait"] > 1);
+}
+
+#[test]
 fn clients_do_not_miss_an_sla_by_their_own_settings() {
     let plan = |flags| parse(flags).expect("flags").plan(1);
     let error = plan("--sla p99<5s").expect_err("the timeout is 2s").to_string();

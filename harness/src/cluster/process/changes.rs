@@ -5,11 +5,14 @@
 //! a cluster that drops changes.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
-use cartwheel_client::members::{Command, Members, NewChange, StagedChange};
+use cartwheel_client::{
+    NodeId,
+    members::{Command, Members, NewChange, StagedChange},
+};
 use uuid::Uuid;
 
 use crate::fault::NodeNumber;
@@ -24,6 +27,8 @@ const NEW_ID_AFTER: Duration = Duration::from_secs(5);
 pub struct Changes {
     pending: Vec<Change>,
     completed: BTreeMap<&'static str, u64>,
+    /// The nodes that are replaced with `--accept-loss`.
+    lost: BTreeSet<NodeId>,
     staged_again: u64,
     staged_with_new_id: u64,
 }
@@ -43,6 +48,7 @@ pub struct NodeRun {
 struct Change {
     change: Command,
     id: u128,
+    accept_loss: bool,
     /// The name under which its completion is counted.
     counts_as: Option<&'static str>,
     /// Whether the node that the change makes a member stages it by itself.
@@ -116,9 +122,17 @@ impl Changes {
         self.add(change, Some(counts_as), true);
     }
 
+    /// Accepts the loss of a node's data in any later change that replaces it.
+    pub fn declare_lost(&mut self, node: NodeId) {
+        self.lost.insert(node);
+    }
+
     fn add(&mut self, change: Command, counts_as: Option<&'static str>, is_of_node: bool) {
+        let accept_loss =
+            matches!(&change, Command::Replace { old, .. } if self.lost.contains(old));
         self.pending.push(Change {
             change,
+            accept_loss,
             id: Uuid::new_v4().as_u128(),
             counts_as,
             is_of_node,
@@ -252,7 +266,7 @@ impl Change {
 
     fn to_stage(&self) -> NewChange {
         let command = self.change.clone();
-        let change = StagedChange::Change { command, accept_loss: false, force: true };
+        let change = StagedChange::Change { command, accept_loss: self.accept_loss, force: true };
         NewChange { id: self.id, change }
     }
 }

@@ -25,6 +25,25 @@ impl Ledger {
         EarlierWrites(writes)
     }
 
+    /// Ends the guarantees for all writes but `kept`, including pending ones. The loss of N − 1
+    /// disks spares only the writes that a barrier has covered.
+    pub fn keep_only(&mut self, kept: &EarlierWrites) {
+        let is_kept = |key: &RecordKey, effect: Effect| {
+            let of_key = &kept.0[kept.0.partition_point(|(other, _)| other < key)..];
+            of_key.iter().take_while(|(other, _)| other == key).any(|(_, other)| *other == effect)
+        };
+        self.invoked.clear();
+        for (key, promises) in &mut self.promises {
+            promises.retain(|entry, _| is_kept(key, Effect::Made(*entry)));
+        }
+        for (key, removed) in &mut self.removed {
+            removed.retain(|entry| is_kept(key, Effect::Removed(*entry)));
+        }
+        for (key, effects) in &mut self.strict {
+            effects.retain(|(effect, _)| is_kept(key, *effect));
+        }
+    }
+
     /// Checks a barrier that has completed in `view`. `durable` reads a node's synced record.
     /// Corruption that no read has detected yet is exempt.
     ///

@@ -22,7 +22,7 @@ pub(super) struct Acknowledged {
 }
 
 /// An entry that a strict write created or removed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Effect {
     Made(u128),
     Removed(u128),

@@ -40,6 +40,7 @@ use cartwheel_protocol::{
     view::{View, ViewId},
 };
 
+pub use self::checks::BarrierCall;
 use self::{
     checks::{Barriers, Listings, Outages, Probes, Rounds},
     entry_trace::Watch,

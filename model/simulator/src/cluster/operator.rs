@@ -32,7 +32,10 @@ impl Cluster {
     }
 
     /// Stages a command or a withdrawal, like [`Cluster::stage`].
-    pub(super) fn stage_change(
+    ///
+    /// # Errors
+    /// Fails like [`Cluster::stage`].
+    pub fn stage_change(
         &mut self,
         host: usize,
         id: u128,

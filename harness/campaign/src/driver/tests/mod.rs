@@ -11,7 +11,8 @@ use crate::{
     cluster::fake::{FakeCluster, Flaws},
     driver::{Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results, Run, Stop},
     fault::{
-        Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Pause, Rejoin, Wipe, ZoneNumber,
+        Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Pause, Rejoin, Wait, Wipe,
+        ZoneNumber,
     },
     history::Recorder,
     schedule::{Planned, Schedule, ScheduleParams},
@@ -175,6 +176,51 @@ fn volleys_are_recorded_and_an_overload_adds_a_bounded_number() {
     assert_eq!(run(&[]), 2 * 16);
     let overload = r#"{"kind": "overload", "carts": 1, "per_s": 20000}"#;
     assert_eq!(run(&[(0, serde_json::from_str(overload).expect("a fault"))]), (2 + 32) * 16);
+}
+
+/// Runs the schedule of the control of `wait` on simulated nodes, after applying `edit` to it.
+fn campaign_with_wait(mix: Mix, edit: impl FnOnce(&mut Vec<Planned>, &mut Wait)) -> Results {
+    let control = include_str!("../../../../../tests/controls/skip-wait.json");
+    let mut schedule: Schedule = serde_json::from_str(control).expect("a schedule");
+    let mut others = Vec::new();
+    let Fault::Wait(wait) = &mut schedule.faults[0].fault else { panic!("{schedule:?}") };
+    edit(&mut others, wait);
+    schedule.faults.append(&mut others);
+    let plan = CampaignPlan {
+        concurrency: 10,
+        rate: 100.0,
+        mix,
+        time_limit: Duration::from_millis(schedule.time_limit_ms),
+        timeout: Duration::from_secs(2),
+        quiet_within: Duration::from_secs(20),
+        nemeses: schedule.nemeses(),
+        schedule,
+        ..plan(Workload::Cart)
+    };
+    simulated(&plan, true)
+}
+
+#[test]
+fn two_destroyed_disks_cost_additions_only_without_the_barrier() {
+    let Results { check, faults, .. } =
+        campaign_with_wait(Mix::default(), |_, wait| wait.skips_barrier = false);
+    assert_eq!((check.valid, faults["wait"]), (Verdict::Valid, 1), "{check:?}");
+    assert!(check.excused.is_some_and(|it| it.write_count > 0), "there was no traffic");
+    // The simulator would stop at the first resurrection, before the final reads.
+    let control = campaign_with_wait(Mix { removes: 0.0, ..Mix::default() }, |_, _| {}).check;
+    assert!(control.lost_count > Some(0), "{control:?}");
+}
+
+#[test]
+fn a_wait_that_does_not_succeed_destroys_nothing_and_is_unknown() {
+    let Results { check, faults, missing, .. } =
+        campaign_with_wait(Mix { adds: 0.1, ..Mix::default() }, |others, wait| {
+            wait.skips_barrier = false;
+            others.push(Planned::new(4_000, 2_000, Kill { node: NodeNumber(4) }.into()));
+        });
+    assert_eq!((check.valid, check.excused, faults["wait"]), (Verdict::Unknown, None, 0));
+    assert_eq!(faults.get("replaces-completed"), None);
+    assert!(missing[0].contains("did not succeed, so no disk was destroyed"), "{missing:?}");
 }
 
 #[test]

@@ -6,4 +6,5 @@ pub(super) mod disk_full;
 mod lost_disk;
 pub(super) mod power;
 pub(super) mod rollback;
+pub(super) mod wait;
 pub(super) mod wipe;

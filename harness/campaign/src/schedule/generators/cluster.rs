@@ -7,7 +7,7 @@ use cartwheel_checker::writable::OVERLOAD_RECOVERY_NS;
 use crate::{
     fault::{
         Connections, Join, Leave, Link, Nemesis, NodeNumber, Overload, REAP_OLDER_THAN, Reap,
-        Remove, Replace, Weight, ZoneCut, ZoneDestroy, ZoneKill,
+        Remove, Replace, Wait, Weight, ZoneCut, ZoneDestroy, ZoneKill,
     },
     schedule::{
         MIN_MEMBERS,
@@ -120,6 +120,17 @@ pub(super) fn zone_destroy(planner: &mut Planner<'_>, at_ms: u64) -> Option<Gene
     let is_isolated = planner.rng.chance(ISOLATION_CHANCE);
     let cut = if is_isolated { links_around(&nodes, planner) } else { Vec::new() };
     Some(Generated::new(at_ms, ZoneDestroy { zone, nodes, cut }))
+}
+
+pub(super) fn wait(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated> {
+    let is_excluded = planner.params.nemeses.iter().any(|nemesis| Wait::excludes(nemesis));
+    if is_excluded || planner.members.count() < Wait::MIN_NODES {
+        return None;
+    }
+    let nodes = planner.pick_members(at_ms)?;
+    let at_ms = planner.spend_disk(Nemesis::WAIT, at_ms)?;
+    let cut = links_around(&nodes, planner);
+    Some(Generated::new(at_ms, Wait { nodes, cut, skips_barrier: false }))
 }
 
 /// Generates a reap unless one is active: concurrent reaps abort each other's rounds.

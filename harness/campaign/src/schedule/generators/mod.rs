@@ -35,6 +35,7 @@ const GENERATORS: &[(&Nemesis, Generator)] = &[
     (Nemesis::ZONE_DESTROY, cluster::zone_destroy),
     (Nemesis::REAP, cluster::reap),
     (Nemesis::OVERLOAD, cluster::overload),
+    (Nemesis::WAIT, cluster::wait),
 ];
 
 /// Generates a fault of this nemesis for the given time, in milliseconds since the workload

@@ -1,10 +1,13 @@
 //! Membership changes: staged until a node accepts them, then tracked until they complete.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use cartwheel_simulator::{
     Cluster as Simulation,
-    protocol::{layout::Command, view::View},
+    protocol::{id::NodeId, layout::Command, membership::StagedChange, view::View},
 };
 
 use super::{Role, SimulatedCluster};
@@ -18,6 +21,8 @@ const STAGE_EVERY: Duration = Duration::from_secs(1);
 pub(super) struct Changes {
     pending: Vec<Change>,
     completed: BTreeMap<&'static str, u64>,
+    /// The nodes that are replaced with `--accept-loss`.
+    pub(super) lost: BTreeSet<NodeId>,
 }
 
 struct Change {
@@ -128,7 +133,9 @@ impl SimulatedCluster {
             change.command.clone()
         };
         let id = self.new_id();
-        let staged = stage(&mut self.simulation_mut(), id, &command);
+        let is_lost = |old| self.state().changes.lost.contains(old);
+        let accept_loss = matches!(&command, Command::Replace { old, .. } if is_lost(old));
+        let staged = stage(&mut self.simulation_mut(), id, &command, accept_loss);
         let mut state = self.state();
         let change = &mut state.changes.pending[at];
         (change.id, change.refused) = match staged {
@@ -154,7 +161,12 @@ impl SimulatedCluster {
 }
 
 /// Stages a change on the first member that accepts it.
-fn stage(simulation: &mut Simulation, id: u128, command: &Command) -> Result<(), String> {
+fn stage(
+    simulation: &mut Simulation,
+    id: u128,
+    command: &Command,
+    accept_loss: bool,
+) -> Result<(), String> {
     let mut refused = "no node runs".to_owned();
     for host in 0..simulation.hosts() {
         let is_member = simulation
@@ -163,7 +175,17 @@ fn stage(simulation: &mut Simulation, id: u128, command: &Command) -> Result<(),
         if !is_member || !simulation.is_up(host) {
             continue;
         }
-        match simulation.stage(host, id, command.clone()) {
+        let command = command.clone();
+        let staged = if accept_loss {
+            simulation.stage_change(
+                host,
+                id,
+                StagedChange::Change { command, accept_loss, force: true },
+            )
+        } else {
+            simulation.stage(host, id, command)
+        };
+        match staged {
             Ok(()) => return Ok(()),
             Err(why) => refused = why,
         }

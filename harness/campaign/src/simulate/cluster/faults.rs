@@ -58,6 +58,7 @@ impl SimulatedCluster {
             | Fault::ZoneCut(_)
             | Fault::ZoneKill(_)
             | Fault::ZoneDestroy(_)
+            | Fault::Wait(_)
             | Fault::Power(_)
             | Fault::DiskFull(_)
             | Fault::Impostor(_) => return changed,
@@ -285,7 +286,7 @@ impl SimulatedCluster {
     }
 
     /// Wipes the disks of all these nodes, and only then restarts them.
-    fn wipe(&self, nodes: &[NodeNumber], way: Rejoin) {
+    pub(super) fn wipe(&self, nodes: &[NodeNumber], way: Rejoin) {
         nodes.iter().for_each(|node| self.reformat(*node, way));
         self.enforce();
     }

@@ -18,7 +18,7 @@ use std::{
 
 use anyhow::Context as _;
 use cartwheel_simulator::{
-    Cluster as Simulation, REPLICATION_PATHS, Subject,
+    BarrierCall, Cluster as Simulation, REPLICATION_PATHS, Subject,
     protocol::{
         bucket::BucketName,
         context::Context,
@@ -35,7 +35,7 @@ pub(crate) use self::client::parse_add_id;
 use self::{atomic::ProposerTrace, changes::Changes, time::Waiting};
 use crate::{
     cluster::{Call, CallError, CallResponse, Cluster, rolling::Rolling},
-    fault::{Fault, NodeNumber, ZoneNumber},
+    fault::{Fault, NodeNumber, Rejoin, ZoneNumber},
 };
 
 /// The name of the second bucket, which may hold half of the carts.
@@ -86,6 +86,8 @@ struct State {
     /// The rolling jobs, by the schedule index of their faults.
     rolling: BTreeMap<usize, Rolling>,
     changes: Changes,
+    /// The barrier that has completed since disks were last destroyed.
+    barrier: Option<BarrierCall>,
     /// The periodic reap schedule and its number of elapsed periods; cleared on healing.
     reaping: Option<(Reaping, u64)>,
     /// The hosts that have ever had a node.
@@ -338,6 +340,36 @@ impl Cluster for SimulatedCluster {
             let owners = view.owners(key.partition, n).iter();
             let host = |node| simulation.host_of(node).map(NodeNumber).context("an owner is gone");
             owners.map(|node| host(*node)).collect()
+        })
+    }
+
+    fn barrier(&self, timeout: Duration) -> LocalBoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let deadline = self.now() + timeout;
+            let mut call = self.simulation().begin_barrier();
+            while !self.simulation_mut().poll_barrier(&mut call) {
+                if self.now() >= deadline {
+                    return Err(format!("not converged within {timeout:?}"));
+                }
+                self.sleep(self.now() + POLL_INTERVAL).await;
+            }
+            self.state().barrier = Some(call);
+            Ok(())
+        })
+    }
+
+    fn destroy_disks<'a>(
+        &'a self,
+        nodes: &'a [NodeNumber],
+    ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(async move {
+            if let Some(call) = self.state().barrier.take() {
+                self.simulation_mut().expect_only(&call);
+            }
+            let lost = nodes.iter().map(|node| self.simulation().member(node.0).id);
+            self.state().changes.lost.extend(lost);
+            self.wipe(nodes, Rejoin::Replace);
+            Ok(())
         })
     }
 

@@ -24,7 +24,7 @@ use crate::{
         process::{ProcessCluster, Role},
         rolling::Job,
     },
-    fault::{Clock, Condition, Fault, NodeNumber, REAP_OLDER_THAN, Rejoin, ZoneNumber},
+    fault::{Clock, Condition, Fault, NodeNumber, REAP_OLDER_THAN, ZoneNumber},
     schedule::MIN_MEMBERS,
 };
 
@@ -51,6 +51,7 @@ impl ProcessCluster {
             | Fault::ClientCut(_)
             | Fault::ZoneCut(_)
             | Fault::ZoneKill(_)
+            | Fault::Wait(_)
             | Fault::Power(_)
             | Fault::DiskFull(_) => return Ok(changed),
             Fault::Join(join) => {
@@ -123,15 +124,8 @@ impl ProcessCluster {
             Fault::Impostor(impostor) => self.kill_foreign_processes(impostor.node).await?,
             Fault::Rollback(rollback) => self.roll_back(rollback.node).await?,
             Fault::CloneStore(clone) => self.stop_clone(clone.node).await?,
-            Fault::ZoneDestroy(zone) => {
-                // All nodes are down before the first one restarts, and before any link heals.
-                for node in &zone.nodes {
-                    self.kill(*node).await?;
-                }
-                for node in &zone.nodes {
-                    self.wipe(*node, Rejoin::Replace).await?;
-                }
-            }
+            // The nodes are gone before any link heals.
+            Fault::ZoneDestroy(zone) => self.wipe_together(&zone.nodes).await?,
             Fault::Kill(_)
             | Fault::Pause(_)
             | Fault::Partition(_)
@@ -148,6 +142,7 @@ impl ProcessCluster {
             | Fault::Command(_)
             | Fault::Weight(_)
             | Fault::Wipe(_)
+            | Fault::Wait(_)
             | Fault::Reap(_)
             | Fault::RollingRestart(_)
             | Fault::Upgrade(_)
@@ -187,6 +182,7 @@ impl ProcessCluster {
             | Fault::Weight(_)
             | Fault::Wipe(_)
             | Fault::ZoneDestroy(_)
+            | Fault::Wait(_)
             | Fault::Corrupt(_)
             | Fault::Rollback(_)
             | Fault::CloneStore(_) => self.count_serving(&nodes).await == nodes.len(),

@@ -62,6 +62,17 @@ impl ProcessCluster {
         Ok(())
     }
 
+    /// Wipes and replaces these nodes. All are down before the first one restarts.
+    pub(crate) async fn wipe_together(&self, numbers: &[NodeNumber]) -> anyhow::Result<()> {
+        for number in numbers {
+            self.kill(*number).await?;
+        }
+        for number in numbers {
+            self.wipe(*number, Rejoin::Replace).await?;
+        }
+        Ok(())
+    }
+
     /// Erases the disk of a slot whose process is down, and formats a new store there.
     async fn reformat(&self, number: NodeNumber, joins: bool) -> anyhow::Result<()> {
         let seeds = self.seeds(number).await;
@@ -127,7 +138,7 @@ impl ProcessCluster {
     }
 
     /// The id of the node in a slot.
-    pub(super) fn node_id(&self, number: NodeNumber) -> anyhow::Result<NodeId> {
+    pub(crate) fn node_id(&self, number: NodeNumber) -> anyhow::Result<NodeId> {
         self.roster
             .node(number)
             .map(NodeId)

@@ -27,6 +27,7 @@ use cartwheel_protocol::{
     view::ViewId,
 };
 
+pub use self::barriers::BarrierCall;
 pub(crate) use self::{
     barriers::Barriers, changes::Listings, progress::Outages, quorums::Probes, rounds::Rounds,
     views::Known,
