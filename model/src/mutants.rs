@@ -39,6 +39,7 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::PruneWhenCovered, "reap-clock", Property::VerdictsAreTrue),
     caught(Mutant::AcceptForeignContext, "foreign", Property::ForeignContextsAreRefused),
     caught(Mutant::ForgetCancelled, "cart-retry", Property::AcknowledgementsAreTrue),
+    caught(Mutant::ForgetCancelled, "reap-behind-ack", Property::AcknowledgementsAreTrue),
     caught(Mutant::ReplicaWithoutCancelled, "cart-replica", Property::AcknowledgementsAreTrue),
     caught(Mutant::HintWithoutCancelled, "cart-hint", Property::AnswersAreTrue),
     caught(Mutant::MergeKeepsOneEntry, "cart-retry", Property::AcknowledgementsAreTrue),

@@ -505,6 +505,21 @@ fn a_drained_node_with_a_record_is_detected() {
 }
 
 #[test]
+fn an_acknowledged_cancellation_may_be_missing_only_if_it_was_reaped() {
+    let cancel = Task::new(TaskKind::Cancel(op(0)), &[0]);
+    let mut world = done(Kind::Cart, &[Task::new(TaskKind::Add, &[0]), cancel]);
+    let key = world.setup.keys[0].clone();
+    let cancelled = world.owner_copies(&key).next().expect("an owner");
+    store(&mut world, Object::new());
+    assert_eq!(world.violation(), Some(Property::AcknowledgedIsDurable));
+    world.ghost.make_mut().reaped.add(&cancelled, &Object::new());
+    store_at(&mut world, 1, Object::new());
+    assert_eq!(world.violation(), None);
+    store(&mut world, object(vec![(dot(1), addition(0, 1))], &[]));
+    assert_eq!(world.violation(), Some(Property::ReapedStaysReaped));
+}
+
+#[test]
 fn an_addition_at_the_floor_is_detected() {
     let world = done(Kind::Cart, &[Task::new(TaskKind::Add, &[0])]);
     let added = |floor: u128| {

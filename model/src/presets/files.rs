@@ -253,6 +253,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "last-write-reap"
         "cart-reap"
         "reap-some"
+        "reap-behind-ack"
     ]
     "membership": "Gossip, and Paxos on ring layouts" [
         "two-proposers"

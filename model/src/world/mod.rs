@@ -391,6 +391,7 @@ impl World {
         let turn = Turn::memoized(&self.setup, &self.hosts[at], view, cause, is_safe);
         let mut last_input = None;
         self.hosts[at] = turn.host.clone();
+        self.record_reaped(at, &turn);
         for act in &turn.acts {
             match act {
                 Act::Input(input) => {

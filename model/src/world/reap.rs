@@ -10,7 +10,10 @@ use cartwheel_protocol::{
     view::{View, ViewId},
 };
 
-use crate::world::World;
+use crate::world::{
+    World,
+    turn::{Act, Turn},
+};
 
 /// A shard's request to start a reap round.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -51,6 +54,21 @@ impl ReapedEntries {
 }
 
 impl World {
+    /// Records the entries that a node's turn reaps. This precedes the checks of the turn's acts,
+    /// because they see the disk as the turn leaves it: a node may acknowledge a removal after one
+    /// fsync and reap it after the next, in a single turn.
+    pub(crate) fn record_reaped(&mut self, at: usize, turn: &Turn) {
+        for act in &turn.acts {
+            if let Act::Write(written) = act
+                && !written.reaped.is_empty()
+                && !self.knows_of_deletion(at)
+            {
+                let reaped = &mut self.ghost.make_mut().reaped;
+                written.reaped.iter().for_each(|object| reaped.add(&object.before, &object.after));
+            }
+        }
+    }
+
     /// Returns the view with this index, including changes by reap rounds.
     pub(crate) fn view(&self, number: u8) -> &Arc<View> {
         let changed = self.reap_views.iter().find(|changed| changed.number == number);

@@ -141,6 +141,24 @@ fn reaped_entry_must_not_exist_on_any_replica() {
 }
 
 #[test]
+fn removal_may_be_acknowledged_after_it_was_reaped_but_not_undone() {
+    let (bucket, key) = cart();
+    let mut ledger = ledger(&bucket, &key);
+    let held = holding(1, 5);
+    let removed = holding(2, 6);
+    assert_eq!(ledger.written(&key, &Stored::Absent, &held, &On(2)), Ok(()));
+    assert_eq!(ledger.responded(1, &WRITTEN, &On(2)), Ok(()));
+    ledger.invoked(2, &key, &change(&key, &[5], None), &bucket, ClusterId(1));
+    assert_eq!(ledger.written(&key, &held, &removed, &On(0)), Ok(()));
+    assert_eq!(ledger.reaped(&key, &removed, [].into_iter()), Ok(()));
+    assert_eq!(ledger.check_holders(2, &WRITTEN), Ok(()));
+    assert_eq!(ledger.responded(2, &WRITTEN, &On(0)), Ok(()));
+    assert_eq!(ledger.quiet(&On(0)), Ok(()));
+    let back = ledger.quiet(&On(1)).expect_err("a late retry has added it again");
+    assert_eq!(back.property, Property::NoResurrectedSibling);
+}
+
+#[test]
 fn a_copy_that_has_caught_up_holds_earlier_strict_writes_and_removals() {
     let (bucket, key) = cart();
     let mut ledger = Ledger::default();
