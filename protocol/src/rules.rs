@@ -62,6 +62,10 @@ mutants! {
     RepairOverwrites = "repair-overwrites" of "V5",
     /// A merge picks one of the two objects and discards the other.
     LastWriteWins = "last-write-wins" of "V5",
+    /// Last-write-wins keeps the value with the highest put id, whatever its timestamp.
+    HighestIdWins = "highest-id-wins" of "V5",
+    /// If timestamps tie under last-write-wins, each replica keeps the value that it had.
+    TieKeepsLocal = "tie-keeps-local" of "V5",
     /// A coordinator's local write does not update the Merkle tree.
     TreeMissesAnUpdate = "tree-misses-an-update" of "V5",
     /// A Merkle leaf hashes an object's version vector but not its live entries.
@@ -167,6 +171,12 @@ mutants! {
     ReapForgetsDraining = "reap-forgets-draining" of "T1",
     /// Additions at or below the reap floor are accepted.
     ReapWithoutFloor = "reap-without-floor" of "T1",
+    /// Only the first addition of a change is compared with the reap floor.
+    FloorChecksFirstAddition = "floor-checks-first-addition" of "T1",
+    /// A reap round continues although a slow clock has lowered its floor.
+    ReapIgnoresLoweredFloor = "reap-ignores-lowered-floor" of "T1",
+    /// A reap floor is limited by the median clock instead of the slowest.
+    FloorFromMedianClock = "floor-from-median-clock" of "T1",
     /// A reap round begins without checking its floor against the other nodes' clocks.
     FloorWithoutClock = "floor-without-clock" of "T1",
     /// A reap floor may be as late as the slowest clock, whatever the minimum age.

@@ -10,7 +10,7 @@ use cartwheel_properties::{Violation, claims};
 use cartwheel_protocol::{
     Compared, Content, Input, Report, SyncToken, TreeId,
     bucket::Spread,
-    id::NodeId,
+    id::{AddId, NodeId},
     key::RecordKey,
     object::Object,
     request::Response,
@@ -192,10 +192,12 @@ impl World {
     }
 
     /// Checks that a reap round's view does not lower the floor, and has the floor that the round's
-    /// page requires (rule T1).
+    /// page requires, unless a slow clock forbids that (rule T1).
     pub(crate) fn check_round(&mut self, at: usize, round: &View) {
         let before = self.view_of(at).and_then(|view| view.reaped().floor);
         let wanted = self.hosts[at].round_request.as_ref().and_then(|request| request.floor);
+        let slow = self.setup.plan.slow_clock.filter(|slow| round.lists(self.node(slow.node)));
+        let wanted = slow.map_or(wanted, |slow| wanted.min(Some(AddId::first_at(slow.time_ms))));
         if round.reaped().floor < before.max(wanted) {
             let why = format!("The floor of {} is lower than its reap rounds need.", round.id());
             self.ghost.make_mut().violate(Property::FloorsBind, why);

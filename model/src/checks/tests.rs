@@ -47,7 +47,7 @@ fn value(client: u8) -> Entry {
 }
 
 fn addition(client: u8, quantity: u32) -> Entry {
-    Entry::Addition(Addition { add_id: op(client).add_id(), sku: Arc::from("milk"), quantity })
+    Entry::Addition(Addition { add_id: op(client).add_id(0), sku: Arc::from("milk"), quantity })
 }
 
 /// Two owners. The first has received the request of each task, one client for each.
@@ -169,8 +169,8 @@ fn a_strict_read_that_misses_a_strict_write_is_detected() {
 #[test]
 fn a_replaced_value_that_is_back_on_a_disk_is_detected() {
     let mut world = done(Kind::Register, &[put(), put()]);
-    let replaced = world.ghost.dots_of(op(0).id()).next().expect("it was written");
-    let second = world.ghost.dots_of(op(1).id()).next().expect("it was written");
+    let replaced = world.ghost.dots_of(op(0).put_id().0).next().expect("it was written");
+    let second = world.ghost.dots_of(op(1).put_id().0).next().expect("it was written");
     let write = world.ghost.make_mut().write_mut(op(1)).expect("it was invoked");
     write.removes = VersionVector::from_dots([replaced]);
     let seen = VersionVector::from_dots([replaced, second]);
@@ -187,7 +187,7 @@ fn a_replaced_value_that_is_back_on_a_disk_is_detected() {
 #[test]
 fn a_replaced_value_that_is_back_is_detected() {
     let mut world = done(Kind::Register, &[put(), put()]);
-    let replaced = world.ghost.dots_of(op(0).id()).next().expect("it was written");
+    let replaced = world.ghost.dots_of(op(0).put_id().0).next().expect("it was written");
     let write = world.ghost.make_mut().write_mut(op(1)).expect("it was invoked");
     write.removes = VersionVector::from_dots([replaced]);
     let both = object(vec![(dot(1), value(0)), (dot(2), value(1))], &[]);
@@ -287,7 +287,7 @@ fn a_stalled_request_is_detected() {
 #[test]
 fn a_resurrected_reaped_entry_is_detected() {
     let deleted = Object::from_parts(VersionVector::from_dots([dot(1)]), Vec::new(), Vec::new());
-    let cancelled = Object::from_parts(VersionVector::default(), Vec::new(), vec![op(0).add_id()]);
+    let cancelled = Object::from_parts(VersionVector::default(), Vec::new(), vec![op(0).add_id(0)]);
     for (kind, task, entry, reaped) in [
         (Kind::Register, put(), value(0), deleted),
         (Kind::Cart, Task::new(TaskKind::Add, &[0]), addition(0, 1), cancelled),
@@ -526,8 +526,8 @@ fn an_addition_at_the_floor_is_detected() {
         let view = world.newest().carrying(Reaped { fence: None, floor: Some(AddId(floor)) });
         reported(&world, world.node(0), &view, Report::Adopted(view.id()))
     };
-    assert_eq!(added(op(0).id() - 1), None);
-    assert_eq!(added(op(0).id()), Some(Property::FloorsBind));
+    assert_eq!(added(world.entry_id(op(0)) - 1), None);
+    assert_eq!(added(world.entry_id(op(0))), Some(Property::FloorsBind));
 }
 
 #[test]

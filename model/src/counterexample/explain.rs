@@ -228,7 +228,8 @@ fn holders(world: &World, op: Op, last_step: usize) -> String {
         !merged.contains(&at) && has(world, op, key, world.hosts[at].disk.cell(key))
     });
     let (durable, removed): (Vec<usize>, Vec<usize>) = merged.iter().partition(|at| {
-        !world.task(op).kind.is_entry() || durable_entries(world, **at, key).contains(&op.id())
+        !world.task(op).kind.is_entry()
+            || durable_entries(world, **at, key).contains(&world.entry_id(op))
     });
     let mut text = format!("After step {last_step} it is durable on {}", names(&durable));
     for (state, nodes) in [("unsynced", unsynced), ("superseded by a later write", removed)] {

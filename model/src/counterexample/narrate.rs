@@ -80,10 +80,10 @@ pub(super) fn has(world: &World, op: Op, key: &RecordKey, cell: Option<&Cell>) -
         return false;
     }
     if world.task(op).kind.is_entry() {
-        return world.ghost.preserves(&record.object, op.id());
+        return world.ghost.preserves(&record.object, world.entry_id(op));
     }
     let mut live = record.object.entries().iter().map(|(_, entry)| AddId(id_of(entry)));
-    world.ghost.holds(record, op, false)
+    world.ghost.holds(record, op, None)
         && !world.ghost.resurrects(record, op)
         && !live.any(|id| write.cancels.contains(&id))
 }
@@ -109,7 +109,8 @@ pub(super) fn headline(world: &World, action: Action) -> String {
             let op = Op { client, step: world.clients[usize::from(client)].begun };
             let task = world.task(op);
             let strict = if task.strict { "strict " } else { "" };
-            format!("client {} sends {op} ({strict}{}) to {}", client + 1, task.kind, node_name(at))
+            let what = format!("{strict}{}{}", task.kind, task.contents());
+            format!("client {} sends {op} ({what}) to {}", client + 1, node_name(at))
         }
         Action::Retry { client, at } => {
             format!("client {} retries at {}", client + 1, node_name(at))

@@ -81,7 +81,7 @@ fn rewrite_objects(mut text: &str) -> String {
 fn entry_name(word: &str) -> Option<String> {
     let id = word.split('=').next()?.strip_prefix(['a', 'p'])?;
     // The word "add" is no id.
-    let is_id = id.starts_with(|letter: char| letter.is_ascii_digit());
+    let is_id = id.contains(|letter: char| letter.is_ascii_digit());
     u128::from_str_radix(id, 16).ok().filter(|_| is_id).map(write_name)
 }
 
@@ -110,6 +110,7 @@ mod tests {
                 "{seen [i11.2:1]; cancelled [a11 a12]} owes n2",
                 "{cancelled c1.1, cancelled c1.2} [n1.2:1] as a hint for n2",
             ),
+            ("aa4cb8000000000000000000021, a36ee8000000000000000000000", "c2.1, 1h"),
             ("PutOk r1@i11 for n2", "PutOk for n2"),
             ("HandoffOk b/k #27247b35, and a12.", "HandoffOk b/k, and c1.2."),
             ("{seen []} damaged, found in v1.1", "{} [], marked as corrupt in v1.1"),

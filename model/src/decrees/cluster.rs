@@ -26,14 +26,11 @@ use crate::{
     observer::{Observer, Witness},
     property::Property,
     reduction::Reduction,
+    world::plan::clocks::{NOW_MS, clock_ms},
 };
 
 /// The minimum age of reaped cancellations: one day.
 const MIN_AGE_MS: u64 = 86_400_000;
-/// The wall clock of every member but the first.
-const CLOCK_MS: u64 = 2 * MIN_AGE_MS;
-/// The first member's wall clock, if it has peers.
-const FAST_CLOCK_MS: u64 = 4 * MIN_AGE_MS;
 
 /// A state of the membership model. Unchanged parts are shared with the previous state.
 #[derive(Clone, Eq, Hash, PartialEq)]
@@ -334,8 +331,7 @@ impl Cluster {
                     self.hosts[at].make_mut().propose_is_set = true;
                 }
                 MemberEffect::ReadClock { asker } => {
-                    let is_fast = at == 0 && self.hosts.len() > 1;
-                    let now_ms = if is_fast { FAST_CLOCK_MS } else { CLOCK_MS };
+                    let now_ms = clock_ms(self.setup.slow_clock, at);
                     self.step(at, MemberInput::Clock { asker, now_ms }, observer);
                 }
                 // The choice is a backoff duration, which is irrelevant because the model has no
@@ -392,7 +388,9 @@ impl Cluster {
         {
             self.ghost.make_mut().violate(Property::ChangesAreSeen, why);
         }
-        let completed = self.ghost.make_mut().view_installed(node, view, CLOCK_MS - MIN_AGE_MS);
+        let slowest_ms = self.setup.slow_clock.map_or(NOW_MS, |slow| slow.time_ms);
+        let latest_ms = slowest_ms.saturating_sub(MIN_AGE_MS);
+        let completed = self.ghost.make_mut().view_installed(node, view, latest_ms);
         if completed {
             observer.note(Witness::RoundCompleted);
         }

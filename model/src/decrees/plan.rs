@@ -17,6 +17,7 @@ use cartwheel_protocol::{
 use crate::{
     budget::{Budget, Budgets},
     reduction::Reductions,
+    world::plan::clocks::SlowClock,
 };
 
 /// A small cluster of members, the changes that are staged in it, and its faults.
@@ -44,8 +45,10 @@ pub struct DecreePlan {
     pub raising: Vec<u8>,
     /// The member whose shard may begin a reap round, within the budget.
     pub reaper: Option<u8>,
-    /// The floor that the reap round requests. The members' clocks allow one day after the epoch.
+    /// The floor that the reap round requests.
     pub floor: AddId,
+    /// The clock that limits that floor, to one day before its time.
+    pub slow_clock: Option<SlowClock>,
     /// How often each kind of event may happen.
     pub budgets: Budgets,
     /// The reductions that are applied.
@@ -70,6 +73,7 @@ pub(super) struct DecreeSetup {
     pub(super) reaper: Option<u8>,
     pub(super) floor: AddId,
     pub(super) reductions: Reductions,
+    pub(super) slow_clock: Option<SlowClock>,
     /// The page of a reap round.
     pub(super) page: Arc<ReapPage>,
 }
@@ -96,6 +100,7 @@ impl DecreePlan {
             raising: Vec::new(),
             reaper: None,
             floor: AddId(1),
+            slow_clock: None,
             budgets: Budgets::default(),
             reductions: Reductions::default(),
         }
@@ -154,6 +159,7 @@ impl DecreePlan {
             reaper: self.reaper,
             floor: self.floor,
             reductions: self.reductions,
+            slow_clock: self.slow_clock,
             page: Arc::new(page),
             nodes,
         }

@@ -99,6 +99,8 @@ pub enum Witness {
     Reaped,
     /// An addition was refused because its id is too old.
     TooOld,
+    /// A slow clock lowered the floor of a reap round.
+    FloorLowered,
     /// A former member reported that it is drained.
     Drained,
     /// A node started with its old view after it was removed.
@@ -119,7 +121,7 @@ pub enum Witness {
 
 impl Witness {
     /// All witnesses, in reporting order.
-    pub const ALL: [Self; 54] = [
+    pub const ALL: [Self; 55] = [
         Self::Acknowledged,
         Self::FallbackCounted,
         Self::Siblings,
@@ -166,6 +168,7 @@ impl Witness {
         Self::Unfit,
         Self::Reaped,
         Self::TooOld,
+        Self::FloorLowered,
         Self::Drained,
         Self::RemovedReturns,
         Self::Quiet,
@@ -227,6 +230,7 @@ impl Witness {
             Self::Unfit => "a node is not fit for a reap round",
             Self::Reaped => "an owner reaps",
             Self::TooOld => "an addition is too old",
+            Self::FloorLowered => "a slow clock lowers a floor",
             Self::Drained => "a former member is drained",
             Self::RemovedReturns => "a removed node comes back",
             Self::Quiet => "all is quiet at the end",

@@ -111,6 +111,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "old-copy"
         "few-siblings"
         "last-write"
+        "last-write-times"
         "delete-elsewhere"
         "delete-then-put"
     ]
@@ -254,6 +255,8 @@ const SUBJECTS: &[Subject] = subjects! {
         "cart-reap"
         "reap-some"
         "reap-behind-ack"
+        "reap-batch"
+        "reap-slow-clock"
     ]
     "membership": "Gossip, and Paxos on ring layouts" [
         "two-proposers"

@@ -1,6 +1,5 @@
 //! The parser of preset files.
 
-use cartwheel_args::parse_duration;
 use cartwheel_protocol::{
     Config,
     bucket::{Conflict, Kind, Spread},
@@ -19,7 +18,7 @@ use crate::{
     suggest::{suggest, suggest_or_list},
     world::{
         client::Script,
-        plan::{Reaper, Suspicion, WorldPlan},
+        plan::{Reaper, Suspicion, WorldPlan, clocks::SlowClock},
     },
 };
 
@@ -177,7 +176,7 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           handoff-page first-source first-fallback read-all-one-in max-siblings \
                           max-cart-entries max-loss-requests tree-page reap-page max-marks \
                           repair-parallel max-pending max-replied max-object-bytes \
-                          large-object-bytes page-bytes key-owners no-reduction";
+                          large-object-bytes page-bytes key-owners slow-clock no-reduction";
 
 /// Returns the error for a key that is neither among `keys` nor a budget.
 fn unknown(key: &str, keys: &str) -> ErrorMessage {
@@ -233,6 +232,7 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         "losing" => plan.losing = line.nodes()?,
         "distant" => plan.distant = line.nodes()?,
         "deeper-trees" => plan.deeper_trees = line.nodes()?,
+        "slow-clock" => plan.slow_clock = Some(slow_clock(line)?),
         "suspects" => plan.suspicions.push(suspicion(line)?),
         "may-suspect" => plan.possible_suspicions.push(suspicion(line)?),
         "client" | "client-goes-on" => {
@@ -273,6 +273,13 @@ fn suspicion(line: &Line<'_>) -> Result<Suspicion, ErrorMessage> {
     }
 }
 
+fn slow_clock(line: &Line<'_>) -> Result<SlowClock, ErrorMessage> {
+    let mut words = Words::of(line.value);
+    let clock = SlowClock { node: words.node()?, time_ms: words.time_ms()? };
+    let wrong = || format!("`{}` is not a node and its time: n2 1h", line.value);
+    words.next().map_or(Ok(clock), |_| Err(wrong()))
+}
+
 fn kind(name: &str) -> Result<Kind, ErrorMessage> {
     match name {
         "register" => Ok(Kind::Register),
@@ -299,7 +306,7 @@ pub(super) fn spread(name: &str) -> Result<Spread, ErrorMessage> {
 
 /// The keys of the membership model besides budgets, for suggestions.
 const DECREE_KEYS: &str = "voters owners change reports shards gossip proposing crashing raising \
-                           reaper floor no-reduction why shows states";
+                           reaper floor slow-clock no-reduction why shows states";
 
 /// Parses a membership-model plan.
 fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, ErrorMessage> {
@@ -330,7 +337,8 @@ fn set_decrees(plan: &mut DecreePlan, line: &Line<'_>) -> Result<bool, ErrorMess
         "crashing" => plan.crashing = line.nodes()?,
         "raising" => plan.raising = line.nodes()?,
         "reaper" => plan.reaper = line.nodes()?.first().copied(),
-        "floor" => plan.floor = AddId(parse_duration(line.value)?.as_millis() << 80),
+        "floor" => plan.floor = AddId::first_at(Words::of(line.value).time_ms()?),
+        "slow-clock" => plan.slow_clock = Some(slow_clock(line)?),
         _ => match Budget::named(line.key) {
             Some(budget) => plan.budgets = plan.budgets.with(budget, line.number()?),
             None => return Ok(false),

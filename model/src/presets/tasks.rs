@@ -2,12 +2,17 @@
 
 use std::fmt;
 
+use cartwheel_args::parse_duration;
+
 use super::{ErrorMessage, read::spread};
 use crate::{
     suggest::suggest_or_list,
     world::{
         client::{Op, Task, TaskKind},
-        plan::decrees::{PlannedCommand, PlannedDecree},
+        plan::{
+            clocks::{NOW_MS, Time},
+            decrees::{PlannedCommand, PlannedDecree},
+        },
     },
 };
 
@@ -72,6 +77,27 @@ impl<'a> Words<'a> {
             .and_then(|(client, step)| Some(Op { client: number(client)?, step: number(step)? }));
         op.ok_or_else(|| format!("`{word}` is not a task such as c1.2"))
     }
+
+    /// Parses a time since the Unix epoch, such as `2h`, into milliseconds.
+    pub(super) fn time_ms(&mut self) -> Result<u64, ErrorMessage> {
+        let word = self.expect("a time")?;
+        let time_ms = u64::try_from(parse_duration(word)?.as_millis()).ok();
+        let past = time_ms.filter(|time_ms| *time_ms <= NOW_MS);
+        past.ok_or_else(|| format!("`{word}` is after {}, the model's present", Time(NOW_MS)))
+    }
+
+    /// Parses the additions of a batch: task names, and `own` for the task's own addition.
+    fn batch(&mut self) -> Result<Vec<Option<Op>>, ErrorMessage> {
+        let mut batch = Vec::new();
+        loop {
+            match self.0.peek() {
+                Some(&"own") => batch.extend(self.next().map(|_| None)),
+                Some(word) if word.starts_with('c') => batch.push(Some(self.op()?)),
+                _ if batch.contains(&None) => return Ok(batch),
+                _ => return Err("a batch must list `own`, as in `batch own c1.1`".into()),
+            }
+        }
+    }
 }
 
 fn node(word: &str) -> Option<u8> {
@@ -85,9 +111,8 @@ pub(super) fn task(text: &str) -> Result<Task, ErrorMessage> {
     let kind = match KINDS.iter().find(|(name, _)| *name == kind) {
         Some((_, kind)) => *kind,
         None if kind == "cancel" => TaskKind::Cancel(words.op()?),
-        None if kind == "add-with" => TaskKind::AddWith(words.op()?),
         None => {
-            let names = [&KINDS.map(|(name, _)| name)[..], &["cancel", "add-with"]].concat();
+            let names = [&KINDS.map(|(name, _)| name)[..], &["cancel"]].concat();
             return Err(format!("unknown task `{kind}`; {}", suggest_or_list(kind, &names)));
         }
     };
@@ -100,9 +125,12 @@ pub(super) fn task(text: &str) -> Result<Task, ErrorMessage> {
             "quorum" => task.quorum = Some(words.number()?),
             "key" => task.key = words.number()?,
             "after" => task.after = Some(words.op()?),
+            "time" => task.time_ms = words.time_ms()?,
+            "batch" => task.batch = words.batch()?,
             _ => {
                 return Err(format!(
-                    "unexpected `{word}`; a task takes at, retry, strict, quorum, key and after"
+                    "unexpected `{word}`; a task takes at, retry, strict, quorum, key, after, \
+                     time and batch"
                 ));
             }
         }
@@ -181,17 +209,31 @@ impl fmt::Display for TaskKind {
         if let Self::Cancel(op) = self {
             return write!(f, "cancel {op}");
         }
-        if let Self::AddWith(op) = self {
-            return write!(f, "add-with {op}");
-        }
         f.write_str(KINDS.iter().find(|(_, kind)| kind == self).map_or("", |(name, _)| name))
+    }
+}
+
+impl Task {
+    /// Returns the words for the timestamp and the batch, if any: ` time 2h batch own c1.1`.
+    pub(crate) fn contents(&self) -> String {
+        let mut words = String::new();
+        if self.time_ms > 0 {
+            words += &format!(" time {}", Time(self.time_ms));
+        }
+        if !self.batch.is_empty() {
+            words += " batch";
+        }
+        for addition in &self.batch {
+            words += &addition.map_or_else(|| " own".to_owned(), |op| format!(" {op}"));
+        }
+        words
     }
 }
 
 impl fmt::Display for Task {
     /// `put at n1 n2 strict`
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at {}", self.kind, Nodes(&self.at))?;
+        write!(f, "{} at {}{}", self.kind, Nodes(&self.at), self.contents())?;
         if !self.retry_at.is_empty() {
             write!(f, " retry {}", Nodes(&self.retry_at))?;
         }

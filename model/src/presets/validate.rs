@@ -11,7 +11,7 @@ use crate::{
     decrees::DecreePlan,
     world::{
         World,
-        client::{Op, Script, Task, TaskKind},
+        client::{Op, Task, TaskKind},
         plan::{
             OtherBuckets, WorldPlan,
             decrees::PlannedCommand,
@@ -43,7 +43,7 @@ pub(super) fn validate(plan: &Plan, lines: &[Line<'_>]) -> Result<(), ErrorMessa
         Plan::World(plan) => {
             check_sizes(plan, lines)?;
             check_quorums(plan, lines)?;
-            check_references(plan.nodes(), &plan.clients, lines)?;
+            check_references(plan.nodes(), |op| plan.task(op).is_some(), lines)?;
             check_key_owners(plan, lines)?;
             check_clients(plan, lines)?;
             check_layouts(plan, lines)?;
@@ -130,7 +130,11 @@ fn quorum_range(owners: u8) -> String {
 }
 
 /// Checks that every node (`n2`) and every task (`c1.2`) that a line names exists.
-fn check_references(nodes: u8, clients: &[Script], lines: Lines<'_>) -> Result<(), ErrorMessage> {
+fn check_references(
+    nodes: u8,
+    has_task: impl Fn(Op) -> bool,
+    lines: Lines<'_>,
+) -> Result<(), ErrorMessage> {
     for line in lines.effective().filter(|line| line.key != "why") {
         let mut previous = "";
         for word in line.value.split(',').flat_map(str::split_whitespace) {
@@ -142,7 +146,7 @@ fn check_references(nodes: u8, clients: &[Script], lines: Lines<'_>) -> Result<(
             let Ok(op) = Words::of(word).op() else { continue };
             // A client may cancel the id of an addition that nobody makes.
             let has_id = usize::from(op.client) < MAX_CLIENTS && usize::from(op.step) < MAX_TASKS;
-            let is_valid = if is_cancelled { has_id } else { task_of(clients, op).is_some() };
+            let is_valid = if is_cancelled { has_id } else { has_task(op) };
             if !is_valid {
                 return Err(line.wrong(&format!("there is no task {word}")));
             }
@@ -163,10 +167,6 @@ fn check_key_owners(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessa
     };
     let why = format!("each key in `key-owners` needs {n} distinct owners from n1 to n{members}");
     lines.ensure(plan.key_owners.iter().all(is_valid), &["key-owners"], &why)
-}
-
-fn task_of(clients: &[Script], op: Op) -> Option<&Task> {
-    clients.get(usize::from(op.client))?.tasks.get(usize::from(op.step))
 }
 
 fn check_clients(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
@@ -201,13 +201,19 @@ fn check_task(plan: &WorldPlan, task: &Task, last_read: Option<u8>) -> Result<()
         (Some(Kind::Register), Kind::Cart) => return Err("this needs `kind: register`".into()),
         _ => {}
     }
-    if let TaskKind::AddWith(op) = task.kind
-        && !task_of(&plan.clients, op).is_some_and(|of| of.kind.is_entry() && of.key == task.key)
-    {
+    if task.time_ms > 0 && !task.kind.is_entry() {
+        return Err("only a task that puts or adds has a `time`".into());
+    }
+    let adds = |of: &Task| matches!(of.kind, TaskKind::Add | TaskKind::Change);
+    if !task.batch.is_empty() && !adds(task) {
+        return Err("only `add` and `change` take a `batch`".into());
+    }
+    let is_repeatable = |op: &Op| plan.task(*op).is_some_and(|of| adds(of) && of.key == task.key);
+    if let Some(op) = task.repeated().find(|op| !is_repeatable(op)) {
         return Err(format!("{op} is not a task that adds to the same key"));
     }
     let source = if let TaskKind::Cancel(op) = task.kind {
-        task_of(&plan.clients, op).map(|added| added.key)
+        plan.task(op).map(|added| added.key)
     } else {
         last_read.filter(|_| task.kind.uses_context())
     };
@@ -270,5 +276,5 @@ fn check_voters(plan: &DecreePlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
     lines.ensure(plan.shards > 0, &["shards"], "a node needs at least one shard")?;
     let why = format!("expected at most {MAX_RESTARTS}");
     lines.ensure(u32::from(plan.budgets.left(Budget::Crash)) <= MAX_RESTARTS, &["crash"], &why)?;
-    check_references(plan.members, &[], lines)
+    check_references(plan.members, |_| false, lines)
 }

@@ -1,15 +1,17 @@
 //! The printer of preset files, which is the inverse of the parser.
 
-use std::{fmt, time::Duration};
+use std::fmt;
 
-use cartwheel_args::format_duration;
 use cartwheel_protocol::bucket::{Conflict, Kind, Spread};
 
 use super::{Plan, Preset, tasks::Nodes};
 use crate::{
     budget::{Budget, Budgets},
     decrees::DecreePlan,
-    world::plan::{Reaper, Suspicion, WorldPlan},
+    world::plan::{
+        Reaper, Suspicion, WorldPlan,
+        clocks::{SlowClock, Time},
+    },
 };
 
 impl fmt::Display for Preset {
@@ -113,6 +115,7 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "reaper: n{} after {after}", node + 1)?;
         writeln!(f, "{}", up_to.map_or_else(String::new, |op| format!(" up-to {op}")))?;
     }
+    write_slow_clock(plan.slow_clock, f)?;
     write_places(plan, f)?;
     write_budgets(plan.budgets, f)
 }
@@ -148,9 +151,15 @@ fn write_decrees(plan: &DecreePlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     write_nodes("raising", &plan.raising, f)?;
     write_nodes("reaper", plan.reaper.as_slice(), f)?;
     if plan.floor.time_ms() > 0 {
-        writeln!(f, "floor: {}", format_duration(Duration::from_millis(plan.floor.time_ms())))?;
+        writeln!(f, "floor: {}", Time(plan.floor.time_ms()))?;
     }
+    write_slow_clock(plan.slow_clock, f)?;
     write_budgets(plan.budgets, f)
+}
+
+fn write_slow_clock(clock: Option<SlowClock>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let Some(SlowClock { node, time_ms }) = clock else { return Ok(()) };
+    writeln!(f, "slow-clock: n{} {}", node + 1, Time(time_ms))
 }
 
 fn write_nodes(key: &str, nodes: &[u8], f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -88,6 +88,10 @@ impl World {
         match self.view_of_round(at) {
             Some(view) => {
                 self.check_round(at, &view);
+                let request = self.hosts[at].round_request.as_ref();
+                if request.is_some_and(|request| view.reaped().floor < request.floor) {
+                    observer.note(Witness::FloorLowered);
+                }
                 let view = Arc::new(view);
                 self.reap_views.make_mut().push(ReapView { number: bumped, view });
                 // Messages from an older view are refused, and their sender may crash before

@@ -32,7 +32,7 @@ use cartwheel_protocol::{
 
 use self::{
     action::{Action, budget_of},
-    client::{ClientState, Op},
+    client::ClientState,
     disk::Cell,
     ghost::Ghost,
     host::Host,
@@ -205,7 +205,7 @@ impl World {
             Action::Reap(at) => {
                 self.spend(Budget::Reap);
                 let up_to = self.setup.plan.reaper.and_then(|reaper| reaper.up_to);
-                let bound = Some(up_to.map_or(AddId(u128::MAX), Op::add_id));
+                let bound = Some(up_to.map_or(AddId(u128::MAX), |op| self.setup.plan.add_id(op)));
                 self.input(usize::from(at), Input::Reap(ReapRun::up_to(bound)), observer);
             }
             Action::Bump(at) => {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cartwheel_protocol::{
     id::AddId,
+    membership::allowed_floor,
     object::Object,
     reap_page::{ReapPage, Reaped},
     version::VersionVector,
@@ -12,6 +13,7 @@ use cartwheel_protocol::{
 
 use crate::world::{
     World,
+    plan::clocks::clock_ms,
     turn::{Act, Turn},
 };
 
@@ -90,6 +92,11 @@ impl World {
         let request = self.hosts[at].round_request.as_ref()?;
         let is_newest = view.next().is_none() && self.newest().id().epoch() == view.id().epoch();
         let may_begin = request.above == view.id() && is_newest;
-        may_begin.then(|| view.reaping(self.setup.nodes[at], request.page.clone(), request.floor))
+        may_begin.then(|| {
+            let clock = |node| clock_ms(self.setup.plan.slow_clock, self.setup.index(node));
+            let clocks_ms = view.listed().into_iter().map(clock).collect();
+            let floor = allowed_floor(request.floor, clocks_ms, 0, self.setup.config.rules);
+            view.reaping(self.setup.nodes[at], request.page.clone(), floor)
+        })
     }
 }

@@ -40,7 +40,7 @@ pub use self::{
     contacts::Contacts,
     decree::{Ballot, Decree, Proposal, Vote},
     detector::Evidence,
-    machine::{MemberConfig, Membership, OldNodes},
+    machine::{MemberConfig, Membership, OldNodes, allowed_floor},
     message::{GossipDigest, MemberMessage},
     roster::{Beat, Label, Row, RowDigest, Status},
     runs::{

@@ -5,7 +5,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, Conflict, Spread},
     id::{AddId, NodeId},
     key::{Key, Partition, RecordKey},
-    object::{Entry, Object},
+    object::{Entry, Object, Value},
     record::{Storage, Stored},
     request::Response,
     version::Dot,
@@ -414,7 +414,8 @@ pub fn includes(object: &Object, other: &Object, bucket: &Bucket) -> bool {
 }
 
 /// Whether `after` has everything that merging `carried` into `before` must bring: its version
-/// vector, its cancellations, its removals, and the entries that are new and not cancelled.
+/// vector, its cancellations, its removals, and the new entries, unless they are cancelled or lose
+/// to a later value under last-write-wins.
 fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bucket) -> bool {
     let Carried { object, omitted } = carried;
     let is_full = after.cancelled().len() >= bucket.cancelled_bound as usize;
@@ -424,11 +425,17 @@ fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bu
     let is_removed = |dot: Dot| {
         has_seen(object, dot) && !is_live(object, dot) && omitted.binary_search(&dot).is_err()
     };
+    let has_lost = |value: &Value| {
+        let stamp = |value: &Value| (value.time_us, value.put_id);
+        after.values().into_iter().any(|winner| stamp(winner) >= stamp(value))
+    };
     let is_kept = |(dot, entry): &(Dot, Entry)| {
         is_live(after, *dot)
             || has_seen(before, *dot)
             || match entry {
-                Entry::Value(_) => bucket.conflict == Conflict::LastWriteWins,
+                Entry::Value(value) => {
+                    bucket.conflict == Conflict::LastWriteWins && has_lost(value)
+                }
                 Entry::Addition(added) => is_cancelled(before, added.add_id),
             }
     };

@@ -7,6 +7,7 @@ use rand::RngExt;
 use super::{
     Choose, node,
     themed::{Draft, Theme},
+    times,
 };
 
 /// Operation sequences on a register. Most remove a value, because broken rules tend to resurrect
@@ -38,13 +39,29 @@ const CARTS: [&str; 10] = [
     "add, get, cancel-shown | add, get",
 ];
 
+/// Operation sequences on a cart in which the first client ends with a removal, and additions
+/// follow.
+const LATE_ADDITIONS: [&str; 5] = [
+    "add, cancel c1.1 | add | get",
+    "add, cancel c1.1 | add, add",
+    "add, add, cancel c1.1 | add | get",
+    "add, get, change | add, get",
+    "add, add, get, cancel-shown | add | add",
+];
+
 /// Generates the lines of clients and returns the names of their tasks.
 pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
-    let story = *draft.rng.pick(if draft.is_cart { &CARTS } else { &REGISTERS });
+    let (stories, batch_percent): (&[&str], _) = match draft.is_cart {
+        true if draft.has(Theme::Late) => (&LATE_ADDITIONS, 70),
+        true => (&CARTS, 30),
+        false => (&REGISTERS, 0),
+    };
+    let story = *draft.rng.pick(stories);
     let strict = [100, 0, 50][draft.rng.weighted(&[45, 25, 30])];
     let who = if draft.rng.random_ratio(12, 100) { "client-goes-on" } else { "client" };
     let mut names = Vec::new();
     let mut on_second_key = Vec::new();
+    let mut additions: [Vec<String>; 2] = Default::default();
     for (client, script) in story.split(" | ").enumerate() {
         let mut tasks = Vec::new();
         let mut read = None;
@@ -67,6 +84,10 @@ pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
                 task += " key 1";
                 on_second_key.push(name.clone());
             }
+            let additions = &mut additions[usize::from(is_second)];
+            let earlier: Vec<&str> = additions.iter().map(String::as_str).collect();
+            task += &times::contents(draft.rng, kind, &earlier, batch_percent);
+            additions.extend(times::adds(kind).then(|| name.clone()));
             if let Some(last) =
                 names.last().filter(|_| step == 0 && draft.rng.random_ratio(75, 100))
             {

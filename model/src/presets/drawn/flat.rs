@@ -9,7 +9,7 @@ use std::fmt::Display;
 
 use rand::RngExt;
 
-use super::{Choose, Generator, node};
+use super::{Choose, Generator, node, times};
 use crate::budget::Budget;
 
 /// The percentage of presets that check voting instead of replication.
@@ -69,13 +69,12 @@ const REGISTER_TASKS: [(usize, &str); 5] =
     [(48, "put"), (30, "get"), (18, "delete"), (3, "accept-loss"), (1, "put-forged")];
 
 /// The tasks on a cart, with their weights.
-const CART_TASKS: [(usize, &str); 8] = [
-    (38, "add"),
+const CART_TASKS: [(usize, &str); 7] = [
+    (43, "add"),
     (20, "get"),
     (20, "cancel"),
     (7, "cancel-shown"),
     (6, "change"),
-    (5, "add-with"),
     (3, "accept-loss"),
     (1, "add-forged"),
 ];
@@ -188,6 +187,9 @@ impl Draft<'_> {
             let reaper = format!("{} after {}", draft.node(), draft.rng.pick(&tasks).name);
             let up_to = format!(" up-to {}", draft.rng.pick(&tasks).name);
             reaper + if draft.chance(30) { &up_to } else { "" }
+        });
+        self.maybe(30, "slow-clock", |draft| {
+            format!("{} {}", draft.node(), times::time(draft.rng))
         });
         let first_client = tasks.iter().take_while(|task| task.name.starts_with("c1.")).count();
         if self.chance(25) {
@@ -313,14 +315,18 @@ impl Draft<'_> {
 
     /// Generates the clients and returns their tasks, of which there is at least one.
     fn draw_clients(&mut self, bucket: Bucket) -> Vec<Task> {
-        let mut tasks = Vec::new();
+        let mut tasks: Vec<Task> = Vec::new();
         let strict_percent = *self.rng.pick(&[0, 50, 100]);
         for client in 1..=1 + self.rng.weighted(&[25, 45, 30]) {
             let mut script = Vec::new();
             let mut last_read = None;
             for step in 1..=1 + self.rng.weighted(&[35, 30, 25, 10]) {
                 let (kind, key) = self.draw_operation(bucket, &tasks, last_read);
-                let mut words = vec![format!("{kind} at {} key {key}", self.some_nodes())];
+                let repeatable = tasks.iter().filter(|task| task.adds && task.key == key);
+                let earlier: Vec<&str> = repeatable.map(|task| task.name.as_str()).collect();
+                let contents = times::contents(self.rng, &kind, &earlier, 35);
+                let mut words =
+                    vec![format!("{kind} at {} key {key}{contents}", self.some_nodes())];
                 if (bucket.is_cart || kind == "get") && self.chance(35) {
                     words.push(format!("retry {}", self.node()));
                 }
@@ -334,7 +340,7 @@ impl Draft<'_> {
                 }
                 script.push(words.join(" "));
                 last_read = (kind == "get").then_some(key).or(last_read);
-                let adds = ["add", "change"].contains(&kind.as_str());
+                let adds = times::adds(&kind);
                 tasks.push(Task { name: format!("c{client}.{step}"), key, adds });
             }
             let key = if self.chance(30) { "client-goes-on" } else { "client" };
@@ -354,7 +360,7 @@ impl Draft<'_> {
         let kinds: &[_] = if bucket.is_cart { &CART_TASKS } else { &REGISTER_TASKS };
         let additions: Vec<&Task> = earlier.iter().filter(|task| task.adds).collect();
         let weight = |(weight, kind): &(usize, &str)| match *kind {
-            "cancel" | "add-with" if additions.is_empty() => 0,
+            "cancel" if additions.is_empty() => 0,
             "get" | "accept-loss" if earlier.is_empty() => weight / 3,
             // These operations remove nothing without a preceding read, so they are favoured after
             // one.
@@ -365,7 +371,7 @@ impl Draft<'_> {
         let (_, kind) = kinds[self.rng.weighted(&kinds.iter().map(weight).collect::<Vec<_>>())];
         let any_key = self.rng.random_range(0..bucket.keys);
         match kind {
-            "cancel" | "add-with" => {
+            "cancel" => {
                 let added = self.rng.pick(&additions);
                 (format!("{kind} {}", added.name), added.key)
             }
@@ -425,7 +431,8 @@ impl Draft<'_> {
             self.maybe(45, budget, |draft| draft.up_to(2));
             self.maybe(100, nodes, Self::some_nodes);
         }
-        self.maybe(20, "floor", |_| "365d");
+        self.maybe(35, "floor", |draft| format!("{}d", draft.up_to(3)));
+        self.maybe(80, "slow-clock", |draft| format!("{} {}d", draft.node(), draft.up_to(3)));
     }
 }
 

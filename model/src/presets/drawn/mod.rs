@@ -12,6 +12,7 @@ mod clients;
 mod flat;
 mod shrink;
 mod themed;
+mod times;
 
 use rand::{
     RngExt, SeedableRng, distr::weighted::WeightedIndex, rngs::Xoshiro256PlusPlus,

@@ -2,7 +2,7 @@
 
 use rand::RngExt;
 
-use super::{Choose, Generator, clients, node};
+use super::{Choose, Generator, clients, node, times};
 
 /// A feature or fault that a preset exercises. Each theme adds all the lines that it requires.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -16,6 +16,7 @@ pub(super) enum Theme {
     Duplicate,
     Fill,
     Hints,
+    Late,
     Limits,
     Pages,
     Quorums,
@@ -29,13 +30,13 @@ pub(super) enum Theme {
 }
 
 use Theme::{
-    Change, Crash, Damage, Deadline, Drop, Duplicate, Fill, Hints, Limits, NonOwners, OldCopy,
-    Pages, Quorums, Reap, Retry, Silence, Trees, Wipe, Zones,
+    Change, Crash, Damage, Deadline, Drop, Duplicate, Fill, Hints, Late, Limits, NonOwners,
+    OldCopy, Pages, Quorums, Reap, Retry, Silence, Trees, Wipe, Zones,
 };
 
 /// The main themes, each with its weight and the themes that affect the same records, of which up
 /// to two are added.
-const THEMES: [(usize, Theme, &[Theme]); 11] = [
+const THEMES: [(usize, Theme, &[Theme]); 12] = [
     (17, Change, &[Crash, Crash, Pages, Quorums, Hints, Retry, Damage, Reap, Wipe, Trees, Fill]),
     (13, Reap, &[Retry, Retry, Hints, Crash, Duplicate, Pages, Damage, Change, NonOwners]),
     (
@@ -48,6 +49,7 @@ const THEMES: [(usize, Theme, &[Theme]); 11] = [
     (10, NonOwners, &[Duplicate, Duplicate, Silence, Change, Retry, Fill, Limits, Crash]),
     (9, Retry, &[Crash, Drop, Hints, Trees, Change, Reap, Duplicate, Deadline, Limits, Damage]),
     (8, Crash, &[Hints, Retry, Change, Quorums, Trees, Reap, Duplicate, Limits, OldCopy]),
+    (9, Late, &[Retry, Retry, NonOwners, Hints, Crash, Duplicate, Change, Pages, Limits]),
     (5, Silence, &[Hints, Crash, Retry, Duplicate, NonOwners, Zones, Quorums, Change]),
     (4, Pages, &[Change, Trees, Reap, Damage]),
     (4, Quorums, &[Wipe, Drop, Deadline, Crash, Zones, Limits]),
@@ -87,10 +89,8 @@ pub(super) fn text(rng: &mut Generator) -> String {
         draft.draw_change(&tasks);
     }
     draft.draw_suspicions();
-    draft.draw_faults();
-    if draft.has(Reap) {
-        draft.draw_reaper(&tasks);
-    }
+    let rounds = if draft.has(Reap) { draft.draw_reaper(&tasks) } else { 0 };
+    draft.draw_faults(rounds);
     format!("why: Drawn from themes.\n{}\n", draft.lines.join("\n"))
 }
 
@@ -102,11 +102,15 @@ impl<'a> Draft<'a> {
         for _ in 0..rng.weighted(&[15, 45, 40]) {
             themes.push(*rng.pick(near));
         }
+        if theme == Late {
+            // Late additions meet the floor of a reap round.
+            themes.push(Reap);
+        }
         let has = |theme| themes.contains(&theme);
         let owners = 1 + rng.weighted(&[15, 55, if has(Trees) { 50 } else { 25 }]);
         let needs_fallback = has(Hints) || has(Silence) || has(NonOwners);
         Self {
-            is_cart: rng.random_ratio(if has(Retry) { 75 } else { 45 }, 100),
+            is_cart: has(Late) || rng.random_ratio(if has(Retry) { 75 } else { 45 }, 100),
             owners,
             fallbacks: match needs_fallback {
                 true => 1 + usize::from(rng.random_ratio(12, 100)),
@@ -143,7 +147,7 @@ impl<'a> Draft<'a> {
         }
         match self.is_cart {
             true => self.line("kind", "cart"),
-            false if self.rng.random_ratio(10, 100) => self.line("conflict", "last-write-wins"),
+            false if self.rng.random_ratio(15, 100) => self.line("conflict", "last-write-wins"),
             false => {}
         }
         if self.has(Quorums) {
@@ -226,7 +230,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn draw_faults(&mut self) {
+    /// Generates the faults, and enough view bumps for them and for the reap `rounds`.
+    fn draw_faults(&mut self, rounds: usize) {
         let all = self.members() + self.outsiders;
         if self.has(Crash) {
             self.line("crash", 1);
@@ -243,7 +248,7 @@ impl<'a> Draft<'a> {
                 self.line(budget, count);
             }
         }
-        let mut bumps = if self.has(Reap) { self.keys } else { 0 };
+        let mut bumps = rounds;
         if self.has(Damage) {
             let count = 1 + self.rng.weighted(&[70, 30]);
             bumps += count;
@@ -289,10 +294,13 @@ impl<'a> Draft<'a> {
     }
 
     /// Chooses the node that reaps, usually after the last task. In a cart, reaping may be limited
-    /// to older additions.
-    fn draw_reaper(&mut self, tasks: &[String]) {
+    /// to older additions, by the operator or by a slow clock. Returns the number of rounds.
+    fn draw_reaper(&mut self, tasks: &[String]) -> usize {
+        let end_of_first = tasks.iter().rfind(|task| task.starts_with("c1."));
+        let end_of_first = end_of_first.expect("the first client has a task");
         let reaper = node(self.rng.random_range(0..self.owners));
-        let last = tasks.last().filter(|_| self.rng.random_ratio(75, 100));
+        let last = if self.has(Late) { Some(end_of_first) } else { tasks.last() };
+        let last = last.filter(|_| self.rng.random_ratio(75, 100));
         let after = last.unwrap_or_else(|| self.rng.pick(tasks));
         let up_to = if self.is_cart && self.rng.random_ratio(60, 100) {
             format!(" up-to {}", self.rng.pick(tasks))
@@ -301,15 +309,22 @@ impl<'a> Draft<'a> {
         };
         self.line("reaper", format!("{reaper} after {after}{up_to}"));
         let count = if self.keys > 1 || self.rng.random_ratio(15, 100) { 2 } else { 1 };
-        self.line("reap", count);
+        // A round whose floor is lowered is retried.
+        let has_slow_clock = self.is_cart && self.rng.random_ratio(30, 100);
+        if has_slow_clock {
+            let slow = node(self.rng.random_range(0..self.members() + self.outsiders));
+            let time = times::time(self.rng);
+            self.line("slow-clock", format!("{slow} {time}"));
+        }
+        self.line("reap", count + usize::from(has_slow_clock));
         // Most reaping bugs need a prior deletion, which takes many steps.
         if !self.has(Change) && self.rng.random_ratio(50, 100) {
-            let last = tasks.iter().rfind(|task| task.starts_with("c1.")).cloned();
-            self.line("begins-after", last.as_ref().unwrap_or(&tasks[0]));
+            self.line("begins-after", end_of_first);
             if self.rng.random_ratio(40, 100) {
                 let away = self.rng.random_range(0..self.members());
                 self.line("away", node(away));
             }
         }
+        self.keys + usize::from(has_slow_clock)
     }
 }

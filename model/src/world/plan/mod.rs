@@ -3,19 +3,23 @@
 //! A plan is the parsed form of a preset. [`decrees`] describes its layout changes, `ring` finds
 //! node ids that give its keys their owners, and [`setup`] derives what all states share.
 
+pub mod clocks;
 pub mod decrees;
 pub(crate) mod ring;
 pub mod setup;
 mod warmup;
 
-use cartwheel_protocol::bucket::{Bucket, Conflict, Kind, Spread};
+use cartwheel_protocol::{
+    bucket::{Bucket, Conflict, Kind, Spread},
+    id::AddId,
+};
 
-use self::decrees::PlannedDecree;
+use self::{clocks::SlowClock, decrees::PlannedDecree};
 use crate::{
     budget::{Budget, Budgets},
     property::Property,
     reduction::Reductions,
-    world::client::{Op, Script},
+    world::client::{Op, Script, Task},
 };
 
 /// A small cluster with its clients and its faults. Nodes are numbered from zero: the members,
@@ -97,6 +101,8 @@ pub struct WorldPlan {
     /// measured.
     pub(crate) distant: Vec<u8>,
     pub(crate) reaper: Option<Reaper>,
+    /// The clock that limits the floor of reap rounds, as long as its node is listed.
+    pub(crate) slow_clock: Option<SlowClock>,
 }
 
 /// A read quorum and a write quorum.
@@ -177,6 +183,7 @@ impl WorldPlan {
             skips_equal: false,
             distant: Vec::new(),
             reaper: None,
+            slow_clock: None,
         }
     }
 
@@ -247,6 +254,16 @@ impl WorldPlan {
         let ends_early = has_limit("max-replied") || has_limit("max-object-bytes");
         has_limit("large-object-bytes")
             && (ends_early || may_end.iter().any(|kind| self.budgets.left(*kind) > 0))
+    }
+
+    /// The task of an operation, if its client has one.
+    pub(crate) fn task(&self, op: Op) -> Option<&Task> {
+        self.clients.get(usize::from(op.client))?.tasks.get(usize::from(op.step))
+    }
+
+    /// The id of an operation's addition. A client may cancel one that no task makes.
+    pub(crate) fn add_id(&self, op: Op) -> AddId {
+        op.add_id(self.task(op).map_or(0, |task| task.time_ms))
     }
 
     /// The zone of a node.

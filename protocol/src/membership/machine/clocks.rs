@@ -19,7 +19,7 @@ use crate::{
         message::MemberMessage,
         step::{MemberEffect, MemberEffects},
     },
-    rules::Mutant,
+    rules::{Mutant, Rules},
 };
 
 /// The clocks that were read in this period, and the reap round that waits for them.
@@ -40,6 +40,25 @@ pub(super) struct ReapRequest {
     pub(super) floor: Option<AddId>,
     /// How far the floor must stay behind the slowest clock, in milliseconds.
     pub(super) min_age_ms: u64,
+}
+
+/// Returns the floor of a reap round: `wanted`, unless that is younger than `min_age_ms` by the
+/// slowest of the listed nodes' clocks, which are in milliseconds since the Unix epoch.
+///
+/// # Panics
+///
+/// If there is no clock.
+pub fn allowed_floor(
+    wanted: Option<AddId>,
+    mut clocks_ms: Vec<u64>,
+    min_age_ms: u64,
+    rules: Rules,
+) -> Option<AddId> {
+    clocks_ms.sort_unstable();
+    let slowest = if rules.mutant(Mutant::FloorFromMedianClock) { clocks_ms.len() / 2 } else { 0 };
+    let age_ms = if rules.mutant(Mutant::FloorIgnoresAge) { 0 } else { min_age_ms };
+    let limit_ms = clocks_ms[slowest].saturating_sub(age_ms);
+    wanted.map(|floor| if floor.time_ms() > limit_ms { AddId::first_at(limit_ms) } else { floor })
 }
 
 impl Membership {
@@ -80,12 +99,8 @@ impl Membership {
         let is_unknown = |node: &NodeId| !self.clocks.known.contains_key(node);
         let unknown: Vec<NodeId> = listed.iter().copied().filter(is_unknown).collect();
         if unknown.is_empty() {
-            let slowest_ms = listed.iter().filter_map(|node| self.clocks.known.get(node)).min()?;
-            let age_ms = if rules.mutant(Mutant::FloorIgnoresAge) { 0 } else { round.min_age_ms };
-            let limit_ms = slowest_ms.saturating_sub(age_ms);
-            if floor_ms > limit_ms {
-                round.floor = Some(AddId::first_at(limit_ms));
-            }
+            let clocks_ms = listed.iter().map(|node| self.clocks.known[node]).collect();
+            round.floor = allowed_floor(round.floor, clocks_ms, round.min_age_ms, rules);
             return Some(round);
         }
         self.clocks.wanted = Some(round);

@@ -16,7 +16,7 @@ mod upgrade;
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
-pub use self::upgrade::OldNodes;
+pub use self::{clocks::allowed_floor, upgrade::OldNodes};
 use crate::{
     format::Formats,
     id::NodeId,
