@@ -1,5 +1,6 @@
 //! Architecture checks: dependencies between crates, the `mutants` feature, unreachable files,
-//! opaque protocol messages, hand-written `Hash` implementations and the stages of the workflows.
+//! opaque protocol messages, hand-written `Hash` implementations, the stages of the workflows, and
+//! the guarantees that the checkers' excuses quote.
 //!
 //! Each check is a function over text with a test of its own; one test runs them all on the tree.
 
@@ -221,6 +222,35 @@ fn check_stages_are_run(script: &str, workflow: &str) -> Vec<Complaint> {
     missing.map(|stage| format!("no public workflow runs the stage {stage}")).collect()
 }
 
+/// The page that must allow whatever a checker excuses.
+const GUARANTEES: &str = "docs/explanation/guarantees.md";
+/// What precedes a quotation of that page in a comment.
+const CITATION: &str = "Guarantees: \"";
+
+/// Checks that every quotation is on the page, and that every variant of an `enum Excuse` has one.
+fn check_excuses_quote_guarantees(source: &Source, page: &str) -> Vec<Complaint> {
+    let unwrap = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let page = unwrap(page);
+    let comments = source.text.lines().filter_map(|line| line.trim_start().strip_prefix("//"));
+    let comments: Vec<_> = comments.map(|line| line.trim_start_matches(['/', '!'])).collect();
+    let comments = unwrap(&comments.join(" "));
+    let quotes = comments.split(CITATION).skip(1).filter_map(|rest| rest.split('"').next());
+    let mut complaints: Vec<_> = quotes
+        .filter(|quote| quote.split(' ').count() < 4 || !page.contains(quote))
+        .map(|quote| format!("{}: {GUARANTEES} has no sentence with \"{quote}\"", source.path))
+        .collect();
+    let variants = source.text.lines().skip_while(|line| !line.ends_with("enum Excuse {")).skip(1);
+    let mut is_cited = false;
+    for line in variants.take_while(|line| *line != "}").map(str::trim) {
+        if line.starts_with("//") {
+            is_cited |= line.contains(CITATION);
+        } else if !std::mem::take(&mut is_cited) {
+            complaints.push(format!("{}: the excuse {line} must quote {GUARANTEES}", source.path));
+        }
+    }
+    complaints
+}
+
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
@@ -268,9 +298,11 @@ fn the_tree_is_tidy() {
     {
         complaints.extend(check_stages_are_run(&read(script), &read(workflow)));
     }
+    let guarantees = read(GUARANTEES);
     for source in &sources {
         complaints.extend(check_mutants_are_run(source, &script));
         complaints.extend(check_drivers_name_no_message(source));
+        complaints.extend(check_excuses_quote_guarantees(source, &guarantees));
     }
     complaints.extend(check_one_manual_hash(&sources));
     complaints.extend(check_reached(&sources));
@@ -375,4 +407,16 @@ fn a_stage_that_no_workflow_runs_is_found() {
     let script = "stages=(format docs)\nstages+=(loom)\n";
     assert_eq!(check_stages_are_run(script, "- { stages: format loom }\n[docs]").len(), 0);
     assert_eq!(check_stages_are_run(script, "- { group: docs, stages: format }\n# loom").len(), 2);
+}
+
+#[test]
+fn an_excuse_that_the_guarantees_do_not_allow_is_found() {
+    let complaints = |comment: &str| {
+        let text = format!("enum Excuse {{\n    /// {comment}\n    Rain,\n}}\n");
+        check_excuses_quote_guarantees(&source("a.rs", &text), "Writes fail\nif it rains.").len()
+    };
+    assert_eq!(complaints("Guarantees: \"Writes fail if\n    /// it rains.\""), 0);
+    assert_eq!(complaints("Guarantees: \"Writes fail if it snows.\""), 1);
+    assert_eq!(complaints("Guarantees: \"Writes\""), 1);
+    assert_eq!(complaints("It rains."), 1);
 }

@@ -55,7 +55,9 @@ mod format;
 mod history;
 mod verdict;
 
-pub use checkers::{Checker, Judgement, cart, cas_register, duplicates, set, set_full, writable};
-pub use format::{Format, HistoryWriter, JsonLines, ReadError, read_history, write_edn};
+pub use checkers::{cart, cas_register, duplicates, set, set_full, writable};
+pub use format::{
+    Events, HistoryWriter, JsonLines, ReadError, read_events, read_history, write_edn,
+};
 pub use history::{Event, EventType, Float, Process, Value};
 pub use verdict::Verdict;

@@ -1,6 +1,6 @@
 //! Verdicts (valid, invalid, unknown) and how several are combined into one.
 
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 /// A checker's conclusion about a history. `Unknown` is not a pass: it means that the history is
 /// inconclusive, for example because it has no final read or a line is malformed.
@@ -60,6 +60,15 @@ impl Serialize for Verdict {
     }
 }
 
+impl<'de> Deserialize<'de> for Verdict {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let value = serde_json::Value::deserialize(deserializer)?;
+        let unknown = (value == "unknown").then_some(Self::Unknown);
+        let verdict = value.as_bool().map(Self::from_bool).or(unknown);
+        verdict.ok_or_else(|| D::Error::custom(r#"expected true, false or "unknown""#))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::Verdict::{self, Invalid, Unknown, Valid};
@@ -77,6 +86,8 @@ mod tests {
     fn serialization_and_exit_codes_match_jepsen() {
         let written = [Valid, Invalid, Unknown].map(|v| serde_json::to_string(&v).expect("json"));
         assert_eq!(written, ["true", "false", "\"unknown\""]);
+        let read = written.map(|text| serde_json::from_str::<Verdict>(&text).expect("a verdict"));
+        assert_eq!(read, [Valid, Invalid, Unknown]);
         assert_eq!([Valid, Invalid, Unknown].map(Verdict::exit_code), [0, 1, 2]);
     }
 }

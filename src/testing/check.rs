@@ -2,8 +2,9 @@
 
 use std::{io::ErrorKind, path::PathBuf};
 
-use cartwheel_checker::{Checker, Value};
-use cartwheel_harness::report::Summary;
+use cartwheel_campaign::driver::Required;
+use cartwheel_checker::Value;
+use cartwheel_harness::report::{Checker, check_file};
 
 use crate::{
     exit::{Exit, Failure},
@@ -14,6 +15,7 @@ use crate::{
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   cartwheel check store/latest/history.jsonl
+  cartwheel check store/latest/history.jsonl --require availability
   cartwheel check history.jsonl --checker cas-register --verbose
   cartwheel check history.edn --checker set-full --json
 
@@ -21,9 +23,13 @@ Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments.")]
 pub(crate) struct Args {
     /// History file, in JSON lines, a JSON array or EDN
     file: PathBuf,
-    /// Checker: cart, cas-register, writable, set, set-full or set-full-linearizable
-    #[arg(long, default_value = "cart", value_parser = parse_checker)]
-    checker: Checker,
+    /// Checker: cart, cas-register, writable, set, set-full or set-full-linearizable [default:
+    /// that of the campaign's workload, or cart]
+    #[arg(long, value_parser = parse_checker)]
+    checker: Option<Checker>,
+    /// Make the verdict unknown unless this property was judged: availability
+    #[arg(long, value_enum, value_name = "PROPERTY", hide_possible_values = true)]
+    require: Option<Required>,
     /// For cas-register, the value before the first write: a JSON scalar or an EDN keyword
     /// [default: null]
     #[arg(long, value_name = "VALUE", value_parser = parse_scalar, allow_negative_numbers = true)]
@@ -37,7 +43,9 @@ pub(crate) struct Args {
 }
 
 fn parse_checker(name: &str) -> Result<Checker, String> {
-    name.parse().map_err(|_| cartwheel_args::unknown_name("checker", name, &Checker::NAMES))
+    let checker = Checker::ALL.into_iter().find(|(known, _)| *known == name);
+    let names = Checker::ALL.map(|(name, _)| name);
+    Ok(checker.ok_or_else(|| cartwheel_args::unknown_name("checker", name, &names))?.1)
 }
 
 fn parse_scalar(text: &str) -> Result<Value, &'static str> {
@@ -53,21 +61,23 @@ fn parse_scalar(text: &str) -> Result<Value, &'static str> {
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let checker = match (&args.checker, args.initial.clone()) {
         (checker, None) => checker.clone(),
-        (Checker::CasRegister { .. }, Some(initial)) => Checker::CasRegister { initial },
+        (Some(Checker::CasRegister { .. }), Some(initial)) => {
+            Some(Checker::CasRegister { initial })
+        }
         (_, Some(_)) => return Err(Failure::arguments("--initial needs --checker cas-register")),
     };
+    if args.require.is_some() && matches!(checker, Some(Checker::Set | Checker::SetFull(_))) {
+        return Err(Failure::arguments("--require needs --checker cart or writable"));
+    }
     let metadata = args.file.metadata().map_err(|error| Failure::unreadable(&args.file, &error))?;
     if metadata.is_dir() {
         return Err(Failure::unreadable(&args.file, &ErrorKind::IsADirectory.into()));
     }
-    let verdict = if args.json {
-        let judgement = checker.check_file(&args.file).map_err(Failure::crashed)?;
-        output::json(&judgement.results)?;
-        judgement.verdict
+    let checked = check_file(&args.file, checker, args.require).map_err(Failure::crashed)?;
+    if args.json {
+        output::json(&checked.results)?;
     } else {
-        let summary = Summary::of_file(&checker, &args.file).map_err(Failure::crashed)?;
-        summary.print(args.verbose);
-        summary.verdict()
-    };
-    Ok(Exit::of_code(verdict.exit_code()))
+        checked.summary.print(args.verbose);
+    }
+    Ok(Exit::of_code(checked.summary.verdict().exit_code()))
 }

@@ -77,8 +77,8 @@ fn campaign_against_a_running_cluster_heals_its_faults_and_leaves_other_keys_alo
 
     let keep = ["--keep-data", "--carts", "1", "--cart-size", "900", "--add-fraction", "1"];
     let (code, results, said) = campaign(&store, &[&against[..], &short, &keep].concat());
-    assert_eq!((code, &results["always-writable"]), (0, &Value::Null), "{said}");
-    assert!(said.contains("failed writes are not judged"), "{said}");
+    assert_eq!((code, &results["always-writable"]["judged-count"]), (0, &0.into()), "{said}");
+    assert!(said.contains("availability was not judged: the faults are unknown"), "{said}");
     assert!(said.contains("kept the") && !first_cart(&results).contains("empty"), "{said}");
 
     let cas = ["--workload", "cas-register"];

@@ -20,7 +20,7 @@ use crate::history::Event;
 
 /// Formats of history files.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Format {
+pub(crate) enum Format {
     /// One JSON object per line: Cartwheel's native format.
     JsonLines,
     /// One JSON array of objects.
@@ -32,7 +32,7 @@ pub enum Format {
 impl Format {
     /// Detects a file's format from its extension (`jsonl`, `ndjson`, `json` or `edn`) and its
     /// first bytes. Without such an extension, JSON is recognized by its first quoted key.
-    pub fn of(path: &Path, beginning: &[u8]) -> Self {
+    pub(crate) fn of(path: &Path, beginning: &[u8]) -> Self {
         let visible = beginning.iter().copied().filter(|byte| !byte.is_ascii_whitespace());
         let visible: Vec<_> = visible.take(3).collect();
         let is_json = match path.extension().and_then(|extension| extension.to_str()) {
@@ -53,16 +53,28 @@ impl Format {
 /// # Errors
 /// Fails if the file cannot be read or contains a malformed event.
 pub fn read_history(path: impl AsRef<Path>) -> Result<Vec<Event>, ReadError> {
-    let (format, mut reader) = open(path.as_ref())?;
-    match format {
-        Format::JsonLines => JsonLines::new(reader).collect(),
-        Format::JsonArray => json::read_array(reader),
+    read_events(path.as_ref())?.collect()
+}
+
+/// The events of a history file.
+pub type Events = Box<dyn Iterator<Item = Result<Event, ReadError>>>;
+
+/// Iterates over a history file of any format. JSON lines are streamed.
+///
+/// # Errors
+/// Fails if the file cannot be read. A malformed event fails this call or the iteration.
+pub fn read_events(path: &Path) -> Result<Events, ReadError> {
+    let (format, mut reader) = open(path)?;
+    let events = match format {
+        Format::JsonLines => return Ok(Box::new(JsonLines::new(reader))),
+        Format::JsonArray => json::read_array(reader)?,
         Format::Edn => {
             let mut bytes = Vec::new();
             reader.read_to_end(&mut bytes)?;
-            edn::read(text(&bytes)?)
+            edn::read(text(&bytes)?)?
         }
-    }
+    };
+    Ok(Box::new(events.into_iter().map(Ok)))
 }
 
 /// Opens a history file and detects its format, without consuming any input.

@@ -69,6 +69,11 @@ impl Process {
     pub fn nemesis() -> Self {
         Self::Named("nemesis".to_owned())
     }
+
+    /// The process that describes the test itself. Its events are not faults.
+    pub fn harness() -> Self {
+        Self::Named("harness".to_owned())
+    }
 }
 
 impl fmt::Display for Process {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use cartwheel_checker::{
-    Checker, Event,
+    Event,
     EventType::{self, Fail, Info, Invoke, Ok},
     HistoryWriter, Value,
     Verdict::{self, Invalid, Unknown, Valid},
@@ -229,14 +229,14 @@ fn both_file_formats_give_the_same_results() {
     let mut edn = Vec::new();
     write_edn(&events, &mut edn).expect("EDN");
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let checker: Checker = "cas-register".parse().expect("a checker");
+    let check = || cas_register::check_file(&file, &Value::Nil);
     let expected = serde_json::to_value(cas_register::check(&events)).expect("JSON");
     assert_eq!(expected["violations"][0]["operation"]["request"], "cas 1→2");
     for bytes in [json, edn] {
         std::fs::write(&file, &bytes).expect("a history");
-        assert_eq!(checker.check_file(&file).expect("results").results, expected);
+        assert_eq!(serde_json::to_value(check()).expect("JSON"), expected);
         std::fs::write(&file, &bytes[..bytes.len() - 5]).expect("a truncated history");
-        assert_eq!(checker.check_file(&file).expect("results").verdict, Unknown);
+        assert_eq!(check().valid, Unknown);
     }
 }
 

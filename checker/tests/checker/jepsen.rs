@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use cartwheel_checker::{Checker, Verdict, duplicates, read_history, set, set_full, write_edn};
-use serde_json::Value;
+use cartwheel_checker::{Verdict, duplicates, read_history, set, set_full, write_edn};
+use serde_json::{Value, json};
 
 fn data(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/jepsen").join(name)
@@ -16,13 +16,9 @@ fn expected(name: &str) -> Vec<Value> {
 
 /// Returns the results of the three set checkers on `file`.
 fn results(file: &Path) -> [Value; 3] {
-    ["set", "set-full", "set-full-linearizable"].map(|name| {
-        let checker: Checker = name.parse().expect("a checker's name");
-        let judgement = checker.check_file(file).expect("results");
-        let verdict = serde_json::to_value(judgement.verdict).expect("a verdict");
-        assert_eq!(judgement.results["valid?"], verdict, "{}", file.display());
-        judgement.results
-    })
+    let events = read_history(file).expect("a history");
+    let full = |linearizable| set_full::check(&events, set_full::Options { linearizable });
+    [json!(set::check(&events)), json!(full(false)), json!(full(true))]
 }
 
 #[test]

@@ -45,7 +45,8 @@ const REPORTED: [(&str, &str, &str); 3] = [
 ];
 
 /// Inconclusive histories, each with its expected error.
-const UNKNOWN: [(&str, &str); 8] = [
+const UNKNOWN: [(&str, &str); 9] = [
+    ("differing-reads", "1 carts have final reads that differ between nodes: c1"),
     ("unread", "1 carts have no final read after their last acknowledgement: c1"),
     ("unread-later", "1 carts have no final read after their last acknowledgement: c1"),
     ("unread-failed", "1 carts have final reads that failed and were not retried: c1"),

@@ -31,6 +31,8 @@ struct Log {
     /// The first I/O error. Nothing is written after it.
     failed: Option<io::Error>,
     next_index: u64,
+    /// The time of the latest event.
+    now: Duration,
     carts: BTreeMap<String, Additions>,
     acknowledged: u64,
     attempted_reads: u64,
@@ -147,6 +149,7 @@ impl Recorder {
             sink,
             failed: None,
             next_index: 0,
+            now: Duration::ZERO,
             carts: BTreeMap::new(),
             acknowledged: 0,
             attempted_reads: 0,
@@ -237,6 +240,13 @@ impl Recorder {
     /// Records an event of the nemesis.
     pub fn nemesis(&self, now: Duration, f: &str, value: impl Into<Value>) {
         self.log().append(now, Event::nemesis(f, value), None);
+    }
+
+    /// Records an event of the harness, at the time of the previous event.
+    pub(crate) fn harness(&self, f: &str, value: Value) {
+        let mut log = self.log();
+        let now = log.now;
+        log.append(now, Event::new(EventType::Info, Process::harness(), f, value), None);
     }
 
     /// Records a stall of the machine that has ended.
@@ -330,6 +340,7 @@ impl Log {
         if self.failed.is_some() {
             return;
         }
+        self.now = now;
         let time = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
         let event = event.at(self.next_index, time);
         if event.f == "read" {

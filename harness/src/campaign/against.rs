@@ -5,27 +5,29 @@
 //! because nothing but a round may change their records (rule A3).
 
 use std::{
+    collections::BTreeSet,
     panic::{AssertUnwindSafe, resume_unwind},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use anyhow::{Context as _, ensure};
-use cartwheel_campaign::driver::{Against, CampaignPlan, PROBE_CART, Stop, Totals};
+use cartwheel_campaign::driver::{Against, CampaignPlan, PROBE_CART, Setup, Stop, Totals};
 use cartwheel_checker::Verdict;
-use cartwheel_client::{Bucket, Tls};
+use cartwheel_client::{Bucket, Spread, Tls};
+use cartwheel_simulator::ZoneLatency;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
     args::{BadArguments, CampaignArgs},
     drive::{drive, unix_time},
-    judge::{Observations, check_history},
+    judge::{Observations, begin_history, check_history},
 };
 use crate::{
     cluster::{
         Cluster,
         running::{Commands, FaultFile, RunningCluster, built_in_bucket},
     },
-    history::Recorder,
     progress::say,
     run_dir::RunDir,
     runtime,
@@ -65,6 +67,8 @@ pub(super) async fn run(
         bad("--time-limit", value, format!("enough time for --faults: {why}"))
     })?;
     let plan = adapt(plan, &bucket, members.len(), faults)?;
+    let round_trip = cluster.round_trip().await.map_err(|why| connection_error(&why))?;
+    let setup = setup(args, &plan, &cluster.zones(), round_trip);
 
     let dir = RunDir::create(&args.store, args.workload.name())?;
     dir.write_json("schedule.json", &plan.schedule)?;
@@ -75,8 +79,7 @@ pub(super) async fn run(
     let cluster = cluster.with_commands(commands);
     announce(&cluster, &plan, &bucket, &dir);
 
-    let history = dir.join("history.jsonl");
-    let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
+    let recorder = begin_history(&dir, &setup)?;
     let epoch = unix_time().saturating_sub(cluster.now());
     let run = AssertUnwindSafe(drive(&cluster, &plan, &recorder, &stop, epoch));
     let run = run.catch_unwind().await;
@@ -89,20 +92,18 @@ pub(super) async fn run(
     let mut carts = recorder.carts();
     carts.push(PROBE_CART.to_owned());
     let faults = recorder.faults();
-    recorder.finish().with_context(|| history.display().to_string())?;
 
     let against = Against {
         nodes: cluster.nodes().into_iter().collect(),
         key_prefix: cluster.prefix().to_owned(),
-        are_faults_known: args.running.faults.is_some(),
     };
-    let judged = Observations {
+    let seen = Observations {
         faults,
         unexpected_errors: unhealed.into_iter().collect(),
         against: Some(against),
         ..Observations::default()
     };
-    let totals = check_history(args, &plan, &dir, run, judged)?;
+    let totals = check_history(args, &plan, &dir, recorder, run, &seen)?;
     let has_carts = plan.workload.has_carts();
     let keys = if has_carts { counted(carts.len() as u64, "cart") } else { "registers".to_owned() };
     let place = format!("{keys} under {} in the bucket {name}", cluster.prefix());
@@ -203,12 +204,30 @@ fn adapt(
         // A round of anti-entropy takes as long as the cluster's other data demands.
         repair_interval: None,
         n: bucket.n,
+        spread: bucket.spread,
         r: plan.r.or(Some(bucket.r)),
         w: plan.w.or(Some(bucket.w)),
         nemeses: faults.first().map(|planned| planned.fault.nemesis()).into_iter().collect(),
         schedule: Schedule { nodes, faults, quiet_at_ms: Vec::new(), ..plan.schedule.clone() },
         ..plan.clone()
     })
+}
+
+/// Returns the setup for members that are in these zones, and at most `round_trip` away. The nodes
+/// are assumed to have the default timers.
+fn setup(args: &CampaignArgs, plan: &CampaignPlan, zones: &[usize], round_trip: Duration) -> Setup {
+    let count = zones.iter().collect::<BTreeSet<_>>().len();
+    let round_trip_ms = round_trip.as_millis().try_into().unwrap_or(u32::MAX);
+    let mut setup = args.setup(&CampaignPlan {
+        zone_latency: ZoneLatency(vec![round_trip_ms]),
+        schedule: Schedule { zones: count, ..plan.schedule.clone() },
+        ..plan.clone()
+    });
+    let sloppy = setup.quorums.as_mut().and_then(|quorums| quorums.sloppy.as_mut());
+    if let Some(sloppy) = sloppy.filter(|_| plan.spread == Spread::Zone) {
+        sloppy.domains = zones.to_vec();
+    }
+    setup
 }
 
 /// Prints what is tested, and where its keys are in case the harness is killed.
@@ -275,6 +294,22 @@ mod tests {
         check_flags(&args).expect("nothing is left");
         std::fs::write(store.path().join(HEAL_SCRIPT), "").expect("a file");
         assert!(check_flags(&args).expect_err("a fault is left").to_string().contains(HEAL_SCRIPT));
+    }
+
+    #[test]
+    fn sloppy_writes_are_judged_by_the_clusters_own_zones_and_distance() {
+        let args = parse("--against a:1 --faults f.toml").expect("valid flags");
+        let name = BucketName::new(CART_BUCKET).expect("a valid name");
+        let sloppy = |spread, round_trip_ms| {
+            let bucket = Bucket { spread, ..Bucket::new(name.clone(), Kind::Cart, 3) };
+            let plan = adapt(&args.plan(1).expect("a plan"), &bucket, 4, Vec::new());
+            let round_trip = Duration::from_millis(round_trip_ms);
+            let setup = setup(&args, &plan.expect("it fits"), &[0, 0, 2, 3], round_trip);
+            setup.quorums.and_then(|quorums| quorums.sloppy).expect("a sloppy quorum")
+        };
+        assert_eq!(sloppy(Spread::Zone, 0).domains, [0, 0, 2, 3]);
+        assert_eq!(sloppy(Spread::Node, 0).domains, [0, 1, 2, 3]);
+        assert!(sloppy(Spread::Zone, 100).max_skipped < sloppy(Spread::Zone, 0).max_skipped);
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub use outcome::Outcome;
 
 use self::{
     drive::{drive, unix_time},
-    judge::{Observations, check_history},
+    judge::{Observations, begin_history, check_history},
     key_traces::KeyTraces,
     outcome::{BAD_ARGUMENTS, CRASHED},
     target::Target,
@@ -45,7 +45,6 @@ use crate::{
         Cluster,
         process::{ClusterSpec, DiskKind, NetworkKind, ProcessCluster, isolate},
     },
-    history::Recorder,
     progress::say,
     run_dir::RunDir,
     runtime,
@@ -158,8 +157,7 @@ async fn run_on_processes(
         args.time_limit.as_secs(),
         relative(dir.path()).display()
     ));
-    let history = dir.join("history.jsonl");
-    let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
+    let recorder = begin_history(&dir, &args.setup(plan))?;
     let mut epoch = Duration::ZERO;
     let mut network_report = None;
     let mut names = Vec::new();
@@ -192,18 +190,17 @@ async fn run_on_processes(
             say(&line);
         }
     }
-    recorder.finish().with_context(|| history.display().to_string())?;
     let key_traces = Some(KeyTraces { dir: &spec.logs, epoch, names });
     let can_simulate = !args.skip_simulator && args.network == NetworkKind::Proxy;
     let reproduce = can_simulate.then_some(simulated::also_fails as _);
-    let judged = Observations {
+    let seen = Observations {
         faults,
         unexpected_errors,
         key_traces,
         reproduce,
         ..Observations::default()
     };
-    let totals = check_history(args, plan, &dir, run, judged)?;
+    let totals = check_history(args, plan, &dir, recorder, run, &seen)?;
     if totals.verdict == Verdict::Valid && !args.keep_data {
         std::fs::remove_dir_all(&spec.data).context("the nodes' stores cannot be removed")?;
     }

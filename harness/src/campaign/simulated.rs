@@ -8,10 +8,10 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use cartwheel_campaign::{
-    driver::{Campaign, CampaignPlan, FinalPhase, Gate, Run, Stop, Totals},
+    driver::{Campaign, CampaignPlan, Ending, FinalPhase, Gate, Judged, Record, Run, Stop, Totals},
     simulate::SimulatedCluster,
 };
-use cartwheel_checker::{Verdict, cas_register, writable};
+use cartwheel_checker::{Verdict, cas_register};
 use cartwheel_simulator::{
     Cluster as Simulation, Settings,
     protocol::{
@@ -24,7 +24,7 @@ use crate::{
     backend::Backend,
     campaign::{
         args::{CampaignArgs, N},
-        judge::{Observations, check_history},
+        judge::{Observations, begin_history, check_history},
     },
     history::Recorder,
     run_dir::RunDir,
@@ -46,13 +46,11 @@ struct Played {
 pub(super) fn run(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<(Totals, PathBuf)> {
     let dir = RunDir::create(&args.store, args.workload.name())?;
     dir.write_json("schedule.json", &plan.schedule)?;
-    let history = dir.join("history.jsonl");
-    let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
+    let recorder = begin_history(&dir, &args.setup(plan))?;
     let Played { run, unexpected_errors, violation } = play(args, plan, &recorder)?;
     let faults = recorder.faults();
-    recorder.finish().with_context(|| history.display().to_string())?;
-    let judged = Observations { faults, unexpected_errors, violation, ..Observations::default() };
-    let totals = check_history(args, plan, &dir, run, judged)?;
+    let seen = Observations { faults, unexpected_errors, violation, ..Observations::default() };
+    let totals = check_history(args, plan, &dir, recorder, run, &seen)?;
     Ok((totals, dir.path().to_owned()))
 }
 
@@ -106,21 +104,17 @@ fn try_seeds(args: &CampaignArgs, seed: u64) -> String {
 fn fails(args: &CampaignArgs, seed: u64) -> anyhow::Result<bool> {
     let plan = args.plan(seed)?;
     let recorder = Recorder::in_memory();
-    let played = play(args, &plan, &recorder)?;
+    args.setup(&plan).record(&recorder);
+    let Played { run, violation, .. } = play(args, &plan, &recorder)?;
+    Ending { violation, ..Ending::new(&plan, &run) }.record(&recorder);
     let history = recorder.into_history();
+    let record = Record::new(history.outline().map(Ok));
     let verdict = if plan.workload.is_cas() {
-        cas_register::check(&history.to_events()).valid
+        Judged::new(cas_register::check(&history.to_events()), record).check.valid
     } else {
-        history.check().valid
+        Judged::new(history.check(), record).check.valid
     };
-    if let Some(quorums) = plan.quorums(args.fallback_after()?)
-        && writable::check(history.outline(), &quorums).verdict() == Verdict::Invalid
-    {
-        return Ok(true);
-    }
-    let misses_sla =
-        plan.sla.is_some_and(|sla| sla.judge(&played.run.samples).valid == Verdict::Invalid);
-    Ok(played.violation.is_some() || misses_sla || verdict == Verdict::Invalid)
+    Ok(verdict == Verdict::Invalid)
 }
 
 /// The cluster that the flags ask for.
@@ -164,9 +158,13 @@ fn settings(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<Settings
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
+    use cartwheel_checker::writable;
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
+    use crate::report::{Checker, check_file};
 
     fn parse(flags: &str) -> CampaignArgs {
         let command = CampaignArgs::augment_args(Command::new("campaign")).no_binary_name(true);
@@ -185,7 +183,7 @@ mod tests {
             let recorder = Recorder::in_memory();
             assert_eq!(play(&args, &plan, &recorder).expect("a cluster").violation, None);
             let history = recorder.into_history();
-            let quorums = plan.quorums(args.fallback_after().expect("the default"));
+            let quorums = args.setup(&plan).quorums;
             (history.check(), writable::check(history.outline(), &quorums.expect("quorums")))
         };
         let (carts, writes) = run("");
@@ -193,6 +191,67 @@ mod tests {
         assert!(writes.zone_gone_judged_count > 50, "{writes:?}");
         let (control, _) = run("--spread node");
         assert!(control.lost_count > Some(0));
+    }
+
+    /// Runs a short campaign, and returns its verdict and its directory.
+    fn campaign(store: &tempfile::TempDir, flags: &str) -> (Verdict, PathBuf) {
+        let args = parse(&format!("--on simulator --rate 100 {flags}"));
+        let args = CampaignArgs { store: store.path().to_owned(), ..args };
+        let (totals, dir) = run(&args, &args.plan(1).expect("a plan")).expect("a verdict");
+        (totals.verdict, dir)
+    }
+
+    #[test]
+    fn check_of_a_stored_run_gives_the_campaigns_verdict() {
+        let store = tempfile::tempdir().expect("a directory");
+        for (flags, expected) in [
+            ("--time-limit 8s --require availability", Verdict::Valid),
+            (
+                "--time-limit 8s --node-option fallbacks=false --w 3 --nemesis kill --fault-for 4s",
+                Verdict::Invalid,
+            ),
+            ("--time-limit 4s --nemesis none --timeout 500ms", Verdict::Valid),
+            ("--time-limit 4s --nemesis none --sla p99<1ms", Verdict::Invalid),
+            ("--time-limit 4s --nemesis none --workload cas-sloppy --carts 1", Verdict::Invalid),
+            ("--time-limit 1s --nemesis none", Verdict::Unknown),
+        ] {
+            let (verdict, dir) = campaign(&store, flags);
+            assert_eq!(verdict, expected, "{flags}");
+            let results = fs::read(dir.join("results.json")).expect("results");
+            let results: serde_json::Value = serde_json::from_slice(&results).expect("JSON");
+            for file in ["history.jsonl", "history.edn"] {
+                let checked = check_file(&dir.join(file), None, None).expect("results");
+                assert_eq!(checked.summary.verdict(), verdict, "{flags}");
+                for key in ["valid?", "error", "always-writable", "missing", "sla"] {
+                    assert_eq!(checked.results[key], results[key], "{key} with {flags}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn stored_run_is_unknown_without_its_end_or_a_required_judgement() {
+        let store = tempfile::tempdir().expect("a directory");
+        let (_, dir) = campaign(&store, "--time-limit 4s --nemesis none --timeout 500ms");
+        let path = dir.join("history.jsonl");
+        let verdict =
+            |checker, require| check_file(&path, checker, require).expect("JSON").summary.verdict();
+        let required = parse("--require availability").require;
+        assert_eq!(verdict(None, None), Verdict::Valid);
+        assert_eq!(verdict(None, required), Verdict::Unknown);
+        assert_eq!(verdict(Some(Checker::Writable), None), Verdict::Unknown);
+        let history = fs::read_to_string(&path).expect("a history");
+        let (truncated, _) = history.trim_end().rsplit_once('\n').expect("several events");
+        fs::write(&path, truncated).expect("a file");
+        assert_eq!(verdict(None, None), Verdict::Unknown);
+    }
+
+    #[test]
+    fn availability_cannot_be_required_where_it_is_never_judged() {
+        for flags in ["--workload cas-register", "--timeout 500ms", "--against a:1"] {
+            let error = parse(&format!("--require availability {flags}")).plan(1).expect_err(flags);
+            assert!(error.to_string().contains("for --require"), "{error}");
+        }
     }
 
     #[test]

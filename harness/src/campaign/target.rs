@@ -6,13 +6,13 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
-use cartwheel_campaign::driver::{CampaignPlan, FinalPhase, Run, Stop, Totals};
+use cartwheel_campaign::driver::{CampaignPlan, FinalPhase, Run, Setup, Stop, Totals};
 use cartwheel_checker::Verdict;
 
 use super::{
     args::{BadArguments, CampaignArgs},
     drive::{drive, unix_time},
-    judge::{Observations, check_history},
+    judge::{Observations, begin_history, check_history},
     network,
 };
 use crate::{
@@ -21,7 +21,6 @@ use crate::{
         process::{Disk, DiskKind, NetworkKind},
         third_party::{TargetCluster, TargetFile},
     },
-    history::Recorder,
     progress::say,
     run_dir::RunDir,
     runtime,
@@ -91,8 +90,8 @@ impl Target {
             args.time_limit.as_secs(),
             relative(dir.path()).display()
         ));
-        let history = dir.join("history.jsonl");
-        let recorder = Recorder::create(&history).with_context(|| history.display().to_string())?;
+        let setup = Setup { fresh_reads: file.fresh_reads, ..args.setup(&plan) };
+        let recorder = begin_history(&dir, &setup)?;
         let disk = DiskKind::for_nemeses(&nemeses);
         let nodes = args.nodes.into();
         let mut cluster =
@@ -112,7 +111,6 @@ impl Target {
         let mut run = run?;
 
         let mut faults = recorder.faults();
-        recorder.finish().with_context(|| history.display().to_string())?;
         let report = cluster.network_report();
         network::discount_idle_faults(&report, &mut run, &mut faults);
         dir.write_json("network.json", &report)?;
@@ -122,14 +120,8 @@ impl Target {
         }
         let unexpected_errors = cluster.unexpected_errors();
         let target = Some(file.name.clone());
-        let judged = Observations {
-            faults,
-            unexpected_errors,
-            target,
-            fresh_reads: file.fresh_reads,
-            ..Observations::default()
-        };
-        let totals = check_history(args, &plan, &dir, run, judged)?;
+        let seen = Observations { faults, unexpected_errors, target, ..Observations::default() };
+        let totals = check_history(args, &plan, &dir, recorder, run, &seen)?;
         let disks = cluster.into_disks();
         if totals.verdict == Verdict::Valid && !args.keep_data {
             drop(disks);

@@ -13,17 +13,11 @@ use crate::words::{counted, millis, thousands};
 
 impl Explained for cart::Results {
     fn properties(&self, history: &History, writable: &Writable) -> Vec<Property> {
-        let Writable { refused_count, judged_count, .. } = *writable;
         let mut properties = property::of_carts(self, history);
-        let mut available = property::writable(refused_count, judged_count, self.error.is_none());
-        if available.status == property::Status::Holds && writable.sloppy_count > 0 {
-            let percent = 100 * writable.sloppy_judged_count / writable.sloppy_count;
-            available.sentence += &format!(", including {percent}% of the sloppy writes");
-            if let Some(after) = writable.after_overload {
-                available.sentence += &format!(" and {} after overload", after.ok_count);
-            }
+        // A history from another harness may say nothing about availability.
+        if *writable != Writable::default() {
+            properties.push(property::writable(writable, self.error.is_none()));
         }
-        properties.push(available);
         properties
     }
 
@@ -44,8 +38,8 @@ impl Explained for cart::Results {
         self.availability.longest_gap_ms
     }
 
-    fn requires_fresh_reads(&self) -> bool {
-        self.fresh_reads
+    fn allows_stale_reads(&self) -> bool {
+        !self.fresh_reads
     }
 
     fn details(&self, history: &History) -> Vec<Row> {

@@ -48,8 +48,8 @@ pub(crate) trait Explained: Check {
         Vec::new()
     }
 
-    /// Whether any stale read makes the verdict invalid.
-    fn requires_fresh_reads(&self) -> bool {
+    /// Whether stale reads are only counted.
+    fn allows_stale_reads(&self) -> bool {
         false
     }
 

@@ -35,14 +35,15 @@ impl Failure {
     ) -> Self {
         let Finished { results, history, .. } = *campaign;
         // A violation begins with the name of its invariant.
-        let invariant = results.violation.iter().filter_map(|text| text.split(':').next());
+        let invariant =
+            results.judged.ending.violation.iter().filter_map(|text| text.split(':').next());
         let properties = summary.properties.iter().filter(|of| of.status == Status::Violated);
         let violated = invariant.chain(properties.map(|of| of.claim)).map(str::to_owned).collect();
 
         let began_ns = history.operations.first().map_or(0, |first| first.invoked.time_ns);
-        let writable = results.always_writable.clone().unwrap_or_default();
+        let writable = results.judged.always_writable.clone().unwrap_or_default();
         let mut anomalies_by_second = BTreeMap::new();
-        for time_ns in results.check.times_ns(history, &writable) {
+        for time_ns in results.judged.check.times_ns(history, &writable) {
             let second = time_ns.abs_diff(began_ns) / 1_000_000_000;
             *anomalies_by_second.entry(second).or_default() += 1;
         }

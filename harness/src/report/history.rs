@@ -1,19 +1,14 @@
 //! The history as reports need it: invocations paired with their completions, and counts of the
 //! operations that each property was checked on.
 
-use std::{
-    collections::BTreeMap,
-    fs::File,
-    io::{BufRead as _, BufReader},
-    path::Path,
-};
+use std::{collections::BTreeMap, path::Path};
 
 use cartwheel_campaign::driver::Totals;
 use cartwheel_checker::{
-    Event, EventType, Format, JsonLines, Process, Value,
+    Event, EventType, Process, Value,
     cart::{CartValue, Item, START_WAIT, STOP_WAIT},
     cas_register::CONDITION_FAILED,
-    read_history,
+    read_events,
     writable::{self, ClientKind},
 };
 
@@ -76,17 +71,10 @@ pub(super) struct Moment {
 impl History {
     /// Reads a history. It counts all operations, and keeps only those that `keep` selects.
     pub(super) fn read(path: &Path, keep: impl Fn(&Operation) -> bool) -> anyhow::Result<Self> {
-        let mut file = BufReader::new(File::open(path)?);
-        match Format::of(path, file.fill_buf()?) {
-            Format::JsonLines => {
-                let mut failed = None;
-                let events = JsonLines::new(file);
-                let events = events.map_while(|event| event.map_err(|e| failed = Some(e)).ok());
-                let history = Self::new(events, keep);
-                failed.map_or(Ok(history), |error| Err(error.into()))
-            }
-            Format::JsonArray | Format::Edn => Ok(Self::new(read_history(path)?, keep)),
-        }
+        let mut failed = None;
+        let events = read_events(path)?.map_while(|event| event.map_err(|e| failed = Some(e)).ok());
+        let history = Self::new(events, keep);
+        failed.map_or(Ok(history), |error| Err(error.into()))
     }
 
     /// Does the same as [`History::read`] for events from any source.
@@ -98,7 +86,9 @@ impl History {
         let mut open = BTreeMap::new();
         for event in events {
             let Process::Client(client) = event.process else {
-                *history.nemesis.entry(event.f).or_default() += 1;
+                if event.process != Process::harness() {
+                    *history.nemesis.entry(event.f).or_default() += 1;
+                }
                 continue;
             };
             if event.event_type == EventType::Invoke {

@@ -27,8 +27,8 @@ pub(super) fn render(
         suite.add_test_case(TestCase::new(*claim, status));
     }
     let mut conclusive = TestCaseStatus::success();
-    let totals = results.check.totals();
-    if let Some(error) = totals.error.or_else(|| results.sla_error()) {
+    let totals = results.judged.check.totals();
+    if let Some(error) = totals.error.or_else(|| results.judged.undecided()) {
         conclusive = if totals.verdict == Verdict::Unknown {
             TestCaseStatus::non_success(NonSuccessKind::Error)
         } else {

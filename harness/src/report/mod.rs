@@ -10,6 +10,7 @@ mod chart;
 mod diagram;
 mod explained;
 mod failure;
+mod file;
 mod history;
 mod junit;
 mod lanes;
@@ -28,6 +29,7 @@ use serde::Serialize;
 
 pub(crate) use explained::Explained;
 pub(crate) use failure::Failure;
+pub use file::{Checked, Checker, check_file};
 pub use summary::Summary;
 
 use self::{explained::Finished, history::History, statistics::Statistics};
@@ -55,7 +57,7 @@ pub(crate) fn write(
     faults: &[FaultInterval],
 ) -> anyhow::Result<Summary> {
     let history = History::read(&dir.join("history.jsonl"), |_| true)?;
-    let statistics = Statistics::new(&results.check, &history);
+    let statistics = Statistics::new(&results.judged.check, &history);
     dir.write_json("results.json", &ResultsFile { results, statistics: &statistics })?;
     let campaign = Finished { results, backend, faults, history: &history };
     let page = dir.join("report.html");

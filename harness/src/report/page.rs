@@ -25,10 +25,10 @@ pub(super) fn render(
     logs: &[String],
 ) -> String {
     let Finished { results, faults, history, .. } = *campaign;
-    let writable = results.always_writable.clone().unwrap_or_default();
-    let mut anomalies = results.check.times_ns(history, &writable);
+    let writable = results.judged.always_writable.clone().unwrap_or_default();
+    let mut anomalies = results.judged.check.times_ns(history, &writable);
     // A simulation stops at the step that violates an invariant.
-    anomalies.extend(results.violation.as_ref().map(|_| i64::MAX));
+    anomalies.extend(results.judged.ending.violation.as_ref().map(|_| i64::MAX));
     let timeline = Timeline::new(history, anomalies);
     let mut reasons = String::new();
     for (label, text) in &summary.reasons {
@@ -73,9 +73,9 @@ pub(super) fn render(
 }
 
 fn totals(campaign: &Finished<'_, impl Explained>) -> String {
-    let check = campaign.results.check.totals();
+    let check = campaign.results.judged.check.totals();
     let unknown = || "?".to_owned();
-    let Headline { acknowledged, failures, failure } = campaign.results.check.headline();
+    let Headline { acknowledged, failures, failure } = campaign.results.judged.check.headline();
     let (class, failures) = match (failures, &check.error) {
         (0, None) => ("valid", "0".to_owned()),
         (0, Some(_)) => ("unknown", unknown()),

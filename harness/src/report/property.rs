@@ -2,7 +2,7 @@
 //!
 //! A property gets a tick only if the history is conclusive and exercised it at least once.
 
-use cartwheel_checker::{Checker, Judgement, Verdict, cart};
+use cartwheel_checker::{Verdict, cart, set_full, writable::Writable};
 
 use super::history::History;
 use crate::words::{counted, thousands};
@@ -137,16 +137,26 @@ fn not_lost(lost: u64, checked: u64, is_conclusive: bool) -> Property {
 }
 
 /// The property of the availability checker.
-pub(super) fn writable(refused: u64, judged: u64, is_conclusive: bool) -> Property {
-    Property::new(
-        "no write failed while a quorum was healthy",
-        Evidence { violations: refused, checked: judged, noun: "write", is_conclusive },
-        format!(
-            "{} of {} failed while a quorum was healthy",
-            thousands(refused),
-            counted(judged, "write")
-        ),
-    )
+pub(super) fn writable(found: &Writable, is_conclusive: bool) -> Property {
+    let claim = "no write failed while a quorum was healthy";
+    if let Some(why) = &found.not_judged {
+        let sentence = format!("{claim}: not judged, because {why}");
+        return Property { claim, status: Status::NotExercised, sentence };
+    }
+    let violations = found.refused_count;
+    let mut property = Property::new(
+        claim,
+        Evidence { violations, checked: found.judged_count, noun: "write", is_conclusive },
+        format!("{} failed while a quorum was healthy", counted(violations, "write")),
+    );
+    if property.status == Status::Holds && found.sloppy_count > 0 {
+        let percent = 100 * found.sloppy_judged_count / found.sloppy_count;
+        property.sentence += &format!(", including {percent}% of the sloppy writes");
+        if let Some(after) = found.after_overload {
+            property.sentence += &format!(" and {} after overload", after.ok_count);
+        }
+    }
+    property
 }
 
 /// The invariants that the simulator checks after every step.
@@ -160,18 +170,19 @@ pub(super) fn invariants(is_violated: bool, is_conclusive: bool) -> Property {
     Property { claim, status, sentence }
 }
 
-/// The properties of `writable` or of a set checker, from its results under Jepsen's keys.
-pub(super) fn of_judgement(checker: &Checker, judgement: &Judgement) -> Vec<Property> {
-    let results = &judgement.results;
+/// The properties of `set-full` with these options, or else of `set`, from results under Jepsen's
+/// keys.
+pub(super) fn of_set(
+    full: Option<set_full::Options>,
+    verdict: Verdict,
+    results: &serde_json::Value,
+) -> Vec<Property> {
     let count = |key: &str| results[key].as_u64().unwrap_or(0);
-    let is_conclusive = judgement.verdict != Verdict::Unknown && results["error"].is_null();
+    let is_conclusive = verdict != Verdict::Unknown && results["error"].is_null();
     let evidence =
         |violations, checked| Evidence { violations, checked, noun: "element", is_conclusive };
     let lost = count("lost-count");
-    if *checker == Checker::Writable {
-        return vec![writable(count("refused-count"), count("judged-count"), is_conclusive)];
-    }
-    let Checker::SetFull(options) = checker else {
+    let Some(options) = full else {
         let unexpected = count("unexpected-count");
         return vec![
             not_lost(lost, count("acknowledged-count"), is_conclusive),

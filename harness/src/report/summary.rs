@@ -2,14 +2,14 @@
 //! under `--verbose`.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io::{IsTerminal as _, stdout},
     path::Path,
 };
 
-use cartwheel_campaign::driver::{AdditionTraces, Check, Results};
+use cartwheel_campaign::driver::{AdditionTraces, Check, Judged, Results};
 use cartwheel_checker::{
-    Checker, Value, Verdict, cart, cas_register,
+    Verdict,
     writable::{ClientKind, Writable},
 };
 
@@ -18,13 +18,12 @@ use super::{
     history::{History, Writes},
     property::{self, Property, Status},
     statistics,
-    story::{self, Story},
+    story::Story,
 };
 use crate::{
     backend::Backend,
     progress::say,
     words::{counted, millis, percent, seconds, thousands, wrap},
-    workload::Workload,
 };
 
 /// The maximum number of lines without `--verbose`.
@@ -51,111 +50,46 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Checks a history file and summarizes the results.
-    ///
-    /// # Errors
-    /// The checker's results cannot be represented as JSON.
-    pub fn of_file(checker: &Checker, path: &Path) -> serde_json::Result<Self> {
-        if *checker == Checker::Cart {
-            return Ok(Self::of_cart_file(path));
-        }
-        if let Checker::CasRegister { initial } = checker {
-            return Ok(Self::of_register_file(path, initial));
-        }
-        let judgement = checker.check_file(path)?;
-        let error = judgement.results["error"].as_str();
-        let mut summary = Self::new(judgement.verdict, path.display().to_string(), error);
-        summary.properties = property::of_judgement(checker, &judgement);
-        if let Some(found) = judgement.duplicates.filter(|found| found.duplicated_count > 0) {
-            let elements = counted(found.duplicated_count as u64, "element");
-            let text = format!("{elements} read twice (Jepsen's checker allows this)");
-            summary.facts.push(("duplicates", text));
-        }
-        for (key, value) in judgement.results.as_object().into_iter().flatten() {
-            let mut text = format!("{key}: {value}");
-            if let Some((end, _)) = text.char_indices().nth(TEXT_WIDTH) {
-                text.replace_range(end.., "… (--json shows all)");
-            }
-            summary.details.push(("", text));
-        }
-        Ok(summary)
-    }
-
-    fn of_cart_file(path: &Path) -> Self {
-        let check = cart::check_file(path);
-        let mut summary =
-            Self::new(check.valid, path.display().to_string(), check.error.as_deref());
-        if check.cart_count == 0 {
-            return summary;
-        }
-        let examples = story::examples(&check).into_iter().map(|anomaly| anomaly.cart.as_str());
-        let carts: BTreeSet<_> = examples.chain(check.diverged.iter().map(|d| &*d.cart)).collect();
-        // If the file cannot be read a second time, properties without counts are "not exercised".
-        let history = History::read(path, |operation| carts.contains(operation.cart()));
-        let history = history.unwrap_or_default();
-        summary.properties = property::of_carts(&check, &history);
-        summary.stories = story::stories(&check, &[], &history, &AdditionTraces::new());
-        summary.facts.push(("nemesis", list(&history.nemesis_operations())));
-        summary.facts.extend(availability(&check, &history));
-        summary.details = check.details(&history);
-        summary
-    }
-
-    fn of_register_file(path: &Path, initial: &Value) -> Self {
-        let check = &cas_register::check_file(path, initial);
+    /// Summarizes what follows from a history alone.
+    pub(super) fn of_judged(
+        judged: &Judged<impl Explained>,
+        subject: String,
+        history: &History,
+        traces: &AdditionTraces,
+    ) -> Self {
+        let Judged { check, always_writable, ending, .. } = judged;
         let totals = check.totals();
-        let mut summary =
-            Self::new(totals.verdict, path.display().to_string(), totals.error.as_deref());
-        // If the file cannot be read, the checker has already said so.
-        let history = History::read(path, |_| false).unwrap_or_default();
-        let writable = Writable::default();
-        summary.properties = check.properties(&history, &writable);
-        summary.stories = check.stories(&history, &writable, &AdditionTraces::new());
-        summary.facts.push(("nemesis", list(&history.nemesis_operations())));
-        summary.facts.extend(availability(check, &history));
-        summary.details = check.details(&history);
+        let mut summary = Self::new(totals.verdict, subject, totals.error.as_deref());
+        let writable = always_writable.clone().unwrap_or_default();
+        summary.properties = check.properties(history, &writable);
+        summary.properties.extend(ending.sla.as_ref().map(statistics::sla));
+        summary.reasons.extend(judged.undecided().map(|error| ("inconclusive", error)));
+        if let Some(violation) = &ending.violation {
+            summary.properties.push(property::invariants(true, totals.error.is_none()));
+            summary.reasons.insert(0, ("invariant", violation.clone()));
+        }
+        summary.stories = check.stories(history, &writable, traces);
+        summary.note_excuses(&writable);
+        let untested = check.never_succeeded();
+        if !untested.is_empty() {
+            summary.reasons.push(("not tested", untested.join(", ")));
+        }
+        summary.details = check.details(history);
         summary
     }
 
     /// Summarizes a campaign whose HTML report is at `page`.
     pub(super) fn of_campaign(campaign: &Finished<'_, impl Explained>, page: &Path) -> Self {
         let Finished { results, backend, faults, history } = *campaign;
-        let check = &results.check;
-        let totals = check.totals();
-        let mut summary =
-            Self::new(totals.verdict, subject(results, backend), totals.error.as_deref());
-        let is_conclusive = totals.error.is_none();
-        let writable = results.always_writable.clone().unwrap_or_default();
-        summary.properties = check.properties(history, &writable);
-        summary.properties.extend(results.sla.as_ref().map(statistics::sla));
-        summary.reasons.extend(results.sla_error().map(|error| ("inconclusive", error)));
-        if backend == Backend::Simulator {
-            let is_violated = results.violation.is_some();
-            summary.properties.push(property::invariants(is_violated, is_conclusive));
+        let Judged { check, ending, .. } = &results.judged;
+        let subject = subject(results, backend);
+        let mut summary = Self::of_judged(&results.judged, subject, history, &results.lives);
+        if backend == Backend::Simulator && ending.violation.is_none() {
+            summary.properties.push(property::invariants(false, check.totals().error.is_none()));
         }
-        if let Some(violation) = &results.violation {
-            summary.reasons.insert(0, ("invariant", violation.clone()));
-        }
-        summary.stories = check.stories(history, &writable, &results.lives);
-        summary.reasons.extend(not_judged(&writable));
         summary.reasons.extend(lacking(results));
-        let untested = check.never_succeeded();
-        if !untested.is_empty() {
-            summary.reasons.push(("not tested", untested.join(", ")));
-        }
-        // The cas workloads are judged alike on every cluster and store.
-        let is_cart = results.workload == Workload::Cart.name();
-        if is_cart && results.against.as_ref().is_some_and(|against| !against.are_faults_known) {
-            let text = "failed writes are not judged: the harness injected no faults, and does not \
-                        know whether anybody else did";
-            summary.reasons.push(("note", text.to_owned()));
-        }
-        if is_cart && let Some(name) = &results.target {
-            let text = if check.requires_fresh_reads() {
-                format!("failed writes: the harness does not know when {name} must be available")
-            } else {
-                format!("failed writes, and stale reads: {name} does not declare `fresh_reads`")
-            };
+        if let Some(name) = results.target.as_ref().filter(|_| check.allows_stale_reads()) {
+            let text = format!("stale reads: {name} does not declare `fresh_reads`");
             summary.reasons.push(("not judged", text));
         }
 
@@ -172,12 +106,11 @@ impl Summary {
         summary.facts.push(("report", page.display().to_string()));
         summary.facts.push(("reproduce", results.command.clone()));
         summary.facts.extend(results.simulated.clone().map(|text| ("simulator", text)));
-        summary.details = check.details(history);
         summary.details.extend(campaign_details(results));
         summary
     }
 
-    fn new(verdict: Verdict, subject: String, error: Option<&str>) -> Self {
+    pub(super) fn new(verdict: Verdict, subject: String, error: Option<&str>) -> Self {
         Self {
             verdict,
             subject,
@@ -187,6 +120,38 @@ impl Summary {
             facts: Vec::new(),
             details: Vec::new(),
         }
+    }
+
+    /// Says in the first line if availability was not judged, and reports the writes in stalls.
+    pub(super) fn note_excuses(&mut self, writable: &Writable) {
+        if let Some(why) = &writable.not_judged {
+            self.subject += &format!("; availability was not judged: {why}");
+        }
+        let causes = writable.stalled.iter().map(|(cause, count)| (&**cause, *count)).collect();
+        let count = writable.stalled.values().sum();
+        if count > 0 {
+            let writes = counted(count, "write");
+            let text = format!("{writes} during stalls of the machine: {}", list(&causes));
+            self.reasons.push(("not judged", text));
+        }
+    }
+
+    /// Adds a line for each key of a checker's results to the details.
+    pub(super) fn list_results(&mut self, results: &serde_json::Value) {
+        for (key, value) in results.as_object().into_iter().flatten() {
+            let mut text = format!("{key}: {value}");
+            if let Some((end, _)) = text.char_indices().nth(TEXT_WIDTH) {
+                text.replace_range(end.., "… (--json shows all)");
+            }
+            self.details.push(("", text));
+        }
+    }
+
+    /// Keeps only the verdict and its reasons, for a history of which nothing could be read.
+    pub(super) fn clear_findings(&mut self) {
+        self.properties.clear();
+        self.facts.clear();
+        self.details.clear();
     }
 
     /// The verdict.
@@ -294,23 +259,14 @@ fn shared(count: u64) -> Row {
 }
 
 /// Formats counts by name: `3 kill, 2 pause`.
-fn list(counts: &BTreeMap<&str, u64>) -> String {
+pub(super) fn list(counts: &BTreeMap<&str, u64>) -> String {
     let counts: Vec<_> = counts.iter().map(|(name, count)| format!("{count} {name}")).collect();
     if counts.is_empty() { "none".to_owned() } else { counts.join(", ") }
 }
 
-/// Reports the failed writes that stalls explain, by cause.
-fn not_judged(writable: &Writable) -> Option<Row> {
-    let causes = writable.stalled.iter().map(|(cause, count)| (cause.as_str(), *count)).collect();
-    let count = writable.stalled.values().sum();
-    let writes = counted(count, "write");
-    let text = format!("{writes} that failed while the machine stalled: {}", list(&causes));
-    (count > 0).then_some(("not judged", text))
-}
-
 /// Reports the share of acknowledged writes. For carts, the headline figure is that of the sloppy
 /// clients that may fail over, and the other kinds follow. The latency is that of all clients.
-fn availability(check: &impl Check, history: &History) -> Option<Row> {
+pub(super) fn availability(check: &impl Check, history: &History) -> Option<Row> {
     let (headline, noun) = history.headline_writes(&check.totals());
     let share = |writes: &Writes| percent(writes.ok, writes.attempted);
     let others: Vec<_> = [(ClientKind::Strict, "strict"), (ClientKind::Pinned, "pinned")]

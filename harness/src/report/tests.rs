@@ -4,12 +4,12 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::{AdditionTraces, Check, FinalPhase, Findings, Run, SlaResults, TraceStep},
+    driver::{Check, Ending, FinalPhase, Judged, Record, Required, Run, SlaResults, TraceStep},
     fault::{Kill, NodeNumber},
     simulate::Scenario,
 };
 use cartwheel_checker::{
-    Checker, Event, EventType, Verdict,
+    Event, EventType, Verdict,
     cart::{self, CartValue, Item},
     cas_register::{self, CONDITION_FAILED},
     writable::Writable,
@@ -54,20 +54,15 @@ fn results(events: &[Event], missing: &[&str]) -> Results {
 }
 
 fn results_of<C: Check>(check: C, missing: &[&str]) -> Results<C> {
-    let mut plan = Scenario::draw(1).plan();
-    plan.nemeses.clear();
-    plan.min_additions = 0;
     let missing = missing.iter().map(|why| (*why).to_owned()).collect();
-    let found = Findings {
-        check,
-        always_writable: None,
-        unexpected_errors: Vec::new(),
-        violation: None,
-        lives: AdditionTraces::new(),
-        mutant: None,
-        command: "cartwheel campaign --seed 1".to_owned(),
-    };
-    Results::new(&plan, Run::nothing(FinalPhase::unknown(missing)), found)
+    let ending = Ending { missing, ..Ending::default() };
+    results_with(check, Record { ending, ..Record::default() })
+}
+
+fn results_with<C: Check>(check: C, record: Record) -> Results<C> {
+    let run = Run::nothing(FinalPhase::default());
+    let command = "cartwheel campaign --seed 1".to_owned();
+    Results::new(&Scenario::draw(1).plan(), run, Judged::new(check, record), command)
 }
 
 /// Returns the summary and the page of a campaign in which n2 was killed.
@@ -95,7 +90,6 @@ fn only_properties_that_were_exercised_get_a_tick() {
         "  ✓ no read had a duplicate or phantom item: 13 checked",
         "  - no strict read was stale: not exercised",
         "  - all replicas converged: not exercised",
-        "  - no write failed while a quorum was healthy: not exercised",
         "  faults        1 kill",
         "  availability  100% of 2 writes acknowledged, p99.9 latency 2,000 ms",
         "  report        report.html",
@@ -110,7 +104,7 @@ fn only_properties_that_were_exercised_get_a_tick() {
 fn an_inconclusive_campaign_gets_no_tick_in_any_report() {
     let events = events(false);
     let mut results = results(&events, &["interrupted"]);
-    results.always_writable = Some(Writable { judged_count: 2, ..Writable::default() });
+    results.judged.always_writable = Some(Writable { judged_count: 2, ..Writable::default() });
     let (summary, page) = report(&events, &results, Backend::Simulator);
     let text = summary.lines(true, false).join("\n");
     assert!(text.starts_with("UNKNOWN") && text.contains("interrupted"), "{text}");
@@ -125,11 +119,35 @@ fn writes_that_were_not_judged_are_reported_with_the_cause() {
     let events = events(false);
     let mut results = results(&events, &[]);
     let stalled = [("cpu-wait".to_owned(), 2), ("disk-wait".to_owned(), 1)].into();
-    results.always_writable = Some(Writable { judged_count: 2, stalled, ..Writable::default() });
+    results.judged.always_writable =
+        Some(Writable { judged_count: 2, stalled, ..Writable::default() });
     let (summary, page) = report(&events, &results, Backend::Processes);
-    let expected = "3 writes that failed while the machine stalled: 2 cpu-wait, 1 disk-wait";
+    let expected = "3 writes during stalls of the machine: 2 cpu-wait, 1 disk-wait";
     for text in [summary.lines(false, false).join("\n"), page, markdown::render(&summary)] {
         assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn availability_that_was_not_judged_is_in_every_headline_and_unknown_if_required() {
+    let events = events(false);
+    for (require, verdict) in [(None, "VALID"), (Some(Required::Availability), "UNKNOWN")] {
+        let writable = Writable { judged_count: 2, ..Writable::unjudged("it snowed") };
+        let mut record = Record { writable: Some(writable), ..Record::default() };
+        record.setup.require = require;
+        let results = results_with(cart::check(&events), record);
+        let (summary, page) = report(&events, &results, Backend::Processes);
+        let note = "; availability was not judged: it snowed";
+        let lines = summary.lines(false, false);
+        assert!(lines[0].starts_with(verdict) && lines[0].ends_with(note), "{lines:#?}");
+        assert!(lines[1].starts_with("  ✓") && lines[6].starts_with("  - no write"), "{lines:#?}");
+        assert!(page.contains(&format!("{note}</p>")), "{page}");
+        assert!(markdown::render(&summary).contains(&format!("{note}\n")));
+        let xml = junit::render(&results, &summary.properties).expect("XML");
+        assert!(xml.contains("not judged, because it snowed"), "{xml}");
+        assert_eq!(xml.contains("<error"), require.is_some(), "{xml}");
+        let json = serde_json::to_value(&results).expect("JSON");
+        assert_eq!(json["always-writable"]["not-judged"], "it snowed");
     }
 }
 
@@ -172,7 +190,7 @@ fn long_explanations_are_cut_unless_verbose() {
     let events = events(true);
     let long = "word ".repeat(200) + "end-of-reason";
     let mut results = results(&events, &[&long]);
-    results.violation = Some(long);
+    results.judged.ending.violation = Some(long);
     let (summary, _) = report(&events, &results, Backend::Simulator);
     let lines = summary.lines(false, false);
     assert_eq!(lines.len(), MAX_LINES, "{lines:#?}");
@@ -223,13 +241,13 @@ fn histories(dir: &str, extension: &str) -> Vec<PathBuf> {
 
 #[test]
 fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
-    let carts = histories("", "jsonl").into_iter().map(|path| ("cart", path));
-    let sets = ["set", "set-full", "set-full-linearizable"].into_iter().flat_map(|checker| {
-        histories("jepsen", "edn").into_iter().map(move |path| (checker, path))
+    let carts = histories("", "jsonl").into_iter().map(|path| (Checker::Cart, path));
+    let sets = Checker::ALL.into_iter().filter(|(name, _)| name.starts_with("set"));
+    let sets = sets.flat_map(|(_, checker)| {
+        histories("jepsen", "edn").into_iter().map(move |path| (checker.clone(), path))
     });
     for (checker, path) in carts.chain(sets) {
-        let checker: Checker = checker.parse().expect("a checker");
-        let summary = Summary::of_file(&checker, &path).expect("results");
+        let summary = check_file(&path, Some(checker.clone()), None).expect("results").summary;
         let lines = summary.lines(false, false);
         let has = |status| summary.properties.iter().any(|property| property.status == status);
         let is_invalid = summary.verdict == Verdict::Invalid;
@@ -246,7 +264,7 @@ fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
 fn a_missed_sla_is_shown_in_the_summary_the_page_and_junit() {
     let events = events(false);
     let mut results = results(&events, &[]);
-    results.sla = Some(SlaResults {
+    results.judged.ending.sla = Some(SlaResults {
         valid: Verdict::Invalid,
         error: None,
         objective: "p99<300ms".to_owned(),

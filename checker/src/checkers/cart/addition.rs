@@ -59,6 +59,10 @@ impl Addition {
     }
 
     /// Returns whether no cancellation has succeeded, has an unknown outcome, or is in flight.
+    ///
+    /// Guarantees: "It disappears only when a client that has read it removes or replaces it."
+    ///
+    /// Guarantees: "Its outcome is unknown, and it may appear later."
     pub(crate) fn is_due(&self) -> bool {
         !self.maybe_cancelled && self.open_cancels == 0
     }
@@ -103,8 +107,14 @@ impl Addition {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum ReadKind {
     /// Any non-local read. If it misses an acknowledged addition, it is merely stale.
+    ///
+    /// Guarantees: "A default (sloppy) read can be answered by fallbacks, and may miss acknowledged
+    /// writes or show a removed item."
     Any,
     /// A strict read, which must return every addition that a strict write acknowledged.
+    ///
+    /// Guarantees: "A strict read sees every strict write that was acknowledged before the read
+    /// began"
     Strict,
     /// A strict final read, which must return every acknowledged addition.
     Final,

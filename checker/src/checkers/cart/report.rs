@@ -40,6 +40,7 @@ pub(crate) fn report(mut checker: CartChecker) -> Results {
             if state.returned && failed {
                 add(Class::Denied, Moment::NEVER, Moment::NEVER);
             } else if state.returned && state.attempts > 0 && !was_acknowledged(state) {
+                // Guarantees: "Its outcome is unknown, and it may appear later."
                 recovered.push(cart.add_id(addition).to_owned());
             }
         }
@@ -60,6 +61,8 @@ fn is_absent(state: &Addition) -> bool {
 
 /// Returns the final read that proves an addition lost: it began after the acknowledgement, and
 /// every node that could not be read was already down when the addition was first attempted.
+///
+/// Guarantees: "An acknowledged write has been fsynced on W different nodes."
 fn proof_of_loss(checker: &CartChecker, cart: &Cart, state: &Addition) -> Option<Moment> {
     let read =
         cart.last_final_read.filter(|read| is_absent(state) && state.acknowledged < *read)?;
@@ -69,6 +72,8 @@ fn proof_of_loss(checker: &CartChecker, cart: &Cart, state: &Addition) -> Option
 
 /// Returns whether a resurrection may be a removal that has not reached every replica. That is
 /// divergence if another replica lacks the item, and unknown if one could not be read.
+///
+/// Guarantees: "Once replicas have converged, a removed addition stays removed."
 fn is_unreplicated_removal(checker: &CartChecker, finding: &Finding) -> bool {
     let cart = &checker.carts.list[finding.cart as usize];
     let state = &cart.additions[finding.addition as usize];
@@ -79,11 +84,18 @@ fn is_unreplicated_removal(checker: &CartChecker, finding: &Finding) -> bool {
     (1..cart.copies.len()).contains(&holders.count()) || cart.unread_nodes().next().is_some()
 }
 
-/// Returns whether the final reads show if a cart has converged. Reads that are not local can only
-/// show that it has.
+/// Returns whether a cart has final reads from several nodes, whatever they returned.
 fn is_compared(cart: &Cart) -> bool {
+    cart.copies.len() > 1 || cart.node_reads.len() > 1
+}
+
+/// Returns whether the final reads through two nodes differ, and no replicas were compared. That
+/// shows neither convergence nor divergence.
+///
+/// Guarantees: "A default (sloppy) read can be answered by fallbacks"
+fn is_undecided(cart: &Cart) -> bool {
     let reads = || cart.node_reads.values();
-    cart.copies.len() > 1 || (reads().len() > 1 && reads().all(|it| Some(it) == reads().next()))
+    cart.copies.len() <= 1 && reads().any(|read| Some(read) != reads().next())
 }
 
 fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>) -> Results {
@@ -174,14 +186,18 @@ fn explain(checker: &CartChecker, acknowledged_count: u64, unread: &[u32]) -> Op
         let when = if checker.waits.excused.is_some() { " outside a wait" } else { "" };
         return Some(format!("no addition was acknowledged{when}"));
     }
-    let failed = |cart: &&Cart| !cart.failed_final_reads.is_empty();
-    let failed: Vec<&str> = checker.carts.list.iter().filter(failed).map(|c| &*c.name).collect();
+    let names = |which: fn(&Cart) -> bool| -> Vec<&str> {
+        checker.carts.list.iter().filter(|cart| which(cart)).map(|cart| &*cart.name).collect()
+    };
+    let failed = names(|cart| !cart.failed_final_reads.is_empty());
+    let undecided = names(is_undecided);
     let unread: Vec<&str> =
         unread.iter().map(|cart| &*checker.carts.list[*cart as usize].name).collect();
-    let (carts, what) = match (&unread[..], &failed[..]) {
-        ([], []) => return None,
-        ([], failed) => (failed, "have final reads that failed and were not retried"),
-        (unread, _) => (unread, "have no final read after their last acknowledgement"),
+    let (carts, what) = match (&unread[..], &failed[..], &undecided[..]) {
+        ([], [], []) => return None,
+        ([], [], undecided) => (undecided, "have final reads that differ between nodes"),
+        ([], failed, _) => (failed, "have final reads that failed and were not retried"),
+        (unread, _, _) => (unread, "have no final read after their last acknowledgement"),
     };
     let named = carts[..carts.len().min(MAX_NAMED)].join(", ");
     let more = if carts.len() > MAX_NAMED { ", …" } else { "" };

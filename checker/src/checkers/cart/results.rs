@@ -55,7 +55,7 @@ pub struct Results {
     pub recovered_count: u64,
     /// Additions with an unknown outcome that a read returned. This is not a violation.
     pub recovered: Vec<String>,
-    /// Carts whose final reads from several nodes show whether they converged.
+    /// Carts that have final reads from several nodes.
     pub compared_count: u64,
     /// The length of `diverged`; `None` instead of 0 unless all carts were compared.
     pub diverged_count: Option<u64>,
@@ -159,7 +159,13 @@ impl Class {
             | Self::Duplicated
             | Self::Denied
             | Self::StaleStrict => true,
-            Self::Stale | Self::ReadYourWrites | Self::MonotonicReads => false,
+            // Guarantees: "may miss acknowledged writes or show a removed item"
+            Self::Stale => false,
+            // Guarantees: "There are no session guarantees."
+            //
+            // Guarantees: "A strict read may return a write that is still in flight, and the next
+            // one may miss it."
+            Self::ReadYourWrites | Self::MonotonicReads => false,
         }
     }
 }

@@ -251,6 +251,7 @@ impl Cart {
         if unknown && !std::mem::replace(&mut state.phantom, true) {
             recorder.record(Class::Phantom, addition, Moment::NEVER, read.invoked);
         }
+        // Guarantees: "Once replicas have converged, a removed addition stays removed."
         let forbidden = match (read.final_read, read.strict) {
             (true, _) => state.cancelled,
             (false, true) => state.cancelled_strictly,

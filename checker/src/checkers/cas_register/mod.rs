@@ -6,9 +6,10 @@
 //! the order of these instants.
 //!
 //! - A write or `cas` with an unknown outcome may take effect at any time after its invocation, or
-//!   never.
+//!   never. Guarantees: "Its outcome is unknown, and it may appear later."
 //! - A `cas` that failed with [`CONDITION_FAILED`] observed a value other than `old`.
-//! - Any other failed operation had no effect and observed nothing.
+//! - Any other failed operation had no effect and observed nothing. Guarantees: "they refuse
+//!   requests without a quorum of owners"
 //!
 //! JSON lines are streamed, and the checker keeps a small record of each operation.
 
@@ -23,7 +24,7 @@ pub use results::{Results, Violation};
 
 pub use crate::history::cas_register::{CONDITION_FAILED, Request};
 use crate::{
-    format::{self, Format, JsonLines, ReadError, read_history},
+    format::{ReadError, read_events},
     history::{Event, Value},
 };
 
@@ -37,14 +38,7 @@ pub fn check(events: &[Event]) -> Results {
 /// Checks a history file of any format, in which every register starts with the value `initial`.
 /// If the file cannot be read, the verdict is unknown.
 pub fn check_file(path: impl AsRef<Path>, initial: &Value) -> Results {
-    let path = path.as_ref();
-    let results = match format::open(path) {
-        Ok((Format::JsonLines, reader)) => Ok(check_stream(JsonLines::new(reader), initial)),
-        Ok((Format::JsonArray | Format::Edn, _)) => {
-            read_history(path).map(|events| check_stream(events.iter().map(Ok), initial))
-        }
-        Err(error) => Err(error.into()),
-    };
+    let results = read_events(path.as_ref()).map(|events| check_stream(events, initial));
     results.unwrap_or_else(|error| Results::unreadable(error.to_string()))
 }
 

@@ -1,7 +1,7 @@
 //! Recorded faults: the nodes and links that they disturb, and for how long.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, OnceLock},
 };
 
@@ -11,8 +11,9 @@ use crate::{
     history::{Event, Value},
 };
 
-/// The faults of links, whose values end in a map from each receiver to its senders. A slow or
-/// lossy link counts as cut.
+/// The faults of links, whose values end in a map from each receiver to its senders.
+///
+/// Guarantees: "A slow or lossy link counts as cut"
 const OF_LINKS: [&str; 4] = ["start-partition", "start-zone-cut", "slow-links", "start-loss"];
 /// The faults after which nodes only have to reconnect.
 const INTERRUPTIONS: [&str; 3] = ["start-partition", "start-zone-cut", "pause"];
@@ -28,7 +29,10 @@ const REAP: &str = "reap";
 const ZONE_GONE: &str = "zone-destroy";
 /// The event that starts empty nodes in its place.
 const ZONE_REPLACED: &str = "after-zone-destroy";
-/// Transient faults, as pairs of start and end events.
+/// Transient faults, as pairs of start and end events. Unless they only affect links, the nodes that
+/// they name count as down.
+///
+/// Guarantees: "a node counts as down while it restarts, its disk is full or its clock is days off"
 const TRANSIENT: [(&str, &str); 19] = [
     ("kill", "start"),
     ("pause", "resume"),
@@ -51,6 +55,9 @@ const TRANSIENT: [(&str, &str); 19] = [
     ("readdress", "after-readdress"),
 ];
 /// Faults that last until the next quiet point, each paired with its follow-up event.
+///
+/// Guarantees: "A node that joins, leaves, changes its address or weight, or recovers from a lost
+/// disk may be unusable until the cluster has converged."
 const PERSISTENT: [(&str, &str); 11] = [
     ("join", "after-join"),
     ("leave", "after-leave"),
@@ -93,8 +100,9 @@ pub(super) struct Faults {
     cached: Option<(i64, Arc<Disturbance>)>,
     /// The nodes that were asked to join or leave. The history does not say whether they did.
     pub(super) uncertain_members: BTreeSet<Node>,
-    /// The nodes that got a new address since the last quiet point. Some peers may not know it.
-    pub(super) moved: BTreeSet<Node>,
+    /// The nodes that got a new address, and until when some peers may not know it: the next quiet
+    /// point.
+    moved: BTreeMap<Node, i64>,
     /// The start time of the active `zone-destroy` fault.
     pub(super) zone_gone_since: Option<i64>,
     /// Whether any burst has begun.
@@ -124,6 +132,8 @@ pub(super) struct Disturbance {
     down: BTreeSet<Node>,
     cut_from_clients: BTreeSet<Node>,
     cut: BTreeSet<(Node, Node)>,
+    /// The nodes whose address some peers may not know.
+    pub(super) moved: BTreeSet<Node>,
     pub(super) may_change_view: bool,
     pub(super) has_clock_skew: bool,
     pub(super) has_overload: bool,
@@ -143,7 +153,7 @@ impl Faults {
         }
         if f == "quiet" && event.value == Value::Text("reached".into()) {
             self.end_all(event.time, |fault| fault.lasts);
-            self.moved.clear();
+            self.moved.values_mut().for_each(|until| *until = event.time.min(*until));
         } else if f == "heal" {
             self.end_all(event.time, |fault| !fault.lasts);
         } else if matches!(f, "quiet" | "waits-for" | START_WAIT)
@@ -165,7 +175,7 @@ impl Faults {
     fn begin(&mut self, f: &str, value: &Value) {
         match f {
             "join" | "leave" | "remove" | "replace" => self.uncertain_members.extend(nodes(value)),
-            "readdress" => self.moved.extend(nodes(value)),
+            "readdress" => self.moved.extend(nodes(value).into_iter().map(|it| (it, i64::MAX))),
             OVERLOAD => self.has_had_overload = true,
             _ => {}
         }
@@ -196,15 +206,22 @@ impl Faults {
         }
     }
 
+    /// Returns whether a fault has begun and not ended.
+    pub(super) fn is_any_active(&self) -> bool {
+        self.recent.iter().any(|fault| fault.ended.is_none())
+    }
+
     /// Returns what was disturbed at any moment since `time`; `None` during an unknown fault.
     pub(super) fn since(&mut self, time: i64) -> Option<Arc<Disturbance>> {
         let phase = |fault: &Fault, time| (fault.recovered() >= time, fault.has_reconnected(time));
         if let Some((then, all)) = &self.cached
             && self.recent.iter().all(|fault| phase(fault, *then) == phase(fault, time))
+            && self.moved.values().all(|until| (until >= then) == (*until >= time))
         {
             return Some(all.clone());
         }
-        let mut all = Disturbance::default();
+        let moved = self.moved.iter().filter(|(_, until)| **until >= time).map(|(node, _)| *node);
+        let mut all = Disturbance { moved: moved.collect(), ..Disturbance::default() };
         for fault in self.recent.iter().filter(|fault| fault.recovered() >= time) {
             let nodes = fault.nodes.as_ref()?;
             all.named.extend(nodes);

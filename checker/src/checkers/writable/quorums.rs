@@ -2,61 +2,78 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use super::{
-    ClientKind, VIA,
-    faults::{Disturbance, Faults, Node, nodes},
+    ClientKind,
+    faults::{Disturbance, Faults, Node},
+    log::Write,
 };
-use crate::history::Event;
 
 /// What the writes of a history need from their cluster.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Quorums {
+    /// The timeout of a write, in nanoseconds.
+    pub timeout_ns: i64,
     /// The number of unavailable owners (or zones) that every write tolerates, whether strict or
     /// sloppy; `None` if a key has too few owners for a strict quorum.
+    ///
+    /// Guarantees: "A *strict* request counts only owners towards its quorum."
     pub may_miss: Option<usize>,
     /// The sloppy quorum. With `None`, sloppy writes are judged like strict ones.
     pub sloppy: Option<SloppyQuorum>,
     /// Whether writes are register puts, which cannot fail over once they are sent.
+    ///
+    /// Guarantees: "A register put that is in flight to a node when it fails can still time out."
     pub has_registers: bool,
 }
 
 /// A quorum that any members can form.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct SloppyQuorum {
     /// The number of failure domains that a write needs.
     pub size: usize,
     /// The failure domain of each initial member, from `n1` on: its zone if zones count, and
     /// otherwise a number of its own.
+    ///
+    /// Guarantees: "With spread `zone` it needs W zones"
     pub domains: Vec<usize>,
     /// The number of unresponsive nodes that a client, and then its coordinator, can each skip
     /// within the timeout.
+    ///
+    /// Guarantees: "Clients and coordinators try unresponsive nodes one after another, so a request
+    /// can time out before it has found the others."
     pub max_skipped: usize,
 }
 
 impl Quorums {
-    /// The quorums of carts with N = 3 and W = 2, in a cluster whose members are unknown.
-    pub const DEFAULT: Self = Self { may_miss: Some(1), sloppy: None, has_registers: false };
+    /// Returns the deadline of a write that is invoked at this time.
+    pub(super) fn deadline(&self, invoked: i64) -> i64 {
+        invoked.saturating_add(self.timeout_ns)
+    }
 
-    /// Returns whether a quorum was available throughout a write.
+    /// Returns whether a quorum was available for a write throughout a disturbance.
     pub(super) fn is_available(
         &self,
-        write: &Event,
+        write: &Write,
         faults: &Faults,
         during: &Disturbance,
     ) -> bool {
-        let contacted = write.node.as_deref().and_then(Node::parse);
+        let contacted = write.contacted;
         let missing = self.disturbed_domains(faults, during);
         let has_owners = self.may_miss.is_some_and(|may_miss| missing <= may_miss)
             && contacted.is_none_or(|node| !during.named.contains(&node));
-        let sloppy = self.sloppy.as_ref().filter(|_| !write.strict);
+        let sloppy = self.sloppy.as_ref().filter(|_| write.client != ClientKind::Strict);
         let can_coordinate =
             |node| sloppy.is_some_and(|quorum| quorum.can_coordinate(node, faults, during));
         if self.has_registers {
-            let Some(via) = write.extra(VIA).map(nodes).filter(|_| !during.may_change_view) else {
+            let Some(via) = write.via.as_ref().filter(|_| !during.may_change_view) else {
                 // The put may have gone through any node.
                 return has_owners && during.named.is_empty();
             };
-            return via.into_iter().all(|node| {
+            return via.iter().copied().all(|node| {
                 contacted.is_some_and(|contacted| during.are_connected(contacted, node))
                     && (has_owners || can_coordinate(node))
             });
@@ -64,7 +81,8 @@ impl Quorums {
         if has_owners {
             return true;
         }
-        if ClientKind::of(write) == ClientKind::Pinned {
+        if write.client == ClientKind::Pinned {
+            // Guarantees: "A client that never fails over is only as available as its node."
             return contacted.is_some_and(can_coordinate);
         }
         let Some(quorum) = sloppy else { return false };
@@ -74,7 +92,7 @@ impl Quorums {
             if self.may_miss > Some(0) && quorum.lacks_one_domain(faults, during) {
                 return true;
             }
-            let coordinators = quorum.members(faults).filter(|node| can_coordinate(*node));
+            let coordinators = quorum.members(faults, during).filter(|node| can_coordinate(*node));
             quorum.is_found_in_time(coordinators.count(), faults)
         })
     }
@@ -91,9 +109,9 @@ impl Quorums {
 
 impl SloppyQuorum {
     /// Returns the nodes that are certain to be members, at addresses that all others know.
-    fn members(&self, faults: &Faults) -> impl Iterator<Item = Node> {
+    fn members(&self, faults: &Faults, during: &Disturbance) -> impl Iterator<Item = Node> {
         let initial = (0..self.domains.len()).map(Node);
-        initial.filter(|it| !faults.uncertain_members.contains(it) && !faults.moved.contains(it))
+        initial.filter(|it| !faults.uncertain_members.contains(it) && !during.moved.contains(it))
     }
 
     /// Returns whether the initial cluster was intact, except for one failure domain and its links.
@@ -101,14 +119,14 @@ impl SloppyQuorum {
         let has_all_faults =
             |domain| during.is_confined_to(|node| self.domains.get(node.0) == Some(domain));
         faults.uncertain_members.is_empty()
-            && faults.moved.is_empty()
+            && during.moved.is_empty()
             && self.domains.iter().any(has_all_faults)
     }
 
     /// Returns whether the clients could reach `node`, and `node` a quorum.
     fn can_coordinate(&self, node: Node, faults: &Faults, during: &Disturbance) -> bool {
         let reached: Vec<Node> =
-            self.members(faults).filter(|peer| during.are_connected(node, *peer)).collect();
+            self.members(faults, during).filter(|peer| during.are_connected(node, *peer)).collect();
         let domains: BTreeSet<_> = reached.iter().map(|peer| self.domains[peer.0]).collect();
         during.serves_clients(node)
             && reached.contains(&node)

@@ -1,9 +1,20 @@
-//! Scripted histories of one write and the faults around it.
+//! Scripted histories of a few writes and the faults around them.
+
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
 
 use super::*;
-use crate::cart::{CartValue, Item};
+use crate::{
+    cart::{CartValue, Item},
+    history::{EventType, Process, Value},
+    verdict::Verdict,
+};
 
 const S: i64 = 1_000_000_000;
+/// Carts with N = 3, W = 2 and a timeout of 2 s, in a cluster whose members are unknown.
+const OWNERS: Quorums =
+    Quorums { timeout_ns: 2 * S, may_miss: Some(1), sloppy: None, has_registers: false };
 
 fn add(event_type: EventType, time: i64, node: Option<&str>) -> Event {
     let item = Item { add_id: "a1".into(), sku: "milk".into(), quantity: 1 };
@@ -18,13 +29,32 @@ fn add(event_type: EventType, time: i64, node: Option<&str>) -> Event {
 /// A nemesis event: its time in seconds, its `f` and its value.
 type Step = (i64, &'static str, Value);
 
-/// Checks one write that is invoked at second 10 and ends with `completion`.
-fn check_write(faults: &[Step], completion: Event, quorums: &Quorums) -> Writable {
+/// Checks writes that are given by their invocation times and completions.
+fn check_writes(
+    faults: &[Step],
+    writes: impl IntoIterator<Item = (i64, Event)>,
+    quorums: &Quorums,
+) -> Writable {
     let nemesis = |(at, f, value): &Step| Event::nemesis(*f, value.clone()).at(0, at * S);
     let mut events: Vec<Event> = faults.iter().map(nemesis).collect();
-    events.extend([add(EventType::Invoke, 10 * S, None), completion]);
+    for ((time, completion), process) in writes.into_iter().zip(0..) {
+        let completion = Event { process: Process::Client(process), ..completion };
+        events.push(Event { event_type: EventType::Invoke, time, ..completion.clone() });
+        events.push(completion);
+    }
     events.sort_by_key(|event| event.time);
     check(&events, quorums)
+}
+
+/// Checks one write that is invoked at second 10 and ends with `completion`.
+fn check_write(faults: &[Step], completion: Event, quorums: &Quorums) -> Writable {
+    check_writes(faults, [(10 * S, completion)], quorums)
+}
+
+/// Returns ten successful writes for each of these seconds.
+fn successes(seconds: std::ops::Range<i64>) -> impl Iterator<Item = (i64, Event)> {
+    let times = (seconds.start * 10..seconds.end * 10).map(|tenths| tenths * S / 10);
+    times.map(|time| (time, add(EventType::Ok, time + 1, None)))
 }
 
 fn timed_out(node: Option<&str>) -> Event {
@@ -37,7 +67,7 @@ fn with(mut event: Event, key: &str, value: impl Into<Value>) -> Event {
 }
 
 fn refused(faults: &[Step], node: Option<&str>, may_miss: usize) -> Writable {
-    check_write(faults, timed_out(node), &Quorums { may_miss: Some(may_miss), ..Quorums::DEFAULT })
+    check_write(faults, timed_out(node), &Quorums { may_miss: Some(may_miss), ..OWNERS })
 }
 
 fn is_violation(faults: &[Step], node: Option<&str>) -> bool {
@@ -86,11 +116,120 @@ fn stall(from_ms: i64, to_ms: i64) -> Step {
 }
 
 #[test]
-fn write_that_fails_in_a_stall_or_its_recovery_is_counted_and_not_judged() {
+fn write_in_a_stall_or_its_recovery_is_not_judged_whatever_its_outcome() {
     for stall in [stall(10_200, 10_900), stall(0, 19_000), stall(7_000, 8_000)] {
-        let found = refused(&[stall], None, 1);
-        assert_eq!((found.judged_count, found.verdict()), (0, Verdict::Unknown));
-        assert_eq!(found.stalled, BTreeMap::from([("cpu-wait".to_owned(), 1)]));
+        for write in [timed_out(None), add(EventType::Ok, 10 * S + 1, None)] {
+            let found = check_write(std::slice::from_ref(&stall), write, &OWNERS);
+            assert_eq!((found.judged_count, found.verdict()), (0, Verdict::Unknown));
+            assert_eq!(found.stalled, BTreeMap::from([("cpu-wait".to_owned(), 1)]));
+        }
+    }
+}
+
+#[test]
+fn fault_before_the_deadline_prevents_a_judgement_but_excuses_no_earlier_failure() {
+    let kill = [(12, "kill", "n1".into())];
+    let found = |outcome| check_write(&kill, add(outcome, 11 * S, Some("n1")), &OWNERS);
+    assert_eq!(found(EventType::Ok).excused, BTreeMap::from([(Excuse::NoQuorum, 1)]));
+    let failed = found(EventType::Fail);
+    assert_eq!((failed.judged_count, failed.refused_count), (0, 1));
+    let late = add(EventType::Info, 14 * S, Some("n1"));
+    assert!(is_judged(&[(13, "kill", names("n1 n2 n3 n4"))], late), "it missed its deadline");
+}
+
+#[test]
+fn write_that_never_completes_has_timed_out_unless_the_history_ends_first() {
+    let refused = |end| {
+        let events = [add(EventType::Invoke, 0, None), Event::nemesis("heal", "all").at(1, end)];
+        check(events, &OWNERS).refused_count
+    };
+    assert_eq!([refused(S), refused(3 * S)], [0, 1]);
+}
+
+#[test]
+fn too_few_judged_writes_give_no_verdict() {
+    let why = |faults: &[Step], end| check_writes(faults, successes(0..end), &OWNERS).not_judged;
+    assert_eq!(why(&[], 10), None);
+    assert_eq!(why(&[], 9).as_deref(), Some("fewer than 100 writes had to succeed"));
+    let outage = |at| [(at, "kill", names("n1 n2"))];
+    assert_eq!(why(&outage(14), 60), None);
+    assert_eq!(why(&outage(13), 60).as_deref(), Some("only 110 of 600 writes had to succeed"));
+}
+
+#[test]
+fn stalls_must_leave_half_of_the_time_under_faults() {
+    let why = |stall| {
+        let faults = [(10, "kill", "n1".into()), (20, "start", "n1".into()), stall];
+        check_writes(&faults, successes(0..60), &OWNERS).not_judged
+    };
+    assert_eq!(why(stall(30_000, 45_000)), None);
+    assert_eq!(why(stall(15_000, 15_200)), None);
+    let hidden = why(stall(12_000, 15_000));
+    assert_eq!(hidden.as_deref(), Some("stalls of the machine excused 100% of the time"));
+}
+
+#[test]
+fn too_many_siblings_are_allowed_only_after_as_many_puts() {
+    let quorums = Quorums { has_registers: true, ..OWNERS };
+    let found = |others| {
+        let refusal = with(add(EventType::Fail, 11 * S, None), ERROR_KIND, "too-many-siblings");
+        let writes = successes(0..7).take(others).chain([(10 * S, refusal)]);
+        let found = check_writes(&[], writes, &quorums);
+        (found.judged_count, found.refused_count)
+    };
+    assert_eq!([found(63), found(64)], [(64, 1), (64, 0)]);
+}
+
+/// Generates faults of every sort that gives an excuse, each with its end.
+fn any_faults() -> impl Strategy<Value = Vec<Step>> {
+    let kinds = vec![
+        ("kill", "start"),
+        ("pause", "resume"),
+        ("start-overload", "stop-overload"),
+        ("skew-clocks", "restore-clocks"),
+        ("wipe", "after-wipe"),
+    ];
+    let targets = prop::sample::select(vec!["n1", "n2 n3", "n1 n2 n3 n4"]);
+    let fault = (prop::sample::select(kinds), targets, 0..25_i64, 0..4_i64).prop_map(
+        |((begin, end), nodes, at, length)| {
+            vec![(at, begin, names(nodes)), (at + length, end, names(nodes))]
+        },
+    );
+    let stall = (0..25_000_i64, 200..2_000_i64).prop_map(|(at, ms)| vec![stall(at, at + ms)]);
+    prop::collection::vec(prop_oneof![4 => fault, 1 => stall], 0..4).prop_map(|all| all.concat())
+}
+
+/// Generates the completion of a write that is invoked at time 0, by its deadline or after it.
+fn any_outcome() -> impl Strategy<Value = Event> {
+    let outcomes = prop::sample::select(vec![EventType::Ok, EventType::Fail, EventType::Info]);
+    let errors = prop::sample::select(vec!["", "overloaded", "too-old", "too-many-siblings"]);
+    (outcomes, errors, 1..3 * S)
+        .prop_map(|(outcome, error, time)| with(add(outcome, time, None), ERROR_KIND, error))
+}
+
+proptest! {
+    /// Checks one write at a time, so that equal counts mean equal sets.
+    #[test]
+    fn outcome_never_decides_whether_a_write_is_judged(
+        faults in any_faults(),
+        invoked in 0..30 * S,
+        strict: bool,
+        outcomes in prop::collection::vec(any_outcome(), 8),
+    ) {
+        let found = |completion: Event| {
+            let write = Event { time: invoked + completion.time, strict, ..completion };
+            check_writes(&faults, [(invoked, write)], &cluster(&[0, 1, 2, 3, 4]))
+        };
+        let success = found(add(EventType::Ok, 1, None));
+        for completion in outcomes {
+            let has_failed = completion.event_type != EventType::Ok;
+            let flipped = found(completion);
+            prop_assert_eq!(flipped.judged_count, success.judged_count);
+            prop_assert_eq!(&flipped.excused, &success.excused);
+            if flipped.judged_count == 1 {
+                prop_assert_eq!(flipped.refused_count, u64::from(has_failed));
+            }
+        }
     }
 }
 
@@ -121,9 +260,9 @@ fn overload_is_excused_only_until_three_seconds_after_a_burst() {
 
 #[test]
 fn recovery_needs_later_writes_of_which_none_has_failed() {
-    let ok = || add(EventType::Ok, 11 * S, None);
-    assert_eq!(check_write(&burst(6), ok(), &Quorums::DEFAULT).verdict(), Verdict::Valid);
-    assert_eq!(check_write(&burst(7), ok(), &Quorums::DEFAULT).verdict(), Verdict::Unknown);
+    assert_eq!(check_writes(&burst(6), successes(10..30), &OWNERS).verdict(), Verdict::Valid);
+    let too_early = check_write(&burst(7), add(EventType::Ok, 11 * S, None), &OWNERS);
+    assert!(too_early.recovery_doubt().is_some_and(|doubt| doubt.contains("no later write")));
     let stalled = refused(&[burst(6), vec![stall(1_000, 19_000)]].concat(), None, 1);
     assert!(stalled.recovery_doubt().is_some_and(|doubt| doubt.contains("stall")));
 }
@@ -140,7 +279,7 @@ fn expired_add_id_is_excused_only_during_clock_skew() {
         let clocks = |(at, f): &(i64, &str)| Event::nemesis(*f, "n9").at(0, at * S);
         let mut events: Vec<Event> = faults.iter().map(clocks).collect();
         events.extend([add(EventType::Invoke, 19 * S, None), failed.clone()]);
-        check(&events, &Quorums::DEFAULT).judged_count
+        check(&events, &OWNERS).refused_count
     };
     assert_eq!(judged(&[(9, "skew-clocks")]), 0);
     assert_eq!(judged(&[(9, "skew-clocks"), (17, "restore-clocks")]), 0);
@@ -155,16 +294,14 @@ fn writes_that_are_acknowledged_are_judged_and_reads_are_not() {
     let mut failed = add(EventType::Fail, 2, None);
     failed.f = "read".into();
     let events = [read, failed, add(EventType::Invoke, 3, None), add(EventType::Ok, 4, None)];
-    let found = check(&events, &Quorums::DEFAULT);
+    let found = check(&events, &OWNERS);
     assert_eq!((found.judged_count, found.refused_count), (1, 0));
-    assert_eq!(found.verdict(), Verdict::Valid);
-    assert_eq!(check(&[], &Quorums::DEFAULT).verdict(), Verdict::Unknown);
 }
 
 /// N = 3 and W = 2, with one node for each entry of `domains`.
 fn cluster(domains: &[usize]) -> Quorums {
     let sloppy = SloppyQuorum { size: 2, domains: domains.to_vec(), max_skipped: 4 };
-    Quorums { sloppy: Some(sloppy), ..Quorums::DEFAULT }
+    Quorums { sloppy: Some(sloppy), ..OWNERS }
 }
 
 /// Returns whether a failed write is a violation in a cluster of five nodes.
@@ -244,7 +381,7 @@ fn even_a_strict_write_must_survive_the_loss_of_one_zone() {
 #[test]
 fn client_must_leave_an_isolated_zone_however_slow_its_timers() {
     let sloppy = SloppyQuorum { size: 2, domains: vec![0, 1, 2, 0, 1, 2], max_skipped: 0 };
-    let quorums = Quorums { sloppy: Some(sloppy), ..Quorums::DEFAULT };
+    let quorums = Quorums { sloppy: Some(sloppy), ..OWNERS };
     let judged = |faults: &[Step], write| check_write(faults, write, &quorums).judged_count;
     let cut = |node| one_way("start-zone-cut", "n2 n3 n5 n6", node);
     assert_eq!(judged(&[cut("n1"), cut("n4")], timed_out(Some("n1"))), 1);

@@ -2,11 +2,14 @@
 //!
 //! A run with no faults, no reads or hardly any writes passes trivially, so it is unknown.
 
-use crate::driver::{CampaignPlan, Run};
+use crate::{
+    driver::{CampaignPlan, Run, Setup},
+    workload::Workload,
+};
 
 /// Returns the reasons why a campaign is inconclusive: one for each requested nemesis that never
-/// acted, one if too few additions were acknowledged, and one if all reads failed.
-pub(super) fn missing_evidence(plan: &CampaignPlan, run: &Run, acknowledged: u64) -> Vec<String> {
+/// acted, and one if all reads failed.
+pub(super) fn missing_evidence(plan: &CampaignPlan, run: &Run) -> Vec<String> {
     let planned = plan.schedule.counts();
     let idle = plan.nemeses.iter().map(|nemesis| nemesis.name);
     let idle = idle.filter(|name| run.faults.get(name).is_none_or(|count| *count == 0));
@@ -23,17 +26,21 @@ pub(super) fn missing_evidence(plan: &CampaignPlan, run: &Run, acknowledged: u64
             ),
         })
         .collect();
-    let min = plan.min_additions;
-    if acknowledged < min {
-        let noun = plan.workload.acknowledged_noun();
-        missing_evidence.push(format!(
-            "only {acknowledged} {noun}s were acknowledged, and fewer than {min} prove \
-             nothing: raise --time-limit or --rate"
-        ));
-    }
     if run.have_all_reads_failed {
         let reason = "no read succeeded during the workload: see the errors in the history";
         missing_evidence.push(reason.to_owned());
     }
     missing_evidence
+}
+
+/// Returns the reason why a campaign is inconclusive if too few additions were acknowledged.
+pub(super) fn too_few_additions(setup: &Setup, acknowledged: u64) -> Option<String> {
+    let min = setup.min_additions;
+    let noun = setup.workload.unwrap_or(Workload::Cart).acknowledged_noun();
+    (acknowledged < min).then(|| {
+        format!(
+            "only {acknowledged} {noun}s were acknowledged, and fewer than {min} prove nothing: \
+             raise --time-limit or --rate"
+        )
+    })
 }

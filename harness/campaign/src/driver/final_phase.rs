@@ -88,6 +88,7 @@ impl Campaign<'_> {
         };
         missing.append(&mut outcome.missing);
         // A cluster that has shrunk below N members may have no write quorum left.
+        // Guarantees: "a write needs any W reachable nodes"
         let has_shrunk = cluster.members().len() < plan.schedule.nodes.min(plan.n.into());
         if missing.is_empty() && !has_shrunk {
             let probes = cluster.members().into_iter().map(|node| self.probe(node, clients));

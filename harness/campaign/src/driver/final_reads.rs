@@ -2,6 +2,9 @@
 //!
 //! The checker takes a final read as the store's last word, so a cart gets only those reads whose
 //! result further repair could not excuse. The additions of a cart without any are unknown.
+//!
+//! Guarantees: "Once faults end, all owners of a key converge on the same state." That names no
+//! deadline, so slow repair gives an unknown verdict, and never a valid one.
 
 use std::{collections::BTreeMap, time::Duration};
 

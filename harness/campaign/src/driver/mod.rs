@@ -3,7 +3,7 @@
 //! A [`CampaignPlan`] fixes everything in advance. Workers issue the client operations, bursts
 //! add to hot carts, the injector applies the fault schedule, and all record their events in one
 //! history. The final phase heals the cluster, waits for the replicas to converge and reads every
-//! cart. [`Results`] combines what the checkers found with the evidence that the campaign tested
+//! cart. [`Judged`] combines what the checkers found with the evidence that the campaign tested
 //! something.
 
 mod bursts;
@@ -19,6 +19,7 @@ mod registers;
 mod results;
 mod sla;
 mod stop;
+mod verdict;
 mod versions;
 mod worker;
 
@@ -37,9 +38,10 @@ pub use final_phase::{FinalPhase, PROBE_CART};
 pub use gate::Gate;
 pub use operations::PlannedOperation;
 pub use plan::{CampaignPlan, DEFAULT_REPAIR_INTERVAL, majority};
-pub use results::{AdditionTraces, Against, Check, Findings, Results, Totals, TraceStep};
+pub use results::{AdditionTraces, Against, Check, Results, Totals, TraceStep};
 pub use sla::{Samples, Sla, SlaResults};
 pub use stop::Stop;
+pub use verdict::{Ending, Judged, Record, Required, Setup};
 pub use versions::{Binaries, Binary, RunningSince, Versions};
 
 use self::{

@@ -116,6 +116,8 @@ impl CampaignPlan {
     }
 
     /// Returns the shortest timeout within which a loaded cluster must complete a write.
+    ///
+    /// Guarantees: "A write may take a second, plus four round trips between zones"
     pub fn min_timeout(latency: &ZoneLatency) -> Duration {
         Duration::from_secs(1) + 4 * latency.max_round_trip()
     }
@@ -152,6 +154,7 @@ impl CampaignPlan {
         let owners = nodes.min(self.n.into());
         let domains = if by_zone { owners.min(zones) } else { owners };
         let may_miss = domains.checked_sub(size.max(majority).into());
-        Some(Quorums { may_miss, sloppy: Some(sloppy), has_registers })
+        let timeout_ns = i64::try_from(self.timeout.as_nanos()).unwrap_or(i64::MAX);
+        Some(Quorums { timeout_ns, may_miss, sloppy: Some(sloppy), has_registers })
     }
 }

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use cartwheel_checker::{Verdict, cart, cas_register, writable::Writable};
+use cartwheel_checker::{Verdict, cart, cas_register};
 use serde::Serialize;
 
 use crate::{
-    driver::{CampaignPlan, Run, SlaResults, Versions, evidence},
+    driver::{CampaignPlan, Judged, Run, Versions},
     fault::{NEMESES, NodeNumber},
     workload::{VersionCounts, Workload},
 };
@@ -39,6 +39,9 @@ pub trait Check: Serialize {
 
     /// The verdict and the reason why it is inconclusive, which the campaign amends.
     fn conclusion_mut(&mut self) -> (&mut Verdict, &mut Option<String>);
+
+    /// Makes stale reads violations, if the checker allows them by default.
+    fn require_fresh_reads(&mut self) {}
 }
 
 /// A checker's verdict and main counts.
@@ -66,24 +69,15 @@ pub struct Against {
     pub nodes: BTreeMap<NodeNumber, String>,
     /// The prefix that turns a cart's name in the history into its key.
     pub key_prefix: String,
-    /// Whether the history contains all faults. If not, write availability is not checked.
-    pub are_faults_known: bool,
 }
 
 /// The contents of `results.json`: the checker's results and the campaign's metadata.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Results<C = cart::Results> {
-    /// The checker's results, with the campaign's overall verdict. A valid history is downgraded to
-    /// unknown if evidence is `missing` or a node exited unexpectedly.
+    /// The verdict, which follows from the history alone.
     #[serde(flatten)]
-    pub check: C,
-    /// Whether writes succeeded whenever a quorum was reachable; `None` if not checked. It is part
-    /// of the verdict.
-    pub always_writable: Option<Writable>,
-    /// Whether the SLA was met, if there is one. It is part of the verdict.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sla: Option<SlaResults>,
+    pub judged: Judged<C>,
     /// How many versions the reads of the `paper-cart` workload returned.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub versions: Option<VersionCounts>,
@@ -126,13 +120,6 @@ pub struct Results<C = cart::Results> {
     /// its replicas; `None` for a node whose replicas could not all be read.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub lacking: BTreeMap<NodeNumber, Option<u64>>,
-    /// The reasons why the history is inconclusive.
-    pub missing: Vec<String>,
-    /// Unexpected node exits and errors.
-    #[serde(rename = "mishaps")]
-    pub unexpected_errors: Vec<String>,
-    /// The property that a step of a simulated cluster has violated.
-    pub violation: Option<String>,
     /// Per-node traces of the first anomalous additions, by `add_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub lives: AdditionTraces,
@@ -146,68 +133,12 @@ pub struct Results<C = cart::Results> {
     pub command: String,
 }
 
-/// The checker results and diagnostics that [`Results::new`] combines with the plan and the run.
-#[derive(Debug)]
-pub struct Findings<C = cart::Results> {
-    /// The results of the workload's checker.
-    pub check: C,
-    /// The results of the write availability checker, if it ran.
-    pub always_writable: Option<Writable>,
-    /// Unexpected node exits and errors.
-    pub unexpected_errors: Vec<String>,
-    /// The property that a step of a simulated cluster has violated.
-    pub violation: Option<String>,
-    /// Per-node traces of the first anomalous additions.
-    pub lives: AdditionTraces,
-    /// The mutant that the nodes ran, if any.
-    pub mutant: Option<String>,
-    /// The command that repeats the campaign.
-    pub command: String,
-}
-
-impl<C: Check> Results<C> {
-    /// Returns the reason why the SLA is undecided. The overall verdict is then unknown, although
-    /// the other checks stay conclusive.
-    pub fn sla_error(&self) -> Option<String> {
-        self.sla.as_ref()?.error.clone()
-    }
-
-    /// Combines the plan, the run and the findings, and computes the overall verdict.
-    pub fn new(plan: &CampaignPlan, run: Run, found: Findings<C>) -> Self {
-        let Findings {
-            mut check,
-            always_writable,
-            unexpected_errors,
-            violation,
-            lives,
-            mutant,
-            command,
-        } = found;
-        let mut missing = run.final_phase.missing.clone();
-        if missing.is_empty() {
-            missing = evidence::missing_evidence(plan, &run, check.totals().acknowledged);
-            let doubt = always_writable.as_ref().and_then(Writable::recovery_doubt);
-            missing.extend(doubt.map(str::to_owned));
-        }
-        let sla = plan.sla.map(|sla| sla.judge(&run.samples));
-        let doubts: Vec<_> = unexpected_errors.iter().chain(&missing).cloned().collect();
-        let (verdict, error) = check.conclusion_mut();
-        if !doubts.is_empty() {
-            *verdict = verdict.and(Verdict::Unknown);
-            *error = Some(doubts.into_iter().chain(error.take()).collect::<Vec<_>>().join("; "));
-        }
-        let is_refused = always_writable.as_ref().is_some_and(|found| found.refused_count > 0);
-        if is_refused || violation.is_some() {
-            *verdict = Verdict::Invalid;
-        }
-        if let Some(sla) = &sla {
-            *verdict = verdict.and(sla.valid);
-        }
+impl<C> Results<C> {
+    /// Combines the verdict with the plan and the run of a campaign that `command` repeats.
+    pub fn new(plan: &CampaignPlan, run: Run, judged: Judged<C>, command: String) -> Self {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         Self {
-            check,
-            always_writable,
-            sla,
+            judged,
             versions: (plan.workload == Workload::PaperCart).then_some(run.versions),
             shared_count: run.shared_additions,
             version: env!("CARGO_PKG_VERSION"),
@@ -228,12 +159,9 @@ impl<C: Check> Results<C> {
             under_replicated_count: run.final_phase.under_replicated,
             lacking: run.final_phase.lacking,
             quiet_after_ms: run.final_phase.quiet_after.map(millis),
-            missing,
-            unexpected_errors,
-            violation,
-            lives,
+            lives: AdditionTraces::new(),
             simulated: None,
-            mutant,
+            mutant: None,
             command,
         }
     }
@@ -253,6 +181,10 @@ impl Check for cart::Results {
 
     fn conclusion_mut(&mut self) -> (&mut Verdict, &mut Option<String>) {
         (&mut self.valid, &mut self.error)
+    }
+
+    fn require_fresh_reads(&mut self) {
+        Self::require_fresh_reads(self);
     }
 }
 

@@ -7,7 +7,7 @@ use std::{fmt, str::FromStr, time::Duration};
 
 use cartwheel_args::{format_duration, parse_duration};
 use cartwheel_checker::{Verdict, writable::Stall};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// 100 %, in parts per million. Integers keep the number of allowed misses exact.
 const ALL: u64 = 1_000_000;
@@ -35,7 +35,11 @@ impl Sample {
         self.is_ok.then(|| self.ended.saturating_sub(self.due))
     }
 
-    /// Whether the request overlaps a stall or its recovery period.
+    /// Whether the request overlaps a stall or its recovery period. That never helps to meet the
+    /// SLA, and only turns a miss into an unknown verdict.
+    ///
+    /// Guarantees: "A node or client that its machine keeps from running, for lack of CPU time or
+    /// because of a slow disk, counts as unreachable."
     fn overlaps(&self, stall: &Stall) -> bool {
         stall.from <= self.ended.as_nanos() as i64
             && self.due.as_nanos() as i64 <= stall.recovered()
@@ -53,7 +57,7 @@ pub struct Samples {
 }
 
 /// Whether a campaign met its SLA.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct SlaResults {
     /// Valid if the SLA was met, invalid if it was missed, unknown if there is an `error`.

@@ -234,6 +234,7 @@ fn judge_registers(scenario: &Scenario, history: &History, missing: &[String]) -
         return Some(Failure::new(Kind::Endless, missing.join("; ")));
     }
     // Faults may leave no strict quorum (A6), and shrinking may leave no write.
+    // Guarantees: "they refuse requests without a quorum of owners"
     let is_undisturbed = scenario.schedule.faults.is_empty() && scenario.must_be_writable();
     let idle = check.error.filter(|_| is_undisturbed && scenario.operations.is_none());
     idle.map(|why| Failure::new(Kind::Idle, why))
@@ -263,6 +264,7 @@ fn judge_carts(scenario: &Scenario, history: &History, missing: &[String]) -> Op
         (Kind::Diverged, diverged.len() as u64, &diverged),
     ];
     // In the paper's carts removed additions may come back (§4.4): siblings are merged by union.
+    // Guarantees: "Concurrent puts to a register are all kept, as siblings."
     let is_allowed =
         |kind| kind == Kind::Resurrected && scenario.clients.workload != Workload::Cart;
     let mut found = found.into_iter().filter(|(kind, _, _)| !is_allowed(*kind));
@@ -315,12 +317,19 @@ fn judge_carts(scenario: &Scenario, history: &History, missing: &[String]) -> Op
 /// Whether a write may have failed because its `add_id` was too old. The refusal is reported as an
 /// unknown outcome if an earlier attempt timed out, since that attempt may have succeeded. The same
 /// happens when a node coordinates a write itself after forwarding it has timed out.
+///
+/// Guarantees: "or older than a reaped removal"
+///
+/// Guarantees: "If an earlier attempt got no answer, the client reports such a refusal as an
+/// unknown outcome."
 fn may_be_too_old(refused: &writable::Refused) -> bool {
     matches!(refused.error_kind, Some(ErrorKind::TooOld | ErrorKind::Unanswered))
 }
 
 /// Whether the event is an addition that failed without reaching any node. A pinned client produces
 /// many of these while its node is down.
+///
+/// Guarantees: "A client that never fails over is only as available as its node."
 fn reached_no_node(event: &Event) -> bool {
     matches!(event.f.as_str(), "add" | "change")
         && event.event_type == EventType::Fail

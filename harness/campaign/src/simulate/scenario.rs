@@ -322,6 +322,7 @@ impl Scenario {
         quorums.may_miss = Some(may_miss);
         // Lost messages and slow fsyncs are not in the history. One of them can fail a register
         // put, and a few can fail a write that has spent its time on finding fallbacks.
+        // Guarantees: "A slow or lossy link counts as cut"
         if cluster.network.is_some() || cluster.disk.is_some() {
             if quorums.has_registers {
                 return None;

@@ -1,6 +1,7 @@
 //! The flags of `cartwheel campaign`, their validation, and the plan that they produce.
 
 pub(super) mod against;
+mod availability;
 mod command;
 mod network;
 mod platform;
@@ -11,13 +12,10 @@ use std::{path::PathBuf, time::Duration};
 
 use cartwheel_args::{duration_in, format_duration};
 use cartwheel_campaign::{
-    driver::{CampaignPlan, DEFAULT_REPAIR_INTERVAL, Sla, majority},
+    driver::{CampaignPlan, DEFAULT_REPAIR_INTERVAL, Required, Sla, majority},
     simulate::SeedRange,
 };
-use cartwheel_simulator::{
-    ZoneLatency,
-    protocol::{Config, bucket::Spread, id::ClusterId},
-};
+use cartwheel_simulator::{ZoneLatency, protocol::bucket::Spread};
 use clap::Args;
 use uuid::Uuid;
 
@@ -106,7 +104,7 @@ const EXAMPLES: &str = "Examples:
   cartwheel campaign --target harness/targets/etcd.toml --nemesis kill,pause,partition,loss
   cartwheel campaign --binary old/cartwheel --nemesis upgrade,kill
   cartwheel campaign --sla 'p99.9<300ms' --rate 500 --single-faults
-  cartwheel campaign --seeds 1..20 --time-limit 30s
+  cartwheel campaign --seeds 1..20 --time-limit 30s --require availability
   cartwheel campaign --schedule store/latest/schedule.json
   cartwheel campaign --shrink store/latest
   cartwheel campaign --w 1 --carts 2 --node-option gossip-every=200ms
@@ -230,6 +228,15 @@ pub struct CampaignArgs {
     /// loop, and failed requests count as misses
     #[arg(long, value_name = "OBJECTIVE", help_heading = "Workload")]
     pub sla: Option<Sla>,
+    /// Make the verdict unknown unless this property was judged: availability
+    #[arg(
+        long,
+        value_enum,
+        value_name = "PROPERTY",
+        hide_possible_values = true,
+        help_heading = "Workload"
+    )]
+    pub require: Option<Required>,
     /// Timeout of each operation
     #[arg(long, default_value = "2s", value_name = "DURATION",
         value_parser = duration_in("10ms", "1m"), help_heading = "Workload")]
@@ -332,7 +339,7 @@ impl CampaignArgs {
         } else {
             (CARTS, CART_SIZE)
         };
-        Ok(CampaignPlan {
+        let plan = CampaignPlan {
             seed,
             workload: self.workload,
             concurrency: self.concurrency,
@@ -359,7 +366,9 @@ impl CampaignArgs {
             min_additions: MIN_ADDITIONS,
             awaited_additions: self.awaited_additions(),
             schedule,
-        })
+        };
+        self.check_required(&plan)?;
+        Ok(plan)
     }
 
     /// The acknowledged additions for which the schedule slows down: a quarter of those that the
@@ -581,15 +590,6 @@ impl CampaignArgs {
     pub fn mutant(&self) -> Option<String> {
         let mut options = self.node_options().into_iter();
         options.find(|(name, _)| name == "mutant").map(|(_, value)| value)
-    }
-
-    /// How long the nodes wait for an owner before they try a fallback.
-    pub(super) fn fallback_after(&self) -> anyhow::Result<Duration> {
-        let mut options = self.node_option.iter();
-        match options.rfind(|(name, _)| name.replace('_', "-") == "fallback-after") {
-            Some((_, value)) => cartwheel_args::parse_duration(value).map_err(anyhow::Error::msg),
-            None => Ok(Duration::from_millis(Config::new(ClusterId(0)).fallback_after_ms.into())),
-        }
     }
 
     /// The options for each node.

@@ -114,6 +114,27 @@ impl RunningCluster {
         (0..).map(NodeNumber).zip(self.seats().iter().map(describe)).collect()
     }
 
+    /// Returns the zone of every member seen so far, as the number of that zone's first member.
+    pub fn zones(&self) -> Vec<usize> {
+        let seats = self.seats();
+        let first = |seat: &Member| seats.iter().take_while(|it| it.zone != seat.zone).count();
+        seats.iter().map(first).collect()
+    }
+
+    /// Measures the time in which all members respond, as the shortest of three surveys.
+    ///
+    /// # Errors
+    /// A member does not respond.
+    pub async fn round_trip(&self) -> anyhow::Result<Duration> {
+        let mut shortest = Duration::MAX;
+        for _ in 0..3 {
+            let began = Instant::now();
+            self.check_ready().await?;
+            shortest = shortest.min(began.elapsed());
+        }
+        Ok(shortest)
+    }
+
     /// Removes all items from a cart, and verifies that with a strict read.
     ///
     /// # Errors

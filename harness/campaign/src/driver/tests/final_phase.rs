@@ -22,20 +22,28 @@ async fn judge(flaws: Flaws, repair_interval: Option<Duration>) -> Results {
 
 #[track_caller]
 fn assert_unknown(results: &Results, reason: &str) {
-    let error = results.check.error.as_deref().unwrap_or_default();
-    assert_eq!(results.check.valid, Verdict::Unknown, "{error}");
+    let error = results.judged.check.error.as_deref().unwrap_or_default();
+    assert_eq!(results.judged.check.valid, Verdict::Unknown, "{error}");
     assert!(error.contains(reason), "{error}");
 }
 
 #[tokio::test]
 async fn replicas_that_only_read_repair_would_fix_are_diverged() {
     let sound = judge(Flaws::default(), None).await;
-    assert_eq!((sound.under_replicated_count, sound.check.diverged_count), (Some(0), Some(0)));
+    assert_eq!(
+        (sound.under_replicated_count, sound.judged.check.diverged_count),
+        (Some(0), Some(0))
+    );
     let results = judge(Flaws { under_replicated: true, ..Flaws::default() }, None).await;
-    assert_eq!((results.check.valid, results.check.lost_count), (Verdict::Invalid, Some(0)));
-    assert!(results.check.diverged_count > Some(0) && results.under_replicated_count > Some(0));
+    assert_eq!(
+        (results.judged.check.valid, results.judged.check.lost_count),
+        (Verdict::Invalid, Some(0))
+    );
+    assert!(
+        results.judged.check.diverged_count > Some(0) && results.under_replicated_count > Some(0)
+    );
     assert_eq!(results.lacking[&NodeNumber(0)], Some(0));
-    assert_eq!(results.lacking[&N2], Some(results.check.due_count));
+    assert_eq!(results.lacking[&N2], Some(results.judged.check.due_count));
 }
 
 #[tokio::test]
@@ -48,10 +56,13 @@ async fn quiet_point_does_not_repair() {
 #[tokio::test]
 async fn no_cart_is_diverged_while_any_copy_changes() {
     let stuck = Flaws { odd_copy: Some(N2), ..Flaws::default() };
-    assert!(judge(stuck, FAST).await.check.diverged_count > Some(0));
+    assert!(judge(stuck, FAST).await.judged.check.diverged_count > Some(0));
     let results = judge(Flaws { keeps_changing: true, ..stuck }, FAST).await;
     assert_unknown(&results, "the copies of n1 and n2 differ");
-    assert_eq!((results.check.lost_count, results.check.diverged_count), (Some(0), None));
+    assert_eq!(
+        (results.judged.check.lost_count, results.judged.check.diverged_count),
+        (Some(0), None)
+    );
 }
 
 #[tokio::test]
@@ -59,7 +70,7 @@ async fn divergence_needs_a_settled_cluster_or_a_wait_beyond_the_repair_interval
     let lagging = Flaws { empty_copy: Some(N2), ..Flaws::default() };
     for flaws in [Flaws { unsettled: true, ..lagging }, Flaws { black_box: true, ..lagging }] {
         assert_unknown(&judge(flaws, SLOW).await, "raise --quiet-within above 30 s");
-        assert!(judge(flaws, FAST).await.check.diverged_count > Some(0), "{flaws:?}");
+        assert!(judge(flaws, FAST).await.judged.check.diverged_count > Some(0), "{flaws:?}");
     }
 }
 
@@ -81,7 +92,7 @@ async fn losses_are_found_although_nodes_disagree_or_one_is_dead() {
         Flaws { dead: Some(N2), unsettled: true, ..lossy },
         Flaws { odd_copy: Some(N2), unsettled: true, ..lossy },
     ] {
-        assert!(judge(flaws, SLOW).await.check.lost_count > Some(0), "{flaws:?}");
+        assert!(judge(flaws, SLOW).await.judged.check.lost_count > Some(0), "{flaws:?}");
     }
 }
 
@@ -91,15 +102,15 @@ async fn additions_that_a_dead_node_of_another_store_might_hold_are_unknown() {
         Flaws { forgets_every: Some(2), dead: Some(N2), black_box: true, ..Flaws::default() };
     let results = judge(flaws, FAST).await;
     assert_unknown(&results, "no copy from n2");
-    assert_eq!((results.check.lost_count, results.lacking[&N2]), (None, None));
-    assert_eq!(results.lacking[&NodeNumber(0)], Some(results.check.unknown_count));
+    assert_eq!((results.judged.check.lost_count, results.lacking[&N2]), (None, None));
+    assert_eq!(results.lacking[&NodeNumber(0)], Some(results.judged.check.unknown_count));
 }
 
 #[tokio::test]
 async fn member_that_takes_no_write_after_healing_is_not_valid() {
     let flaws = Flaws { read_only: Some(NodeNumber(4)), ..Flaws::default() };
     assert_unknown(&judge(flaws, None).await, "n5 took no write");
-    let missing = cas_results(flaws).await.missing;
+    let missing = cas_results(flaws).await.judged.ending.missing;
     assert!(missing[0].contains("n5 took no write"), "{missing:?}");
 }
 

@@ -4,17 +4,19 @@ mod final_phase;
 
 use std::time::Duration;
 
-use cartwheel_checker::{Verdict, cart, cas_register, writable};
+use cartwheel_checker::{Verdict, cas_register, writable::Quorums};
 use cartwheel_simulator::{Cluster as Simulation, Settings, ZoneLatency, protocol::bucket::Spread};
 
 use crate::{
     cluster::fake::{FakeCluster, Flaws},
-    driver::{Campaign, CampaignPlan, FinalPhase, Findings, Gate, Results, Run, Stop},
+    driver::{
+        Campaign, CampaignPlan, Check, Ending, Gate, Judged, Record, Results, Run, Setup, Stop,
+    },
     fault::{
         Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Pause, Rejoin, Wait, Wipe,
         ZoneNumber,
     },
-    history::Recorder,
+    history::{History, Recorder},
     schedule::{Planned, Schedule, ScheduleParams},
     simulate::SimulatedCluster,
     workload::{Mix, Workload, buckets},
@@ -75,32 +77,34 @@ async fn campaign_on(cluster: &FakeCluster, workload: Workload, stop: &Stop) -> 
 }
 
 async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> Results {
-    let dir = tempfile::tempdir().expect("a directory");
-    let path = dir.path().join("history.jsonl");
-    let recorder = Recorder::create(&path).expect("a history");
+    let quorums =
+        Quorums { timeout_ns: 20_000_000, may_miss: Some(1), sloppy: None, has_registers: false };
+    let recorder = recorder(&plan, Some(quorums));
     let gate = Gate::default();
     let epoch = Duration::from_secs(1_700_000_000);
     let campaign = Campaign { cluster, plan: &plan, recorder: &recorder, stop, gate: &gate, epoch };
     let run = campaign.drive().await;
-    recorder.finish().expect("written");
-    let writable = writable::check_file(&path, &writable::Quorums::DEFAULT).expect("a history");
-    Results::new(&plan, run, found(cart::check_file(&path), Some(writable)))
+    finish(&plan, run, recorder, History::check)
 }
 
-/// Returns findings with these checker results and no unexpected exits.
-fn found<C>(check: C, always_writable: Option<writable::Writable>) -> Findings<C> {
-    let unexpected_errors = Vec::new();
-    let command = "again".to_owned();
-    let lives = Default::default();
-    Findings {
-        check,
-        always_writable,
-        unexpected_errors,
-        violation: None,
-        lives,
-        mutant: None,
-        command,
-    }
+/// Starts a history in memory.
+fn recorder(plan: &CampaignPlan, quorums: Option<Quorums>) -> Recorder {
+    let recorder = Recorder::in_memory();
+    Setup::new(plan, quorums.ok_or_else(|| "no quorums".to_owned())).record(&recorder);
+    recorder
+}
+
+/// Ends a history and judges it.
+fn finish<C: Check>(
+    plan: &CampaignPlan,
+    run: Run,
+    recorder: Recorder,
+    check: fn(&History) -> C,
+) -> Results<C> {
+    Ending::new(plan, &run).record(&recorder);
+    let history = recorder.into_history();
+    let judged = Judged::new(check(&history), Record::new(history.outline().map(Ok)));
+    Results::new(plan, run, judged, "again".to_owned())
 }
 
 /// Runs four seconds of one pinned client with an SLA on a simulated cluster.
@@ -125,7 +129,7 @@ fn simulated(plan: &CampaignPlan, fallbacks: bool) -> Results {
     let quorums = plan.quorums(Duration::from_millis(settings.core.fallback_after_ms.into()));
     let epoch = Duration::from_micros(settings.epoch_us);
     let cluster = SimulatedCluster::new(Simulation::new(settings).expect("a layout"));
-    let recorder = Recorder::in_memory();
+    let recorder = recorder(plan, quorums);
     let campaign = Campaign {
         cluster: &cluster,
         plan,
@@ -135,9 +139,7 @@ fn simulated(plan: &CampaignPlan, fallbacks: bool) -> Results {
         epoch,
     };
     let run = cluster.run(campaign.drive()).expect("no invariant is violated");
-    let history = recorder.into_history();
-    let writable = quorums.map(|quorums| writable::check(history.outline(), &quorums));
-    Results::new(plan, run, found(history.check(), writable))
+    finish(plan, run, recorder, History::check)
 }
 
 #[test]
@@ -151,9 +153,11 @@ fn with_three_nodes_down_only_a_cluster_with_fallbacks_is_writable() {
         ..plan_of(&kills, &[])
     };
     plan.schedule.faults.iter_mut().for_each(|planned| planned.for_ms = 3_000);
-    let verdict = |fallbacks| simulated(&plan, fallbacks).always_writable.map(|it| it.verdict());
-    assert_eq!(verdict(true), Some(Verdict::Valid));
-    assert_eq!(verdict(false), Some(Verdict::Invalid));
+    let found =
+        |fallbacks| simulated(&plan, fallbacks).judged.always_writable.expect("it was checked");
+    let with_fallbacks = found(true);
+    assert!(with_fallbacks.judged_count > 0 && with_fallbacks.refused_count == 0);
+    assert_eq!(found(false).verdict(), Verdict::Invalid);
 }
 
 #[test]
@@ -169,7 +173,7 @@ fn volleys_are_recorded_and_an_overload_adds_a_bounded_number() {
             ..plan_of(faults, &[])
         };
         plan.schedule.faults.iter_mut().for_each(|planned| planned.for_ms = 1_000);
-        let check = simulated(&plan, true).check;
+        let check = simulated(&plan, true).judged.check;
         assert_eq!((check.lost_count, check.phantom_count), (Some(0), 0));
         check.due_count
     };
@@ -202,18 +206,19 @@ fn campaign_with_wait(mix: Mix, edit: impl FnOnce(&mut Vec<Planned>, &mut Wait))
 
 #[test]
 fn two_destroyed_disks_cost_additions_only_without_the_barrier() {
-    let Results { check, faults, .. } =
+    let Results { judged: Judged { check, .. }, faults, .. } =
         campaign_with_wait(Mix::default(), |_, wait| wait.skips_barrier = false);
     assert_eq!((check.valid, faults["wait"]), (Verdict::Valid, 1), "{check:?}");
     assert!(check.excused.is_some_and(|it| it.write_count > 0), "there was no traffic");
     // The simulator would stop at the first resurrection, before the final reads.
-    let control = campaign_with_wait(Mix { removes: 0.0, ..Mix::default() }, |_, _| {}).check;
+    let control =
+        campaign_with_wait(Mix { removes: 0.0, ..Mix::default() }, |_, _| {}).judged.check;
     assert!(control.lost_count > Some(0), "{control:?}");
 }
 
 #[test]
 fn a_wait_that_does_not_succeed_destroys_nothing_and_is_unknown() {
-    let Results { check, faults, missing, .. } =
+    let Results { judged: Judged { check, ending: Ending { missing, .. }, .. }, faults, .. } =
         campaign_with_wait(Mix { adds: 0.1, ..Mix::default() }, |others, wait| {
             wait.skips_barrier = false;
             others.push(Planned::new(4_000, 2_000, Kill { node: NodeNumber(4) }.into()));
@@ -226,14 +231,17 @@ fn a_wait_that_does_not_succeed_destroys_nothing_and_is_unknown() {
 #[test]
 fn a_paused_node_misses_the_sla_with_every_request_that_was_due_meanwhile() {
     let healthy = campaign_with_sla("p99<300ms", Vec::new());
-    assert_eq!(healthy.check.valid, Verdict::Valid, "{:?}", healthy.check.error);
+    assert_eq!(healthy.judged.check.valid, Verdict::Valid, "{:?}", healthy.judged.check.error);
     let fault = Pause { node: NodeNumber(0) }.into();
     let paused = campaign_with_sla("p99<300ms", vec![Planned::new(1_000, 2_000, fault)]);
     // The checker would report an error if two concurrent requests shared a process.
-    assert_eq!(paused.check.error, None);
-    assert_eq!((paused.check.valid, paused.check.lost_count), (Verdict::Invalid, Some(0)));
-    let sla = paused.sla.expect("it was judged");
-    assert_eq!(sla.request_count, healthy.sla.expect("it was judged").request_count);
+    assert_eq!(paused.judged.check.error, None);
+    assert_eq!(
+        (paused.judged.check.valid, paused.judged.check.lost_count),
+        (Verdict::Invalid, Some(0))
+    );
+    let sla = paused.judged.ending.sla.expect("it was judged");
+    assert_eq!(sla.request_count, healthy.judged.ending.sla.expect("it was judged").request_count);
     // All but the last 300 ms of the pause cause misses. A closed loop would have had two or three.
     assert!((160..=180).contains(&(sla.failed_count + sla.slow_count)), "{sla:?}");
     assert!(sla.failed_count > 0 && sla.slow_count > 0, "{sla:?}");
@@ -242,14 +250,16 @@ fn a_paused_node_misses_the_sla_with_every_request_that_was_due_meanwhile() {
 #[test]
 fn an_undecided_sla_leaves_the_other_checks_conclusive() {
     let results = campaign_with_sla("p99.9<300ms", Vec::new());
-    assert!(results.sla_error().is_some_and(|error| error.contains("at least 1000 requests")));
-    assert_eq!((results.check.valid, results.check.error), (Verdict::Unknown, None));
+    assert!(
+        results.judged.undecided().is_some_and(|error| error.contains("at least 1000 requests"))
+    );
+    assert_eq!((results.judged.check.valid, results.judged.check.error), (Verdict::Unknown, None));
 }
 
 /// Runs the `cas-register` workload on the fake cluster.
 async fn cas_results(flaws: Flaws) -> Results<cas_register::Results> {
     let plan = plan(Workload::CasRegister);
-    let recorder = Recorder::in_memory();
+    let recorder = recorder(&plan, None);
     let campaign = Campaign {
         cluster: &FakeCluster::new(5, flaws),
         plan: &plan,
@@ -259,25 +269,28 @@ async fn cas_results(flaws: Flaws) -> Results<cas_register::Results> {
         epoch: Duration::ZERO,
     };
     let run = campaign.drive().await;
-    let check = cas_register::check(&recorder.into_history().to_events());
-    Results::new(&plan, run, found(check, None))
+    finish(&plan, run, recorder, |history| cas_register::check(&history.to_events()))
 }
 
 #[tokio::test]
 async fn registers_are_linearizable_with_unknown_outcomes_and_not_with_lost_writes() {
     let silent = Flaws { silent_every: Some(3), ..Flaws::default() };
-    let check = cas_results(silent).await.check;
+    let check = cas_results(silent).await.judged.check;
     assert_eq!(check.valid, Verdict::Valid, "{:?}", check.error);
     let forgetful = Flaws { forgets_every: Some(3), ..Flaws::default() };
-    assert_eq!(cas_results(forgetful).await.check.valid, Verdict::Invalid);
+    assert_eq!(cas_results(forgetful).await.judged.check.valid, Verdict::Invalid);
 }
 
 #[tokio::test]
 async fn registers_that_refuse_every_cas_are_unknown() {
     let flaws = Flaws { refuses_cas: true, ..Flaws::default() };
     let results = cas_results(flaws).await;
-    assert_eq!(results.check.valid, Verdict::Unknown);
-    assert!(results.missing[0].contains("only 0 cas operations"), "{:?}", results.missing);
+    assert_eq!(results.judged.check.valid, Verdict::Unknown);
+    assert!(
+        results.judged.ending.missing[0].contains("only 0 cas operations"),
+        "{:?}",
+        results.judged.ending.missing
+    );
 }
 
 async fn results(workload: Workload, flaws: Flaws) -> Results {
@@ -287,19 +300,19 @@ async fn results(workload: Workload, flaws: Flaws) -> Results {
 #[tokio::test]
 async fn a_correct_cluster_is_valid_and_every_fault_is_applied_and_healed() {
     let (results, cluster) = campaign(Workload::Cart, Flaws::default(), &Stop::default()).await;
-    assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
+    assert_eq!(results.judged.check.valid, Verdict::Valid, "{:?}", results.judged.check.error);
     let applied: u64 = NEMESES.iter().map(|nemesis| results.faults[nemesis.name]).sum();
     assert_eq!(applied, cluster.begun.get() as u64);
     assert!(cluster.begun.get() > 0 && cluster.active.borrow().is_empty());
-    assert!(results.missing.is_empty() && results.quiet_after_ms.is_some());
+    assert!(results.judged.ending.missing.is_empty() && results.quiet_after_ms.is_some());
 }
 
 #[tokio::test]
 async fn a_cluster_that_forgets_acknowledged_writes_is_invalid() {
     let flaws = Flaws { forgets_every: Some(10), ..Flaws::default() };
     let results = results(Workload::Cart, flaws).await;
-    assert_eq!(results.check.valid, Verdict::Invalid);
-    assert!(results.check.lost_count > Some(0));
+    assert_eq!(results.judged.check.valid, Verdict::Invalid);
+    assert!(results.judged.check.lost_count > Some(0));
 }
 
 #[tokio::test]
@@ -307,24 +320,27 @@ async fn an_unknown_outcome_retires_its_process_and_loses_nothing() {
     let flaws = Flaws { silent_every: Some(7), ..Flaws::default() };
     let results = results(Workload::Cart, flaws).await;
     // The checker rejects a history that reuses a process after an unknown outcome.
-    assert_eq!(results.check.error, None);
-    assert!(results.check.recovered_count > 0);
+    assert_eq!(results.judged.check.error, None);
+    assert!(results.judged.check.recovered_count > 0);
     // No write is lost, but writes timed out although a quorum was available.
-    let found = results.always_writable.expect("it was judged");
+    let found = results.judged.always_writable.expect("it was judged");
     assert!(found.refused_count > 0 && found.judged_count > found.refused_count, "{found:?}");
-    assert_eq!((results.check.lost_count, results.check.valid), (Some(0), Verdict::Invalid));
+    assert_eq!(
+        (results.judged.check.lost_count, results.judged.check.valid),
+        (Some(0), Verdict::Invalid)
+    );
 }
 
 #[tokio::test]
 async fn carts_in_registers_keep_additions_with_siblings_and_lose_them_without() {
     let paper = results(Workload::PaperCart, Flaws::default()).await;
-    assert_eq!(paper.check.lost_count, Some(0), "{:?}", paper.check.lost);
-    assert!(paper.check.acknowledged_count > 50);
+    assert_eq!(paper.judged.check.lost_count, Some(0), "{:?}", paper.judged.check.lost);
+    assert!(paper.judged.check.acknowledged_count > 50);
     assert!(paper.versions.is_some_and(|versions| versions.reads()[0] > 0));
     let lww = Flaws { last_write_wins: true, ..Flaws::default() };
     let lww = results(Workload::LwwCart, lww).await;
-    assert_eq!(lww.check.valid, Verdict::Invalid);
-    assert!(lww.check.lost_count > Some(0));
+    assert_eq!(lww.judged.check.valid, Verdict::Invalid);
+    assert!(lww.judged.check.lost_count > Some(0));
 }
 
 #[tokio::test]
@@ -341,8 +357,8 @@ async fn an_interrupted_campaign_is_unknown_and_healed() {
         async { tokio::join!(request, campaign_on(&cluster, Workload::Cart, &stop)).1 };
     let timeout = Duration::from_secs(30);
     let results = tokio::time::timeout(timeout, interrupted).await.expect("a fault has begun");
-    assert_eq!(results.check.valid, Verdict::Unknown);
-    assert!(results.check.error.expect("a reason").contains("interrupted"));
+    assert_eq!(results.judged.check.valid, Verdict::Unknown);
+    assert!(results.judged.check.error.expect("a reason").contains("interrupted"));
     assert!(cluster.active.borrow().is_empty());
 }
 
@@ -432,7 +448,7 @@ fn two_wipes() -> CampaignPlan {
 async fn disks_are_lost_only_with_quiet_points_in_between() {
     let cluster = FakeCluster::new(5, Flaws::default());
     let results = campaign_of(&cluster, two_wipes(), &Stop::default()).await;
-    assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
+    assert_eq!(results.judged.check.valid, Verdict::Valid, "{:?}", results.judged.check.error);
     assert_eq!((results.quiet_points, results.faults["wipe"]), (1, 2));
     assert_eq!(cluster.max_lost.get(), 1, "the cluster was settled before the second");
     assert!(results.faults["changes-completed"] == 2, "{:?}", results.faults);
@@ -442,10 +458,10 @@ async fn disks_are_lost_only_with_quiet_points_in_between() {
 async fn a_missed_quiet_point_stops_disk_losses_and_makes_the_verdict_unknown() {
     let cluster = FakeCluster::new(5, Flaws { unsettled: true, ..Flaws::default() });
     let results = campaign_of(&cluster, two_wipes(), &Stop::default()).await;
-    assert_eq!(results.check.valid, Verdict::Unknown);
+    assert_eq!(results.judged.check.valid, Verdict::Unknown);
     assert_eq!((results.quiet_points, results.faults["wipe"]), (0, 1));
     assert_eq!(cluster.max_lost.get(), 1);
-    let error = results.check.error.expect("a reason");
+    let error = results.judged.check.error.expect("a reason");
     assert!(
         error.contains("quiet point at") && error.contains("a change is in progress"),
         "{error}"
@@ -459,7 +475,7 @@ async fn quiet_points_pause_clients_and_extend_the_run() {
     let began = std::time::Instant::now();
     let results = campaign_of(&cluster, quiet, &Stop::default()).await;
     let lasted = began.elapsed();
-    assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
+    assert_eq!(results.judged.check.valid, Verdict::Valid, "{:?}", results.judged.check.error);
     assert_eq!(results.quiet_points, 3);
     let min = Duration::from_millis(700 + 3 * 20);
     assert!(lasted > min, "each quiet point waits for abandoned requests: {lasted:?}");
@@ -472,7 +488,7 @@ async fn clients_talk_to_members_only() {
     let cluster = FakeCluster::new(5, Flaws::default());
     let plan = plan_of(&[(1, leave), (2, join)], &[]);
     let results = campaign_of(&cluster, plan, &Stop::default()).await;
-    assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
+    assert_eq!(results.judged.check.valid, Verdict::Valid, "{:?}", results.judged.check.error);
     assert_eq!(results.faults["membership"], 2);
     let asked = cluster.asked.borrow();
     assert!(asked.contains(&NodeNumber(5)), "{asked:?}");
@@ -481,17 +497,15 @@ async fn clients_talk_to_members_only() {
 
 #[tokio::test]
 async fn an_unexpected_node_exit_makes_the_verdict_unknown() {
-    let plan = plan(Workload::Cart);
-    let final_phase = FinalPhase::default();
-    let faults = [("kill", 2), ("pause", 1), ("partition", 1)].into();
-    let run = Run { faults, ..Run::nothing(final_phase) };
-    let mut check = results(Workload::Cart, Flaws::default()).await.check;
+    let results = results(Workload::Cart, Flaws::default()).await;
+    assert_eq!(results.faults["wipe"], 0, "every nemesis is listed");
+    let mut check = results.judged.check;
     check.valid = Verdict::Valid;
     let unexpected_errors = vec!["n2 exited unexpectedly".to_owned()];
-    let results = Results::new(&plan, run, Findings { unexpected_errors, ..found(check, None) });
-    assert_eq!(results.check.valid, Verdict::Unknown);
-    assert_eq!(results.faults["wipe"], 0, "every nemesis is listed");
-    assert!(results.check.error.is_some_and(|error| error.contains("n2 exited unexpectedly")));
+    let ending = Ending { unexpected_errors, ..Ending::default() };
+    let check = Judged::new(check, Record { ending, ..Record::default() }).check;
+    assert_eq!(check.valid, Verdict::Unknown);
+    assert!(check.error.is_some_and(|error| error.contains("n2 exited unexpectedly")));
 }
 
 #[tokio::test]
@@ -500,8 +514,8 @@ async fn idle_nemesis_makes_the_verdict_unknown() {
     let kill = (100, Kill { node: NodeNumber(0) }.into());
     let plan = CampaignPlan { nemeses: Nemesis::DEFAULT.to_vec(), ..plan_of(&[kill], &[]) };
     let results = campaign_of(&cluster, plan, &Stop::default()).await;
-    assert_eq!(results.check.valid, Verdict::Unknown);
-    let why = results.missing.join("; ");
+    assert_eq!(results.judged.check.valid, Verdict::Unknown);
+    let why = results.judged.ending.missing.join("; ");
     assert!(why.contains("pause was asked for and never acted"), "{why}");
     assert!(why.contains("partition was") && !why.contains("kill was"), "{why}");
 }
@@ -511,8 +525,8 @@ async fn too_few_additions_make_the_verdict_unknown() {
     let cluster = FakeCluster::new(5, Flaws::default());
     let plan = CampaignPlan { rate: 20.0, min_additions: 100, ..plan_of(&[], &[]) };
     let results = campaign_of(&cluster, plan, &Stop::default()).await;
-    assert_eq!(results.check.valid, Verdict::Unknown);
-    let error = results.check.error.expect("a reason");
+    assert_eq!(results.judged.check.valid, Verdict::Unknown);
+    let error = results.judged.check.error.expect("a reason");
     assert!(error.contains("additions were acknowledged, and fewer than 100"), "{error}");
 }
 
@@ -528,7 +542,7 @@ async fn a_campaign_waits_for_slow_clients_if_it_is_told_to() {
         ..plan_of(&[], &[])
     };
     let results = campaign_of(&cluster, plan, &Stop::default()).await;
-    assert_eq!(results.check.valid, Verdict::Valid, "{:?}", results.check.error);
+    assert_eq!(results.judged.check.valid, Verdict::Valid, "{:?}", results.judged.check.error);
 }
 
 #[test]

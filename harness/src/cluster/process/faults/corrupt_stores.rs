@@ -109,6 +109,8 @@ impl ProcessCluster {
 }
 
 /// Whether the last log lines of a node tell of a panic that no damage to its store excuses.
+///
+/// Guarantees: "A corrupt store counts as a lost disk"
 fn is_bug(log_tail: &str) -> bool {
     let excuses = ["the store cannot be read", "the engine panicked"];
     log_tail.contains(" panicked: ") && !excuses.iter().any(|excuse| log_tail.contains(excuse))

@@ -1,0 +1,250 @@
+//! The verdict of a campaign, computed from its history alone.
+//!
+//! The history begins with a [`Setup`] and ends with an [`Ending`], which contain whatever the
+//! operations and faults do not show. A campaign and a later check of its history both get their
+//! verdict from [`Judged::new`], so they cannot disagree.
+
+use std::{borrow::Borrow, path::Path};
+
+use cartwheel_checker::{
+    Event, Process, ReadError, Verdict, cart, read_events,
+    writable::{self, Quorums, Writable},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use crate::{
+    driver::{CampaignPlan, Check, Run, SlaResults, evidence},
+    history::Recorder,
+    workload::Workload,
+};
+
+/// The event whose value is a [`Setup`].
+const SETUP: &str = "setup";
+/// The event whose value is an [`Ending`].
+const END: &str = "end";
+
+/// A property that must have been judged for a valid verdict.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Required {
+    /// Writes succeed whenever a quorum is available
+    Availability,
+}
+
+/// How a history must be judged. It is decided before the first operation.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case", default, deny_unknown_fields)]
+pub struct Setup {
+    /// The workload of the clients.
+    pub workload: Option<Workload>,
+    /// The minimum number of acknowledged additions or register writes for a valid verdict.
+    pub min_additions: u64,
+    /// Whether the store promises that no read is stale.
+    pub fresh_reads: bool,
+    /// The property that must have been judged.
+    pub require: Option<Required>,
+    /// The members, zones and quorums by which availability is judged.
+    pub quorums: Option<Quorums>,
+    /// Why there are no `quorums`, although the workload has carts.
+    pub not_judged: Option<String>,
+}
+
+/// What the harness observed besides operations and faults.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(rename_all = "kebab-case", default, deny_unknown_fields)]
+pub struct Ending {
+    /// The reasons why the history is inconclusive.
+    pub missing: Vec<String>,
+    /// Unexpected node exits and errors.
+    #[serde(rename = "mishaps")]
+    pub unexpected_errors: Vec<String>,
+    /// The property that a step of a simulated cluster has violated.
+    pub violation: Option<String>,
+    /// Whether the SLA was met, if there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sla: Option<SlaResults>,
+}
+
+/// Everything in a history that the verdict needs besides the workload's checker. The default
+/// stands for a history without a [`Setup`].
+#[derive(Debug, Default)]
+pub struct Record {
+    /// The first event.
+    pub setup: Setup,
+    /// The last event.
+    pub ending: Ending,
+    /// The results of the availability checker; `None` if the setup does not call for it.
+    pub writable: Option<Writable>,
+    /// Why the history is malformed or incomplete.
+    pub error: Option<String>,
+}
+
+/// The overall verdict on a history, and the findings behind it.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Judged<C = cart::Results> {
+    /// The results of the workload's checker, with the overall verdict.
+    #[serde(flatten)]
+    pub check: C,
+    /// Whether writes succeeded whenever a quorum was reachable; `None` if nothing claims that.
+    pub always_writable: Option<Writable>,
+    /// The harness's observations.
+    #[serde(flatten)]
+    pub ending: Ending,
+    /// The property that had to be judged.
+    pub require: Option<Required>,
+}
+
+impl Setup {
+    /// Returns the setup of a campaign, with its quorums or the reason why it has none.
+    pub fn new(plan: &CampaignPlan, quorums: Result<Quorums, String>) -> Self {
+        Self {
+            workload: Some(plan.workload),
+            min_additions: plan.min_additions,
+            not_judged: quorums.clone().err().filter(|_| plan.workload.has_carts()),
+            quorums: quorums.ok(),
+            ..Self::default()
+        }
+    }
+
+    /// Records the first event of a history.
+    pub fn record(&self, recorder: &Recorder) {
+        record(recorder, SETUP, self);
+    }
+}
+
+impl Ending {
+    /// Returns what the driver observed in a run.
+    pub fn new(plan: &CampaignPlan, run: &Run) -> Self {
+        let mut missing = run.final_phase.missing.clone();
+        if missing.is_empty() {
+            missing = evidence::missing_evidence(plan, run);
+        }
+        Self { missing, sla: plan.sla.map(|sla| sla.judge(&run.samples)), ..Self::default() }
+    }
+
+    /// Records the last event of a history.
+    pub fn record(&self, recorder: &Recorder) {
+        record(recorder, END, self);
+    }
+}
+
+impl Record {
+    /// Reads a history file. If that fails, `error` says why.
+    pub fn read(path: &Path) -> Self {
+        let record = read_events(path).map_err(|error| error.to_string()).map(Self::new);
+        record.unwrap_or_else(Self::malformed)
+    }
+
+    /// Collects the record of these events, and checks their availability.
+    pub fn new<E: Borrow<Event>>(events: impl IntoIterator<Item = Result<E, ReadError>>) -> Self {
+        Self::parse(events.into_iter()).unwrap_or_else(Self::malformed)
+    }
+
+    /// Returns the results of the availability checker, or why it could not run.
+    pub fn availability(&self) -> Writable {
+        let unjudged = || Writable::unjudged("the history has no setup event with quorums");
+        self.writable.clone().unwrap_or_else(unjudged)
+    }
+
+    fn malformed(error: String) -> Self {
+        Self { error: Some(error), ..Self::default() }
+    }
+
+    fn parse<E: Borrow<Event>>(
+        mut events: impl Iterator<Item = Result<E, ReadError>>,
+    ) -> Result<Self, String> {
+        let first = events.next().transpose().map_err(|error| error.to_string())?;
+        let Some(setup) = first.and_then(|event| parse::<Setup>(event.borrow(), SETUP)) else {
+            return Ok(Self::default());
+        };
+        let setup = setup?;
+        let mut ending =
+            Err("the history has no end event: its campaign did not finish".to_owned());
+        let mut unreadable = None;
+        let events = events.map_while(|event| event.map_err(|why| unreadable = Some(why)).ok());
+        let events = events.inspect(|event| {
+            if let Some(parsed) = parse(event.borrow(), END) {
+                ending = parsed;
+            }
+        });
+        let writable = if let Some(quorums) = &setup.quorums {
+            Some(writable::check(events, quorums))
+        } else {
+            events.for_each(drop);
+            setup.not_judged.as_ref().map(Writable::unjudged)
+        };
+        // A stall is recorded only when it is over, so an incomplete history may lack an excuse.
+        Ok(match unreadable.map_or(ending, |error| Err(error.to_string())) {
+            Ok(ending) => Self { setup, ending, writable, error: None },
+            Err(error) => {
+                let writable = writable.map(|_| Writable::unjudged("the history is incomplete"));
+                Self { setup, writable, ..Self::malformed(error) }
+            }
+        })
+    }
+}
+
+impl<C: Check> Judged<C> {
+    /// Combines the results of the workload's checker with the rest of the history.
+    pub fn new(mut check: C, record: Record) -> Self {
+        let always_writable = match record.setup.require {
+            Some(Required::Availability) => Some(record.availability()),
+            None => record.writable,
+        };
+        let Record { setup, mut ending, error: malformed, .. } = record;
+        if setup.fresh_reads {
+            check.require_fresh_reads();
+        }
+        let totals = check.totals();
+        if ending.missing.is_empty() {
+            ending.missing.extend(evidence::too_few_additions(&setup, totals.acknowledged));
+            let doubt = always_writable.as_ref().and_then(Writable::recovery_doubt);
+            ending.missing.extend(doubt.map(str::to_owned));
+        }
+        // The workload's checker has read the same events, and may have said why it could not.
+        ending.missing.extend(malformed.filter(|error| totals.error.as_ref() != Some(error)));
+        let doubts: Vec<_> = ending.unexpected_errors.iter().chain(&ending.missing).collect();
+        let mut verdict = totals.verdict;
+        if !doubts.is_empty() {
+            verdict = verdict.and(Verdict::Unknown);
+            let reasons: Vec<_> = doubts.into_iter().chain(&totals.error).cloned().collect();
+            *check.conclusion_mut().1 = Some(reasons.join("; "));
+        }
+        if let Some(found) = &always_writable
+            && (setup.require.is_some() || found.verdict() == Verdict::Invalid)
+        {
+            verdict = verdict.and(found.verdict());
+        }
+        verdict = verdict.and(Verdict::from_bool(ending.violation.is_none()));
+        verdict = verdict.and(ending.sla.as_ref().map_or(Verdict::Valid, |sla| sla.valid));
+        *check.conclusion_mut().0 = verdict;
+        Self { check, always_writable, ending, require: setup.require }
+    }
+
+    /// Returns why availability was not judged, if it was not.
+    pub fn not_judged(&self) -> Option<&str> {
+        self.always_writable.as_ref()?.not_judged.as_deref()
+    }
+
+    /// Returns why the SLA or a required property is undecided. The overall verdict is then
+    /// unknown, although the other checks stay conclusive.
+    pub fn undecided(&self) -> Option<String> {
+        let required = self.not_judged().filter(|_| self.require.is_some());
+        let required = required.map(|why| format!("--require availability, but {why}"));
+        required.or_else(|| self.ending.sla.as_ref()?.error.clone())
+    }
+}
+
+fn record(recorder: &Recorder, f: &str, value: &impl Serialize) {
+    let value = serde_json::to_value(value).and_then(serde_json::from_value);
+    recorder.harness(f, value.expect("the events of the harness are plain JSON"));
+}
+
+/// Parses the value of the harness's event `f`. Returns `None` for any other event.
+fn parse<T: DeserializeOwned>(event: &Event, f: &str) -> Option<Result<T, String>> {
+    (event.f == f && event.process == Process::harness()).then(|| {
+        let parsed = serde_json::to_value(&event.value).and_then(serde_json::from_value);
+        parsed.map_err(|error| format!("event {}: invalid {f}: {error}", event.index))
+    })
+}

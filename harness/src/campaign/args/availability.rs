@@ -1,0 +1,53 @@
+//! Whether the flags allow availability to be judged, and the flag `--require`.
+
+use std::time::Duration;
+
+use cartwheel_args::{format_duration, parse_duration};
+use cartwheel_campaign::driver::{CampaignPlan, Setup};
+use cartwheel_checker::writable::Quorums;
+use cartwheel_simulator::protocol::{Config, id::ClusterId};
+
+use super::{BadArguments, CampaignArgs};
+
+impl CampaignArgs {
+    /// Returns how the history of a campaign with this plan is judged.
+    pub(in crate::campaign) fn setup(&self, plan: &CampaignPlan) -> Setup {
+        Setup { require: self.require, ..Setup::new(plan, self.quorums(plan)) }
+    }
+
+    /// Checks that a required property can be judged at all.
+    pub(super) fn check_required(&self, plan: &CampaignPlan) -> Result<(), BadArguments> {
+        let Some(why) = self.require.and_then(|_| self.quorums(plan).err()) else { return Ok(()) };
+        let allowed = format!("no such flag, because {why}");
+        Err(BadArguments::Field { field: "--require", value: "availability".to_owned(), allowed })
+    }
+
+    /// Returns the quorums by which availability is judged, or the reason why it cannot be.
+    fn quorums(&self, plan: &CampaignPlan) -> Result<Quorums, String> {
+        if plan.workload.is_cas() {
+            // Guarantees: "The promise of availability does not cover them"
+            return Err("atomic registers promise no availability".to_owned());
+        }
+        if self.target.is_some() {
+            return Err("the quorums of another store are unknown".to_owned());
+        }
+        if !self.running.against.is_empty() && self.running.faults.is_none() {
+            return Err("the faults are unknown without --faults".to_owned());
+        }
+        plan.quorums(self.fallback_after()?).ok_or_else(|| {
+            let min = format_duration(CampaignPlan::min_timeout(&plan.zone_latency));
+            format!("--timeout is below {min}")
+        })
+    }
+
+    /// How long the nodes wait for an owner before they try a fallback.
+    fn fallback_after(&self) -> Result<Duration, String> {
+        let mut options = self.node_option.iter();
+        match options.rfind(|(name, _)| name.replace('_', "-") == "fallback-after") {
+            Some((_, value)) => {
+                parse_duration(value).map_err(|why| format!("fallback-after: {why}"))
+            }
+            None => Ok(Duration::from_millis(Config::new(ClusterId(0)).fallback_after_ms.into())),
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! `cartwheel check`: selects a checker by name, and runs it on a history file.
+
+use std::{collections::BTreeSet, path::Path};
+
+use cartwheel_campaign::{
+    driver::{AdditionTraces, Judged, Record, Required},
+    workload::Workload,
+};
+use cartwheel_checker::{
+    Event, Value, Verdict, cart, cas_register, duplicates, read_history, set, set_full,
+};
+
+use super::{
+    explained::Explained,
+    history::History,
+    property, story,
+    summary::{Summary, availability, list},
+};
+use crate::words::counted;
+
+/// Selects a checker.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Checker {
+    /// The [`cart`] checker, with everything else that belongs to a campaign's verdict.
+    Cart,
+    /// The [`cas_register`] checker, likewise.
+    CasRegister {
+        /// The value of every register before its first write; nil for a missing key.
+        initial: Value,
+    },
+    /// The availability checker alone.
+    Writable,
+    /// Jepsen's [`set`] checker.
+    Set,
+    /// Jepsen's [`set_full`] checker, for eventual consistency or linearizability.
+    SetFull(set_full::Options),
+}
+
+/// The results of checking a history file.
+#[derive(Debug)]
+pub struct Checked {
+    /// The verdict and its explanation.
+    pub summary: Summary,
+    /// The checker's full results.
+    pub results: serde_json::Value,
+}
+
+impl Checker {
+    /// All checkers, by name.
+    pub const ALL: [(&'static str, Self); 6] = [
+        ("cart", Self::Cart),
+        ("cas-register", Self::CasRegister { initial: Value::Nil }),
+        ("writable", Self::Writable),
+        ("set", Self::Set),
+        ("set-full", Self::SetFull(set_full::Options { linearizable: false })),
+        ("set-full-linearizable", Self::SetFull(set_full::Options { linearizable: true })),
+    ];
+}
+
+/// Checks a history file, by default with the checker of its campaign's workload. If the file
+/// cannot be read, the verdict is unknown and `error` in the results says why.
+///
+/// # Errors
+/// Fails if the results cannot be serialized to JSON, which would be a bug in the checker.
+pub fn check_file(
+    path: &Path,
+    checker: Option<Checker>,
+    require: Option<Required>,
+) -> serde_json::Result<Checked> {
+    let mut record = Record::read(path);
+    record.setup.require = require.or(record.setup.require);
+    let is_cas = record.setup.workload.is_some_and(Workload::is_cas);
+    let default = if is_cas { Checker::CasRegister { initial: Value::Nil } } else { Checker::Cart };
+    match checker.unwrap_or(default) {
+        Checker::Cart => {
+            let judged = Judged::new(cart::check_file(path), record);
+            let check = &judged.check;
+            let examples = story::examples(check).into_iter().map(|anomaly| &*anomaly.cart);
+            let carts = examples.chain(check.diverged.iter().map(|cart| &*cart.cart)).collect();
+            let mut checked = explain(path, &judged, &carts)?;
+            if check.cart_count == 0 {
+                checked.summary.clear_findings();
+            }
+            Ok(checked)
+        }
+        Checker::CasRegister { initial } => {
+            let judged = Judged::new(cas_register::check_file(path, &initial), record);
+            explain(path, &judged, &BTreeSet::new())
+        }
+        Checker::Writable => check_availability(path, &record),
+        Checker::Set => check_set(path, None),
+        Checker::SetFull(options) => check_set(path, Some(options)),
+    }
+}
+
+/// Explains a verdict whose anomalies are in these carts.
+fn explain(
+    path: &Path,
+    judged: &Judged<impl Explained>,
+    carts: &BTreeSet<&str>,
+) -> serde_json::Result<Checked> {
+    // If the file cannot be read, the checker has already said so.
+    let history = History::read(path, |operation| {
+        let is_failed_write = !operation.is_ok() && !operation.is_read();
+        carts.contains(operation.cart()) || is_failed_write
+    });
+    let history = history.unwrap_or_default();
+    let subject = path.display().to_string();
+    let mut summary = Summary::of_judged(judged, subject, &history, &AdditionTraces::new());
+    summary.facts.push(("nemesis", list(&history.nemesis_operations())));
+    summary.facts.extend(availability(&judged.check, &history));
+    Ok(Checked { summary, results: serde_json::to_value(judged)? })
+}
+
+fn check_availability(path: &Path, record: &Record) -> serde_json::Result<Checked> {
+    let found = record.availability();
+    let error = record.error.as_deref().or(found.recovery_doubt());
+    let mut summary = Summary::new(found.verdict(), path.display().to_string(), error);
+    summary.properties.push(property::writable(&found, error.is_none()));
+    summary.note_excuses(&found);
+    let mut results = serde_json::to_value(&found)?;
+    results["valid?"] = serde_json::to_value(found.verdict())?;
+    if let Some(error) = error {
+        results["error"] = error.into();
+    }
+    summary.list_results(&results);
+    Ok(Checked { summary, results })
+}
+
+/// Runs `set-full` with these options, or else `set`.
+fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result<Checked> {
+    let check = |events: &[Event]| match full {
+        Some(options) => {
+            let results = set_full::check(events, options);
+            (results.valid, serde_json::to_value(results))
+        }
+        None => {
+            let results = set::check(events);
+            (results.valid, serde_json::to_value(results))
+        }
+    };
+    let events = read_history(path);
+    let (verdict, results) = match &events {
+        Ok(events) => check(events),
+        Err(error) => {
+            let verdict = Verdict::Unknown;
+            (verdict, Ok(serde_json::json!({ "valid?": verdict, "error": error.to_string() })))
+        }
+    };
+    let results = results?;
+    let mut summary = Summary::new(verdict, path.display().to_string(), results["error"].as_str());
+    summary.properties = property::of_set(full, verdict, &results);
+    let duplicated = events.map_or(0, |events| duplicates::check(&events).duplicated_count);
+    if duplicated > 0 {
+        let elements = counted(duplicated as u64, "element");
+        let text = format!("{elements} read twice (Jepsen's checker allows this)");
+        summary.facts.push(("duplicates", text));
+    }
+    summary.list_results(&results);
+    Ok(Checked { summary, results })
+}
