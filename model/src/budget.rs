@@ -25,7 +25,8 @@ pub enum Budget {
     Retry,
     /// A client's deadline passes.
     Deadline,
-    /// An owner stays silent until a fallback is asked, or a forwarded request is given up.
+    /// An owner stays silent until a fallback is asked, a forwarded request is given up, or a
+    /// barrier's pass asks again.
     Silence,
     /// A node hands off its hints.
     Handoff,
@@ -39,6 +40,10 @@ pub enum Budget {
     Raise,
     /// An operator starts reaping at a node, or the node continues.
     Reap,
+    /// An operator begins a barrier. Several may run at once.
+    Barrier,
+    /// A barrier polls again after a round that failed or made it begin again.
+    Repoll,
     /// A node proposes a decree.
     Propose,
 }
@@ -49,7 +54,7 @@ pub struct Budgets([u8; Budget::ALL.len()]);
 
 impl Budget {
     /// All of them.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::Crash,
         Self::Wipe,
         Self::Copy,
@@ -67,6 +72,8 @@ impl Budget {
         Self::Recover,
         Self::Raise,
         Self::Reap,
+        Self::Barrier,
+        Self::Repoll,
         Self::Propose,
     ];
 
@@ -90,6 +97,8 @@ impl Budget {
             Self::Recover => "recover",
             Self::Raise => "raise",
             Self::Reap => "reap",
+            Self::Barrier => "barrier",
+            Self::Repoll => "repoll",
             Self::Propose => "propose",
         }
     }

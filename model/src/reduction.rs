@@ -23,6 +23,10 @@ pub enum Reduction {
     EmptySync,
     /// Merkle trees are complete in the initial state.
     BuiltTrees,
+    /// A node finishes its startup scan of an intact disk just before it gets a barrier's request.
+    StartupScan,
+    /// A barrier does not read a status that would only keep it waiting.
+    WaitingPolls,
 }
 
 /// The reductions that a model applies: all by default.
@@ -34,7 +38,7 @@ pub struct Reductions {
 
 impl Reduction {
     /// All of them.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::OwnerHandoff,
         Self::UnusedContexts,
         Self::ReplacedPuts,
@@ -43,6 +47,8 @@ impl Reduction {
         Self::EagerSync,
         Self::EmptySync,
         Self::BuiltTrees,
+        Self::StartupScan,
+        Self::WaitingPolls,
     ];
 
     /// Its name in presets and on the command line.
@@ -56,6 +62,8 @@ impl Reduction {
             Self::EagerSync => "eager-sync",
             Self::EmptySync => "empty-sync",
             Self::BuiltTrees => "built-trees",
+            Self::StartupScan => "startup-scan",
+            Self::WaitingPolls => "waiting-polls",
         }
     }
 }

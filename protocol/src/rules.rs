@@ -146,6 +146,8 @@ mutants! {
     BarrierSkipsHints = "barrier-skips-hints" of "B1",
     /// A barrier sends records to their owners, but does not wait for the acknowledgements.
     BarrierIgnoresAcks = "barrier-ignores-acks" of "B1",
+    /// A barrier compares sessions but not incarnations, and so misses a restart between two polls.
+    BarrierIgnoresRestarts = "barrier-ignores-restarts" of "B1",
     /// After a timeout, the forwarder of a register put coordinates it again.
     RecoordinateOnForward = "recoordinate-on-forward" of "F1",
     /// A request that is retried locally after a forwarding timeout may be reported as a definite

@@ -141,7 +141,7 @@ impl World {
     }
 
     /// Fires a timer at every node where it is set, then runs until quiescent.
-    pub(super) fn fire_everywhere(&mut self, timer: Timer) {
+    fn fire_everywhere(&mut self, timer: Timer) {
         for at in 0..self.hosts.len() {
             if self.hosts[at].timers.contains(&timer) {
                 self.input(at, Input::Timeout(timer), &mut ());

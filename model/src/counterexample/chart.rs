@@ -64,6 +64,7 @@ pub(crate) fn draw(start: &World, actions: &[Action]) -> String {
             | Action::PutBack(at)
             | Action::Fill(at)
             | Action::Adopt { node: at, .. }
+            | Action::Poll { node: at, .. }
             | Action::Corrupt { node: at, .. } => {
                 let x = x(usize::from(*at));
                 put(format!("<circle cx='{x}' cy='{y}' r='3'/>"));

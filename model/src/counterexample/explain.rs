@@ -54,7 +54,6 @@ const PREDICATES: &[(Property, Facts)] = &[
     (Property::EqualTreesMeanEqualCopies, hidden_divergence),
     (Property::OwnersConverge, lasting_divergence),
     (Property::HintsCanEnd, lasting_hints),
-    (Property::BarriersHold, World::missed_by_barrier),
     (Property::RepairCanEnd, unrepaired_corruption),
     (Property::HeldIsAcknowledged, unacknowledged_write),
     (Property::QuorumsAreFound, unanswered_request),

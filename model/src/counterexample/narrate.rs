@@ -139,6 +139,7 @@ pub(super) fn headline(world: &World, action: Action) -> String {
         | Action::Decree(_)
         | Action::Adopt { .. }
         | Action::Reap(_)
+        | Action::Poll { .. }
         | Action::Bump(_) => world.line(action),
     }
 }

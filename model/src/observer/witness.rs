@@ -105,6 +105,10 @@ pub enum Witness {
     Drained,
     /// A node started with its old view after it was removed.
     RemovedReturns,
+    /// A barrier completed.
+    BarrierCompleted,
+    /// A restart, a layout change or a corrupt record made a barrier begin again.
+    BarrierRestarted,
     /// The world was quiet after the last task.
     Quiet,
     /// Two competing decrees were put to the vote.
@@ -121,7 +125,7 @@ pub enum Witness {
 
 impl Witness {
     /// All witnesses, in reporting order.
-    pub const ALL: [Self; 55] = [
+    pub const ALL: [Self; 57] = [
         Self::Acknowledged,
         Self::FallbackCounted,
         Self::Siblings,
@@ -171,6 +175,8 @@ impl Witness {
         Self::FloorLowered,
         Self::Drained,
         Self::RemovedReturns,
+        Self::BarrierCompleted,
+        Self::BarrierRestarted,
         Self::Quiet,
         Self::Rivals,
         Self::VoteTakenUp,
@@ -233,6 +239,8 @@ impl Witness {
             Self::FloorLowered => "a slow clock lowers a floor",
             Self::Drained => "a former member is drained",
             Self::RemovedReturns => "a removed node comes back",
+            Self::BarrierCompleted => "a barrier completes",
+            Self::BarrierRestarted => "a barrier begins again",
             Self::Quiet => "all is quiet at the end",
             Self::Rivals => "two decrees are put to the vote",
             Self::VoteTakenUp => "a vote of a lower ballot is taken up",

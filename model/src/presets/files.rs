@@ -137,7 +137,14 @@ const SUBJECTS: &[Subject] = subjects! {
         "hint-beside-records"
         "hint-backlog"
         "hint-full-owner"
-        "barrier"
+    ]
+    "barriers": "Waiting until earlier writes are on all their owners" [
+        "barrier-hint"
+        "barrier-crash"
+        "barrier-drop"
+        "barrier-damage"
+        "barrier-change"
+        "two-barriers"
     ]
     "carts": "Additions, retries and removals" [
         "cart-retry"

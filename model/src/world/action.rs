@@ -9,7 +9,7 @@ use crate::{
     budget::Budget,
     hashed::FoldHasher,
     reduction::Reduction,
-    world::{World, plan::Suspicion},
+    world::{World, host::Host, plan::Suspicion},
 };
 
 /// One step of a world. Nodes and clients are numbered from zero, messages by their position in
@@ -86,6 +86,13 @@ pub enum Action {
     Reap(u8),
     /// A node bumps the view, because a shard detected corruption or requested a reap round.
     Bump(u8),
+    /// The caller of a barrier polls a node.
+    Poll {
+        /// The caller's position among those that wait, or the next position for a new caller.
+        caller: u8,
+        /// The node.
+        node: u8,
+    },
     /// The checksum of a durable record fails from now on.
     Corrupt {
         /// The node.
@@ -144,6 +151,7 @@ impl World {
             }
             Action::Reap(at) => format!("{} reaps", node(at)),
             Action::Bump(at) => format!("{} raises the view", node(at)),
+            Action::Poll { caller, node } => self.poll_line(caller, node),
             Action::Corrupt { node: at, key } => {
                 format!("damage {} {}", node(at), self.setup().keys[usize::from(key)])
             }
@@ -184,6 +192,7 @@ impl World {
             | Action::Adopt { .. }
             | Action::Reap(_)
             | Action::Bump(_)
+            | Action::Poll { .. }
             | Action::Corrupt { .. } => (3_u8, action).hash(&mut hasher),
         }
         hasher.finish()
@@ -192,7 +201,7 @@ impl World {
 
 impl World {
     /// The enabled actions in a fixed order: requests, messages, disks, timers, suspicions, layout
-    /// changes, reaping, faults.
+    /// changes, reaping, barriers, faults.
     pub fn enabled(&self) -> Vec<Action> {
         let mut actions = Vec::new();
         self.list(&mut actions);
@@ -212,6 +221,7 @@ impl World {
         self.list_suspicions(actions);
         self.list_changes(actions);
         self.list_reaping(actions);
+        self.list_polls(actions);
         for at in 0..self.hosts.len() {
             self.list_faults(at as u8, actions);
         }
@@ -252,7 +262,7 @@ impl World {
                 let is_idle = *timer == Timer::Handoff
                     && self.reduces(Reduction::OwnerHandoff)
                     && self.owns_every_key(at);
-                if budget_of(*timer).is_none_or(|budget| self.left(budget) > 0) && !is_idle {
+                if budget_of(host, *timer).is_none_or(|budget| self.left(budget) > 0) && !is_idle {
                     actions.push(Action::Fire(at as u8, *timer));
                 }
             }
@@ -321,8 +331,8 @@ impl World {
     }
 }
 
-/// The budget that a timer spends when it fires.
-pub(crate) const fn budget_of(timer: Timer) -> Option<Budget> {
+/// The budget that a node's timer spends when it fires.
+pub(crate) const fn budget_of(host: &Host, timer: Timer) -> Option<Budget> {
     match timer {
         Timer::Fallback(_) => Some(Budget::Silence),
         Timer::Deadline(_) => Some(Budget::Deadline),
@@ -331,8 +341,9 @@ pub(crate) const fn budget_of(timer: Timer) -> Option<Budget> {
         Timer::AntiEntropy => Some(Budget::AntiEntropy),
         // This timer is set only until the trees are complete.
         Timer::Trees => None,
-        // Only a check sets this timer, in its own copy of the world.
-        Timer::Barrier => None,
+        // A pass has finitely many batches, but may time out any number of times.
+        Timer::Barrier if host.is_between_batches => None,
+        Timer::Barrier => Some(Budget::Silence),
         Timer::Recover => Some(Budget::Recover),
         Timer::Reap => Some(Budget::Reap),
     }

@@ -21,6 +21,8 @@ pub struct Host {
     pub(crate) disk: Disk,
     /// The timers that are set.
     pub(crate) timers: BTreeSet<Timer>,
+    /// Whether the barrier timer is set for the next batch of a pass, and not as a timeout.
+    pub(crate) is_between_batches: bool,
     /// The bitset of suspected peers.
     pub(crate) suspects: u16,
     /// Number of times the process has started.
@@ -61,6 +63,7 @@ impl Host {
             replica: None,
             disk: Disk::default(),
             timers: BTreeSet::new(),
+            is_between_batches: false,
             suspects: 0,
             starts: 0,
             requests: 0,
@@ -88,6 +91,7 @@ impl Host {
         self.disk.crash(keep);
         self.replica = None;
         self.timers.clear();
+        self.is_between_batches = false;
         self.suspects = 0;
         self.requests = 0;
         self.view = None;

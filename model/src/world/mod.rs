@@ -6,6 +6,7 @@
 //! `cartwheel-protocol`; only their environment ([`disk`], [`network`], [`client`]) is modelled.
 
 pub mod action;
+mod barrier;
 mod change;
 pub mod client;
 pub mod disk;
@@ -32,6 +33,7 @@ use cartwheel_protocol::{
 
 use self::{
     action::{Action, budget_of},
+    barrier::Caller,
     client::ClientState,
     disk::Cell,
     ghost::Ghost,
@@ -58,6 +60,8 @@ pub struct World {
     pub(crate) hosts: Vec<Hashed<Host>>,
     pub(crate) network: Hashed<Network>,
     pub(crate) clients: Hashed<Vec<ClientState>>,
+    /// The operators who wait for a barrier.
+    callers: Hashed<Vec<Caller>>,
     pub(crate) ghost: Hashed<Ghost>,
     /// The remaining event budgets.
     pub(crate) left: Budgets,
@@ -77,6 +81,7 @@ impl World {
             hosts: setup.nodes.iter().map(|_| Hashed::new(Host::new())).collect(),
             network: Hashed::new(Network::default()),
             clients: Hashed::new(vec![ClientState::default(); setup.plan.clients.len()]),
+            callers: Hashed::new(Vec::new()),
             ghost: Hashed::new(Ghost::new(plan)),
             left: plan.budgets,
             decreed: plan.decreed,
@@ -212,6 +217,7 @@ impl World {
                 self.spend(Budget::Raise);
                 self.bump(usize::from(at), observer);
             }
+            Action::Poll { caller, node } => self.poll(caller.into(), node.into(), observer),
             Action::Corrupt { node, key } => {
                 self.corrupt(usize::from(node), usize::from(key), observer)
             }
@@ -252,7 +258,7 @@ impl World {
     }
 
     fn fire(&mut self, at: usize, timer: Timer, observer: &mut dyn Observer) {
-        if let Some(budget) = budget_of(timer) {
+        if let Some(budget) = budget_of(&self.hosts[at], timer) {
             self.spend(budget);
         }
         assert!(self.hosts[at].timers.contains(&timer), "{timer} is not set");

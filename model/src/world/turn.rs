@@ -7,7 +7,7 @@
 use std::{cell::RefCell, collections::HashMap, hash::BuildHasherDefault, rc::Rc};
 
 use cartwheel_properties::{Property, PropertySet, Violation, claims};
-use cartwheel_protocol::{Effect, Input, Report, SyncToken, view::View};
+use cartwheel_protocol::{Effect, Input, Report, SyncToken, Timer, view::View};
 
 use crate::{
     hashed::{Hashed, IdentityHasher, fingerprint},
@@ -159,8 +159,11 @@ impl Host {
         for effect in effects {
             match &effect {
                 Effect::Sync(token) => tokens.push(token.clone()),
-                Effect::SetTimer { timer, after_ms: _, yields: _ } => {
+                Effect::SetTimer { timer, after_ms: _, yields } => {
                     self.timers.insert(*timer);
+                    if *timer == Timer::Barrier {
+                        self.is_between_batches = *yields;
+                    }
                 }
                 Effect::CancelTimer(timer) => {
                     self.timers.remove(timer);
@@ -170,6 +173,7 @@ impl Host {
             }
             acts.push(Act::Effect(effect));
         }
+        self.is_between_batches &= self.timers.contains(&Timer::Barrier);
         let drops_hint = self.disk.drops_hint();
         let repairs_record = self.disk.repairs_record();
         let forgets_cancel = self.disk.forgets_cancel();

@@ -408,6 +408,11 @@ impl Draft<'_> {
         for (work, max) in BACKGROUND {
             self.maybe(90, work.name(), |draft| draft.up_to(max));
         }
+        // Barriers repair replicas, so in every preset they would hide the bugs of other repairs.
+        if self.chance(12) {
+            self.maybe(100, Budget::Barrier.name(), |draft| 1 + draft.rng.weighted(&[75, 25]));
+            self.maybe(90, Budget::Repoll.name(), |draft| draft.up_to(4));
+        }
         for (limit, percent, values) in LIMITS {
             self.maybe(percent, limit, |draft| *draft.rng.pick(values));
         }

@@ -7,6 +7,7 @@ use super::{Choose, Generator, clients, node, times};
 /// A feature or fault that a preset exercises. Each theme adds all the lines that it requires.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Theme {
+    Barrier,
     Change,
     OldCopy,
     Crash,
@@ -30,13 +31,13 @@ pub(super) enum Theme {
 }
 
 use Theme::{
-    Change, Crash, Damage, Deadline, Drop, Duplicate, Fill, Hints, Late, Limits, NonOwners,
-    OldCopy, Pages, Quorums, Reap, Retry, Silence, Trees, Wipe, Zones,
+    Barrier, Change, Crash, Damage, Deadline, Drop, Duplicate, Fill, Hints, Late, Limits,
+    NonOwners, OldCopy, Pages, Quorums, Reap, Retry, Silence, Trees, Wipe, Zones,
 };
 
 /// The main themes, each with its weight and the themes that affect the same records, of which up
 /// to two are added.
-const THEMES: [(usize, Theme, &[Theme]); 12] = [
+const THEMES: [(usize, Theme, &[Theme]); 13] = [
     (17, Change, &[Crash, Crash, Pages, Quorums, Hints, Retry, Damage, Reap, Wipe, Trees, Fill]),
     (13, Reap, &[Retry, Retry, Hints, Crash, Duplicate, Pages, Damage, Change, NonOwners]),
     (
@@ -50,6 +51,7 @@ const THEMES: [(usize, Theme, &[Theme]); 12] = [
     (9, Retry, &[Crash, Drop, Hints, Trees, Change, Reap, Duplicate, Deadline, Limits, Damage]),
     (8, Crash, &[Hints, Retry, Change, Quorums, Trees, Reap, Duplicate, Limits, OldCopy]),
     (9, Late, &[Retry, Retry, NonOwners, Hints, Crash, Duplicate, Change, Pages, Limits]),
+    (7, Barrier, &[Crash, Crash, Trees, Trees, Hints, Damage, Change, Drop, Reap, Quorums, Fill]),
     (5, Silence, &[Hints, Crash, Retry, Duplicate, NonOwners, Zones, Quorums, Change]),
     (4, Pages, &[Change, Trees, Reap, Damage]),
     (4, Quorums, &[Wipe, Drop, Deadline, Crash, Zones, Limits]),
@@ -91,6 +93,9 @@ pub(super) fn text(rng: &mut Generator) -> String {
     draft.draw_suspicions();
     let rounds = if draft.has(Reap) { draft.draw_reaper(&tasks) } else { 0 };
     draft.draw_faults(rounds);
+    if draft.has(Barrier) {
+        draft.draw_barriers();
+    }
     format!("why: Drawn from themes.\n{}\n", draft.lines.join("\n"))
 }
 
@@ -291,6 +296,14 @@ impl<'a> Draft<'a> {
         if bumps > 0 {
             self.line("raise", bumps);
         }
+    }
+
+    /// Allows one or two barriers, which may begin again and retransmit.
+    fn draw_barriers(&mut self) {
+        let count = 1 + self.rng.weighted(&[75, 25]);
+        self.line("barrier", count);
+        self.line("repoll", 3);
+        self.line("silence", 2);
     }
 
     /// Chooses the node that reaps, usually after the last task. In a cart, reaping may be limited
