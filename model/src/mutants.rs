@@ -166,6 +166,11 @@ pub const DECREED: &[Caught] = &[
     caught(Mutant::ForgetDecree, "two-proposers", Property::OneViewANumber),
 ];
 
+/// The mutants of code that the model does not run. The simulator catches each in the scenario of
+/// the same name in `model/simulator/seeds`.
+pub const SIMULATED: &[Mutant] =
+    &[Mutant::UpgradeSkipsCheck, Mutant::UpgradeTrustsClosed, Mutant::GossipIgnoresVersion];
+
 const fn caught(mutant: Mutant, preset: &'static str, property: Property) -> Caught {
     Caught { mutant, preset, property }
 }
@@ -203,11 +208,20 @@ mod tests {
     #[test]
     fn every_mutant_is_in_one_of_the_tables_and_every_preset_exists() {
         let mut named: Vec<Mutant> = Caught::all().map(|caught| caught.mutant).collect();
+        named.extend(SIMULATED);
         named.sort_unstable();
         named.dedup();
         assert_eq!(named, Mutant::ALL);
         for caught in Caught::all() {
             assert_eq!(caught.preset().name, caught.preset);
+        }
+    }
+
+    #[test]
+    fn every_simulated_mutant_has_a_saved_scenario() {
+        for mutant in SIMULATED {
+            let path = format!("{}/simulator/seeds/{mutant}.json", env!("CARGO_MANIFEST_DIR"));
+            assert!(std::fs::exists(&path).is_ok_and(|exists| exists), "{path} is missing");
         }
     }
 }

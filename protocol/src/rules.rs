@@ -286,6 +286,12 @@ mutants! {
     VotesWhileSaving = "votes-while-saving" of "L3",
     /// A node that has adopted a later view votes again on an earlier decree.
     ForgetDecree = "forget-decree" of "L3",
+    /// A command of a newer wire version is proposed although a node is not known to support it.
+    UpgradeSkipsCheck = "upgrade-skips-check" of "U1",
+    /// A peer's wire version outlives its connection, although the peer may have been rolled back.
+    UpgradeTrustsClosed = "upgrade-trusts-closed" of "U1",
+    /// Gossip carries a command of a newer wire version to a peer that may not support it.
+    GossipIgnoresVersion = "gossip-ignores-version" of "U1",
 }
 
 impl Mutant {

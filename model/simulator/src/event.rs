@@ -53,6 +53,7 @@ pub(crate) enum Strike {
     PowerLoss,
     Corrupt(RecordKey),
     Change,
+    RollBack,
 }
 
 /// The outcome of a request, as its client sees it.

@@ -52,8 +52,10 @@ pub(crate) struct Host {
     pub(crate) deferred: Option<Vec<Event>>,
     /// The free space of the disk.
     pub(crate) space: FreeSpace,
-    /// Whether the node has yet to be upgraded.
+    /// Whether the node has yet to be upgraded, or has been rolled back.
     pub(crate) has_old_binary: bool,
+    /// Whether a rollback has left the node stopped, so that its next upgrade starts it.
+    pub(crate) awaits_upgrade: bool,
     /// Whether the disk's syncs never complete.
     pub(crate) is_hung: bool,
     /// How far the wall clock is ahead, in milliseconds.
@@ -74,6 +76,10 @@ pub(crate) struct Process {
     pub(crate) contacts: Contacts,
     /// The host of each connected peer.
     pub(crate) connected: BTreeMap<NodeId, usize>,
+    /// The peers that membership has been told are connected with the next wire version.
+    pub(crate) upgraded_peers: BTreeSet<NodeId>,
+    /// A node that an upgrade had to wait for when this process last began a ballot.
+    pub(crate) upgrade_blocker: Option<NodeId>,
     pub(crate) shards: Vec<Shard>,
     /// The sync tokens that wait for an fsync, in step order.
     pub(crate) pending_syncs: VecDeque<(u64, PendingSync)>,
@@ -170,6 +176,7 @@ impl Host {
             deferred: None,
             space: FreeSpace::Ample,
             has_old_binary: false,
+            awaits_upgrade: false,
             is_hung: false,
             clock_ms: 0,
             shards,

@@ -87,7 +87,7 @@ pub struct Adversary {
     pub changes_spread: bool,
     /// Whether they include addresses, restores and upgrades, and sometimes come in bursts.
     pub uses_all_commands: bool,
-    /// Whether the nodes are upgraded one by one to a pretended next wire version.
+    /// Whether the nodes are upgraded one by one to a pretended next wire version, and rolled back.
     pub upgrades: bool,
     /// The probability per gossip period that a node's free disk space gets a random level.
     pub fill_ppm: u64,
@@ -113,7 +113,7 @@ impl fmt::Display for Adversary {
             (self.damage_ppm > 0, "corrupts records"),
             (self.change_ppm > 0, "changes weights"),
             (self.command_ppm > 0, "issues and withdraws operator commands"),
-            (self.upgrades, "upgrades nodes"),
+            (self.upgrades, "upgrades and rolls back nodes"),
             (self.fill_ppm > 0, "fills disks"),
             (self.request_ppm > 0, "sends unusual requests"),
             (self.accepts_losses, "accepts losses"),

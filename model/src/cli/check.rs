@@ -23,7 +23,7 @@ use crate::{
         replay::{self, Scenario},
     },
     explore::{Limits, Report, Verdict},
-    mutants::Caught,
+    mutants::{Caught, SIMULATED},
     presets::{ErrorMessage, Plan, Preset, Subject},
     report::{
         self, Table,
@@ -42,6 +42,12 @@ impl Check {
     /// The explorations that the arguments ask for, the smallest first.
     fn scenarios(&self) -> Result<Vec<Scenario>, ErrorMessage> {
         let mutant = self.mutant.as_deref().map(mutant_named).transpose()?;
+        if let Some(mutant) = mutant.filter(|mutant| SIMULATED.contains(mutant)) {
+            return Err(format!(
+                "the model does not run the code of `{mutant}`; use `cartwheel simulate --mutant \
+                 {mutant}`"
+            ));
+        }
         let names: Vec<&str> = match mutant.and_then(Caught::of) {
             _ if !self.presets.is_empty() => self.named_presets(),
             Some(caught) => vec![caught.preset],

@@ -7,7 +7,7 @@ use cartwheel_protocol::rules::{HAS_MUTANTS, Mutant};
 
 use crate::{
     explore::{Report, Verdict},
-    mutants::Caught,
+    mutants::{Caught, SIMULATED},
 };
 
 /// A rule of the protocol.
@@ -47,6 +47,10 @@ pub const RULES: &[Rule] = &[
     rule("L2", "a strict request needs a quorum in every layout of its view"),
     rule("L3", "a change finishes only when the new owners have caught up"),
     rule("L4", "a sloppy request keeps the view in which it began"),
+    rule(
+        "U1",
+        "a new message, command or stored encoding is used only when every node understands it",
+    ),
 ];
 
 const fn rule(id: &'static str, says: &'static str) -> Rule {
@@ -122,6 +126,10 @@ fn rows(figures: Option<&[Figures]>) -> Vec<Row> {
         let caught =
             Caught::all().enumerate().filter(|(_, caught)| caught.mutant.rule() == rule.id);
         rows.extend(caught.map(|(at, caught)| caught_row(caught, figures.map(|all| all[at]))));
+        for mutant in SIMULATED.iter().filter(|mutant| mutant.rule() == rule.id) {
+            let name = quoted(*mutant);
+            rows.push([rule.id, &name, "the simulator", "", "", ""].map(str::to_owned));
+        }
     }
     rows
 }
@@ -151,7 +159,7 @@ mod tests {
     use crate::mutants::CAUGHT;
 
     const DESIGNED: &str =
-        "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 D1 Q1 Q2 Q3 H1 H2 H3 B1 F1 T1 W1 L0 L1 L2 L3 L4";
+        "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 D1 Q1 Q2 Q3 H1 H2 H3 B1 F1 T1 W1 L0 L1 L2 L3 L4 U1";
 
     #[test]
     fn every_rule_and_every_mutant_is_in_the_table() {
@@ -166,7 +174,7 @@ mod tests {
             let groups: BTreeSet<&str> = of_mutant.map(|row| row[0].as_str()).collect();
             assert_eq!(groups, BTreeSet::from([mutant.rule()]), "{mutant}");
         }
-        assert_eq!(rows.len(), 2 + Caught::all().count());
+        assert_eq!(rows.len(), 2 + Caught::all().count() + SIMULATED.len());
     }
 
     #[test]

@@ -69,6 +69,7 @@ impl Scenario {
             7 => scenario.target_sources(&mut rng),
             8 => scenario.target_late_pages(&mut rng),
             9 => scenario.target_late_objects(&mut rng),
+            14 => scenario.target_upgrades(&mut rng),
             15 => scenario.target_commands(&mut rng),
             _ => {}
         }

@@ -65,6 +65,17 @@ impl Scenario {
         self.cluster.adversary = Some(adversary);
     }
 
+    /// Upgrades the nodes to a newer wire version, and rolls some back before and during the vote.
+    pub(super) fn target_upgrades(&mut self, rng: &mut Rng) {
+        let mut adversary = self.make_small(rng);
+        let nemeses: [&[&str]; 3] = [&[], &["kill"], &["partition"]];
+        self.plan_faults(1, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
+        adversary.upgrades = true;
+        adversary.change_ppm = sometimes(0.3, 5_000, rng);
+        adversary.jam_ppm /= 4;
+        self.cluster.adversary = Some(adversary);
+    }
+
     /// Nodes crash while they catch up, and pages that they requested arrive after the restart.
     pub(super) fn target_late_pages(&mut self, rng: &mut Rng) {
         self.target_layout_changes(rng);

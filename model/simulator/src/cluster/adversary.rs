@@ -26,8 +26,10 @@ use crate::{
 const MAX_STRIKE_DELAY_US: u64 = 20_000;
 /// One in this many crashes after a vote becomes a cluster-wide power loss.
 const POWER_LOSS_ONE_IN: u64 = 2;
-/// The probability per gossip period that an old node is upgraded.
-const UPGRADE_PER_PERIOD: f64 = 0.05;
+/// The probability per node and gossip period that a rolling upgrade takes a step.
+const UPGRADE_PER_PERIOD: f64 = 0.3;
+/// The probability that a node is rolled back after it has promised or voted during an upgrade.
+const ROLLBACK_PPM: u64 = 100_000;
 /// The timeout of a request for a corrupt record, in milliseconds.
 const ACCESS_TIMEOUT_MS: u32 = 2_000;
 /// The first id of the adversary's changes, chosen not to collide with the ids of operators.
@@ -66,9 +68,11 @@ impl Cluster {
         }
     }
 
-    /// Makes the adversary's next pause permanent. The final reads of atomic registers also write.
+    /// Makes the adversary's next pause permanent, since the final reads of atomic registers also
+    /// write, and upgrades every node for good.
     pub fn retire_adversary(&mut self) {
         self.may_adversary_resume = false;
+        (0..self.hosts.len()).for_each(|host| self.upgrade(host));
     }
 
     /// Whether the simulated operator accepts data loss.
@@ -155,12 +159,15 @@ impl Cluster {
         self.withheld.insert(to, withheld);
     }
 
-    /// Randomly schedules a crash or power loss after a node has persisted a view or a vote.
+    /// Randomly schedules a crash, power loss or rollback after a node has saved a view or a vote.
     pub(super) fn maybe_strike_voter(&mut self, run: Run, has_voted: bool) {
         let Some(adversary) = self.adversary() else { return };
         let is_all = has_voted && self.random(Purpose::Strike, 0).below(POWER_LOSS_ONE_IN) == 0;
         let strike = if is_all { Strike::PowerLoss } else { Strike::Crash };
         self.maybe_strike(run, adversary.crash_ppm, strike);
+        if self.has_staged_upgrade(run.host) {
+            self.maybe_strike(run, ROLLBACK_PPM, Strike::RollBack);
+        }
     }
 
     /// Randomly schedules a crash, or corruption of the record, after a shard has written a record.
@@ -183,8 +190,8 @@ impl Cluster {
         self.maybe_strike(run, adversary.change_ppm, Strike::Change);
     }
 
-    /// Randomly fills or frees a node's disk, sends it a request or upgrades it. It is called once
-    /// per gossip period.
+    /// Randomly fills or frees a node's disk, sends it a request or advances an upgrade. It is
+    /// called once per gossip period.
     pub(super) fn maybe_disturb(&mut self, host: usize) {
         let Some(adversary) = self.adversary() else { return };
         let mut rng = Self::random_at(&self.settings, self.now_us, Purpose::Period, host as u64);
@@ -200,8 +207,8 @@ impl Cluster {
         if rng.below(1_000_000) < adversary.request_ppm {
             self.send_unusual_request(host, &mut rng);
         }
-        if rng.chance(UPGRADE_PER_PERIOD) {
-            self.upgrade(host);
+        if rng.chance(UPGRADE_PER_PERIOD) && adversary.upgrades {
+            self.advance_upgrade(host);
         }
     }
 
@@ -226,6 +233,7 @@ impl Cluster {
             Strike::Corrupt(key) => self.corrupt_record(of.host, key),
             // A new change would complete, and so hide, a vote left pending by the power loss.
             Strike::Change => !self.has_lost_power && self.change_weight(of.host),
+            Strike::RollBack => self.maybe_roll_back(of.host, false),
         };
         self.counts.strikes += u64::from(struck);
     }

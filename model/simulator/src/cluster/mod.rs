@@ -465,6 +465,7 @@ impl Cluster {
     }
 
     fn deliver(&mut self, to: usize, from: NodeId, envelope: Envelope) {
+        let newest = self.formats(to).newest;
         let Some(process) = &mut self.hosts[to].process else { return };
         match envelope {
             Envelope::Shard(message) => {
@@ -477,6 +478,10 @@ impl Cluster {
             }
             Envelope::Member(stamped) => {
                 let Stamped { stamp, message } = *stamped;
+                // A connection carries nothing that is newer than its wire version (rule U1).
+                if message.wire_version() > newest {
+                    return;
+                }
                 if process.contacts.heard_from(from) {
                     self.dial_contacts(to);
                 }

@@ -47,7 +47,8 @@ impl Cluster {
         let listens = self.hosts.iter().position(|host| host.member.address == address);
         let reachable = listens.filter(|to| {
             let is_linked = !self.is_cut(from, *to) && !self.is_cut(*to, from);
-            is_linked && self.hosts[*to].is_responsive() && self.hosts[*to].id() == node
+            let is_there = self.hosts[*to].is_responsive() && self.hosts[*to].id() == node;
+            is_linked && is_there && !self.is_too_old(from, *to) && !self.is_too_old(*to, from)
         });
         let is_connected = reachable.is_some_and(|to| self.handshake(from, to));
         if !is_connected && self.hosts[from].is_run(of) {

@@ -1,19 +1,32 @@
-//! Rolling upgrades: the cluster starts with this build's wire version, and its nodes are upgraded
-//! one by one to a pretended next version, while the adversary stages a command that needs it (rule
-//! U1).
+//! Rolling upgrades: the cluster starts with this build's wire version. The adversary upgrades its
+//! nodes to a pretended next version, rolls some back, and stages a command that needs the next
+//! version (rule U1). Old and new nodes run the same core, and differ only in the versions that
+//! they support.
 //!
-//! Old and new nodes run the same core, and differ only in the versions that they support. An old
-//! node must never learn of anything that needs the next version.
+//! A ballot for the command may begin only while its proposer is connected to every node with the
+//! next version. A node may be rolled back at any time after that, so the outcome may list an old
+//! node. Such a node is refused by its peers, or cannot open its store, until it is upgraded again.
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
-    format::Formats,
+    format::{Formats, decode_persistent_state, encode_persistent_state},
     id::NodeId,
     layout::Command,
-    membership::{MemberInput, StagedChange},
+    membership::{Decree, MemberInput, MemberMessage, MemberTimer, Proposal, StagedChange},
 };
 
-use super::{Cluster, FollowUp};
+use super::{Cluster, Purpose};
+
+/// The probability of a rollback just before the command is staged, when every peer has seen the
+/// node with the next version.
+const LATE_ROLLBACK: f64 = 0.9;
+/// The probability that any other step of an unfinished upgrade is a rollback.
+const ROLLBACK: f64 = 0.15;
+/// The probability that a node stays down after its rollback.
+const STAYS_DOWN: f64 = 0.75;
+/// The probability that a stopped node is upgraded when its turn comes. It is low, so that a
+/// proposer's backoff ends first.
+const UPGRADE_WHILE_DOWN: f64 = 0.1;
 
 /// The versions that an upgraded node supports.
 const NEXT: Formats = Formats { newest: Formats::SUPPORTED.newest + 1, ..Formats::SUPPORTED };
@@ -30,10 +43,80 @@ impl Cluster {
         Command::Upgrade(if self.settings.upgrades() { NEXT } else { Formats::SUPPORTED }.newest)
     }
 
-    /// Restarts a node with the new binary, if it has the old one.
+    /// Takes a random step of the upgrade, as an operator who works through the node on `host`.
+    pub(super) fn advance_upgrade(&mut self, host: usize) {
+        let mut rng = self.random(Purpose::Strike, host as u64);
+        let old: Vec<usize> =
+            (0..self.hosts.len()).filter(|at| self.hosts[*at].has_old_binary).collect();
+        let is_unfinished = !self.uses_next_version(host);
+        let stages = is_unfinished && old.is_empty() && !self.has_staged_upgrade(host);
+        if is_unfinished && rng.chance(if stages { LATE_ROLLBACK } else { ROLLBACK }) {
+            let other =
+                (host + 1 + rng.below(self.hosts.len() as u64 - 1) as usize) % self.hosts.len();
+            self.maybe_roll_back(other, rng.chance(STAYS_DOWN));
+        } else if let Some(&old) = rng.pick(&old)
+            && (self.is_up(old) || rng.chance(UPGRADE_WHILE_DOWN))
+        {
+            self.upgrade(old);
+        }
+        if stages {
+            let is_accepted = self.stage(host, self.strike_id(), self.upgrade_command()).is_ok();
+            self.counts.strikes += u64::from(is_accepted);
+        }
+    }
+
+    /// Gives a node the new binary, if it has the old one. A node that another fault has stopped
+    /// stays down.
     pub(super) fn upgrade(&mut self, host: usize) {
-        if std::mem::take(&mut self.hosts[host].has_old_binary) {
-            self.restart(host);
+        if !std::mem::take(&mut self.hosts[host].has_old_binary) {
+            return;
+        }
+        self.trace_member(host, "is upgraded");
+        if self.is_up(host) || self.hosts[host].awaits_upgrade {
+            self.crash(host);
+            self.start(host);
+        }
+    }
+
+    /// Stops an upgraded node and gives it the old binary, with which it starts unless it
+    /// `stays_down`. Returns `false` and does nothing while an earlier rollback keeps a node down.
+    pub(super) fn maybe_roll_back(&mut self, host: usize, stays_down: bool) -> bool {
+        let is_one_down = self.hosts.iter().any(|at| at.awaits_upgrade);
+        let at = &self.hosts[host];
+        if is_one_down || !self.may_adversary_resume || at.has_old_binary || !at.is_responsive() {
+            return false;
+        }
+        self.crash(host);
+        self.trace_member(host, "is rolled back to the old binary");
+        self.hosts[host].has_old_binary = true;
+        self.hosts[host].awaits_upgrade = true;
+        if !stays_down {
+            self.start(host);
+        }
+        true
+    }
+
+    /// Whether a host's binary can decode its saved view and vote. The old binary is this build.
+    pub(super) fn can_open_store(&self, host: usize) -> bool {
+        let at = &self.hosts[host];
+        !at.has_old_binary
+            || at.disk.saved().is_none_or(|saved| {
+                decode_persistent_state(&encode_persistent_state(&saved)).is_ok()
+            })
+    }
+
+    /// Whether the node on `host` refuses the one on `peer`, whose binary is older than its view.
+    pub(super) fn is_too_old(&self, peer: usize, host: usize) -> bool {
+        self.hosts[peer].has_old_binary && self.uses_next_version(host)
+    }
+
+    /// Closes a node's connections to the peers that it now refuses.
+    pub(super) fn disconnect_old_peers(&mut self, host: usize) {
+        for peer in 0..self.hosts.len() {
+            if self.is_too_old(peer, host) {
+                self.disconnect(host, peer);
+                self.disconnect(peer, host);
+            }
         }
     }
 
@@ -43,24 +126,85 @@ impl Cluster {
         let Some(process) = process.filter(|_| self.settings.upgrades()) else { return };
         let peer = process.connected.get(&node);
         let version = peer.map(|peer| self.formats(host).newest.min(self.formats(*peer).newest));
-        let input = MemberInput::WireVersion { node, version };
-        self.follow_ups.push_back(FollowUp::Member(host, input));
+        if let Some(process) = &mut self.hosts[host].process {
+            match version == Some(NEXT.newest) {
+                true => process.upgraded_peers.insert(node),
+                false => process.upgraded_peers.remove(&node),
+            };
+        }
+        self.step_member(host, MemberInput::WireVersion { node, version });
     }
 
-    /// Checks that an old node has no new command staged, that a view with a new command has the
-    /// new version, and that such a view lists no old node.
+    /// Before a node begins a ballot, records a member, draining node or staged joiner that is not
+    /// connected with the next version.
+    pub(super) fn note_ballot(&mut self, host: usize, input: &MemberInput) {
+        let me = self.hosts[host].id();
+        if let MemberInput::Timeout(MemberTimer::Propose) = input
+            && let Some(process) = &mut self.hosts[host].process
+            && let Some(view) = process.membership.view()
+        {
+            let joiners = process.membership.staged().filter_map(|staged| {
+                let (Command::Join(new) | Command::Replace { new, .. }) =
+                    staged.change.command()?
+                else {
+                    return None;
+                };
+                Some(new.id)
+            });
+            let mut peers = view.listed().into_iter().chain(joiners).filter(|node| *node != me);
+            process.upgrade_blocker = peers.find(|node| !process.upgraded_peers.contains(node));
+        }
+    }
+
+    /// Checks a message of a node whose view has the old version: it gossips the new command only
+    /// to upgraded peers, and proposes it only if no node was missing when the ballot began. A
+    /// proposal that an earlier vote binds is exempt, because it may have been decided.
+    pub(super) fn check_sent_version(
+        &self,
+        host: usize,
+        to: NodeId,
+        message: &MemberMessage,
+    ) -> Result<(), Violation> {
+        let process = self.hosts[host].process.as_ref();
+        let Some(process) = process.filter(|_| !self.uses_next_version(host)) else {
+            return Ok(());
+        };
+        let what = if let MemberMessage::GossipOk { staged, .. } = message
+            && staged.iter().any(|of| is_new(&of.change))
+            && !process.upgraded_peers.contains(&to)
+        {
+            format!("gossips the upgrade to {to}, which is not connected with the new wire version")
+        } else if let MemberMessage::Accept(.., Proposal { decree, is_bound: false }) = message
+            && raises_version(decree)
+            && let Some(node) = process.upgrade_blocker
+        {
+            let is_old = self.host_of(node).is_some_and(|at| self.hosts[at].has_old_binary);
+            format!(
+                "proposes the upgrade, although {node} was not connected with the new wire version \
+                 when the ballot began{}",
+                if is_old { ", and has the old binary" } else { "" }
+            )
+        } else {
+            return Ok(());
+        };
+        Err(self.violates_upgrade(host, &what))
+    }
+
+    /// Checks that an old node runs with no command, vote or view of the next version, and that a
+    /// view with a new command has that version.
     pub(super) fn check_wire_version(&self, host: usize) -> Result<(), Violation> {
         let at = &self.hosts[host];
         let Some(process) = &at.process else { return Ok(()) };
         let Some(view) = process.membership.view() else { return Ok(()) };
-        let is_raised = view.wire_version() == NEXT.newest;
-        let is_old_member = |other: &&super::Host| other.has_old_binary && view.lists(other.id());
+        let is_raised = self.uses_next_version(host);
+        let has_voted = || {
+            let saved = at.disk.saved();
+            saved.is_some_and(|of| of.accepted.iter().any(|vote| raises_version(&vote.decree)))
+        };
         let what = if at.has_old_binary
-            && let Some(staged) = process.membership.staged().find(|of| is_new(&of.change))
+            && (is_raised || self.has_staged_upgrade(host) || has_voted())
         {
-            format!("runs the old binary, and has received {staged}")
-        } else if is_raised && let Some(old) = self.hosts.iter().find(is_old_member) {
-            format!("uses the new wire version while {} runs the old binary", old.member.name)
+            "runs the old binary with a command, vote or view of the new wire version".to_owned()
         } else if !is_raised
             && let Some(staged) = view.change().commands.iter().find(|of| is_new(&of.change))
         {
@@ -68,9 +212,29 @@ impl Cluster {
         } else {
             return Ok(());
         };
-        let why = format!("{} {what}", at.member.name);
-        Err(Violation { property: Property::UpgradesWait, about: None, why })
+        Err(self.violates_upgrade(host, &what))
     }
+
+    /// Whether a node runs, and has staged a command that the old binary lacks.
+    pub(super) fn has_staged_upgrade(&self, host: usize) -> bool {
+        let process = self.hosts[host].process.as_ref();
+        process.is_some_and(|process| process.membership.staged().any(|of| is_new(&of.change)))
+    }
+
+    /// Whether a node runs, and its view has the next version.
+    fn uses_next_version(&self, host: usize) -> bool {
+        let view = self.hosts[host].process.as_ref().and_then(|of| of.membership.view());
+        view.is_some_and(|view| view.wire_version() == NEXT.newest)
+    }
+
+    fn violates_upgrade(&self, host: usize, what: &str) -> Violation {
+        let why = format!("{} {what}", self.hosts[host].member.name);
+        Violation { property: Property::UpgradesWait, about: None, why }
+    }
+}
+
+fn raises_version(decree: &Decree) -> bool {
+    matches!(decree, Decree::Joint { commands, .. } if commands.iter().any(|of| is_new(&of.change)))
 }
 
 /// Whether the old binary lacks a change's command. The core's own answer is under test.
@@ -84,26 +248,53 @@ mod tests {
     use super::*;
     use crate::{Adversary, Settings};
 
-    #[test]
-    fn a_new_command_must_wait_for_the_last_old_node() {
+    /// Returns three upgraded nodes, of which the first has staged the new command.
+    fn upgrading() -> Cluster {
         let adversary = Some(Adversary { upgrades: true, ..Adversary::default() });
         let settings = Settings { adversary, ..Settings::new(1, 3) };
         let mut cluster = Cluster::new(settings).expect("the layout forms");
-        let newest = NEXT.newest;
-        cluster.upgrade(0);
-        cluster.upgrade(1);
-        cluster.stage(0, 1, Command::Upgrade(newest)).expect("the command is valid");
-        cluster.run_until(5_000_000);
-        assert_eq!(cluster.violation(), None);
+        cluster.pause_adversary();
+        cluster.run_until(2_000_000);
+        cluster.stage(0, 1, cluster.upgrade_command()).expect("the command is valid");
+        cluster
+    }
 
-        let mut misled = cluster.clone();
-        misled.step_member(0, MemberInput::WireVersion { node: NodeId(3), version: Some(newest) });
-        misled.run_until(20_000_000);
-        assert_eq!(misled.violation().map(|of| of.property), Some(Property::UpgradesWait));
-
-        cluster.upgrade(2);
-        cluster.run_until(20_000_000);
+    /// Runs for ten seconds, and returns which nodes use the next version.
+    fn outcome(cluster: &mut Cluster) -> [bool; 3] {
+        cluster.run_until(cluster.now_us + 10_000_000);
         assert_eq!(cluster.violation(), None);
-        assert_eq!(cluster.newest_view().map(|view| view.wire_version()), Some(newest));
+        [0, 1, 2].map(|host| cluster.uses_next_version(host))
+    }
+
+    #[test]
+    fn a_rollback_before_the_ballot_holds_up_the_upgrade() {
+        for stays_down in [false, true] {
+            let mut cluster = upgrading();
+            assert!(cluster.maybe_roll_back(2, stays_down));
+            assert_eq!(outcome(&mut cluster), [false; 3]);
+            cluster.upgrade(2);
+            assert_eq!(outcome(&mut cluster), [true; 3]);
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_rolled_back_during_the_ballot_is_shut_out_until_its_upgrade() {
+        for has_voted in [false, true] {
+            let mut cluster = upgrading();
+            let is_due = |cluster: &Cluster| {
+                let saved = cluster.hosts[2].disk.durable_saved().expect("it is a member");
+                if has_voted { saved.accepted.is_some() } else { saved.promised.round > 0 }
+            };
+            while !is_due(&cluster) {
+                assert!(cluster.now_us < 20_000_000, "no ballot has reached the node");
+                cluster.run_until(cluster.now_us + 10);
+            }
+            assert!(cluster.maybe_roll_back(2, false));
+            assert_eq!(cluster.is_up(2), !has_voted);
+            assert_eq!(outcome(&mut cluster), [true, true, false]);
+            assert!(cluster.hosts[2].process.iter().all(|of| of.connected.is_empty()));
+            cluster.upgrade(2);
+            assert_eq!(outcome(&mut cluster), [true; 3]);
+        }
     }
 }

@@ -38,7 +38,7 @@ use crate::{
             PersistentState,
         },
     },
-    rules::Rules,
+    rules::{Mutant, Rules},
 };
 
 /// The settings of a node's membership. They do not change while the node runs.
@@ -197,6 +197,8 @@ impl Membership {
             }
             MemberInput::Seed(node) => self.add_seed(node, effects),
             MemberInput::Met(last_seen) => self.record_handshake(last_seen, effects),
+            MemberInput::WireVersion { version: None, .. }
+                if self.config.rules.mutant(Mutant::UpgradeTrustsClosed) => {}
             MemberInput::WireVersion { node, version } => self.set_wire_version(node, version),
             MemberInput::Commits(commits) => {
                 if let Some(row) = self.roster.row_mut(self.me) {
