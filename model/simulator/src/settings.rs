@@ -93,6 +93,9 @@ pub struct Adversary {
     pub fill_ppm: u64,
     /// The probability per gossip period that a node gets a request of any kind and size.
     pub request_ppm: u64,
+    /// The probability per gossip period that a node gets a write whose ids come in any order, and
+    /// may be late retries.
+    pub retry_ppm: u64,
     /// Whether the operator immediately accepts data loss for every corrupt record and removed
     /// node. Within the fault budget, this must not lose any write.
     pub accepts_losses: bool,
@@ -116,6 +119,7 @@ impl fmt::Display for Adversary {
             (self.upgrades, "upgrades and rolls back nodes"),
             (self.fill_ppm > 0, "fills disks"),
             (self.request_ppm > 0, "sends unusual requests"),
+            (self.retry_ppm > 0, "sends late retries"),
             (self.accepts_losses, "accepts losses"),
             (self.hangs_disks, "hangs the disks of removed nodes"),
         ];

@@ -132,6 +132,9 @@ impl Scenario {
                 schedule.nodes = 18;
             }
         }
+        if cluster.reaping.is_some() && rng.chance(0.5) {
+            adversary.retry_ppm = 5_000 * u64::from(cluster.gossip_every_ms);
+        }
     }
 
     /// Puts the zones of half of the scenarios apart, by up to the width of an ocean.

@@ -120,13 +120,14 @@ impl Shrinking {
 
     /// Tries to simplify the cluster, one setting at a time.
     fn simplify_cluster(&mut self) {
-        let simpler: [fn(&mut Scenario); 28] = [
+        let simpler: [fn(&mut Scenario); _] = [
             |scenario| scenario.cluster.tries_outages = false,
             |scenario| scenario.cluster.runs_barriers = false,
             |scenario| scenario.cluster.abandons_reaps = false,
             |scenario| scenario.cluster.adversary = None,
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.fill_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.request_ppm = 0),
+            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.retry_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.upgrades = false),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.crash_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.unfit_crash_ppm = 0),

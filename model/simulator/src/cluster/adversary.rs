@@ -210,6 +210,9 @@ impl Cluster {
         if rng.chance(UPGRADE_PER_PERIOD) && adversary.upgrades {
             self.advance_upgrade(host);
         }
+        if rng.below(1_000_000) < adversary.retry_ppm {
+            self.send_late_write(host, &mut rng);
+        }
     }
 
     fn maybe_strike(&mut self, of: Run, chance_ppm: u64, strike: Strike) {

@@ -2,10 +2,11 @@
 //! the limits, to a few keys that no workload uses.
 //!
 //! The workloads' objects are small and their requests valid. These requests are in no history, but
-//! the checks of claims, durability and convergence apply to them as to any other.
+//! the checks of claims, durability and convergence apply to them as to any other. The same holds
+//! for late writes, which repeat ids in any order, on both sides of the reap floor.
 
 use cartwheel_protocol::{
-    bucket::{Bucket, BucketName, Kind, RestoreId},
+    bucket::{Bucket, BucketName, Conflict, Kind, RestoreId},
     id::{AddId, Incarnation, PutId},
     key::Key,
     limits::{MAX_ADDITIONS, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
@@ -23,6 +24,10 @@ const MISTAKE: f64 = 0.06;
 const TIMEOUT_MS: u32 = 500;
 /// The lowest id of an entry. It is above those of the workloads, and above every reap floor.
 const FIRST_ID: u128 = 1 << 127;
+/// The distance between the timestamps of late additions, in milliseconds.
+const LATE_STEP_MS: u64 = 200;
+/// The number of recent timestamps among which a late write chooses.
+const LATE_STEPS: u64 = 12;
 
 impl Cluster {
     /// Sends a random request to the node on `host`.
@@ -46,11 +51,41 @@ impl Cluster {
         };
         self.request(host, request);
     }
+
+    /// Sends the node on `host` a put, or a batch of additions or cancellations. An add id depends
+    /// only on its timestamp, so most additions are retries, and some were cancelled and reaped.
+    pub(super) fn send_late_write(&mut self, host: usize, rng: &mut Rng) {
+        let Some(bucket) = rng.pick(&self.settings.buckets) else { return };
+        let operation = match bucket.kind {
+            Kind::Cart => {
+                let newest = self.wall_clock_ms() / LATE_STEP_MS;
+                let count = rng.between(1, 4);
+                let steps = (0..count).map(|_| newest.saturating_sub(rng.below(LATE_STEPS)));
+                let ids: Vec<_> = steps.map(|step| AddId::first_at(step * LATE_STEP_MS)).collect();
+                let (cancel, add) = if rng.chance(0.4) { (ids, vec![]) } else { (vec![], ids) };
+                let add = add.into_iter().map(|id| small_addition(id.0)).collect();
+                Operation::Change { cancel: cancel.into(), add, context: None }
+            }
+            Kind::Register if bucket.conflict == Conflict::LastWriteWins => {
+                let put_id = PutId(unique_id(self.requests));
+                Operation::Put { context: None, put_id, time_us: 0, value: [].into() }
+            }
+            Kind::Register => return,
+        };
+        let key = Key::new(bucket.name.clone(), *b"late");
+        let timeout_ms = TIMEOUT_MS;
+        self.request(host, Request { key, operation, quorum: None, strict: false, timeout_ms });
+    }
+}
+
+/// Returns the first of 65,536 ids that belong to a request. Their order is not that of requests.
+fn unique_id(number: u64) -> u128 {
+    FIRST_ID + (u128::from(number.reverse_bits()) << 16)
 }
 
 /// Generates an operation. `number` makes its ids unique.
 fn operation(bucket: &Bucket, number: u64, rng: &mut Rng) -> Operation {
-    let id = FIRST_ID + (u128::from(number) << 16);
+    let id = unique_id(number);
     let is_cart = (bucket.kind == Kind::Cart) != rng.chance(MISTAKE);
     match rng.below(10) {
         0 | 1 => Operation::Get,
@@ -86,6 +121,8 @@ fn change(bucket: &Bucket, id: u128, rng: &mut Rng) -> Operation {
         // These ids are never added, so that a cart may evict them without a resurrection (C1).
         _ => cancel.extend((id + 1..).take(size(bucket.cancelled_bound as usize, rng)).map(AddId)),
     }
+    rng.shuffle(&mut add);
+    rng.shuffle(&mut cancel);
     Operation::Change { cancel: cancel.into(), add: add.into(), context: None }
 }
 
