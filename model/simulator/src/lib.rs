@@ -60,4 +60,4 @@ pub use cluster::{
 pub use event::RequestOutcome;
 pub use host::with_node_names;
 pub use rng::Rng;
-pub use settings::{Adversary, DiskSpeed, Network, Settings, Span, ZoneLatency};
+pub use settings::{Adversary, DiskSpeed, Neighbours, Network, Settings, Span, ZoneLatency};

@@ -128,6 +128,21 @@ impl fmt::Display for Adversary {
     }
 }
 
+/// Clients outside the workload that send bursts of additions to their own carts.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct Neighbours {
+    /// The number of their carts.
+    pub carts: u64,
+    /// The number of bursts per second, at all nodes together.
+    pub bursts_per_s: u64,
+    /// The most additions in a burst. They go to one cart at one node.
+    pub max_burst: u64,
+    /// The probability that an addition asks for W = N, in parts per million. This cannot be
+    /// combined with membership changes, which may leave fewer than N nodes for its copies.
+    pub writes_all_ppm: u64,
+}
+
 /// The configuration of a simulated cluster.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -165,6 +180,8 @@ pub struct Settings {
     pub disk: DiskSpeed,
     /// Faults that are aimed at steps of the protocol.
     pub adversary: Option<Adversary>,
+    /// Load from outside the workload.
+    pub neighbours: Option<Neighbours>,
     /// Whether clones of the cluster must make progress while a minority stays down.
     pub tries_outages: bool,
     /// Whether barriers run all the time, and are checked against the disks.
@@ -252,6 +269,7 @@ impl Settings {
             zone_latency: ZoneLatency::default(),
             disk: DiskSpeed::SOUND,
             adversary: None,
+            neighbours: None,
             tries_outages: false,
             runs_barriers: false,
             encodes: false,

@@ -4,10 +4,10 @@
 //! some limits of the core so that they are reached. Schedules stay within the fault budget, so
 //! every failure is a bug.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, num::NonZeroU64};
 
 use cartwheel_simulator::{
-    DiskSpeed, Network, Span, ZoneLatency,
+    DiskSpeed, Neighbours, Network, Span, ZoneLatency,
     protocol::{Config, MAX_TREE_DEPTH, id::ClusterId},
 };
 
@@ -47,6 +47,14 @@ const BATCHES: [(&str, &[usize]); 2] =
 const CHOICES: [(&str, &[usize]); 3] =
     [("first-source", &[1, 2]), ("first-fallback", &[1, 2]), ("read-all-one-in", &[2, 4, 16])];
 
+/// Limits on the changes that run at once for one cart, low enough for additions to share them.
+pub(super) const SHARED_CHANGES: (&str, &[usize]) = ("max-running-shared", &[1, 2]);
+/// Limits with which a cart of one or two additions is large, and a few of them fill the window.
+pub(super) const LARGE_CARTS: [(&str, &[usize]); 2] =
+    [("max-running-bytes", &[256, 32 << 10]), ("window-bytes", &[1, 400, 2_000])];
+/// Limits on the requests that wait for one key, which a burst exceeds.
+const WAITING: (&str, &[usize]) = ("max-waiting", &[2, 8]);
+
 /// A stress mode for short-lived work that rarely overlaps a fault. A storm repeats that work
 /// constantly, and slows the network so that other events interleave with it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -69,6 +77,7 @@ impl Scenario {
             7 => scenario.target_sources(&mut rng),
             8 => scenario.target_late_pages(&mut rng),
             9 => scenario.target_late_objects(&mut rng),
+            11 => scenario.target_queues(&mut rng),
             14 => scenario.target_upgrades(&mut rng),
             15 => scenario.target_commands(&mut rng),
             _ => {}
@@ -101,7 +110,28 @@ impl Scenario {
         // Barriers repair replicas, so in every seed they would hide the bugs of other repairs.
         scenario.cluster.runs_barriers = Rng::of(seed, STREAM + 7).chance(0.2);
         scenario.cluster.abandons_reaps = Rng::of(seed, STREAM + 8).chance(0.1);
+        scenario.maybe_add_hot_keys(&mut Rng::of(seed, STREAM + 40));
         scenario
+    }
+
+    /// Adds bursts of additions to some scenarios, and lowers the limits of the request queue.
+    fn maybe_add_hot_keys(&mut self, rng: &mut Rng) {
+        if !rng.chance(0.2) {
+            return;
+        }
+        self.clients.volley_every_ms = NonZeroU64::new(rng.between(300, 1_500));
+        self.cluster.limits.extend(draw_limits(&[SHARED_CHANGES], rng));
+        // On a slow network, the other limits rightly make writes fail.
+        if !self.must_be_writable() {
+            self.cluster.limits.extend(draw_limits(&LARGE_CARTS, rng));
+            self.cluster.limits.extend(draw_limits(&[WAITING], rng));
+            self.cluster.neighbours.get_or_insert(Neighbours {
+                carts: rng.between(2, 8),
+                bursts_per_s: rng.between(1, 5),
+                max_burst: 12,
+                writes_all_ppm: 0,
+            });
+        }
     }
 
     /// Adds the inputs and sizes that ordinary clusters and workloads lack. The tests in
@@ -169,7 +199,8 @@ impl Scenario {
     /// disks. Single-zone clusters only, because the larger quorum would need all three zones.
     fn use_second_bucket(&mut self, rng: &mut Rng) {
         let cluster = &mut self.cluster;
-        if self.schedule.zones == 1 && cluster.n < MAX_N && !cluster.writes_all {
+        let has_own_quorums = cluster.writes_all || cluster.neighbours.is_some();
+        if self.schedule.zones == 1 && cluster.n < MAX_N && !has_own_quorums {
             cluster.other_n = rng.between((cluster.n + 1).max(3).into(), MAX_N.into()) as u8;
             cluster.uses_other = true;
         }
@@ -285,6 +316,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         }),
         fallbacks: true,
         adversary: None,
+        neighbours: None,
         retry_ms: None,
         tree_depth: None,
         limits,

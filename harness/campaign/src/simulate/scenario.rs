@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, num::NonZeroU64, str::FromStr, time::Durat
 
 use cartwheel_checker::writable::Quorums;
 use cartwheel_simulator::{
-    Adversary, DiskSpeed, Network, Settings, ZoneLatency,
+    Adversary, DiskSpeed, Neighbours, Network, Settings, ZoneLatency,
     protocol::{
         MAX_TREE_DEPTH,
         bucket::{Bucket, BucketName, Kind, Spread},
@@ -132,6 +132,9 @@ pub struct ClusterPlan {
     /// The faults targeted at specific protocol steps, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adversary: Option<Adversary>,
+    /// The load from outside the workload, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub neighbours: Option<Neighbours>,
 }
 
 /// The default percentage of strict operations, as in [`Mix::default`].
@@ -225,6 +228,7 @@ impl Scenario {
             zone_latency: cluster.zone_latency_ms.clone(),
             disk: cluster.disk.unwrap_or(DiskSpeed::SOUND),
             adversary: cluster.adversary,
+            neighbours: cluster.neighbours,
             ..Settings::new(*seed, schedule.nodes)
         };
         for bucket in settings.buckets.iter_mut().filter(|_| cluster.writes_all) {

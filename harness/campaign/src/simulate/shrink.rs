@@ -137,6 +137,7 @@ impl Shrinking {
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.withhold_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.starves = false),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.hangs_disks = false),
+            |scenario| scenario.cluster.neighbours = None,
             |scenario| scenario.clients.volley_every_ms = None,
             |scenario| scenario.cluster.writes_all = false,
             |scenario| scenario.cluster.uses_other = false,

@@ -3,11 +3,14 @@
 //! Their carts are short-lived. Every write replicates the whole cart, so a later write would
 //! repair a lost copy before the loss is detected.
 
-use cartwheel_simulator::{Adversary, DiskSpeed, Network, Span};
+use cartwheel_simulator::{Adversary, DiskSpeed, Neighbours, Network, Span};
 
-use super::Scenario;
+use super::{
+    Scenario,
+    draw::{LARGE_CARTS, SHARED_CHANGES},
+};
 use crate::{
-    fault::{Fault, Leave, NEMESES, NodeNumber, Remove},
+    fault::{Fault, Kill, Leave, NEMESES, NodeNumber, Pause, Remove},
     rng::Rng,
     schedule::{Planned, Schedule, ScheduleParams},
     simulate::cluster::Reaping,
@@ -150,6 +153,33 @@ impl Scenario {
             self.plan_faults(2, &[], rng);
             (self.cluster.n, self.cluster.other_n, self.cluster.handoff_every_ms) = (3, 3, 20);
         }
+    }
+
+    /// Neighbours ask for W = N on large carts while a node is out, so that their changes run until
+    /// they time out. There is no other fault, and the workload's writes must succeed.
+    pub(super) fn target_queues(&mut self, rng: &mut Rng) {
+        self.make_small(rng);
+        self.plan_faults(1, &[], rng);
+        let Self { cluster, clients, schedule, .. } = self;
+        let nodes = rng.between(3, 4);
+        (schedule.nodes, schedule.time_limit_ms) = (nodes as usize, 7_000);
+        let node = NodeNumber(rng.below(nodes) as usize);
+        let fault =
+            if rng.chance(0.7) { Fault::Kill(Kill { node }) } else { Fault::Pause(Pause { node }) };
+        schedule.faults.push(Planned::new(1_500, 5_000, fault));
+        (cluster.n, cluster.other_n, cluster.shards) = (nodes as u8, nodes as u8, 1);
+        (cluster.network, cluster.disk) = (None, None);
+        for (name, values) in LARGE_CARTS.into_iter().chain([SHARED_CHANGES]) {
+            cluster.limits.extend(rng.pick(values).map(|value| (name.to_owned(), *value)));
+        }
+        cluster.neighbours = Some(Neighbours {
+            carts: rng.between(10, 40),
+            bursts_per_s: rng.between(20, 50),
+            max_burst: rng.between(1, 6),
+            writes_all_ppm: rng.between(300_000, 900_000),
+        });
+        (clients.workload, clients.strict) = (Workload::Cart, 10);
+        (clients.rate, clients.cart_size) = (50, rng.between(10, 40));
     }
 
     /// Configures a small cluster with short timers and few scheduled faults. Returns an adversary

@@ -20,6 +20,11 @@ impl Ledger {
         }
     }
 
+    /// Returns whether any node has ever stored the entry.
+    pub fn was_stored(&self, entry: u128) -> bool {
+        self.holders.contains_key(&entry)
+    }
+
     /// Checks the replica counts in a write response. Call it before [`Ledger::responded`].
     ///
     /// # Errors

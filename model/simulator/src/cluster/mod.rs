@@ -2,8 +2,8 @@
 //!
 //! The other modules extend [`Cluster`] by concern: `queue` and `steps` drive the core, `links`
 //! and `peers` model the network, `nodes` and `adversary` inject faults, `operator` runs
-//! administrative commands, `commands`, `requests` and `upgrades` add random inputs, and `checks`,
-//! `clocks`, `quiet` and `entry_trace` observe the result.
+//! administrative commands, `commands`, `requests`, `neighbours` and `upgrades` add random inputs,
+//! and `checks`, `clocks`, `quiet` and `entry_trace` observe the result.
 
 mod adversary;
 mod checks;
@@ -12,6 +12,7 @@ mod commands;
 pub(crate) mod entry_trace;
 pub(crate) mod links;
 mod member_trace;
+mod neighbours;
 mod nodes;
 mod operator;
 mod peers;
@@ -211,6 +212,7 @@ pub(crate) enum Purpose {
     Strike,
     Proposer,
     Period,
+    Neighbours,
 }
 
 impl Cluster {
@@ -425,6 +427,7 @@ impl Cluster {
                     if timer == MemberTimer::Gossip {
                         self.maybe_issue_commands(of.host);
                         self.maybe_disturb(of.host);
+                        self.maybe_send_bursts(of.host);
                     }
                 }
             }

@@ -140,6 +140,7 @@ impl Cluster {
     /// the quorum that it asked for.
     fn answer(&mut self, host: usize, call: &Call<u64>, response: Response) {
         self.check_response(call.client, &response);
+        self.record_violation(self.check_refusal(&call.request, &response));
         if let Some(process) = &mut self.hosts[host].process {
             process.calls.remove(&call.client);
         }

@@ -1,8 +1,8 @@
 //! Invariant checks, run after each step on the records that it touched.
 //!
 //! This file checks durability, and replica convergence once the cluster is quiet. The submodules
-//! check the claims that nodes make, their identity, write availability, reap rounds, membership
-//! changes, agreement on views, barriers, and progress during an outage.
+//! check the claims that nodes make, their identity, write availability, refusals, reap rounds,
+//! membership changes, agreement on views, barriers, and progress during an outage.
 
 mod barriers;
 mod changes;
@@ -10,6 +10,7 @@ mod claims;
 mod identity;
 mod progress;
 mod quorums;
+mod refusals;
 mod rounds;
 mod views;
 

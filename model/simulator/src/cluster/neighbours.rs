@@ -1,0 +1,61 @@
+//! Noisy neighbours: clients outside the workload that send bursts of additions to their own carts.
+//!
+//! Some of their additions are invalid, and some ask for a quorum that a single failed node puts out
+//! of reach. They are in no history, so they may fail. The checks of durability and of refusals
+//! apply to each of them, and the workload's writes must succeed in spite of them (rule O2).
+
+use cartwheel_protocol::{
+    bucket::Kind,
+    id::AddId,
+    key::Key,
+    object::Addition,
+    request::{Operation, Request},
+};
+
+use super::{Cluster, Purpose};
+use crate::{rng::Rng, settings::Neighbours};
+
+/// The lowest id of a neighbour's addition. It is above all others, and none is ever retried.
+pub(super) const FIRST_ID: AddId = AddId(3 << 126);
+/// The probability that an addition is invalid.
+const INVALID: f64 = 0.1;
+/// The probability that a request is strict.
+const STRICT: f64 = 0.1;
+/// The timeouts to choose from, in milliseconds. The shortest can expire in the queue.
+const TIMEOUTS_MS: [u32; 4] = [20, 1_000, 5_000, 5_000];
+
+impl Cluster {
+    /// Sends a node its share of the bursts of one gossip period, unless the cluster is expected to
+    /// become quiet.
+    pub(super) fn maybe_send_bursts(&mut self, host: usize) {
+        let Some(neighbours) = self.settings.neighbours.filter(|_| !self.is_adversary_paused)
+        else {
+            return;
+        };
+        let mut rng = self.random(Purpose::Neighbours, host as u64);
+        let per_1000_periods = neighbours.bursts_per_s * u64::from(self.settings.gossip_every_ms)
+            / self.hosts.len() as u64;
+        for _ in 0..(per_1000_periods + rng.below(1_000)) / 1_000 {
+            self.send_burst(host, neighbours, &mut rng);
+        }
+    }
+
+    fn send_burst(&mut self, host: usize, neighbours: Neighbours, rng: &mut Rng) {
+        let carts = self.settings.buckets.iter().find(|bucket| bucket.kind == Kind::Cart);
+        let Some((name, n)) = carts.map(|bucket| (bucket.name.clone(), bucket.n)) else { return };
+        let key = Key::new(name, format!("neighbour-{}", rng.below(neighbours.carts)).as_bytes());
+        for _ in 0..rng.between(1, neighbours.max_burst) {
+            let add_id = AddId(FIRST_ID.0 + u128::from(self.requests));
+            let quantity = u32::from(!rng.chance(INVALID));
+            let add = [Addition { add_id, sku: "s".into(), quantity }].into();
+            let request = Request {
+                key: key.clone(),
+                operation: Operation::Change { cancel: [].into(), add, context: None },
+                quorum: (rng.below(1_000_000) < neighbours.writes_all_ppm).then_some(n),
+                strict: rng.chance(STRICT),
+                timeout_ms: *rng.pick(&TIMEOUTS_MS).expect("there are timeouts"),
+            };
+            self.request(host, request);
+        }
+    }
+}
