@@ -286,6 +286,17 @@ mutants! {
     VotesWhileSaving = "votes-while-saving" of "L3",
     /// A node that has adopted a later view votes again on an earlier decree.
     ForgetDecree = "forget-decree" of "L3",
+    /// A shared change leaves out its last addition, whose client is acknowledged all the same.
+    SharedChangeDropsAddition = "shared-change-drops-addition" of "O2",
+    /// Additions with different quorums share a change, which has the quorum of the first.
+    QuorumsShareChange = "quorums-share-change" of "O2",
+    /// A refused shared change is not split, so all its clients get the refusal of one.
+    RefusalAnswersAll = "refusal-answers-all" of "O2",
+    /// A shared change whose outcome is unknown is split, and its additions may then be shed as if
+    /// they had had no effect.
+    UnknownOutcomeIsSplit = "unknown-outcome-is-split" of "O2",
+    /// All large carts share one window, which changes with an unreachable quorum can fill.
+    QuorumsShareWindow = "quorums-share-window" of "O2",
     /// A command of a newer wire version is proposed although a node is not known to support it.
     UpgradeSkipsCheck = "upgrade-skips-check" of "U1",
     /// A peer's wire version outlives its connection, although the peer may have been rolled back.

@@ -1,9 +1,9 @@
 //! Deterministic simulation of whole clusters in virtual time.
 //!
 //! A [`Cluster`] is a single value that holds every node's disk, each running node's
-//! [`Membership`] and shard [`Replica`]s, the network, and one event queue. It uses no threads,
-//! clocks or sockets, and time jumps from one event to the next. All decisions are made by the same
-//! protocol core that real nodes run; this crate only executes its effects.
+//! [`Membership`], its shards' [`Replica`]s and request queues, the network, and one event queue.
+//! It uses no threads, clocks or sockets, and time jumps from one event to the next. All decisions
+//! are made by the same protocol core that real nodes run; this crate only executes its effects.
 //!
 //! Workloads, fault schedules, shrinking and the `simulate` command are in `cartwheel-campaign`.
 //!
@@ -20,8 +20,8 @@
 //! or throttles links. Nodes can be paused, restarted with a different number of shards, or
 //! crashed, which keeps an arbitrary prefix of each shard's unsynced steps. Disks can be lost,
 //! corrupted or full, and clocks skewed. An [`Adversary`] injects faults at specific protocol
-//! steps. The caller must stay within the fault budget (`docs/reference/rules.md`): a cluster
-//! that loses W disks may lose a write.
+//! steps, and [`Neighbours`] add hot keys. The caller must stay within the fault budget
+//! (`docs/reference/rules.md`): a cluster that loses W disks may lose a write.
 //!
 //! # Invariants
 //!

@@ -3,7 +3,7 @@
 //! Requests of one kind and quorum for one key form a *lane*. A lane runs a limited number of
 //! requests at once and queues the rest, so a hot key cannot fill the inboxes, the disk and the
 //! links that all keys share. Additions that wait in a lane start as one change, so a longer queue
-//! makes each of them cheaper. The lanes of large carts also share a window (`window.rs`).
+//! makes each of them cheaper. The lanes of large carts also share windows (`window.rs`).
 //!
 //! To the [`Replica`](crate::Replica), the queue is just a client. It delays or refuses only
 //! requests that have not started, and a shared change is one that any client could have sent (C1).
@@ -26,7 +26,7 @@ mod shedder;
 mod window;
 
 use alloc::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     vec::Vec,
 };
@@ -35,13 +35,14 @@ use core::{iter, mem, time::Duration};
 use self::{
     lane::{Lane, LaneId, MAX_RUNNING, shareable},
     shedder::Shedder,
-    window::Window,
+    window::Windows,
 };
 use crate::{
     config::Config,
     id::AddId,
     object::Addition,
     request::{Operation, Refusal, Request, Response},
+    rules::Mutant,
 };
 
 /// The most waiting requests that start in one turn. Each causes several inputs, so more would let
@@ -60,11 +61,7 @@ pub struct RequestQueue<C> {
     lanes: BTreeMap<LaneId, Lane<C>>,
     /// The lanes that have waiting requests, by the time from which they may start one.
     due: BTreeSet<(Duration, LaneId)>,
-    window: Window,
-    /// The lanes that were due and wait for room in the window, in order.
-    parked: VecDeque<LaneId>,
-    /// Watches the delay of the parked lanes.
-    parked_shedder: Shedder,
+    windows: Windows,
     /// The lanes that yield until the end of this turn.
     yielding: Vec<LaneId>,
     /// The number of waiting requests that have started in this turn.
@@ -118,18 +115,20 @@ struct Running<C> {
     first: Call<C>,
     /// The other calls of a shared change. Most requests have none, and so allocate nothing.
     others: Vec<Call<C>>,
+    /// Whether the request started although its lane was full.
+    is_probe: bool,
+    /// Whether a later probe has succeeded, so that this request no longer counts against its lane.
+    is_overtaken: bool,
 }
 
 impl<C> RequestQueue<C> {
     /// Creates the queue of the shard with this index, at a node with `shards` shards.
     pub fn new(config: Arc<Config>, shard: u16, shards: u16) -> Self {
         Self {
-            window: Window::new(config.window_bytes),
+            windows: Windows::new(config.clone()),
             config,
             lanes: BTreeMap::new(),
             due: BTreeSet::new(),
-            parked: VecDeque::new(),
-            parked_shedder: Shedder::default(),
             yielding: Vec::new(),
             starts: 0,
             running: BTreeMap::new(),
@@ -155,8 +154,8 @@ impl<C> RequestQueue<C> {
         if is_abandoned(&call.client) {
             return None;
         }
-        let id = LaneId::of(&call.request);
-        if self.lanes.get(&id).is_some_and(Lane::is_busy) || self.must_park(&id, now) {
+        let id = LaneId::of(&call.request, self.config.rules);
+        if self.lanes.get(&id).is_some_and(Lane::is_busy) || self.windows.must_park(&id, now) {
             let lane = self.lanes.entry(id.clone());
             let lane = lane.or_insert_with(|| Lane::new(&id, &self.config, now));
             if lane.waiting() >= self.config.max_waiting
@@ -173,7 +172,7 @@ impl<C> RequestQueue<C> {
             self.shed.push(call);
             return None;
         }
-        Some(self.start(Running { lane: id, first: call, others: Vec::new() }, now))
+        Some(self.start(id, call, Vec::new(), now))
     }
 
     /// Records that the shard has caught up with its inbox.
@@ -192,7 +191,7 @@ impl<C> RequestQueue<C> {
             self.waiting_bytes += lane.waiting_bytes;
             let start = (!others.is_empty()).then(|| {
                 let first = others.remove(0);
-                self.start(Running { lane: id.clone(), first, others }, now)
+                self.start(id.clone(), first, others, now)
             });
             self.schedule(&id);
             if start.is_some() {
@@ -211,7 +210,7 @@ impl<C> RequestQueue<C> {
             && let Some(lane) = self.lanes.get_mut(&id)
         {
             lane.limit_running(self.config.max_running_bytes / bytes);
-            self.window.enter(number, &id, bytes, now);
+            self.windows.enter(number, &id, bytes, now);
             self.schedule(&id);
         }
     }
@@ -234,19 +233,23 @@ impl<C> RequestQueue<C> {
         if matches!(response, Response::Written { .. }) && !running.others.is_empty() {
             self.count_shared(&running);
         }
-        let Running { lane: id, first, others } = running;
+        if running.is_probe && !matches!(response, Response::Refused(_)) {
+            self.overtake(number, &running.lane);
+        }
+        let Running { lane: id, first, others, is_overtaken, .. } = running;
         let count = 1 + others.len();
         let mut calls = iter::once(first).chain(others);
         let lane = self.lanes.get_mut(&id).expect("a lane with running requests is kept");
-        lane.running -= 1;
-        self.window.leave(number);
+        lane.end(is_overtaken);
+        self.windows.leave(number, &id);
+        let rules = self.config.rules;
         if let Response::Refused(refusal) = response
-            && refusal.is_definite()
+            && (refusal.is_definite() || rules.mutant(Mutant::UnknownOutcomeIsSplit))
             && !refusal.is_node_specific()
         {
             lane.is_yielding = true;
             self.yielding.push(id.clone());
-            if count > 1 {
+            if count > 1 && !rules.mutant(Mutant::RefusalAnswersAll) {
                 for call in calls.by_ref().rev() {
                     self.waiting_bytes += lane.insert(0, call, count.div_ceil(2));
                 }
@@ -260,18 +263,19 @@ impl<C> RequestQueue<C> {
     /// [`Input::Abandon`](crate::Input::Abandon). A write that has started is never cancelled.
     pub fn abandon_reads(&mut self, is_abandoned: impl Fn(&C) -> bool) -> Vec<u64> {
         let mut abandoned = Vec::new();
-        self.running.retain(|number, Running { lane, first, .. }| {
+        self.running.retain(|number, Running { lane, first, is_overtaken, .. }| {
             let is_kept = !first.request.operation.is_read() || !is_abandoned(&first.client);
             if !is_kept {
-                abandoned.push((*number, lane.clone()));
+                abandoned.push((*number, lane.clone(), *is_overtaken));
             }
             is_kept
         });
-        for (_, id) in &abandoned {
-            self.lanes.get_mut(id).expect("a lane with running requests is kept").running -= 1;
+        for (_, id, is_overtaken) in &abandoned {
+            let lane = self.lanes.get_mut(id).expect("a lane with running requests is kept");
+            lane.end(*is_overtaken);
             self.schedule(id);
         }
-        abandoned.into_iter().map(|(number, _)| number).collect()
+        abandoned.into_iter().map(|(number, ..)| number).collect()
     }
 
     /// Ends a turn, and returns the calls that were shed, each with its refusal. None of them has
@@ -290,7 +294,7 @@ impl<C> RequestQueue<C> {
 
     /// Returns the time at which the next lane is due, which may have passed.
     pub fn next_due(&self, now: Duration) -> Option<Duration> {
-        let parked = self.parked.front().map(|_| self.window.full_until(now).unwrap_or(now));
+        let parked = self.windows.next_room(now);
         self.due.first().map(|(due, _)| *due).into_iter().chain(parked).min()
     }
 
@@ -305,37 +309,25 @@ impl<C> RequestQueue<C> {
         self.shared_additions
     }
 
-    /// Returns the first due lane that need not wait for the window, and parks those before it.
+    /// Returns the first due lane that need not wait for a window, and parks those before it.
     fn first_due(&mut self, now: Duration) -> Option<LaneId> {
         loop {
             let (_, id) = self.due.first().filter(|(due, _)| *due <= now)?.clone();
-            if !self.must_park(&id, now) {
+            if !self.windows.must_park(&id, now) {
                 return Some(id);
             }
             self.lanes.get_mut(&id).expect("a lane with waiting calls is kept").is_parked = true;
             self.schedule(&id);
-            self.parked.push_back(id);
+            self.windows.park(id);
         }
     }
 
-    fn must_park(&self, id: &LaneId, now: Duration) -> bool {
-        (!self.parked.is_empty() || self.window.full_until(now).is_some())
-            && self.window.applies_to(id)
-    }
-
-    /// Takes the first parked lane if the window has room. Sheds its calls if all of them are late.
+    /// Takes the first parked lane of a window with room. Sheds its calls if all of them are late.
     fn unpark(&mut self, now: Duration) -> Option<LaneId> {
-        if self.window.full_until(now).is_some() {
-            return None;
-        }
-        let id = self.parked.pop_front()?;
+        let (id, window) = self.windows.unpark(now)?;
         let lane = self.lanes.get_mut(&id).expect("a lane with waiting calls is kept");
         lane.is_parked = false;
-        if self.parked.is_empty() {
-            self.parked_shedder.reset();
-        } else if let Some(newest) = lane.newest()
-            && self.parked_shedder.sheds(newest, self.parked.len(), now)
-        {
+        if lane.newest().is_some_and(|newest| window.sheds(newest, now)) {
             self.waiting_bytes -= lane.waiting_bytes;
             self.shed.extend(lane.drain());
         }
@@ -344,18 +336,24 @@ impl<C> RequestQueue<C> {
 
     /// Starts calls as one request. It has the latest of their deadlines, so that an impatient
     /// client fails no other.
-    fn start(&mut self, running: Running<C>, now: Duration) -> Start {
-        let Running { lane: id, first, others } = &running;
+    fn start(&mut self, id: LaneId, first: Call<C>, others: Vec<Call<C>>, now: Duration) -> Start {
         let left = others.iter().map(Call::deadline).fold(first.deadline(), Duration::max) - now;
         let timeout_ms = u32::try_from(left.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX);
         let mut request = Request { timeout_ms, ..first.request.clone() };
-        if !others.is_empty() {
-            let add = running.additions().cloned().collect();
-            request.operation = Operation::Change { cancel: [].into(), add, context: None };
-        }
-        let lane = self.lanes.entry(id.clone()).or_insert_with(|| Lane::new(id, &self.config, now));
+        let lane = self.lanes.entry(id.clone());
+        let lane = lane.or_insert_with(|| Lane::new(&id, &self.config, now));
+        let is_probe = lane.is_full();
         lane.running += 1;
         lane.last_start = now;
+        let running = Running { lane: id, first, others, is_probe, is_overtaken: false };
+        if !running.others.is_empty() {
+            let mut add: Vec<Addition> = running.additions().cloned().collect();
+            if self.config.rules.mutant(Mutant::SharedChangeDropsAddition) {
+                add.pop();
+            }
+            let add = add.into();
+            request.operation = Operation::Change { cancel: [].into(), add, context: None };
+        }
         self.last_number += u64::from(self.shards);
         self.running.insert(self.last_number, running);
         Start { number: self.last_number, request }
@@ -373,6 +371,17 @@ impl<C> RequestQueue<C> {
         }
         if lane.running == 0 && !lane.is_busy() {
             self.lanes.remove(id);
+        }
+    }
+
+    /// Stops counting a lane's requests that started before the successful probe `number`. They
+    /// wait for a failed node or a lost message, and not for a busy node.
+    fn overtake(&mut self, number: u64, id: &LaneId) {
+        let lane = self.lanes.get_mut(id).expect("a lane with running requests is kept");
+        for (_, earlier) in self.running.range_mut(..number) {
+            if earlier.lane == *id && !mem::replace(&mut earlier.is_overtaken, true) {
+                lane.overtaken += 1;
+            }
         }
     }
 

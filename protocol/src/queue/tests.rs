@@ -8,7 +8,7 @@ use super::{
     window::{LEASE, MIN_CHANGES},
     *,
 };
-use crate::{bucket::BucketName, id::ClusterId, key::Key, limits::MAX_ADDITIONS};
+use crate::{bucket::BucketName, id::ClusterId, key::Key, limits::MAX_ADDITIONS, rules::Rules};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const LATE: Duration = TARGET_DELAY.saturating_mul(2);
@@ -222,6 +222,23 @@ fn large_carts_take_turns_and_small_ones_do_not_wait() {
 }
 
 #[test]
+fn full_window_holds_back_no_other_quorum_or_bucket() {
+    let mut node = Fixture::with_large_carts(10);
+    let same = request("large0", add([3]).operation);
+    let key = Key::new(BucketName::new("lists").expect("a name"), *b"large0");
+    for other in [
+        Request { quorum: Some(1), ..same.clone() },
+        Request { strict: true, ..same.clone() },
+        Request { key, ..same.clone() },
+    ] {
+        for _ in 0..2 {
+            let number = node.admit(other.clone()).expect("it does not wait").number;
+            node.queue.record_size(number, node.config.window_bytes, node.now);
+        }
+    }
+}
+
+#[test]
 fn standing_queue_of_large_carts_is_shed() {
     let mut node = Fixture::with_large_carts(2 * MIN_BACKLOG);
     node.now += LATE;
@@ -229,8 +246,8 @@ fn standing_queue_of_large_carts_is_shed() {
     assert_eq!(node.end_turn(), 0);
     node.now += INTERVAL;
     node.succeed(2);
-    assert!(node.queue.parked.len() < MIN_BACKLOG);
-    assert!(node.end_turn() > 0);
+    // Two calls each are shed until fewer than `MIN_BACKLOG` carts are behind the next.
+    assert_eq!(node.end_turn(), 2 * (MIN_BACKLOG - 1));
 }
 
 #[test]
@@ -239,6 +256,22 @@ fn stuck_requests_do_not_block_their_key() {
     node.now += MAX_PAUSE;
     assert_eq!(node.queue.next_due(node.now), Some(node.now));
     assert_eq!(ids(&node.start_due().expect("it is due").request), [1, 2]);
+}
+
+#[test]
+fn stuck_requests_stop_counting_once_a_probe_has_overtaken_them() {
+    let unknown = Response::Refused(Refusal::Unavailable { have: 0, need: 2 });
+    for (response, free) in [(WRITTEN, MAX_RUNNING), (unknown, 0)] {
+        let mut node = Fixture::new();
+        let fill = |node: &mut Fixture| iter::from_fn(|| node.admit(replace(1))).count();
+        assert_eq!(fill(&mut node), MAX_RUNNING);
+        node.now += MAX_PAUSE;
+        let probe = node.start_due().expect("it is due");
+        node.finish(probe.number, response);
+        assert_eq!(fill(&mut node), free);
+        node.finish(1, WRITTEN);
+        assert_eq!(node.start_due().is_some(), free == 0, "only a counted request makes room");
+    }
 }
 
 #[test]
@@ -313,11 +346,12 @@ fn only_distinct_acknowledged_additions_count_as_shared() {
 
 #[test]
 fn carts_that_were_large_long_ago_are_forgotten() {
-    let mut window = Window::new(1);
-    let lane = |cart| LaneId::of(&request(&format!("large{cart}"), add([1]).operation));
+    let mut window = Windows::new(Fixture::new().config);
+    let lane =
+        |cart| LaneId::of(&request(&format!("large{cart}"), add([1]).operation), Rules::sound());
     for cart in 0..=2 * window::MAX_CARTS {
-        assert_eq!(window.applies_to(&lane(0)), cart > 0);
+        assert_eq!(window.is_large(&lane(0)), cart > 0);
         window.enter(1, &lane(cart), 1, TIMEOUT);
     }
-    assert!(!window.applies_to(&lane(0)));
+    assert!(!window.is_large(&lane(0)));
 }

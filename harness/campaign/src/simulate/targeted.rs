@@ -173,9 +173,9 @@ impl Scenario {
             cluster.limits.extend(rng.pick(values).map(|value| (name.to_owned(), *value)));
         }
         cluster.neighbours = Some(Neighbours {
-            carts: rng.between(10, 40),
-            bursts_per_s: rng.between(20, 50),
-            max_burst: rng.between(1, 6),
+            carts: rng.between(25, 50),
+            bursts_per_s: rng.between(50, 100),
+            max_burst: rng.between(1, 4),
             writes_all_ppm: rng.between(300_000, 900_000),
         });
         (clients.workload, clients.strict) = (Workload::Cart, 10);
