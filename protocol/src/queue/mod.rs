@@ -26,7 +26,10 @@ mod shedder;
 mod window;
 
 use alloc::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{
+        BTreeMap, BTreeSet,
+        btree_map::{Entry, OccupiedEntry},
+    },
     sync::Arc,
     vec::Vec,
 };
@@ -155,9 +158,9 @@ impl<C> RequestQueue<C> {
             return None;
         }
         let id = LaneId::of(&call.request, self.config.rules);
-        if self.lanes.get(&id).is_some_and(Lane::is_busy) || self.windows.must_park(&id, now) {
-            let lane = self.lanes.entry(id.clone());
-            let lane = lane.or_insert_with(|| Lane::new(&id, &self.config, now));
+        let lane = self.lanes.entry(id.clone());
+        let lane = lane.or_insert_with(|| Lane::new(&id, &self.config, now));
+        if lane.is_busy() || self.windows.must_park(&id, now) {
             if lane.waiting() >= self.config.max_waiting
                 || lane.waiting_bytes >= load.free_bytes / FREE_PER_WAITING_BYTE
             {
@@ -165,14 +168,14 @@ impl<C> RequestQueue<C> {
             } else {
                 self.waiting_bytes += lane.push(call);
             }
-            self.schedule(&id);
-            return None;
-        }
-        if self.inbox_shedder.sheds(&call, load.backlog, now) || call.deadline() <= now {
+        } else if self.inbox_shedder.sheds(&call, load.backlog, now) || call.deadline() <= now {
             self.shed.push(call);
-            return None;
+        } else {
+            let is_probe = lane.start(now);
+            return Some(self.start(id, call, Vec::new(), is_probe, now));
         }
-        Some(self.start(id, call, Vec::new(), now))
+        self.schedule(&id);
+        None
     }
 
     /// Records that the shard has caught up with its inbox.
@@ -189,14 +192,12 @@ impl<C> RequestQueue<C> {
             self.waiting_bytes -= lane.waiting_bytes;
             let mut others = lane.take(now, &is_abandoned, &mut self.shed);
             self.waiting_bytes += lane.waiting_bytes;
-            let start = (!others.is_empty()).then(|| {
-                let first = others.remove(0);
-                self.start(id.clone(), first, others, now)
-            });
+            let is_probe = (!others.is_empty()).then(|| lane.start(now));
             self.schedule(&id);
-            if start.is_some() {
+            if let Some(is_probe) = is_probe {
                 self.starts += 1;
-                return start;
+                let first = others.remove(0);
+                return Some(self.start(id, first, others, is_probe, now));
             }
         }
         None
@@ -239,23 +240,26 @@ impl<C> RequestQueue<C> {
         let Running { lane: id, first, others, is_overtaken, .. } = running;
         let count = 1 + others.len();
         let mut calls = iter::once(first).chain(others);
-        let lane = self.lanes.get_mut(&id).expect("a lane with running requests is kept");
-        lane.end(is_overtaken);
         self.windows.leave(number, &id);
+        let Entry::Occupied(mut entry) = self.lanes.entry(id) else {
+            unreachable!("a lane with running requests is kept");
+        };
+        entry.get_mut().end(is_overtaken);
         let rules = self.config.rules;
         if let Response::Refused(refusal) = response
             && (refusal.is_definite() || rules.mutant(Mutant::UnknownOutcomeIsSplit))
             && !refusal.is_node_specific()
         {
+            self.yielding.push(entry.key().clone());
+            let lane = entry.get_mut();
             lane.is_yielding = true;
-            self.yielding.push(id.clone());
             if count > 1 && !rules.mutant(Mutant::RefusalAnswersAll) {
                 for call in calls.by_ref().rev() {
                     self.waiting_bytes += lane.insert(0, call, count.div_ceil(2));
                 }
             }
         }
-        self.schedule(&id);
+        Self::schedule_entry(entry, &mut self.due);
         calls.zip(iter::repeat_n(response, count))
     }
 
@@ -336,16 +340,18 @@ impl<C> RequestQueue<C> {
 
     /// Starts calls as one request. It has the latest of their deadlines, so that an impatient
     /// client fails no other.
-    fn start(&mut self, id: LaneId, first: Call<C>, others: Vec<Call<C>>, now: Duration) -> Start {
+    fn start(
+        &mut self,
+        lane: LaneId,
+        first: Call<C>,
+        others: Vec<Call<C>>,
+        is_probe: bool,
+        now: Duration,
+    ) -> Start {
         let left = others.iter().map(Call::deadline).fold(first.deadline(), Duration::max) - now;
         let timeout_ms = u32::try_from(left.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX);
         let mut request = Request { timeout_ms, ..first.request.clone() };
-        let lane = self.lanes.entry(id.clone());
-        let lane = lane.or_insert_with(|| Lane::new(&id, &self.config, now));
-        let is_probe = lane.is_full();
-        lane.running += 1;
-        lane.last_start = now;
-        let running = Running { lane: id, first, others, is_probe, is_overtaken: false };
+        let running = Running { lane, first, others, is_probe, is_overtaken: false };
         if !running.others.is_empty() {
             let mut add: Vec<Addition> = running.additions().cloned().collect();
             if self.config.rules.mutant(Mutant::SharedChangeDropsAddition) {
@@ -361,16 +367,27 @@ impl<C> RequestQueue<C> {
 
     /// Updates when a lane is due, and removes it if it is idle.
     fn schedule(&mut self, id: &LaneId) {
-        let Some(lane) = self.lanes.get_mut(id) else { return };
-        let due = lane.next_start();
-        if due != lane.due {
-            if let Some(before) = mem::replace(&mut lane.due, due) {
-                self.due.remove(&(before, id.clone()));
-            }
-            self.due.extend(due.map(|due| (due, id.clone())));
+        if let Entry::Occupied(entry) = self.lanes.entry(id.clone()) {
+            Self::schedule_entry(entry, &mut self.due);
         }
-        if lane.running == 0 && !lane.is_busy() {
-            self.lanes.remove(id);
+    }
+
+    /// Like [`Self::schedule`], without another lookup. A request for a cold key thus searches the
+    /// lanes only twice: when it starts and when it ends.
+    fn schedule_entry(
+        mut entry: OccupiedEntry<'_, LaneId, Lane<C>>,
+        all_due: &mut BTreeSet<(Duration, LaneId)>,
+    ) {
+        let due = entry.get().next_start();
+        let before = mem::replace(&mut entry.get_mut().due, due);
+        if due != before {
+            if let Some(before) = before {
+                all_due.remove(&(before, entry.key().clone()));
+            }
+            all_due.extend(due.map(|due| (due, entry.key().clone())));
+        }
+        if entry.get().is_idle() {
+            entry.remove();
         }
     }
 
