@@ -168,8 +168,16 @@ pub const DECREED: &[Caught] = &[
 
 /// The mutants of code that the model does not run. The simulator catches each in the scenario of
 /// the same name in `model/simulator/seeds`.
-pub const SIMULATED: &[Mutant] =
-    &[Mutant::UpgradeSkipsCheck, Mutant::UpgradeTrustsClosed, Mutant::GossipIgnoresVersion];
+pub const SIMULATED: &[Mutant] = &[
+    Mutant::SharedChangeDropsAddition,
+    Mutant::QuorumsShareChange,
+    Mutant::RefusalAnswersAll,
+    Mutant::UnknownOutcomeIsSplit,
+    Mutant::QuorumsShareWindow,
+    Mutant::UpgradeSkipsCheck,
+    Mutant::UpgradeTrustsClosed,
+    Mutant::GossipIgnoresVersion,
+];
 
 const fn caught(mutant: Mutant, preset: &'static str, property: Property) -> Caught {
     Caught { mutant, preset, property }

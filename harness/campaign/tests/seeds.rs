@@ -31,6 +31,21 @@ fn saved_scenarios_pass_and_catch_their_mutants() {
     assert_eq!(undetected, [""; 0], "these scenarios no longer detect their mutants");
 }
 
+/// Each of these mutants needs a shared change, a split or a full window, so this also shows that
+/// generated scenarios have them.
+#[test]
+fn seeds_with_noisy_neighbours_catch_mutants_of_the_request_queue() {
+    for mutant in Mutant::ALL.iter().filter(|mutant| HAS_MUTANTS && mutant.rule() == "O2") {
+        let rules = Rules::with_mutant(Some(*mutant)).expect("there are mutants");
+        let writes_all =
+            |of: &Scenario| of.cluster.neighbours.is_some_and(|of| of.writes_all_ppm > 0);
+        let mut scenarios = (0..200).map(Scenario::draw).filter(writes_all);
+        let caught = scenarios.find(|scenario| play(scenario, rules).failure.is_some());
+        let caught = caught.unwrap_or_else(|| panic!("no seed catches {mutant}"));
+        assert_eq!(play(&caught, Rules::sound()).failure, None, "seed {}", caught.seed);
+    }
+}
+
 /// The nodes are correct, so only the linearizability checker can detect these mutants. The others
 /// need rarer interleavings, deletions or longer-lived keys, and are left to the model.
 #[test]

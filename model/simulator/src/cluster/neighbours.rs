@@ -1,7 +1,7 @@
 //! Noisy neighbours: clients outside the workload that send bursts of additions to their own carts.
 //!
-//! Some of their additions are invalid, and some ask for a quorum that a single failed node puts out
-//! of reach. They are in no history, so they may fail. The checks of durability and of refusals
+//! Some of their additions are invalid, and some ask for a quorum that a single failed node puts
+//! out of reach. They are in no history, so they may fail. The checks of durability and of refusals
 //! apply to each of them, and the workload's writes must succeed in spite of them (rule O2).
 
 use cartwheel_protocol::{
