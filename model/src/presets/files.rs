@@ -97,6 +97,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "wipe-and-crash"
         "recover"
         "own-copy-refused"
+        "own-slot-fallback"
         "read-before-join"
         "write-before-join"
         "reads-in-a-row"
