@@ -246,7 +246,7 @@ pub(super) fn is_new(change: &StagedChange) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Adversary, Settings};
+    use crate::{Adversary, Settings, host::Host};
 
     /// Returns three upgraded nodes, of which the first has staged the new command.
     fn upgrading() -> Cluster {
@@ -281,19 +281,23 @@ mod tests {
     fn a_node_that_is_rolled_back_during_the_ballot_is_shut_out_until_its_upgrade() {
         for has_voted in [false, true] {
             let mut cluster = upgrading();
-            let is_due = |cluster: &Cluster| {
-                let saved = cluster.hosts[2].disk.durable_saved().expect("it is a member");
-                if has_voted { saved.accepted.is_some() } else { saved.promised.round > 0 }
+            let is_voter = |at: &Host| {
+                let saved = at.disk.durable_saved().expect("it is a member");
+                let has_promised = saved.promised.round > 0 && saved.promised.proposer != at.id().0;
+                has_promised && saved.accepted.is_some() == has_voted
             };
-            while !is_due(&cluster) {
-                assert!(cluster.now_us < 20_000_000, "no ballot has reached the node");
+            let voter = loop {
+                if let Some(voter) = cluster.hosts.iter().position(is_voter) {
+                    break voter;
+                }
+                assert!(cluster.now_us < 20_000_000, "no ballot has reached a node");
                 cluster.run_until(cluster.now_us + 10);
-            }
-            assert!(cluster.maybe_roll_back(2, false));
-            assert_eq!(cluster.is_up(2), !has_voted);
-            assert_eq!(outcome(&mut cluster), [true, true, false]);
-            assert!(cluster.hosts[2].process.iter().all(|of| of.connected.is_empty()));
-            cluster.upgrade(2);
+            };
+            assert!(cluster.maybe_roll_back(voter, false));
+            assert_eq!(cluster.is_up(voter), !has_voted);
+            assert_eq!(outcome(&mut cluster), [0, 1, 2].map(|host| host != voter));
+            assert!(cluster.hosts[voter].process.iter().all(|of| of.connected.is_empty()));
+            cluster.upgrade(voter);
             assert_eq!(outcome(&mut cluster), [true; 3]);
         }
     }
