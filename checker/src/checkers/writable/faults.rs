@@ -29,8 +29,8 @@ const REAP: &str = "reap";
 const ZONE_GONE: &str = "zone-destroy";
 /// The event that starts empty nodes in its place.
 const ZONE_REPLACED: &str = "after-zone-destroy";
-/// Transient faults, as pairs of start and end events. Unless they only affect links, the nodes that
-/// they name count as down.
+/// Transient faults, as pairs of start and end events. Unless they only affect links, the nodes
+/// that they name count as down.
 ///
 /// Guarantees: "a node counts as down while it restarts, its disk is full or its clock is days off"
 const TRANSIENT: [(&str, &str); 19] = [
