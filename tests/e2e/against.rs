@@ -64,7 +64,10 @@ fn campaign_against_a_running_cluster_heals_its_faults_and_leaves_other_keys_alo
     let (code, results, said) = campaign(&store, &[&against[..], &short, &faults].concat());
     assert_eq!((code, &results["faults"]["command"]), (0, &Value::from(1)), "{said}");
     assert_eq!(signals(), "STOP\nCONT\n");
-    assert!(results["always-writable"]["judged-count"].as_u64() > Some(0), "{results}");
+    // On a busy machine, one stall can excuse every write that had a quorum.
+    let writable = &results["always-writable"];
+    let with_quorum = [&writable["judged-count"], &writable["excused"]["stall"]];
+    assert!(with_quorum.iter().any(|count| count.as_u64() > Some(0)), "{results}");
     for file in ["history.jsonl", "report.html"] {
         let text = fs::read_to_string(store.join("latest").join(file)).expect(file);
         assert!(text.contains("freeze"), "{file} does not show the fault");

@@ -94,5 +94,5 @@ fn publish<C: Explained>(
     dir.write_edn()?;
     say("");
     summary.print(args.verbose);
-    Ok(results.judged.check.totals())
+    Ok(results.judged.totals())
 }

@@ -107,10 +107,13 @@ fn row(seed: u64, outcome: &Outcome) -> String {
     let dir = outcome.dir.as_deref().map(relative).unwrap_or_default();
     let dir = dir.display();
     match &outcome.totals {
-        Some(Totals { verdict, acknowledged, lost, .. }) => {
+        Some(Totals { verdict, acknowledged, lost, not_judged, .. }) => {
             let verdict = verdict.to_string();
             let lost = lost.map_or_else(|| "-".to_owned(), |lost| lost.to_string());
-            format!("{seed:<4}  {verdict:<7}  {acknowledged:>12}  {lost:>4}  {dir}")
+            let mut row = format!("{seed:<4}  {verdict:<7}  {acknowledged:>12}  {lost:>4}  {dir}");
+            let note = |why| format!("\n      availability was not judged: {why}");
+            row.extend(not_judged.as_ref().map(note));
+            row
         }
         None => format!("{seed:<4}  no verdict: {}", outcome.error.as_deref().unwrap_or_default()),
     }
@@ -128,6 +131,8 @@ fn severity(outcome: &Outcome) -> u8 {
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_campaign::driver::Check as _;
+
     use super::*;
 
     #[test]
@@ -137,6 +142,17 @@ mod tests {
         assert!(xml.contains(r#"<error message="no disk""#), "{xml}");
         let text = summary(&outcomes).expect("Markdown");
         assert!(text.contains("0 of 1 seed valid") && text.contains("no disk"), "{text}");
+    }
+
+    #[test]
+    fn valid_seed_says_if_availability_was_not_judged() {
+        let totals = Totals {
+            not_judged: Some("it snowed".to_owned()),
+            ..cartwheel_checker::cart::check(&[]).totals()
+        };
+        let outcome = Outcome { exit_code: 0, error: None, totals: Some(totals), dir: None };
+        let text = summary(&[(7, outcome)]).expect("Markdown");
+        assert!(text.contains("availability was not judged: it snowed"), "{text}");
     }
 
     #[test]

@@ -121,6 +121,8 @@ struct Fault {
     lasts: bool,
     /// The end time; `None` while the fault is active.
     ended: Option<i64>,
+    /// The time of the follow-up event of a fault that lasts.
+    followed_up: Option<i64>,
 }
 
 /// The combined effect of the faults that overlap one write.
@@ -156,10 +158,12 @@ impl Faults {
             self.moved.values_mut().for_each(|until| *until = event.time.min(*until));
         } else if f == "heal" {
             self.end_all(event.time, |fault| !fault.lasts);
-        } else if matches!(f, "quiet" | "waits-for" | START_WAIT)
-            || PERSISTENT.iter().any(|(_, later)| *later == f)
-        {
+        } else if matches!(f, "quiet" | "waits-for" | START_WAIT) {
             // These events neither start nor end a fault.
+        } else if let Some((begin, _)) = PERSISTENT.iter().find(|(_, later)| *later == f) {
+            for fault in self.recent.iter_mut().filter(|fault| fault.f == *begin) {
+                fault.followed_up.get_or_insert(event.time);
+            }
         } else if let Some((begin, _)) = TRANSIENT.iter().find(|(_, end)| *end == f) {
             // Each end event matches one start event, because equal faults may overlap. The nemesis
             // records both twice, before and after it acts.
@@ -187,6 +191,7 @@ impl Faults {
             links: links(value).filter(|_| OF_LINKS.contains(&f)),
             lasts: !is_in(&TRANSIENT),
             ended: None,
+            followed_up: None,
         });
     }
 
@@ -206,9 +211,11 @@ impl Faults {
         }
     }
 
-    /// Returns whether a fault has begun and not ended.
-    pub(super) fn is_any_active(&self) -> bool {
-        self.recent.iter().any(|fault| fault.ended.is_none())
+    /// Returns whether a fault acts at this time. One that lasts until the next quiet point acts
+    /// only until [`RECOVERY_NS`] after its follow-up event.
+    pub(super) fn is_any_active(&self, time: i64) -> bool {
+        let is_recent = |followed_up: i64| time <= followed_up.saturating_add(RECOVERY_NS);
+        self.recent.iter().any(|it| it.ended.is_none() && it.followed_up.is_none_or(is_recent))
     }
 
     /// Returns what was disturbed at any moment since `time`; `None` during an unknown fault.

@@ -175,7 +175,7 @@ impl<'a> Replay<'a> {
     /// Returns whether a fault is active at this time.
     pub(super) fn has_fault_at(&mut self, time: i64) -> bool {
         self.advance(time);
-        self.faults.is_any_active()
+        self.faults.is_any_active(time)
     }
 
     fn advance(&mut self, until: i64) {

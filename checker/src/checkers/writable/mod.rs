@@ -57,10 +57,13 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>, quorums: &Quo
     let mut found = Writable::default();
     let mut replay = Replay::new(&log, quorums);
     let mut after_overload = AfterOverload::default();
+    // A burst adds writes of its own, which would outnumber the workload's.
+    let mut outside_bursts = 0;
     let mut violations = Vec::new();
     let mut unjudged_failures = Vec::new();
     for write in &log.writes {
         let excuses = replay.excuses(write, write.deadline);
+        outside_bursts += u64::from(!excuses.contains(&Excuse::Overload));
         let is_sloppy = write.client != ClientKind::Strict;
         found.sloppy_count += u64::from(is_sloppy);
         if replay.faults.has_had_overload && matches!(excuses[..], [] | [Excuse::Stall]) {
@@ -99,16 +102,13 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>, quorums: &Quo
     found.refused_count = violations.len() as u64;
     found.refused = violations.iter().take(MAX_DESCRIBED).map(|it| it.refused.clone()).collect();
     if violations.is_empty() {
-        found.not_judged = lack_of_evidence(&log, quorums, &found);
+        found.not_judged = lack_of_evidence(&log, quorums, found.judged_count, outside_bursts);
     }
     found
 }
 
 /// Returns why the judged writes are too few to show availability, if they are.
-fn lack_of_evidence(log: &Log, quorums: &Quorums, found: &Writable) -> Option<String> {
-    let judged = found.judged_count;
-    // A burst adds writes of its own, which would outnumber the workload's.
-    let writes = log.writes.len() as u64 - found.excused.get(&Excuse::Overload).unwrap_or(&0);
+fn lack_of_evidence(log: &Log, quorums: &Quorums, judged: u64, writes: u64) -> Option<String> {
     let stalled = stalled_percent(log, quorums);
     if stalled > MAX_STALLED_PERCENT {
         Some(format!("stalls of the machine excused {stalled}% of the time"))

@@ -169,6 +169,20 @@ fn stalls_must_leave_half_of_the_time_under_faults() {
 }
 
 #[test]
+fn early_wipe_does_not_dilute_the_time_under_faults() {
+    let wipe = [(1, "wipe", "n1".into()), (2, "after-wipe", "n1".into())];
+    let kill = [(40, "kill", "n1".into()), (50, "start", "n1".into()), stall(41_000, 50_000)];
+    let why = check_writes(&[&wipe[..], &kill].concat(), successes(0..60), &OWNERS).not_judged;
+    assert!(why.is_some_and(|why| why.starts_with("stalls")));
+}
+
+#[test]
+fn writes_of_a_burst_do_not_lower_the_judged_share_even_without_a_quorum() {
+    let faults = [(20, "start-overload", Value::Int(9_000)), (20, "kill", names("n1 n2"))];
+    assert_eq!(check_writes(&faults, successes(0..120), &OWNERS).not_judged, None);
+}
+
+#[test]
 fn too_many_siblings_are_allowed_only_after_as_many_puts() {
     let quorums = Quorums { has_registers: true, ..OWNERS };
     let found = |others| {

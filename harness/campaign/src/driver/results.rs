@@ -51,6 +51,8 @@ pub struct Totals {
     pub verdict: Verdict,
     /// Why the history is inconclusive.
     pub error: Option<String>,
+    /// Why availability was not judged. Only [`Judged::totals`] knows that.
+    pub not_judged: Option<String>,
     /// The number of acknowledged additions.
     pub acknowledged: u64,
     /// The number of acknowledged additions that were lost; `None` if that was not measured.
@@ -172,6 +174,7 @@ impl Check for cart::Results {
         Totals {
             verdict: self.valid,
             error: self.error.clone(),
+            not_judged: None,
             acknowledged: self.acknowledged_count,
             lost: self.lost_count,
             writes: self.availability.attempt_count,
@@ -194,6 +197,7 @@ impl Check for cas_register::Results {
         Totals {
             verdict: self.valid,
             error: self.error.clone(),
+            not_judged: None,
             acknowledged: self.acknowledged_count,
             lost: None,
             writes: self.writes.count,

@@ -13,7 +13,7 @@ use cartwheel_checker::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    driver::{CampaignPlan, Check, Run, SlaResults, evidence},
+    driver::{CampaignPlan, Check, Run, SlaResults, Totals, evidence},
     history::Recorder,
     workload::Workload,
 };
@@ -222,8 +222,13 @@ impl<C: Check> Judged<C> {
         Self { check, always_writable, ending, require: setup.require }
     }
 
+    /// Returns the overall verdict and the main counts.
+    pub fn totals(&self) -> Totals {
+        Totals { not_judged: self.not_judged().map(str::to_owned), ..self.check.totals() }
+    }
+
     /// Returns why availability was not judged, if it was not.
-    pub fn not_judged(&self) -> Option<&str> {
+    fn not_judged(&self) -> Option<&str> {
         self.always_writable.as_ref()?.not_judged.as_deref()
     }
 
