@@ -115,12 +115,12 @@ pub struct Config {
     /// the additions that [wait](crate::queue) share a change.
     pub max_running_shared: usize,
     /// Total size of the objects that one key's running requests may hold, in bytes. A cart of more
-    /// than 1/256 of this also needs room in a window.
+    /// than 1/256 of this also needs room in the window.
     pub max_running_bytes: usize,
     /// Maximum number of requests of one kind and quorum that wait for one key.
     pub max_waiting: usize,
-    /// Size of a window in which large carts take turns: the total size of the carts in the running
-    /// changes of one bucket and quorum, in bytes.
+    /// Size of the window in which large carts take turns: the total size of the carts in running
+    /// changes, in bytes.
     pub window_bytes: usize,
     /// The protocol rules in force: all of them, unless a mutant is enabled.
     pub rules: Rules,

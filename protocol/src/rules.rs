@@ -295,7 +295,7 @@ mutants! {
     /// A shared change whose outcome is unknown is split, and its additions may then be shed as if
     /// they had had no effect.
     UnknownOutcomeIsSplit = "unknown-outcome-is-split" of "O2",
-    /// All large carts share one window, which changes with an unreachable quorum can fill.
+    /// Changes that cannot reach their quorum keep their turns in the window of all large carts.
     QuorumsShareWindow = "quorums-share-window" of "O2",
     /// A command of a newer wire version is proposed although a node is not known to support it.
     UpgradeSkipsCheck = "upgrade-skips-check" of "U1",

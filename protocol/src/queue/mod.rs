@@ -3,7 +3,8 @@
 //! Requests of one kind and quorum for one key form a *lane*. A lane runs a limited number of
 //! requests at once and queues the rest, so a hot key cannot fill the inboxes, the disk and the
 //! links that all keys share. Additions that wait in a lane start as one change, so a longer queue
-//! makes each of them cheaper. The lanes of large carts also share windows (`window.rs`).
+//! makes each of them cheaper. The lanes of large carts also share a window (`window.rs`), and no
+//! quorum gets all of the replica's pending requests (`shares.rs`).
 //!
 //! To the [`Replica`](crate::Replica), the queue is just a client. It delays or refuses only
 //! requests that have not started, and a shared change is one that any client could have sent (C1).
@@ -22,6 +23,7 @@
 //! passes each of the replica's replies to [`RequestQueue::finish`].
 
 mod lane;
+mod shares;
 mod shedder;
 mod window;
 
@@ -37,8 +39,9 @@ use core::{iter, mem, time::Duration};
 
 use self::{
     lane::{Lane, LaneId, MAX_RUNNING, shareable},
+    shares::Shares,
     shedder::Shedder,
-    window::Windows,
+    window::Window,
 };
 use crate::{
     config::Config,
@@ -64,7 +67,8 @@ pub struct RequestQueue<C> {
     lanes: BTreeMap<LaneId, Lane<C>>,
     /// The lanes that have waiting requests, by the time from which they may start one.
     due: BTreeSet<(Duration, LaneId)>,
-    windows: Windows,
+    window: Window,
+    shares: Shares,
     /// The lanes that yield until the end of this turn.
     yielding: Vec<LaneId>,
     /// The number of waiting requests that have started in this turn.
@@ -128,7 +132,8 @@ impl<C> RequestQueue<C> {
     /// Creates the queue of the shard with this index, at a node with `shards` shards.
     pub fn new(config: Arc<Config>, shard: u16, shards: u16) -> Self {
         Self {
-            windows: Windows::new(config.clone()),
+            window: Window::new(config.clone()),
+            shares: Shares::default(),
             config,
             lanes: BTreeMap::new(),
             due: BTreeSet::new(),
@@ -158,9 +163,13 @@ impl<C> RequestQueue<C> {
             return None;
         }
         let id = LaneId::of(&call.request, self.config.rules);
+        if self.shares.is_used_up(&id, self.config.max_pending.saturating_sub(self.running.len())) {
+            self.shed.push(call);
+            return None;
+        }
         let lane = self.lanes.entry(id.clone());
         let lane = lane.or_insert_with(|| Lane::new(&id, &self.config, now));
-        if lane.is_busy() || self.windows.must_park(&id, now) {
+        if lane.is_busy() || self.window.must_park(&id, now) {
             if lane.waiting() >= self.config.max_waiting
                 || lane.waiting_bytes >= load.free_bytes / FREE_PER_WAITING_BYTE
             {
@@ -211,7 +220,7 @@ impl<C> RequestQueue<C> {
             && let Some(lane) = self.lanes.get_mut(&id)
         {
             lane.limit_running(self.config.max_running_bytes / bytes);
-            self.windows.enter(number, &id, bytes, now);
+            self.window.enter(number, &id, bytes, now);
             self.schedule(&id);
         }
     }
@@ -240,7 +249,8 @@ impl<C> RequestQueue<C> {
         let Running { lane: id, first, others, is_overtaken, .. } = running;
         let count = 1 + others.len();
         let mut calls = iter::once(first).chain(others);
-        self.windows.leave(number, &id);
+        self.window.leave(number, &id, !matches!(response, Response::Refused(_)));
+        self.shares.leave(&id);
         let Entry::Occupied(mut entry) = self.lanes.entry(id) else {
             unreachable!("a lane with running requests is kept");
         };
@@ -277,6 +287,7 @@ impl<C> RequestQueue<C> {
         for (_, id, is_overtaken) in &abandoned {
             let lane = self.lanes.get_mut(id).expect("a lane with running requests is kept");
             lane.end(*is_overtaken);
+            self.shares.leave(id);
             self.schedule(id);
         }
         abandoned.into_iter().map(|(number, ..)| number).collect()
@@ -298,7 +309,7 @@ impl<C> RequestQueue<C> {
 
     /// Returns the time at which the next lane is due, which may have passed.
     pub fn next_due(&self, now: Duration) -> Option<Duration> {
-        let parked = self.windows.next_room(now);
+        let parked = self.window.next_room(now);
         self.due.first().map(|(due, _)| *due).into_iter().chain(parked).min()
     }
 
@@ -313,25 +324,25 @@ impl<C> RequestQueue<C> {
         self.shared_additions
     }
 
-    /// Returns the first due lane that need not wait for a window, and parks those before it.
+    /// Returns the first due lane that need not wait for the window, and parks those before it.
     fn first_due(&mut self, now: Duration) -> Option<LaneId> {
         loop {
             let (_, id) = self.due.first().filter(|(due, _)| *due <= now)?.clone();
-            if !self.windows.must_park(&id, now) {
+            if !self.window.must_park(&id, now) {
                 return Some(id);
             }
             self.lanes.get_mut(&id).expect("a lane with waiting calls is kept").is_parked = true;
             self.schedule(&id);
-            self.windows.park(id);
+            self.window.park(id, now);
         }
     }
 
-    /// Takes the first parked lane of a window with room. Sheds its calls if all of them are late.
+    /// Takes the first parked lane that has room. Sheds its calls if all of them are late.
     fn unpark(&mut self, now: Duration) -> Option<LaneId> {
-        let (id, window) = self.windows.unpark(now)?;
+        let id = self.window.unpark(now)?;
         let lane = self.lanes.get_mut(&id).expect("a lane with waiting calls is kept");
         lane.is_parked = false;
-        if lane.newest().is_some_and(|newest| window.sheds(newest, now)) {
+        if lane.newest().is_some_and(|newest| self.window.sheds(&id, newest, now)) {
             self.waiting_bytes -= lane.waiting_bytes;
             self.shed.extend(lane.drain());
         }
@@ -351,6 +362,7 @@ impl<C> RequestQueue<C> {
         let left = others.iter().map(Call::deadline).fold(first.deadline(), Duration::max) - now;
         let timeout_ms = u32::try_from(left.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX);
         let mut request = Request { timeout_ms, ..first.request.clone() };
+        self.shares.enter(&lane);
         let running = Running { lane, first, others, is_probe, is_overtaken: false };
         if !running.others.is_empty() {
             let mut add: Vec<Addition> = running.additions().cloned().collect();

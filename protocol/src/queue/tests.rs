@@ -222,20 +222,45 @@ fn large_carts_take_turns_and_small_ones_do_not_wait() {
 }
 
 #[test]
-fn full_window_holds_back_no_other_quorum_or_bucket() {
-    let mut node = Fixture::with_large_carts(10);
-    let same = request("large0", add([3]).operation);
-    let key = Key::new(BucketName::new("lists").expect("a name"), *b"large0");
-    for other in [
-        Request { quorum: Some(1), ..same.clone() },
-        Request { strict: true, ..same.clone() },
-        Request { key, ..same.clone() },
-    ] {
-        for _ in 0..2 {
-            let number = node.admit(other.clone()).expect("it does not wait").number;
-            node.queue.record_size(number, node.config.window_bytes, node.now);
+fn quorums_and_buckets_take_turns_together_unless_one_is_stalled() {
+    let large = request("large9", add([3]).operation);
+    let key = Key::new(BucketName::new("lists").expect("a name"), *b"large9");
+    for other in [Request { quorum: Some(2), ..large.clone() }, Request { key, ..large }] {
+        let mut node = Fixture::with_large_carts(30);
+        node.queue.window.enter(0, &LaneId::of(&other, Rules::sound()), 0, node.now);
+        node.queue.window.leave(0, &LaneId::of(&other, Rules::sound()), true);
+        assert!(node.admit(other.clone()).is_none(), "the full window is shared");
+        assert!(node.start_due().is_none());
+        // No change succeeds, so the first group stalls, and fills a window again.
+        for _ in 0..3 {
+            node.end_turn();
+            node.now += LEASE;
+            while let Some(start) = node.start_due() {
+                if start.request.key == other.key && start.request.quorum == other.quorum {
+                    node.finish(start.number, WRITTEN);
+                } else {
+                    node.queue.record_size(start.number, node.config.window_bytes, node.now);
+                }
+            }
+        }
+        assert_eq!(node.queue.next_due(node.now), Some(node.now + LEASE));
+        assert!(node.admit(other).is_some());
+    }
+}
+
+#[test]
+fn unreachable_quorums_leave_pending_requests_for_others() {
+    let mut node = Fixture::new();
+    for strict in [false, true] {
+        for cart in 0..node.config.max_pending {
+            let small = request(&format!("small{cart}"), add([1]).operation);
+            node.admit(Request { quorum: Some(3), strict, ..small });
         }
     }
+    assert!(node.end_turn() > 0);
+    assert_eq!(node.queue.running.len(), node.config.max_pending / 16 * 15);
+    assert!(node.admit(add([1])).is_some());
+    assert!(node.serves(Duration::ZERO, 0));
 }
 
 #[test]
@@ -346,7 +371,7 @@ fn only_distinct_acknowledged_additions_count_as_shared() {
 
 #[test]
 fn carts_that_were_large_long_ago_are_forgotten() {
-    let mut window = Windows::new(Fixture::new().config);
+    let mut window = Window::new(Fixture::new().config);
     let lane =
         |cart| LaneId::of(&request(&format!("large{cart}"), add([1]).operation), Rules::sound());
     for cart in 0..=2 * window::MAX_CARTS {

@@ -1,20 +1,20 @@
-//! Windows of large carts: bound the work that a shard's changes cause at all replicas.
+//! The window of large carts: bounds the work that a shard's changes cause at all replicas.
 //!
 //! A change is small, but every replica processes the whole cart. The limits of lanes do not bound
 //! that work if many large carts are busy, and it would queue at the replicas, which can neither
-//! share nor shed it. Such carts therefore take turns. Other keys never wait for a window.
+//! share nor shed it. Such carts therefore take turns. Other keys never wait for the window.
 //!
-//! A change whose quorum is out of reach keeps its place for a long time, so changes share a window
-//! only if they can reach their quorums together. That holds for the sloppy changes of one bucket
-//! and quorum, because any nodes will do for any key. A change that needs its key's owners has no
-//! window.
+//! The sloppy changes of one bucket and quorum form a *group*. Any nodes will do for any key, so
+//! either all of them can reach their quorum or none can. A group that has had no success for a
+//! [`LEASE`] is *stalled*, and takes turns by itself, so that it cannot hold up the others. Strict
+//! changes depend on their key's owners, and do not take part.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     vec::Vec,
 };
-use core::{mem, time::Duration};
+use core::{mem, ptr, time::Duration};
 
 use super::{Call, LaneId, shedder::Shedder};
 use crate::{bucket::BucketName, config::Config, request::OperationKind, rules::Mutant};
@@ -26,81 +26,96 @@ pub(super) const LEASE: Duration = Duration::from_millis(500);
 /// The number of large carts that are remembered at least.
 pub(super) const MAX_CARTS: usize = 4_096;
 
-/// A shard's windows.
+/// The running and waiting changes of large carts.
 #[derive(Clone, Debug)]
-pub(super) struct Windows {
+pub(super) struct Window {
     config: Arc<Config>,
     /// The key hashes of the carts that were large at a recent change, in two generations. The
     /// first replaces the second when it has [`MAX_CARTS`] entries.
     large: [BTreeSet<u128>; 2],
-    all: Vec<Window>,
+    groups: Vec<Group>,
 }
 
-/// The running and waiting changes of the large carts of one bucket, with one quorum.
 #[derive(Clone, Debug)]
-pub(super) struct Window {
+struct Group {
     bucket: BucketName,
     quorum: Option<u8>,
     /// The end of each change's lease and its bytes, by request number and thus oldest first.
     running: BTreeMap<u64, (Duration, usize)>,
-    /// The lanes that were due and wait for room, in order.
-    parked: VecDeque<LaneId>,
+    /// The end of the first lease that began after the last success.
+    stalls_at: Option<Duration>,
+    /// The lanes that were due and wait for room, in order, each with the time at which it began.
+    parked: VecDeque<(Duration, LaneId)>,
     /// Watches the delay of the parked lanes.
     shedder: Shedder,
 }
 
-impl Windows {
+impl Window {
     pub(super) fn new(config: Arc<Config>) -> Self {
-        Self { config, large: Default::default(), all: Vec::new() }
+        Self { config, large: Default::default(), groups: Vec::new() }
     }
 
     /// Counts a request with a large object, if it is a sloppy change.
     pub(super) fn enter(&mut self, number: u64, lane: &LaneId, bytes: usize, now: Duration) {
-        if !self.is_sloppy_change(lane) {
+        if !is_sloppy_change(lane) {
             return;
         }
         if self.large[0].len() >= MAX_CARTS {
             self.large[1] = mem::take(&mut self.large[0]);
         }
         self.large[0].insert(lane.key.hash128());
-        let at = self.position(lane).unwrap_or_else(|| self.open(lane));
         let bytes = bytes.min(self.config.window_bytes.div_ceil(MIN_CHANGES));
-        self.all[at].running.insert(number, (now + LEASE, bytes));
+        let group = self.group_mut(lane);
+        group.running.insert(number, (now + LEASE, bytes));
+        group.stalls_at.get_or_insert(now + LEASE);
     }
 
     /// Records that a request has ended.
-    pub(super) fn leave(&mut self, number: u64, lane: &LaneId) {
-        if let Some(at) = self.position(lane) {
-            self.all[at].running.remove(&number);
+    pub(super) fn leave(&mut self, number: u64, lane: &LaneId, has_succeeded: bool) {
+        if let Some(group) = self.groups.iter_mut().find(|group| group.has(lane)) {
+            group.running.remove(&number);
+            group.stalls_at.take_if(|_| has_succeeded);
         }
     }
 
-    /// Makes a lane wait for room in its window. Call it only if [`Self::must_park`].
-    pub(super) fn park(&mut self, lane: LaneId) {
-        let at = self.position(&lane).expect("only a lane with a window must park");
-        self.all[at].parked.push_back(lane);
+    /// Makes a lane wait for room.
+    pub(super) fn park(&mut self, lane: LaneId, now: Duration) {
+        self.group_mut(&lane).parked.push_back((now, lane));
     }
 
-    /// Takes the first parked lane of a window that has room, and returns it with that window.
-    pub(super) fn unpark(&mut self, now: Duration) -> Option<(LaneId, &mut Window)> {
-        let max_bytes = self.config.window_bytes;
-        let window = self.all.iter_mut().find(|window| {
-            !window.parked.is_empty() && window.full_until(max_bytes, now).is_none()
-        })?;
-        Some((window.parked.pop_front()?, window))
+    /// Takes the lane that has been parked longest among those that have room.
+    pub(super) fn unpark(&mut self, now: Duration) -> Option<LaneId> {
+        let ready = self.groups.iter().enumerate().filter_map(|(at, group)| {
+            let (since, _) = group.parked.front()?;
+            self.full_until(Some(group), now).is_none().then_some((*since, at))
+        });
+        let (_, at) = ready.min()?;
+        self.groups[at].parked.pop_front().map(|(_, lane)| lane)
     }
 
-    /// Returns whether the lane needs room in a window, and must wait for that.
+    /// Returns whether to refuse all calls of the lane that was just unparked, given its newest.
+    pub(super) fn sheds<C>(&mut self, lane: &LaneId, newest: &Call<C>, now: Duration) -> bool {
+        let backlog = self.rivals(self.group(lane), now).map(|group| group.parked.len()).sum();
+        let shedder = &mut self.group_mut(lane).shedder;
+        if backlog == 0 {
+            shedder.reset();
+        }
+        backlog > 0 && shedder.sheds(newest, backlog, now)
+    }
+
+    /// Returns whether the lane needs room in the window, and must wait for that.
     pub(super) fn must_park(&self, lane: &LaneId, now: Duration) -> bool {
-        let Some(window) = self.position(lane).map(|at| &self.all[at]) else { return false };
-        (!window.parked.is_empty() || window.full_until(self.config.window_bytes, now).is_some())
+        let group = self.group(lane);
+        is_sloppy_change(lane)
+            && (self.rivals(group, now).any(|group| !group.parked.is_empty())
+                || self.full_until(group, now).is_some())
             && self.is_large(lane)
     }
 
-    /// Returns the time by which a parked lane has room, which may be `now`.
+    /// Returns the next time at which a parked lane may have room, which may be `now`.
     pub(super) fn next_room(&self, now: Duration) -> Option<Duration> {
-        let awaited = self.all.iter().filter(|window| !window.parked.is_empty());
-        awaited.map(|window| window.full_until(self.config.window_bytes, now).unwrap_or(now)).min()
+        let waiting = self.groups.iter().filter(|group| !group.parked.is_empty());
+        waiting.map(|group| self.full_until(Some(group), now).unwrap_or(now)).min()
     }
 
     /// Returns whether the lane's cart was large at a recent change.
@@ -109,53 +124,58 @@ impl Windows {
         self.large.iter().any(|generation| generation.contains(&hash))
     }
 
-    /// Adds the lane's window, and returns its index. Idle windows are dropped only here, so that
-    /// one that empties between changes allocates nothing.
-    fn open(&mut self, lane: &LaneId) -> usize {
-        self.all.retain(|window| !window.running.is_empty() || !window.parked.is_empty());
-        self.all.push(Window {
-            bucket: lane.key.bucket.clone(),
-            quorum: lane.quorum,
-            running: BTreeMap::new(),
-            parked: VecDeque::new(),
-            shedder: Shedder::default(),
+    /// Returns the lane's group, which it adds if need be. Idle groups are dropped only then, so
+    /// that one that empties between changes allocates nothing.
+    fn group_mut(&mut self, lane: &LaneId) -> &mut Group {
+        let at = self.groups.iter().position(|group| group.has(lane)).unwrap_or_else(|| {
+            self.groups.retain(|group| !group.running.is_empty() || !group.parked.is_empty());
+            self.groups.push(Group {
+                bucket: lane.key.bucket.clone(),
+                quorum: lane.quorum,
+                running: BTreeMap::new(),
+                stalls_at: None,
+                parked: VecDeque::new(),
+                shedder: Shedder::default(),
+            });
+            self.groups.len() - 1
         });
-        self.all.len() - 1
+        &mut self.groups[at]
     }
 
-    /// Returns the index of the lane's window, if it has one.
-    fn position(&self, lane: &LaneId) -> Option<usize> {
-        if !self.is_sloppy_change(lane) {
-            return None;
-        }
-        self.all.iter().position(|window| {
-            (window.quorum == lane.quorum && window.bucket == lane.key.bucket)
-                || self.config.rules.mutant(Mutant::QuorumsShareWindow)
+    fn group(&self, lane: &LaneId) -> Option<&Group> {
+        self.groups.iter().find(|group| group.has(lane))
+    }
+
+    /// Returns the groups that take turns with `own`, including itself. `None` is a new group.
+    fn rivals(&self, own: Option<&Group>, now: Duration) -> impl Iterator<Item = &Group> {
+        let is_stalled = move |group: &Group| {
+            group.stalls_at.is_some_and(|at| at <= now)
+                && !self.config.rules.mutant(Mutant::QuorumsShareWindow)
+        };
+        self.groups.iter().filter(move |other| match own {
+            Some(own) if is_stalled(own) => ptr::eq(own, *other),
+            Some(_) | None => !is_stalled(other),
         })
     }
 
-    fn is_sloppy_change(&self, lane: &LaneId) -> bool {
-        lane.kind == OperationKind::Change && !lane.strict && self.config.fallbacks
+    /// If the window is full for a group, returns when the next lease ends.
+    fn full_until(&self, own: Option<&Group>, now: Duration) -> Option<Duration> {
+        let leased = self
+            .rivals(own, now)
+            .flat_map(|group| group.running.values().rev().take_while(move |(end, _)| *end > now));
+        let (first_end, total) = leased.fold((Duration::MAX, 0), |(first, total), (end, bytes)| {
+            (first.min(*end), total + bytes)
+        });
+        (total > 0 && total >= self.config.window_bytes).then_some(first_end)
     }
 }
 
-impl Window {
-    /// Returns whether to refuse all calls of the lane that was just unparked, given its newest.
-    pub(super) fn sheds<C>(&mut self, newest: &Call<C>, now: Duration) -> bool {
-        if self.parked.is_empty() {
-            self.shedder.reset();
-            return false;
-        }
-        self.shedder.sheds(newest, self.parked.len(), now)
+impl Group {
+    fn has(&self, lane: &LaneId) -> bool {
+        is_sloppy_change(lane) && self.quorum == lane.quorum && self.bucket == lane.key.bucket
     }
+}
 
-    /// If the window is full, returns when it has room again at the latest.
-    fn full_until(&self, max_bytes: usize, now: Duration) -> Option<Duration> {
-        let mut total = 0;
-        let mut leased = self.running.values().rev().take_while(|(end, _)| *end > now);
-        leased.find_map(|(end, bytes)| {
-            total += bytes;
-            (total >= max_bytes).then_some(*end)
-        })
-    }
+fn is_sloppy_change(lane: &LaneId) -> bool {
+    lane.kind == OperationKind::Change && !lane.strict
 }

@@ -75,6 +75,7 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("mod::FREE_PER_WAITING_BYTE", Test("src/queue/tests.rs")),
     ("lane::MAX_RUNNING", Test("src/queue/tests.rs")),
     ("lane::MIN_RUNNING", Test("src/queue/tests.rs")),
+    ("shares::RUNNING_PER_FREE", Test("src/queue/tests.rs")),
     ("shedder::MIN_BACKLOG", Test("src/queue/tests.rs")),
     ("window::MIN_CHANGES", Test("src/queue/tests.rs")),
     ("window::MAX_CARTS", Test("src/queue/tests.rs")),
