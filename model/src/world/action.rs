@@ -92,6 +92,8 @@ pub enum Action {
         caller: u8,
         /// The node.
         node: u8,
+        /// Whether the caller gets no response, and discards the round.
+        fails: bool,
     },
     /// The checksum of a durable record fails from now on.
     Corrupt {
@@ -151,7 +153,7 @@ impl World {
             }
             Action::Reap(at) => format!("{} reaps", node(at)),
             Action::Bump(at) => format!("{} raises the view", node(at)),
-            Action::Poll { caller, node } => self.poll_line(caller, node),
+            Action::Poll { caller, node, fails } => self.poll_line(caller, node, fails),
             Action::Corrupt { node: at, key } => {
                 format!("damage {} {}", node(at), self.setup().keys[usize::from(key)])
             }

@@ -18,20 +18,26 @@ pub(crate) struct Caller {
     barrier: Barrier,
     /// The writes that were acknowledged before the first poll, as a set of `Op::bit`s.
     earlier: u64,
-    /// The nodes to poll, sorted. They are surveyed again whenever the barrier has not begun.
+    /// The nodes to poll, sorted. They are surveyed again after a round that did not advance.
     nodes: Vec<NodeId>,
     /// The responses of the current round, sorted by node.
     round: Vec<BarrierStatus>,
+    /// The responses to the request for the current pass; empty until all nodes have accepted it.
+    accepted: Vec<BarrierStatus>,
 }
 
 impl Caller {
-    /// Whether the round only reads statuses, and this one would only keep the barrier waiting.
+    /// Whether a round with this status would leave the barrier unchanged, even if all other nodes
+    /// had finished the pass.
     fn would_wait_for(&self, status: &BarrierStatus) -> bool {
-        let at_every_position = |node: &NodeId| BarrierStatus { node: *node, ..status.clone() };
-        let statuses: Vec<BarrierStatus> = self.nodes.iter().map(at_every_position).collect();
-        self.barrier.request().is_none()
-            && status.session.is_some()
-            && self.barrier.unfinished(&statuses).any(|late| late.node == status.node)
+        let Some(view) = self.accepted.iter().map(|of| of.view).max() else { return false };
+        let best_case = |of: &BarrierStatus| match of.node == status.node {
+            true => status.clone(),
+            false => BarrierStatus { finished: of.requested, view, ..of.clone() },
+        };
+        let round: Vec<BarrierStatus> = self.accepted.iter().map(best_case).collect();
+        let mut trial = self.barrier.clone();
+        !trial.observe(&round) && trial == self.barrier
     }
 }
 
@@ -41,21 +47,19 @@ impl World {
         let may_begin = self.left(Budget::Barrier) > 0 && self.acknowledged().next().is_some();
         let new = may_begin.then(|| self.new_caller());
         for (caller, number) in self.callers.iter().chain(&new).zip(0..) {
-            for node in &caller.nodes {
-                let at = self.setup.index(*node);
-                let is_enabled = match self.barrier_status(at) {
-                    Some(status) => {
-                        !(self.reduces(Reduction::WaitingPolls) && caller.would_wait_for(&status))
-                    }
-                    // A failed round matters only if other nodes have received its request.
-                    None => {
-                        let has_sent =
-                            caller.barrier.request().is_some() && !caller.round.is_empty();
-                        has_sent && self.left(Budget::Repoll) > 0
-                    }
-                };
-                if is_enabled && caller.round.iter().all(|status| status.node != *node) {
-                    actions.push(Action::Poll { caller: number, node: at as u8 });
+            let is_open = |node: &&NodeId| caller.round.iter().all(|status| status.node != **node);
+            for at in caller.nodes.iter().filter(is_open).map(|node| self.setup.index(*node)) {
+                let poll = |fails| Action::Poll { caller: number, node: at as u8, fails };
+                let status = self.barrier_status(at);
+                let is_postponed =
+                    |status| self.reduces(Reduction::WaitingPolls) && caller.would_wait_for(status);
+                if status.as_ref().is_some_and(|status| !is_postponed(status)) {
+                    actions.push(poll(false));
+                }
+                if self.left(Budget::Repoll) > 0
+                    && (status.is_none() || self.left(Budget::Drop) > 0)
+                {
+                    actions.push(poll(true));
                 }
             }
         }
@@ -67,6 +71,7 @@ impl World {
             earlier: self.acknowledged().fold(0, |ops, write| ops | write.op.bit()),
             nodes: self.survey(),
             round: Vec::new(),
+            accepted: Vec::new(),
         }
     }
 
@@ -80,20 +85,30 @@ impl World {
     }
 
     /// Describes an enabled poll: `barrier 1 asks n2 to push hints and sync`.
-    pub(crate) fn poll_line(&self, number: u8, at: u8) -> String {
+    pub(crate) fn poll_line(&self, number: u8, at: u8, fails: bool) -> String {
         let caller = self.callers.get(usize::from(number));
         let barrier = caller.map(|caller| caller.barrier.clone()).unwrap_or_default();
         let node = self.node(at);
-        let what = match (self.barrier_status(usize::from(at)), barrier.request()) {
-            (None, _) => format!("fails to reach {node}"),
-            (Some(_), Some(scope)) => format!("asks {node} to push {scope} and sync"),
-            (Some(_), None) => format!("reads the status of {node}"),
+        let what = match barrier.request() {
+            Some(scope) => format!("asks {node} to push {scope} and sync"),
+            None => format!("reads the status of {node}"),
         };
-        format!("barrier {} {what}", number + 1)
+        format!(
+            "barrier {} {what}{}",
+            number + 1,
+            if fails { ", and gets no response" } else { "" }
+        )
     }
 
-    /// Lets a caller poll a node. The number after the last caller's begins a new barrier.
-    pub(crate) fn poll(&mut self, number: usize, at: usize, observer: &mut dyn Observer) {
+    /// Lets a caller poll a node. The number after the last caller's begins a new barrier. If
+    /// the poll `fails` at a serving node, it takes effect and its response is lost.
+    pub(crate) fn poll(
+        &mut self,
+        number: usize,
+        at: usize,
+        fails: bool,
+        observer: &mut dyn Observer,
+    ) {
         let mut caller = if number < self.callers.len() {
             self.callers.make_mut().remove(number)
         } else {
@@ -105,6 +120,10 @@ impl World {
             self.input(at, Input::Barrier(scope), observer);
         }
         let continues = match self.barrier_status(at) {
+            Some(_) if fails => {
+                self.spend(Budget::Drop);
+                self.maybe_poll_again(&mut caller)
+            }
             Some(status) => {
                 let position = caller.round.partition_point(|known| known.node < status.node);
                 caller.round.insert(position, status);
@@ -141,6 +160,11 @@ impl World {
         if before.has_begun() && !caller.barrier.has_begun() {
             observer.note(Witness::BarrierRestarted);
         }
+        match (before.request(), caller.barrier.request()) {
+            (_, Some(_)) => caller.accepted.clear(),
+            (Some(_), None) => caller.accepted = round,
+            (None, None) => {}
+        }
         let has_advanced = caller.barrier.has_begun() && caller.barrier != before;
         has_advanced || self.maybe_poll_again(caller)
     }
@@ -149,9 +173,7 @@ impl World {
     /// spent, which stands for the caller's timeout.
     fn maybe_poll_again(&mut self, caller: &mut Caller) -> bool {
         caller.round.clear();
-        if !caller.barrier.has_begun() {
-            caller.nodes = self.survey();
-        }
+        caller.nodes = self.survey();
         self.left.spend(Budget::Repoll)
     }
 

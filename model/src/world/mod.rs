@@ -217,7 +217,9 @@ impl World {
                 self.spend(Budget::Raise);
                 self.bump(usize::from(at), observer);
             }
-            Action::Poll { caller, node } => self.poll(caller.into(), node.into(), observer),
+            Action::Poll { caller, node, fails } => {
+                self.poll(caller.into(), node.into(), fails, observer);
+            }
             Action::Corrupt { node, key } => {
                 self.corrupt(usize::from(node), usize::from(key), observer)
             }
