@@ -2,8 +2,8 @@
 //!
 //! An addition to a large cart costs the nodes far more than its sender, so a generator on the
 //! nodes' machine can exceed their capacity. The additions repeat one id, which keeps the carts at
-//! one size and out of the nodes' count of additions in shared changes. A repeated addition is still
-//! synced and replicated (rule C1).
+//! one size and out of the nodes' count of additions in shared changes. A repeated addition is
+//! still synced and replicated (rule C1).
 
 use std::{
     sync::Arc,

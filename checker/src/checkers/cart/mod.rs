@@ -13,8 +13,8 @@
 //! - Violations of the session guarantees *read your writes* and *monotonic reads* are also only
 //!   reported, unless they break the rule for strict reads. A strict read may return a write that
 //!   is not yet acknowledged, and the next one may miss it.
-//! - A write is [`Excused`] if it overlaps the span from the start of a `wait` to the destruction of
-//!   disks that follows. Its outcome then counts as unknown.
+//! - A write is [`Excused`] if it overlaps the span from the start of a `wait` to the destruction
+//!   of disks that follows. Its outcome then counts as unknown.
 //!
 //! Events are ordered by their position in the history, not by their timestamps. A harness marks
 //! reads as final (`final?`) only when repair has ended. Without final reads the verdict is
