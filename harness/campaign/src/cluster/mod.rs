@@ -107,12 +107,14 @@ pub trait Cluster {
 
     /// Kills all these nodes, then erases their disks and replaces them with empty nodes. That
     /// takes `--accept-loss`, because some partitions have lost a quorum of their owners (rule L3).
+    /// Calls `on_erased` after the last disk is gone, and before any replacement starts.
     ///
     /// # Errors
     /// Fails if that is impossible, which aborts the campaign.
     fn destroy_disks<'a>(
         &'a self,
         _nodes: &'a [NodeNumber],
+        _on_erased: &'a dyn Fn(),
     ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
         Box::pin(async { anyhow::bail!("the disks of this cluster cannot be destroyed") })
     }

@@ -173,7 +173,9 @@ fn volleys_are_recorded_and_an_overload_adds_a_bounded_number() {
             ..plan_of(faults, &[])
         };
         plan.schedule.faults.iter_mut().for_each(|planned| planned.for_ms = 1_000);
-        let check = simulated(&plan, true).judged.check;
+        let results = simulated(&plan, true);
+        assert!(results.shared_count > Some(0), "no addition was in a shared change");
+        let check = results.judged.check;
         assert_eq!((check.lost_count, check.phantom_count), (Some(0), 0));
         check.due_count
     };

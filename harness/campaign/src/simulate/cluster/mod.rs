@@ -361,6 +361,7 @@ impl Cluster for SimulatedCluster {
     fn destroy_disks<'a>(
         &'a self,
         nodes: &'a [NodeNumber],
+        on_erased: &'a dyn Fn(),
     ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
         Box::pin(async move {
             if let Some(call) = self.state().barrier.take() {
@@ -369,6 +370,8 @@ impl Cluster for SimulatedCluster {
             let lost = nodes.iter().map(|node| self.simulation().member(node.0).id);
             self.state().changes.lost.extend(lost);
             self.wipe(nodes, Rejoin::Replace);
+            // No virtual time has passed, so the replacements have not taken a step.
+            on_erased();
             Ok(())
         })
     }

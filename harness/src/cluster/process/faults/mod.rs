@@ -125,7 +125,7 @@ impl ProcessCluster {
             Fault::Rollback(rollback) => self.roll_back(rollback.node).await?,
             Fault::CloneStore(clone) => self.stop_clone(clone.node).await?,
             // The nodes are gone before any link heals.
-            Fault::ZoneDestroy(zone) => self.wipe_together(&zone.nodes).await?,
+            Fault::ZoneDestroy(zone) => self.wipe_together(&zone.nodes, &|| {}).await?,
             Fault::Kill(_)
             | Fault::Pause(_)
             | Fault::Partition(_)

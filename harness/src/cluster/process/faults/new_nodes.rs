@@ -62,11 +62,20 @@ impl ProcessCluster {
         Ok(())
     }
 
-    /// Wipes and replaces these nodes. All are down before the first one restarts.
-    pub(crate) async fn wipe_together(&self, numbers: &[NodeNumber]) -> anyhow::Result<()> {
+    /// Wipes and replaces these nodes. All disks are erased, and `on_erased` is called, before the
+    /// first one restarts.
+    pub(crate) async fn wipe_together(
+        &self,
+        numbers: &[NodeNumber],
+        on_erased: &dyn Fn(),
+    ) -> anyhow::Result<()> {
         for number in numbers {
             self.kill(*number).await?;
         }
+        for slot in self.slots.lock().await.values().filter(|slot| numbers.contains(&slot.number)) {
+            erase(&slot.data)?;
+        }
+        on_erased();
         for number in numbers {
             self.wipe(*number, Rejoin::Replace).await?;
         }
