@@ -84,7 +84,7 @@ pub struct Results<C = cart::Results> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub versions: Option<VersionCounts>,
     /// The number of additions that the nodes acknowledged as part of a shared change (rule O2).
-    /// It is a lower bound for real nodes, whose counters are sampled, and `None` if unknown.
+    /// Hedges and retries count again, and real nodes are only sampled. `None` if it is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_count: Option<u64>,
     /// The version of the harness, and of the nodes unless `node_versions` is present.
