@@ -56,7 +56,7 @@ pub(crate) struct Host {
     pub(crate) has_old_binary: bool,
     /// Whether a rollback has left the node stopped, so that its next upgrade starts it.
     pub(crate) awaits_upgrade: bool,
-    /// Whether the disk's syncs never complete.
+    /// Whether the disk's syncs do not complete.
     pub(crate) is_hung: bool,
     /// How far the wall clock is ahead, in milliseconds.
     pub(crate) clock_ms: i64,
@@ -83,7 +83,10 @@ pub(crate) struct Process {
     pub(crate) shards: Vec<Shard>,
     /// The sync tokens that wait for an fsync, in step order.
     pub(crate) pending_syncs: VecDeque<(u64, PendingSync)>,
-    pub(crate) is_syncing: bool,
+    /// The start of the running fsync, if any.
+    pub(crate) syncing_since_us: Option<u64>,
+    /// The last step of that fsync, if it is due and waits only for a hung disk.
+    pub(crate) hung_sync: Option<u64>,
     /// The shard of each request whose client waits for a response, by the client's number.
     pub(crate) calls: BTreeMap<u64, u16>,
     /// The pending writes that the node coordinates as an owner, by their number in the replica.

@@ -186,6 +186,9 @@ pub struct Settings {
     pub tries_outages: bool,
     /// Whether barriers run all the time, and are checked against the disks.
     pub runs_barriers: bool,
+    /// The time after which a sync that hangs has used up its node's memory, in milliseconds. With
+    /// `None` it never does.
+    pub out_of_memory_after_ms: Option<u64>,
     /// Whether every message is round-tripped through its wire encoding.
     pub encodes: bool,
     /// The wall clock at the beginning, in microseconds since 1970.
@@ -272,6 +275,7 @@ impl Settings {
             neighbours: None,
             tries_outages: false,
             runs_barriers: false,
+            out_of_memory_after_ms: None,
             encodes: false,
             // 2026-01-01.
             epoch_us: 1_767_225_600_000_000,

@@ -171,7 +171,7 @@ fn member_with_a_hung_disk_is_removed_during_a_change_that_waits_for_it() {
         let mut cluster = Cluster::new(Settings::new(1, 5)).expect("the layout forms");
         settle(&mut cluster);
         let hung = cluster.member(0).id;
-        cluster.hang_disk(0);
+        cluster.set_hung(0, true);
         cluster.stage(asked, 1, Command::Weight(hung, 4)).expect("the weight is allowed");
         cluster.run_until(cluster.now_us() + 30 * SECOND);
         let view = cluster.newest_view().expect("there is a view");

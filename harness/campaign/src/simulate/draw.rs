@@ -77,6 +77,7 @@ impl Scenario {
             7 => scenario.target_sources(&mut rng),
             8 => scenario.target_late_pages(&mut rng),
             9 => scenario.target_late_objects(&mut rng),
+            10 => scenario.target_failover(&mut rng),
             11 => scenario.target_queues(&mut rng),
             14 => scenario.target_upgrades(&mut rng),
             15 => scenario.target_commands(&mut rng),
@@ -107,6 +108,7 @@ impl Scenario {
         }
         scenario.maybe_separate_zones(&mut Rng::of(seed, STREAM + 5));
         scenario.draw_extremes(&mut Rng::of(seed, STREAM + 6));
+        scenario.maybe_hang_disks(&mut Rng::of(seed, STREAM + 20));
         // Barriers repair replicas, so in every seed they would hide the bugs of other repairs.
         scenario.cluster.runs_barriers = Rng::of(seed, STREAM + 7).chance(0.2);
         scenario.cluster.abandons_reaps = Rng::of(seed, STREAM + 8).chance(0.1);
@@ -164,6 +166,13 @@ impl Scenario {
         }
         if cluster.reaping.is_some() && rng.chance(0.5) {
             adversary.retry_ppm = 5_000 * u64::from(cluster.gossip_every_ms);
+        }
+    }
+
+    /// In half of the scenarios with pauses, hangs the nodes' disks instead of their processes.
+    fn maybe_hang_disks(&mut self, rng: &mut Rng) {
+        if self.schedule.nemeses().contains(&Nemesis::PAUSE) && rng.chance(0.5) {
+            self.cluster.out_of_memory_after_ms = Some(rng.below(1_000));
         }
     }
 
@@ -301,6 +310,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         tries_outages: true,
         runs_barriers: false,
         abandons_reaps: false,
+        out_of_memory_after_ms: None,
         encodes: rng.chance(0.1),
         gossip_every_ms: rng.between(100, 500) as u32,
         suspect_after: rng.between(3, 10) as u32,

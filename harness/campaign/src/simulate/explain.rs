@@ -75,6 +75,9 @@ pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
             &format!("{} strikes of an adversary that {adversary}", played.counts.strikes),
         );
     }
+    if let Some(ms) = scenario.cluster.out_of_memory_after_ms {
+        line("pauses", &format!("stop only the disk, whose node is out of memory after {ms} ms"));
+    }
     let actions = actions(scenario);
     line("actions", &format!("client operations and faults: {}", actions.len()));
     actions.iter().take(MAX_LINES).for_each(|action| line("", action));

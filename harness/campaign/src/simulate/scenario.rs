@@ -85,6 +85,10 @@ pub struct ClusterPlan {
     /// Whether a reap run ends as soon as it has to wait, at whatever stage of a round.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub abandons_reaps: bool,
+    /// If set, a `pause` fault stops only the node's disk, and the node runs out of memory after
+    /// this many milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub out_of_memory_after_ms: Option<u64>,
     /// The gossip period, in milliseconds.
     pub gossip_every_ms: u32,
     /// The number of periods without a heartbeat after which a node is suspected.
@@ -220,6 +224,7 @@ impl Scenario {
             encodes: cluster.encodes,
             tries_outages: cluster.tries_outages,
             runs_barriers: cluster.runs_barriers,
+            out_of_memory_after_ms: cluster.out_of_memory_after_ms,
             measures_latency: cluster.measures_latency,
             futures: self.future.iter().map(|future| (future.from_us, future.number)).collect(),
             gossip_every_ms: cluster.gossip_every_ms,

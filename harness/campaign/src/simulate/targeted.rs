@@ -10,7 +10,7 @@ use super::{
     draw::{LARGE_CARTS, SHARED_CHANGES},
 };
 use crate::{
-    fault::{Fault, Kill, Leave, NEMESES, NodeNumber, Pause, Remove},
+    fault::{DiskFull, Fault, Kill, Leave, NEMESES, NodeNumber, Pause, Remove},
     rng::Rng,
     schedule::{Planned, Schedule, ScheduleParams},
     simulate::cluster::Reaping,
@@ -180,6 +180,32 @@ impl Scenario {
         });
         (clients.workload, clients.strict) = (Workload::Cart, 10);
         (clients.rate, clients.cart_size) = (50, rng.between(10, 40));
+    }
+
+    /// Takes three nodes out of service, each in its own way, so that some keys have no working
+    /// owner. There are no other faults, so the history shows which writes had a quorum.
+    pub(super) fn target_failover(&mut self, rng: &mut Rng) {
+        self.make_small(rng);
+        self.plan_faults(1, &[], rng);
+        let Self { cluster, clients, schedule, .. } = self;
+        (cluster.network, cluster.disk) = (None, None);
+        cluster.fallback_after_ms = rng.between(20, 100) as u32;
+        clients.strict = rng.below(10) as u8;
+        // Many carts and partitions make it likely that these nodes are all the owners of one.
+        (clients.carts, cluster.partitions) = (8, 32);
+        schedule.nodes = if rng.chance(0.75) { 5 } else { 6 };
+        schedule.time_limit_ms = 5_000;
+        let mut nodes: Vec<NodeNumber> = (0..schedule.nodes).map(NodeNumber).collect();
+        rng.shuffle(&mut nodes);
+        for node in nodes.into_iter().take(3) {
+            let fault = match rng.below(5) {
+                0 => Fault::from(DiskFull { node }),
+                1 | 2 => Fault::from(Kill { node }),
+                _ => Fault::from(Pause { node }),
+            };
+            schedule.faults.push(Planned::new(rng.between(100, 1_000), 4_000, fault));
+        }
+        schedule.faults.sort_by_key(|planned| planned.at_ms);
     }
 
     /// Configures a small cluster with short timers and few scheduled faults. Returns an adversary

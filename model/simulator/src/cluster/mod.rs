@@ -20,6 +20,7 @@ mod queue;
 mod quiet;
 mod requests;
 pub mod scripted;
+mod stalls;
 mod steps;
 mod upgrades;
 
@@ -36,7 +37,7 @@ use cartwheel_protocol::{
     layout::{Layout, LayoutError, Member},
     membership::{MemberEffect, MemberInput, MemberTimer, PersistentState, Stamped},
     record::Stored,
-    request::Request,
+    request::{Refusal, Request, Response},
     shard_of,
     view::{View, ViewId},
 };
@@ -407,6 +408,8 @@ impl Cluster {
             return;
         }
         match event {
+            Event::Envelope { to, envelope: Envelope::Shard(_), .. }
+                if self.is_out_of_memory(to) => {}
             Event::Envelope { to, from, envelope } => self.deliver(to, from, envelope),
             Event::Timer { of, shard, timer, set } => {
                 if let Some(process) = self.process_of(of)
@@ -444,6 +447,10 @@ impl Cluster {
             Event::Connection { of, evidence } => self.connection(of, evidence),
             Event::Strike { of, strike } => self.strike(of, &strike),
             Event::Seeds { of } => self.ask_seeds(of),
+            Event::Request { to, number, .. } if self.is_out_of_memory(to) => {
+                let response = Response::Refused(Refusal::Overloaded);
+                self.respond(to, number, RequestOutcome::Response(response));
+            }
             Event::Request { to, number, request } => self.accept_request(to, number, *request),
             Event::RequestOutcome { number, outcome } => self.outcomes.push((number, outcome)),
         }

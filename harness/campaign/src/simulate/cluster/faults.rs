@@ -153,7 +153,7 @@ impl SimulatedCluster {
     fn maybe_hang(&self, fault: &Fault) {
         if let Some(node) = fault.taken_out().filter(|_| self.simulation().hangs_disks()) {
             self.state().roles.insert(node, Role::Hangs);
-            self.simulation_mut().hang_disk(node.0);
+            self.simulation_mut().set_hung(node.0, true);
         }
     }
 
@@ -212,7 +212,11 @@ impl SimulatedCluster {
                 true => simulation.crash(host),
                 false => simulation.start(host),
             }
-            simulation.pause(host, is_paused);
+            if simulation.limits_memory() {
+                simulation.set_hung(host, hangs || is_paused);
+            } else {
+                simulation.pause(host, is_paused);
+            }
             simulation.set_full(host, is_full);
         }
         self.enforce_links(&faults);

@@ -1,0 +1,44 @@
+//! Hung disks: no sync completes, and what waits for the disk uses up the node's memory.
+//!
+//! The node keeps gossiping, so its peers have no lasting reason to suspect it. Bytes are not
+//! counted: the memory lasts for a time that the settings give.
+
+use std::time::Duration;
+
+use super::Cluster;
+use crate::event::Event;
+
+impl Cluster {
+    /// Hangs the disk at a host until it is lost, or lets it resume.
+    pub fn set_hung(&mut self, host: usize, is_hung: bool) {
+        let at = &mut self.hosts[host];
+        if std::mem::replace(&mut at.is_hung, is_hung) == is_hung {
+            return;
+        }
+        if let Some(process) = &mut at.process
+            && let Some(step) = process.hung_sync.take()
+        {
+            self.events.add(self.now_us, Event::Synced { of: process.run, step });
+        }
+        let change = if is_hung { "hangs" } else { "resumes" };
+        self.trace_member(host, &format!("has a disk that {change}"));
+        self.trace_entry(host, || format!("its disk {change}"));
+    }
+
+    /// Whether a hung disk uses up its node's memory.
+    pub fn limits_memory(&self) -> bool {
+        self.settings.out_of_memory_after_ms.is_some()
+    }
+
+    /// Whether a node refuses all client requests at admission, and drops its shards' messages.
+    pub(super) fn is_out_of_memory(&self, host: usize) -> bool {
+        let limit = self.settings.out_of_memory_after_ms.map(Duration::from_millis);
+        self.hosts[host].is_hung && limit.is_some_and(|limit| self.sync_age(host) > limit)
+    }
+
+    /// Returns the age of a node's running sync; zero if none is running.
+    fn sync_age(&self, host: usize) -> Duration {
+        let since_us = self.hosts[host].process.as_ref().and_then(|of| of.syncing_since_us);
+        Duration::from_micros(since_us.map_or(0, |since_us| self.now_us - since_us))
+    }
+}
