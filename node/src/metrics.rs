@@ -194,7 +194,7 @@ impl Outcome {
             Response::Found { .. } | Response::Held { .. } | Response::Written { .. } => Self::Ok,
             Response::Refused(refusal) => match refusal {
                 Refusal::Unavailable { .. } | Refusal::OwnersSilent { .. } => Self::Unavailable,
-                Refusal::Overloaded => Self::Overloaded,
+                Refusal::Overloaded | Refusal::DiskStalled => Self::Overloaded,
                 Refusal::NotReady | Refusal::Corrupt => Self::Node,
                 Refusal::DiskFull => Self::DiskFull,
                 Refusal::KeyEmpty

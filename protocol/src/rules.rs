@@ -153,6 +153,10 @@ mutants! {
     /// A request that is retried locally after a forwarding timeout may be reported as a definite
     /// failure.
     TakenBackIsAsNew = "taken-back-is-as-new" of "F1",
+    /// A client sends a register put to another node while an attempt's outcome is unknown.
+    ClientRepeatsPut = "client-repeats-put" of "F1",
+    /// A client reports a definite failure although an attempt got no response.
+    SilenceIsDefinite = "silence-is-definite" of "F1",
     /// A reap round collects verdicts only from owners.
     ReapWhenAllHoldIt = "reap-when-all-hold-it" of "T1",
     /// A node computes its reap verdict on request, instead of when it adopts the round's view.
@@ -297,6 +301,12 @@ mutants! {
     UnknownOutcomeIsSplit = "unknown-outcome-is-split" of "O2",
     /// Changes that cannot reach their quorum keep their turns in the window of all large carts.
     QuorumsShareWindow = "quorums-share-window" of "O2",
+    /// A client takes a stalled disk for a hot key, and so asks only owners.
+    StalledOwnerBlocksFallbacks = "stalled-owner-blocks-fallbacks" of "O3",
+    /// A client waits for a silent node until the timeout.
+    ClientNeverHedges = "client-never-hedges" of "O3",
+    /// Failover takes a token from the retry budget, as a retry does.
+    FailoverNeedsToken = "failover-needs-token" of "O3",
     /// A command of a newer wire version is proposed although a node is not known to support it.
     UpgradeSkipsCheck = "upgrade-skips-check" of "U1",
     /// A peer's wire version outlives its connection, although the peer may have been rolled back.

@@ -180,7 +180,7 @@ impl Atomic {
                 AtomicError::Unavailable(cause.unwrap_or(Error::Contended))
             }
             Failure::Unknown(cause) => AtomicError::Unknown(cause.unwrap_or(Error::Contended)),
-            Failure::Rejected(cause @ Error::Refused(Refusal::Overloaded)) => {
+            Failure::Rejected(cause @ Error::Refused(refusal)) if refusal.is_overload() => {
                 AtomicError::Unavailable(cause)
             }
             Failure::Rejected(cause) => AtomicError::Rejected(cause),
@@ -242,7 +242,7 @@ impl Store for Register {
             // Rival promises have filled the key. The next round reads them, and so replaces them.
             Error::Refused(Refusal::TooManySiblings(_)) => true,
             // A new round would bypass the retry budget.
-            Error::Refused(Refusal::Overloaded) => false,
+            Error::Refused(refusal) if refusal.is_overload() => false,
             Error::Refused(refusal) => refusal.is_node_specific(),
             Error::Unavailable { .. }
             | Error::Unknown(_)

@@ -8,6 +8,7 @@ use cartwheel_protocol::{
     object::{Entry, Object},
     request::{Operation, Refusal, Request, Response},
     requests::retry::{Ambiguity, Candidate, DIRECTORY_MAX_AGE, GRACE, HEDGE_DELAY, Policy},
+    rules::Rules,
 };
 use cartwheel_rpc::ids::new_put_id;
 use futures::{FutureExt, future::BoxFuture};
@@ -313,6 +314,7 @@ impl Client {
             hedge_delay: self.config.hedge_delay,
             grace: self.config.grace,
             is_single: matches!(options.target, Target::Only(_)),
+            rules: Rules::sound(),
         };
         attempts::execute(&self.routes, request, options.target, policy).boxed()
     }

@@ -47,6 +47,7 @@ impl From<Error> for Failure {
         let status = match &error {
             Error::Refused(
                 Refusal::Overloaded
+                | Refusal::DiskStalled
                 | Refusal::NotReady
                 | Refusal::Corrupt
                 | Refusal::DiskFull
@@ -100,7 +101,10 @@ mod tests {
     #[test]
     fn refusal_that_a_retry_can_overcome_is_a_503_with_retry_after() {
         let response = |refusal| Failure::from(Error::Refused(refusal)).into_response();
-        for temporary in [Refusal::Overloaded, Refusal::Closed, Refusal::DiskFull].map(response) {
+        for temporary in
+            [Refusal::Overloaded, Refusal::DiskStalled, Refusal::Closed, Refusal::DiskFull]
+                .map(response)
+        {
             assert_eq!(temporary.status(), StatusCode::SERVICE_UNAVAILABLE);
             assert_eq!(temporary.headers()[RETRY_AFTER], "1");
         }

@@ -28,7 +28,7 @@ use tarpc::{
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::{
-    Common, NodeService, Stage, clamped,
+    Common, NodeService, Stage, blame_stalled_disk, clamped,
     refusals::Sender,
     responses::{Counted, Responses},
     slow_readers,
@@ -137,10 +137,13 @@ impl<S: NodeService> ClientLink<S> {
 
 impl<S: NodeService> ClientApi for ClientLink<S> {
     async fn request(self, _: Context, request: Bytes) -> Result<EncodedResponse, RequestError> {
-        let (request, _permit) = self.admit(&request.0)?;
         // This future is dropped if the client cancels, for example because another node was
         // faster.
-        Ok(encode_reply(self.service.handle(request).await))
+        let result = match self.admit(&request.0) {
+            Ok((request, _permit)) => Ok(self.service.handle(request).await),
+            Err(rejected) => Err(rejected),
+        };
+        blame_stalled_disk(result, || self.service.commit_age()).map(encode_reply)
     }
 
     async fn directory(self, _: Context) -> Option<Directory> {

@@ -11,6 +11,7 @@ use cartwheel_protocol::{
     id::{AddId, ClusterId, Incarnation, NodeId},
     membership::{LastSeenIncarnation, Stamped},
     request::Request,
+    requests::stall::refuse_forwarded,
     rules::HAS_MUTANTS,
 };
 use cartwheel_rpc::{
@@ -35,7 +36,7 @@ use crate::{
     shard::{Reply, Router, ShardStatus, pool::pending},
     store::StoreId,
     system::process::resident_bytes,
-    transport::TcpPeers,
+    transport::{Dropped, PeerTransport, TcpPeers},
 };
 
 /// The version of the binary, with a suffix for builds that include mutants.
@@ -250,7 +251,18 @@ impl NodeService for NodeHandle {
         self.router.memory()
     }
 
-    fn deliver(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Overloaded> {
+    fn commit_age(&self) -> Duration {
+        self.space.commit_age()
+    }
+
+    fn deliver(&self, from: NodeId, mut messages: Vec<Message>) -> Result<(), Overloaded> {
+        let commit_age = self.commit_age();
+        messages.retain(|message| {
+            let Some(refusal) = refuse_forwarded(message, commit_age) else { return true };
+            // The protocol treats a dropped message as network loss.
+            let _: Result<(), Dropped> = self.peers.send(from, &refusal);
+            false
+        });
         if self.router.deliver(from, messages) { Ok(()) } else { Err(Overloaded) }
     }
 

@@ -36,7 +36,8 @@ use cartwheel_protocol::{
     BarrierStatus, Message, PassScope,
     id::{AddId, NodeId},
     membership::{LastSeenIncarnation, Stamped},
-    request::Request,
+    request::{Refusal, Request, Response},
+    requests::stall,
 };
 use cartwheel_rpc::{
     codec::FrameError,
@@ -76,6 +77,9 @@ pub(crate) trait NodeService: Send + Sync + 'static {
 
     /// Returns the memory budget, against which responses count.
     fn memory(&self) -> &Memory;
+
+    /// Returns the age of the running commit; zero if none is running.
+    fn commit_age(&self) -> Duration;
 
     /// Queues a peer's messages in order, without blocking.
     fn deliver(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Overloaded>;
@@ -122,6 +126,23 @@ pub(crate) trait NodeService: Send + Sync + 'static {
 
     /// Returns the node's state and counters.
     fn status(&self) -> Status;
+}
+
+/// Replaces a refusal for overload, by the server or by a shard, if its cause is a stalled disk
+/// (rule O3).
+fn blame_stalled_disk(
+    result: Result<Reply, RequestError>,
+    commit_age: impl FnOnce() -> Duration,
+) -> Result<Reply, RequestError> {
+    let is_overloaded = matches!(
+        result,
+        Ok(Reply { response: Response::Refused(Refusal::Overloaded), .. })
+            | Err(RequestError::Overloaded)
+    );
+    if is_overloaded && let Some(refusal) = stall::instead_of_overload(commit_age()) {
+        return Ok(Response::Refused(refusal).into());
+    }
+    result
 }
 
 /// The queue is full and the messages were dropped. The protocol treats this as message loss.

@@ -85,6 +85,10 @@ impl NodeService for Node {
         self.memory.get_or_init(|| Memory::new(64 << 20, 0))
     }
 
+    fn commit_age(&self) -> Duration {
+        Duration::ZERO
+    }
+
     fn deliver(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Overloaded> {
         if *self.rejects_batches.lock().unwrap() {
             return Err(Overloaded);

@@ -61,7 +61,6 @@ pub(crate) trait PeerTransport: Send + Sync + 'static {
     fn flush(&self, to: NodeId);
 
     /// Sends one message.
-    #[cfg(test)]
     fn send(&self, to: NodeId, message: &Message) -> Result<(), Dropped> {
         self.queue(to, message).map(|()| self.flush(to))
     }

@@ -227,7 +227,8 @@ async fn strict_read(client: &Client, number: usize) -> Option<Vec<Vec<u8>>> {
             Refusal::Unavailable { .. }
             | Refusal::Corrupt
             | Refusal::NotReady
-            | Refusal::Overloaded,
+            | Refusal::Overloaded
+            | Refusal::DiskStalled,
         )))) => None,
         Ok(Ok(Ok(
             other @ (Response::Held { .. } | Response::Written { .. } | Response::Refused(_)),

@@ -266,7 +266,7 @@ impl From<Failure> for CallError {
     fn from(failure: Failure) -> Self {
         let mut error = Self::new(!matches!(failure, Failure::Unknown(_)), failure.to_string());
         error.kind = match failure {
-            Failure::Refused(Refusal::Overloaded) => Some(ErrorKind::Overloaded),
+            Failure::Refused(refusal) if refusal.is_overload() => Some(ErrorKind::Overloaded),
             Failure::Refused(Refusal::TooManySiblings(_)) => Some(ErrorKind::TooManySiblings),
             Failure::Refused(Refusal::TooOld(floor)) => {
                 error.floor_ms = Some(floor.time_ms());

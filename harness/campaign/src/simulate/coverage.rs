@@ -214,6 +214,7 @@ impl Seen {
         self.samples.push(match value {
             Observed::Input(input) => ("Input", format!("{input:?}")),
             Observed::Effect(effect) => ("Effect", format!("{effect:?}")),
+            Observed::Response(response) => ("Response", format!("{response:?}")),
             Observed::Stored(stored) => ("Stored", format!("{stored:?}")),
             Observed::MemberInput(input) => ("MemberInput", format!("{input:?}")),
         });

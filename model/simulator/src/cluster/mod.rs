@@ -116,6 +116,8 @@ pub struct Cluster {
 /// A value that passes between the simulator and the core.
 #[derive(Clone, Copy, Debug, Hash)]
 pub enum Observed<'a> {
+    /// A node's response to a client.
+    Response(&'a Response),
     /// An input of a shard.
     Input(&'a Input),
     /// An effect of a shard.
@@ -408,8 +410,8 @@ impl Cluster {
             return;
         }
         match event {
-            Event::Envelope { to, envelope: Envelope::Shard(_), .. }
-                if self.is_out_of_memory(to) => {}
+            Event::Envelope { to, from, envelope: Envelope::Shard(message) }
+                if self.turn_away(to, from, &message) => {}
             Event::Envelope { to, from, envelope } => self.deliver(to, from, envelope),
             Event::Timer { of, shard, timer, set } => {
                 if let Some(process) = self.process_of(of)
@@ -506,12 +508,21 @@ impl Cluster {
     }
 
     /// Delivers a request's outcome to its client after a network delay.
-    pub(crate) fn respond(&mut self, from: usize, number: u64, outcome: RequestOutcome) {
+    pub(crate) fn respond(&mut self, from: usize, number: u64, mut outcome: RequestOutcome) {
+        if let RequestOutcome::Response(response) = &mut outcome {
+            self.blame_stalled_disk(from, response);
+            self.observer.iter().for_each(|observe| observe(Observed::Response(response)));
+        }
         let mut at_us = self.now_us + self.client_delay_us(from);
         if let Some(zone) = self.client_zones.remove(&number) {
             at_us += self.zone_delay_us(zone, from);
         }
         self.events.add(at_us, Event::RequestOutcome { number, outcome });
+    }
+
+    /// Returns the cluster's settings.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
     }
 
     /// The true wall-clock time, without skew, in milliseconds since 1970.

@@ -5,8 +5,15 @@
 
 use std::time::Duration;
 
+use cartwheel_protocol::{
+    Message,
+    id::NodeId,
+    request::{Refusal, Response},
+    requests::stall,
+};
+
 use super::Cluster;
-use crate::event::Event;
+use crate::event::{Envelope, Event};
 
 impl Cluster {
     /// Hangs the disk at a host until it is lost, or lets it resume.
@@ -25,9 +32,21 @@ impl Cluster {
         self.trace_entry(host, || format!("its disk {change}"));
     }
 
-    /// Whether a hung disk uses up its node's memory.
-    pub fn limits_memory(&self) -> bool {
-        self.settings.out_of_memory_after_ms.is_some()
+    /// Refuses or drops a peer's message before it reaches a shard, if the node must, and returns
+    /// whether it did.
+    pub(super) fn turn_away(&mut self, host: usize, from: NodeId, message: &Message) -> bool {
+        let Some(refusal) = stall::refuse_forwarded(message, self.sync_age(host)) else {
+            return self.is_out_of_memory(host);
+        };
+        self.send(host, from, Envelope::Shard(Box::new(refusal)));
+        true
+    }
+
+    /// Replaces a refusal for overload if its cause is a stalled disk (rule O3).
+    pub(super) fn blame_stalled_disk(&self, host: usize, response: &mut Response) {
+        if let Response::Refused(refusal @ Refusal::Overloaded) = response {
+            *refusal = stall::instead_of_overload(self.sync_age(host)).unwrap_or(*refusal);
+        }
     }
 
     /// Whether a node refuses all client requests at admission, and drops its shards' messages.

@@ -82,7 +82,7 @@ async fn send(client: &Client, write: Write) -> Result<(), BackupError> {
             Err(Error::Refused(Refusal::UnknownBucket)) if began.elapsed() < MAX_LAYOUT_LAG => {
                 tokio::time::sleep(POLL_EVERY).await;
             }
-            Err(Error::Refused(Refusal::Overloaded)) if began.elapsed() < WRITE_TIMEOUT => {
+            Err(Error::Refused(why)) if why.is_overload() && began.elapsed() < WRITE_TIMEOUT => {
                 tokio::time::sleep(POLL_EVERY).await;
             }
             Err(Error::Refused(Refusal::OtherRestore)) => return Err(super::interfered(&bucket)),

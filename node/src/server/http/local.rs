@@ -9,7 +9,10 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::Pages;
 use crate::{
-    control::SharedClock, load::memory::Part, server::NodeService, shard::Router,
+    control::SharedClock,
+    load::memory::Part,
+    server::{NodeService, blame_stalled_disk},
+    shard::Router,
     system::clock::WallClock,
 };
 
@@ -60,9 +63,15 @@ impl LocalNode for OwnNode {
 
     fn request(&self, request: Request) -> LocalResponse {
         let admitted = self.admit();
+        let pages = self.pages.clone();
         Box::pin(async move {
-            let (router, _permit) = admitted?;
-            Ok(router.request(request).await.response)
+            let result = match admitted {
+                Ok((router, _permit)) => Ok(router.request(request).await),
+                Err(rejected) => Err(rejected),
+            };
+            let commit_age = || Some(pages.upgrade()?.serving()?.0.commit_age());
+            let reply = blame_stalled_disk(result, || commit_age().unwrap_or_default())?;
+            Ok(reply.response)
         })
     }
 

@@ -131,6 +131,7 @@ pub(super) fn refusals() -> Vec<Refusal> {
         Refusal::OtherRestore,
         Refusal::TooManyAdditions(1_001),
         Refusal::UncoveredEntry,
+        Refusal::DiskStalled,
     ]
 }
 

@@ -14,7 +14,10 @@ use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::time::Duration;
 
 use super::Reply;
-use crate::request::{Refusal, Request, Response};
+use crate::{
+    request::{Refusal, Request, Response},
+    rules::{Mutant, Rules},
+};
 
 /// The capacity of the token bucket.
 pub const MAX_TOKENS: u32 = 32;
@@ -35,6 +38,8 @@ pub struct RetryBudget<N> {
     last_reads: BTreeMap<N, Duration>,
     /// The same for writes, because a node with a hung disk still serves reads.
     last_writes: BTreeMap<N, Duration>,
+    /// The latest time at which each node was found to be out of service.
+    last_outages: BTreeMap<N, Duration>,
     /// Each clone of this is a permit that an operation holds.
     permits: BackoffPermit,
 }
@@ -47,6 +52,7 @@ pub(super) struct BackoffPermit(Arc<()>);
 #[derive(Debug)]
 pub(super) struct AttemptLog<N> {
     is_read: bool,
+    rules: Rules,
     attempts: Vec<LoggedAttempt<N>>,
 }
 
@@ -77,6 +83,7 @@ impl<N> Default for RetryBudget<N> {
             full_at: Duration::ZERO,
             last_reads: BTreeMap::new(),
             last_writes: BTreeMap::new(),
+            last_outages: BTreeMap::new(),
             permits: BackoffPermit::default(),
         }
     }
@@ -133,6 +140,17 @@ impl<N: Clone + Ord> RetryBudget<N> {
         }
     }
 
+    /// Records that a node is out of service. Operations that it has refused for overload thus need
+    /// no token each to find that out.
+    pub(super) fn record_outage(&mut self, node: N, now: Duration) {
+        self.last_outages.insert(node, now);
+    }
+
+    /// Returns whether a node has been found to be out of service at the time `since` or later.
+    pub(super) fn has_had_outage(&self, node: &N, since: Duration) -> bool {
+        self.last_outages.get(node).is_some_and(|at| *at >= since)
+    }
+
     /// Returns a permit to back off after a refusal for overload, unless all are taken.
     pub(super) fn try_back_off(&self) -> Option<BackoffPermit> {
         (Arc::strong_count(&self.permits.0) <= MAX_BACKING_OFF).then(|| self.permits.clone())
@@ -143,15 +161,17 @@ impl<N: Clone + Ord> RetryBudget<N> {
         let is_serving = |node: &N| last.get(node).is_some_and(|at| *at > since);
         log.attempts.iter().all(|earlier| {
             let is_busy = matches!(earlier.end, None | Some(AttemptEnd::Overloaded));
-            earlier.node != *to && (!is_busy || (is_serving(to) && !is_serving(&earlier.node)))
+            earlier.node != *to
+                && (!is_busy || (is_serving(to) && !is_serving(&earlier.node)))
+                && !log.rules.mutant(Mutant::FailoverNeedsToken)
         })
     }
 }
 
 impl<N> AttemptLog<N> {
     /// Starts the log of an operation.
-    pub(super) fn new(request: &Request) -> Self {
-        Self { is_read: request.operation.is_read(), attempts: Vec::new() }
+    pub(super) fn new(request: &Request, rules: Rules) -> Self {
+        Self { is_read: request.operation.is_read(), rules, attempts: Vec::new() }
     }
 
     /// Returns whether a node has refused the operation for overload.
@@ -162,7 +182,7 @@ impl<N> AttemptLog<N> {
 
 impl AttemptEnd {
     pub(super) fn of(reply: &Reply) -> Self {
-        if reply.refusal() == Some(Refusal::Overloaded) {
+        if reply.refusal().is_some_and(Refusal::is_overload) {
             return Self::Overloaded;
         }
         match reply {
@@ -182,7 +202,7 @@ mod tests {
 
     /// Starts a write at `node`.
     fn write(budget: &mut RetryBudget<u8>, node: u8) -> AttemptLog<u8> {
-        let mut log = AttemptLog { is_read: false, attempts: Vec::new() };
+        let mut log = AttemptLog { is_read: false, rules: Rules::sound(), attempts: Vec::new() };
         assert!(budget.admit(&mut log, &node, DELAY, NOW), "a first attempt is free");
         log
     }

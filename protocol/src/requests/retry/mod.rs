@@ -13,6 +13,10 @@
 //! Hedges and retries draw on the client's [`RetryBudget`]. An operation that finds it empty backs
 //! off, and so does one that has asked every node. If it was refused for overload and many such
 //! operations wait already, it fails instead (O3).
+//!
+//! While an owner is overloaded, an operation asks no other nodes than owners: they would forward a
+//! hot key past the owners' queues, or store hints for it. An owner whose disk has
+//! [stalled](super::stall) counts as down instead.
 
 mod attempts;
 mod budget;

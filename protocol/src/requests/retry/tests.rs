@@ -9,6 +9,7 @@ use crate::{
     id::PutId,
     key::Key,
     request::{Operation, Refusal, Request, Response},
+    rules::Rules,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -61,8 +62,13 @@ impl Routing for Client {
 fn begin(operation: Operation) -> Attempts<u8> {
     let key = Key::new(BucketName::new("b").expect("a valid name"), *b"k");
     let request = Request { key, operation, quorum: None, strict: false, timeout_ms: 0 };
-    let policy =
-        Policy { timeout: TIMEOUT, hedge_delay: HEDGE_DELAY, grace: GRACE, is_single: false };
+    let policy = Policy {
+        timeout: TIMEOUT,
+        hedge_delay: HEDGE_DELAY,
+        grace: GRACE,
+        is_single: false,
+        rules: Rules::sound(),
+    };
     Attempts::new(request, policy, Duration::ZERO)
 }
 
@@ -130,12 +136,39 @@ fn refusal_is_not_definite_while_another_attempt_runs() {
 }
 
 #[test]
-fn overload_is_retried_only_at_owners_and_within_the_budget() {
-    let (asked, result) = run(change(), |_| Some(refused(Refusal::Overloaded)));
-    assert_eq!(result, Err(Failure::Refused(Refusal::Overloaded)));
-    assert!(asked.iter().all(|node| *node <= 3), "{asked:?}");
-    let tokens = MAX_TOKENS as usize + 10 * TIMEOUT.as_secs() as usize;
-    assert!((4..=1 + tokens).contains(&asked.len()), "{asked:?}");
+fn overload_is_retried_within_the_budget_and_only_a_stall_at_non_owners() {
+    for (refusal, last_asked) in [(Refusal::Overloaded, 3), (Refusal::DiskStalled, 5)] {
+        let (asked, result) = run(change(), |_| Some(refused(refusal)));
+        assert_eq!(result, Err(Failure::Refused(refusal)));
+        assert_eq!(asked.iter().max(), Some(&last_asked), "{refusal}");
+        let tokens = MAX_TOKENS as usize + 10 * TIMEOUT.as_secs() as usize;
+        assert!((6..=1 + tokens).contains(&asked.len()), "{asked:?}");
+    }
+}
+
+#[test]
+fn overloaded_owner_blocks_non_owners_only_until_it_is_out_of_service() {
+    let down = || Reply::NotSent("connection refused".into());
+    let unwell = [Refusal::DiskStalled, Refusal::DiskFull, Refusal::NotReady].map(refused);
+    for later in unwell.into_iter().chain([down()]) {
+        let mut first = Some(refused(Refusal::Overloaded));
+        let run = run(put(), |node| match node {
+            1 => first.take().or_else(|| Some(later.clone())),
+            2 | 3 => Some(down()),
+            _ => Some(Reply::Answered(WRITTEN)),
+        });
+        assert_eq!(run, (vec![1, 2, 3, 1, 2, 3, 4], Ok(WRITTEN)), "{later:?}");
+    }
+}
+
+#[test]
+fn overloaded_non_owner_does_not_block_the_next() {
+    let run = run(put(), |node| match node {
+        4 => Some(refused(Refusal::Overloaded)),
+        5 => Some(Reply::Answered(WRITTEN)),
+        _ => Some(Reply::NotSent("connection refused".into())),
+    });
+    assert_eq!(run, (vec![1, 2, 3, 4, 5], Ok(WRITTEN)));
 }
 
 #[test]

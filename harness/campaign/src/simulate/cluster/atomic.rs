@@ -129,7 +129,7 @@ impl Store for Register<'_> {
 
     fn is_transient(failure: &Failure) -> bool {
         match failure {
-            Failure::Refused(Refusal::Overloaded) => false,
+            Failure::Refused(refusal) if refusal.is_overload() => false,
             Failure::Refused(refusal) => {
                 refusal.is_node_specific() || matches!(refusal, Refusal::TooManySiblings(_))
             }

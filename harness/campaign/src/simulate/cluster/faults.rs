@@ -212,7 +212,7 @@ impl SimulatedCluster {
                 true => simulation.crash(host),
                 false => simulation.start(host),
             }
-            if simulation.limits_memory() {
+            if simulation.settings().out_of_memory_after_ms.is_some() {
                 simulation.set_hung(host, hangs || is_paused);
             } else {
                 simulation.pause(host, is_paused);
