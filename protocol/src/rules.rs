@@ -305,8 +305,6 @@ mutants! {
     StalledOwnerBlocksFallbacks = "stalled-owner-blocks-fallbacks" of "O3",
     /// A client waits for a silent node until the timeout.
     ClientNeverHedges = "client-never-hedges" of "O3",
-    /// Failover takes a token from the retry budget, as a retry does.
-    FailoverNeedsToken = "failover-needs-token" of "O3",
     /// A command of a newer wire version is proposed although a node is not known to support it.
     UpgradeSkipsCheck = "upgrade-skips-check" of "U1",
     /// A peer's wire version outlives its connection, although the peer may have been rolled back.

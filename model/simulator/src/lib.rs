@@ -19,9 +19,10 @@
 //! The [`Network`] drops, duplicates, delays and reorders messages, and [`Cluster::set_link`] cuts
 //! or throttles links. Nodes can be paused, restarted with a different number of shards, or
 //! crashed, which keeps an arbitrary prefix of each shard's unsynced steps. Disks can be lost,
-//! corrupted or full, and clocks skewed. An [`Adversary`] injects faults at specific protocol
-//! steps, and [`Neighbours`] add hot keys. The caller must stay within the fault budget
-//! (`docs/reference/rules.md`): a cluster that loses W disks may lose a write.
+//! corrupted or full, or hang until their node is out of memory, and clocks can be skewed. An
+//! [`Adversary`] injects faults at specific protocol steps, and [`Neighbours`] add hot keys. The
+//! caller must stay within the fault budget (`docs/reference/rules.md`): a cluster that loses W
+//! disks may lose a write.
 //!
 //! # Invariants
 //!

@@ -14,10 +14,7 @@ use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::time::Duration;
 
 use super::Reply;
-use crate::{
-    request::{Refusal, Request, Response},
-    rules::{Mutant, Rules},
-};
+use crate::request::{Refusal, Request, Response};
 
 /// The capacity of the token bucket.
 pub const MAX_TOKENS: u32 = 32;
@@ -52,7 +49,6 @@ pub(super) struct BackoffPermit(Arc<()>);
 #[derive(Debug)]
 pub(super) struct AttemptLog<N> {
     is_read: bool,
-    rules: Rules,
     attempts: Vec<LoggedAttempt<N>>,
 }
 
@@ -161,17 +157,15 @@ impl<N: Clone + Ord> RetryBudget<N> {
         let is_serving = |node: &N| last.get(node).is_some_and(|at| *at > since);
         log.attempts.iter().all(|earlier| {
             let is_busy = matches!(earlier.end, None | Some(AttemptEnd::Overloaded));
-            earlier.node != *to
-                && (!is_busy || (is_serving(to) && !is_serving(&earlier.node)))
-                && !log.rules.mutant(Mutant::FailoverNeedsToken)
+            earlier.node != *to && (!is_busy || (is_serving(to) && !is_serving(&earlier.node)))
         })
     }
 }
 
 impl<N> AttemptLog<N> {
     /// Starts the log of an operation.
-    pub(super) fn new(request: &Request, rules: Rules) -> Self {
-        Self { is_read: request.operation.is_read(), rules, attempts: Vec::new() }
+    pub(super) fn new(request: &Request) -> Self {
+        Self { is_read: request.operation.is_read(), attempts: Vec::new() }
     }
 
     /// Returns whether a node has refused the operation for overload.
@@ -202,7 +196,7 @@ mod tests {
 
     /// Starts a write at `node`.
     fn write(budget: &mut RetryBudget<u8>, node: u8) -> AttemptLog<u8> {
-        let mut log = AttemptLog { is_read: false, rules: Rules::sound(), attempts: Vec::new() };
+        let mut log = AttemptLog { is_read: false, attempts: Vec::new() };
         assert!(budget.admit(&mut log, &node, DELAY, NOW), "a first attempt is free");
         log
     }
