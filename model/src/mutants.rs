@@ -169,11 +169,15 @@ pub const DECREED: &[Caught] = &[
 /// The mutants of code that the model does not run. The simulator catches each in the scenario of
 /// the same name in `model/simulator/seeds`.
 pub const SIMULATED: &[Mutant] = &[
+    Mutant::ClientRepeatsPut,
+    Mutant::SilenceIsDefinite,
     Mutant::SharedChangeDropsAddition,
     Mutant::QuorumsShareChange,
     Mutant::RefusalAnswersAll,
     Mutant::UnknownOutcomeIsSplit,
     Mutant::QuorumsShareWindow,
+    Mutant::StalledOwnerBlocksFallbacks,
+    Mutant::ClientNeverHedges,
     Mutant::UpgradeSkipsCheck,
     Mutant::UpgradeTrustsClosed,
     Mutant::GossipIgnoresVersion,

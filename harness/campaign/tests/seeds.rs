@@ -46,6 +46,18 @@ fn seeds_with_noisy_neighbours_catch_mutants_of_the_request_queue() {
     }
 }
 
+/// Both mutants only refuse writes, so this also shows that such scenarios are judged.
+#[test]
+fn seeds_with_three_nodes_out_of_service_catch_clients_that_do_not_fail_over() {
+    for mutant in Mutant::ALL.iter().filter(|mutant| HAS_MUTANTS && mutant.rule() == "O3") {
+        let rules = Rules::with_mutant(Some(*mutant)).expect("there are mutants");
+        let has_three_out = |of: &Scenario| of.schedule.faults.len() == 3 && of.clients.carts == 8;
+        let scenarios = (0..1_000).map(Scenario::draw).filter(has_three_out);
+        let kind = scenarios.filter_map(|of| play(&of, rules).failure).map(|of| of.kind).next();
+        assert_eq!(kind, Some(Kind::Refused), "{mutant}");
+    }
+}
+
 /// The nodes are correct, so only the linearizability checker can detect these mutants. The others
 /// need rarer interleavings, deletions or longer-lived keys, and are left to the model.
 #[test]

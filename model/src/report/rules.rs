@@ -48,6 +48,7 @@ pub const RULES: &[Rule] = &[
     rule("L3", "a change finishes only when the new owners have caught up"),
     rule("L4", "a sloppy request keeps the view in which it began"),
     rule("O2", "a hot key or an unreachable quorum queues by itself"),
+    rule("O3", "a client fails over, but never multiplies an overload"),
     rule(
         "U1",
         "a new message, command or stored encoding is used only when every node understands it",
@@ -160,7 +161,7 @@ mod tests {
     use crate::mutants::CAUGHT;
 
     const DESIGNED: &str =
-        "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 D1 Q1 Q2 Q3 H1 H2 H3 B1 F1 T1 W1 L0 L1 L2 L3 L4 O2 U1";
+        "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 D1 Q1 Q2 Q3 H1 H2 H3 B1 F1 T1 W1 L0 L1 L2 L3 L4 O2 O3 U1";
 
     #[test]
     fn every_rule_and_every_mutant_is_in_the_table() {
