@@ -52,6 +52,7 @@ pub(crate) struct Node {
     pub(crate) delivered: Mutex<Vec<(NodeId, Message)>>,
     pub(crate) gossip: Mutex<Vec<(NodeId, Stamped)>>,
     pub(crate) rejects_batches: Mutex<bool>,
+    pub(crate) commit_age: Mutex<Duration>,
     /// The seeds in the status, with which a test makes that response large.
     pub(crate) seeds: Mutex<Vec<String>>,
     memory: OnceLock<Memory>,
@@ -86,7 +87,7 @@ impl NodeService for Node {
     }
 
     fn commit_age(&self) -> Duration {
-        Duration::ZERO
+        *self.commit_age.lock().unwrap()
     }
 
     fn deliver(&self, from: NodeId, messages: Vec<Message>) -> Result<(), Overloaded> {

@@ -9,7 +9,8 @@ use cartwheel_protocol::{
     context::{Binding, Context},
     format::{self, DisjointFormats, Formats},
     id::ClusterId,
-    request::{Operation, Request},
+    request::{Operation, Refusal, Request, Response},
+    requests::stall::MAX_COMMIT_AGE,
     version::VersionVector,
 };
 use cartwheel_rpc::{
@@ -216,6 +217,24 @@ async fn corrupt_requests_are_refused_before_dispatch() {
     let garbage = api.request(context::current(), Bytes(vec![1, 2, 3])).await.unwrap();
     assert!(matches!(garbage, Err(RequestError::Undecodable(_))), "{garbage:?}");
     assert!(cluster.nodes[0].requests().is_empty());
+}
+
+#[tokio::test]
+async fn overload_is_blamed_on_the_disk_if_a_commit_hangs() {
+    let overloaded = Response::Refused(Refusal::Overloaded);
+    let stalled = Attempt::Answered(Response::Refused(Refusal::DiskStalled));
+    for (requests_in_flight, commit_age, expected) in [
+        (1, Duration::ZERO, Attempt::Answered(overloaded.clone())),
+        (1, MAX_COMMIT_AGE, stalled.clone()),
+        (0, MAX_COMMIT_AGE, stalled),
+    ] {
+        let cluster = Cluster::start(&Limits { requests_in_flight, ..Limits::default() }).await;
+        cluster.nodes[0].will([Act::Respond(overloaded.clone())]);
+        *cluster.nodes[0].commit_age.lock().unwrap() = commit_age;
+        let connection =
+            Connection::open(&cluster.addresses[0], &ConnectOptions::default()).await.unwrap();
+        assert_eq!(connection.request(&get(5_000), Duration::from_secs(5)).await, expected);
+    }
 }
 
 #[tokio::test]

@@ -8,7 +8,8 @@
 //! failover if it goes to a node that the operation has not reached yet, and either no earlier
 //! attempt has found a *busy* (silent or overloaded) node, or the new node has just served such an
 //! operation and no busy one has. In an overload all nodes serve some operations, and in a stall
-//! none does.
+//! none does. The first stalled disk that an operation meets counts as a dead node, and further ones
+//! count as busy, so that a stall of all disks at most doubles the requests.
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::time::Duration;
@@ -67,6 +68,8 @@ pub(super) enum AttemptEnd {
     Served,
     /// The node refused the request for overload.
     Overloaded,
+    /// The node refused it because its disk has stalled.
+    Stalled,
     /// The request did not leave the client.
     NotSent,
     /// The node gave another response, or none.
@@ -120,7 +123,9 @@ impl<N: Clone + Ord> RetryBudget<N> {
     ) {
         let at = log.attempts.iter().rposition(|it| it.node == node && it.end.is_none());
         let at = at.expect("a client makes only the attempts that were admitted");
-        log.attempts[at].end = Some(end);
+        let has_met_stall = log.attempts.iter().any(|it| it.end == Some(AttemptEnd::Stalled));
+        let is_second_stall = end == AttemptEnd::Stalled && has_met_stall;
+        log.attempts[at].end = Some(if is_second_stall { AttemptEnd::Overloaded } else { end });
         let token = if log.attempts[at].has_token { TOKEN } else { Duration::ZERO };
         match end {
             AttemptEnd::Served => {
@@ -132,7 +137,7 @@ impl<N: Clone + Ord> RetryBudget<N> {
                 self.full_at = self.full_at.saturating_sub(token);
                 log.attempts.remove(at);
             }
-            AttemptEnd::Overloaded | AttemptEnd::Other => {}
+            AttemptEnd::Overloaded | AttemptEnd::Stalled | AttemptEnd::Other => {}
         }
     }
 
@@ -170,14 +175,18 @@ impl<N> AttemptLog<N> {
 
     /// Returns whether a node has refused the operation for overload.
     pub(super) fn has_met_overload(&self) -> bool {
-        self.attempts.iter().any(|attempt| attempt.end == Some(AttemptEnd::Overloaded))
+        self.attempts
+            .iter()
+            .any(|it| matches!(it.end, Some(AttemptEnd::Overloaded | AttemptEnd::Stalled)))
     }
 }
 
 impl AttemptEnd {
     pub(super) fn of(reply: &Reply) -> Self {
-        if reply.refusal().is_some_and(Refusal::is_overload) {
-            return Self::Overloaded;
+        match reply.refusal() {
+            Some(Refusal::Overloaded) => return Self::Overloaded,
+            Some(Refusal::DiskStalled) => return Self::Stalled,
+            _ => {}
         }
         match reply {
             Reply::Answered(Response::Found { .. } | Response::Written { .. }) => Self::Served,

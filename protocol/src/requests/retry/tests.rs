@@ -142,7 +142,7 @@ fn overload_is_retried_within_the_budget_and_only_a_stall_at_non_owners() {
         assert_eq!(result, Err(Failure::Refused(refusal)));
         assert_eq!(asked.iter().max(), Some(&last_asked), "{refusal}");
         let tokens = MAX_TOKENS as usize + 10 * TIMEOUT.as_secs() as usize;
-        assert!((6..=1 + tokens).contains(&asked.len()), "{asked:?}");
+        assert!((6..=2 + tokens).contains(&asked.len()), "{asked:?}");
     }
 }
 
@@ -169,6 +169,25 @@ fn overloaded_non_owner_does_not_block_the_next() {
         _ => Some(Reply::NotSent("connection refused".into())),
     });
     assert_eq!(run, (vec![1, 2, 3, 4, 5], Ok(WRITTEN)));
+}
+
+#[test]
+fn crowd_fails_over_from_one_stalled_disk_without_tokens() {
+    let client = Client::default();
+    let ask =
+        |attempts: &mut Attempts<u8>, reply| match attempts.poll(&client, Duration::ZERO, || 0.5) {
+            Next::Send(Attempt { id, node, .. }) => {
+                attempts.record(&client, id, reply, Duration::ZERO);
+                Some(node)
+            }
+            Next::Wait(_) | Next::Done(_) => None,
+        };
+    let mut crowd: Vec<_> = (0..200).map(|_| begin(put())).collect();
+    let mut count_at = |node| {
+        let asked = crowd.iter_mut().map(|it| ask(it, refused(Refusal::DiskStalled)));
+        asked.filter(|asked| *asked == Some(node)).count()
+    };
+    assert_eq!([1, 2, 3].map(&mut count_at), [200, 200, MAX_TOKENS as usize]);
 }
 
 #[test]

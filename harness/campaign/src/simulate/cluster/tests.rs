@@ -39,19 +39,19 @@ fn sleep_advances_virtual_time_exactly() {
 fn register_puts_succeed_while_their_last_owner_is_out_of_memory() {
     let settings = Settings { out_of_memory_after_ms: Some(0), ..Settings::new(1, 5) };
     let cluster = SimulatedCluster::new(Simulation::new(settings).expect("the layout forms"));
-    let put = || {
+    let put = |node| {
         let action = Action::Put { context: None, value: vec![1] };
-        cluster.call(Call { bucket: "default".to_owned(), action, ..read("k") })
+        cluster.call(Call { bucket: "default".to_owned(), action, node, ..read("k") })
     };
     let finished = cluster.run(async {
         cluster.sleep_until(Duration::from_secs(2)).await;
         let owners = cluster.owners("default", "k").await.expect("the bucket exists");
         cluster.simulation_mut().set_hung(owners[0].0, true);
-        put().await.expect("two owners work");
+        put(Some(owners[1])).await.expect("two owners work");
         owners[1..].iter().for_each(|owner| cluster.simulation_mut().crash(owner.0));
         for _ in 0..10 {
             cluster.sleep_until(cluster.now() + Duration::from_millis(700)).await;
-            put().await.expect("two fallbacks work");
+            put(None).await.expect("two fallbacks work");
         }
     });
     assert_eq!(finished, Some(()), "{:?}", cluster.simulation().violation());
