@@ -74,6 +74,11 @@ impl Baseline {
         (&self.file).write_all(format!("{key:016x} {known:016x}\n").as_bytes())?;
         Ok(Some(known != digest))
     }
+
+    /// Returns the baseline's outcome of a job. It is an error if it panics, hangs or refuses.
+    pub(crate) fn run(&self, job: &Job, within: Duration) -> anyhow::Result<Outcome> {
+        run(&mut Worker::new(&self.binary), job, Record::Nothing, within)
+    }
 }
 
 impl Difference {
@@ -129,7 +134,16 @@ impl Difference {
 }
 
 fn recorded(worker: &mut Worker<'_>, job: &Job, record: Record) -> anyhow::Result<Outcome> {
-    match worker.ask(&Request::Run { job: job.clone(), record, within: Duration::MAX })? {
+    run(worker, job, record, Duration::MAX)
+}
+
+fn run(
+    worker: &mut Worker<'_>,
+    job: &Job,
+    record: Record,
+    within: Duration,
+) -> anyhow::Result<Outcome> {
+    match worker.ask(&Request::Run { job: job.clone(), record, within })? {
         Ok(Reply::Ran(outcome)) => Ok(outcome),
         Ok(reply) => Err(reply.unexpected()),
         Err(failure) => anyhow::bail!("{job} {}", failure.what),

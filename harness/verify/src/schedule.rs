@@ -6,6 +6,7 @@
 //!
 //! The [subjects](crate::subjects) of the changed files have two lanes of their own. One exhausts
 //! their presets from the smallest up, and the other searches a part of each from the largest down.
+//! A change of code that only the simulator runs triples the share of its seeds.
 //!
 //! The comparison with the baseline steers the rest. A preset or seed that behaves differently
 //! exercises the change, so it is explored again and more deeply. Where most jobs differ, fresh
@@ -18,7 +19,10 @@ use std::{
 
 use cartwheel_campaign::simulate::Fork;
 
-use crate::job::{Catalogue, Job, PresetText};
+use crate::{
+    job::{Catalogue, Job, PresetText},
+    subjects::SIMULATOR,
+};
 
 /// The steps of the first random paths through a preset.
 const FIRST_STEPS: u64 = 1_500;
@@ -90,6 +94,7 @@ pub(crate) struct Tally {
 pub(crate) struct Schedule {
     seed: u64,
     catalogue: Catalogue,
+    favours_seeds: bool,
     tallies: [Tally; LANES.len()],
     /// The size of the search that was scheduled last.
     last_search_states: u64,
@@ -119,10 +124,11 @@ impl Tally {
 }
 
 impl Schedule {
-    pub(crate) fn new(seed: u32, catalogue: Catalogue) -> Self {
+    pub(crate) fn new(seed: u32, catalogue: Catalogue, subjects: &[String]) -> Self {
         Self {
             seed: seed.into(),
             catalogue,
+            favours_seeds: subjects.iter().any(|subject| subject == SIMULATOR),
             tallies: Default::default(),
             last_search_states: 0,
             finished: Vec::new(),
@@ -188,6 +194,7 @@ impl Schedule {
             Lane::Searches if !self.catalogue.focus.is_empty() => 3,
             Lane::DeeperWalks | Lane::Futures | Lane::Probes => 4,
             Lane::Focus | Lane::Searches | Lane::Walks | Lane::Drawn => 6,
+            Lane::Seeds if self.favours_seeds => 30,
             Lane::Seeds => 10,
         };
         if is_unaffected && self.has_difference() { share / 2 } else { share }
@@ -299,7 +306,7 @@ mod tests {
         let focus = vec![search("huge", u64::MAX), search("tiny", 1)];
         let probes = vec![focus[0].0.clone()];
         let all = vec![preset("large")];
-        let mut schedule = Schedule::new(1, Catalogue { all, focus, probes, searches });
+        let mut schedule = Schedule::new(1, Catalogue { all, focus, probes, searches }, &[]);
         let mut jobs = Vec::new();
         for _ in 0..200 {
             let (lane, task) = schedule.next();
@@ -329,6 +336,13 @@ mod tests {
         assert_eq!(jobs, ["preset tiny", "preset huge"]);
         assert_eq!(schedule.tally(Lane::Focus).compared, 1);
         assert_eq!(schedule.tally(Lane::Probes).finished, 1);
+    }
+
+    #[test]
+    fn code_that_only_the_simulator_runs_gets_more_seeds() {
+        let share = |subjects| Schedule::new(1, Catalogue::default(), subjects).share(Lane::Seeds);
+        let subjects = [SIMULATOR.to_owned()];
+        assert_eq!(share(&subjects), 3 * share(&[]));
     }
 
     #[test]

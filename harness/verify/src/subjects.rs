@@ -4,56 +4,160 @@ use std::collections::BTreeSet;
 
 /// The subject of the atomic register, which has a model of its own.
 pub(crate) const ATOMIC: &str = "atomic";
+/// The subject of code that needs time, load or versions, which only the simulator has.
+pub(crate) const SIMULATOR: &str = "simulator";
 
-/// Subjects by the start of a path below `protocol/`. The first match counts.
-const SUBJECTS: &[(&str, &[&str])] = &[
-    ("atomic", &[ATOMIC]),
-    ("src/key.rs", &["ring"]),
-    ("src/layout/fallback.rs", &["ring", "hinted-handoff"]),
-    ("src/layout/reap_page.rs", &["garbage-collection"]),
-    ("src/layout", &["ring", "rebalancing"]),
-    ("src/membership", &["membership"]),
-    ("src/merkle.rs", &["merkle-trees"]),
-    ("src/message/delta.rs", &["large-objects"]),
-    ("src/repair/anti_entropy", &["merkle-trees"]),
-    ("src/repair/corruption", &["corruption"]),
-    ("src/repair/hint_targets.rs", &["hinted-handoff"]),
-    ("src/repair/hints.rs", &["hinted-handoff", "rebalancing"]),
-    ("src/repair/purge.rs", &["garbage-collection"]),
-    ("src/repair/reaping.rs", &["garbage-collection"]),
-    ("src/repair", &["rebalancing", "corruption"]),
-    ("src/requests/forward.rs", &["ring", "quorums"]),
-    ("src/requests/in_flight/reap.rs", &["garbage-collection"]),
-    ("src/requests", &["quorums", "hinted-handoff"]),
-    ("src/versions/delta.rs", &["large-objects"]),
-    ("src/versions", &["vector-clocks", "carts"]),
-    // The remaining files serve the whole data path.
-    ("src", &["ring", "quorums", "vector-clocks", "hinted-handoff"]),
+/// Subjects, and the files below `protocol/` that concern them. A file without a row belongs to
+/// that of its own directory, so a new directory needs a row. Directories with several subjects
+/// have none.
+const SUBJECTS: &[(&[&str], &[&str])] = &[
+    (&[ATOMIC], &["atomic/src"]),
+    (&["barriers"], &["src/repair/barrier"]),
+    (&["corruption"], &["src/repair/corruption"]),
+    (
+        &["garbage-collection"],
+        &[
+            "src/layout/reap_page.rs",
+            "src/repair/purge.rs",
+            "src/repair/reaping.rs",
+            "src/requests/in_flight/reap.rs",
+        ],
+    ),
+    (
+        &["hinted-handoff", "rebalancing", "barriers"],
+        &["src/repair/hint_targets.rs", "src/repair/hints.rs"],
+    ),
+    (&["large-objects"], &["src/message/delta.rs", "src/versions/delta.rs"]),
+    (&["membership"], &["src/membership", "src/membership/machine"]),
+    (&["membership", SIMULATOR], &["src/membership/machine/upgrade.rs"]),
+    (&["merkle-trees"], &["src/merkle.rs", "src/repair/anti_entropy"]),
+    (
+        &["quorums", "hinted-handoff"],
+        &[
+            "src/requests/get.rs",
+            "src/requests/in_flight",
+            "src/requests/mod.rs",
+            "src/requests/put.rs",
+            "src/requests/reply_to.rs",
+        ],
+    ),
+    (&["rebalancing"], &["src/requests/owners.rs"]),
+    (
+        &["rebalancing", "corruption"],
+        &["src/repair/catch_up.rs", "src/repair/mod.rs", "src/repair/pages.rs"],
+    ),
+    (&["ring"], &["src/key.rs"]),
+    (&["ring", "hinted-handoff"], &["src/layout/fallback.rs"]),
+    (&["ring", "quorums"], &["src/bucket.rs", "src/requests/forward.rs"]),
+    (&["ring", "rebalancing"], &["src/layout", "src/layout/step"]),
+    (&["vector-clocks", "carts"], &["src/versions"]),
+    (
+        &["vector-clocks", "carts", "garbage-collection"],
+        &[
+            "src/id.rs",
+            "src/requests/coordinate.rs",
+            "src/requests/limits.rs",
+            "src/requests/request.rs",
+            "src/requests/validate.rs",
+        ],
+    ),
+    (
+        &[SIMULATOR],
+        &[
+            "src/format",
+            "src/format/tests",
+            "src/latency",
+            "src/membership/cluster_clock",
+            "src/membership/machine/clocks.rs",
+            "src/repair/copies.rs",
+            "src/requests/budget.rs",
+            "src/requests/retry.rs",
+            "src/requests/sizes.rs",
+            "src/serde_fields.rs",
+        ],
+    ),
+    // These serve the whole data path.
+    (
+        &["ring", "quorums", "vector-clocks", "hinted-handoff"],
+        &[
+            "src/admission.rs",
+            "src/concerns.rs",
+            "src/config.rs",
+            "src/env.rs",
+            "src/invariants.rs",
+            "src/lib.rs",
+            "src/message",
+            "src/mutants.rs",
+            "src/record.rs",
+            "src/records.rs",
+            "src/replica.rs",
+            "src/rules.rs",
+            "src/step.rs",
+        ],
+    ),
 ];
 
-/// Returns the subjects of these files, whose paths are relative to the root of the workspace.
-pub(crate) fn of(paths: &[String]) -> BTreeSet<&'static str> {
-    let paths = paths.iter().filter_map(|path| path.strip_prefix("protocol/"));
-    let rows = paths.filter_map(|path| SUBJECTS.iter().find(|(start, _)| path.starts_with(start)));
-    rows.flat_map(|(_, subjects)| subjects.iter().copied()).collect()
+/// Returns the subjects of these files, whose paths are relative to the root of the workspace, and
+/// the files that have none.
+pub(crate) fn of(paths: &[String]) -> (BTreeSet<&'static str>, Vec<&str>) {
+    let mut subjects = BTreeSet::new();
+    let mut unmapped = Vec::new();
+    for path in paths {
+        match of_file(path) {
+            Some(found) => subjects.extend(found),
+            None => unmapped.push(path.as_str()),
+        }
+    }
+    (subjects, unmapped)
+}
+
+fn of_file(path: &str) -> Option<&'static [&'static str]> {
+    let row = |path: &str| SUBJECTS.iter().find(|(_, paths)| paths.contains(&path));
+    let path = path.strip_prefix("protocol/")?;
+    let (subjects, _) = row(path).or_else(|| row(path.rsplit_once('/')?.0))?;
+    Some(subjects)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, path::Path};
+
     use cartwheel_model::presets::Subject;
 
     use super::*;
-    use crate::repository::Repository;
+    use crate::repository::{CORE, Repository};
+
+    fn files(root: &Path, directory: &str) -> anyhow::Result<Vec<String>> {
+        let mut found = Vec::new();
+        for entry in fs::read_dir(root.join(directory))? {
+            let path = format!("{directory}/{}", entry?.file_name().to_string_lossy());
+            if root.join(&path).is_dir() {
+                found.extend(files(root, &path)?);
+            } else if Path::new(&path).extension().is_some_and(|it| it == "rs") {
+                found.push(path);
+            }
+        }
+        Ok(found)
+    }
 
     #[test]
-    fn existing_paths_lead_to_exactly_the_subjects_of_the_model() -> anyhow::Result<()> {
+    fn every_file_of_the_core_has_a_subject_and_every_subject_a_file() -> anyhow::Result<()> {
         let root = Repository::find()?.root;
-        let paths: Vec<_> = SUBJECTS.iter().map(|(path, _)| format!("protocol/{path}")).collect();
-        for path in &paths {
-            assert!(root.join(path).exists(), "{path} has moved");
+        for path in SUBJECTS.iter().flat_map(|(_, paths)| *paths) {
+            assert!(root.join("protocol").join(path).exists(), "protocol/{path} has moved");
         }
+        let paths = [files(&root, CORE[0])?, files(&root, CORE[1])?].concat();
+        let (found, unmapped) = of(&paths);
+        assert!(unmapped.is_empty(), "add these files to {}: {unmapped:?}", file!());
         let subjects = Subject::all().iter().map(|subject| subject.name);
-        assert_eq!(of(&paths), subjects.chain([ATOMIC]).collect());
+        assert_eq!(found, subjects.chain([ATOMIC, SIMULATOR]).collect());
         Ok(())
+    }
+
+    #[test]
+    fn a_new_directory_does_not_inherit_a_subject() {
+        assert_eq!(of_file("protocol/src/versions/new.rs"), Some(&["vector-clocks", "carts"][..]));
+        assert_eq!(of_file("protocol/src/versions/new/mod.rs"), None);
+        assert_eq!(of_file("protocol/src/repair/new.rs"), None);
     }
 }

@@ -72,7 +72,8 @@ impl Verdict {
     pub(crate) fn add(&mut self, remark: &str) {
         let (Self::Passed(text) | Self::Unknown(text) | Self::Failed(Failure { what: text, .. })) =
             self;
-        text.extend(["; ", remark]);
+        // Only the first line of a failure is part of the verdict.
+        text.insert_str(text.find('\n').unwrap_or(text.len()), &format!("; {remark}"));
     }
 }
 
@@ -103,7 +104,10 @@ mod tests {
     fn a_doubt_turns_only_a_pass_into_unknown() {
         let passed = Verdict::Passed("no failure".into());
         assert_eq!(passed.doubt("not compared").to_string(), "unknown: not compared; no failure");
-        let failed = Verdict::Failed(Failure { kind: Kind::Test, what: "a test fails".into() });
-        assert_eq!(failed.doubt("not compared").code(), 1);
+        let failed = Verdict::Failed(Failure { kind: Kind::Test, what: "a fails\nb".into() });
+        assert_eq!(
+            failed.doubt("not compared").to_string(),
+            "FAILED (test): a fails; not compared"
+        );
     }
 }
