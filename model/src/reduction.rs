@@ -37,11 +37,12 @@ pub struct Reductions {
 }
 
 impl Reduction {
-    /// All of them.
-    pub const ALL: [Self; 10] = [
+    /// The reductions of the atomic register's model.
+    pub const OF_ATOMIC: [Self; 1] = [Self::ReplacedPuts];
+    /// The reductions of the models that presets describe.
+    pub const OF_PRESETS: [Self; 9] = [
         Self::OwnerHandoff,
         Self::UnusedContexts,
-        Self::ReplacedPuts,
         Self::IgnoredMessages,
         Self::MessageSet,
         Self::EagerSync,
@@ -69,17 +70,19 @@ impl Reduction {
 }
 
 impl Reductions {
-    /// Switches off the reduction with this name, or every one for `all`.
+    /// Switches off the reduction with this name, or for `all` every one of `known`, which are
+    /// those of one model.
     ///
     /// # Errors
     ///
-    /// If the name is unknown.
-    pub fn switch_off(&mut self, name: &str) -> Result<(), ErrorMessage> {
-        let named = Reduction::ALL.into_iter().filter(|one| name == "all" || name == one.name());
-        let bits = named.fold(0, |bits, reduction| bits | (1 << reduction as u16));
+    /// If no reduction of `known` has the name.
+    pub fn switch_off(&mut self, name: &str, known: &[Reduction]) -> Result<(), ErrorMessage> {
+        let named = known.iter().filter(|one| name == "all" || name == one.name());
+        let bits = named.fold(0, |bits, reduction| bits | (1 << *reduction as u16));
         if bits == 0 {
-            let names = [&Reduction::ALL.map(Reduction::name)[..], &["all"]].concat();
-            return Err(format!("unknown reduction `{name}`; {}", suggest_or_list(name, &names)));
+            let names: Vec<_> = known.iter().map(|one| one.name()).chain(["all"]).collect();
+            let help = suggest_or_list(name, &names);
+            return Err(format!("this model has no reduction `{name}`; {help}"));
         }
         self.off |= bits;
         Ok(())
@@ -90,8 +93,8 @@ impl Reductions {
         self.off & (1 << reduction as u16) == 0
     }
 
-    /// Returns the reductions that are switched off.
+    /// Returns the reductions of presets that are switched off.
     pub(crate) fn switched_off(self) -> impl Iterator<Item = Reduction> {
-        Reduction::ALL.into_iter().filter(move |reduction| !self.has(*reduction))
+        Reduction::OF_PRESETS.into_iter().filter(move |reduction| !self.has(*reduction))
     }
 }

@@ -341,11 +341,14 @@ fn a_write_with_a_foreign_context_that_is_acknowledged_is_detected() {
 #[test]
 fn a_second_reply_and_a_missing_one_are_detected() {
     let mut world = done(Kind::Register, &[put(), get()]);
-    let mut silent = world.clone();
     world.receive_reply(0, 1, &Response::Refused(Refusal::NotReady), None, &mut ());
     assert_eq!(world.violation(), Some(Property::OneReplyPerRequest));
-    let attempt = Attempt { host: 0, number: 9, step: 0 };
-    silent.clients.make_mut()[0].attempts.push(attempt);
+
+    let plan = WorldPlan::new(2, 0, Kind::Register).client(Script::new([put()]));
+    let mut silent = World::new(&plan, Rules::sound());
+    silent.apply(Action::Invoke { client: 0, at: 0 }, &mut ());
+    assert_eq!(silent.violation(), None);
+    silent.hosts[0].make_mut().timers.clear();
     assert_eq!(silent.violation(), Some(Property::OneReplyPerRequest));
 }
 

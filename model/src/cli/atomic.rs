@@ -9,7 +9,7 @@ use clap::Args;
 use super::{Error, Outcome};
 use crate::{
     atomic::{LINEARIZABLE, PRESETS, Preset, Verdict, check, preset_catching},
-    reduction::Reductions,
+    reduction::{Reduction, Reductions},
     suggest::suggest,
 };
 
@@ -41,7 +41,7 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
     };
     let mut reductions = Reductions::default();
     if let Some(name) = &args.no_reduction {
-        reductions.switch_off(name)?;
+        reductions.switch_off(name, &Reduction::OF_ATOMIC)?;
     }
     let mut outcome = Outcome::Holds;
     for preset in presets {

@@ -410,10 +410,6 @@ fn unanswered_request(world: &World) -> Option<String> {
 }
 
 fn missing_reply(world: &World) -> Option<String> {
-    world.clients.iter().zip(0..).find_map(|(state, client)| {
-        let attempt = state.attempts.first()?;
-        let op = Op { client, step: attempt.step };
-        let node = node_name(attempt.host);
-        Some(format!("The cluster is quiescent, but {node} has not replied to {op}."))
-    })
+    let (op, host) = world.forgotten_request()?;
+    Some(format!("{} has not replied to {op}, and has no deadline for it.", node_name(host)))
 }

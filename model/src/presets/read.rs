@@ -15,6 +15,7 @@ use crate::{
     decrees::DecreePlan,
     observer::Witness,
     property::Property,
+    reduction::Reduction,
     suggest::{suggest, suggest_or_list},
     world::{
         client::Script,
@@ -206,7 +207,7 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         "strict-w" => plan.strict_w = Some(line.number()?),
         "clock-entries" => plan.clock_entries = Some(line.limit()?),
         "require" => plan.required.push(line.property(Property::OPT_IN)?),
-        "no-reduction" => plan.reductions.switch_off(line.value)?,
+        "no-reduction" => plan.reductions.switch_off(line.value, &Reduction::OF_PRESETS)?,
         "cancelled" => plan.cancelled_bound = line.number()?.into(),
         "other-owners" => plan.others.owners = line.number()?,
         "other-r" => plan.others.quorums.r = line.number()?,
@@ -328,7 +329,7 @@ fn set_decrees(plan: &mut DecreePlan, line: &Line<'_>) -> Result<bool, ErrorMess
         "owners" => plan.owners = line.number()?,
         "reports" => plan.reports = line.flag()?,
         "shards" => plan.shards = line.number()?.into(),
-        "no-reduction" => plan.reductions.switch_off(line.value)?,
+        "no-reduction" => plan.reductions.switch_off(line.value, &Reduction::OF_PRESETS)?,
         "gossip" => plan.gossip = line.flag()?,
         "proposing" => {
             plan.proposing = line.nodes()?;
