@@ -123,7 +123,7 @@ fn write_gap_shows_an_outage() {
 fn during_rejects_impossible_faults() {
     for (arguments, reason) in [
         (&["flood"][..], "unknown nemesis 'flood'; expected one of kill, pause"),
-        (&["zone"], "needs several zones"),
+        (&["zone"], "needs zones"),
         (&["partition", "--nodes", "1"], "needs more than --nodes 1"),
         (&["wipe", "--nodes", "2"], "needs more than --nodes 2"),
         (&["kill", "--node-option", "engine=memory"], "restarts nodes"),

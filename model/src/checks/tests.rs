@@ -278,7 +278,7 @@ fn a_stalled_request_is_detected() {
     }
     *world.network.make_mut() = Network::default();
     assert_eq!(world.violation(), None, "the other owner is asked again after a while");
-    world.hosts[0].make_mut().timers.clear();
+    world.hosts[0].make_mut().timers.retain(|timer| matches!(timer, Timer::Deadline(_)));
     assert_eq!(world.violation(), Some(Property::QuorumsAreFound));
     world.hosts[1].make_mut().wipe();
     assert_eq!(world.violation(), None, "too few live");

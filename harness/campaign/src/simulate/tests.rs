@@ -4,10 +4,17 @@ use cartwheel_checker::{Verdict, cas_register};
 use cartwheel_simulator::{Network, Span, protocol::rules::Rules};
 
 use super::*;
-use crate::workload::Workload;
+use crate::{
+    fault::{Connections, Fault},
+    workload::Workload,
+};
 
 /// The number of seeds in the smoke test. `cartwheel simulate` runs thousands.
 const SEEDS: u64 = 12;
+
+fn first_scenario(is_wanted: impl Fn(&Scenario) -> bool) -> Scenario {
+    (0..1_000).map(Scenario::draw).find(is_wanted).expect("one of the first seeds draws it")
+}
 
 #[test]
 fn the_first_seeds_pass() {
@@ -22,8 +29,17 @@ fn the_first_seeds_pass() {
     assert_eq!(summary.clusters, SEEDS);
     assert_eq!(summary.failures, []);
     let counts = summary.counts;
-    assert!(counts.lost > 0 && counts.twice > 0 && counts.held > 0, "{counts:?}");
+    assert!(counts.lost > 0 && counts.twice > 0, "{counts:?}");
     assert!(summary.faults.len() > 5, "{:?}", summary.faults);
+}
+
+#[test]
+fn a_stalling_partition_holds_messages() {
+    let stalls = |fault: &Fault| fault.condition().link_fault.cut == Some(Connections::Stall);
+    let scenario = first_scenario(|it| it.schedule.faults.iter().any(|it| stalls(&it.fault)));
+    let played = play(&scenario, Rules::sound());
+    assert_eq!(played.failure, None, "seed {}", scenario.seed);
+    assert!(played.counts.held > 0, "seed {}: {:?}", scenario.seed, played.counts);
 }
 
 #[test]
@@ -50,8 +66,7 @@ fn same_seed_gives_same_run() {
 /// Clients that waited at a quiet point used to resume in random order.
 #[test]
 fn a_run_with_a_quiet_point_is_deterministic() {
-    let scenario = Scenario::draw(13);
-    assert!(!scenario.schedule.quiet_at_ms.is_empty());
+    let scenario = first_scenario(|it| !it.schedule.quiet_at_ms.is_empty());
     assert_eq!(play(&scenario, Rules::sound()).trace, play(&scenario, Rules::sound()).trace);
 }
 
