@@ -48,6 +48,7 @@ use crate::{
     progress::say,
     run_dir::RunDir,
     runtime,
+    words::counted,
     words::relative,
 };
 
@@ -150,9 +151,9 @@ async fn run_on_processes(
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir.path())
     };
     say(&format!(
-        "{} nodes, {} faults, {} for {} s, in {}",
+        "{} nodes, {}, {} for {} s, in {}",
         spec.nodes,
-        plan.schedule.faults.len(),
+        counted(plan.schedule.faults.len() as u64, "fault"),
         plan.workload,
         args.time_limit.as_secs(),
         relative(dir.path()).display()

@@ -250,7 +250,7 @@ mod tests {
     fn availability_cannot_be_required_where_it_is_never_judged() {
         for flags in ["--workload cas-register", "--timeout 500ms", "--against a:1"] {
             let error = parse(&format!("--require availability {flags}")).plan(1).expect_err(flags);
-            assert!(error.to_string().contains("for --require"), "{error}");
+            assert!(error.to_string().contains("--require availability cannot be met"), "{error}");
         }
     }
 

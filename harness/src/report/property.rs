@@ -86,8 +86,10 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
         };
     }
     if let Some(excused) = check.excused {
-        kept.sentence +=
-            &format!("; {} during wait excused", counted(excused.write_count, "write"));
+        kept.sentence += &format!(
+            "; {} excused for overlapping a barrier",
+            counted(excused.write_count, "write")
+        );
     }
     let removals = history.removals.saturating_sub(check.excused.unwrap_or_default().removal_count);
     let fresh = if check.fresh_reads {

@@ -101,7 +101,7 @@ impl Summary {
         let versions = results.node_versions.as_ref();
         summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
         summary.facts.extend(availability(check, history));
-        summary.facts.extend(results.shared_count.map(shared));
+        summary.facts.extend(results.shared_count.filter(|count| *count > 0).map(shared));
         summary.facts.extend(results.versions.as_ref().and_then(statistics::versions));
         summary.facts.push(("report", page.display().to_string()));
         summary.facts.push(("reproduce", results.command.clone()));
@@ -255,7 +255,10 @@ fn lacking(results: &Results<impl Check>) -> Option<Row> {
 
 /// Reports how many additions the nodes merged into shared changes.
 fn shared(count: u64) -> Row {
-    ("hot keys", format!("{} acknowledged in shared changes", counted(count, "addition")))
+    (
+        "hot keys",
+        format!("{} shared a write with others to the same cart", counted(count, "addition")),
+    )
 }
 
 /// Formats counts by name: `3 kill, 2 pause`.

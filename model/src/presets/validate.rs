@@ -43,6 +43,7 @@ pub(super) fn validate(plan: &Plan, lines: &[Line<'_>]) -> Result<(), ErrorMessa
         Plan::World(plan) => {
             check_sizes(plan, lines)?;
             check_quorums(plan, lines)?;
+            check_budgets(plan, lines)?;
             check_references(plan.nodes(), |op| plan.task(op).is_some(), lines)?;
             check_key_owners(plan, lines)?;
             check_clients(plan, lines)?;
@@ -103,6 +104,19 @@ fn check_sizes(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
     let views = (plan.decrees.len() + 1) * (bumped + 1);
     let why = format!("this allows {views} views, and the limit is {MAX_VIEWS}");
     lines.ensure(views <= MAX_VIEWS, &["raise", "decree"], &why)
+}
+
+/// Refuses a budget that nothing could spend, because its preset would seem to test that event.
+fn check_budgets(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
+    let can_suspect = !plan.possible_suspicions.is_empty();
+    let why = "this needs a line such as `may-suspect: n1 n2`";
+    lines.ensure(can_suspect || plan.budgets.left(Budget::Suspect) == 0, &["suspect"], why)?;
+
+    let mut commands = plan.decrees.iter().flat_map(|decree| decree.commands.iter().flatten());
+    let purges = commands.any(|command| matches!(command, PlannedCommand::DeleteBucket));
+    let can_reap = purges || plan.reaper.is_some();
+    let why = "this needs a line such as `reaper: n1 after c1.1`, or a deleted bucket";
+    lines.ensure(can_reap || plan.budgets.left(Budget::Reap) == 0, &["reap"], why)
 }
 
 fn check_quorums(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {

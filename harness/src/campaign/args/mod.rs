@@ -475,7 +475,7 @@ impl CampaignArgs {
     fn check_nemesis(&self) -> Result<(), BadArguments> {
         let needs = |need| self.nemesis.0.iter().any(|nemesis| nemesis.needs(need));
         let without = |need| {
-            let names = NEMESES.iter().filter(|nemesis| nemesis.needs(need)).map(|n| n.name);
+            let names = self.nemesis.0.iter().filter(|nemesis| nemesis.needs(need)).map(|n| n.name);
             format!("a list without {}", names.collect::<Vec<_>>().join(" and "))
         };
         let allowed = if !self.running.against.is_empty() && self.typed.contains("--nemesis") {
