@@ -121,6 +121,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "hints"
         "fallback-crash"
         "fallback-wipe"
+        "repeat-after-wipe"
         "suspect-differently"
         "three-and-fallback"
         "owes-all"
@@ -232,6 +233,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "damage-dead-owner-read"
         "accept-loss"
         "accept-loss-after-write"
+        "accept-loss-alone"
         "cart-damage"
         "damage-of-two"
         "last-write-damage"
@@ -263,6 +265,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "cart-reap"
         "reap-some"
         "reap-behind-ack"
+        "own-write-returns"
         "reap-batch"
         "reap-slow-clock"
     ]

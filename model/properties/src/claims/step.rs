@@ -357,6 +357,10 @@ impl<S: Storage> Step<'_, S> {
             return Ok(());
         }
         let Stored::Found(record) = self.storage.read(key) else { return Ok(()) };
+        // A merge can return writes that the node coordinated, and then lost in a crash.
+        if matches!(before, Stored::Found(before) if before.own == record.own) {
+            return Ok(());
+        }
         let before = object_of(before);
         let is_own = |dot: Dot| record.own.is_some_and(|own| own.actor == dot.actor);
         for (dot, entry) in record.object.entries() {
