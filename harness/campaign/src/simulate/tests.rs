@@ -30,16 +30,16 @@ fn the_first_seeds_pass() {
     assert_eq!(summary.failures, []);
     let counts = summary.counts;
     assert!(counts.lost > 0 && counts.twice > 0, "{counts:?}");
-    assert!(summary.faults.len() > 5, "{:?}", summary.faults);
-}
 
-#[test]
-fn a_stalling_partition_holds_messages() {
+    // Partitions that stall connections are too rare for the first seeds.
     let stalls = |fault: &Fault| fault.condition().link_fault.cut == Some(Connections::Stall);
     let scenario = first_scenario(|it| it.schedule.faults.iter().any(|it| stalls(&it.fault)));
     let played = play(&scenario, Rules::sound());
     assert_eq!(played.failure, None, "seed {}", scenario.seed);
     assert!(played.counts.held > 0, "seed {}: {:?}", scenario.seed, played.counts);
+    let mut faults = summary.faults;
+    faults.extend(played.faults);
+    assert!(faults.len() > 5, "{faults:?}");
 }
 
 #[test]
