@@ -127,10 +127,13 @@ impl World {
     /// Repeats a step of background work until the goal is reached, and returns whether it was.
     ///
     /// The bound allows for the smallest limits: a step may cover a single record or partition,
-    /// and a pass may deliver a single record, as it does to a suspected owner.
+    /// and a pass may deliver a single record, as it does to a suspected owner. Catch-up reads
+    /// a partition again from each owner of the other buckets.
     fn reaches(&mut self, goal: impl Fn(&Self) -> bool, step: impl Fn(&mut Self)) -> bool {
         let records = self.setup.keys.len() + self.setup.other_keys.len();
-        let steps_per_pass = records + usize::from(self.setup.plan.partitions);
+        let plan = &self.setup.plan;
+        let reads = usize::from(plan.partitions) * (1 + usize::from(plan.others.owners));
+        let steps_per_pass = records + reads;
         for _ in 0..ROUNDS * records * steps_per_pass {
             if goal(self) {
                 return true;
