@@ -16,7 +16,7 @@ use super::{InFlight, Routes, lock};
 use crate::{members::Member, service::Directory};
 
 impl Routes {
-    /// Returns the expected timing of an operation at `address`; zero if no member has that address.
+    /// Returns the expected timing of an operation at `address`; zero if no member is there.
     pub(crate) fn expected(&self, address: &str, operation: &Operation) -> Expected {
         let Some(node) = self.member_at(address) else { return Expected::default() };
         let latencies = lock(&self.latencies);

@@ -8,8 +8,8 @@
 //! failover if it goes to a node that the operation has not reached yet, and either no earlier
 //! attempt has found a *busy* (silent or overloaded) node, or the new node has just served such an
 //! operation and no busy one has. In an overload all nodes serve some operations, and in a stall
-//! none does. The first stalled disk that an operation meets counts as a dead node, and further ones
-//! count as busy, so that a stall of all disks at most doubles the requests.
+//! none does. The first stalled disk that an operation meets counts as a dead node, and further
+//! ones count as busy, so that a stall of all disks at most doubles the requests.
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::time::Duration;

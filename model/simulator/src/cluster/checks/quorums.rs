@@ -35,7 +35,7 @@ const MAX_PROBED_MEMBERS: usize = 64;
 /// The schedule of probes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Probes {
-    /// The writes to probe after the current event, as host and the request's number in the replica.
+    /// The writes to probe after the current event, as host and the replica's request number.
     due: Vec<(usize, u64)>,
     next_us: u64,
 }
