@@ -42,8 +42,8 @@ impl Crowd {
     pub(crate) fn new(client: &Client, carts: usize) -> Self {
         let cart = |_| client.cart(format!("crowd-{:x}", new_add_id().0));
         let item = |number| {
-            let sku = format!("article-{number:06}").into();
-            Addition { add_id: new_add_id(), sku, quantity: 1 }
+            let sku = format!("article-{number:06}");
+            Addition::new(new_add_id(), sku, 1)
         };
         Self { carts: (0..carts).map(cart).collect(), items: (0..ITEMS).map(item).collect() }
     }

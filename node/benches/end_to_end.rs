@@ -184,7 +184,7 @@ impl Shopper {
 }
 
 fn addition(add_id: AddId) -> Addition {
-    Addition { add_id, sku: "milk".into(), quantity: 1 }
+    Addition::new(add_id, "milk", 1)
 }
 
 fn group<'a>(c: &'a mut Criterion, name: &str, clients: u64) -> BenchmarkGroup<'a, WallTime> {

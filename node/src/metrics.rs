@@ -202,6 +202,7 @@ impl Outcome {
                 | Refusal::KeyTooLong(_)
                 | Refusal::ValueTooLong(_)
                 | Refusal::SkuLength(_)
+                | Refusal::AttributesLength(_)
                 | Refusal::UnknownBucket
                 | Refusal::WrongKind(_)
                 | Refusal::Quantity(_)

@@ -74,6 +74,10 @@ pub struct Bucket {
     pub r: u8,
     /// The default write quorum.
     pub w: u8,
+    /// Whether the keys are atomic registers, which nothing else may write (A3).
+    pub is_atomic: bool,
+    /// The age, in seconds, at which a key whose entries are all that old is removed.
+    pub expire_after_s: Option<NonZeroU32>,
     /// The restore in progress. While it is set, the bucket is *closed*: it refuses clients' reads
     /// and writes, and reap rounds skip it (I5).
     pub restore: Option<RestoreId>,
@@ -92,6 +96,10 @@ pub enum BucketError {
     StrictOverlap,
     /// `cancelled_bound` is below twice the limit of live entries (rule C1).
     CancelledBound(u32),
+    /// An atomic bucket is of carts, or resolves conflicts by last-write-wins.
+    AtomicKind,
+    /// An atomic bucket, or `system`, has an expiry.
+    AtomicExpiry,
 }
 
 impl BucketName {
@@ -171,6 +179,8 @@ impl Bucket {
             cancelled_bound: Self::CANCELLED_BOUND,
             r: majority,
             w: majority,
+            is_atomic: false,
+            expire_after_s: None,
             restore: None,
         }
     }
@@ -191,8 +201,8 @@ impl Bucket {
     ///
     /// # Errors
     ///
-    /// Fails if the name is invalid, if `n`, a quorum or `cancelled_bound` is out of range, or if
-    /// the strict quorums do not overlap.
+    /// Fails if the name is invalid, if `n`, a quorum or `cancelled_bound` is out of range, if
+    /// the strict quorums do not overlap, or if the settings do not suit atomic registers.
     pub fn check(&self) -> Result<(), BucketError> {
         if BucketName::new(self.name.as_str()).is_none() {
             return Err(BucketError::Name);
@@ -216,6 +226,13 @@ impl Bucket {
         }
         if self.kind == Kind::Cart && (self.cancelled_bound as usize) < 2 * Self::MAX_CART_ENTRIES {
             return Err(BucketError::CancelledBound(self.cancelled_bound));
+        }
+        if self.is_atomic && (self.kind, self.conflict) != (Kind::Register, Conflict::Siblings) {
+            return Err(BucketError::AtomicKind);
+        }
+        if self.expire_after_s.is_some() && (self.is_atomic || self.name.as_str() == SYSTEM_BUCKET)
+        {
+            return Err(BucketError::AtomicExpiry);
         }
         Ok(())
     }
@@ -293,6 +310,10 @@ impl fmt::Display for BucketError {
                 f,
                 "cancelled_bound is {bound}; expected at least {}",
                 2 * Bucket::MAX_CART_ENTRIES
+            ),
+            Self::AtomicKind => f.write_str("an atomic bucket must have registers with siblings"),
+            Self::AtomicExpiry => f.write_str(
+                "atomic registers cannot expire, because their records must outlive a deletion",
             ),
         }
     }

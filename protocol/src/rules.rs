@@ -92,6 +92,22 @@ mutants! {
     CutBeforeDrop = "cut-before-drop" of "C1",
     /// A change with one known add_id is treated as a retry, and its other additions are skipped.
     KnownIdSkipsOthers = "known-id-skips-others" of "C1",
+    /// Concurrent settings of a line's quantity are added up.
+    SettingsAddUp = "settings-add-up" of "C2",
+    /// A line with a setting does not count its plain additions.
+    SettingHidesAdditions = "setting-hides-additions" of "C2",
+    /// A setting does not cancel its client's earlier additions whose outcome is unknown.
+    SettingSparesUnknown = "setting-spares-unknown" of "C2",
+    /// A session drops an addition as soon as one read has returned it.
+    SessionDropsSeen = "session-drops-seen" of "C3",
+    /// A session does not hide the additions that it has removed.
+    SessionHidesNone = "session-hides-none" of "C3",
+    /// A session keeps an addition that a read has found cancelled.
+    SessionKeepsCancelled = "session-keeps-cancelled" of "C3",
+    /// A session keeps additions at or below the reap floor.
+    SessionIgnoresFloor = "session-ignores-floor" of "C3",
+    /// A session keeps additions that are older than all in a full list of cancelled ids.
+    SessionIgnoresBound = "session-ignores-bound" of "C3",
     /// Acknowledgements are sent before the fsync.
     AckBeforeSync = "ack-before-sync" of "D1",
     /// A write that changes nothing is acknowledged without an fsync.

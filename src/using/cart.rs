@@ -133,7 +133,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
 /// An addition under a new add_id, or under that of an earlier one that is repeated.
 fn addition(sku: &str, quantity: u32, again: Option<&str>) -> Result<Addition, Failure> {
     let add_id = again.map_or_else(|| Ok(new_add_id()), parsed)?;
-    Ok(Addition { add_id, sku: sku.into(), quantity })
+    Ok(Addition::new(add_id, sku, quantity))
 }
 
 fn parsed(text: &str) -> Result<AddId, Failure> {
@@ -250,7 +250,7 @@ fn items(shown: &CartContents) -> serde_json::Value {
         let add_id = add_id_text(added.add_id);
         json!({ "add_id": add_id, "quantity": added.quantity })
     };
-    let item = |item: &cartwheel_client::Item| {
+    let item = |item: &cartwheel_client::Line| {
         let additions: Vec<_> = item.additions.iter().map(addition).collect();
         json!({ "sku": item.sku, "quantity": item.quantity, "additions": additions })
     };

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_client::{AddId, Client, Item, NodeReport, Options, Target};
+use cartwheel_client::{AddId, Client, Line, NodeReport, Options, Target};
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -169,6 +169,6 @@ fn options() -> Options {
     Options::bucket(CART_BUCKET).with_timeout(TIMEOUT)
 }
 
-fn add_ids(items: &[Item]) -> impl Iterator<Item = AddId> {
+fn add_ids(items: &[Line]) -> impl Iterator<Item = AddId> {
     items.iter().flat_map(|item| &item.additions).map(|addition| addition.add_id)
 }

@@ -72,7 +72,7 @@ fn stagger_timers(cluster: &mut Cluster) {
 /// Measures the messages between nodes for an addition and for a read.
 fn requests(cluster: &mut Cluster) -> [Figure; 2] {
     let addition = messages_per_request(cluster, |cart| {
-        let add = [Addition { add_id: AddId(cart.into()), sku: "milk".into(), quantity: 1 }];
+        let add = [Addition::new(AddId(cart.into()), "milk", 1)];
         Operation::Change { cancel: [].into(), add: add.into(), context: None }
     });
     let read = messages_per_request(cluster, |_| Operation::Get);

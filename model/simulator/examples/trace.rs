@@ -64,7 +64,7 @@ fn is_written(outcome: &RequestOutcome) -> bool {
 
 fn add(cart: &str, id: u128) -> Request {
     let bucket = BucketName::new("carts").expect("a valid name");
-    let add = [Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 }].into();
+    let add = [Addition::new(AddId(id), "milk", 1)].into();
     let operation = Operation::Change { cancel: [].into(), add, context: None };
     let key = Key::new(bucket, cart.as_bytes());
     Request { key, operation, quorum: None, strict: false, timeout_ms: 1_000 }

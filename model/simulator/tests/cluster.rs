@@ -17,7 +17,7 @@ fn cart(name: &str) -> Key {
 }
 
 fn add(cart: Key, id: u128) -> Request {
-    let add = [Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 }].into();
+    let add = [Addition::new(AddId(id), "milk", 1)].into();
     let operation = Operation::Change { cancel: [].into(), add, context: None };
     Request { key: cart, operation, quorum: None, strict: false, timeout_ms: 1_000 }
 }

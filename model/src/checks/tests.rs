@@ -47,7 +47,7 @@ fn value(client: u8) -> Entry {
 }
 
 fn addition(client: u8, quantity: u32) -> Entry {
-    Entry::Addition(Addition { add_id: op(client).add_id(0), sku: Arc::from("milk"), quantity })
+    Entry::Addition(Addition::new(op(client).add_id(0), "milk", quantity))
 }
 
 /// Two owners. The first has received the request of each task, one client for each.

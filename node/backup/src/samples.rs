@@ -35,7 +35,7 @@ pub(crate) fn register(seen: &[Dot], values: &[(Dot, &str)]) -> Object {
 
 /// A cart with one addition.
 pub(crate) fn cart(by: Dot, add_id: u128) -> Object {
-    let addition = Addition { add_id: AddId(add_id), sku: "milk".into(), quantity: 1 };
+    let addition = Addition::new(AddId(add_id), "milk", 1);
     let seen = VersionVector::from_dots([by]);
     Object::from_parts(seen, vec![(by, Entry::Addition(addition))], Vec::new())
 }

@@ -1,14 +1,19 @@
 //! Shopping carts: replicated sets of additions that merge without conflicts.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use cartwheel_protocol::{
     bucket::Kind,
-    id::AddId,
+    cart::{InvalidToken, Line, Session, SessionRead, lines},
+    context::Binding,
+    id::{AddId, ClusterId},
     object::{Addition, Object},
     request::{Operation, Refusal},
+    rules::Rules,
 };
 use cartwheel_rpc::ids::{add_id_text, new_add_id, new_add_id_above};
+use serde_json::value::RawValue;
 
 use crate::{
     add_id::check_add_id,
@@ -22,18 +27,27 @@ use crate::{
 /// A cart is an observed-remove set. Each addition has a unique id (its *add_id*) that retries
 /// reuse, so it counts once. A removal cancels specific add_ids, so it never affects a concurrent
 /// addition. No causal context is needed, and there are no siblings.
+///
+/// A handle and its clones are one *session*: a sloppy read shows the session's latest acknowledged
+/// changes, whichever replicas answer it. This covers operations that do not overlap. To continue a
+/// session in another process, see [`Cart::session_token`].
 #[derive(Clone)]
 pub struct Cart {
     client: Client,
     name: Vec<u8>,
     options: Options,
+    session: Arc<Mutex<Session>>,
 }
 
 /// The contents of a cart, returned by [`Cart::show`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct CartContents {
-    /// The items, sorted by SKU.
-    pub items: Vec<Item>,
+    /// The lines, sorted by SKU and attributes.
+    pub items: Vec<Line>,
+    /// The ids of the additions in `items` that the store did not return, and the session supplied.
+    pub from_session: Vec<AddId>,
+    /// The additions that the store returned, and `items` omits because the session removed them.
+    pub hidden: Vec<Addition>,
     /// The cancelled add_ids that the cart still remembers, oldest first.
     pub cancelled: Vec<AddId>,
     /// The causal context of the read. Cart operations do not need it.
@@ -42,6 +56,9 @@ pub struct CartContents {
     pub owners: u8,
     /// The number of fallback replicas that responded.
     pub fallbacks: u8,
+    /// Whether the read gave up waiting for R owners, so that items may well be missing. A read
+    /// that is not degraded can still be stale.
+    pub degraded: bool,
 }
 
 impl CartContents {
@@ -54,17 +71,6 @@ impl CartContents {
     pub fn knows(&self, add_id: AddId) -> bool {
         self.cancelled.contains(&add_id) || self.addition(add_id).is_some()
     }
-}
-
-/// All additions of one SKU in a cart.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Item {
-    /// The product identifier.
-    pub sku: String,
-    /// The total quantity over all additions.
-    pub quantity: u64,
-    /// The individual additions, oldest first.
-    pub additions: Vec<Addition>,
 }
 
 /// The result of [`Cart::add`].
@@ -111,6 +117,9 @@ pub struct Removed {
     pub cancelled: Vec<AddId>,
     /// How widely the cancellation was replicated, or `None` if there was nothing to cancel.
     pub written: Option<Written>,
+    /// Whether the read was [degraded](CartContents::degraded), so that the item may still be in
+    /// the cart.
+    pub degraded: bool,
 }
 
 impl Client {
@@ -123,22 +132,82 @@ impl Client {
     /// Returns a handle to the cart `name` that uses `options` for every operation. The bucket must
     /// be a cart bucket.
     pub fn cart_with(&self, name: impl AsRef<[u8]>, options: Options) -> Cart {
-        Cart { client: self.clone(), name: name.as_ref().to_vec(), options }
+        Cart {
+            client: self.clone(),
+            name: name.as_ref().to_vec(),
+            options,
+            session: Arc::default(),
+        }
     }
 }
 
 impl Cart {
-    /// Reads the cart from R replicas and returns the merged contents.
+    /// Returns a handle to the same cart and session that uses `options`, except for their bucket.
+    #[must_use]
+    pub fn with_options(&self, options: Options) -> Self {
+        let options = Options { bucket: self.options.bucket.clone(), ..options };
+        Self {
+            options,
+            client: self.client.clone(),
+            name: self.name.clone(),
+            session: self.session.clone(),
+        }
+    }
+
+    /// Returns the session's latest acknowledged changes as an opaque token of at most 3,800
+    /// URL-safe characters. It is the token of the HTTP API, and changes with every operation.
+    ///
+    /// # Errors
+    /// Returns [`Error::BucketName`] if the handle's bucket has an invalid name.
+    pub fn session_token(&self) -> Result<String, Error> {
+        let binding = self.binding()?;
+        Ok(URL_SAFE_NO_PAD.encode(self.session().token(binding)))
+    }
+
+    /// Replaces the handle's session by that of a token from [`Cart::session_token`].
+    ///
+    /// # Errors
+    /// Returns [`Error::Invalid`] if the token is corrupt or of another cart. The handle is then
+    /// unchanged, and can be used without the token.
+    pub fn resume_session(&self, token: &str) -> Result<(), Error> {
+        let binding = self.binding()?;
+        let bytes = URL_SAFE_NO_PAD.decode(token).map_err(|_| InvalidToken);
+        let resumed = bytes.and_then(|bytes| Session::resume(&bytes, binding));
+        *self.session() = resumed.map_err(|error| Error::Invalid(error.to_string()))?;
+        Ok(())
+    }
+
+    /// Returns whether the session has dropped its oldest changes, which a read may then miss. It
+    /// holds at least 20 changes of 100 bytes.
+    pub fn is_session_truncated(&self) -> bool {
+        self.session().is_truncated()
+    }
+
+    /// Reads the cart from R replicas and returns the merged contents, with the session's changes.
+    /// A strict read, as for a checkout, returns only what the store has.
     ///
     /// # Errors
     /// Fails like [`Client::get`]. It is always safe to retry.
     pub async fn show(&self) -> Result<CartContents, Error> {
         let read = self.client.read(&self.name, Operation::Get, &self.options).await?;
-        let owners = read.owners;
-        let fallbacks = read.fallbacks;
-        let items = items(&read.object)?;
-        let cancelled = read.object.cancelled().to_vec();
-        Ok(CartContents { items, cancelled, context: read.context, owners, fallbacks })
+        check_kind(&read.object)?;
+        let with_session = self.session().read(&read.object, read.forgotten, Rules::sound());
+        let SessionRead { shown, from_session, hidden } = if self.options.strict {
+            let shown = read.object.additions().into_iter().cloned().collect();
+            SessionRead { shown, ..SessionRead::default() }
+        } else {
+            with_session
+        };
+        Ok(CartContents {
+            items: lines(&shown, Rules::sound()),
+            from_session,
+            hidden,
+            cancelled: read.object.cancelled().to_vec(),
+            context: read.context,
+            owners: read.owners,
+            fallbacks: read.fallbacks,
+            degraded: read.degraded,
+        })
     }
 
     /// Reads one node's replica of the cart, without a quorum or read repair. Select the node with
@@ -146,7 +215,9 @@ impl Cart {
     ///
     /// # Errors
     /// Fails like [`Client::get_local`]. It is always safe to retry.
-    pub async fn show_local(&self) -> Result<LocalReplica<Vec<Item>>, Error> {
+    pub async fn show_local(&self) -> Result<LocalReplica<Vec<Line>>, Error> {
+        let items =
+            |cart: &Object| check_kind(cart).map(|()| lines(cart.additions(), Rules::sound()));
         self.client.held(&self.name, Operation::GetLocal, &self.options, items).await
     }
 
@@ -161,29 +232,62 @@ impl Cart {
     /// Calling `add` again may then add the item twice, so retry as [`AddError`] shows. It is
     /// [`Error::Refused`] if the cart is full or an argument is out of range.
     pub async fn add(&self, sku: &str, quantity: u32) -> Result<Added, AddError> {
-        self.add_with_fresh_id(new_add_id(), sku, quantity).await
+        self.add_fresh(Addition::new(new_add_id(), sku, quantity)).await
     }
 
-    /// Like [`Cart::add`], for a caller that generates ids from a clock of its own. `add_id` must
-    /// never have been sent before, because it is replaced if it is refused as too old.
+    /// Like [`Cart::add`], for an item with `attributes`: up to 1 KiB of JSON, such as
+    /// `{"size":"M"}`. They are compared bytewise, so always serialize them the same way.
     ///
     /// # Errors
-    /// See [`Cart::add`].
-    #[doc(hidden)]
-    pub async fn add_with_fresh_id(
+    /// See [`Cart::add`]. The cause is [`Error::Invalid`] if the attributes are not JSON.
+    pub async fn add_with_attributes(
         &self,
-        mut add_id: AddId,
         sku: &str,
+        attributes: &str,
         quantity: u32,
     ) -> Result<Added, AddError> {
+        let plain = Addition::new(new_add_id(), sku, quantity);
+        self.add_fresh(Addition { attributes: Some(attributes.into()), ..plain }).await
+    }
+
+    /// Sets the quantity of a line that [`Cart::show`] returned, or of a [`Line::empty`]. Zero
+    /// removes the line.
+    ///
+    /// This replaces the additions in `line`, and those that this session has sent. Of concurrent
+    /// settings the largest wins, and a concurrent addition is added to it. Returns `None` if there
+    /// was nothing to write.
+    ///
+    /// # Errors
+    /// Fails like [`Cart::change`]. After [`Error::Unknown`], call it again in the same session.
+    pub async fn set_quantity(&self, line: &Line, quantity: u32) -> Result<Option<Written>, Error> {
+        let cancel = self.session().replaced(line, Rules::sound());
+        let mut add = Vec::from_iter((quantity > 0).then(|| line.setting(new_add_id(), quantity)));
+        if cancel.is_empty() && add.is_empty() {
+            return Ok(None);
+        }
+        self.change_with_fresh_ids(&cancel, &mut add).await.map(Some)
+    }
+
+    /// Like [`Cart::change`], for additions whose ids have never been sent before. Ids that are
+    /// refused as too old are replaced in `add`.
+    ///
+    /// # Errors
+    /// See [`Cart::change`].
+    #[doc(hidden)]
+    pub async fn change_with_fresh_ids(
+        &self,
+        cancel: &[AddId],
+        add: &mut [Addition],
+    ) -> Result<Written, Error> {
         loop {
-            let addition = Addition { add_id, sku: Arc::from(sku), quantity };
-            match self.change(&[], std::slice::from_ref(&addition)).await {
-                Ok(written) => return Ok(Added { add_id, written }),
-                Err(error) => match error.floor().filter(|floor| add_id <= *floor) {
-                    Some(floor) => add_id = new_add_id_above(floor),
-                    None => return Err(AddError { addition, cause: error }),
-                },
+            let result = self.change(cancel, add).await;
+            let floor = result.as_ref().err().and_then(Error::floor);
+            let Some(floor) = floor.filter(|floor| add.iter().any(|added| added.add_id <= *floor))
+            else {
+                return result;
+            };
+            for added in add.iter_mut().filter(|added| added.add_id <= floor) {
+                added.add_id = new_add_id_above(floor);
             }
         }
     }
@@ -241,43 +345,70 @@ impl Cart {
     /// # Errors
     /// Returns [`Error::Unknown`] if the change was sent but not acknowledged in time. It is
     /// idempotent, so it is safe to retry with the same ids. Returns [`Error::Refused`], and
-    /// changes nothing, if any addition is out of range or too old, or the cart would be too full.
+    /// changes nothing, if any addition is out of range or too old, or the cart would be too full,
+    /// and [`Error::Invalid`] if its attributes are not JSON.
     pub async fn change(&self, cancel: &[AddId], add: &[Addition]) -> Result<Written, Error> {
+        add.iter().try_for_each(check_attributes)?;
         let operation = Operation::Change { cancel: cancel.into(), add: add.into(), context: None };
-        self.client.write(&self.name, operation, &self.options).await
+        self.session().send(add);
+        let result = self.client.write(&self.name, operation, &self.options).await;
+        match &result {
+            Ok(_) => self.session().acknowledge(cancel, add),
+            Err(error) if error.is_definite() => self.session().refuse(add),
+            Err(_) => {}
+        }
+        result
     }
 
-    /// Removes `sku` by reading the cart and cancelling the additions of it that the read returned.
-    /// Concurrent additions survive.
+    /// Removes every line of `sku`, by reading the cart and cancelling the additions that the read
+    /// returned. Concurrent additions survive.
     ///
     /// # Errors
     /// Returns the errors of [`Cart::show`] and [`Cart::cancel`]. A retry reads the cart again, so
     /// it also cancels additions made in the meantime; [`Cart::cancel`] is safe to retry.
     pub async fn remove(&self, sku: &str) -> Result<Removed, Error> {
         let shown = self.show().await?;
-        let items = shown.items.iter().filter(|item| item.sku == sku);
+        let items = shown.items.iter().filter(|item| *item.sku == *sku);
         let cancelled: Vec<AddId> =
             items.flat_map(|item| &item.additions).map(|addition| addition.add_id).collect();
         let written = match &cancelled[..] {
             [] => None,
             shown => Some(self.cancel(shown).await?),
         };
-        Ok(Removed { cancelled, written })
+        Ok(Removed { cancelled, written, degraded: shown.degraded })
+    }
+
+    async fn add_fresh(&self, mut addition: Addition) -> Result<Added, AddError> {
+        match self.change_with_fresh_ids(&[], std::slice::from_mut(&mut addition)).await {
+            Ok(written) => Ok(Added { add_id: addition.add_id, written }),
+            Err(cause) => Err(AddError { addition, cause }),
+        }
+    }
+
+    fn session(&self) -> MutexGuard<'_, Session> {
+        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn binding(&self) -> Result<Binding, Error> {
+        let directory =
+            self.client.directory().expect("a client has a layout once it is connected");
+        Ok(Binding::new(ClusterId(directory.cluster), &self.options.key(&self.name)?))
     }
 }
 
-fn items(object: &Object) -> Result<Vec<Item>, Error> {
-    if !object.values().is_empty() {
-        return Err(Error::Refused(Refusal::WrongKind(Kind::Register)));
+/// Refuses a register that was read as a cart.
+fn check_kind(object: &Object) -> Result<(), Error> {
+    if object.values().is_empty() {
+        return Ok(());
     }
-    let mut by_sku: BTreeMap<&str, Vec<Addition>> = BTreeMap::new();
-    for addition in object.additions() {
-        by_sku.entry(&addition.sku).or_default().push(addition.clone());
+    Err(Error::Refused(Refusal::WrongKind(Kind::Register)))
+}
+
+fn check_attributes(addition: &Addition) -> Result<(), Error> {
+    let Some(attributes) = &addition.attributes else { return Ok(()) };
+    match serde_json::from_str::<&RawValue>(attributes) {
+        Ok(json) if json.get().len() == attributes.len() => Ok(()),
+        Ok(_) => Err(Error::Invalid("the attributes begin or end with white space".to_owned())),
+        Err(error) => Err(Error::Invalid(format!("the attributes are not JSON: {error}"))),
     }
-    let item = |(sku, additions): (&str, Vec<Addition>)| Item {
-        sku: sku.to_owned(),
-        quantity: additions.iter().map(|addition| u64::from(addition.quantity)).sum(),
-        additions,
-    };
-    Ok(by_sku.into_iter().map(item).collect())
 }

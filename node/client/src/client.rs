@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
-    bucket::{BucketName, Kind},
-    key::Key,
+    bucket::Kind,
+    id::AddId,
     object::{Entry, Object},
     request::{Operation, Refusal, Request, Response},
     requests::retry::{Ambiguity, Candidate, DIRECTORY_MAX_AGE, GRACE, HEDGE_DELAY, Policy},
@@ -69,6 +69,8 @@ pub(crate) struct Read {
     pub(crate) context: Context,
     pub(crate) owners: u8,
     pub(crate) fallbacks: u8,
+    pub(crate) degraded: bool,
+    pub(crate) forgotten: Option<AddId>,
 }
 
 impl Client {
@@ -231,8 +233,15 @@ impl Client {
     ) -> Result<Read, Error> {
         let request = request(key, operation, options.r, options)?;
         match self.execute(request, options).await? {
-            Response::Found { object, context, owners, fallbacks } => {
-                Ok(Read { object, context: Context(context), owners, fallbacks })
+            Response::Found { object, context, owners, fallbacks, degraded, forgotten } => {
+                Ok(Read {
+                    object,
+                    context: Context(context),
+                    owners,
+                    fallbacks,
+                    degraded,
+                    forgotten,
+                })
             }
             other @ (Response::Held { .. } | Response::Written { .. } | Response::Refused(_)) => {
                 Err(Error::Unexpected(other.to_string()))
@@ -326,16 +335,14 @@ fn request(
     quorum: Option<u8>,
     options: &Options,
 ) -> Result<Request, Error> {
-    let bucket = BucketName::new(&options.bucket)
-        .ok_or_else(|| Error::BucketName(options.bucket.clone()))?;
-    let key = Key::new(bucket, key);
+    let key = options.key(key)?;
     Ok(Request { key, operation, quorum, strict: options.strict, timeout_ms: 0 })
 }
 
 fn found(read: Read) -> Result<Found, Error> {
     let values = values(&read.object)?;
-    let Read { context, owners, fallbacks, .. } = read;
-    Ok(Found { values, context, owners, fallbacks })
+    let Read { context, owners, fallbacks, degraded, .. } = read;
+    Ok(Found { values, context, owners, fallbacks, degraded })
 }
 
 fn values(object: &Object) -> Result<Vec<Vec<u8>>, Error> {

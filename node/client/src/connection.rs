@@ -10,8 +10,9 @@ use cartwheel_protocol::{
     BarrierStatus, PassScope,
     format::{self, Formats},
     id::{AddId, ClusterId, NodeId},
-    limits::{MAX_ADDITIONS, MAX_KEY, MAX_SKU},
+    limits::{MAX_ADDITIONS, MAX_KEY},
     request::{Operation, Refusal, Request, Response},
+    requests::check_addition,
 };
 pub use cartwheel_rpc::connect::ConnectionError;
 use cartwheel_rpc::{
@@ -344,15 +345,13 @@ fn too_long(request: &Request) -> Refusal {
         Operation::Change { add, .. } if add.len() > MAX_ADDITIONS => {
             Refusal::TooManyAdditions(add.len())
         }
-        Operation::Change { cancel, add, .. } => {
-            match add.iter().find(|added| added.sku.len() > MAX_SKU) {
-                Some(added) => Refusal::SkuLength(added.sku.len()),
-                None => Refusal::TooManyCancels {
-                    named: cancel.len(),
-                    bound: cartwheel_protocol::bucket::Bucket::CANCELLED_BOUND as usize,
-                },
-            }
-        }
+        Operation::Change { cancel, add, .. } => add
+            .iter()
+            .find_map(|added| check_addition(added).err())
+            .unwrap_or(Refusal::TooManyCancels {
+                named: cancel.len(),
+                bound: cartwheel_protocol::bucket::Bucket::CANCELLED_BOUND as usize,
+            }),
         // Only a context can be that long: it names more writes than any key has seen.
         Operation::Restore { .. } => Refusal::ValueTooLong(format::request_size_hint(request)),
         Operation::Get | Operation::GetLocal | Operation::AcceptLoss | Operation::Delete { .. } => {

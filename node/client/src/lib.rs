@@ -34,7 +34,8 @@
 //! # Consistency
 //!
 //! Requests use a *sloppy quorum* by default: a *fallback* replica stands in for an unreachable
-//! owner. Writes then stay available during failures, and reads are eventually consistent. With
+//! owner. Writes then stay available during failures, and reads are eventually consistent. A
+//! [`Cart`] handle still always shows its own changes. With
 //! [`Options::strict`] only owners count, and a strict read sees every strict write that was
 //! acknowledged before it began. [`Client::atomic`] builds linearizable registers on that, with
 //! compare-and-swap.
@@ -51,6 +52,7 @@
 //! | reads | yes | does not occur |
 //! | [`Cart::change`], [`Cart::cancel`] | yes | retry with the same ids |
 //! | [`Cart::add`] | yes | retry with the addition in its [`AddError`] |
+//! | [`Cart::set_quantity`] | yes | call it again, on the same handle |
 //! | [`Client::put`], [`Client::delete`] | only if definitely not applied | read the key again |
 //!
 //! Dropping the future of a write also leaves its outcome unknown.
@@ -94,13 +96,14 @@ pub use admin::NodeReport;
 pub use atomic::{Atomic, AtomicError};
 pub use barrier::NotConverged;
 pub use bootstrap::{BootstrapError, BootstrapOptions, Bootstrapped, bootstrap_cluster};
-pub use cart::{AddError, Added, Cart, CartContents, Item, Removed};
+pub use cart::{AddError, Added, Cart, CartContents, Removed};
 pub use cartwheel_atomic::{Update, Versioned};
 /// Protocol types that appear in this crate's API.
 pub use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
+    cart::Line,
     id::{AddId, ClusterId, NodeId, Zone},
-    limits::{MAX_ADDITIONS, MAX_SKU, MAX_VALUE},
+    limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_SKU, MAX_VALUE},
     object::Addition,
     request::Refusal,
     requests::retry::Ambiguity,

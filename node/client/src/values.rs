@@ -2,7 +2,9 @@
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use cartwheel_protocol::{context::Context as CoreContext, id::NodeId};
+use cartwheel_protocol::{
+    bucket::BucketName, context::Context as CoreContext, id::NodeId, key::Key,
+};
 
 use crate::error::Error;
 
@@ -58,6 +60,9 @@ pub struct Found {
     pub owners: u8,
     /// The number of fallback replicas that responded.
     pub fallbacks: u8,
+    /// Whether the read gave up waiting for R owners, so that values may well be missing. A read
+    /// that is not degraded can still be stale.
+    pub degraded: bool,
 }
 
 /// One node's replica of a key, for diagnostics.
@@ -165,6 +170,12 @@ impl Options {
     pub fn at(self, target: Target) -> Self {
         Self { target, ..self }
     }
+
+    /// Returns the key with this name in the options' bucket.
+    pub(crate) fn key(&self, name: &[u8]) -> Result<Key, Error> {
+        let bucket = BucketName::new(&self.bucket);
+        Ok(Key::new(bucket.ok_or_else(|| Error::BucketName(self.bucket.clone()))?, name))
+    }
 }
 
 #[cfg(test)]
@@ -178,10 +189,7 @@ mod tests {
     use super::*;
 
     fn context() -> Context {
-        let key = cartwheel_protocol::key::Key::new(
-            cartwheel_protocol::bucket::BucketName::new("default").expect("a valid name"),
-            &b"k"[..],
-        );
+        let key = Options::default().key(b"k").expect("a valid name");
         let actor = Actor { incarnation: Incarnation(77), n: 1 };
         let seen = VersionVector::from_dots([Dot { actor, counter: 3 }]);
         Context(CoreContext::new(Binding::new(ClusterId(1), &key), seen))

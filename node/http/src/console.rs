@@ -9,7 +9,7 @@ use axum::{
     response::IntoResponse,
 };
 use cartwheel_client::{
-    Client, ConnectOptions, Directory, Error, Item, Kind, LocalReplica, Options, Target,
+    Client, ConnectOptions, Directory, Error, Kind, Line, LocalReplica, Options, Target,
     members::{Member, MemberStatus},
     service::Status,
     verdict,
@@ -137,7 +137,7 @@ async fn read_replica(
 ) -> Result<LocalReplica<Vec<String>>, Error> {
     if is_cart {
         let replica = client.cart_with(key, options).show_local().await?;
-        return Ok(in_lines(replica, |item: Item| format!("{} × {}", item.quantity, item.sku)));
+        return Ok(in_lines(replica, |item: Line| format!("{} × {}", item.quantity, item.sku)));
     }
     let replica = client.get_local(key.as_bytes(), &options).await?;
     Ok(in_lines(replica, |value| String::from_utf8_lossy(&value).chars().take(200).collect()))

@@ -14,7 +14,7 @@ use axum::{
 };
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
 use cartwheel_client::{
-    AddId, Addition, Cart, Error, Item, Removed, Written, add_id_text, new_add_id_at, parse_add_id,
+    AddId, Addition, Cart, Line, Removed, Written, add_id_text, new_add_id_at, parse_add_id,
 };
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value as Json, json};
@@ -97,9 +97,9 @@ pub(crate) async fn show_cart(
     let options = Parameters::parse(query.as_deref(), &["bucket", "r", "strict"])?.cart_options();
     grant.check(Right::Read, &options.bucket)?;
     let shown = api.client().await?.cart_with(cart, options).show().await?;
-    let item = |Item { sku, quantity, additions }| {
+    let item = |Line { sku, quantity, additions, .. }| {
         let add_ids = additions.iter().map(|addition| add_id_text(addition.add_id)).collect();
-        ShownItem { add_ids, quantity, sku }
+        ShownItem { add_ids, quantity, sku: sku.to_string() }
     };
     Ok(ReadAnswer(ShownCart { items: shown.items.into_iter().map(item).collect() }))
 }
@@ -123,10 +123,10 @@ pub(crate) async fn add_item(
         serde_json::from_slice(&body).map_err(|error| bad_request(&error.to_string()))?;
     let cart = api.client().await?.cart_with(cart, options);
     let Some(text) = add_id else {
-        let added = cart.add_with_fresh_id(api.new_add_id().await, &sku, quantity).await;
-        let added = added.map_err(Error::from)?;
+        let mut add = [Addition::new(api.new_add_id().await, sku, quantity)];
+        let held = cart.change_with_fresh_ids(&[], &mut add).await?;
         return Ok(Answer(
-            json!({ "add_id": add_id_text(added.add_id), "written": written(added.written) }),
+            json!({ "add_id": add_id_text(add[0].add_id), "written": written(held) }),
         ));
     };
     let add_id = parse_add_id(&text).ok_or_else(|| {
@@ -134,7 +134,7 @@ pub(crate) async fn add_item(
         bad_request(&format!("add_id {text:?} is not a version 7 UUID such as {example}"))
     })?;
     api.check_add_id(add_id).await?;
-    let addition = Addition { add_id, sku: sku.into(), quantity };
+    let addition = Addition::new(add_id, sku, quantity);
     let held = cart.add_with_id(&addition).await?;
     Ok(Answer(json!({ "add_id": add_id_text(add_id), "written": written(held) })))
 }
@@ -179,7 +179,7 @@ async fn remove_additions(
         }
     }
     let written = cart.cancel(&add_ids).await?;
-    Ok(Removed { cancelled: add_ids, written: Some(written) })
+    Ok(Removed { cancelled: add_ids, written: Some(written), degraded: contents.degraded })
 }
 
 pub(crate) async fn get_key(

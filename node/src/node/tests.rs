@@ -157,7 +157,7 @@ impl Threads {
     /// Queues an addition with W = 1, and returns its future response.
     fn add(&self, number: usize) -> Shared<BoxFuture<'_, Response>> {
         let add_id = AddId(number as u128 + 1);
-        let add = [Addition { add_id, sku: "milk".into(), quantity: 1 }].into();
+        let add = [Addition::new(add_id, "milk", 1)].into();
         let change = request(Operation::Change { cancel: [].into(), add, context: None });
         let response = self.router.request(change).map(|reply| reply.response).boxed().shared();
         // The first poll queues the request.

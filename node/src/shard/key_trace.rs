@@ -145,7 +145,7 @@ mod tests {
     fn holding(ids: &[u128]) -> Record {
         let entry = |id: &u128| {
             let actor = Actor { incarnation: Incarnation(1), n: 1 };
-            let addition = Addition { add_id: AddId(*id), sku: "milk".into(), quantity: 1 };
+            let addition = Addition::new(AddId(*id), "milk", 1);
             (Dot { actor, counter: *id as u64 }, Entry::Addition(addition))
         };
         let entries: Vec<_> = ids.iter().map(entry).collect();

@@ -361,7 +361,7 @@ pub(crate) fn accept_loss(name: &str) -> Request {
 }
 
 pub(crate) fn add(name: &str, add_id: u128, sku: &str, quantity: u32) -> Request {
-    let add = [Addition { add_id: AddId(add_id), sku: sku.into(), quantity }].into();
+    let add = [Addition::new(AddId(add_id), sku, quantity)].into();
     request("carts", name, Operation::Change { cancel: [].into(), add, context: None })
 }
 

@@ -42,8 +42,8 @@ impl Seeded {
 
     pub(crate) fn addition(&mut self) -> Addition {
         let add_id = AddId(self.next_id());
-        let sku = format!("sku-{:04}", self.0.below(10_000)).into();
-        Addition { add_id, sku, quantity: 1 }
+        let sku = format!("sku-{:04}", self.0.below(10_000));
+        Addition::new(add_id, sku, 1)
     }
 }
 

@@ -19,6 +19,7 @@
 //!
 //! The public functions are not generic, so the serde code is compiled once, in this crate.
 
+mod bound;
 mod context;
 mod negotiation;
 mod postcard_io;
@@ -32,6 +33,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::bound::{decode_bound, encode_bound, encoded_len};
 pub use self::{
     negotiation::{DisjointFormats, Formats},
     record_key::{parse_record_key, record_key_bytes},

@@ -58,7 +58,7 @@ pub fn request_size_hint(request: &Request) -> usize {
         Operation::Restore { object, .. } => object.size_hint(),
         Operation::Put { value, .. } => 40 + value.len(),
         Operation::Change { cancel, add, .. } => {
-            16 * cancel.len() + add.iter().map(|add| 32 + add.sku.len()).sum::<usize>()
+            16 * cancel.len() + add.iter().map(|add| 32 + add.item_bytes()).sum::<usize>()
         }
     };
     96 + request.key.name.len() + context + content

@@ -204,6 +204,8 @@ fn fingerprint(layout: &Layout) -> LayoutHash {
         hasher.update(&[bucket.n, kind, conflict, spread]);
         hasher.update(&quorums);
         hasher.update(&bucket.cancelled_bound.to_le_bytes());
+        hasher.update(&[bucket.is_atomic.into()]);
+        hasher.update(&bucket.expire_after_s.map_or(0, u32::from).to_le_bytes());
         let restore = bucket.restore.map_or(0, |RestoreId(restore)| restore.get());
         hasher.update(&restore.to_le_bytes());
     }

@@ -105,7 +105,7 @@ fn request(name: &str, operation: Operation) -> Request {
 }
 
 fn add(ids: impl IntoIterator<Item = u128>) -> Request {
-    let addition = |id| Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 };
+    let addition = |id| Addition::new(AddId(id), "milk", 1);
     let add = ids.into_iter().map(addition).collect();
     request("hot", Operation::Change { cancel: [].into(), add, context: None })
 }

@@ -7,7 +7,9 @@ pub const MAX_KEY: usize = 1_024;
 pub const MAX_VALUE: usize = 1 << 20;
 /// The maximum length of an addition's SKU, in bytes.
 pub const MAX_SKU: usize = 8_192;
-/// The maximum number of additions in one cart change. At [`MAX_SKU`] bytes each, they fill half an
+/// The maximum length of an addition's attributes, in bytes.
+pub const MAX_ATTRIBUTES: usize = 1_024;
+/// The maximum number of additions in one cart change. At their largest, they fill about half an
 /// RPC frame.
 pub const MAX_ADDITIONS: usize = 1_000;
 /// The largest quantity of one addition.

@@ -20,3 +20,5 @@ pub(crate) mod put;
 pub(crate) mod reply_to;
 pub(crate) mod sizes;
 pub(crate) mod validate;
+
+pub use validate::check_addition;

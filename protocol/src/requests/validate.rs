@@ -5,7 +5,7 @@ use crate::{
     config::Config,
     key::RecordKey,
     requests::{
-        limits::{MAX_ADDITIONS, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
+        limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
         request::{Operation, Refusal, Request},
     },
     rules::Mutant,
@@ -95,9 +95,18 @@ fn check_operation(operation: &Operation, bucket: &Bucket) -> Result<(), Refusal
     }
 }
 
-fn check_addition(addition: &Addition) -> Result<(), Refusal> {
+/// Checks an addition against the limits.
+///
+/// # Errors
+/// Returns the refusal for the first field that is out of range.
+pub fn check_addition(addition: &Addition) -> Result<(), Refusal> {
     if addition.sku.is_empty() || addition.sku.len() > MAX_SKU {
         return Err(Refusal::SkuLength(addition.sku.len()));
+    }
+    if let Some(attributes) = &addition.attributes
+        && (attributes.is_empty() || attributes.len() > MAX_ATTRIBUTES)
+    {
+        return Err(Refusal::AttributesLength(attributes.len()));
     }
     if addition.quantity == 0 || addition.quantity > MAX_QUANTITY {
         return Err(Refusal::Quantity(addition.quantity));

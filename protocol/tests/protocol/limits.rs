@@ -63,6 +63,8 @@ fn limits_are_exact() {
 fn request_limits() -> Vec<Limit> {
     let key_bytes = |len| send(write(&"k".repeat(len), 1));
     let sku_bytes = |len| send(change(0, [Addition { sku: "s".repeat(len).into(), ..item(1) }]));
+    let attribute_bytes =
+        |len| send(change(0, [Addition { attributes: Some("1".repeat(len).into()), ..item(1) }]));
     let quantity = |count| send(change(0, [Addition { quantity: count as u32, ..item(1) }]));
     let w = |w| send(Request { quorum: Some(w as u8), ..write("k", 1) });
     let r = |r| send(Request { quorum: Some(r as u8), ..read() });
@@ -75,6 +77,8 @@ fn request_limits() -> Vec<Limit> {
         }),
         limit("sku bytes", [1, 0], Refusal::SkuLength(0), sku_bytes),
         limit("sku bytes", [8_192, 8_193], Refusal::SkuLength(8_193), sku_bytes),
+        limit("attribute bytes", [1, 0], Refusal::AttributesLength(0), attribute_bytes),
+        limit("attribute bytes", [1_024, 1_025], Refusal::AttributesLength(1_025), attribute_bytes),
         limit("quantity", [1, 0], Refusal::Quantity(0), quantity),
         limit("quantity", [1_000_000, 1_000_001], Refusal::Quantity(1_000_001), quantity),
         limit("additions per change", [1_000, 1_001], Refusal::TooManyAdditions(1_001), |count| {
@@ -195,7 +199,7 @@ fn write(name: &str, value_len: usize) -> Request {
 }
 
 fn item(id: usize) -> Addition {
-    Addition { add_id: AddId(id as u128), sku: "milk".into(), quantity: 1 }
+    Addition::new(AddId(id as u128), "milk", 1)
 }
 
 fn change(cancellations: usize, add: impl IntoIterator<Item = Addition>) -> Request {

@@ -221,7 +221,7 @@ fn changes_exactly(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResu
         let named: Vec<AddId> =
             live_add_ids(other).into_iter().step_by(2).chain([AddId(77)]).collect();
         let fresh = fresh_dot(before, other);
-        let added = Addition { add_id: AddId(99), sku: "new".into(), quantity: 1 };
+        let added = Addition::new(AddId(99), "new", 1);
         let after = before.change(policy, &named, Some((fresh, added.clone())));
         let mut expected = live(before);
         expected.retain(|_, entry| add_id(entry).is_none_or(|id| !named.contains(&id)));

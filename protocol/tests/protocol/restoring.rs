@@ -168,7 +168,7 @@ fn an_object_whose_version_vector_does_not_cover_its_entries_is_refused() {
 fn a_late_restore_into_an_open_bucket_does_not_revive_a_reaped_addition() {
     let restore = |add_id| {
         let dot = Dot { actor: RESTORED, counter: 1 };
-        let entry = Entry::Addition(Addition { add_id, sku: "milk".into(), quantity: 1 });
+        let entry = Entry::Addition(Addition::new(add_id, "milk", 1));
         let object =
             Object::from_parts(VersionVector::from_dots([dot]), vec![(dot, entry)], vec![]);
         Operation::Restore { restore: None, object }
@@ -221,7 +221,7 @@ fn scan_without_values_shows_only_which_writes_are_live() {
     let dot = Dot { actor: RESTORED, counter: 1 };
     let objects = |text: &str| {
         let value = Value { put_id: PutId(1), time_us: 0, bytes: text.as_bytes().into() };
-        let addition = Addition { add_id: AddId(1), sku: text.into(), quantity: 1 };
+        let addition = Addition::new(AddId(1), text, 1);
         let object = |entry| {
             Object::from_parts(VersionVector::from_dots([dot]), vec![(dot, entry)], Vec::new())
         };

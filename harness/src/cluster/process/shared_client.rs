@@ -162,7 +162,7 @@ async fn carry_out(
             let cancel = cancel.iter().map(id).collect::<Result<Vec<_>, _>>().map_err(failed)?;
             let addition = |item: Item| {
                 let add_id = id(&item.add_id)?;
-                Ok(Addition { add_id, sku: Arc::from(item.sku), quantity: item.quantity })
+                Ok(Addition::new(add_id, item.sku, item.quantity))
             };
             let add = add.map(addition).transpose().map_err(failed)?;
             client
@@ -203,7 +203,7 @@ async fn execute_atomic(
     }
 }
 
-fn items(shown: Vec<cartwheel_client::Item>) -> Vec<Item> {
+fn items(shown: Vec<cartwheel_client::Line>) -> Vec<Item> {
     let additions = shown.into_iter().flat_map(|item| item.additions);
     let item = |addition: Addition| Item {
         add_id: add_id_text(addition.add_id),

@@ -75,7 +75,7 @@ fn other_entries((dot, entry): &(Dot, Entry)) -> Vec<(Dot, Entry)> {
             let mut bytes = value.bytes.to_vec();
             let last = bytes.pop().unwrap_or(0);
             bytes.push(last ^ 1);
-            [
+            vec![
                 Entry::Value(Value { put_id: PutId(value.put_id.0 ^ 1), ..value.clone() }),
                 Entry::Value(Value { time_us: value.time_us ^ 1, ..value.clone() }),
                 Entry::Value(Value { bytes: bytes.into(), ..value.clone() }),
@@ -85,7 +85,10 @@ fn other_entries((dot, entry): &(Dot, Entry)) -> Vec<(Dot, Entry)> {
             let mut sku = added.sku.to_string();
             let last = sku.pop();
             sku.push(if last == Some('a') { 'b' } else { 'a' });
-            [
+            let attributes = added.attributes.is_none().then(|| "0".into());
+            vec![
+                Entry::Addition(Addition { attributes, ..added.clone() }),
+                Entry::Addition(Addition { is_setting: !added.is_setting, ..added.clone() }),
                 Entry::Addition(Addition { add_id: AddId(added.add_id.0 ^ 1), ..added.clone() }),
                 Entry::Addition(Addition { quantity: added.quantity ^ 1, ..added.clone() }),
                 Entry::Addition(Addition { sku: sku.into(), ..added.clone() }),
@@ -93,7 +96,7 @@ fn other_entries((dot, entry): &(Dot, Entry)) -> Vec<(Dot, Entry)> {
         }
     };
     let moved = other_dots(dot).into_iter().map(|dot| (dot, entry.clone()));
-    moved.chain(others.map(|entry| (*dot, entry))).collect()
+    moved.chain(others.into_iter().map(|entry| (*dot, entry))).collect()
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ fn cart() -> (Bucket, RecordKey) {
 }
 
 fn change(key: &RecordKey, cancel: &[u128], add: Option<u128>) -> Request {
-    let add = add.map(|id| Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 });
+    let add = add.map(|id| Addition::new(AddId(id), "milk", 1));
     let cancel = cancel.iter().map(|id| AddId(*id)).collect();
     let operation = Operation::Change { cancel, add: add.as_slice().into(), context: None };
     Request { key: key.key.clone(), operation, quorum: None, strict: false, timeout_ms: 0 }
@@ -43,7 +43,7 @@ fn change(key: &RecordKey, cancel: &[u128], add: Option<u128>) -> Request {
 fn holding(counter: u64, id: u128) -> Stored {
     let actor = Actor { incarnation: Incarnation(1), n: 1 };
     let dot = Dot { actor, counter };
-    let addition = Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 };
+    let addition = Addition::new(AddId(id), "milk", 1);
     let seen = VersionVector::from_dots([dot]);
     let object = Object::from_parts(seen, vec![(dot, Entry::Addition(addition))], vec![]);
     Stored::Found(Record { object, ..Record::default() })

@@ -47,7 +47,7 @@ impl Cluster {
         for _ in 0..rng.between(1, neighbours.max_burst) {
             let add_id = AddId(FIRST_ID.0 + u128::from(self.requests));
             let quantity = u32::from(!rng.chance(INVALID));
-            let add = [Addition { add_id, sku: "s".into(), quantity }].into();
+            let add = [Addition::new(add_id, "s", quantity)].into();
             let request = Request {
                 key: key.clone(),
                 operation: Operation::Change { cancel: [].into(), add, context: None },

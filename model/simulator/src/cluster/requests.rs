@@ -127,7 +127,7 @@ fn change(bucket: &Bucket, id: u128, rng: &mut Rng) -> Operation {
 }
 
 fn small_addition(id: u128) -> Addition {
-    Addition { add_id: AddId(id), sku: "s".into(), quantity: 1 }
+    Addition::new(AddId(id), "s", 1)
 }
 
 /// Returns the limit, one more, or a smaller size. All orders of magnitude are equally likely, so

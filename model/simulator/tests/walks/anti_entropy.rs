@@ -120,7 +120,7 @@ impl Owners {
             Event::Change { at, key, cancel } => {
                 self.last_id += 1;
                 // The first addition is a retry of the previous write, unless that was a put.
-                let milk = |id| Addition { add_id: AddId(id), sku: "milk".into(), quantity: 1 };
+                let milk = |id| Addition::new(AddId(id), "milk", 1);
                 let add = [milk(self.last_id - 1), milk(self.last_id)].into();
                 let cancel = [AddId(u128::from(*cancel))].into();
                 self.write(*at, "carts", *key, Operation::Change { cancel, add, context: None });

@@ -109,7 +109,7 @@ pub(crate) fn size(object: &Object) -> usize {
 fn size_of(entry: &Entry) -> usize {
     match entry {
         Entry::Value(value) => 48 + value.bytes.len(),
-        Entry::Addition(added) => 48 + added.sku.len(),
+        Entry::Addition(added) => 48 + added.item_bytes(),
     }
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn found(bytes: usize) -> Response {
     let object = Object::from_parts(seen.clone(), vec![(dot, Entry::Value(value))], vec![]);
     let key = Key::new(BucketName::new("default").unwrap(), *b"k");
     let context = Context::new(Binding::new(CLUSTER, &key), seen);
-    Response::Found { object, context, owners: 2, fallbacks: 0 }
+    Response::Found { object, context, owners: 2, fallbacks: 0, degraded: false, forgotten: None }
 }
 
 fn within_a_minute() -> Options {

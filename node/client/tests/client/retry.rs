@@ -53,13 +53,20 @@ fn carts(timeout_ms: u64) -> Options {
 }
 
 fn milk() -> Addition {
-    Addition { add_id: new_add_id(), sku: "milk".into(), quantity: 2 }
+    Addition::new(new_add_id(), "milk", 2)
 }
 
 fn nothing_found(request: &str) -> Response {
     let key = Key::new(BucketName::new("default").unwrap(), request.as_bytes());
     let context = Context::new(Binding::new(CLUSTER, &key), VersionVector::default());
-    Response::Found { object: Object::new(), context, owners: 2, fallbacks: 0 }
+    Response::Found {
+        object: Object::new(),
+        context,
+        owners: 2,
+        fallbacks: 0,
+        degraded: false,
+        forgotten: None,
+    }
 }
 
 fn operations(requests: Vec<Request>) -> Vec<Operation> {
@@ -96,7 +103,7 @@ async fn addition_succeeds_if_its_id_cannot_be_checked_for_reuse() {
     for check in [Act::Silence, refused(Refusal::Corrupt)] {
         let (cluster, client) = cluster().await;
         cluster.nodes[0].will([check, Act::Answer(WRITTEN)]);
-        let addition = Addition { add_id: new_add_id(), sku: "milk".into(), quantity: 1 };
+        let addition = Addition::new(new_add_id(), "milk", 1);
         let cart = client.cart_with("k", carts(60_000));
         assert_eq!(cart.add_with_id(&addition).await, Ok(ACKNOWLEDGED));
     }

@@ -34,9 +34,12 @@ pub(super) fn dot(incarnation: u64, n: u64, counter: u64) -> Dot {
 pub(super) fn cart() -> Object {
     let first = dot(0x0102_0304_0506_0708, 1, 2);
     let second = dot(0xffee_ddcc_bbaa_9988, 300, 70_000);
-    let milk = Addition { add_id: AddId(0x0190 << 112 | 1), sku: Arc::from("milk"), quantity: 2 };
-    let tea =
-        Addition { add_id: AddId(u128::MAX - 5), sku: Arc::from("thé"), quantity: 1_000_000 };
+    let milk = Addition::new(AddId(0x0190 << 112 | 1), "milk", 2);
+    let tea = Addition {
+        attributes: Some(Arc::from(r#"{"tin":true}"#)),
+        is_setting: true,
+        ..Addition::new(AddId(u128::MAX - 5), "thé", 1_000_000)
+    };
     Object::from_parts(
         VersionVector::from_dots([first, second, dot(9, 1, 1)]),
         vec![(first, Entry::Addition(milk)), (second, Entry::Addition(tea))],
@@ -86,7 +89,7 @@ pub(super) fn requests() -> Vec<(&'static str, Request)> {
     };
     let value = Arc::from(&b"v"[..]);
     let put = Operation::Put { context: Some(context()), put_id: PutId(5), time_us: 99, value };
-    let add = Addition { add_id: AddId(3), sku: Arc::from("milk"), quantity: 1 };
+    let add = Addition::new(AddId(3), "milk", 1);
     let cancel = Arc::from([AddId(1), AddId(2)]);
     let change = Operation::Change { cancel, add: [add].into(), context: None };
     let restore = RestoreId::new(0x00c0_ffee);
@@ -132,11 +135,19 @@ pub(super) fn refusals() -> Vec<Refusal> {
         Refusal::TooManyAdditions(1_001),
         Refusal::UncoveredEntry,
         Refusal::DiskStalled,
+        Refusal::AttributesLength(1_025),
     ]
 }
 
 pub(super) fn responses() -> Vec<(&'static str, Response)> {
-    let found = Response::Found { object: siblings(), context: context(), owners: 2, fallbacks: 1 };
+    let found = Response::Found {
+        object: siblings(),
+        context: context(),
+        owners: 1,
+        fallbacks: 1,
+        degraded: true,
+        forgotten: Some(AddId(u128::MAX / 9)),
+    };
     let refused = refusals().into_iter().map(|why| ("response refused", Response::Refused(why)));
     let mut responses = vec![
         ("response found", found),

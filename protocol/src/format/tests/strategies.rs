@@ -107,10 +107,11 @@ fn any_dot() -> impl Strategy<Value = Dot> {
 }
 
 fn any_addition() -> impl Strategy<Value = Addition> {
-    (any::<u128>(), any::<String>(), any::<u32>()).prop_map(|(add_id, sku, quantity)| Addition {
-        add_id: AddId(add_id),
-        sku: sku.into(),
-        quantity,
+    let fields = any::<(u128, String, Option<String>, u32, bool)>();
+    fields.prop_map(|(add_id, sku, attributes, quantity, is_setting)| Addition {
+        attributes: attributes.map(Arc::from),
+        is_setting,
+        ..Addition::new(AddId(add_id), sku, quantity)
     })
 }
 
@@ -197,13 +198,17 @@ pub(super) fn any_request() -> impl Strategy<Value = Request> {
 }
 
 pub(super) fn any_response() -> impl Strategy<Value = Response> {
-    let found = (any_object(), any_context(), any::<u8>(), any::<u8>());
+    let found = (any_object(), any_context(), any::<(u8, u8, bool, Option<u128>)>());
     prop_oneof![
-        found.prop_map(|(object, context, owners, fallbacks)| Response::Found {
-            object,
-            context,
-            owners,
-            fallbacks,
+        found.prop_map(|(object, context, (owners, fallbacks, degraded, forgotten))| {
+            Response::Found {
+                object,
+                context,
+                owners,
+                fallbacks,
+                degraded,
+                forgotten: forgotten.map(AddId),
+            }
         }),
         (any_object(), any::<u8>()).prop_map(|(object, owes)| Response::Held { object, owes }),
         any::<[u8; 3]>().prop_map(|[slots, nodes, zones]| Response::Written {

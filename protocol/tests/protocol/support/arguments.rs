@@ -132,7 +132,7 @@ fn parse_additions(args: &mut ArgumentConsumer<'_>) -> Result<Arc<[Addition]>, F
     let quantity = args.next_pos().ok_or("a quantity is missing")?.parse()?;
     let ids = args.take_key("id").ok_or("id= is missing")?;
     let ranges: Vec<_> = ids.split('+').map(parse_range).collect::<Result<_, _>>()?;
-    let addition = |id| Addition { add_id: AddId(id), sku: sku.as_str().into(), quantity };
+    let addition = |id| Addition::new(AddId(id), sku.as_str(), quantity);
     Ok(ranges.into_iter().flatten().map(addition).collect())
 }
 

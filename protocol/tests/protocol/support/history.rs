@@ -207,7 +207,7 @@ impl World {
         }
         let dot = self.next_dot(at);
         let sku = format!("sku{add_id}");
-        let added = Addition { add_id, sku: sku.into(), quantity: 1 };
+        let added = Addition::new(add_id, sku, 1);
         object.change(policy, &[], Some((dot, added)))
     }
 

@@ -120,7 +120,7 @@ impl WrittenKey {
         let Stored::Found(record) = stored else { panic!("n1 stores no record: {stored}") };
         let content = |entry: &Entry| match entry {
             Entry::Value(value) => value.bytes.len(),
-            Entry::Addition(added) => added.sku.len() + size_of_val(&added.quantity),
+            Entry::Addition(added) => added.item_bytes() + size_of_val(&added.quantity),
         };
         let entries = record.object.entries();
         Cost {

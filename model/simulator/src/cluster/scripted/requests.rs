@@ -22,7 +22,7 @@ pub fn put(put_id: u128, value: impl Into<Arc<[u8]>>) -> Operation {
 
 /// Returns an operation that adds one unit of "milk" to a cart.
 pub fn add_milk(add_id: u128) -> Operation {
-    let add = [Addition { add_id: AddId(add_id), sku: "milk".into(), quantity: 1 }].into();
+    let add = [Addition::new(AddId(add_id), "milk", 1)].into();
     Operation::Change { cancel: [].into(), add, context: None }
 }
 

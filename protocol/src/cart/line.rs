@@ -1,0 +1,105 @@
+//! Lines: the additions of one SKU with the same attributes, and their quantity (rule C2).
+
+use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
+
+use crate::{
+    id::AddId,
+    rules::{Mutant, Rules},
+    versions::object::Addition,
+};
+
+/// The live additions of one SKU with the same attributes.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Line {
+    /// The item's stock-keeping unit.
+    pub sku: Arc<str>,
+    /// The item's attributes, as JSON.
+    pub attributes: Option<Arc<str>>,
+    /// The largest setting plus all plain additions.
+    pub quantity: u64,
+    /// The additions and settings, oldest first.
+    pub additions: Vec<Addition>,
+}
+
+impl Line {
+    /// Creates a line without additions, to set the quantity of an item that is not in the cart.
+    pub fn empty(sku: impl Into<Arc<str>>, attributes: Option<Arc<str>>) -> Self {
+        Self { sku: sku.into(), attributes, quantity: 0, additions: Vec::new() }
+    }
+
+    /// Returns whether the addition is of this line. SKU and attributes are compared bytewise.
+    pub fn matches(&self, addition: &Addition) -> bool {
+        self.sku == addition.sku && self.attributes == addition.attributes
+    }
+
+    /// Returns the entry that sets this line to `quantity`. The same change must cancel the ids
+    /// that [`Session::replaced`](super::Session::replaced) returns.
+    pub fn setting(&self, add_id: AddId, quantity: u32) -> Addition {
+        let (sku, attributes) = (self.sku.clone(), self.attributes.clone());
+        Addition { add_id, sku, attributes, quantity, is_setting: true }
+    }
+}
+
+/// Groups additions with distinct ids into lines, sorted by SKU and attributes.
+pub fn lines<'a>(additions: impl IntoIterator<Item = &'a Addition>, rules: Rules) -> Vec<Line> {
+    let mut grouped: BTreeMap<_, Vec<Addition>> = BTreeMap::new();
+    for added in additions {
+        grouped.entry((&added.sku, &added.attributes)).or_default().push(added.clone());
+    }
+    let line = |((sku, attributes), mut additions): ((&Arc<str>, &Option<_>), Vec<Addition>)| {
+        additions.sort_unstable_by_key(|added| added.add_id);
+        let quantity = quantity(&additions, rules);
+        Line { sku: sku.clone(), attributes: attributes.clone(), quantity, additions }
+    };
+    grouped.into_iter().map(line).collect()
+}
+
+/// Settings that are live together were concurrent, since a setting cancels those that it saw.
+fn quantity(additions: &[Addition], rules: Rules) -> u64 {
+    let quantities = |is_setting: bool| {
+        let of_kind = additions.iter().filter(move |added| added.is_setting == is_setting);
+        of_kind.map(|added| u64::from(added.quantity))
+    };
+    let set = if rules.mutant(Mutant::SettingsAddUp) {
+        quantities(true).sum()
+    } else {
+        quantities(true).max().unwrap_or(0)
+    };
+    if set > 0 && rules.mutant(Mutant::SettingHidesAdditions) {
+        return set;
+    }
+    set + quantities(false).sum::<u64>()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn quantities(additions: &[Addition]) -> Vec<u64> {
+        lines(additions, Rules::sound()).iter().map(|line| line.quantity).collect()
+    }
+
+    #[test]
+    fn concurrent_settings_give_the_larger_and_an_addition_still_counts() {
+        let milk = Line::empty("milk", None);
+        let settings = [milk.setting(AddId(1), 5), milk.setting(AddId(2), 3)];
+        assert_eq!(quantities(&settings), [5]);
+        let added = [Addition::new(AddId(3), "milk", 2), Addition::new(AddId(4), "milk", 2)];
+        assert_eq!(quantities(&[settings, added].concat()), [9]);
+    }
+
+    #[test]
+    fn attributes_are_compared_bytewise() {
+        let shirt = |id, attributes: Option<&str>| Addition {
+            attributes: attributes.map(Arc::from),
+            ..Addition::new(AddId(id), "shirt", 1)
+        };
+        let shirts = [
+            shirt(1, Some(r#"{"size":"M"}"#)),
+            shirt(2, Some(r#"{"size": "M"}"#)),
+            shirt(3, None),
+            shirt(4, Some(r#"{"size":"M"}"#)),
+        ];
+        assert_eq!(quantities(&shirts), [1, 1, 2]);
+    }
+}
