@@ -147,7 +147,7 @@ fn key(client: u64, iteration: u64) -> [u8; 8] {
 
 /// A client that keeps its cart at a constant size: each addition also removes the oldest item.
 ///
-/// A cart remembers its latest 2,048 removals. That list is filled during setup, as in a long-lived
+/// A cart remembers up to 2,048 cancelled ids. That list is filled during setup, as in a long-lived
 /// cart; otherwise the stored object would grow with every iteration.
 struct Shopper {
     cart: u64,

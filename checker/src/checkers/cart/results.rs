@@ -161,7 +161,7 @@ impl Class {
             | Self::StaleStrict => true,
             // Guarantees: "may miss acknowledged writes or show a removed item"
             Self::Stale => false,
-            // Guarantees: "There are no session guarantees."
+            // Guarantees: "Reads are not monotonic"
             //
             // Guarantees: "A strict read may return a write that is still in flight, and the next
             // one may miss it."
