@@ -26,7 +26,7 @@
 //!     cart::{self, CartValue, Item},
 //! };
 //!
-//! let milk = Item { add_id: "a1".into(), sku: "milk".into(), quantity: 1 };
+//! let milk = Item::new("a1", "milk", 1);
 //! let add = CartValue::Add { cart: "alice".into(), item: milk.clone() };
 //! let read = |items| CartValue::Read { cart: "alice".into(), items };
 //! let history = |final_items: Vec<Item>| {

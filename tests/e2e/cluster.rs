@@ -130,7 +130,7 @@ impl TestCluster {
         add_id: &str,
         w: Option<u8>,
     ) -> Result<CallResponse, CallError> {
-        let item = Item { add_id: add_id.to_owned(), sku: "milk".to_owned(), quantity: 1 };
+        let item = Item::new(add_id, "milk", 1);
         let action = Action::Change { cancel: Vec::new(), add: Some(item) };
         self.call(node, cart, action, w).await
     }
@@ -159,6 +159,7 @@ impl TestCluster {
             bucket: "carts".to_owned(),
             key: cart.to_owned(),
             action,
+            token: None,
             strict: false,
             quorum,
             timeout: TIMEOUT,

@@ -114,7 +114,7 @@ impl<W: Write> Store<W> {
             low & 0xffff_ffff_ffff
         );
         let sku = format!("sku-{}", self.rng.random_range(0..1000));
-        Item { add_id, sku, quantity: self.rng.random_range(1..10) }
+        Item::new(add_id, sku, self.rng.random_range(1..10))
     }
 
     fn begin(&mut self, process: u64, operation: &Operation) -> io::Result<()> {

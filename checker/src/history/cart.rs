@@ -7,9 +7,11 @@
 //! | `change` | `["cart-7", {"cancel": ["add_id", …], "add": {…}}]`, either may be missing |
 //! | `read` | `["cart-7", [{"add_id": …, "sku": …, "quantity": 1}, …]]`, `null` at the invocation |
 //!
-//! In EDN the names are keywords.
+//! An addition may also have `"attributes"`, a string, and `"setting": true`. A read's value is what
+//! the store returned; see [`Shown`] for what its client made of that. In EDN the names are
+//! keywords.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use crate::history::{
     event::{Event, EventType, Process},
@@ -26,8 +28,36 @@ pub struct Item {
     pub add_id: String,
     /// The product.
     pub sku: String,
+    /// The product's attributes, such as its size, as opaque text.
+    pub attributes: Option<String>,
     /// The number of units.
     pub quantity: u32,
+    /// Whether this sets the quantity of its line, instead of adding to it.
+    pub is_setting: bool,
+}
+
+/// What a read showed its client, after the client's session was laid over the store's response.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Shown {
+    /// The lines, in no order.
+    pub lines: Vec<Line>,
+    /// Whether the response said that too few owners had answered.
+    pub is_degraded: bool,
+    /// Whether the response said that the session had dropped its oldest changes.
+    pub is_truncated: bool,
+}
+
+/// The additions of one SKU with the same attributes, as a client was shown them.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Line {
+    /// The product.
+    pub sku: String,
+    /// The product's attributes.
+    pub attributes: Option<String>,
+    /// The quantity that was reported.
+    pub quantity: u64,
+    /// The ids of the line's additions.
+    pub add_ids: Vec<String>,
 }
 
 /// A cart operation with its arguments or its result.
@@ -102,6 +132,14 @@ impl CartOperation {
     }
 }
 
+impl Item {
+    /// Creates a plain addition without attributes.
+    pub fn new(add_id: impl Into<String>, sku: impl Into<String>, quantity: u32) -> Self {
+        let add_id = add_id.into();
+        Self { add_id, sku: sku.into(), attributes: None, quantity, is_setting: false }
+    }
+}
+
 impl Event {
     /// Creates an event for a cart operation of the client `process`.
     pub fn cart(event_type: EventType, process: u64, operation: CartValue) -> Self {
@@ -171,11 +209,7 @@ impl From<CartValue> for Value {
             CartValue::Add { cart, item } => (cart, item.into()),
             CartValue::Cancel { cart, add_ids } => (cart, ids_value(add_ids)),
             CartValue::Change { cart, cancel, add } => {
-                let mut entries = BTreeMap::from([(Self::key("cancel".into()), ids_value(cancel))]);
-                if let Some(item) = add {
-                    entries.insert(Self::key("add".into()), item.into());
-                }
-                (cart, Self::Map(entries))
+                (cart, map([("cancel", Some(ids_value(cancel))), ("add", add.map(Self::from))]))
             }
             CartValue::Read { cart, items: None } => (cart, Self::Nil),
             CartValue::Read { cart, items: Some(items) } => {
@@ -188,11 +222,13 @@ impl From<CartValue> for Value {
 
 impl From<Item> for Value {
     fn from(item: Item) -> Self {
-        Self::Map(BTreeMap::from([
-            (Self::key("add_id".into()), Self::Text(item.add_id)),
-            (Self::key("sku".into()), Self::Text(item.sku)),
-            (Self::key("quantity".into()), Self::Int(item.quantity.into())),
-        ]))
+        map([
+            ("add_id", Some(Self::Text(item.add_id))),
+            ("sku", Some(Self::Text(item.sku))),
+            ("attributes", item.attributes.map(Self::Text)),
+            ("quantity", Some(Self::Int(item.quantity.into()))),
+            ("setting", item.is_setting.then_some(Self::Bool(true))),
+        ])
     }
 }
 
@@ -207,6 +243,12 @@ pub fn down_since(time: Duration) -> Value {
 pub(crate) fn parse_down_since(error: &Value) -> Option<i64> {
     let [name, Value::Int(time_ns)] = error.elements()?[..] else { return None };
     (name.name() == Some(DOWN_SINCE)).then_some(*time_ns)
+}
+
+/// Builds a map of the entries that have a value.
+fn map<const N: usize>(entries: [(&str, Option<Value>); N]) -> Value {
+    let entry = |(key, value): (&str, Option<Value>)| Some((Value::key(key.into()), value?));
+    Value::Map(entries.into_iter().filter_map(entry).collect())
 }
 
 fn ids_value(add_ids: Vec<String>) -> Value {
@@ -238,17 +280,38 @@ fn items(value: &Value) -> Result<Option<Vec<Item>>, String> {
 }
 
 fn item(value: &Value) -> Result<Item, String> {
-    let text = |name: &str| match value.entry(name) {
+    Ok(Item {
+        add_id: text(value, "add_id")?,
+        sku: text(value, "sku")?,
+        attributes: optional_text(value, "attributes")?,
+        quantity: quantity(value)?,
+        is_setting: flag(value, "setting")?,
+    })
+}
+
+fn text(map: &Value, name: &str) -> Result<String, String> {
+    match map.entry(name) {
         Some(Value::Text(text)) => Ok(text.clone()),
-        _ => Err(format!("the item {value} has no string {name}")),
-    };
-    let quantity = match value.entry("quantity") {
-        Some(Value::Int(number)) => u32::try_from(*number).ok(),
+        _ => Err(format!("the item {map} has no string {name}")),
+    }
+}
+
+fn optional_text(map: &Value, name: &str) -> Result<Option<String>, String> {
+    given(map, name).map(|_| text(map, name)).transpose()
+}
+
+fn quantity<T: TryFrom<i64>>(map: &Value) -> Result<T, String> {
+    let quantity = match map.entry("quantity") {
+        Some(Value::Int(number)) => T::try_from(*number).ok(),
         _ => None,
     };
-    Ok(Item {
-        add_id: text("add_id")?,
-        sku: text("sku")?,
-        quantity: quantity.ok_or_else(|| format!("the item {value} has no valid quantity"))?,
-    })
+    quantity.ok_or_else(|| format!("the item {map} has no valid quantity"))
+}
+
+fn flag(map: &Value, name: &str) -> Result<bool, String> {
+    match given(map, name) {
+        None => Ok(false),
+        Some(Value::Bool(is_set)) => Ok(*is_set),
+        Some(other) => Err(format!("{name} is {other}, not true or false")),
+    }
 }

@@ -77,11 +77,15 @@ fn edn_value() -> impl Strategy<Value = Value> {
 }
 
 fn item() -> impl Strategy<Value = Item> {
-    (text(), text(), any::<i32>()).prop_map(|(add_id, sku, quantity)| Item {
-        add_id,
-        sku,
-        quantity: quantity.unsigned_abs(),
-    })
+    (text(), text(), prop::option::of(text()), any::<i32>(), any::<bool>()).prop_map(
+        |(add_id, sku, attributes, quantity, is_setting)| Item {
+            attributes,
+            is_setting,
+            add_id,
+            sku,
+            quantity: quantity.unsigned_abs(),
+        },
+    )
 }
 
 fn cart_value() -> impl Strategy<Value = CartValue> {
@@ -248,7 +252,7 @@ fn format_is_detected_from_contents_without_an_extension() {
 
 #[test]
 fn lines_have_jepsens_keys_in_its_order() {
-    let items = vec![Item { add_id: "a1".into(), sku: "milk".into(), quantity: 2 }];
+    let items = vec![Item::new("a1", "milk", 2)];
     let value = CartValue::Read { cart: "c1".into(), items: Some(items) };
     let mut event =
         Event::cart(EventType::Ok, 7, value).at(3, 42).with_node("n1").with_local_final();

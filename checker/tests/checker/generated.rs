@@ -257,8 +257,7 @@ fn check_time_is_linear_when_every_addition_is_lost() {
         let cart = || "cart-0".to_owned();
         (0..writes)
             .flat_map(|number| {
-                let item =
-                    cart::Item { add_id: format!("a{number}"), sku: "s".into(), quantity: 1 };
+                let item = cart::Item::new(format!("a{number}"), "s", 1);
                 let add = CartValue::Add { cart: cart(), item };
                 let ask = CartValue::Read { cart: cart(), items: None };
                 let none = CartValue::Read { cart: cart(), items: Some(Vec::new()) };

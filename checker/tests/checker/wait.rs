@@ -13,7 +13,7 @@ const WAIT: [&str; 4] = ["start", "destroy", "destroy", "stop"];
 /// `+a` adds `a`, `-a` removes it, and `?ab` is a read that returns `a` and `b`; all are strict. A
 /// write is only invoked with the suffix `<`, and only completed with `>`. The last read is final.
 fn check(script: &str) -> Results {
-    let item = |id: char| Item { add_id: id.into(), sku: "milk".into(), quantity: 1 };
+    let item = |id: char| Item::new(id, "milk", 1);
     let cart = || "c".to_owned();
     let mut events = Vec::new();
     // Without any acknowledged addition, the verdict would be unknown.

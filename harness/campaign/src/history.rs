@@ -407,7 +407,7 @@ mod tests {
     use super::{Invocation, LiveAddition, Recorder};
 
     fn add(add_id: &str) -> CartValue {
-        let item = Item { add_id: add_id.to_owned(), sku: "milk".to_owned(), quantity: 1 };
+        let item = Item::new(add_id, "milk", 1);
         CartValue::Add { cart: "c".to_owned(), item }
     }
 

@@ -55,13 +55,14 @@ impl Requests<'_> {
             Operation::Update => match self.call(key.clone(), Action::Read).await? {
                 CallResponse::Register { context, .. } => self.put(key, context, number).await,
                 CallResponse::Cart { .. }
+                | CallResponse::Changed { .. }
                 | CallResponse::Written
                 | CallResponse::Value(_)
                 | CallResponse::ConditionFailed => Err("no register".to_owned()),
             },
             Operation::CartAdd => {
                 let add_id = Uuid::now_v7().to_string();
-                let item = Item { add_id, sku: "milk".to_owned(), quantity: 1 };
+                let item = Item::new(add_id, "milk", 1);
                 let add = Action::Change { cancel: Vec::new(), add: Some(item) };
                 self.call(key, add).await.map(|_| ())
             }
@@ -86,6 +87,7 @@ impl Requests<'_> {
             bucket: bucket.to_owned(),
             key,
             action,
+            token: None,
             strict: false,
             quorum: if reads { self.args.r } else { self.args.w },
             timeout: TIMEOUT,

@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn reads_are_stale_only_if_they_miss_what_was_acknowledged_before_they_began() {
-        let item = Item { add_id: "a".into(), sku: "milk".into(), quantity: 1 };
+        let item = Item::new("a", "milk", 1);
         let add = CartValue::Add { cart: "c".into(), item: item.clone() };
         let cancel = CartValue::Cancel { cart: "c".into(), add_ids: vec!["a".into()] };
         let read = |outcome, items: &[Item]| {

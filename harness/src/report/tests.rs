@@ -22,8 +22,7 @@ const ADD_ID: &str = "019b76da-ab93-7ea2-85e8-1eef41b81485";
 /// Client 3 adds batteries while client 4 adds milk. Twelve reads and a final read follow, which
 /// return the batteries unless they are lost.
 fn events(is_lost: bool) -> Vec<Event> {
-    let item =
-        |add_id: &str, sku: &str| Item { add_id: add_id.into(), sku: sku.into(), quantity: 1 };
+    let item = |add_id: &str, sku: &str| Item::new(add_id, sku, 1);
     let add = |item: &Item| CartValue::Add { cart: "<c>".into(), item: item.clone() };
     let read = |items| CartValue::Read { cart: "<c>".into(), items };
     let batteries = item(ADD_ID, "batteries");

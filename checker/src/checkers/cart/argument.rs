@@ -40,7 +40,11 @@ pub(crate) struct Item<'a> {
     pub(crate) add_id: Text<'a>,
     #[serde(borrow)]
     pub(crate) sku: Text<'a>,
+    #[serde(borrow)]
+    pub(crate) attributes: Option<Text<'a>>,
     pub(crate) quantity: u32,
+    #[serde(default, rename = "setting")]
+    pub(crate) is_setting: bool,
 }
 
 /// The value of a `change`.
@@ -72,8 +76,14 @@ impl<'a> Argument<'a> {
             CartValue::Read { items, .. } => (returned(event, items.as_deref())?, &[]),
         };
         let text = |text: &'a String| Text(text.into());
-        let item = |cart::Item { add_id, sku, quantity }: &'a _| {
-            Object(Item { add_id: text(add_id), sku: text(sku), quantity: *quantity })
+        let item = |item: &'a cart::Item| {
+            Object(Item {
+                add_id: text(&item.add_id),
+                sku: text(&item.sku),
+                attributes: item.attributes.as_ref().map(text),
+                quantity: item.quantity,
+                is_setting: item.is_setting,
+            })
         };
         let items = items.iter().map(item).collect();
         let cancel = cancel.iter().map(text).collect();
@@ -124,8 +134,9 @@ fn is_needed(event_type: EventType, operation: CartOperation) -> bool {
 }
 
 impl From<cart::Item> for Item<'_> {
-    fn from(item: cart::Item) -> Self {
-        Self { add_id: item.add_id.into(), sku: item.sku.into(), quantity: item.quantity }
+    fn from(cart::Item { add_id, sku, attributes, quantity, is_setting }: cart::Item) -> Self {
+        let attributes = attributes.map(Text::from);
+        Self { add_id: add_id.into(), sku: sku.into(), attributes, quantity, is_setting }
     }
 }
 
@@ -213,11 +224,15 @@ mod tests {
 
     fn value() -> impl Strategy<Value = CartValue> {
         let item = || {
-            (text(), text(), any::<u32>()).prop_map(|(add_id, sku, quantity)| Item {
-                add_id,
-                sku,
-                quantity,
-            })
+            (text(), text(), prop::option::of(text()), any::<u32>(), any::<bool>()).prop_map(
+                |(add_id, sku, attributes, quantity, is_setting)| Item {
+                    add_id,
+                    sku,
+                    attributes,
+                    quantity,
+                    is_setting,
+                },
+            )
         };
         let ids = || prop::collection::vec(text(), 0..4);
         let items = prop::option::of(prop::collection::vec(item(), 0..4));

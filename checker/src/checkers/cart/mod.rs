@@ -40,7 +40,7 @@ pub use results::{Anomaly, Availability, Class, Diverged, Excused, OpCounts, Res
 pub use wait::{DESTROY_DISKS, START_WAIT, STOP_WAIT};
 
 use self::{argument::Argument, batch::Batch, checker::CartChecker};
-pub use crate::history::cart::{CartValue, Item, down_since};
+pub use crate::history::cart::{CartValue, Item, Line, Shown, down_since};
 use crate::{
     format::{self, Format, ReadError, draft::Draft},
     history::Event,

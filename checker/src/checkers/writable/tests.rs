@@ -17,7 +17,7 @@ const OWNERS: Quorums =
     Quorums { timeout_ns: 2 * S, may_miss: Some(1), sloppy: None, has_registers: false };
 
 fn add(event_type: EventType, time: i64, node: Option<&str>) -> Event {
-    let item = Item { add_id: "a1".into(), sku: "milk".into(), quantity: 1 };
+    let item = Item::new("a1", "milk", 1);
     let value = CartValue::Add { cart: "c1".into(), item };
     let event = Event::cart(event_type, 1, value).at(0, time);
     match node {

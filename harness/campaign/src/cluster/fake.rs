@@ -228,7 +228,7 @@ impl Cluster for FakeCluster {
                     let items: Vec<Item> =
                         cart.map(|cart| cart.values().cloned().collect()).unwrap_or_default();
                     let copy = local.then(|| self.local_copy(&call, &items));
-                    Ok(CallResponse::Cart { items, copy })
+                    Ok(CallResponse::stored_cart(items, copy))
                 }
                 Action::Read | Action::ReadLocal => {
                     let registers = self.registers.borrow();

@@ -6,13 +6,17 @@
 //! time.
 
 mod atomic;
+pub mod cart;
 #[cfg(test)]
 pub(crate) mod fake;
 pub mod rolling;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use cartwheel_checker::{cart::Item, writable::ErrorKind};
+use cartwheel_checker::{
+    cart::{Item, Shown},
+    writable::ErrorKind,
+};
 use cartwheel_simulator::protocol::{
     request::Refusal,
     requests::retry::{Ambiguity, Failure},
@@ -169,6 +173,8 @@ pub struct Call {
     pub key: String,
     /// The action.
     pub action: Action,
+    /// The session token to present, from the client's last response for this cart.
+    pub token: Option<Vec<u8>>,
     /// Whether to use a strict quorum, which counts only owners.
     pub strict: bool,
     /// The read or write quorum; `None` uses the bucket's default.
@@ -207,8 +213,12 @@ pub enum Action {
 pub enum CallResponse {
     /// The contents of a cart.
     Cart {
-        /// The live additions.
+        /// The live additions that the store itself returned, whatever the session knows.
         items: Vec<Item>,
+        /// What the client was shown; `None` for a local read, or if the store has no sessions.
+        shown: Option<Shown>,
+        /// The session's next token; `None` if `shown` is.
+        token: Option<Vec<u8>>,
         /// The replica's metadata, for a local read.
         copy: Option<LocalCopy>,
     },
@@ -221,12 +231,24 @@ pub enum CallResponse {
         /// The replica's metadata, for a local read.
         copy: Option<LocalCopy>,
     },
-    /// The write is acknowledged.
+    /// The change of a cart is acknowledged, and recorded in the client's session.
+    Changed {
+        /// The session's next token.
+        token: Vec<u8>,
+    },
+    /// The write is acknowledged, and is not part of a session.
     Written,
     /// The value of an atomic register; `None` if the key is missing.
     Value(Option<i64>),
     /// A compare-and-set found another value, and changed nothing.
     ConditionFailed,
+}
+
+impl CallResponse {
+    /// Returns the response to a read of a cart that involves no session.
+    pub fn stored_cart(items: Vec<Item>, copy: Option<LocalCopy>) -> Self {
+        Self::Cart { items, shown: None, token: None, copy }
+    }
 }
 
 /// Metadata of a node's local copy of a key.

@@ -22,7 +22,7 @@ use crate::{
         final_phase::{CHECK_EVERY, FINAL_TRIES, MAX_NAMED},
     },
     fault::NodeNumber,
-    workload::{CallOptions, Shown},
+    workload::{CallOptions, Stored},
 };
 
 /// The longest pause between two surveys. Pauses grow, because repair yields to requests.
@@ -37,7 +37,7 @@ pub(super) struct Copies {
     /// The nodes that should store the cart: all members of a black-box store.
     pub(super) owners: Vec<NodeNumber>,
     /// The copies, with sorted items.
-    pub(super) answers: BTreeMap<NodeNumber, Shown>,
+    pub(super) answers: BTreeMap<NodeNumber, Stored>,
     /// The errors of the other members.
     pub(super) failures: BTreeMap<NodeNumber, String>,
 }
@@ -80,7 +80,7 @@ impl Copies {
     }
 
     /// Returns the copies of the owners that answered.
-    pub(super) fn of_owners(&self) -> impl Iterator<Item = (&NodeNumber, &Shown)> {
+    pub(super) fn of_owners(&self) -> impl Iterator<Item = (&NodeNumber, &Stored)> {
         self.answers.iter().filter(|(node, _)| self.owners.contains(node))
     }
 
@@ -93,7 +93,7 @@ impl Copies {
     }
 }
 
-fn digest(shown: &Shown) -> Option<&str> {
+fn digest(shown: &Stored) -> Option<&str> {
     shown.copy.as_ref().map(|copy| copy.digest.as_str())
 }
 
@@ -233,7 +233,7 @@ impl Campaign<'_> {
     }
 
     /// Reads one node's copy of a cart.
-    pub(super) async fn copy(&self, cart: &str, node: NodeNumber) -> Result<Shown, String> {
+    pub(super) async fn copy(&self, cart: &str, node: NodeNumber) -> Result<Stored, String> {
         if self.cluster.down_since(node).is_some() {
             return Err("the node has exited".to_owned());
         }

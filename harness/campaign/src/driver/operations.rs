@@ -77,7 +77,7 @@ impl PlannedOperation {
                 CartValue::Change { cart, cancel, add } => (cart, cancel, add),
                 CartValue::Read { cart, .. } => (cart, Vec::new(), None),
             };
-            let add = add.map(|Item { add_id, sku, quantity }| (add_id, sku, quantity));
+            let add = add.map(|Item { add_id, sku, quantity, .. }| (add_id, sku, quantity));
             Some(Self { cart, cancel, add, ..common })
         };
         events.iter().filter_map(operation).collect()
@@ -86,7 +86,7 @@ impl PlannedOperation {
     /// Returns the cart operation in the checker's format.
     pub(super) fn value(&self) -> CartValue {
         let Self { cart, cancel, add, .. } = self.clone();
-        let item = add.map(|(add_id, sku, quantity)| Item { add_id, sku, quantity });
+        let item = add.map(|(add_id, sku, quantity)| Item::new(add_id, sku, quantity));
         match (cancel.is_empty(), item) {
             (true, None) => CartValue::Read { cart, items: None },
             (true, Some(item)) => CartValue::Add { cart, item },

@@ -7,10 +7,7 @@ use cartwheel_simulator::{
 };
 
 use super::Scenario;
-use crate::{
-    simulate::cluster::{key_of, parse_add_id},
-    workload::Workload,
-};
+use crate::{cluster::cart::parse_add_id, simulate::cluster::key_of, workload::Workload};
 
 /// Traces a whole cart. The entry id 0 matches nothing, so only the key's steps are recorded.
 pub(super) fn of_cart(scenario: &Scenario, cart: &str) -> Subject {
@@ -29,7 +26,7 @@ pub(super) fn of_register(scenario: &Scenario, violation: &Violation) -> Option<
 /// Traces the addition with this `add_id`.
 pub(super) fn of_addition(scenario: &Scenario, events: &[Event], add_id: &str) -> Option<Subject> {
     let cart = events.iter().find_map(|event| added(event).filter(|(_, id)| id == add_id))?.0;
-    let entry = parse_add_id(add_id)?.0;
+    let entry = parse_add_id(add_id).ok()?.0;
     Some(Subject { entry, ..of_cart(scenario, &cart) })
 }
 

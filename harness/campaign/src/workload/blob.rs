@@ -67,8 +67,7 @@ fn parse(line: &str) -> Option<Item> {
     let add_id = fields.next()?;
     let sku = fields.next()?;
     let quantity = fields.next()?;
-    let item =
-        Item { add_id: add_id.to_owned(), sku: sku.to_owned(), quantity: quantity.parse().ok()? };
+    let item = Item::new(add_id, sku, quantity.parse().ok()?);
     fields.next().is_none().then_some(item)
 }
 
@@ -79,7 +78,7 @@ mod tests {
     use super::{merge, write};
 
     fn item(add_id: &str, quantity: u32) -> Item {
-        Item { add_id: add_id.to_owned(), sku: "milk".to_owned(), quantity }
+        Item::new(add_id, "milk", quantity)
     }
 
     #[test]

@@ -134,7 +134,7 @@ impl Generator {
         let millis = u64::try_from((self.epoch + now).as_millis()).unwrap_or(u64::MAX);
         let add_id = self.add_id(millis.saturating_add_signed(self.ahead_ms));
         let quantity = self.rng.between(1, 5) as u32;
-        Item { add_id, sku, quantity }
+        Item::new(add_id, sku, quantity)
     }
 
     /// Returns a new version 7 UUID with the timestamp `millis`.
@@ -163,7 +163,7 @@ mod tests {
     }
 
     fn item(add_id: &str) -> Item {
-        Item { add_id: add_id.to_owned(), sku: "milk".to_owned(), quantity: 1 }
+        Item::new(add_id, "milk", 1)
     }
 
     #[test]

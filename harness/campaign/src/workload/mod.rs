@@ -84,9 +84,9 @@ pub struct CallOptions {
     pub timeout: Duration,
 }
 
-/// The result of a read.
+/// What the store returned for a read.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Shown {
+pub struct Stored {
     /// The cart's additions, in no order.
     pub items: Vec<Item>,
     /// The replica's metadata, for a local read.
@@ -95,7 +95,7 @@ pub struct Shown {
     pub versions: usize,
 }
 
-impl Shown {
+impl Stored {
     /// Whether the cart has this addition.
     pub(crate) fn has(&self, add_id: &str) -> bool {
         self.items.iter().any(|item| item.add_id == add_id)
@@ -183,20 +183,23 @@ impl Workload {
         cart: &str,
         action: Action,
         options: CallOptions,
-    ) -> Result<Shown, CallError> {
+    ) -> Result<Stored, CallError> {
         Self::read(cluster, options.call(self.bucket(), cart, action)).await
     }
 
     /// Like [`Workload::show`], for a call that is already built.
-    pub(crate) async fn read(cluster: &dyn Cluster, call: Call) -> Result<Shown, CallError> {
+    pub(crate) async fn read(cluster: &dyn Cluster, call: Call) -> Result<Stored, CallError> {
         let definite = |error: CallError| CallError { definite: true, ..error };
         match cluster.call(call).await.map_err(definite)? {
-            CallResponse::Cart { items, copy } => Ok(Shown { items, copy, versions: 0 }),
+            CallResponse::Cart { items, copy, .. } => Ok(Stored { items, copy, versions: 0 }),
             CallResponse::Register { values, copy, .. } => {
                 let items = blob::merge(&values).map_err(definite)?;
-                Ok(Shown { items, copy, versions: values.len() })
+                Ok(Stored { items, copy, versions: values.len() })
             }
-            CallResponse::Written | CallResponse::Value(_) | CallResponse::ConditionFailed => {
+            CallResponse::Changed { .. }
+            | CallResponse::Written
+            | CallResponse::Value(_)
+            | CallResponse::ConditionFailed => {
                 Err(definite(unexpected("the response to a read is not a cart")))
             }
         }
@@ -218,6 +221,7 @@ impl CallOptions {
             bucket: bucket.to_owned(),
             key: key.to_owned(),
             action,
+            token: None,
             strict: self.strict,
             quorum: quorum.filter(|_| !self.strict),
             timeout: self.timeout,

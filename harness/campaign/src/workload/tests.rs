@@ -24,7 +24,7 @@ const OPTIONS: CallOptions = CallOptions {
 };
 
 fn item(add_id: &str) -> Item {
-    Item { add_id: add_id.to_owned(), sku: "milk".to_owned(), quantity: 2 }
+    Item::new(add_id, "milk", 2)
 }
 
 fn add(add_id: &str) -> CartValue {

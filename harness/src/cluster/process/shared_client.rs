@@ -3,16 +3,20 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::Context as _;
-use cartwheel_checker::cart::Item;
+use cartwheel_checker::cart::Shown;
 use cartwheel_client::{
-    Addition, Atomic, AtomicError, Client, ClientConfig, ConnectOptions, Context, Error, Kind,
-    LocalReplica, NodeId, Options, Target, Update, add_id_text, parse_add_id, service::Directory,
+    Atomic, AtomicError, Cart, Client, ClientConfig, ConnectOptions, Context, Error, Kind,
+    LocalReplica, NodeId, Options, Target, Update, service::Directory,
 };
 use cartwheel_simulator::protocol::requests::retry::Failure;
 use tokio::sync::OnceCell;
 
 use crate::{
-    cluster::{Action, AtomicAction, Call, CallError, CallResponse, LocalCopy, process::Roster},
+    cluster::{
+        Action, AtomicAction, Call, CallError, CallResponse, LocalCopy,
+        cart::{parse_change, to_item, to_line},
+        process::Roster,
+    },
     fault::NodeNumber,
 };
 
@@ -138,13 +142,13 @@ async fn carry_out(
     let key = call.key.into_bytes();
     match call.action {
         Action::Read if is_cart => {
-            let shown = client.cart_with(key, options).show().await.map_err(failed)?;
-            Ok(CallResponse::Cart { items: items(shown.items), copy: None })
+            read_cart(&resume(client.cart_with(key, options), call.token)?).await
         }
         Action::ReadLocal if is_cart => {
             let held = client.cart_with(key, options).show_local().await.map_err(failed)?;
             let copy = Some(own_copy(&held));
-            Ok(CallResponse::Cart { items: items(held.content), copy })
+            let items = held.content.iter().flat_map(|line| &line.additions).map(to_item).collect();
+            Ok(CallResponse::stored_cart(items, copy))
         }
         Action::Read => {
             let found = client.get(&key, &options).await.map_err(failed)?;
@@ -157,20 +161,10 @@ async fn carry_out(
             Ok(CallResponse::Register { values: held.content, context: None, copy })
         }
         Action::Change { cancel, add } => {
-            let bad = |add_id: &String| Error::BadValue(format!("{add_id} is no add_id"));
-            let id = |add_id: &String| parse_add_id(add_id).ok_or_else(|| bad(add_id));
-            let cancel = cancel.iter().map(id).collect::<Result<Vec<_>, _>>().map_err(failed)?;
-            let addition = |item: Item| {
-                let add_id = id(&item.add_id)?;
-                Ok(Addition::new(add_id, item.sku, item.quantity))
-            };
-            let add = add.map(addition).transpose().map_err(failed)?;
-            client
-                .cart_with(key, options)
-                .change(&cancel, add.as_slice())
-                .await
-                .map(|_| CallResponse::Written)
-                .map_err(failed)
+            let (cancel, add) = parse_change(&cancel, add)?;
+            let cart = resume(client.cart_with(key, options), call.token)?;
+            cart.change(&cancel, add.as_slice()).await.map_err(failed)?;
+            Ok(CallResponse::Changed { token: cart.session_token().map_err(failed)?.into_bytes() })
         }
         Action::Put { context, value } => {
             let context =
@@ -182,6 +176,31 @@ async fn carry_out(
             Box::pin(execute_atomic(&client.atomic(options), &key, action)).await
         }
     }
+}
+
+/// Continues the session of `token` on a new handle.
+fn resume(cart: Cart, token: Option<Vec<u8>>) -> Result<Cart, CallError> {
+    if let Some(token) = token {
+        cart.resume_session(&String::from_utf8_lossy(&token)).map_err(failed)?;
+    }
+    Ok(cart)
+}
+
+async fn read_cart(cart: &Cart) -> Result<CallResponse, CallError> {
+    let contents = cart.show().await.map_err(failed)?;
+    let additions = contents.items.iter().flat_map(|line| &line.additions);
+    let stored = additions.filter(|added| !contents.from_session.contains(&added.add_id));
+    let shown = Shown {
+        lines: contents.items.iter().map(to_line).collect(),
+        is_degraded: contents.degraded,
+        is_truncated: cart.is_session_truncated(),
+    };
+    Ok(CallResponse::Cart {
+        items: stored.chain(&contents.hidden).map(to_item).collect(),
+        shown: Some(shown),
+        token: Some(cart.session_token().map_err(failed)?.into_bytes()),
+        copy: None,
+    })
 }
 
 async fn execute_atomic(
@@ -201,16 +220,6 @@ async fn execute_atomic(
         Err(AtomicError::ConditionFailed(_)) => Ok(CallResponse::ConditionFailed),
         Err(error) => Err(failed(error)),
     }
-}
-
-fn items(shown: Vec<cartwheel_client::Line>) -> Vec<Item> {
-    let additions = shown.into_iter().flat_map(|item| item.additions);
-    let item = |addition: Addition| Item {
-        add_id: add_id_text(addition.add_id),
-        sku: addition.sku.to_string(),
-        quantity: addition.quantity,
-    };
-    additions.map(item).collect()
 }
 
 fn own_copy<T>(held: &LocalReplica<T>) -> LocalCopy {

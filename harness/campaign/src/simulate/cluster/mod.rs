@@ -31,7 +31,6 @@ use cartwheel_simulator::{
 use futures::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::client::parse_add_id;
 use self::{atomic::ProposerTrace, changes::Changes, time::Waiting};
 use crate::{
     cluster::{Call, CallError, CallResponse, Cluster, rolling::Rolling},
