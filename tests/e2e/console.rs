@@ -1,4 +1,4 @@
-//! The routes behind the console, while nodes are down.
+//! The routes behind the console, while nodes are down or cut off.
 
 use std::{
     net::SocketAddr,
@@ -7,7 +7,7 @@ use std::{
 
 use cartwheel_harness::{
     cluster::Cluster,
-    fault::{NodeNumber, Pause},
+    fault::{Connections, Link, NodeNumber, Partition, Pause, Shape},
 };
 use serde_json::{Value, json};
 
@@ -88,4 +88,22 @@ fn status_is_served_while_the_first_member_is_paused() {
         let status = get(http(&cluster, (paused + 1) % 3), "/v1/status");
         assert!(status["nodes"][paused]["why"].is_string(), "{status}");
     });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partition_cuts_the_connections_of_the_http_server() {
+    let cluster = TestCluster::start_linked(3, &[("http", "127.0.0.1:0")]).await;
+    let alone = http(&cluster, 0);
+    let add = || send(alone, "POST", "/v1/carts/ann/items", "", r#"{"sku": "milk"}"#);
+    assert_eq!(add().0, 200);
+
+    let links = [(0, 1), (1, 0), (0, 2), (2, 0)];
+    let cut = links.map(|(from, to)| Link { from: NodeNumber(from), to: NodeNumber(to) }).to_vec();
+    let partition = Partition { shape: Shape::Isolate, connections: Connections::Reset, cut };
+    cluster.nodes.begin(0, &partition.into()).await.expect("a partition");
+    let (status, answer) = add();
+    assert!(matches!(status, 503 | 504), "{status}: {answer}");
+    let status = get(alone, "/v1/status");
+    let nodes = status["nodes"].as_array().expect("a list of nodes");
+    assert_eq!(nodes.iter().filter(|node| node["why"].is_string()).count(), 2, "{status}");
 }

@@ -3,8 +3,8 @@
 //!
 //! Each node advertises its proxy's address, so all peers connect through it. The first frame of a
 //! connection identifies the dialing node; after that, each direction follows the state of its own
-//! link. The proxy needs no privileges and parses nothing else. Connections from clients are not
-//! affected, but a client in another zone dials through a second proxy: [`Proxy::delaying`].
+//! link. The proxy needs no privileges and parses nothing else. Connections from applications are
+//! not affected, but one in another zone dials through a second proxy: [`Proxy::delaying`].
 
 mod links;
 mod pump;

@@ -54,6 +54,9 @@ pub struct ConnectOptions {
     pub tls: Option<Tls>,
     /// Rewrites every address before it is dialled. With `None`, addresses are used as they are.
     pub address_translator: Option<Arc<dyn AddressTranslator>>,
+    /// The address of the node in whose process the client runs; see [`Kind::Client`].
+    #[doc(hidden)]
+    pub origin: Option<String>,
 }
 
 /// Address translation, for a client that reaches the nodes through NAT, a tunnel or a proxy.
@@ -83,6 +86,7 @@ impl Default for ConnectOptions {
             handshake: Duration::from_secs(1),
             tls: None,
             address_translator: None,
+            origin: None,
         }
     }
 }
@@ -126,7 +130,8 @@ impl Connection {
         how: &'a ConnectOptions,
     ) -> BoxFuture<'a, Result<Self, ConnectionError>> {
         Box::pin(async move {
-            let hello = Hello { kind: Kind::Client, cluster: how.cluster, formats: how.formats };
+            let kind = Kind::Client { origin: how.origin.clone() };
+            let hello = Hello { kind, cluster: how.cluster, formats: how.formats };
             let address = how.translate(address)?;
             let (stream, welcome, round_trip) =
                 timed_dial(&address, &hello, how.tls.as_ref(), how.connect, how.handshake).await?;

@@ -9,7 +9,7 @@ use axum::{
     response::IntoResponse,
 };
 use cartwheel_client::{
-    Client, ConnectOptions, Directory, Error, Kind, Line, LocalReplica, Options, Target,
+    Client, Directory, Error, Kind, Line, LocalReplica, Options, Target,
     members::{Member, MemberStatus},
     service::Status,
     verdict,
@@ -50,7 +50,7 @@ pub(crate) async fn status(
     let ring = client.refresh().await?;
     // The API's own node lists the members, because another one might be paused.
     let members = client.members_at(&api.node.to_string(), NODE_TIMEOUT).await?;
-    let connecting = ConnectOptions { tls: api.tls.clone(), ..ConnectOptions::default() };
+    let connecting = api.connecting();
     let rows = members.rows.iter().filter(|row| row.status != "removed");
     let answers = rows
         .map(async |row| (row.clone(), verdict::state_of(row, &connecting, NODE_TIMEOUT).await));

@@ -130,12 +130,18 @@ impl Api {
     /// Returns the client of the cluster, which connects when it is first needed.
     async fn client(&self) -> Result<&Client, Error> {
         let connect = || {
-            let connecting = ConnectOptions { tls: self.tls.clone(), ..ConnectOptions::default() };
+            let connecting = self.connecting();
             let local = self.local.clone();
             let config = ClientConfig { connecting, local, ..ClientConfig::default() };
             Client::connect_with([self.node.to_string()], config)
         };
         self.client.get_or_try_init(connect).await
+    }
+
+    /// Returns the options for every connection that the API opens to a node.
+    fn connecting(&self) -> ConnectOptions {
+        let origin = Some(self.node.to_string());
+        ConnectOptions { tls: self.tls.clone(), origin, ..ConnectOptions::default() }
     }
 }
 

@@ -2,11 +2,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use cartwheel_protocol::{format::Formats, id::ClusterId, membership::LastSeenIncarnation};
+use cartwheel_protocol::{format::Formats, membership::LastSeenIncarnation};
 use cartwheel_rpc::{
     connect::{ConnectionError, dial},
     handshake::{HandshakeError, Hello, Kind, Refused, Welcome},
-    tls::Tls,
 };
 use tokio::time::Instant;
 
@@ -23,7 +22,6 @@ const RETRY_ALL: Duration = Duration::from_secs(30);
 /// Periodically probes the seed addresses and reports the nodes found to the control thread.
 /// Announces this cluster to seeds that are still waiting for one.
 pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control: ControlInbox) {
-    let cluster = identity.cluster;
     let mut targets = seeds.clone();
     let mut backoff = MIN_BACKOFF;
     // Seeds that have already been logged as unresponsive.
@@ -32,7 +30,7 @@ pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control:
     loop {
         let mut unresponsive = Vec::new();
         for seed in targets {
-            match identify(&seed, cluster, identity.tls.as_ref()).await {
+            match identify(&seed, &identity).await {
                 Ok(Welcome { node, run, .. }) => {
                     silent.remove(&seed);
                     let address = seed.into();
@@ -61,15 +59,12 @@ pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control:
     }
 }
 
-/// Performs a handshake to learn which node of `cluster` listens at `address`.
-async fn identify(
-    address: &str,
-    cluster: ClusterId,
-    tls: Option<&Tls>,
-) -> Result<Welcome, ConnectionError> {
-    let hello = Hello { kind: Kind::Client, cluster: Some(cluster), formats: Formats::SUPPORTED };
+/// Performs a handshake to learn which node of this cluster listens at `address`.
+async fn identify(address: &str, identity: &Identity) -> Result<Welcome, ConnectionError> {
+    let kind = Kind::Client { origin: Some(identity.address.to_string()) };
+    let hello = Hello { kind, cluster: Some(identity.cluster), formats: Formats::SUPPORTED };
     let Limits { connect, handshake, .. } = Limits::default();
-    let (_, welcome) = dial(address, &hello, tls, connect, handshake).await?;
+    let (_, welcome) = dial(address, &hello, identity.tls.as_ref(), connect, handshake).await?;
     Ok(welcome)
 }
 

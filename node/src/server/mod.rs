@@ -359,7 +359,7 @@ async fn serve<S: NodeService>(
                 peer::serve(stream, peer, welcome, common, service).await;
             }
             Kind::IdentityQuery { .. } | Kind::Probe { .. } => {}
-            Kind::Client => {
+            Kind::Client { .. } => {
                 let from = Sender::At(from.ip());
                 let caller = Caller { from, role };
                 client::serve(stream, caller, welcome, common, closed, service).await;
@@ -396,7 +396,7 @@ impl Common {
         let Identity { cluster, node, .. } = self.identity;
         let is_peer = match hello.kind {
             Kind::Peer { .. } | Kind::IdentityQuery { .. } => true,
-            Kind::Client | Kind::Probe { .. } => false,
+            Kind::Client { .. } | Kind::Probe { .. } => false,
             Kind::Bootstrap { .. } => return Err(Refused::HasCluster { cluster, node }),
         };
         match hello.cluster {

@@ -98,7 +98,7 @@ async fn invalid_frame_closes_only_its_connection() {
     let other_format = vec![0, 0, 0, 3, 9, 0, 0];
     let garbage = vec![0, 0, 0, 5, format::BASE_VERSION, 255, 255, 255, 255];
     let mut closed = 0;
-    for kind in [peer(), Kind::Client] {
+    for kind in [peer(), Kind::Client { origin: None }] {
         for bytes in [&too_long, &other_format, &garbage] {
             let mut stream = greet(address, kind.clone()).await;
             stream.write_all(bytes).await.unwrap();
@@ -136,11 +136,11 @@ async fn late_response_is_sent_while_the_client_waits() {
 #[tokio::test]
 async fn peers_are_accepted_at_the_client_connection_limit() {
     let cluster = Cluster::start(&Limits { connections: 1, ..Limits::default() }).await;
-    let _client = greet(&cluster.addresses[0], Kind::Client).await;
+    let _client = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
     let mut stream = TcpStream::connect(&cluster.addresses[0]).await.unwrap();
     let cluster_id = Some(CLUSTER);
     let formats = Formats::SUPPORTED;
-    let hello = Hello { kind: Kind::Client, cluster: cluster_id, formats };
+    let hello = Hello { kind: Kind::Client { origin: None }, cluster: cluster_id, formats };
     let second = handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await;
     let refused = HandshakeError::Refused(Refused::TooManyConnections(1));
     assert_eq!(second.unwrap_err().to_string(), refused.to_string());
@@ -179,7 +179,7 @@ async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
     use super::NodeService;
 
     let cluster = Cluster::start(&Limits::default()).await;
-    let stream = greet(&cluster.addresses[0], Kind::Client).await;
+    let stream = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
     let mut wire = Frames::<(), _>::of_dialler(format::BASE_VERSION).over(stream);
     // These responses exceed the buffers of both sockets.
     *cluster.nodes[0].seeds.lock().unwrap() = vec![" ".repeat(1 << 20)];
@@ -198,7 +198,7 @@ async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
 #[tokio::test]
 async fn corrupt_requests_are_refused_before_dispatch() {
     let cluster = Cluster::start(&Limits::default()).await;
-    let stream = greet(&cluster.addresses[0], Kind::Client).await;
+    let stream = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
     let api = ClientApiClient::new(
         client::Config::default(),
         Frames::of_dialler(format::BASE_VERSION).over(stream),
@@ -336,7 +336,7 @@ async fn extreme_deadlines_are_clamped_or_refused() {
 
     let cluster = Cluster::start(&Limits::default()).await;
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
-    let stream = greet(&cluster.addresses[0], Kind::Client).await;
+    let stream = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
     let frames = Frames::<tarpc::Response<ClientApiResponse>, _>::of_dialler(format::BASE_VERSION);
     let mut wire = frames.over(stream);
     let mut context = context::current();
@@ -350,7 +350,7 @@ async fn extreme_deadlines_are_clamped_or_refused() {
     );
 
     // A request whose deadline overflows `Instant`.
-    let mut stream = greet(&cluster.addresses[0], Kind::Client).await;
+    let mut stream = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
     let mut frame = vec![0, 0, 0, 13, format::BASE_VERSION, 0];
     frame.extend([255; 9]);
     frame.extend([1, 0]);

@@ -213,8 +213,9 @@ fn respond(identity: &Identity, hello: &Hello) -> HelloResponse {
             let Identity { cluster, node, .. } = *identity;
             HelloResponse::Refused(Refused::HasCluster { cluster, node })
         }
-        Kind::IdentityQuery { .. } | Kind::Peer { .. } | Kind::Client | Kind::Probe { .. } => {
-            HelloResponse::Refused(Refused::NotServing(identity.node))
-        }
+        Kind::IdentityQuery { .. }
+        | Kind::Peer { .. }
+        | Kind::Client { .. }
+        | Kind::Probe { .. } => HelloResponse::Refused(Refused::NotServing(identity.node)),
     }
 }

@@ -183,7 +183,8 @@ async fn fetch_members(
     cluster: Option<ClusterId>,
 ) -> Result<SeedResponse, String> {
     let tls = config.certificate().map_err(|error| error.to_string())?;
-    let hello = Hello { kind: Kind::Client, cluster, formats: Formats::SUPPORTED };
+    let kind = Kind::Client { origin: Some(config.listen.to_string()) };
+    let hello = Hello { kind, cluster, formats: Formats::SUPPORTED };
     let Limits { connect, handshake, .. } = Limits::default();
     let dialled = dial(seed, &hello, tls.as_ref(), connect, handshake).await;
     let (stream, welcome) = dialled.map_err(|closed| closed.to_string())?;

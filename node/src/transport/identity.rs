@@ -46,7 +46,7 @@ impl Identity {
         let required = match kind {
             Kind::Peer { .. } => self.required_version.load(Ordering::Relaxed),
             Kind::IdentityQuery { .. }
-            | Kind::Client
+            | Kind::Client { .. }
             | Kind::Bootstrap { .. }
             | Kind::Probe { .. } => 0,
         };

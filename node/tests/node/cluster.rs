@@ -250,7 +250,7 @@ pub(crate) struct Client(ClientApiClient);
 impl Client {
     pub(crate) async fn connect(to: SocketAddr) -> Result<Self, handshake::HandshakeError> {
         let mut stream = TcpStream::connect(to).await?;
-        let kind = Kind::Client;
+        let kind = Kind::Client { origin: None };
         let formats = Formats::SUPPORTED;
         let hello = Hello { kind, cluster: None, formats };
         let welcome = handshake::greet(&mut stream, &hello, TIMEOUT).await?;

@@ -38,7 +38,7 @@ impl Roster {
         Some(node)
     }
 
-    /// Notes the address under which others reach a slot.
+    /// Notes an address that the node in a slot advertises or listens on.
     pub fn set_address(&self, slot: NodeNumber, address: SocketAddr) {
         self.table().addresses.insert(address, slot);
     }
@@ -77,11 +77,9 @@ impl Roster {
         self.slot(node).filter(|slot| self.node(*slot) == Some(node))
     }
 
-    /// The slot of a peer that dials, by its id or by the address that it advertises: a node that
-    /// came up with a new store is known by its address alone at first.
-    pub fn slot_of_peer(&self, node: u64, address: &str) -> Option<NodeNumber> {
-        let by_address = || self.table().addresses.get(&address.parse().ok()?).copied();
-        self.slot(node).or_else(by_address)
+    /// The slot of the node that advertises or listens on an address.
+    pub fn slot_at(&self, address: &str) -> Option<NodeNumber> {
+        self.table().addresses.get(&address.parse().ok()?).copied()
     }
 
     /// The id of every past and present node, with the name of its slot.
@@ -113,9 +111,8 @@ mod tests {
         assert_eq!(roster.present_slot(new), Some(n1));
         assert_eq!(roster.members(), [n1, n2]);
         roster.set_address(n2, ([127, 0, 0, 1], 7).into());
-        assert_eq!(roster.slot_of_peer(old, "127.0.0.1:7"), Some(n1));
-        assert_eq!(roster.slot_of_peer(77, "127.0.0.1:7"), Some(n2));
-        assert_eq!(roster.slot_of_peer(77, "elsewhere"), None);
+        assert_eq!(roster.slot_at("127.0.0.1:7"), Some(n2));
+        assert_eq!(roster.slot_at("elsewhere"), None);
         roster.set_members(|node| node == other || node == old);
         assert_eq!(roster.members(), [n2], "the node that was there is not the one that is");
         roster.remove(n2);

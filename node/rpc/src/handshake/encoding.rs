@@ -44,7 +44,7 @@ impl Hello {
             Kind::IdentityQuery { node, address, past } => {
                 (IDENTITY_QUERY, node.0, address.as_str(), past.runs())
             }
-            Kind::Client => (CLIENT, 0, "", &[][..]),
+            Kind::Client { origin } => (CLIENT, 0, origin.as_deref().unwrap_or_default(), &[][..]),
             Kind::Bootstrap { id, .. } => (BOOTSTRAP, id.0, "", &[][..]),
             Kind::Probe { address, wants_contacts } => {
                 (PROBE, u64::from(*wants_contacts), address.as_str(), &[][..])
@@ -80,7 +80,7 @@ impl Hello {
         let kind = match kind {
             PEER => Kind::Peer { node, address, past },
             IDENTITY_QUERY => Kind::IdentityQuery { node, address, past },
-            CLIENT => Kind::Client,
+            CLIENT => Kind::Client { origin: (!address.is_empty()).then_some(address) },
             BOOTSTRAP => Kind::Bootstrap { id: BootstrapId(node.0), cluster: rest.value()? },
             PROBE => Kind::Probe { address, wants_contacts: node.0 != 0 },
             _ => return Err(Malformed("it is neither of a peer nor of a client")),

@@ -14,20 +14,22 @@ fn run(start: u64) -> Run {
     Run { start, incarnation: Incarnation(0xa), commits: 0xb }
 }
 
-fn hellos() -> [Hello; 5] {
+fn hellos() -> [Hello; 6] {
     let past = IncarnationHistory::new(vec![run(1), run(2)]).expect("in order");
     let node = NodeId(7);
     let address = "127.0.0.1:7400".to_owned();
     let peer = Kind::Peer { node, address: address.clone(), past: past.clone() };
     let query = Kind::IdentityQuery { node, address: address.clone(), past };
+    let inside_node = Kind::Client { origin: Some(address.clone()) };
     let probe = Kind::Probe { address, wants_contacts: true };
     let cluster = Some(ClusterId(0xc0ffee));
     [
         Hello { kind: peer, cluster, formats: FORMATS },
-        Hello { kind: Kind::Client, cluster: None, formats: FORMATS },
+        Hello { kind: Kind::Client { origin: None }, cluster: None, formats: FORMATS },
         Hello { kind: query, cluster, formats: FORMATS },
         Hello { kind: probe, cluster: None, formats: FORMATS },
         bootstrap(Bucket::built_in()),
+        Hello { kind: inside_node, cluster, formats: FORMATS },
     ]
 }
 

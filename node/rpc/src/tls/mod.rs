@@ -72,7 +72,7 @@ impl Role {
         let needed = match hello.kind {
             Kind::Peer { .. } | Kind::IdentityQuery { .. } | Kind::Probe { .. } => Self::Node,
             Kind::Bootstrap { .. } => Self::Admin,
-            Kind::Client => Self::Client,
+            Kind::Client { .. } => Self::Client,
         };
         if role >= Some(needed) {
             Ok(())

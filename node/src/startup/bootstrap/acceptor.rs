@@ -100,7 +100,7 @@ impl Acceptor {
             Err(disjoint) => return HelloResponse::Refused(disjoint.into()),
         };
         match hello.kind {
-            Kind::Client => {}
+            Kind::Client { .. } => {}
             Kind::Peer { node, address, .. } | Kind::IdentityQuery { node, address, .. } => {
                 let is_of_cluster = hello.cluster.is_some() && node != self.me.member.id;
                 if is_of_cluster && !address.is_empty() {

@@ -30,7 +30,6 @@ impl ProcessCluster {
         self.roster.maybe_put(number, &node.id).context("a store without an id")?;
         let proxy = self.network.attach(&mut node, 0, &self.roster).await?;
         let address = proxy.as_ref().map_or(node.listen, Proxy::address);
-        self.roster.set_address(number, address);
         let origin = Origin::Seeds { addresses: &seeds, joins };
         let process = self.spec.process(&node, address, origin);
         let mut slot = NodeSlot::new(node, process, proxy);

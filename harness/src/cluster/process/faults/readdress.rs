@@ -6,7 +6,6 @@ use cartwheel_client::ports::reserve;
 use crate::{
     cluster::process::{NodeSlot, Prepared, ProcessCluster, Role},
     fault::NodeNumber,
-    proxy::Proxy,
 };
 
 impl ProcessCluster {
@@ -65,7 +64,6 @@ impl ProcessCluster {
         let (listen, reserved) = reserve().context("there is no free port")?;
         let mut node = Prepared { listen, ..Prepared::again(slot, id) };
         let proxy = self.network.attach(&mut node, 0, &self.roster).await?;
-        self.roster.set_address(slot.number, proxy.as_ref().map_or(listen, Proxy::address));
         slot.move_to(listen, reserved, proxy);
         Ok(())
     }

@@ -20,23 +20,31 @@ pub(super) fn start_proxy(
     let identify = identify(Arc::clone(roster));
     let proxy = Proxy::start(port, node.number, Arc::clone(links), identify)?;
     proxy.set_target(Some(node.listen));
+    roster.set_address(node.number, node.listen);
+    roster.set_address(node.number, proxy.address());
     Ok(proxy)
 }
 
-/// Tells from the handshake which node dials.
+/// Tells from the handshake which node dials. Besides its peer connections, a node opens client
+/// connections for its HTTP API, its console and its seeds, which use the same links.
 fn identify(roster: Arc<Roster>) -> Identify {
-    Arc::new(move |bytes| match first_frame(bytes) {
-        Ok(None) => Dialer::Undecided,
-        Ok(Some(frame)) => match Hello::decode(frame).map(|hello| hello.kind) {
+    Arc::new(move |bytes| {
+        let hello = match first_frame(bytes) {
+            Ok(None) => return Dialer::Undecided,
+            Ok(Some(frame)) => Hello::decode(frame),
+            Err(malformed) => Err(malformed),
+        };
+        let slot = match hello.map(|hello| hello.kind) {
+            // A node that came up with a new store is known by its address alone at first.
             Ok(Kind::Peer { node, address, .. } | Kind::IdentityQuery { node, address, .. }) => {
-                let slot = roster.slot_of_peer(node.0, &address);
-                slot.map_or(Dialer::Other, Dialer::Node)
+                roster.slot(node.0).or_else(|| roster.slot_at(&address))
             }
-            Ok(Kind::Client | Kind::Bootstrap { .. } | Kind::Probe { .. }) | Err(_) => {
-                Dialer::Other
+            Ok(Kind::Client { origin: Some(address) } | Kind::Probe { address, .. }) => {
+                roster.slot_at(&address)
             }
-        },
-        Err(_) => Dialer::Other,
+            Ok(Kind::Client { origin: None } | Kind::Bootstrap { .. }) | Err(_) => None,
+        };
+        slot.map_or(Dialer::Other, Dialer::Node)
     })
 }
 
@@ -69,17 +77,34 @@ pub(super) fn enforce<'f>(
 mod tests {
     use std::time::Duration;
 
-    use super::enforce;
-    use crate::{
-        fault::{Connections, Fault, Link, NodeNumber, Partition, Shape, Slow},
-        proxy::Links,
-    };
+    use cartwheel_client::ConnectOptions;
+
+    use super::*;
+    use crate::fault::{NodeNumber, Partition, Shape, Slow};
 
     const THERE: Link = Link { from: NodeNumber(0), to: NodeNumber(1) };
     const BACK: Link = Link { from: NodeNumber(1), to: NodeNumber(0) };
 
     fn partition(connections: Connections, cut: &[Link]) -> Fault {
         Partition { shape: Shape::OneWay, connections, cut: cut.to_vec() }.into()
+    }
+
+    #[test]
+    fn a_client_inside_a_node_dials_as_that_node() {
+        let roster = Arc::new(Roster::default());
+        roster.set_address(NodeNumber(1), ([127, 0, 0, 1], 7).into());
+        let dialer = |kind| {
+            let formats = ConnectOptions::default().formats;
+            let hello = Hello { kind, cluster: None, formats }.encode();
+            let frame = [&(hello.len() as u32).to_be_bytes()[..], &hello].concat();
+            identify(Arc::clone(&roster))(&frame)
+        };
+        let address = "127.0.0.1:7".to_owned();
+        let client = Kind::Client { origin: Some(address.clone()) };
+        assert_eq!(dialer(client), Dialer::Node(NodeNumber(1)));
+        let probe = Kind::Probe { address, wants_contacts: false };
+        assert_eq!(dialer(probe), Dialer::Node(NodeNumber(1)));
+        assert_eq!(dialer(Kind::Client { origin: None }), Dialer::Other);
     }
 
     #[test]
