@@ -206,8 +206,11 @@ impl Tls {
         self.refresh().reloads
     }
 
-    /// Secures a connection to a node.
-    pub(crate) async fn dial(&self, stream: TcpStream) -> io::Result<Stream> {
+    /// Secures a connection to a node, on its RPC or its HTTP port.
+    ///
+    /// # Errors
+    /// Returns an error if the connection is lost or the handshake fails.
+    pub async fn dial(&self, stream: TcpStream) -> io::Result<Stream> {
         // In TLS 1.3 the server's rejection would only arrive after the handshake.
         self.check_validity().map_err(io::Error::other)?;
         let name = ServerName::try_from(Role::Node.name()).map_err(io::Error::other)?;
