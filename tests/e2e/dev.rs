@@ -94,9 +94,9 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
     for kept in ["kitchen", "sale", "4499", "3999", "siblings arose 1 times"] {
         assert!(catalogue.contains(kept), "{kept} is missing:\n{catalogue}");
     }
-    let session = example("session", nodes[2]);
-    assert!(session.contains("alice has seen 3 pages"), "{session}");
-    assert!(session.contains("logged out: 0 values"), "{session}");
+    let login = example("login", nodes[2]);
+    assert!(login.contains("alice has seen 3 pages"), "{login}");
+    assert!(login.contains("logged out: 0 values"), "{login}");
 
     let left = || std::fs::read_dir(dir.path()).expect("a directory").count();
     assert_eq!(left(), 1, "stores and logs are in a folder of their own");
@@ -122,8 +122,8 @@ fn cluster_in_a_data_directory_is_resumed() {
         assert_eq!(code, Some(0), "{said}");
         output
     };
-    in_one_run(&["put", "ann", "page 1", "--bucket", "sessions"]);
-    let found = in_one_run(&["get", "ann", "--bucket", "sessions"]);
+    in_one_run(&["put", "ann", "page 1", "--bucket", "logins"]);
+    let found = in_one_run(&["get", "ann", "--bucket", "logins"]);
     assert_eq!(found["values"], serde_json::json!(["page 1"]));
     let (code, said) = cartwheel(&dev("3"));
     assert!(code != 0 && said.contains("a cluster of 2 nodes, not 3"), "{code}: {said}");

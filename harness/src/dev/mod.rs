@@ -22,7 +22,7 @@ use clap::{Args, value_parser};
 use tokio::{sync::mpsc, task::JoinSet};
 
 pub use self::{ledger::Tally, shopper::Shopper};
-use self::{page::NodeStates, temp_dir::TempDir};
+use self::{page::Faults, temp_dir::TempDir};
 use crate::{
     cluster::{
         Cluster,
@@ -126,11 +126,12 @@ pub fn run(args: &DevArgs, binary: &Path, greeting: Greeting<'_>) -> Result<(), 
 }
 
 /// Returns the buckets that the examples and tutorials use.
-pub fn example_buckets() -> [Bucket; 2] {
+pub fn example_buckets() -> [Bucket; 3] {
     let named = |name| Bucket::new(BucketName::new(name).expect("a valid name"), Kind::Register, 3);
     [
         Bucket { r: 1, w: 3, ..named("catalogue") },
-        Bucket { conflict: Conflict::LastWriteWins, ..named("sessions") },
+        Bucket { conflict: Conflict::LastWriteWins, ..named("logins") },
+        Bucket { is_atomic: true, ..named("orders") },
     ]
 }
 
@@ -182,7 +183,7 @@ async fn serve(
     let client = Client::connect(addresses).await.context("the shopper cannot connect")?;
     let shopper = Shopper::default();
     let (requests, mut received) = mpsc::channel(1);
-    let states = NodeStates::default();
+    let faults = Faults::default();
     let console = args.first_port().map(|first| local(first + PAGE_OFFSET));
     let mut pages = JoinSet::new();
     if let Some((console, first)) = console.zip(first_http_port) {
@@ -190,7 +191,7 @@ async fn serve(
         let listener = tokio::net::TcpListener::bind(console).await;
         let listener =
             listener.with_context(|| format!("the console cannot listen on {console}"))?;
-        pages.spawn(page::serve(listener, nodes, states.clone(), requests, shopper.clone()));
+        pages.spawn(page::serve(listener, nodes, faults.clone(), requests, shopper.clone()));
     }
     say(&greeting(&Started {
         nodes: cluster.addresses(),
@@ -203,7 +204,7 @@ async fn serve(
         loop {
             tokio::select! {
                 () = stop.requested() => break,
-                Some(request) = received.recv() => states.apply(request, &cluster).await,
+                Some(request) = received.recv() => faults.apply(request, &cluster).await,
             }
         }
     };

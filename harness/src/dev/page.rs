@@ -3,10 +3,10 @@
 //!
 //! It has its own port, so it stays available when nodes die. Fault requests are passed to the
 //! thread that started the nodes, because processes die with the thread that spawned them. All
-//! other requests are forwarded to the first node that accepts a connection.
+//! other requests are forwarded to a node. `docs/how-to/console.md` documents the routes.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -17,7 +17,7 @@ use axum::{
     body::Body,
     extract::{Path, Request, State},
     http::{HeaderMap, StatusCode, header},
-    response::{IntoResponse, Response},
+    response::Response,
     routing::{get, put},
 };
 use hyper::client::conn::http1;
@@ -32,16 +32,20 @@ use tokio::{
 use super::{Shopper, Tally};
 use crate::{
     cluster::{Cluster, process::ProcessCluster},
-    fault::{Connections, Fault, Kill, Link, NodeNumber, Partition, Pause, Shape},
+    fault::{Connections, Kill, Link, NodeNumber, Partition, Pause, Shape},
 };
 
 /// The time within which a node takes a connection, or the next one is asked.
 const CONNECT_WITHIN: Duration = Duration::from_millis(300);
+/// The request header that names the node to which a request is forwarded.
+const NODE_HEADER: &str = "cartwheel-dev-node";
+/// The fault id of the split. The fault of a node has that node's number.
+const SPLIT_ID: usize = usize::MAX;
 
 /// What the page can do to a node.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum NodeAction {
+enum NodeAction {
     /// End its process with SIGKILL.
     Kill,
     /// Stop its process with SIGSTOP.
@@ -52,22 +56,36 @@ pub(super) enum NodeAction {
     Heal,
 }
 
+/// A change of the cluster's faults.
+#[derive(Debug, Eq, PartialEq)]
+enum Action {
+    /// Replaces the fault of one node.
+    Node(NodeNumber, NodeAction),
+    /// Partitions these nodes from the others, instead of any earlier split. None heals it.
+    Split(Vec<NodeNumber>),
+}
+
 /// A request from the page to apply an action.
 pub(super) struct ActionRequest {
-    node: NodeNumber,
-    action: NodeAction,
+    action: Action,
     done: oneshot::Sender<Result<(), String>>,
 }
 
-/// What was done to each node, by its name.
+/// The faults that are active, shared between the page and the thread that applies them.
 #[derive(Clone, Default)]
-pub(super) struct NodeStates(Arc<Mutex<BTreeMap<String, NodeAction>>>);
+pub(super) struct Faults(Arc<Mutex<ActiveFaults>>);
+
+#[derive(Clone, Default)]
+struct ActiveFaults {
+    nodes: BTreeMap<NodeNumber, NodeAction>,
+    split: Vec<NodeNumber>,
+}
 
 #[derive(Clone)]
 struct Page {
     /// The nodes' HTTP ports, by their names.
     nodes: Arc<BTreeMap<String, (NodeNumber, SocketAddr)>>,
-    states: NodeStates,
+    faults: Faults,
     requests: mpsc::Sender<ActionRequest>,
     shopper: Shopper,
 }
@@ -77,6 +95,8 @@ struct Page {
 struct DevState {
     /// The fault of each node that this command started, if it has one.
     faults: BTreeMap<String, Option<NodeAction>>,
+    /// One side of the split, or no nodes if there is none.
+    split: Vec<String>,
     is_shopping: bool,
     additions: Tally,
 }
@@ -84,46 +104,80 @@ struct DevState {
 /// An HTTP error status with its message.
 type Rejection = (StatusCode, String);
 
-impl NodeStates {
-    fn now(&self) -> MutexGuard<'_, BTreeMap<String, NodeAction>> {
+impl Faults {
+    fn now(&self) -> MutexGuard<'_, ActiveFaults> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Applies a requested action. Called on the thread that started the nodes.
     pub(super) async fn apply(&self, request: ActionRequest, cluster: &ProcessCluster) {
-        let ActionRequest { node, action, done } = request;
-        let done_or_not = async {
-            cluster.end(node.0).await?;
-            self.now().remove(&node.to_string());
-            if let Some(fault) = action.fault(node, &cluster.members()) {
-                cluster.begin(node.0, &fault).await?;
-                self.now().insert(node.to_string(), action);
-            }
-            anyhow::Ok(())
+        let result = match request.action {
+            Action::Node(node, action) => self.apply_to_node(node, action, cluster).await,
+            Action::Split(side) => self.split(side, cluster).await,
         };
-        let result = done_or_not.await.map_err(|error| format!("{error:#}"));
         // The page may have been closed meanwhile.
-        let _gone = done.send(result);
+        let _gone = request.done.send(result.map_err(|error| format!("{error:#}")));
+    }
+
+    async fn apply_to_node(
+        &self,
+        node: NodeNumber,
+        action: NodeAction,
+        cluster: &ProcessCluster,
+    ) -> anyhow::Result<()> {
+        cluster.end(node.0).await?;
+        self.now().nodes.remove(&node);
+        let fault = match action {
+            NodeAction::Kill => Kill { node }.into(),
+            NodeAction::Pause => Pause { node }.into(),
+            NodeAction::CutOff => {
+                let cut = links_between(&[node], &cluster.members());
+                Partition { shape: Shape::Isolate, connections: Connections::Stall, cut }.into()
+            }
+            NodeAction::Heal => return Ok(()),
+        };
+        cluster.begin(node.0, &fault).await?;
+        self.now().nodes.insert(node, action);
+        Ok(())
+    }
+
+    async fn split(&self, side: Vec<NodeNumber>, cluster: &ProcessCluster) -> anyhow::Result<()> {
+        cluster.end(SPLIT_ID).await?;
+        self.now().split.clear();
+        if !side.is_empty() {
+            // With stalled connections, each poll of the console would wait for the other side.
+            let connections = Connections::Reset;
+            let cut = links_between(&side, &cluster.members());
+            let fault = Partition { shape: Shape::Halves, connections, cut }.into();
+            cluster.begin(SPLIT_ID, &fault).await?;
+            self.now().split = side;
+        }
+        Ok(())
     }
 }
 
-impl NodeAction {
-    fn fault(self, node: NodeNumber, members: &[NodeNumber]) -> Option<Fault> {
-        match self {
-            Self::Kill => Some(Kill { node }.into()),
-            Self::Pause => Some(Pause { node }.into()),
-            Self::CutOff => {
-                let others = members.iter().filter(|other| **other != node);
-                let links = |other: &NodeNumber| {
-                    [Link { from: node, to: *other }, Link { from: *other, to: node }]
-                };
-                let cut = others.flat_map(links).collect();
-                let shape = Shape::Isolate;
-                let connections = Connections::Stall;
-                Some(Partition { shape, connections, cut }.into())
-            }
-            Self::Heal => None,
-        }
+/// Returns the links between `side` and the other members, in both directions.
+fn links_between(side: &[NodeNumber], members: &[NodeNumber]) -> Vec<Link> {
+    let links = members.iter().flat_map(|&from| members.iter().map(move |&to| Link { from, to }));
+    links.filter(|link| side.contains(&link.from) != side.contains(&link.to)).collect()
+}
+
+impl Page {
+    /// Returns the number and the HTTP address of the node `name`.
+    fn node(&self, name: &str) -> Result<(NodeNumber, SocketAddr), Rejection> {
+        let count = self.nodes.len();
+        let why = || format!("there is no node {name}; expected n1 to n{count}\n");
+        self.nodes.get(name).copied().ok_or_else(|| (StatusCode::NOT_FOUND, why()))
+    }
+
+    /// Has an action applied, and waits until it is in effect.
+    async fn request(&self, action: Action) -> Result<StatusCode, Rejection> {
+        let (done, answer) = oneshot::channel();
+        let ended = || (StatusCode::SERVICE_UNAVAILABLE, "the cluster has ended\n".to_owned());
+        self.requests.send(ActionRequest { action, done }).await.map_err(|_| ended())?;
+        let result = answer.await.map_err(|_| ended())?;
+        result.map_err(|why| (StatusCode::INTERNAL_SERVER_ERROR, why))?;
+        Ok(StatusCode::NO_CONTENT)
     }
 }
 
@@ -131,15 +185,16 @@ impl NodeAction {
 pub(super) async fn serve(
     listener: TcpListener,
     nodes: impl IntoIterator<Item = (NodeNumber, SocketAddr)>,
-    states: NodeStates,
+    faults: Faults,
     requests: mpsc::Sender<ActionRequest>,
     shopper: Shopper,
 ) -> std::io::Result<()> {
     let nodes = nodes.into_iter().map(|(node, http)| (node.to_string(), (node, http)));
-    let page = Page { nodes: Arc::new(nodes.collect()), states, requests, shopper };
+    let page = Page { nodes: Arc::new(nodes.collect()), faults, requests, shopper };
     let routes = Router::new()
         .route("/dev/state", get(state))
         .route("/dev/faults/{node}", put(set_fault))
+        .route("/dev/split", put(set_split))
         .route("/dev/shopper", put(switch_shopper))
         .fallback(forward)
         .with_state(page);
@@ -147,9 +202,11 @@ pub(super) async fn serve(
 }
 
 async fn state(State(page): State<Page>) -> Json<DevState> {
-    let states = page.states.now().clone();
+    let active = page.faults.now().clone();
+    let fault = |(node, _): &(NodeNumber, _)| (node.to_string(), active.nodes.get(node).copied());
     Json(DevState {
-        faults: page.nodes.keys().map(|name| (name.clone(), states.get(name).copied())).collect(),
+        faults: page.nodes.values().map(fault).collect(),
+        split: active.split.iter().map(ToString::to_string).collect(),
         is_shopping: page.shopper.is_on(),
         additions: page.shopper.tally(),
     })
@@ -185,37 +242,45 @@ async fn set_fault(
     Json(action): Json<NodeAction>,
 ) -> Result<StatusCode, Rejection> {
     check_host(&headers)?;
-    let unknown = || (StatusCode::NOT_FOUND, format!("there is no node {name}\n"));
-    let (node, _) = *page.nodes.get(&name).ok_or_else(unknown)?;
-    let (done, answer) = oneshot::channel();
-    let ended = |_| (StatusCode::SERVICE_UNAVAILABLE, "the cluster has ended\n".to_owned());
-    page.requests
-        .send(ActionRequest { node, action, done })
-        .await
-        .map_err(|error| ended(error.to_string()))?;
-    match answer.await {
-        Ok(Ok(())) => Ok(StatusCode::NO_CONTENT),
-        Ok(Err(why)) => Err((StatusCode::INTERNAL_SERVER_ERROR, why)),
-        Err(error) => Err(ended(error.to_string())),
-    }
+    let (node, _) = page.node(&name)?;
+    page.request(Action::Node(node, action)).await
 }
 
-/// Passes a request on to the first node that was not killed or paused and takes a connection.
-/// It keeps its host, which the node checks.
-async fn forward(State(page): State<Page>, request: Request) -> Response {
-    let states = page.states.now().clone();
-    let answers =
-        |name: &String| !matches!(states.get(name), Some(NodeAction::Kill | NodeAction::Pause));
-    for (_, (_, address)) in page.nodes.iter().filter(|(name, _)| answers(name)) {
+async fn set_split(
+    State(page): State<Page>,
+    headers: HeaderMap,
+    Json(names): Json<BTreeSet<String>>,
+) -> Result<StatusCode, Rejection> {
+    check_host(&headers)?;
+    let side = names.iter().map(|name| page.node(name).map(|(node, _)| node));
+    let side: Vec<_> = side.collect::<Result<_, _>>()?;
+    if side.len() == page.nodes.len() {
+        let why = "the other side would be empty; name only some nodes, or none to heal\n";
+        return Err((StatusCode::BAD_REQUEST, why.to_owned()));
+    }
+    page.request(Action::Split(side)).await
+}
+
+/// Passes a request on to the node that its header names, or else to the first that accepts a
+/// connection, preferably one that is not cut off. It keeps its host, which the node checks.
+async fn forward(State(page): State<Page>, request: Request) -> Result<Response, Rejection> {
+    let faults = page.faults.now().nodes.clone();
+    let mut nodes = match request.headers().get(NODE_HEADER) {
+        Some(name) => vec![page.node(&String::from_utf8_lossy(name.as_bytes()))?],
+        None => page.nodes.values().copied().collect(),
+    };
+    nodes.retain(|(node, _)| matches!(faults.get(node), None | Some(NodeAction::CutOff)));
+    nodes.sort_by_key(|(node, _)| faults.contains_key(node));
+    for (_, address) in nodes {
         let Ok(Ok(stream)) = timeout(CONNECT_WITHIN, TcpStream::connect(address)).await else {
             continue;
         };
         return match ask(stream, request).await {
-            Ok(answer) => answer.map(Body::new).into_response(),
-            Err(error) => (StatusCode::BAD_GATEWAY, error.to_string()).into_response(),
+            Ok(answer) => Ok(answer.map(Body::new)),
+            Err(error) => Err((StatusCode::BAD_GATEWAY, error.to_string())),
         };
     }
-    (StatusCode::SERVICE_UNAVAILABLE, "no node answers\n").into_response()
+    Err((StatusCode::SERVICE_UNAVAILABLE, "no node answers\n".to_owned()))
 }
 
 async fn ask(
@@ -234,14 +299,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cutting_off_a_node_cuts_both_directions() {
+    fn a_side_is_cut_from_the_others_in_both_directions() {
         let all = [0, 1, 2].map(NodeNumber);
-        let Some(Fault::Partition(Partition { cut, .. })) = NodeAction::CutOff.fault(all[1], &all)
-        else {
-            panic!("it is a partition");
-        };
-        assert_eq!(cut.len(), 4);
-        assert!(cut.iter().all(|link| (link.from == all[1]) != (link.to == all[1])));
+        let cut = links_between(&all[..2], &all);
+        let pairs = Vec::from_iter(cut.iter().map(|link| (link.from.0, link.to.0)));
+        assert_eq!(pairs, [(0, 2), (1, 2), (2, 0), (2, 1)]);
     }
 
     /// Sends a request to the page. Returns the answer's status, and its last line.
@@ -274,27 +336,43 @@ mod tests {
         let console = Router::new().route("/", get(host));
         let _node = tokio::spawn(axum::serve(node, console).into_future());
         let shopper = Shopper::default();
-        let states = NodeStates::default();
-        let _page = tokio::spawn(serve(page, nodes, states, requests, shopper.clone()));
+        let _page = tokio::spawn(serve(page, nodes, Faults::default(), requests, shopper.clone()));
 
         let console = "GET / HTTP/1.1\r\nhost: shop.example\r\nconnection: close\r\n\r\n";
         assert_eq!(ask(at, console).await, (200, "shop.example".to_owned()), "the node must know");
         let kill = "PUT /dev/faults/n2 HTTP/1.1\r\nhost: HOST\r\nconnection: close\r\n\
                     content-type: application/json\r\ncontent-length: 6\r\n\r\n\"kill\"";
-        let (answer, request) = tokio::join!(ask(at, kill), async {
-            let ActionRequest { node, action, done } = received.recv().await.expect("a wish");
-            done.send(Ok(())).expect("it is waited for");
-            (node, action)
-        });
-        assert_eq!((answer.0, request), (204, (NodeNumber(1), NodeAction::Kill)));
+        let mut apply = async |request: &str| {
+            let ((status, _), action) = tokio::join!(ask(at, request), async {
+                let ActionRequest { action, done } = received.recv().await.expect("a request");
+                done.send(Ok(())).expect("it is waited for");
+                action
+            });
+            (status, action)
+        };
+        assert_eq!(apply(kill).await, (204, Action::Node(NodeNumber(1), NodeAction::Kill)));
         assert_eq!(ask(at, &kill.replace("HOST", "shop.example")).await.0, 403);
         assert_eq!(ask(at, &kill.replace("n2", "n9")).await.0, 404);
+
+        let split = kill.replace("faults/n2", "split").replace("\"kill\"", r#"["n2"]"#);
+        assert_eq!(apply(&split).await, (204, Action::Split(vec![NodeNumber(1)])));
+        assert_eq!(ask(at, &split.replace("HOST", "shop.example")).await.0, 403);
+        assert_eq!(ask(at, &split.replace("n2", "n9")).await.0, 404);
+        let all = split.replace("length: 6", "length: 11").replace('[', r#"["n1","#);
+        assert_eq!(ask(at, &all).await.0, 400);
+
+        let via = |node| console.replace("host:", &format!("{NODE_HEADER}: {node}\r\nhost:"));
+        assert_eq!(ask(at, &via("n1")).await.0, 503, "no other node stands in");
+        assert_eq!(ask(at, &via("n2")).await.0, 200);
 
         let shop = kill.replace("faults/n2", "shopper").replace("\"kill\"", "true  ");
         assert_eq!(ask(at, &shop.replace("HOST", "shop.example")).await.0, 403);
         assert!(!shopper.is_on());
         assert_eq!(ask(at, &shop).await.0, 204);
         let (_, state) = ask(at, &console.replace("GET /", "GET /dev/state")).await;
-        assert!(state.contains(r#"{"n1":null,"n2":null},"is_shopping":true"#), "{state}");
+        assert!(
+            state.contains(r#"{"n1":null,"n2":null},"split":[],"is_shopping":true"#),
+            "{state}"
+        );
     }
 }

@@ -19,7 +19,7 @@ use crate::{
 #[command(after_help = "Examples:
   cartwheel bucket list
   cartwheel bucket create orders --kind cart
-  cartwheel bucket create sessions --conflict last-write-wins -n 2
+  cartwheel bucket create logins --conflict last-write-wins -n 2
   cartwheel bucket set orders -r 1 -w 3
   cartwheel bucket set carts --spread zone && cartwheel wait
   cartwheel bucket delete orders --with-all-keys")]
