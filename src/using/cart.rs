@@ -204,7 +204,7 @@ async fn change(
                 return cart.add_with_id(addition).await;
             }
             // A refused change must not cancel anything, so this check cannot run concurrently.
-            cart.check_reuse(addition).await?;
+            cart.check_reuse(add.as_slice()).await?;
         }
         cart.change(&cancel, add.as_slice()).await
     };

@@ -106,7 +106,7 @@ async fn routes_apply_or_refuse_every_part_of_a_request() {
         MAX_VALUE + 1
     );
     let (status, answer) = exchange(node, &too_large);
-    assert!(status == 400 && answer.to_string().contains("at most 1048576 bytes"), "{answer}");
+    assert!(status == 413 && answer.to_string().contains("at most 1048576 bytes"), "{answer}");
 
     ok("PUT", "buckets/default/keys/session", "logged-in");
     ok("DELETE", "buckets/default/keys/session", "");
@@ -137,7 +137,7 @@ async fn routes_show_carts_and_siblings_and_serve_no_other_host() {
     assert!(status["verdict"].to_string().contains("healthy: all 3 nodes answer"), "{status}");
     assert_eq!(send(first, "GET", "/", "", "").0, 200);
 
-    ask(first, "DELETE", "carts/ann/items/milk", "");
+    ask(first, "DELETE", "carts/ann/items/milk?add_ids=019b76da-ab93-7ea2-85e8-1eef41b81485", "");
     assert_eq!(ask(second, "GET", "carts/ann", "")["items"], json!([]));
 
     ask(first, "PUT", "buckets/default/keys/colour", "red");

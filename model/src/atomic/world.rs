@@ -211,7 +211,7 @@ impl World {
                 let mut is_computed = false;
                 let step = proposer.on_found(found, |old| {
                     is_computed = true;
-                    operation.change(old)
+                    operation.change(old.value.as_deref())
                 });
                 let is_proposal = running.puts == 1 && matches!(step, Step::Put(_));
                 if is_computed && self.register.siblings(view).count() > 1 {

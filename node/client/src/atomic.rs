@@ -116,12 +116,26 @@ impl Atomic {
         expected: Option<&[u8]>,
         new: Option<&[u8]>,
     ) -> Result<Versioned, AtomicError> {
-        let swap = |old: Option<&[u8]>| match new {
-            _ if old != expected => Update::Abort,
+        self.swap_if(key, |current| current.value.as_deref() == expected, new).await
+    }
+
+    /// Like [`Atomic::compare_and_swap`], for any condition on the current value and version. A
+    /// condition on the version also notices a value that was changed and changed back.
+    ///
+    /// # Errors
+    /// See [`Atomic::compare_and_swap`].
+    pub async fn swap_if(
+        &self,
+        key: impl AsRef<[u8]>,
+        condition: impl Fn(&Versioned) -> bool + Send,
+        new: Option<&[u8]>,
+    ) -> Result<Versioned, AtomicError> {
+        let mut swap = move |current: &Versioned| match new {
+            _ if !condition(current) => Update::Abort,
             Some(new) => Update::Set(new.to_vec()),
             None => Update::Delete,
         };
-        self.update(key.as_ref(), swap).await
+        self.run_update(key.as_ref(), &mut swap).await
     }
 
     /// Atomically applies `change` to the current value, and returns the new value and version.
@@ -138,10 +152,18 @@ impl Atomic {
         key: impl AsRef<[u8]>,
         mut change: impl FnMut(Option<&[u8]>) -> Update + Send,
     ) -> Result<Versioned, AtomicError> {
+        self.run_update(key.as_ref(), &mut |current| change(current.value.as_deref())).await
+    }
+
+    async fn run_update(
+        &self,
+        key: &[u8],
+        change: &mut (dyn FnMut(&Versioned) -> Update + Send),
+    ) -> Result<Versioned, AtomicError> {
         // An oversized value aborts the update. That finishes the round, which rules out the
         // proposals of earlier rounds.
         let mut oversized = None;
-        let mut limited = |old: Option<&[u8]>| {
+        let mut limited = |old: &Versioned| {
             let update = change(old);
             oversized = match &update {
                 Update::Set(value) if value.len() > Self::MAX_VALUE => Some(value.len()),
@@ -150,7 +172,7 @@ impl Atomic {
             if oversized.is_some() { Update::Abort } else { update }
         };
         let proposer = Proposer::update(ProposerId(rand::random()), Config::default());
-        let result = self.run(key.as_ref(), proposer, &mut limited).await;
+        let result = self.run(key, proposer, &mut limited).await;
         if let (Err(AtomicError::ConditionFailed(_)), Some(length)) = (&result, oversized) {
             return Err(AtomicError::Rejected(Error::Invalid(format!(
                 "the value has {length} bytes; an atomic register holds at most {}",
@@ -165,7 +187,7 @@ impl Atomic {
         &self,
         key: &[u8],
         proposer: Proposer,
-        change: &mut (dyn FnMut(Option<&[u8]>) -> Update + Send),
+        change: &mut (dyn FnMut(&Versioned) -> Update + Send),
     ) -> Result<Versioned, AtomicError> {
         let register = Register {
             atomic: self.clone(),

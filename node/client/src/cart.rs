@@ -300,29 +300,37 @@ impl Cart {
     /// with the write, which never waits for it.
     pub async fn add_with_id(&self, addition: &Addition) -> Result<Written, Error> {
         check_add_id(addition.add_id, None)?;
+        let add = std::slice::from_ref(addition);
         // Both go to the same node, the check first. If it knows the id, the write changes nothing.
         tokio::select! {
             biased;
-            Err(error) = self.check_reuse(addition) => Err(error),
-            result = self.change(&[], std::slice::from_ref(addition)) => result,
+            Err(error) = self.check_reuse(add) => Err(error),
+            result = self.change(&[], add) => result,
         }
     }
 
-    /// Checks the id of `addition` against the coordinator's replica, if that can be read.
+    /// Checks the ids of `add` against the coordinator's replica, if that can be read.
     ///
     /// # Errors
-    /// Returns [`Error::Invalid`] if the replica has a different addition under the id.
+    /// Returns [`Error::Invalid`] if the replica has a different addition under one of them.
     #[doc(hidden)]
-    pub async fn check_reuse(&self, addition: &Addition) -> Result<(), Error> {
-        let Some(object) = self.client.peek(&self.name, &self.options).await else { return Ok(()) };
-        let conflicts = |stored: &Addition| stored.add_id == addition.add_id && stored != addition;
-        if object.additions().into_iter().any(conflicts) {
-            return Err(Error::Invalid(format!(
-                "add_id {} belongs to another item or quantity; give each addition a new id",
-                add_id_text(addition.add_id)
-            )));
-        }
-        Ok(())
+    pub async fn check_reuse(&self, add: &[Addition]) -> Result<(), Error> {
+        let stored = self.peek().await;
+        let conflicts = |added: &&Addition| {
+            stored.iter().any(|stored| stored.add_id == added.add_id && stored != *added)
+        };
+        let Some(reused) = add.iter().find(conflicts) else { return Ok(()) };
+        Err(Error::Invalid(format!(
+            "add_id {} belongs to another item or quantity; give each addition a new id",
+            add_id_text(reused.add_id)
+        )))
+    }
+
+    /// Returns the live additions in the coordinator's replica, or none if it cannot be read.
+    #[doc(hidden)]
+    pub async fn peek(&self) -> Vec<Addition> {
+        let object = self.client.peek(&self.name, &self.options).await.unwrap_or_default();
+        object.additions().into_iter().cloned().collect()
     }
 
     /// Cancels the additions with the given ids, including any that have not reached the
@@ -407,6 +415,10 @@ fn check_kind(object: &Object) -> Result<(), Error> {
 fn check_attributes(addition: &Addition) -> Result<(), Error> {
     let Some(attributes) = &addition.attributes else { return Ok(()) };
     match serde_json::from_str::<&RawValue>(attributes) {
+        // The HTTP API could not tell such a line from the one without attributes.
+        Ok(json) if json.get() == "null" => {
+            Err(Error::Invalid("the attributes are null; omit them instead".to_owned()))
+        }
         Ok(json) if json.get().len() == attributes.len() => Ok(()),
         Ok(_) => Err(Error::Invalid("the attributes begin or end with white space".to_owned())),
         Err(error) => Err(Error::Invalid(format!("the attributes are not JSON: {error}"))),

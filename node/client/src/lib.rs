@@ -130,7 +130,7 @@ pub use values::{Context, Found, LocalReplica, Options, Target, Written};
 pub use {
     barrier::obstacles,
     cartwheel_atomic::Record as AtomicRecord,
-    cartwheel_rpc::{copies, handshake, ids::new_put_id, ports, service},
+    cartwheel_rpc::{copies, error_code::ErrorCode, handshake, ids::new_put_id, ports, service},
     connection::{Attempt, Connection},
     listing::{PageMismatch, check_page},
 };

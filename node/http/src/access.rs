@@ -6,14 +6,14 @@ use axum::{
     Extension,
     extract::Request,
     http::{
-        HeaderMap, HeaderName, StatusCode,
+        HeaderMap, HeaderName,
         header::{AUTHORIZATION, HOST},
     },
     middleware::Next,
     response::Response,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
-use cartwheel_client::SYSTEM_BUCKET;
+use cartwheel_client::{ErrorCode, SYSTEM_BUCKET};
 use tokio::sync::watch;
 
 use crate::{
@@ -47,7 +47,7 @@ impl Access {
                 return Ok(Grant { right: Right::Admin, prefix: String::new() });
             }
         };
-        let refused = |why| Failure::new(StatusCode::UNAUTHORIZED, why);
+        let refused = |why| Failure::new(ErrorCode::Unauthorized, why);
         let secret = secret(text(headers, AUTHORIZATION)).ok_or_else(|| {
             refused("send an access token as a Bearer token, or as the Basic password")
         })?;
@@ -70,7 +70,7 @@ impl Grant {
         } else {
             return self.check_right(needed);
         };
-        Err(Failure::new(StatusCode::FORBIDDEN, why))
+        Err(Failure::new(ErrorCode::Forbidden, why))
     }
 
     /// Checks that the caller has the right `needed` to any bucket.
@@ -79,7 +79,7 @@ impl Grant {
             return Ok(());
         }
         let why = format!("this needs the right {needed}, and the token has {}", self.right);
-        Err(Failure::new(StatusCode::FORBIDDEN, why))
+        Err(Failure::new(ErrorCode::Forbidden, why))
     }
 }
 
@@ -93,7 +93,7 @@ pub(crate) async fn refuse_prefix(
         return Ok(next.run(request).await);
     }
     let why = "this route describes the whole cluster, and needs a token without a prefix";
-    Err(Failure::new(StatusCode::FORBIDDEN, why))
+    Err(Failure::new(ErrorCode::Forbidden, why))
 }
 
 /// Rejects requests for another host name, to prevent DNS rebinding attacks on an unauthenticated
@@ -104,7 +104,7 @@ fn check_host(host: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let why = format!("host {host} is not allowed; use localhost or 127.0.0.1");
-    Err(Failure::new(StatusCode::FORBIDDEN, why))
+    Err(Failure::new(ErrorCode::Forbidden, why))
 }
 
 fn text(headers: &HeaderMap, name: HeaderName) -> &str {

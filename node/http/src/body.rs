@@ -13,10 +13,10 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use axum::{
     body::{Body, BodyDataStream, Bytes, HttpBody, to_bytes},
-    http::{Method, StatusCode, header::CONTENT_ENCODING, request::Parts},
+    http::{Method, header::CONTENT_ENCODING, request::Parts},
     response::Response,
 };
-use cartwheel_client::{MAX_SKU, MAX_VALUE, service::LocalNode};
+use cartwheel_client::{ErrorCode, MAX_VALUE, service::LocalNode};
 use futures::StreamExt;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -25,8 +25,9 @@ use tokio::{
 
 use crate::response::{Failure, Refusable, bad_request};
 
-/// The maximum size of a JSON body. It has room for the longest SKU with every byte escaped.
-const MAX_JSON_BYTES: usize = 8 * MAX_SKU;
+/// The maximum size of a JSON body. It has room for a change that removes 2,048 ids and makes 1,000
+/// additions with 800 bytes of SKU and attributes each.
+const MAX_JSON_BYTES: usize = 1 << 20;
 /// A body of this size is received or sent without a reservation, so that stalled clients cannot
 /// block small requests. The connection limit bounds their total.
 const SMALL_BYTES: usize = 16 << 10;
@@ -96,14 +97,18 @@ impl Bodies {
     pub(crate) async fn receive(&self, head: &Parts, body: Body) -> Result<Buffered, Failure> {
         let mut encodings = head.headers.get_all(CONTENT_ENCODING).iter();
         if !encodings.all(|encoding| encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
-            return Err(bad_request("Content-Encoding is not supported; send the body as it is"));
+            let why = "Content-Encoding is not supported; send the body as it is";
+            return Err(Failure::new(ErrorCode::UnsupportedMediaType, why));
         }
         let max_bytes = match head.method {
             Method::PUT => MAX_VALUE,
             Method::POST => MAX_JSON_BYTES,
             _ => SMALL_BYTES,
         };
-        let too_long = || bad_request(&format!("the body may have at most {max_bytes} bytes"));
+        let too_long = || {
+            let why = format!("the body may have at most {max_bytes} bytes");
+            Failure::new(ErrorCode::BodyTooLarge, why)
+        };
         let limit = match body.size_hint().exact() {
             Some(announced) if announced > max_bytes as u64 => return Err(too_long()),
             Some(announced) => announced as usize,
@@ -147,7 +152,7 @@ impl Bodies {
             if head.extensions.get::<Refusable>().is_some() {
                 let why = "the node has no memory for this response now; retry, or raise its \
                            --memory";
-                return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, why));
+                return Err(Failure::new(ErrorCode::Overloaded, why));
             }
         }
         let unsent = Unsent { _memory: pool.count(permit, bytes.len()), bytes };
@@ -172,7 +177,7 @@ impl Bodies {
         };
         timeout(self.receive_timeout, read).await.unwrap_or_else(|_| {
             let why = format!("the body did not arrive within {:?}", self.receive_timeout);
-            Err(Failure::new(StatusCode::REQUEST_TIMEOUT, why))
+            Err(Failure::new(ErrorCode::RequestTimeout, why))
         })
     }
 }
@@ -232,10 +237,10 @@ mod tests {
         Body::from_stream(first.chain(stream::pending()))
     }
 
-    fn read(bodies: &Bodies, bytes: usize) -> Result<Response, StatusCode> {
+    fn read(bodies: &Bodies, bytes: usize) -> Result<Response, ErrorCode> {
         let response = (Extension(Refusable), " ".repeat(bytes)).into_response();
         let result = bodies.respond(response).now_or_never().expect("it never waits");
-        result.map_err(|failure| failure.status)
+        result.map_err(|failure| failure.code)
     }
 
     #[tokio::test]
@@ -245,7 +250,7 @@ mod tests {
         for (method, encoding, body, why) in [
             (Method::PUT, "identity", vec![0; MAX_VALUE + 1].into(), "at most 1048576 bytes"),
             (Method::PUT, "identity", stalled(MAX_VALUE + 1), "at most 1048576 bytes"),
-            (Method::POST, "identity", stalled(MAX_JSON_BYTES + 1), "at most 65536 bytes"),
+            (Method::POST, "identity", stalled(MAX_JSON_BYTES + 1), "at most 1048576 bytes"),
             (Method::GET, "identity", stalled(SMALL_BYTES + 1), "at most 16384 bytes"),
             (Method::PUT, "gzip", Body::empty(), "not supported"),
         ] {
@@ -270,7 +275,7 @@ mod tests {
     async fn unread_responses_refuse_large_reads_but_no_write() {
         let bodies = Bodies::new(8 * MIB, None);
         let unread: Vec<_> = (0..6).map(|_| read(&bodies, MIB).expect("it fits")).collect();
-        assert_eq!(read(&bodies, MIB).err(), Some(StatusCode::SERVICE_UNAVAILABLE));
+        assert_eq!(read(&bodies, MIB).err(), Some(ErrorCode::Overloaded));
         assert!(read(&bodies, SMALL_BYTES).is_ok());
         assert!(bodies.respond(" ".repeat(MIB).into_response()).await.is_ok());
         drop(unread);
@@ -287,8 +292,8 @@ mod tests {
         assert!(put(&bodies, "milk").now_or_never().is_some_and(|body| body.is_ok()));
         assert!(read(&bodies, 3 * MIB).is_ok());
         for sender in senders {
-            let status = sender.await.err().map(|failure| failure.status);
-            assert_eq!(status, Some(StatusCode::REQUEST_TIMEOUT));
+            let code = sender.await.err().map(|failure| failure.code);
+            assert_eq!(code, Some(ErrorCode::RequestTimeout));
         }
     }
 }

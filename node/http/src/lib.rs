@@ -8,10 +8,15 @@
 //! until it is sent.
 
 mod access;
+mod add_ids;
 mod body;
+mod carts;
 mod console;
-mod data;
+mod json;
+mod listing;
 mod parameters;
+mod preconditions;
+mod registers;
 mod response;
 mod time;
 pub mod tokens;
@@ -20,23 +25,29 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
 use axum::{
     Router,
-    extract::{Request, State},
+    extract::{RawQuery, Request, State},
+    http::header::CONTENT_TYPE,
     middleware::{Next, from_fn, from_fn_with_state},
-    response::Response,
+    response::{IntoResponse, Response},
     routing::{delete, get, post},
 };
 use cartwheel_client::{
-    Client, ClientConfig, ConnectOptions, Error, Tls,
+    Bucket, Client, ClientConfig, ConnectOptions, Error, ErrorCode, Tls,
     service::{LocalNode, TokenReport},
 };
 use tokio::sync::{OnceCell, watch};
 
+pub use self::carts::ShownCart;
 use self::{
     access::Access,
     body::{Bodies, Buffered},
+    parameters::Parameters,
     response::Failure,
     tokens::Right,
 };
+
+/// The OpenAPI description of the routes.
+const DESCRIPTION: &str = include_str!("openapi.json");
 
 /// The configuration of the API: how it reaches the cluster, and whom it serves.
 #[derive(Debug)]
@@ -93,13 +104,15 @@ fn routes(api: Arc<Api>, pages: Router) -> Router {
         .with_state(api.clone())
         .merge(pages)
         .route_layer(from_fn(access::refuse_prefix));
-    let keys = get(data::get_key).put(data::put_key).delete(data::delete_key);
+    let keys = get(registers::get).put(registers::put).delete(registers::delete);
     Router::new()
-        .route("/v1/openapi.json", get(data::description))
+        .route("/v1/openapi.json", get(description))
         .route("/v1/copies/{bucket}/{key}", get(console::copies))
-        .route("/v1/carts/{cart}", get(data::show_cart))
-        .route("/v1/carts/{cart}/items", post(data::add_item))
-        .route("/v1/carts/{cart}/items/{sku}", delete(data::remove_item))
+        .route("/v1/carts/{cart}", get(carts::show))
+        .route("/v1/carts/{cart}/items", post(carts::add))
+        .route("/v1/carts/{cart}/changes", post(carts::change))
+        .route("/v1/carts/{cart}/items/{sku}", delete(carts::remove))
+        .route("/v1/buckets/{bucket}/keys", get(listing::page))
         .route("/v1/buckets/{bucket}/keys/{key}", keys)
         .with_state(api.clone())
         .merge(of_cluster)
@@ -123,7 +136,12 @@ async fn admit(
     head.extensions.insert(grant);
     let response = next.run(Request::from_parts(head, bytes.into())).await;
     drop(reservation);
-    api.bodies.respond(response).await
+    api.bodies.respond(response::with_error_code(response).await).await
+}
+
+async fn description(RawQuery(query): RawQuery) -> Result<impl IntoResponse, Failure> {
+    Parameters::parse(query.as_deref(), &[])?;
+    Ok(([(CONTENT_TYPE, "application/json")], DESCRIPTION))
 }
 
 impl Api {
@@ -142,6 +160,19 @@ impl Api {
     fn connecting(&self) -> ConnectOptions {
         let origin = Some(self.node.to_string());
         ConnectOptions { tls: self.tls.clone(), origin, ..ConnectOptions::default() }
+    }
+
+    /// Looks up a bucket. Its kind never changes and its name is never reused, so a cached layout
+    /// can be wrong about the kind only by lacking the bucket.
+    async fn bucket(&self, name: &str) -> Result<Bucket, Failure> {
+        let client = self.client().await?;
+        let directory = match client.directory().filter(|known| known.bucket(name).is_some()) {
+            Some(known) => known,
+            None => client.refresh().await?,
+        };
+        directory.bucket(name).cloned().ok_or_else(|| {
+            Failure::new(ErrorCode::UnknownBucket, format!("there is no bucket {name:?}"))
+        })
     }
 }
 

@@ -1,21 +1,36 @@
 //! Query parameters of the routes. A parameter is applied or refused, never ignored.
 
-use cartwheel_client::{AddId, Context, Options, parse_add_id};
+use std::time::Duration;
+
+use cartwheel_client::{AddId, Context, Options};
 use percent_encoding::percent_decode_str;
 
-use crate::response::{Failure, bad_request};
+use crate::{
+    add_ids,
+    response::{Failure, bad_request},
+};
+
+/// The most keys that a page of a listing may have.
+const MAX_LIMIT: usize = 1_000;
+/// The longest timeout of an operation, well below the node's limit for a whole request.
+const MAX_TIMEOUT_MS: u64 = 30_000;
 
 /// The parsed query of a request.
 #[derive(Debug, Default)]
 pub(crate) struct Parameters {
     r: Option<u8>,
     w: Option<u8>,
-    strict: bool,
+    strict: Option<bool>,
+    timeout: Option<Duration>,
     bucket: Option<String>,
     /// The causal context of a register write.
     pub(crate) context: Option<Context>,
     /// The additions that a removal cancels; never an empty list.
     pub(crate) add_ids: Option<Vec<AddId>>,
+    /// The maximum number of keys in a page of a listing.
+    pub(crate) limit: Option<usize>,
+    /// The position at which a listing continues.
+    pub(crate) cursor: Option<String>,
 }
 
 impl Parameters {
@@ -37,14 +52,26 @@ impl Parameters {
                 Some("r") => parameters.r = Some(quorum()?),
                 Some("w") => parameters.w = Some(quorum()?),
                 Some("strict") => {
-                    parameters.strict = value.parse().map_err(|_| invalid("true or false"))?;
+                    parameters.strict = Some(value.parse().map_err(|_| invalid("true or false"))?);
+                }
+                Some("timeout_ms") => {
+                    let ms = value.parse().ok().filter(|ms| (1..=MAX_TIMEOUT_MS).contains(ms));
+                    let ms = ms.ok_or_else(|| invalid("1 to 30000"))?;
+                    parameters.timeout = Some(Duration::from_millis(ms));
                 }
                 Some("bucket") => parameters.bucket = Some(value.to_string()),
                 Some("context") => parameters.context = Some(value.parse()?),
+                // The route explains what is missing.
+                Some("add_ids") if value.is_empty() => {}
                 Some("add_ids") => {
-                    let ids: Option<_> = value.split(',').map(parse_add_id).collect();
-                    parameters.add_ids = Some(ids.ok_or_else(|| invalid("comma-separated UUIDs"))?);
+                    let ids = value.split(',').map(add_ids::parse);
+                    parameters.add_ids = Some(ids.collect::<Result<_, _>>()?);
                 }
+                Some("limit") => {
+                    let limit = value.parse().ok().filter(|limit| (1..=MAX_LIMIT).contains(limit));
+                    parameters.limit = Some(limit.ok_or_else(|| invalid("1 to 1000"))?);
+                }
+                Some("cursor") => parameters.cursor = Some(value.to_string()),
                 Some(_) | None => {
                     let names = if allowed.is_empty() { "none" } else { &allowed.join(", ") };
                     let why = format!("unknown parameter {name:?}; this route takes {names}");
@@ -60,7 +87,14 @@ impl Parameters {
 
     /// Returns the options for a request to `bucket`.
     pub(crate) fn options(&self, bucket: impl Into<String>) -> Options {
-        Options { r: self.r, w: self.w, strict: self.strict, ..Options::bucket(bucket) }
+        let default = Options::bucket(bucket);
+        let timeout = self.timeout.unwrap_or(default.timeout);
+        Options { r: self.r, w: self.w, strict: self.strict == Some(true), timeout, ..default }
+    }
+
+    /// Returns whether there is a quorum parameter or a context, which atomic registers refuse.
+    pub(crate) fn needs_plain_bucket(&self) -> bool {
+        self.r.is_some() || self.w.is_some() || self.strict.is_some() || self.context.is_some()
     }
 
     /// Returns the options for a cart route, whose bucket is a parameter.
@@ -76,7 +110,10 @@ mod tests {
     use super::*;
 
     fn parse(query: &str) -> Result<Parameters, Failure> {
-        Parameters::parse(Some(query), &["bucket", "add_ids", "r", "w", "strict"])
+        Parameters::parse(
+            Some(query),
+            &["bucket", "add_ids", "r", "w", "strict", "limit", "timeout_ms"],
+        )
     }
 
     #[test]
@@ -84,7 +121,8 @@ mod tests {
         let options = |query| parse(query).expect(query).cart_options();
         assert_eq!(options(""), Options::bucket("carts"));
         let expected = Options::bucket("lists").with_quorums(Some(1), Some(3)).strict();
-        assert_eq!(options("w=3&bucket=lists&strict=true&r=1"), expected);
+        let expected = expected.with_timeout(Duration::from_millis(250));
+        assert_eq!(options("w=3&bucket=lists&strict=true&r=1&timeout_ms=250"), expected);
     }
 
     #[test]
@@ -97,7 +135,7 @@ mod tests {
 
     #[test]
     fn unknown_repeated_and_malformed_parameters_are_refused() {
-        for query in ["W=3", "context=00", "w=1&w=3", "w=all", "r=256", "strict", "add_ids="] {
+        for query in ["W=3", "context=00", "w=1&w=3", "r=256", "strict", "add_ids=1", "limit=0"] {
             assert!(parse(query).is_err(), "{query}");
         }
     }

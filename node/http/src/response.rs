@@ -1,18 +1,19 @@
-//! Responses: JSON answers, and failures with their HTTP status.
+//! Responses: JSON answers, and failures with their error code.
 
 use axum::{
     Extension,
+    body::to_bytes,
     http::{
         StatusCode,
-        header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
+        header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
     },
     response::{IntoResponse, Response},
 };
-use cartwheel_client::{Error, Refusal};
+use cartwheel_client::{AddId, AtomicError, Error, ErrorCode, Refusal};
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
-/// An answer in JSON.
+/// An answer in JSON, which no cache may store.
 #[derive(Debug)]
 pub(crate) struct Answer<T = Json>(pub(crate) T);
 
@@ -23,8 +24,10 @@ pub(crate) struct ReadAnswer<T>(pub(crate) T);
 /// A request that failed.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    pub(crate) status: StatusCode,
+    pub(crate) code: ErrorCode,
     pub(crate) message: String,
+    /// For an add_id that is too old, the timestamp that a new one must exceed.
+    floor_ms: Option<u64>,
 }
 
 /// An extension of a response: its request has changed nothing, so an error may replace it.
@@ -32,51 +35,93 @@ pub(crate) struct Failure {
 pub(crate) struct Refusable;
 
 impl Failure {
-    pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into() }
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self { code, message: message.into(), floor_ms: None }
     }
 }
 
-/// Returns the failure of a request that can never succeed as it is.
+/// Returns the failure of a request that is malformed or out of range.
 pub(crate) fn bad_request(why: &str) -> Failure {
-    Failure::new(StatusCode::BAD_REQUEST, why)
+    Failure::new(ErrorCode::InvalidRequest, why)
+}
+
+/// Converts an error that is not a [`Failure`], from axum or the node's own pages, into one.
+pub(crate) async fn with_error_code(response: Response) -> Response {
+    let status = response.status();
+    if status.as_u16() < 400 || response.extensions().get::<ErrorCode>().is_some() {
+        return response;
+    }
+    let (code, default) = match status {
+        StatusCode::NOT_FOUND => (ErrorCode::NotFound, "no such route; see /v1/openapi.json"),
+        StatusCode::METHOD_NOT_ALLOWED => {
+            (ErrorCode::MethodNotAllowed, "this route takes the methods in the Allow header")
+        }
+        StatusCode::SERVICE_UNAVAILABLE => (ErrorCode::Unavailable, "the node is not ready"),
+        _ if status.is_client_error() => (ErrorCode::InvalidRequest, "invalid request"),
+        _ => (ErrorCode::Internal, "internal error"),
+    };
+    let body = to_bytes(response.into_body(), usize::MAX).await.expect("a buffer can be read");
+    let message = String::from_utf8_lossy(body.trim_ascii());
+    Failure::new(code, if message.is_empty() { default } else { &message }).into_response()
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let status = match &error {
-            Error::Refused(
-                Refusal::Overloaded
-                | Refusal::DiskStalled
-                | Refusal::NotReady
-                | Refusal::Corrupt
-                | Refusal::DiskFull
-                | Refusal::Closed,
-            ) => StatusCode::SERVICE_UNAVAILABLE,
-            Error::Refused(_)
-            | Error::CorruptContext
-            | Error::BucketName(_)
-            | Error::Invalid(_) => StatusCode::BAD_REQUEST,
-            Error::Forbidden => StatusCode::FORBIDDEN,
-            Error::Unavailable { .. } | Error::Unreachable(_) | Error::Contended => {
-                StatusCode::SERVICE_UNAVAILABLE
+        let code = match &error {
+            Error::Refused(refusal) if refusal.is_overload() => ErrorCode::Overloaded,
+            Error::Refused(refusal) if refusal.is_node_specific() => ErrorCode::Unavailable,
+            Error::Refused(Refusal::UnknownBucket) | Error::BucketName(_) => {
+                ErrorCode::UnknownBucket
             }
-            Error::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
-            Error::Unexpected(_) | Error::BadValue(_) | _ => StatusCode::INTERNAL_SERVER_ERROR,
+            Error::Refused(Refusal::WrongKind(_)) => ErrorCode::WrongBucketKind,
+            Error::Refused(Refusal::TooOld(_)) => ErrorCode::AddIdTooOld,
+            Error::Refused(Refusal::CartFull(_)) => ErrorCode::CartFull,
+            Error::Refused(Refusal::TooManySiblings(_)) => ErrorCode::TooManySiblings,
+            Error::Refused(Refusal::ForeignContext) | Error::CorruptContext => {
+                ErrorCode::ContextInvalid
+            }
+            Error::Refused(_) | Error::Invalid(_) => ErrorCode::InvalidRequest,
+            Error::Forbidden => ErrorCode::Forbidden,
+            Error::Unavailable { .. } | Error::Unreachable(_) | Error::Contended => {
+                ErrorCode::Unavailable
+            }
+            Error::Unknown(_) => ErrorCode::UnknownOutcome,
+            Error::Unexpected(_) | Error::BadValue(_) | _ => ErrorCode::Internal,
         };
-        Self::new(status, error.to_string())
+        Self { floor_ms: error.floor().map(AddId::time_ms), ..Self::new(code, error.to_string()) }
+    }
+}
+
+/// The variant decides the code, because its cause describes only the last of several requests.
+impl From<AtomicError> for Failure {
+    fn from(error: AtomicError) -> Self {
+        let code = match &error {
+            AtomicError::Rejected(cause) => return cause.clone().into(),
+            AtomicError::ConditionFailed(_) => ErrorCode::PreconditionFailed,
+            AtomicError::Unavailable(Error::Refused(refusal)) if refusal.is_overload() => {
+                ErrorCode::Overloaded
+            }
+            AtomicError::Unavailable(_) => ErrorCode::Unavailable,
+            AtomicError::Unknown(_) | _ => ErrorCode::UnknownOutcome,
+        };
+        Self::new(code, error.to_string())
     }
 }
 
 impl IntoResponse for Failure {
     fn into_response(self) -> Response {
-        let Self { status, message } = self;
+        let Self { code, message, floor_ms } = self;
+        let status = StatusCode::from_u16(code.status()).expect("every code has a valid status");
         let challenge = [(WWW_AUTHENTICATE, "Basic realm=\"cartwheel\"")];
         let challenge = (status == StatusCode::UNAUTHORIZED).then_some(challenge);
         let retry = (status == StatusCode::SERVICE_UNAVAILABLE).then_some([(RETRY_AFTER, "1")]);
         // The message may quote much of an invalid request.
         let refusable = status.is_client_error().then_some(Extension(Refusable));
-        (status, challenge, retry, refusable, Answer(json!({ "error": message }))).into_response()
+        let mut body = json!({ "code": code.name(), "error": message });
+        if let Some(floor_ms) = floor_ms {
+            body["floor_ms"] = floor_ms.into();
+        }
+        (status, challenge, retry, refusable, Extension(code), Answer(body)).into_response()
     }
 }
 
@@ -84,7 +129,8 @@ impl<T: Serialize> IntoResponse for Answer<T> {
     fn into_response(self) -> Response {
         let mut text = serde_json::to_vec(&self.0).expect("the maps of an answer have string keys");
         text.push(b'\n');
-        ([(CONTENT_TYPE, "application/json")], text.into_boxed_slice()).into_response()
+        let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
+        (headers, text.into_boxed_slice()).into_response()
     }
 }
 
@@ -96,6 +142,8 @@ impl<T: Serialize> IntoResponse for ReadAnswer<T> {
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_client::Ambiguity;
+
     use super::*;
 
     #[test]
@@ -111,5 +159,14 @@ mod tests {
         let permanent = response(Refusal::UncoveredEntry);
         assert_eq!(permanent.status(), StatusCode::BAD_REQUEST);
         assert!(!permanent.headers().contains_key(RETRY_AFTER));
+    }
+
+    #[test]
+    fn outcome_of_an_atomic_update_does_not_depend_on_its_last_request() {
+        let lost_promise = Error::Unknown(Ambiguity::Unavailable { have: 1, need: 2 });
+        let code = |error: AtomicError| Failure::from(error).code;
+        assert_eq!(code(AtomicError::Unavailable(lost_promise)), ErrorCode::Unavailable);
+        let refused_final_get = Error::Refused(Refusal::Overloaded);
+        assert_eq!(code(AtomicError::Unknown(refused_final_get)), ErrorCode::UnknownOutcome);
     }
 }

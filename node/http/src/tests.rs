@@ -15,7 +15,7 @@ use serde_json::Value as Json;
 use tower_service::Service;
 
 use crate::{
-    Site, data, start,
+    DESCRIPTION, Site, start,
     tokens::{self, Grant, Right},
 };
 
@@ -36,7 +36,7 @@ fn router(needs_tokens: bool, token_file: Option<&Path>) -> Router {
 /// Returns the method and an example path of every operation in the OpenAPI description, except for
 /// the probes, which the node serves itself.
 fn described(bucket: &str) -> Vec<(String, String)> {
-    let description: Json = serde_json::from_str(data::DESCRIPTION).expect("it is JSON");
+    let description: Json = serde_json::from_str(DESCRIPTION).expect("it is JSON");
     let mut all = Vec::new();
     for (path, operations) in description["paths"].as_object().expect("there are paths") {
         let mut path = path.replace("{bucket}", bucket).replace(['{', '}'], "");

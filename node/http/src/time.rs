@@ -3,9 +3,9 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use cartwheel_client::{AddId, Error, check_add_id, new_add_id_at, service::ClusterTime};
+use cartwheel_client::{AddId, ErrorCode, check_add_id, new_add_id_at, service::ClusterTime};
 
-use crate::Api;
+use crate::{Api, response::Failure};
 
 impl Api {
     /// Returns the best estimate of the cluster's time since the Unix epoch.
@@ -20,13 +20,14 @@ impl Api {
     }
 
     /// Validates a caller's add_id. The node's own clock may be wrong, so it never refuses one.
-    pub(crate) async fn check_add_id(&self, add_id: AddId) -> Result<(), Error> {
+    pub(crate) async fn check_add_id(&self, add_id: AddId) -> Result<(), Failure> {
         if check_add_id(add_id, Some(self.now())).is_ok() {
             return Ok(());
         }
         self.await_cluster_time().await;
         let ClusterTime { unix_ms, is_agreed } = self.cluster_time();
         check_add_id(add_id, is_agreed.then_some(Duration::from_millis(unix_ms)))
+            .map_err(|error| Failure::new(ErrorCode::AddIdInvalid, error.to_string()))
     }
 
     fn cluster_time(&self) -> ClusterTime {

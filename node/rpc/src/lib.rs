@@ -14,6 +14,7 @@ pub mod codec;
 pub mod connect;
 pub mod copies;
 mod directory;
+pub mod error_code;
 pub mod handshake;
 pub mod ids;
 pub mod members;

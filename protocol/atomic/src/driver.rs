@@ -78,7 +78,7 @@ pub enum Failure<E> {
 pub async fn drive<S: Store>(
     mut store: S,
     mut proposer: Proposer,
-    mut change: impl FnMut(Option<&[u8]>) -> Update,
+    mut change: impl FnMut(&Versioned) -> Update,
     timeout: Duration,
 ) -> Result<Versioned, Failure<S::Error>> {
     let deadline = store.now().saturating_add(timeout);

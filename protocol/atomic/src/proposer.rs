@@ -102,11 +102,7 @@ impl Proposer {
     ///
     /// An update calls `change` at most once per round, with a value that may not be decided. A
     /// read never calls it.
-    pub fn on_found(
-        &mut self,
-        found: Record,
-        change: impl FnOnce(Option<&[u8]>) -> Update,
-    ) -> Step {
+    pub fn on_found(&mut self, found: Record, change: impl FnOnce(&Versioned) -> Update) -> Step {
         match mem::replace(&mut self.phase, Phase::Done) {
             Phase::FirstGet => self.begin_round(found),
             Phase::SecondGet => {
@@ -186,7 +182,7 @@ impl Proposer {
         Step::Put(Record { promised: self.ballot, ..found })
     }
 
-    fn propose(&mut self, mut state: State, change: impl FnOnce(Option<&[u8]>) -> Update) -> Step {
+    fn propose(&mut self, mut state: State, change: impl FnOnce(&Versioned) -> Update) -> Step {
         let outcome = if self.is_read {
             Outcome::Ok(state.current.clone())
         } else if let Some(written) = self.find_own_write(&state) {
@@ -195,7 +191,7 @@ impl Proposer {
         } else if self.may_be_forgotten(&state) {
             return Step::Done(Outcome::Unknown);
         } else {
-            match change(state.current.value.as_deref()) {
+            match change(&state.current) {
                 Update::Set(value) => self.write(&mut state, Some(value)),
                 Update::Delete => self.write(&mut state, None),
                 Update::Abort if self.config.has(Mutant::FailedConditionWritesNothing) => {

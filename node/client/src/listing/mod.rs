@@ -13,6 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use cartwheel_protocol::{
     bucket::Bucket,
     key::{Key, Partition},
@@ -33,7 +34,7 @@ use tokio::time::sleep;
 
 use self::tally::{KeyPage, Tally};
 pub use self::tally::{PageMismatch, check_page};
-use crate::{admin::left, client::Client, error::Error, values::Options};
+use crate::{admin::left, atomic::AtomicError, client::Client, error::Error, values::Options};
 
 /// The pause before a node that is busy, or in another view, is asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -41,6 +42,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const MAX_RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The maximum number of partitions that are read concurrently.
 const MAX_WINDOW: u32 = 32;
+/// The maximum number of keys in a page of an atomic bucket, which are all read concurrently.
+const MAX_ATOMIC_KEYS: usize = 64;
 
 /// A listing of keys in progress; see [`Client::list`].
 pub struct Listing<'a> {
@@ -52,9 +55,12 @@ pub struct Listing<'a> {
     /// so that a small bucket takes few round trips, and nodes do not read far ahead in a large
     /// one.
     window: u32,
+    /// The maximum number of keys in a page.
+    limit: usize,
 }
 
 /// A position in a bucket.
+#[derive(Debug, Eq, PartialEq)]
 enum Cursor {
     /// Before the first key of this partition.
     StartOf(Partition),
@@ -80,7 +86,8 @@ enum Incomplete {
 impl Client {
     /// Begins a listing of the keys in [`Options::bucket`], in the order of their hashes. Deleted
     /// registers and empty carts are left out, unless a replica is corrupt. No values are
-    /// transferred. With TLS this requires an admin certificate.
+    /// transferred, except that each atomic register is read to see whether it is deleted. With TLS
+    /// this requires an admin certificate.
     ///
     /// The listing shows every key that a strict read would find, also while the layout changes.
     /// Without [`Options::strict`] it also reads at least N − W + 1 owners, for the bucket's
@@ -88,7 +95,7 @@ impl Client {
     /// [`Options::timeout`] applies to each page.
     pub fn list(&self, options: &Options) -> Listing<'_> {
         let cursor = Some(Cursor::StartOf(Partition(0)));
-        Listing { client: self, options: options.clone(), cursor, window: 1 }
+        Listing { client: self, options: options.clone(), cursor, window: 1, limit: usize::MAX }
     }
 }
 
@@ -97,6 +104,28 @@ impl Listing<'_> {
     #[must_use]
     pub fn after(self, key: impl AsRef<[u8]>) -> Self {
         Self { cursor: Some(Cursor::After(key.as_ref().into())), ..self }
+    }
+
+    /// Resumes an earlier listing of the same bucket at its [`Listing::cursor`].
+    ///
+    /// # Errors
+    /// Returns [`Error::Invalid`] if the cursor is malformed, or of another bucket.
+    pub fn resume(self, cursor: &str) -> Result<Self, Error> {
+        let bucket = &self.options.bucket;
+        let cursor = Cursor::decode(cursor, bucket).ok_or_else(|| {
+            Error::Invalid(format!("the cursor is not from a listing of the bucket {bucket}"))
+        })?;
+        Ok(Self { cursor: Some(cursor), ..self })
+    }
+
+    /// Returns the position of the next page as opaque, URL-safe text, or `None` at the end.
+    pub fn cursor(&self) -> Option<String> {
+        self.cursor.as_ref().map(|cursor| cursor.encode(&self.options.bucket))
+    }
+
+    /// Limits the following pages to `limit` keys each, but no fewer than one.
+    pub fn set_limit(&mut self, limit: usize) {
+        self.limit = limit.max(1);
     }
 
     /// Returns all remaining keys.
@@ -186,7 +215,7 @@ impl Listing<'_> {
                 (directory.view.partitions().of(&key), Some(key))
             }
         };
-        let end = directory.partitions().min(first + self.window);
+        let end = directory.partitions().min(first.saturating_add(self.window));
         let mut reads = Vec::new();
         for partition in (first..end).map(Partition) {
             let only = Some(bucket.name.clone());
@@ -204,7 +233,36 @@ impl Listing<'_> {
             }
             round.finished += 1;
         }
+        let limit = if bucket.is_atomic { self.limit.min(MAX_ATOMIC_KEYS) } else { self.limit };
+        if round.keys.len() > limit {
+            round.keys.truncate(limit);
+            round.finished = 0;
+            round.next = round.keys.last().map(|last| Cursor::After(last[..].into()));
+        }
+        if bucket.is_atomic {
+            round.keys = self.without_deleted(round.keys).await.map_err(Incomplete::Failed)?;
+        }
         Ok(round)
+    }
+
+    /// Drops the atomic registers that have no value, whose records are kept forever (rule A5).
+    async fn without_deleted(&self, keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, Error> {
+        let options = Options::bucket(&self.options.bucket).with_timeout(self.options.timeout);
+        let atomic = &self.client.atomic(options);
+        let reads = keys.into_iter().map(|key| async move {
+            match atomic.get(&key).await {
+                Ok(current) => Ok(current.value.map(|_| key)),
+                // Like a corrupt replica, a record that cannot be decoded does not hide its key.
+                Err(AtomicError::Rejected(Error::BadValue(_))) => Ok(Some(key)),
+                Err(
+                    AtomicError::Rejected(cause)
+                    | AtomicError::Unavailable(cause)
+                    | AtomicError::Unknown(cause),
+                ) => Err(cause),
+                Err(AtomicError::ConditionFailed(_)) => unreachable!("a read has no condition"),
+            }
+        });
+        Ok(try_join_all(reads).await?.into_iter().flatten().collect())
     }
 
     /// Asks all owners at once, so that a slow one delays nothing, until their pages are a quorum.
@@ -264,5 +322,44 @@ impl Listing<'_> {
         // A call without time would mark a healthy node as failed.
         let timeout = left(deadline).max(RETRY_PAUSE);
         (owner, self.client.copies_at(&owner.address, query.clone(), timeout).await)
+    }
+}
+
+impl Cursor {
+    /// The text ends with the bucket's name, so that a truncated cursor is refused too.
+    fn encode(&self, bucket: &str) -> String {
+        let position = match self {
+            Self::StartOf(Partition(number)) => [&[0][..], &number.to_be_bytes()].concat(),
+            Self::After(name) => [&[1][..], name].concat(),
+        };
+        URL_SAFE_NO_PAD.encode([&position[..], b"/", bucket.as_bytes()].concat())
+    }
+
+    fn decode(text: &str, bucket: &str) -> Option<Self> {
+        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+        match bytes.strip_suffix(bucket.as_bytes())?.strip_suffix(b"/")? {
+            [0, number @ ..] => {
+                Some(Self::StartOf(Partition(u32::from_be_bytes(number.try_into().ok()?))))
+            }
+            [1, name @ ..] => Some(Self::After(name.into())),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cursor_decodes_only_whole_and_for_its_bucket() {
+        for cursor in [Cursor::StartOf(Partition(300)), Cursor::After([0xff, 0, b'/'].into())] {
+            let text = cursor.encode("shop-carts");
+            assert_eq!(Cursor::decode(&text, "shop-carts"), Some(cursor));
+            assert_eq!(Cursor::decode(&text, "carts"), None);
+            for length in 0..text.len() {
+                assert_eq!(Cursor::decode(&text[..length], "shop-carts"), None, "{length}");
+            }
+        }
     }
 }

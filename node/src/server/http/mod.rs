@@ -15,12 +15,16 @@ use std::{
 use axum::{
     BoxError, Router,
     extract::{Request, State},
-    http::StatusCode,
+    http::{
+        StatusCode,
+        header::{CONTENT_TYPE, RETRY_AFTER},
+    },
     response::{IntoResponse, Response},
     routing::get,
 };
 use cartwheel_rpc::{
     connect::set_options,
+    error_code::ErrorCode,
     service::{LocalNode, TokenReport},
     tls::Tls,
 };
@@ -202,11 +206,22 @@ async fn route(
         caller.end_request(false);
         return Ok(page.into_response());
     }
-    let Some(routes) = pages.routes.get() else { return Ok(StatusCode::NOT_FOUND.into_response()) };
+    let Some(routes) = pages.routes.get() else {
+        let why = "the node does not serve this route yet; /ready says why";
+        return Ok(([(RETRY_AFTER, "1")], failure(ErrorCode::Unavailable, why)).into_response());
+    };
     let result = timeout(REQUEST_TIMEOUT, routes.clone().call(request)).await;
-    let response = result.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))?;
-    caller.end_request(response.status().is_success());
+    let why = "the request took too long, and may have taken effect";
+    let response = result.unwrap_or_else(|_| Ok(failure(ErrorCode::UnknownOutcome, why)))?;
+    caller.end_request(response.status().is_success() || response.status().is_redirection());
     Ok(response)
+}
+
+/// Returns an error in the format of the HTTP API. `message` must need no escaping in JSON.
+fn failure(code: ErrorCode, message: &'static str) -> Response {
+    let status = StatusCode::from_u16(code.status()).expect("every code has a valid status");
+    let body = format!("{{\"code\":\"{}\",\"error\":\"{message}\"}}\n", code.name());
+    (status, [(CONTENT_TYPE, "application/json")], body).into_response()
 }
 
 /// Periodically drains the metrics recorder's sample buffers.

@@ -54,7 +54,9 @@ impl SimulatedCluster {
         let proposer = start(ProposerId(rng.bits()), self.proposer_config);
         let key = key_of(&call.bucket, &call.key, self.uses_other);
         let register = Register { cluster: self, call, action, key, context: None, rng };
-        let change = |old: Option<&[u8]>| action.new_value(old).map_or(Update::Abort, Update::Set);
+        let change = |old: &atomic::Versioned| {
+            action.new_value(old.value.as_deref()).map_or(Update::Abort, Update::Set)
+        };
         let failed = |definite, cause: Option<Failure>| {
             let message = cause.map_or("contention".to_owned(), |cause| cause.to_string());
             Err(CallError::new(definite, message))

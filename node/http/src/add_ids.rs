@@ -1,0 +1,102 @@
+//! Validation of the add_ids that a caller sends.
+//!
+//! A cart write must not depend on a read. An id is therefore judged by itself where that is
+//! possible, and compared with the cart only as far as one replica answers promptly.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use cartwheel_client::{
+    AddId, Addition, Cart, Error, ErrorCode, Options, add_id_text, new_add_id, parse_add_id,
+};
+
+use crate::{
+    Api,
+    response::{Failure, bad_request},
+};
+
+/// How long a write waits for the replica that its ids are compared with, not counting the client's
+/// grace period.
+const PEEK_TIMEOUT: Duration = Duration::from_millis(250);
+
+pub(crate) fn parse(text: &str) -> Result<AddId, Failure> {
+    parse_add_id(text).ok_or_else(|| {
+        let example = add_id_text(new_add_id());
+        let why = format!("add_id {text:?} is not a version 7 UUID such as {example}");
+        Failure::new(ErrorCode::AddIdInvalid, why)
+    })
+}
+
+/// Refuses a change in which an addition would be skipped, because its id occurs twice.
+pub(crate) fn check_distinct(remove: &[AddId], add: &[Addition]) -> Result<(), Failure> {
+    let mut seen = BTreeSet::from_iter(remove.iter().copied());
+    let Some(repeated) = add.iter().find(|added| !seen.insert(added.add_id)) else { return Ok(()) };
+    let id = add_id_text(repeated.add_id);
+    let why = format!("add_id {id} occurs twice in the change; give each addition a new id");
+    Err(Failure::new(ErrorCode::AddIdReused, why))
+}
+
+/// Refuses additions whose ids are seen to belong to others.
+pub(crate) async fn check_reuse(cart: &Cart, add: &[Addition]) -> Result<(), Failure> {
+    impatient(cart).check_reuse(add).await.map_err(reuse_failure)
+}
+
+/// Converts an error of [`Cart::check_reuse`] or [`Cart::add_with_id`]. For additions with valid
+/// ids and attributes, a reused id is the only thing that they find invalid.
+pub(crate) fn reuse_failure(error: Error) -> Failure {
+    let Error::Invalid(why) = error else { return error.into() };
+    Failure::new(ErrorCode::AddIdReused, why)
+}
+
+/// Refuses the removal of an id that is seen to belong to another item than `sku`.
+pub(crate) async fn check_sku(cart: &Cart, sku: &str, remove: &[AddId]) -> Result<(), Failure> {
+    let stored = impatient(cart).peek().await;
+    let is_foreign = |added: &&Addition| *added.sku != *sku && remove.contains(&added.add_id);
+    let Some(foreign) = stored.iter().find(is_foreign) else { return Ok(()) };
+    let id = add_id_text(foreign.add_id);
+    Err(bad_request(&format!("add_id {id} belongs to another item than {sku:?}")))
+}
+
+/// Refuses the removal of random or future ids, which would displace real cancellations, unless the
+/// cart knows them. Only such ids cause a read. It has no session, because a forged token could
+/// vouch for any id.
+pub(crate) async fn check_removable(
+    api: &Api,
+    cart: &str,
+    options: &Options,
+    remove: &[AddId],
+) -> Result<(), Failure> {
+    let mut invalid = BTreeSet::new();
+    for &add_id in remove {
+        if api.check_add_id(add_id).await.is_err() {
+            invalid.insert(add_id);
+        }
+    }
+    let mut is_degraded = false;
+    // One replica usually knows them, and is available whenever a write is.
+    for r in [Some(1), None] {
+        if invalid.is_empty() {
+            break;
+        }
+        let options = Options { r, strict: false, ..options.clone() };
+        let contents = api.client().await?.cart_with(cart, options).show().await?;
+        is_degraded = contents.degraded;
+        let live = contents.items.iter().flat_map(|line| &line.additions).map(|it| it.add_id);
+        for known in live.chain(contents.cancelled) {
+            invalid.remove(&known);
+        }
+    }
+    for add_id in invalid {
+        if is_degraded {
+            let id = add_id_text(add_id);
+            let why =
+                format!("add_id {id} is invalid, and too few owners answer to find it in the cart");
+            return Err(Failure::new(ErrorCode::Unavailable, why));
+        }
+        api.check_add_id(add_id).await?;
+    }
+    Ok(())
+}
+
+fn impatient(cart: &Cart) -> Cart {
+    cart.with_options(Options::default().with_timeout(PEEK_TIMEOUT))
+}
