@@ -161,20 +161,23 @@ impl Session {
         ids
     }
 
-    /// Appends a change, without the parts that the session already has.
+    /// Appends a change. What it repeats moves there from earlier changes, which are dropped first.
     fn record(&mut self, cancel: &[AddId], add: &[Addition]) {
-        self.drop_additions(|id| cancel.contains(&id));
-        let mut cancel: Vec<_> = cancel.iter().copied().filter(|id| !self.cancels(*id)).collect();
-        cancel.sort_unstable();
-        cancel.dedup();
-        let mut change = Change { cancel, add: Vec::new() };
+        let mut change = Change { cancel: cancel.to_vec(), add: Vec::new() };
+        change.cancel.sort_unstable();
+        change.cancel.dedup();
         for added in add {
             let id = added.add_id;
-            let is_known = self.additions().chain(&change.add).any(|known| known.add_id == id);
-            if !is_known && !self.cancels(id) && !change.cancel.contains(&id) {
-                change.add.push(added.clone());
+            if !change.adds(id) && !change.cancels(id) && !self.cancels(id) {
+                // Like the store, the session keeps the first addition under an id.
+                let first = self.additions().find(|known| known.add_id == id);
+                change.add.push(first.unwrap_or(added).clone());
             }
         }
+        for earlier in &mut self.changes {
+            earlier.cancel.retain(|id| !change.cancels(*id));
+        }
+        self.drop_additions(|id| change.cancels(id) || change.adds(id));
         if !change.is_empty() {
             self.changes.push_back(change);
         }
@@ -202,11 +205,19 @@ impl Session {
     }
 
     fn cancels(&self, add_id: AddId) -> bool {
-        self.changes.iter().any(|change| change.cancel.binary_search(&add_id).is_ok())
+        self.changes.iter().any(|change| change.cancels(add_id))
     }
 }
 
 impl Change {
+    fn adds(&self, add_id: AddId) -> bool {
+        self.add.iter().any(|added| added.add_id == add_id)
+    }
+
+    fn cancels(&self, add_id: AddId) -> bool {
+        self.cancel.binary_search(&add_id).is_ok()
+    }
+
     fn is_empty(&self) -> bool {
         self.cancel.is_empty() && self.add.is_empty()
     }
@@ -298,6 +309,17 @@ mod tests {
         let mut resumed = Session::resume(&session.token(ANN), ANN).expect("its own token");
         assert!(resumed.is_truncated());
         assert_eq!(shown(&mut resumed, &Object::new(), None), Vec::from_iter(2..=21));
+    }
+
+    #[test]
+    fn repeated_change_is_among_the_latest() {
+        let large = |id| Addition::new(AddId(id), "s".repeat(1_500), 1);
+        let mut session = Session::default();
+        session.acknowledge(&[AddId(1)], &[milk(2)]);
+        session.acknowledge(&[], &[large(3)]);
+        session.acknowledge(&[AddId(1)], &[milk(2)]);
+        session.acknowledge(&[], &[large(4)]);
+        assert_eq!(shown(&mut session, &cart(&[1], &[]), None), [2, 4]);
     }
 
     #[test]
