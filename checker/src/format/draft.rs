@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::history::{Event, EventType, Process, Value, duplicate_key};
+use crate::history::{Event, EventType, Process, Value, cart::Shown, duplicate_key};
 
 /// The fields of an event parsed so far, except its value. Strings are borrowed where possible.
 #[derive(Debug)]
@@ -18,15 +18,31 @@ pub(crate) struct Draft<'a> {
     pub(crate) final_read: bool,
     pub(crate) local: bool,
     pub(crate) digest: Option<Cow<'a, str>>,
+    pub(crate) session: Option<u64>,
+    pub(crate) shown: Option<Cow<'a, Shown>>,
+    pub(crate) reap_floor: Option<Cow<'a, str>>,
     extras: Vec<(String, Value)>,
     /// A bitmap of the [`KEYS`] seen so far.
     seen_keys: u16,
 }
 
 /// The recognized keys. Others are kept as extras.
-const KEYS: [&str; 12] = [
-    "index", "time", "type", "process", "f", "value", "node", "strict", "error", "final?",
-    "local?", "digest",
+const KEYS: [&str; 15] = [
+    "index",
+    "time",
+    "type",
+    "process",
+    "f",
+    "value",
+    "node",
+    "strict",
+    "error",
+    "final?",
+    "local?",
+    "digest",
+    "session",
+    "shown",
+    "reap-floor",
 ];
 
 /// The required fields of an event, which determine the type of its value.
@@ -52,6 +68,9 @@ impl<'a> Draft<'a> {
             final_read: false,
             local: false,
             digest: None,
+            session: None,
+            shown: None,
+            reap_floor: None,
             extras: Vec::new(),
             seen_keys: 0,
         }
@@ -102,6 +121,13 @@ impl<'a> Draft<'a> {
             ("local?", Value::Bool(local)) => self.local = local,
             ("digest", Value::Text(digest)) => self.digest = Some(digest.into()),
             ("node" | "strict" | "final?" | "local?" | "digest", Value::Nil) => {}
+            ("session" | "shown" | "reap-floor", Value::Nil) => {}
+            ("session", Value::Int(session)) if session >= 0 => {
+                self.session = Some(session.unsigned_abs());
+            }
+            ("shown", value) => self.shown = Some(Cow::Owned(Shown::new(&value)?)),
+            ("reap-floor", Value::Text(floor)) => self.reap_floor = Some(floor.into()),
+            ("reap-floor", value) => return wrong("an add_id", &value),
             ("strict" | "final?" | "local?", value) => return wrong("true or false", &value),
             (_, value) => self.extras.push((key.to_owned(), value)),
         }
@@ -134,6 +160,9 @@ impl<'a> Draft<'a> {
             final_read: self.final_read,
             local: self.local,
             digest: self.digest.map(Cow::into_owned),
+            session: self.session,
+            shown: self.shown.map(|shown| Box::new(shown.into_owned())),
+            reap_floor: self.reap_floor.map(Cow::into_owned),
             extras: self.extras,
         })
     }
@@ -153,6 +182,9 @@ impl<'a> From<&'a Event> for Draft<'a> {
             final_read: event.final_read,
             local: event.local,
             digest: event.digest.as_deref().map(Cow::Borrowed),
+            session: event.session,
+            shown: event.shown.as_deref().map(Cow::Borrowed),
+            reap_floor: event.reap_floor.as_deref().map(Cow::Borrowed),
             ..Self::new(event.index)
         }
     }

@@ -232,6 +232,38 @@ impl From<Item> for Value {
     }
 }
 
+impl Shown {
+    /// Parses the `shown` of an event.
+    pub(crate) fn new(value: &Value) -> Result<Self, String> {
+        let lines = value.entry("lines").and_then(Value::elements);
+        let lines =
+            lines.ok_or_else(|| format!("shown is {value}, not a map with a list of lines"))?;
+        Ok(Self {
+            lines: lines.into_iter().map(line).collect::<Result<_, _>>()?,
+            is_degraded: flag(value, "degraded")?,
+            is_truncated: flag(value, "truncated")?,
+        })
+    }
+}
+
+impl From<Shown> for Value {
+    fn from(shown: Shown) -> Self {
+        let line = |line: Line| {
+            map([
+                ("sku", Some(Self::Text(line.sku))),
+                ("attributes", line.attributes.map(Self::Text)),
+                ("quantity", Some(Self::Int(line.quantity.try_into().unwrap_or(i64::MAX)))),
+                ("add_ids", Some(ids_value(line.add_ids))),
+            ])
+        };
+        map([
+            ("lines", Some(Self::Vector(shown.lines.into_iter().map(line).collect()))),
+            ("degraded", shown.is_degraded.then_some(Self::Bool(true))),
+            ("truncated", shown.is_truncated.then_some(Self::Bool(true))),
+        ])
+    }
+}
+
 /// Returns the `error` of a final read whose node has been down since `time`, and so cannot hold
 /// any later addition.
 pub fn down_since(time: Duration) -> Value {
@@ -286,6 +318,19 @@ fn item(value: &Value) -> Result<Item, String> {
         attributes: optional_text(value, "attributes")?,
         quantity: quantity(value)?,
         is_setting: flag(value, "setting")?,
+    })
+}
+
+fn line(value: &Value) -> Result<Line, String> {
+    let add_ids = given(value, "add_ids").map_or(Ok(Vec::new()), add_ids)?;
+    if add_ids.is_empty() {
+        return Err(format!("the line {value} has no add_ids"));
+    }
+    Ok(Line {
+        sku: text(value, "sku")?,
+        attributes: optional_text(value, "attributes")?,
+        quantity: quantity(value)?,
+        add_ids,
     })
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
-use crate::history::value::Value;
+use crate::history::{cart::Shown, value::Value};
 
 /// One event, in Jepsen's terms an op. A completion repeats its invocation's process and `f`; a
 /// process has at most one operation outstanding, and one that got `info` is never used again.
@@ -37,6 +37,14 @@ pub struct Event {
     /// The digest of the local replica, which also covers hidden state such as cancellations.
     /// Without it, replicas are compared only by their visible items.
     pub digest: Option<String>,
+    /// The client session that a cart operation is part of. Unlike a process, it goes on after an
+    /// unknown outcome. Its operations on one cart must not overlap.
+    pub session: Option<u64>,
+    /// What a successful read of a cart showed its client. `value` has what the store returned.
+    pub shown: Option<Box<Shown>>,
+    /// An add_id that was at or above the reap floor when that read completed (`reap-floor`);
+    /// `None` if nothing had been reaped.
+    pub reap_floor: Option<String>,
     /// Unrecognized keys, preserved in order.
     pub extras: Vec<(String, Value)>,
 }
@@ -135,6 +143,9 @@ impl Event {
             final_read: false,
             local: false,
             digest: None,
+            session: None,
+            shown: None,
+            reap_floor: None,
             extras: Vec::new(),
         }
     }
@@ -203,6 +214,9 @@ impl Event {
             flag("final?", self.final_read),
             flag("local?", self.local),
             self.digest.clone().map(|digest| ("digest", Value::Text(digest))),
+            self.session.map(|session| ("session", Value::Int(session.cast_signed()))),
+            self.shown.clone().map(|shown| ("shown", (*shown).into())),
+            self.reap_floor.clone().map(|floor| ("reap-floor", Value::Text(floor))),
         ];
         let extras = self.extras.iter().map(|(name, value)| (name.as_str(), value.clone()));
         typed.into_iter().flatten().chain(extras)

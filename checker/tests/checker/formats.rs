@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use cartwheel_checker::{
     Event, EventType, HistoryWriter, Process, Value,
-    cart::{CartValue, Item},
+    cart::{CartValue, Item, Line, Shown},
     read_history, write_edn,
 };
 use proptest::prelude::*;
@@ -45,6 +45,11 @@ fn key() -> impl Strategy<Value = Value> {
         "[a-z][a-z0-9_-]{0,6}[?!]?".prop_map(Value::Keyword),
         "[0-9 :/]{1,4}".prop_map(Value::Text),
     ]
+}
+
+fn line() -> Line {
+    let attributes = Some(r#"{"size": "M"}"#.to_owned());
+    Line { sku: "shirt".into(), attributes, quantity: 1 << 40, add_ids: vec!["a1".into()] }
 }
 
 /// Values that both formats can hold.
@@ -133,6 +138,15 @@ fn event(value: impl Strategy<Value = Value>) -> impl Strategy<Value = Event> {
             node,
             digest,
             error: error.map(Value::Text),
+            session: strict.then_some(place.0.into()),
+            shown: local.then(|| {
+                Box::new(Shown {
+                    lines: vec![line()],
+                    is_degraded: strict,
+                    is_truncated: final_read,
+                })
+            }),
+            reap_floor: final_read.then(|| "a0".to_owned()),
             extras: vec![("clock-offsets".to_owned(), value.clone())],
             ..Event::new(event_type, process, f, value)
         },

@@ -5,4 +5,5 @@ mod formats;
 mod generated;
 mod jepsen;
 mod pairs;
+mod token_limits;
 mod wait;

@@ -13,7 +13,7 @@ use cartwheel_checker::{
 };
 
 /// The anomaly in the bad history of each pair: its class, and the addition or cart.
-const INVALID: [(&str, &str, &str); 21] = [
+const INVALID: [(&str, &str, &str); 39] = [
     ("lost", "lost", "a2"),
     ("lost-dead-node", "lost", "a2"),
     ("lost-cancel", "lost", "a1"),
@@ -35,9 +35,27 @@ const INVALID: [(&str, &str, &str); 21] = [
     ("stale-strict-failed-cancel", "stale-strict", "a1"),
     ("stale-strict-seen-again", "stale-strict", "a1"),
     ("stale-strict-final", "stale-strict", "a1"),
+    ("lost-masked", "lost", "a1"),
+    ("resurrected-masked", "resurrected", "a1"),
+    ("phantom-setting", "phantom", "a1"),
+    ("unseen", "unseen", "a1"),
+    ("unseen-removal", "unseen", "a1"),
+    ("unseen-new-process", "unseen", "a1"),
+    ("unseen-cancel", "unseen", "a1"),
+    ("unseen-strict", "unseen", "a1"),
+    ("unseen-reaped", "unseen", "a1"),
+    ("unseen-reaped-removal", "unseen", "a1"),
+    ("misreported-settings", "misreported", "a1"),
+    ("misreported-additions", "misreported", "a1"),
+    ("misreported-attributes", "misreported", "a2"),
+    ("misreported-split", "misreported", "a2"),
+    ("misreported-supplied", "misreported", "a1"),
+    ("misreported-hidden", "misreported", "a1"),
+    ("misreported-strict", "misreported", "a1"),
+    ("misreported-replaced", "misreported", "a1"),
 ];
 
-/// Histories that violate only session guarantees, so they are reported but valid.
+/// Histories without tokens that violate session guarantees, so they are reported but valid.
 const REPORTED: [(&str, &str, &str); 3] = [
     ("read-your-writes", "read-your-writes", "a2"),
     ("read-your-writes-cancel", "read-your-writes", "a2"),
@@ -45,12 +63,13 @@ const REPORTED: [(&str, &str, &str); 3] = [
 ];
 
 /// Inconclusive histories, each with its expected error.
-const UNKNOWN: [(&str, &str); 9] = [
+const UNKNOWN: [(&str, &str); 10] = [
     ("differing-reads", "1 carts have final reads that differ between nodes: c1"),
     ("unread", "1 carts have no final read after their last acknowledgement: c1"),
     ("unread-later", "1 carts have no final read after their last acknowledgement: c1"),
     ("unread-failed", "1 carts have final reads that failed and were not retried: c1"),
     ("senseless-busy", "line 4: process 1 is still busy with another operation"),
+    ("senseless-overlap", "line 2: session 0 has overlapping operations on one cart"),
     ("senseless-reused", "line 5: process 1 is reused after an unknown outcome"),
     ("senseless-uninvited", "line 3: process 1 has no open operation"),
     ("senseless-shape", "line 3: invalid value for cancel"),
@@ -83,6 +102,8 @@ fn faults(results: &Results) -> Vec<(&'static str, String)> {
         ("duplicated", &results.duplicated),
         ("denied", &results.denied),
         ("stale-strict", &results.stale_strict),
+        ("unseen", &results.unseen),
+        ("misreported", &results.misreported),
     ];
     let listed = lists.iter().flat_map(|(class, names)| names.iter().map(|n| (*class, n.clone())));
     let diverged = results.diverged.iter().map(|diverged| ("diverged", diverged.cart.clone()));
@@ -164,6 +185,18 @@ fn permitted_anomalies_are_reported() {
 
     let lingering = check("resurrected-strict-ok");
     assert_eq!(lingering.stale, ["a1"], "visible after a sloppy cancellation, before quiet");
+}
+
+#[test]
+fn a_read_that_the_session_corrects_is_still_stale() {
+    for name in ["unseen-ok", "unseen-removal-ok"] {
+        let Results { stale, shown, .. } = check(name);
+        assert_eq!(stale, ["a1"], "{name}");
+        assert_eq!((shown.judged_count, shown.corrected_count), (1, 1), "{name}");
+    }
+    let excused = check("unseen-reaped-ok").shown;
+    assert_eq!((excused.judged_count, excused.excused_count), (0, 1));
+    assert_eq!(check("lost-ok").shown, cart::ShownCounts::default());
 }
 
 #[test]

@@ -12,7 +12,7 @@ use std::{
 
 use cartwheel_checker::{
     Event, EventType, HistoryWriter, Process, Value,
-    cart::{self, CartValue},
+    cart::{self, CartValue, Shown},
     cas_register,
     writable::{ERROR_KIND, ErrorKind, PINNED, STALL, Stall, VIA},
 };
@@ -106,6 +106,12 @@ pub struct Invocation {
     pub local: bool,
     /// The digest of the local copy, once it has been read.
     pub digest: Option<String>,
+    /// The client's session, if it has one.
+    pub session: Option<u64>,
+    /// What a read showed the client, once it has succeeded.
+    pub shown: Option<Shown>,
+    /// An upper bound of the reap floor at that time.
+    pub reap_floor: Option<String>,
     /// The kind of error, once the operation has failed.
     pub error_kind: Option<ErrorKind>,
 }
@@ -380,6 +386,9 @@ impl Invocation {
         event.final_read = self.final_read;
         event.local = self.local;
         event.digest.clone_from(&self.digest);
+        event.session = self.session;
+        event.shown = self.shown.clone().map(Box::new);
+        event.reap_floor.clone_from(&self.reap_floor);
         if self.pinned {
             event.extras.push((PINNED.to_owned(), true.into()));
         }

@@ -4,7 +4,10 @@
 
 use std::{fs, path::Path};
 
-use cartwheel_campaign::simulate::{Kind, Scenario, play, play_with_proposers};
+use cartwheel_campaign::{
+    simulate::{Kind, Scenario, play, play_with_proposers},
+    workload::Workload,
+};
 use cartwheel_simulator::protocol::rules::{HAS_MUTANTS, Mutant, Rules};
 
 #[test]
@@ -55,6 +58,27 @@ fn seeds_with_three_nodes_out_of_service_catch_clients_that_do_not_fail_over() {
         let scenarios = (0..1_000).map(Scenario::draw).filter(has_three_out);
         let kind = scenarios.filter_map(|of| play(&of, rules).failure).map(|of| of.kind).next();
         assert_eq!(kind, Some(Kind::Refused), "{mutant}");
+    }
+}
+
+/// These mutants change only what clients are shown, so this also shows that generated scenarios
+/// have concurrent settings, and reads that need their session. The other mutants of sessions
+/// need rarer sequences of reads, and are left to the model.
+#[test]
+fn seeds_with_sessions_catch_mutants_of_lines_and_tokens() {
+    for (mutant, kind) in [
+        (Mutant::SettingsAddUp, Kind::Misreported),
+        (Mutant::SettingHidesAdditions, Kind::Misreported),
+        (Mutant::SessionHidesNone, Kind::Unseen),
+    ] {
+        if !HAS_MUTANTS {
+            return;
+        }
+        let rules = Rules::with_mutant(Some(mutant)).expect("there are mutants");
+        let scenarios =
+            (0..100).map(Scenario::draw).filter(|of| of.clients.workload == Workload::Cart);
+        let mut failures = scenarios.filter_map(|of| play(&of, rules).failure);
+        assert_eq!(failures.next().map(|failure| failure.kind), Some(kind), "{mutant}");
     }
 }
 

@@ -74,7 +74,7 @@ impl Target {
     pub(super) async fn run(&self, plan: &CampaignPlan) -> anyhow::Result<(Totals, PathBuf)> {
         let Self { file, args, .. } = self;
         let nemeses = plan.schedule.nemeses();
-        let mix = Mix { changes: 0.0, strict: 0.0, ..plan.mix };
+        let mix = Mix { changes: 0.0, strict: 0.0, ..plan.mix.plain() };
         let repair_interval = Some(file.repair_interval);
         let plan = CampaignPlan { mix, repair_interval, ..plan.clone() };
         let stop = Stop::default();

@@ -65,7 +65,7 @@ impl Explained for cart::Results {
         let own = thousands(self.read_your_writes_count);
         let seen = thousands(self.monotonic_reads_count);
         let sessions = format!("{own} read-your-writes and {seen} monotonic-reads violations");
-        rows.push(("sessions", sessions + " (allowed)"));
+        rows.push(("without token", sessions + " (allowed)"));
         let recovered = counted(self.recovered_count, "addition");
         rows.push((
             "recovered",

@@ -58,6 +58,8 @@ pub(super) struct Operation {
     pub(super) is_strict: bool,
     pub(super) is_final: bool,
     pub(super) is_local: bool,
+    /// Whether a read said that it was degraded; `None` if the history does not record that.
+    pub(super) is_degraded: Option<bool>,
 }
 
 /// The position of an event in the history.
@@ -172,6 +174,7 @@ impl Operation {
             is_strict: event.strict,
             is_final: event.final_read,
             is_local: event.local,
+            is_degraded: None,
         }
     }
 
@@ -183,6 +186,7 @@ impl Operation {
         self.is_strict |= event.strict;
         self.is_final |= event.final_read;
         self.is_local |= event.local;
+        self.is_degraded = event.shown.as_ref().map(|shown| shown.is_degraded);
         if self.is_read()
             && let Ok(result) = CartValue::from_event(&event)
         {

@@ -61,8 +61,7 @@ pub(crate) fn write(
     dir.write_json("results.json", &ResultsFile { results, statistics: &statistics })?;
     let campaign = Finished { results, backend, faults, history: &history };
     let page = dir.join("report.html");
-    let mut summary = Summary::of_campaign(&campaign, &relative(&page));
-    summary.details.splice(0..0, statistics.details());
+    let summary = Summary::of_campaign(&campaign, &statistics, &relative(&page));
     dir.write("report.html", &page::render(&campaign, &summary, &logs(dir)))?;
     dir.write("junit.xml", &junit::render(results, &summary.properties)?)?;
     dir.write("summary.md", &markdown::render(&summary))?;

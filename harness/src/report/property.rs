@@ -108,7 +108,7 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
     let diverged = check.diverged.len() as u64;
     // Replicas that could not be compared are unknown, which is worse than not exercised.
     let compared = if is_conclusive { check.compared_count } else { check.cart_count };
-    vec![
+    let mut properties = vec![
         kept,
         Property::new(
             "no removed item came back",
@@ -126,7 +126,37 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
             evidence(diverged, compared, "cart"),
             format!("the replicas of {} diverged", counted(diverged, "cart")),
         ),
-    ]
+    ];
+    // Other stores and the register workloads have neither sessions nor lines.
+    let cart::ShownCounts { line_count, session_read_count, .. } = check.shown;
+    if session_read_count > 0 {
+        properties.push(own_changes(check, is_conclusive));
+    }
+    if line_count + check.misreported_count > 0 {
+        properties.push(Property::new(
+            "every line had the right items and quantity",
+            evidence(check.misreported_count, line_count, "line"),
+            format!("reads misreported {}", counted(check.misreported_count, "item")),
+        ));
+    }
+    properties
+}
+
+fn own_changes(check: &cart::Results, is_conclusive: bool) -> Property {
+    let cart::ShownCounts { judged_count, corrected_count, excused_count, .. } = check.shown;
+    let violations = check.unseen_count;
+    let mut property = Property::new(
+        "every client saw its own changes",
+        Evidence { violations, checked: judged_count, noun: "read", is_conclusive },
+        format!("clients missed their own change of {}", counted(violations, "item")),
+    );
+    if property.status == Status::Holds {
+        property.sentence += &format!(", {} needed the token", thousands(corrected_count));
+        if excused_count > 0 {
+            property.sentence += &format!(", {} excused", thousands(excused_count));
+        }
+    }
+    property
 }
 
 fn not_lost(lost: u64, checked: u64, is_conclusive: bool) -> Property {

@@ -30,9 +30,11 @@ pub(super) struct Statistics {
     /// The fraction of cart reads that succeeded.
     read_availability: Option<f64>,
     longest_write_gap_ms: Option<f64>,
-    /// The fraction of successful cart reads that missed an addition or a removal which had been
-    /// acknowledged before they began.
+    /// The fraction of successful cart reads in which the store missed an addition or a removal
+    /// that had been acknowledged before they began, whatever the session made of it.
     stale_read_fraction: Option<f64>,
+    /// The fraction of successful cart reads that said they were degraded.
+    degraded_read_fraction: Option<f64>,
     latency_ms: Option<Percentiles>,
     read_latency_ms: Option<Percentiles>,
     write_latency_ms: Option<Percentiles>,
@@ -56,6 +58,8 @@ struct Reads {
     attempted: u64,
     ok: u64,
     stale: u64,
+    /// `None` if no read says whether it was degraded.
+    degraded: Option<u64>,
 }
 
 /// The history indices of the first such events of one addition.
@@ -81,6 +85,9 @@ impl Statistics {
             reads.attempted += 1;
             reads.ok += u64::from(read.is_ok());
             reads.stale += u64::from(read.is_ok() && is_stale(read, &additions));
+            if let Some(is_degraded) = read.is_degraded {
+                *reads.degraded.get_or_insert(0) += u64::from(is_degraded);
+            }
         }
         let all = additions.values().flat_map(BTreeMap::values);
         let removed = all.filter(|addition| addition.removal_acknowledged.is_some());
@@ -99,11 +106,21 @@ impl Statistics {
             read_availability: fraction(reads.ok, reads.attempted),
             longest_write_gap_ms: check.longest_write_gap_ms(),
             stale_read_fraction: fraction(reads.stale, reads.ok),
+            degraded_read_fraction: reads.degraded.and_then(|count| fraction(count, reads.ok)),
             latency_ms: Percentiles::of(operations()),
             read_latency_ms: Percentiles::of(operations().filter(|it| it.is_read())),
             write_latency_ms: Percentiles::of(operations().filter(is_cart_write)),
             reads,
         }
+    }
+
+    /// The summary's row on cart reads; `None` if none succeeded.
+    pub(super) fn reads(&self) -> Option<Row> {
+        let Reads { attempted, ok, stale, degraded } = self.reads;
+        let succeeded = format!("{} of {} succeeded", percent(ok, attempted), thousands(attempted));
+        let mut text = format!("{succeeded}; {} of them were stale", percent(stale, ok));
+        text.extend(degraded.map(|count| format!(", {} degraded", percent(count, ok))));
+        (ok > 0).then_some(("reads", text))
     }
 
     /// The rows that `--verbose` prints in addition to those of the checker.
@@ -114,12 +131,6 @@ impl Statistics {
         }
         rows.extend(self.read_latency_ms.map(|latency| ("read latency", latency.text())));
         rows.extend(self.write_latency_ms.map(|latency| ("write latency", latency.text())));
-        let Reads { attempted, ok, stale } = self.reads;
-        if ok > 0 {
-            let succeeded = format!("{} of {}", percent(ok, attempted), thousands(attempted));
-            let stale = format!("{} of them ({})", thousands(stale), percent(stale, ok));
-            rows.push(("reads", format!("{succeeded} succeeded; {stale} were stale")));
-        }
         let removed = self.removed_count.map(|count| counted(count, "item"));
         rows.extend(removed.map(|items| ("removed", format!("{items} with an acknowledgement"))));
         rows
@@ -209,7 +220,7 @@ pub(super) fn sla(results: &SlaResults) -> Property {
 mod tests {
     use cartwheel_checker::{
         Event,
-        cart::{self, CartValue, Item},
+        cart::{self, CartValue, Item, Shown},
     };
 
     use super::*;
@@ -222,7 +233,9 @@ mod tests {
         let read = |outcome, items: &[Item]| {
             let value = |items| CartValue::Read { cart: "c".into(), items };
             let invoke = Event::cart(EventType::Invoke, 1, value(None));
-            [invoke, Event::cart(outcome, 1, value(Some(items.to_vec())))]
+            let shown = Shown { is_degraded: items.is_empty(), ..Shown::default() };
+            let shown = (outcome == EventType::Ok).then(|| Box::new(shown));
+            [invoke, Event { shown, ..Event::cart(outcome, 1, value(Some(items.to_vec()))) }]
         };
         // After each step of the writer, one read returns the item and one does not.
         let mut events = Vec::new();
@@ -239,6 +252,8 @@ mod tests {
         let events: Vec<_> = events.into_iter().zip(0..).map(timed).collect();
         let statistics = Statistics::new(&cart::check(&events), &History::new(events, |_| true));
         assert_eq!(statistics.stale_read_fraction, Some(2.0 / 8.0));
+        let row = "88.88% of 9 succeeded; 25.00% of them were stale, 50.00% degraded";
+        assert_eq!(statistics.reads(), Some(("reads", row.to_owned())));
         assert_eq!(statistics.read_availability, Some(8.0 / 9.0));
         assert_eq!(statistics.removed_count, Some(1));
         assert_eq!(statistics.read_latency_ms.map(|latency| latency.max), Some(1.0));

@@ -95,7 +95,14 @@ pub(super) fn stories(
 /// Places anomalies on the time axis. Most are only found by the final reads, so each stands at the
 /// write that it concerns, or else at the first read that returned the item.
 pub(super) fn times_ns(check: &cart::Results, refused: &[Refused], history: &History) -> Vec<i64> {
-    let added = [&check.lost, &check.stale_strict, &check.duplicated, &check.denied];
+    let added = [
+        &check.lost,
+        &check.stale_strict,
+        &check.duplicated,
+        &check.denied,
+        &check.unseen,
+        &check.misreported,
+    ];
     let diverged = check.diverged.iter().flat_map(|cart| cart.differing.keys());
     let mut added: BTreeSet<_> = added.into_iter().flatten().chain(diverged).collect();
     added.extend(check.stale.iter().filter(|_| check.fresh_reads));
@@ -150,6 +157,18 @@ impl<'a> Addition<'a> {
             Class::Duplicated => ("duplicate", format!("{item} appeared twice in {read}.")),
             Class::Denied => {
                 ("phantom", format!("{item} was reported as failed, but {read} returned it."))
+            }
+            Class::Unseen if promise.is_some_and(|write| self.is_added_by(write)) => {
+                let fate = "in the same session did not show it.";
+                ("own change", format!("{item} was acknowledged{promised}, but {read} {fate}"))
+            }
+            Class::Unseen => {
+                let fate = "in the same session showed it.";
+                ("own change", format!("{item} was removed{promised}, but {read} {fate}"))
+            }
+            Class::Misreported => {
+                let fate = "does not follow from the store's response and the session's changes.";
+                ("wrong line", format!("what {read} showed for the line of {item} {fate}"))
             }
             Class::Stale if proof.is_some_and(|read| self.is_returned_by(read)) => {
                 ("stale read", format!("{item} was removed{promised}, but {read} returned it."))

@@ -17,7 +17,7 @@ use super::{
     explained::{Explained, Finished, Row},
     history::{History, Writes},
     property::{self, Property, Status},
-    statistics,
+    statistics::{self, Statistics},
     story::Story,
 };
 use crate::{
@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The maximum number of lines without `--verbose`.
-pub(super) const MAX_LINES: usize = 15;
+pub(super) const MAX_LINES: usize = 18;
 /// The width of the column of labels.
 const LABEL_WIDTH: usize = 14;
 /// The width at which explanations are wrapped, so that lines fit in 100 columns.
@@ -79,7 +79,11 @@ impl Summary {
     }
 
     /// Summarizes a campaign whose HTML report is at `page`.
-    pub(super) fn of_campaign(campaign: &Finished<'_, impl Explained>, page: &Path) -> Self {
+    pub(super) fn of_campaign(
+        campaign: &Finished<'_, impl Explained>,
+        statistics: &Statistics,
+        page: &Path,
+    ) -> Self {
         let Finished { results, backend, faults, history } = *campaign;
         let Judged { check, ending, .. } = &results.judged;
         let subject = subject(results, backend);
@@ -101,11 +105,13 @@ impl Summary {
         let versions = results.node_versions.as_ref();
         summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
         summary.facts.extend(availability(check, history));
+        summary.facts.extend(statistics.reads());
         summary.facts.extend(results.shared_count.filter(|count| *count > 0).map(shared));
         summary.facts.extend(results.versions.as_ref().and_then(statistics::versions));
         summary.facts.push(("report", page.display().to_string()));
         summary.facts.push(("reproduce", results.command.clone()));
         summary.facts.extend(results.simulated.clone().map(|text| ("simulator", text)));
+        summary.details.splice(0..0, statistics.details());
         summary.details.extend(campaign_details(results));
         summary
     }

@@ -10,7 +10,7 @@ use cartwheel_campaign::{
 };
 use cartwheel_checker::{
     Event, EventType, Verdict,
-    cart::{self, CartValue, Item},
+    cart::{self, CartValue, Item, Line, Shown},
     cas_register::{self, CONDITION_FAILED},
     writable::Writable,
 };
@@ -74,7 +74,8 @@ fn report(
     let fault = Kill { node: NodeNumber(1) }.into();
     let faults = [FaultInterval { fault, from: Duration::from_millis(500), to: None }];
     let campaign = Finished { results, backend, faults: &faults, history: &history };
-    let summary = Summary::of_campaign(&campaign, Path::new("report.html"));
+    let statistics = Statistics::new(&results.judged.check, &history);
+    let summary = Summary::of_campaign(&campaign, &statistics, Path::new("report.html"));
     let page = page::render(&campaign, &summary, &["n1.log".to_owned()]);
     (summary, page)
 }
@@ -91,12 +92,50 @@ fn only_properties_that_were_exercised_get_a_tick() {
         "  - all replicas converged: not exercised",
         "  faults        1 kill",
         "  availability  100% of 2 writes acknowledged, p99.9 latency 2,000 ms",
+        "  reads         100% of 12 succeeded; 0.00% of them were stale",
         "  report        report.html",
         "  reproduce     cartwheel campaign --seed 1",
     ];
     let lines = summary.lines(false, false);
     assert!(lines[0].starts_with("VALID: "), "{lines:?}");
     assert_eq!(lines[1..], expected);
+}
+
+#[test]
+fn a_history_with_sessions_gets_their_ticks_or_an_explanation() {
+    let lines = |is_shown: bool| {
+        let item = Item::new("a", "milk", 1);
+        let add = CartValue::Add { cart: "c".into(), item: item.clone() };
+        let read = |items| CartValue::Read { cart: "c".into(), items };
+        let event =
+            |event_type, value| Event { session: Some(0), ..Event::cart(event_type, 0, value) };
+        let line =
+            Line { sku: "milk".into(), attributes: None, quantity: 1, add_ids: vec!["a".into()] };
+        let shown = Shown { lines: Vec::from_iter(is_shown.then_some(line)), ..Shown::default() };
+        let events = [
+            event(EventType::Invoke, add.clone()),
+            event(EventType::Ok, add),
+            event(EventType::Invoke, read(None)),
+            Event { shown: Some(Box::new(shown)), ..event(EventType::Ok, read(Some(Vec::new()))) },
+            Event::cart(EventType::Invoke, 1, read(None)).with_final(),
+            Event::cart(EventType::Ok, 1, read(Some(vec![item]))).with_final(),
+        ];
+        let events: Vec<_> =
+            events.into_iter().zip(0..).map(|(e, index)| e.at(index, -1)).collect();
+        report(&events, &results(&events, &[]), Backend::Processes).0.lines(false, false).join("\n")
+    };
+    let valid = lines(true);
+    for part in [
+        "✓ every client saw its own changes: 1 read checked, 1 needed the token",
+        "✓ every line had the right items and quantity: 1 checked",
+        "100% of them were stale, 0.00% degraded",
+    ] {
+        assert!(valid.contains(part), "{part} is missing:\n{valid}");
+    }
+    let invalid = lines(false);
+    for part in ["INVALID", "✗ clients missed their own change", "in the same session"] {
+        assert!(invalid.contains(part), "{part} is missing:\n{invalid}");
+    }
 }
 
 #[test]

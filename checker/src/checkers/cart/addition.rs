@@ -1,6 +1,9 @@
 //! The state of one cart addition, and the kinds of reads that must return it.
 
-use super::{batch::NameHash, timeline::Moment};
+use super::{
+    batch::{Content, NameHash},
+    timeline::Moment,
+};
 
 /// The state of one add_id in one cart.
 #[derive(Debug)]
@@ -9,8 +12,8 @@ pub(crate) struct Addition {
     pub(crate) hash: NameHash,
     /// The end offset of the add_id in the cart's `names` buffer.
     pub(crate) name_end: usize,
-    /// The hash of sku and quantity as attempted; 0 before any attempt.
-    pub(crate) content_hash: u64,
+    /// The addition as attempted; the default before any attempt.
+    pub(crate) content: Content,
     pub(crate) attempts: u32,
     pub(crate) failed_attempts: u32,
     /// The number of in-flight cancellations of this addition.
@@ -43,6 +46,8 @@ pub(crate) struct Addition {
     /// Whether a read-your-writes or a monotonic-reads violation has been recorded, respectively.
     pub(crate) own_write_missed: bool,
     pub(crate) missed_again: bool,
+    pub(crate) unseen: bool,
+    pub(crate) misreported: bool,
 }
 
 impl Addition {
@@ -76,7 +81,7 @@ impl Addition {
         Self {
             hash,
             name_end,
-            content_hash: 0,
+            content: Content::default(),
             attempts: 0,
             failed_attempts: 0,
             open_cancels: 0,
@@ -99,6 +104,8 @@ impl Addition {
             stale_strict: false,
             own_write_missed: false,
             missed_again: false,
+            unseen: false,
+            misreported: false,
         }
     }
 }

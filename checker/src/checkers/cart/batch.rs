@@ -1,8 +1,8 @@
 //! Batches of parsed cart operations, sent from the parser threads to the checker thread.
-//! Operations have a fixed size and index into their batch, so a batch needs only three
+//! Operations have a fixed size and index into their batch, so a batch needs only four
 //! allocations.
 
-use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128};
 
 use super::{
     argument::{Argument, Item, Object},
@@ -12,7 +12,7 @@ use crate::{
     format::draft::{Draft, Subject},
     history::{
         EventType, Process,
-        cart::{CartOperation, parse_down_since},
+        cart::{CartOperation, Shown, parse_down_since},
     },
 };
 
@@ -21,6 +21,7 @@ use crate::{
 pub(crate) struct Batch {
     pub(crate) entries: Vec<Entry>,
     items: Vec<NamedItem>,
+    lines: Vec<ShownLine>,
     /// All strings of the batch, concatenated.
     texts: String,
 }
@@ -51,6 +52,26 @@ pub(crate) struct Operation {
     pub(crate) down_since: Option<i64>,
     /// Empty in all completions except those of successful reads.
     pub(crate) argument: ArgumentSpans,
+    pub(crate) session: Option<u64>,
+    pub(crate) shown: Option<ShownSpans>,
+}
+
+/// What a read showed its client, as ranges into its batch.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ShownSpans {
+    /// The start and the end of the range of lines.
+    lines: (u32, u32),
+    pub(crate) is_truncated: bool,
+    pub(crate) reap_floor: Option<Span>,
+}
+
+/// One line that a client was shown.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ShownLine {
+    /// The hash of SKU and attributes.
+    pub(crate) line: u64,
+    pub(crate) quantity: u64,
+    pub(crate) additions: Items,
 }
 
 /// An operation's argument, as ranges into its batch.
@@ -98,8 +119,19 @@ impl NameHash {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NamedItem {
     pub(crate) add_id: Name,
-    /// The hash of sku and quantity; 0 where only the add_id is known.
-    pub(crate) content_hash: u64,
+    /// The default where only the add_id is known.
+    pub(crate) content: Content,
+}
+
+/// Everything about an addition but its id.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Content {
+    /// The hash of SKU and attributes.
+    pub(crate) line: u64,
+    pub(crate) quantity: u32,
+    pub(crate) is_setting: bool,
+    /// The length of SKU and attributes.
+    pub(crate) bytes: u16,
 }
 
 /// A range of a batch's items.
@@ -115,6 +147,7 @@ impl Batch {
         Self {
             entries: Vec::with_capacity(lines),
             items: Vec::with_capacity(bytes / 64),
+            lines: Vec::new(),
             texts: String::with_capacity(bytes / 2),
         }
     }
@@ -123,6 +156,7 @@ impl Batch {
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
         self.items.clear();
+        self.lines.clear();
         self.texts.clear();
     }
 
@@ -160,6 +194,11 @@ impl Batch {
             digest: event.digest.as_deref().map(|digest| self.push_text(digest)),
             down_since: event.error.as_ref().and_then(parse_down_since),
             argument: argument.map(|argument| self.push_argument(&argument)).unwrap_or_default(),
+            session: event.session,
+            shown: event
+                .shown
+                .as_ref()
+                .map(|shown| self.push_shown(shown, event.reap_floor.as_deref())),
         };
         self.entries.push(Entry::Client(operation));
         Ok(())
@@ -173,20 +212,41 @@ impl Batch {
         &self.items[items.start as usize..items.end as usize]
     }
 
+    pub(crate) fn lines(&self, ShownSpans { lines: (start, end), .. }: ShownSpans) -> &[ShownLine] {
+        &self.lines[start as usize..end as usize]
+    }
+
+    fn push_shown(&mut self, shown: &Shown, reap_floor: Option<&str>) -> ShownSpans {
+        let start = self.lines.len() as u32;
+        for line in &shown.lines {
+            let additions = self.push_ids(line.add_ids.iter().map(String::as_str));
+            let hash = line_hash(&line.sku, line.attributes.as_deref());
+            self.lines.push(ShownLine { line: hash, quantity: line.quantity, additions });
+        }
+        ShownSpans {
+            lines: (start, self.lines.len() as u32),
+            is_truncated: shown.is_truncated,
+            reap_floor: reap_floor.map(|floor| self.push_text(floor)),
+        }
+    }
+
     fn push_argument(&mut self, argument: &Argument<'_>) -> ArgumentSpans {
         let cart = self.push_name(&argument.cart.0);
-        let items = self.push_items(
-            argument.items.iter().map(|Object(item)| (&*item.add_id.0, content_hash(item))),
-        );
-        let cancel = self.push_items(argument.cancel.iter().map(|add_id| (&*add_id.0, 0)));
+        let items = self
+            .push_items(argument.items.iter().map(|Object(item)| (&*item.add_id.0, content(item))));
+        let cancel = self.push_ids(argument.cancel.iter().map(|add_id| &*add_id.0));
         ArgumentSpans { cart, items, cancel }
     }
 
-    fn push_items<'a>(&mut self, items: impl Iterator<Item = (&'a str, u64)>) -> Items {
+    fn push_ids<'a>(&mut self, add_ids: impl Iterator<Item = &'a str>) -> Items {
+        self.push_items(add_ids.map(|add_id| (add_id, Content::default())))
+    }
+
+    fn push_items<'a>(&mut self, items: impl Iterator<Item = (&'a str, Content)>) -> Items {
         let start = self.items.len() as u32;
-        for (add_id, content_hash) in items {
+        for (add_id, content) in items {
             let add_id = self.push_name(add_id);
-            self.items.push(NamedItem { add_id, content_hash });
+            self.items.push(NamedItem { add_id, content });
         }
         Items { start, end: self.items.len() as u32 }
     }
@@ -202,7 +262,17 @@ impl Batch {
     }
 }
 
-/// Hashes an item's SKU and quantity. The result is never 0.
-fn content_hash(item: &Item<'_>) -> u64 {
-    xxh3_64_with_seed(item.sku.0.as_bytes(), item.quantity.into()) | 1
+fn content(item: &Item<'_>) -> Content {
+    let attributes = item.attributes.as_ref().map(|attributes| &*attributes.0);
+    let bytes = item.sku.0.len() + attributes.map_or(0, str::len);
+    Content {
+        line: line_hash(&item.sku.0, attributes),
+        quantity: item.quantity,
+        is_setting: item.is_setting,
+        bytes: bytes.try_into().unwrap_or(u16::MAX),
+    }
+}
+
+fn line_hash(sku: &str, attributes: Option<&str>) -> u64 {
+    xxh3_64_with_seed(sku.as_bytes(), attributes.map_or(0, |text| xxh3_64(text.as_bytes())))
 }

@@ -8,6 +8,7 @@ use super::{
     results::OpCounts,
     rules::{Finding, Read, Recorder},
     session::Sessions,
+    shown::{ShownChecker, ShownRead},
     state::{Cart, Carts, FinalRead, LocalReplica},
     timeline::{Moment, Timeline, WriteGaps},
     wait::{Waits, Write},
@@ -27,6 +28,7 @@ pub(crate) struct CartChecker {
     /// The anomalies found so far, at most one per addition and class.
     pub(crate) found: Vec<Finding>,
     pub(crate) waits: Waits,
+    pub(crate) shown: ShownChecker,
     processes: Processes,
     sessions: Sessions,
     reads: u32,
@@ -68,6 +70,7 @@ struct Pending {
     strict: bool,
     final_read: bool,
     local: bool,
+    session: Option<u64>,
     /// The indexes of the additions that the operation adds and cancels.
     add: Option<u32>,
     cancel: Vec<u32>,
@@ -126,6 +129,9 @@ impl CartChecker {
         let add = batch.items(items).first();
         let add = add.map(|item| state.attempt(batch, item, invoked)).transpose()?;
         let cancel = state.begin_cancel(batch, batch.items(cancel), &mut recorder);
+        if let Some(session) = event.session {
+            self.shown.begin(session, cart, add, &cancel)?;
+        }
         if event.operation != CartOperation::Read {
             self.gaps.begin(event.time);
         }
@@ -137,6 +143,7 @@ impl CartChecker {
             strict: event.strict,
             final_read: event.final_read,
             local: event.local,
+            session: event.session,
             add,
             cancel,
         };
@@ -164,6 +171,9 @@ impl CartChecker {
             EventType::Fail => counts.fail_count += 1,
             EventType::Info | EventType::Invoke => counts.info_count += 1,
         }
+        if let Some(session) = pending.session {
+            self.shown.end(session, pending.cart);
+        }
         if event.operation == CartOperation::Read {
             if pending.final_read || event.final_read {
                 self.track_final_read(batch, event, &pending);
@@ -173,7 +183,7 @@ impl CartChecker {
                 EventType::Fail | EventType::Info | EventType::Invoke => Ok(()),
             };
         }
-        let Pending { cart: number, invoked, strict, add, cancel, .. } = pending;
+        let Pending { cart: number, invoked, strict, session, add, cancel, .. } = pending;
         match outcome {
             EventType::Ok => {
                 self.gaps.acknowledge(event.time);
@@ -183,6 +193,9 @@ impl CartChecker {
                 let cart = &mut self.carts.list[number as usize];
                 cart.acknowledge(add, &cancel, strict || event.strict, moment);
                 let write = Write { cart: number, add, cancel, invoked, acknowledged: moment };
+                if let Some(session) = session {
+                    self.shown.acknowledge(session, cart, &write);
+                }
                 if let Some(write) = self.waits.acknowledged(write) {
                     self.excuse(&write);
                 }
@@ -223,13 +236,18 @@ impl CartChecker {
             final_read: pending.final_read || event.final_read,
             local,
         };
-        let Self { carts, timeline, found, sessions, .. } = self;
+        let Self { carts, timeline, found, sessions, shown, .. } = self;
         let cart = &mut carts.list[pending.cart as usize];
         if cart.hash != name.hash {
             return Err(format!("process {} completed a read of another cart", event.process));
         }
         let mut recorder = Recorder { timeline, found, cart: pending.cart };
         let returned = cart.read(batch, batch.items(items), read, &mut recorder);
+        if let Some(spans) = event.shown {
+            let read =
+                ShownRead { read, session: pending.session, returned: &returned, batch, spans };
+            shown.check(cart, read, &mut recorder);
+        }
         if !read.local {
             let compared = (read.final_read && !read.strict).then(|| returned.clone());
             sessions.read(event.process, cart, read, returned, &mut recorder);

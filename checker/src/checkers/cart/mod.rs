@@ -16,6 +16,13 @@
 //! - A write is [`Excused`] if it overlaps the span from the start of a `wait` to the destruction
 //!   of disks that follows. Its outcome then counts as unknown.
 //!
+//! All of these judge only what the store itself returned, so that a session token cannot mask a
+//! loss. If the history also records what clients were [`Shown`], two more rules apply:
+//!
+//! - A sloppy read must show the acknowledged additions and removals of its own session.
+//! - A read must show what the store returned, changed only by its own session, in lines whose
+//!   quantity is their largest setting plus their plain additions.
+//!
 //! Events are ordered by their position in the history, not by their timestamps. A harness marks
 //! reads as final (`final?`) only when repair has ended. Without final reads the verdict is
 //! unknown.
@@ -28,6 +35,7 @@ mod report;
 mod results;
 mod rules;
 mod session;
+mod shown;
 mod state;
 mod stream;
 mod timeline;
@@ -36,7 +44,9 @@ mod wait;
 
 use std::path::Path;
 
-pub use results::{Anomaly, Availability, Class, Diverged, Excused, OpCounts, Results};
+pub use results::{
+    Anomaly, Availability, Class, Diverged, Excused, OpCounts, Results, ShownCounts,
+};
 pub use wait::{DESTROY_DISKS, START_WAIT, STOP_WAIT};
 
 use self::{argument::Argument, batch::Batch, checker::CartChecker};

@@ -107,6 +107,8 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
     let duplicated = names(Class::Duplicated);
     let denied = names(Class::Denied);
     let stale_strict = names(Class::StaleStrict);
+    let unseen = names(Class::Unseen);
+    let misreported = names(Class::Misreported);
     let stale = names(Class::Stale);
     let read_your_writes = names(Class::ReadYourWrites);
     let monotonic_reads = names(Class::MonotonicReads);
@@ -115,10 +117,11 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
     let worst_stale = worst_stale(&checker, found);
     let acknowledged_count = count(&checker, was_acknowledged);
     let error = explain(&checker, count(&checker, Addition::is_acknowledged), &unread);
-    let sound = [&lost, &resurrected, &phantom, &duplicated, &denied, &stale_strict]
-        .into_iter()
-        .all(Vec::is_empty)
-        && diverged.is_empty();
+    let sound =
+        [&lost, &resurrected, &phantom, &duplicated, &denied, &stale_strict, &unseen, &misreported]
+            .into_iter()
+            .all(Vec::is_empty)
+            && diverged.is_empty();
     let unknown_count = count(&checker, is_absent) - lost.len() as u64;
     let compared_count = checker.carts.list.iter().filter(|cart| is_compared(cart)).count() as u64;
     let is_all_compared = compared_count == checker.carts.list.len() as u64 && error.is_none();
@@ -148,6 +151,11 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
         diverged,
         stale_strict_count: stale_strict.len() as u64,
         stale_strict,
+        unseen_count: unseen.len() as u64,
+        unseen,
+        misreported_count: misreported.len() as u64,
+        misreported,
+        shown: checker.shown.counts,
         fresh_reads: false,
         stale_count: stale.len() as u64,
         stale,

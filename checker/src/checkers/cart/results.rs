@@ -11,8 +11,8 @@ use crate::verdict::Verdict;
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Results {
-    /// Invalid if anything is lost, resurrected, duplicated, phantom, denied or diverged, or if a
-    /// strict read was stale. Otherwise unknown if there is an `error`.
+    /// Invalid if anything is lost, resurrected, duplicated, phantom, denied, diverged, unseen or
+    /// misreported, or if a strict read was stale. Otherwise unknown if there is an `error`.
     #[serde(rename = "valid?")]
     pub valid: Verdict,
     /// Why the history is inconclusive. An invalid history can have an error too.
@@ -41,7 +41,7 @@ pub struct Results {
     pub resurrected: Vec<String>,
     /// The length of `phantom`.
     pub phantom_count: u64,
-    /// Additions that a read returned but no client attempted with that cart, SKU and quantity.
+    /// Additions that a read returned but no client attempted with that cart and contents.
     pub phantom: Vec<String>,
     /// The length of `duplicated`.
     pub duplicated_count: u64,
@@ -66,6 +66,18 @@ pub struct Results {
     /// Additions that a strict read missed after a strict write had acknowledged them, or that a
     /// strict final read missed after any acknowledgement.
     pub stale_strict: Vec<String>,
+    /// The length of `unseen`.
+    pub unseen_count: u64,
+    /// Additions that a sloppy read did not show although its own session had made them, or showed
+    /// although it had removed them.
+    pub unseen: Vec<String>,
+    /// The length of `misreported`.
+    pub misreported_count: u64,
+    /// Additions that a read showed twice, in the wrong line, or as the first of a line with the
+    /// wrong quantity; and those that it supplied or hid although its session gave no reason to.
+    pub misreported: Vec<String>,
+    /// How much `unseen` and `misreported` were exercised.
+    pub shown: ShownCounts,
     /// Whether the store promises that no read is stale.
     pub fresh_reads: bool,
     /// The length of `stale`.
@@ -75,8 +87,8 @@ pub struct Results {
     pub stale: Vec<String>,
     /// The length of `read-your-writes`.
     pub read_your_writes_count: u64,
-    /// Additions that a process failed to read after its own acknowledged write. They do not affect
-    /// the verdict, but if both operations were strict they are also in `stale-strict`.
+    /// Additions that the store did not return to the process that had made them. They do not
+    /// affect the verdict, but may also be in `stale-strict` or `unseen`.
     pub read_your_writes: Vec<String>,
     /// The length of `monotonic-reads`.
     pub monotonic_reads_count: u64,
@@ -98,6 +110,22 @@ pub struct Results {
     /// The number of carts with no final read after an acknowledged addition. Any such cart makes
     /// the history inconclusive.
     pub unread_count: u64,
+}
+
+/// Counts of the reads whose history records what their client was shown.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct ShownCounts {
+    /// The lines whose quantity was checked.
+    pub line_count: u64,
+    /// The sloppy reads in sessions.
+    pub session_read_count: u64,
+    /// Those that had to show at least one change of their session.
+    pub judged_count: u64,
+    /// Those in which the session supplied or hid an addition.
+    pub corrected_count: u64,
+    /// Those that missed a change which is beyond the limits of a token.
+    pub excused_count: u64,
 }
 
 /// The acknowledged writes that overlap the span from a [`START_WAIT`](super::START_WAIT) event to
@@ -141,6 +169,10 @@ pub enum Class {
     Denied,
     /// See [`Results::stale_strict`].
     StaleStrict,
+    /// See [`Results::unseen`].
+    Unseen,
+    /// See [`Results::misreported`].
+    Misreported,
     /// See [`Results::stale`].
     Stale,
     /// See [`Results::read_your_writes`].
@@ -158,7 +190,9 @@ impl Class {
             | Self::Phantom
             | Self::Duplicated
             | Self::Denied
-            | Self::StaleStrict => true,
+            | Self::StaleStrict
+            | Self::Unseen
+            | Self::Misreported => true,
             // Guarantees: "may miss acknowledged writes or show a removed item"
             Self::Stale => false,
             // Guarantees: "Reads are not monotonic"
@@ -255,6 +289,11 @@ impl Results {
             diverged: Vec::new(),
             stale_strict_count: 0,
             stale_strict: Vec::new(),
+            unseen_count: 0,
+            unseen: Vec::new(),
+            misreported_count: 0,
+            misreported: Vec::new(),
+            shown: ShownCounts::default(),
             fresh_reads: false,
             stale_count: 0,
             stale: Vec::new(),

@@ -3,7 +3,7 @@
 
 use super::{
     addition::ReadKind,
-    batch::{Batch, NamedItem},
+    batch::{Batch, Content, NamedItem},
     results::Class,
     state::{Cart, DeferredMiss},
     timeline::{Moment, Timeline},
@@ -34,7 +34,7 @@ pub(crate) struct Recorder<'a> {
 }
 
 impl Recorder<'_> {
-    fn record(&mut self, class: Class, addition: u32, promised: Moment, read: Moment) {
+    pub(crate) fn record(&mut self, class: Class, addition: u32, promised: Moment, read: Moment) {
         self.found.push(Finding { class, cart: self.cart, addition, promised, read });
     }
 }
@@ -66,7 +66,7 @@ impl Cart {
     /// Records an attempt to add `item`, and returns the addition's index.
     ///
     /// # Errors
-    /// Fails if the add_id was attempted before with another SKU or quantity.
+    /// Fails if the add_id was attempted before with other contents.
     pub(crate) fn attempt(
         &mut self,
         batch: &Batch,
@@ -76,12 +76,12 @@ impl Cart {
         let add_id = batch.text(item.add_id.text);
         let addition = self.intern(item.add_id.hash, add_id);
         let state = &mut self.additions[addition as usize];
-        if state.attempts > 0 && state.content_hash != item.content_hash {
+        if state.attempts > 0 && state.content != item.content {
             return Err(format!("add_id {add_id} is reused with another sku or quantity"));
         }
         state.attempts += 1;
         state.attempted = state.attempted.min(invoked);
-        state.content_hash = item.content_hash;
+        state.content = item.content;
         Ok(addition)
     }
 
@@ -217,7 +217,7 @@ impl Cart {
         let mut returned = Vec::with_capacity(items.len());
         for item in items {
             let addition = self.intern(item.add_id.hash, batch.text(item.add_id.text));
-            self.check_returned(read, addition, item.content_hash, recorder);
+            self.check_returned(read, addition, item.content, recorder);
             returned.push(addition);
         }
         for kind in read.kinds() {
@@ -234,7 +234,7 @@ impl Cart {
         &mut self,
         read: Read,
         addition: u32,
-        content_hash: u64,
+        content: Content,
         recorder: &mut Recorder<'_>,
     ) {
         let state = &mut self.additions[addition as usize];
@@ -247,7 +247,7 @@ impl Cart {
         state.returned_in = read.number;
         state.returned = true;
         state.in_final_read |= read.final_read;
-        let unknown = state.attempts == 0 || state.content_hash != content_hash;
+        let unknown = state.attempts == 0 || state.content != content;
         if unknown && !std::mem::replace(&mut state.phantom, true) {
             recorder.record(Class::Phantom, addition, Moment::NEVER, read.invoked);
         }

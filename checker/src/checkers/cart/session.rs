@@ -1,5 +1,5 @@
-//! Session guarantees: *read your writes* and *monotonic reads* (Terry et al., PDIS 1994). A
-//! session is the sequence of operations of one process on one cart.
+//! *Read your writes* and *monotonic reads* (Terry et al., PDIS 1994) as the store alone provides
+//! them, without a token. A session is here the sequence of operations of one process on one cart.
 //!
 //! Only additions are tracked; the `stale` and `resurrected` rules cover cancellations. A read is
 //! compared with the session's previous read and with the writes made since, so the cost is

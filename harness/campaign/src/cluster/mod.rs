@@ -18,6 +18,7 @@ use cartwheel_checker::{
     writable::ErrorKind,
 };
 use cartwheel_simulator::protocol::{
+    id::AddId,
     request::Refusal,
     requests::retry::{Ambiguity, Failure},
 };
@@ -134,6 +135,12 @@ pub trait Cluster {
         Box::pin(async { None })
     }
 
+    /// Returns an id that is at or above the reap floor of every node; `None` if nothing can have
+    /// been reaped since the campaign began.
+    fn reap_floor(&self) -> Option<AddId> {
+        None
+    }
+
     /// Returns the PIDs of the local node processes to monitor for stalls, excluding paused ones.
     /// `None` if they are currently unknown.
     fn running_pids(&self) -> Option<Vec<u32>> {
@@ -152,7 +159,7 @@ pub trait Cluster {
     }
 
     /// Whether the store's replicas and quorums are unknown. Every member then counts as an owner,
-    /// there are no local reads, and [`Call::strict`] only marks the reads of the final phase.
+    /// there are no local reads or sessions, and [`Call::strict`] only marks the final reads.
     fn is_black_box(&self) -> bool {
         false
     }

@@ -124,9 +124,11 @@ impl Campaign<'_> {
         loop {
             let is_last = cluster.now() >= deadline;
             let written: Result<(), CallError> = match clients {
-                Clients::Carts => {
-                    plan.workload.execute(cluster, &addition, options, &versions).await.map(drop)
-                }
+                Clients::Carts => plan
+                    .workload
+                    .execute(cluster, &addition, options, None, &versions)
+                    .await
+                    .map(drop),
                 Clients::Registers(registers) => registers.probe(node, options).await,
             };
             let Err(error) = written else { return Ok(()) };

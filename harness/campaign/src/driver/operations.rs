@@ -33,6 +33,12 @@ pub struct PlannedOperation {
     /// The item to add, as `add_id`, SKU and quantity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub add: Option<(String, String, u32)>,
+    /// The attributes of that item.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attributes: Option<String>,
+    /// Whether that item sets the quantity of its line.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_setting: bool,
     /// Whether to use a strict quorum.
     #[serde(default, skip_serializing_if = "is_false")]
     pub strict: bool,
@@ -77,16 +83,24 @@ impl PlannedOperation {
                 CartValue::Change { cart, cancel, add } => (cart, cancel, add),
                 CartValue::Read { cart, .. } => (cart, Vec::new(), None),
             };
+            let attributes = add.as_ref().and_then(|item| item.attributes.clone());
+            let is_setting = add.as_ref().is_some_and(|item| item.is_setting);
             let add = add.map(|Item { add_id, sku, quantity, .. }| (add_id, sku, quantity));
-            Some(Self { cart, cancel, add, ..common })
+            Some(Self { cart, cancel, add, attributes, is_setting, ..common })
         };
         events.iter().filter_map(operation).collect()
     }
 
     /// Returns the cart operation in the checker's format.
     pub(super) fn value(&self) -> CartValue {
-        let Self { cart, cancel, add, .. } = self.clone();
-        let item = add.map(|(add_id, sku, quantity)| Item::new(add_id, sku, quantity));
+        let Self { cart, cancel, add, attributes, is_setting, .. } = self.clone();
+        let item = add.map(|(add_id, sku, quantity)| Item {
+            add_id,
+            sku,
+            attributes,
+            quantity,
+            is_setting,
+        });
         match (cancel.is_empty(), item) {
             (true, None) => CartValue::Read { cart, items: None },
             (true, Some(item)) => CartValue::Add { cart, item },
@@ -114,6 +128,7 @@ impl fmt::Display for PlannedOperation {
     /// Formats as `client 3 reads cart-1 at n2, strictly`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { thread, cart, cancel, add, .. } = self;
+        let verb = if self.is_setting { "sets" } else { "adds" };
         write!(f, "client {thread} ")?;
         match (self.register, cancel.len(), add) {
             (Some((key, action)), ..) => {
@@ -121,12 +136,12 @@ impl fmt::Display for PlannedOperation {
             }
             (None, 0, None) => write!(f, "reads {cart}")?,
             (None, 0, Some((add_id, sku, quantity))) => {
-                write!(f, "adds {quantity} {sku} ({add_id}) to {cart}")?;
+                write!(f, "{verb} {quantity} {sku} ({add_id}) to {cart}")?;
             }
             (None, _, None) => write!(f, "removes {} from {cart}", cancel.join(", "))?,
             (None, _, Some((add_id, sku, quantity))) => {
                 let gone = cancel.join(", ");
-                write!(f, "removes {gone} and adds {quantity} {sku} ({add_id}) in {cart}")?;
+                write!(f, "removes {gone} and {verb} {quantity} {sku} ({add_id}) in {cart}")?;
             }
         }
         self.node.iter().try_for_each(|node| write!(f, " at {node}"))?;

@@ -47,6 +47,8 @@ pub struct CampaignPlan {
     /// Whether strict cart operations have clients of their own, so that sloppy ones go on while
     /// they wait for owners. Otherwise every client issues both.
     pub has_strict_clients: bool,
+    /// Whether clients never present their session tokens: the control of read-your-writes.
+    pub drops_tokens: bool,
     /// The number of clients that are pinned to one node and never fail over.
     pub pinned_clients: u64,
     /// The number of carts or registers in use at a time.
@@ -101,8 +103,9 @@ impl CampaignPlan {
 
     /// Returns the mix of one client. The strict clients come first.
     pub(super) fn mix_of(&self, thread: u64) -> Mix {
-        let Some(count) = self.strict_clients() else { return self.mix };
-        Mix { strict: if thread < count { 1.0 } else { 0.0 }, ..self.mix }
+        let mix = if self.workload == Workload::Cart { self.mix } else { self.mix.plain() };
+        let Some(count) = self.strict_clients() else { return mix };
+        Mix { strict: if thread < count { 1.0 } else { 0.0 }, ..mix }
     }
 
     /// Returns the options of a process's sloppy requests to any node.

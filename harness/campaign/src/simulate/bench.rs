@@ -36,6 +36,9 @@ fn measure(seed: u64) -> f64 {
         adds: 50,
         removes: 25,
         strict: 30,
+        settings: 30,
+        attributes: 20,
+        attribute_bytes: 1,
         volley_every_ms: None,
     };
     let cluster = &mut scenario.cluster;

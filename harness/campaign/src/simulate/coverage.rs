@@ -15,7 +15,8 @@ use std::{
 use cartwheel_simulator::{
     Observed,
     protocol::{
-        Input, format::encode_record, membership::MemberInput, record::Stored, rules::Rules,
+        Input, cart::MAX_TOKEN_BYTES, format::encode_record, membership::MemberInput,
+        record::Stored, rules::Rules,
     },
 };
 
@@ -55,6 +56,8 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("limits::MAX_KEY", Variant("Refusal::KeyTooLong")),
     ("limits::MAX_VALUE", Variant("Refusal::ValueTooLong")),
     ("limits::MAX_SKU", Variant("Refusal::SkuLength")),
+    ("limits::MAX_ATTRIBUTES", Variant("Refusal::AttributesLength")),
+    ("session::MAX_TOKEN_BYTES", Measure("bytes of a session")),
     ("limits::MAX_ADDITIONS", Variant("Refusal::TooManyAdditions")),
     ("limits::MAX_SIBLINGS", Variant("Refusal::TooManySiblings")),
     ("bucket::MAX_CART_ENTRIES", Variant("Refusal::CartFull")),
@@ -84,9 +87,10 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
 
 /// The constants that no size is compared with, by prefix: lengths in encodings, the effort of the
 /// layout search, read-ahead, sampling, and a bound that only a faulty peer exceeds.
-const NO_THRESHOLDS: [&str; 11] = [
+const NO_THRESHOLDS: [&str; 12] = [
     "size::FIXED",
     "context::CHECKSUM_BYTES",
+    "session::TOKEN_OVERHEAD",
     "order::SECOND_PASSES",
     "balance::",
     "pages::MIN_READ",
@@ -119,7 +123,11 @@ fn seeds_produce_every_variant_and_cross_every_threshold() {
         });
         assert_eq!(played.failure, None, "cartwheel simulate --seeds {seed}..{}", seed + 1);
         let missing = variants.len() + sizes.len();
+        let mut shown = played.history.outline().filter_map(|event| event.shown.as_ref());
         SEEN.with_borrow_mut(|seen| {
+            if shown.any(|shown| shown.is_truncated) {
+                seen.measure("bytes of a session", MAX_TOKEN_BYTES);
+            }
             for (root, text) in seen.samples.drain(..) {
                 for variant in core.constructors_in(root, &text) {
                     variants.remove(variant);

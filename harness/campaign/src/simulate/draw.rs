@@ -113,7 +113,16 @@ impl Scenario {
         scenario.cluster.runs_barriers = Rng::of(seed, STREAM + 7).chance(0.2);
         scenario.cluster.abandons_reaps = Rng::of(seed, STREAM + 8).chance(0.1);
         scenario.maybe_add_hot_keys(&mut Rng::of(seed, STREAM + 40));
+        scenario.draw_lines(&mut Rng::of(seed, STREAM + 41));
         scenario
+    }
+
+    /// Adds settings and attributes. In a few scenarios, three additions overflow a session token.
+    fn draw_lines(&mut self, rng: &mut Rng) {
+        let clients = &mut self.clients;
+        clients.settings = rng.below(70) as u8;
+        clients.attributes = rng.below(60) as u8;
+        clients.attribute_bytes = if rng.chance(0.1) { 1_000 } else { 1 };
     }
 
     /// Adds bursts of additions to some scenarios, and lowers the limits of the request queue.
@@ -232,6 +241,9 @@ impl Scenario {
             adds: rng.between(25, 60) as u8,
             removes: rng.between(20, 90) as u8,
             strict: 30,
+            settings: 0,
+            attributes: 0,
+            attribute_bytes: 0,
             volley_every_ms: None,
         };
         let storm = Storm::draw(&mut rng);

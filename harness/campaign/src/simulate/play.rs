@@ -84,6 +84,10 @@ pub enum Kind {
     Denied,
     /// A strict read missed a strict write.
     Stale,
+    /// A client was not shown its own change.
+    Unseen,
+    /// A client was shown a wrong line or quantity.
+    Misreported,
     /// The history of a register is not linearizable.
     Nonlinearizable,
     /// The checker reached no verdict on the history of a register.
@@ -262,6 +266,8 @@ fn judge_carts(scenario: &Scenario, history: &History, missing: &[String]) -> Op
         (Kind::Denied, check.denied_count, &check.denied),
         (Kind::Stale, check.stale_strict_count, &check.stale_strict),
         (Kind::Diverged, diverged.len() as u64, &diverged),
+        (Kind::Unseen, check.unseen_count, &check.unseen),
+        (Kind::Misreported, check.misreported_count, &check.misreported),
     ];
     // In the paper's carts removed additions may come back (§4.4): siblings are merged by union.
     // Guarantees: "Concurrent puts to a register are all kept, as siblings."
@@ -368,6 +374,8 @@ impl Kind {
                 "An addition exists although its client was told that the write failed."
             }
             Self::Stale => "A strict read missed a strict write.",
+            Self::Unseen => "A read did not show a change of its own session.",
+            Self::Misreported => "A read showed a wrong line or quantity.",
             Self::Nonlinearizable => "No order of a register's operations explains their results.",
             Self::Undecided => "The checker reached no verdict on the history of a register.",
             Self::Diverged => "The replicas of a key have permanently diverged.",
@@ -390,6 +398,8 @@ impl Kind {
             Self::Invented => "invented",
             Self::Denied => "denied",
             Self::Stale => "stale",
+            Self::Unseen => "unseen",
+            Self::Misreported => "misreported",
             Self::Nonlinearizable => "nonlinearizable",
             Self::Undecided => "undecided",
             Self::Diverged => "diverged",

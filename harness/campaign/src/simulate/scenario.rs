@@ -176,6 +176,15 @@ pub struct ClientPlan {
     /// The percentage of operations that use strict quorums.
     #[serde(default = "default_strict")]
     pub strict: u8,
+    /// The percentage of the removals that set the quantity of a line instead.
+    #[serde(default)]
+    pub settings: u8,
+    /// The percentage of additions that have attributes.
+    #[serde(default)]
+    pub attributes: u8,
+    /// The length of the value in those attributes, in bytes.
+    #[serde(default)]
+    pub attribute_bytes: usize,
     /// The time between two volleys of simultaneous additions to one cart, in milliseconds. Only
     /// the `cart` workload has volleys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -277,10 +286,14 @@ impl Scenario {
                 adds: f64::from(clients.adds) / 100.0,
                 removes: f64::from(clients.removes) / 100.0,
                 strict: f64::from(clients.strict) / 100.0,
+                settings: f64::from(clients.settings) / 100.0,
+                attributes: f64::from(clients.attributes) / 100.0,
+                attribute_bytes: clients.attribute_bytes,
                 ..Mix::default()
             },
             // A scenario may have only two clients, and its pinned one must issue both kinds.
             has_strict_clients: false,
+            drops_tokens: false,
             pinned_clients: PINNED_CLIENTS,
             carts: clients.carts,
             cart_size: clients.cart_size,

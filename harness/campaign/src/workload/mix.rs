@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use cartwheel_checker::cart::{CartValue, Item};
+use cartwheel_checker::cart::{CartValue, Item, Line, Shown};
 use uuid::Uuid;
 
 use crate::{rng::Rng, workload::carts::Carts};
@@ -12,14 +12,25 @@ const SKUS: [&str; 8] =
     ["bread", "milk", "eggs", "coffee", "batteries", "umbrella", "paper-clips", "fountain-pen"];
 /// The maximum number of additions that one removal cancels.
 const MAX_REMOVED: u64 = 3;
+/// The number of a cart's first lines whose quantity clients set. They are few, so that settings
+/// are often concurrent.
+const CONTENDED_LINES: usize = 2;
+/// The number of additions with an unknown outcome that a client remembers.
+const MAX_UNRESOLVED: usize = 16;
 
 /// The frequencies of the kinds of operation, as fractions from 0 to 1.
 #[derive(Clone, Copy, Debug)]
 pub struct Mix {
     /// The fraction of operations that are additions. The others are reads.
     pub adds: f64,
-    /// The fraction of reads that are followed by a removal.
+    /// The fraction of reads that are followed by a removal or a setting.
     pub removes: f64,
+    /// The fraction of those that set the quantity of a line.
+    pub settings: f64,
+    /// The fraction of additions that have attributes.
+    pub attributes: f64,
+    /// The length of the value in those attributes, in bytes.
+    pub attribute_bytes: usize,
     /// The fraction of removals that also add an item in the same write.
     pub changes: f64,
     /// The fraction of operations that use strict quorums.
@@ -47,13 +58,38 @@ pub struct Generator {
     ahead_ms: i64,
     /// The cart to remove items from once the pending read completes.
     removing: Option<String>,
-    /// The cart and the add_ids of the removal that comes next.
-    next: Option<(String, Vec<String>)>,
+    /// The cart and the change that comes next.
+    next: Option<(String, Next)>,
+    /// The carts and the latest additions whose outcome is unknown, which settings must cancel.
+    unresolved: Vec<(String, Item)>,
+}
+
+/// A change that follows a read.
+#[derive(Debug)]
+enum Next {
+    Remove(Vec<String>),
+    Set(Line),
+}
+
+impl Mix {
+    /// Returns this mix without settings and attributes, which only the built-in cart type has.
+    #[must_use]
+    pub fn plain(self) -> Self {
+        Self { settings: 0.0, attributes: 0.0, ..self }
+    }
 }
 
 impl Default for Mix {
     fn default() -> Self {
-        Self { adds: 0.5, removes: 0.25, changes: 0.3, strict: 0.3 }
+        Self {
+            adds: 0.5,
+            removes: 0.25,
+            settings: 0.3,
+            attributes: 0.2,
+            attribute_bytes: 1,
+            changes: 0.3,
+            strict: 0.3,
+        }
     }
 }
 
@@ -61,7 +97,16 @@ impl Generator {
     /// Creates one client's generator. `epoch` is the Unix time at campaign time zero, which is
     /// needed because add ids contain a timestamp.
     pub fn new(rng: Rng, mix: Mix, carts: Arc<Carts>, epoch: Duration) -> Self {
-        Self { rng, mix, carts, epoch, ahead_ms: 0, removing: None, next: None }
+        Self {
+            rng,
+            mix,
+            carts,
+            epoch,
+            ahead_ms: 0,
+            removing: None,
+            next: None,
+            unresolved: Vec::new(),
+        }
     }
 
     /// Sets the skew of the wall clock that timestamps this client's add ids.
@@ -84,7 +129,10 @@ impl Generator {
 
     /// Generates the next operation at campaign time `now`.
     pub fn next(&mut self, now: Duration) -> Operation {
-        let removal = self.next.take().map(|(cart, add_ids)| self.removal(cart, add_ids, now));
+        let removal = self.next.take().map(|(cart, next)| match next {
+            Next::Remove(add_ids) => self.removal(cart, add_ids, now),
+            Next::Set(line) => self.setting(cart, line, now),
+        });
         let strict = self.rng.chance(self.mix.strict);
         let value = match removal {
             Some(removal) => removal,
@@ -102,22 +150,40 @@ impl Generator {
         Operation { value, strict }
     }
 
-    /// Handles the result of the last operation, or `None` if it failed. After a read that prepares
-    /// a removal, queues the removal of some of the returned items.
-    pub fn completed(&mut self, response: Option<&CartValue>) {
+    /// Handles the success of the last operation. After a read that prepares a change, queues the
+    /// removal of some of the items that the client saw, or a setting of one of their lines.
+    pub fn completed(&mut self, response: &CartValue, shown: Option<&Shown>) {
         let Some(cart) = self.removing.take() else { return };
-        let Some(CartValue::Read { items: Some(items), .. }) = response else { return };
-        let mut cancel: Vec<_> = items.iter().map(|item| item.add_id.clone()).collect();
+        let CartValue::Read { items: Some(items), .. } = response else { return };
+        let mut cancel: Vec<_> = match shown {
+            Some(Shown { lines, .. }) if self.uses(self.mix.settings) => {
+                let line = self.rng.pick(&lines[..lines.len().min(CONTENDED_LINES)]);
+                self.next = line.map(|line| (cart, Next::Set(line.clone())));
+                return;
+            }
+            Some(Shown { lines, .. }) => {
+                lines.iter().flat_map(|line| &line.add_ids).cloned().collect()
+            }
+            None => items.iter().map(|item| item.add_id.clone()).collect(),
+        };
+        cancel.sort_unstable();
         self.rng.shuffle(&mut cancel);
         cancel.truncate(self.rng.between(1, MAX_REMOVED) as usize);
         if !cancel.is_empty() {
-            self.next = Some((cart, cancel));
+            self.next = Some((cart, Next::Remove(cancel)));
         }
     }
 
-    /// Discards any planned removal, because the client continues as a new process.
-    pub fn forget(&mut self) {
-        (self.removing, self.next) = (None, None);
+    /// Handles an error of the last operation, which may still take effect unless it is `definite`.
+    pub fn failed(&mut self, operation: &CartValue, definite: bool) {
+        self.removing = None;
+        if let CartValue::Add { cart, item } | CartValue::Change { cart, add: Some(item), .. } =
+            operation
+            && !definite
+        {
+            self.unresolved.push((cart.clone(), item.clone()));
+            self.unresolved.drain(..self.unresolved.len().saturating_sub(MAX_UNRESOLVED));
+        }
     }
 
     fn removal(&mut self, cart: String, cancel: Vec<String>, now: Duration) -> CartValue {
@@ -128,13 +194,36 @@ impl Generator {
         }
     }
 
+    /// Replaces the line's additions that the client saw, or has sent with an unknown outcome.
+    fn setting(&mut self, cart: String, line: Line, now: Duration) -> CartValue {
+        let Line { sku, attributes, add_ids: mut cancel, .. } = line;
+        for (of, sent) in &self.unresolved {
+            let is_of_line = *of == cart && sent.sku == sku && sent.attributes == attributes;
+            if is_of_line && !cancel.contains(&sent.add_id) {
+                cancel.push(sent.add_id.clone());
+            }
+        }
+        let add = Some(Item { sku, attributes, is_setting: true, ..self.item(now) });
+        CartValue::Change { cart, cancel, add }
+    }
+
     /// Returns a new addition at campaign time `now`.
     pub(crate) fn item(&mut self, now: Duration) -> Item {
         let sku = self.rng.pick(&SKUS).copied().unwrap_or_default().to_owned();
         let millis = u64::try_from((self.epoch + now).as_millis()).unwrap_or(u64::MAX);
         let add_id = self.add_id(millis.saturating_add_signed(self.ahead_ms));
         let quantity = self.rng.between(1, 5) as u32;
-        Item::new(add_id, sku, quantity)
+        let attributes = self.uses(self.mix.attributes).then(|| {
+            let size = if self.rng.chance(0.5) { "S" } else { "L" };
+            format!(r#"{{"size":"{}"}}"#, size.repeat(self.mix.attribute_bytes))
+        });
+        Item { add_id, sku, attributes, quantity, is_setting: false }
+    }
+
+    /// Decides whether to use a feature. One that is off draws no random number, so that it does
+    /// not affect the other choices.
+    fn uses(&mut self, fraction: f64) -> bool {
+        fraction > 0.0 && self.rng.chance(fraction)
     }
 
     /// Returns a new version 7 UUID with the timestamp `millis`.
@@ -152,7 +241,7 @@ impl Generator {
 mod tests {
     use std::{sync::Arc, time::Duration};
 
-    use cartwheel_checker::cart::{CartValue, Item};
+    use cartwheel_checker::cart::{CartValue, Item, Line, Shown};
 
     use super::{Generator, Mix};
     use crate::{rng::Rng, workload::Carts};
@@ -173,8 +262,6 @@ mod tests {
         for step in 0..500 {
             let now = Duration::from_millis(step);
             assert_eq!(one.next(now), other.next(now));
-            one.completed(None);
-            other.completed(None);
         }
     }
 
@@ -196,7 +283,7 @@ mod tests {
                 CartValue::Change { .. } => changes += 1,
                 CartValue::Read { items, .. } => *items = Some(vec![item("a"), item("b")]),
             }
-            generator.completed(Some(&response));
+            generator.completed(&response, None);
         }
         assert!((1_600..2_000).contains(&adds), "{adds}");
         assert!((1_000..1_400).contains(&strict), "{strict}");
@@ -213,7 +300,7 @@ mod tests {
                 panic!("a removal begins with a read");
             };
             let response = CartValue::Read { cart: cart.clone(), items: Some(shown.clone()) };
-            generator.completed(Some(&response));
+            generator.completed(&response, None);
             let removal = generator.next(now).value;
             assert_eq!(removal.cart(), cart);
             let (CartValue::Cancel { add_ids, .. } | CartValue::Change { cancel: add_ids, .. }) =
@@ -223,18 +310,45 @@ mod tests {
             };
             assert!((1..=3).contains(&add_ids.len()));
             assert!(add_ids.iter().all(|id| shown.iter().any(|item| item.add_id == *id)));
-            generator.completed(Some(&removal));
+            generator.completed(&removal, None);
         }
+    }
+
+    #[test]
+    fn setting_cancels_the_shown_line_and_own_additions_to_it_with_an_unknown_outcome() {
+        let mut generator =
+            generator(Mix { adds: 0.0, removes: 1.0, settings: 1.0, ..Mix::default() });
+        let cart = generator.next(Duration::ZERO).value.cart().to_owned();
+        let add = |item| CartValue::Add { cart: cart.clone(), item };
+        generator.failed(&add(item("unknown")), false);
+        generator.failed(&add(item("refused")), true);
+        generator.failed(&add(Item::new("other line", "tea", 1)), false);
+        while generator.next(Duration::ZERO).value.cart() != cart {}
+        let line = Line {
+            sku: "milk".into(),
+            attributes: None,
+            quantity: 1,
+            add_ids: vec!["shown".into()],
+        };
+        let stored = CartValue::Read { cart, items: Some(vec![item("hidden")]) };
+        generator.completed(&stored, Some(&Shown { lines: vec![line], ..Shown::default() }));
+        let change = generator.next(Duration::ZERO).value;
+        let CartValue::Change { cancel, add: Some(added), .. } = change else {
+            panic!("{change:?}")
+        };
+        assert_eq!(cancel, ["shown", "unknown"]);
+        assert_eq!((&*added.sku, added.attributes, added.is_setting), ("milk", None, true));
     }
 
     /// A quiet point can fall between the read and the change. An id generated before it could be
     /// refused as too old even though the clock fault has ended.
     #[test]
     fn a_change_takes_its_add_id_from_the_clock_at_its_invocation() {
-        let mut generator = generator(Mix { adds: 0.0, removes: 1.0, changes: 1.0, strict: 0.0 });
+        let mut generator =
+            generator(Mix { adds: 0.0, removes: 1.0, changes: 1.0, ..Mix::default() });
         generator.set_clock(-86_400_000);
         let cart = generator.next(Duration::ZERO).value.cart().to_owned();
-        generator.completed(Some(&CartValue::Read { cart, items: Some(vec![item("a")]) }));
+        generator.completed(&CartValue::Read { cart, items: Some(vec![item("a")]) }, None);
         generator.set_clock(0);
         let change = generator.next(Duration::from_secs(20)).value;
         let CartValue::Change { add: Some(added), .. } = change else { panic!("{change:?}") };
@@ -247,8 +361,11 @@ mod tests {
         let mut generator = generator(Mix { adds: 0.0, removes: 1.0, ..Mix::default() });
         let empty = CartValue::Read { cart: "cart-0".to_owned(), items: Some(Vec::new()) };
         for response in [None, Some(&empty)] {
-            generator.next(Duration::ZERO);
-            generator.completed(response);
+            let read = generator.next(Duration::ZERO).value;
+            match response {
+                Some(response) => generator.completed(response, None),
+                None => generator.failed(&read, true),
+            }
             let next = generator.next(Duration::ZERO).value;
             assert!(matches!(next, CartValue::Read { .. }), "{next:?}");
         }

@@ -13,7 +13,7 @@ mod versions;
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use cartwheel_checker::cart::{CartValue, Item};
+use cartwheel_checker::cart::{CartValue, Item, Shown};
 use cartwheel_simulator::protocol::bucket::{Bucket, BucketName, Conflict, Kind, Spread};
 use serde::{Deserialize, Serialize};
 
@@ -84,6 +84,17 @@ pub struct CallOptions {
     pub timeout: Duration,
 }
 
+/// A cart operation that succeeded.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Completed {
+    /// The value of its completion. That of a read is what the store returned.
+    pub value: CartValue,
+    /// What a read showed the client, if the store has sessions.
+    pub shown: Option<Shown>,
+    /// The session's next token, if the store has sessions.
+    pub token: Option<Vec<u8>>,
+}
+
 /// What the store returned for a read.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Stored {
@@ -96,6 +107,24 @@ pub struct Stored {
 }
 
 impl Stored {
+    /// Converts the outcome of a read. An error is definite, because a read has no effect.
+    fn new(outcome: Result<CallResponse, CallError>) -> Result<Self, CallError> {
+        let definite = |error: CallError| CallError { definite: true, ..error };
+        match outcome.map_err(definite)? {
+            CallResponse::Cart { items, copy, .. } => Ok(Self { items, copy, versions: 0 }),
+            CallResponse::Register { values, copy, .. } => {
+                let items = blob::merge(&values).map_err(definite)?;
+                Ok(Self { items, copy, versions: values.len() })
+            }
+            CallResponse::Changed { .. }
+            | CallResponse::Written
+            | CallResponse::Value(_)
+            | CallResponse::ConditionFailed => {
+                Err(definite(unexpected("the response to a read is not a cart")))
+            }
+        }
+    }
+
     /// Whether the cart has this addition.
     pub(crate) fn has(&self, add_id: &str) -> bool {
         self.items.iter().any(|item| item.add_id == add_id)
@@ -147,8 +176,8 @@ impl Workload {
         }
     }
 
-    /// Executes one operation on a cart, and returns the value of its completion. Its reads of a
-    /// register are counted in `versions`.
+    /// Executes one operation on a cart, in the session of `token`. Its reads of a register are
+    /// counted in `versions`.
     ///
     /// # Errors
     /// Fails if the operation failed or its outcome is unknown; see [`CallError::definite`].
@@ -157,23 +186,33 @@ impl Workload {
         cluster: &dyn Cluster,
         operation: &CartValue,
         options: CallOptions,
+        token: Option<Vec<u8>>,
         versions: &VersionCounts,
-    ) -> Result<CartValue, CallError> {
-        if let CartValue::Read { cart, .. } = operation {
-            let shown = self.show(cluster, cart, Action::Read, options).await?;
-            versions.record(shown.versions);
-            return Ok(CartValue::Read { cart: cart.clone(), items: Some(shown.items) });
-        }
-        if self == Self::Cart {
-            let action = cart_change(operation);
-            cluster.call(options.call(self.bucket(), operation.cart(), action)).await?;
-        } else {
+    ) -> Result<Completed, CallError> {
+        let cart = operation.cart();
+        let call = |action| Call { token, ..options.call(self.bucket(), cart, action) };
+        let mut completed = Completed { value: operation.clone(), shown: None, token: None };
+        if let CartValue::Read { items, .. } = &mut completed.value {
+            let mut response = cluster.call(call(Action::Read)).await;
+            if let Ok(CallResponse::Cart { shown, token, .. }) = &mut response {
+                completed.shown = shown.take();
+                completed.token = token.take();
+            }
+            let stored = Stored::new(response)?;
+            versions.record(stored.versions);
+            *items = Some(stored.items);
+        } else if self != Self::Cart {
             blob::change(cluster, self.bucket(), operation, options, versions).await?;
+        } else if let CallResponse::Changed { token } =
+            cluster.call(call(cart_change(operation))).await?
+        {
+            completed.token = Some(token);
         }
-        Ok(operation.clone())
+        Ok(completed)
     }
 
-    /// Reads a cart from a quorum or from one node's local copy, depending on `action`.
+    /// Reads a cart from a quorum or from one node's local copy, depending on `action`. It presents
+    /// no session token.
     ///
     /// # Errors
     /// Fails if the read fails. The error is always definite, because a read has no effect.
@@ -189,20 +228,7 @@ impl Workload {
 
     /// Like [`Workload::show`], for a call that is already built.
     pub(crate) async fn read(cluster: &dyn Cluster, call: Call) -> Result<Stored, CallError> {
-        let definite = |error: CallError| CallError { definite: true, ..error };
-        match cluster.call(call).await.map_err(definite)? {
-            CallResponse::Cart { items, copy, .. } => Ok(Stored { items, copy, versions: 0 }),
-            CallResponse::Register { values, copy, .. } => {
-                let items = blob::merge(&values).map_err(definite)?;
-                Ok(Stored { items, copy, versions: values.len() })
-            }
-            CallResponse::Changed { .. }
-            | CallResponse::Written
-            | CallResponse::Value(_)
-            | CallResponse::ConditionFailed => {
-                Err(definite(unexpected("the response to a read is not a cart")))
-            }
-        }
+        Stored::new(cluster.call(call).await)
     }
 }
 

@@ -36,7 +36,8 @@ async fn execute(
     cluster: &FakeCluster,
     operation: &CartValue,
 ) -> Result<CartValue, CallError> {
-    workload.execute(cluster, operation, OPTIONS, &VersionCounts::default()).await
+    let versions = VersionCounts::default();
+    Ok(workload.execute(cluster, operation, OPTIONS, None, &versions).await?.value)
 }
 
 async fn shown(workload: Workload, cluster: &FakeCluster) -> Vec<Item> {
@@ -104,7 +105,8 @@ async fn versions_are_counted_for_reads_and_for_the_read_before_a_write() {
     let versions = VersionCounts::default();
     let [a, b, c] = &["a", "b", "c"].map(add);
     let read = &CartValue::Read { cart: "c".to_owned(), items: None };
-    let run = |operation| Workload::PaperCart.execute(&cluster, operation, OPTIONS, &versions);
+    let run =
+        |operation| Workload::PaperCart.execute(&cluster, operation, OPTIONS, None, &versions);
     // Both writers read an empty cart, and create siblings that the third one merges.
     futures::future::try_join(run(a), run(b)).await.expect("added");
     for operation in [read, c, read] {

@@ -259,6 +259,9 @@ pub struct CampaignArgs {
     #[arg(long, default_value_t = 0.3, value_name = "FRACTION", value_parser = parse_fraction,
         help_heading = "Workload")]
     pub strict_fraction: f64,
+    /// Never present session tokens: a control, in which clients must miss their own changes
+    #[arg(long, conflicts_with = "target", help_heading = "Workload")]
+    pub drop_tokens: bool,
     /// Read quorum of sloppy reads [default: the bucket's]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=3), help_heading = "Workload")]
     pub r: Option<u8>,
@@ -348,6 +351,7 @@ impl CampaignArgs {
             time_limit: self.time_limit,
             mix: Mix { adds: self.add_fraction, strict: self.strict_fraction, ..Mix::default() },
             has_strict_clients: self.workload.has_carts(),
+            drops_tokens: self.drop_tokens,
             // A pinned client misses any SLA while its node is down.
             pinned_clients: self.pinned_clients.unwrap_or(u64::from(self.sla.is_none())),
             carts: self.carts.unwrap_or(in_use) as usize,
@@ -432,7 +436,9 @@ impl CampaignArgs {
         let fractions =
             [("--add-fraction", self.add_fraction), ("--strict-fraction", self.strict_fraction)];
         let fraction = fractions.into_iter().find(|(flag, _)| self.typed.contains(flag));
-        let (field, value, allowed) = if workload.has_carts() {
+        let (field, value, allowed) = if self.drop_tokens && workload != Workload::Cart {
+            ("--drop-tokens", true.to_string(), no_flag("it has no sessions"))
+        } else if workload.has_carts() {
             return Ok(());
         } else if let Some(quorum) = self.r.or(self.w).filter(|_| !has_quorums) {
             let flag = if self.r.is_some() { "--r" } else { "--w" };

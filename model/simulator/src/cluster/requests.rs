@@ -9,7 +9,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId},
     id::{AddId, Incarnation, PutId},
     key::Key,
-    limits::{MAX_ADDITIONS, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
+    limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
     object::{Addition, Entry, Object, Value},
     request::{Operation, Request},
     version::{Actor, Dot, VersionVector},
@@ -115,6 +115,9 @@ fn change(bucket: &Bucket, id: u128, rng: &mut Rng) -> Operation {
     let mut add = vec![small_addition(id)];
     let mut cancel = Vec::new();
     match rng.below(4) {
+        0 if rng.chance(0.5) => {
+            add[0].attributes = Some("1".repeat(size(MAX_ATTRIBUTES, rng)).into())
+        }
         0 => add[0].sku = "s".repeat(size(MAX_SKU, rng)).into(),
         1 => add[0].quantity = size(MAX_QUANTITY as usize, rng) as u32,
         2 => add = (id..).take(size(MAX_ADDITIONS, rng)).map(small_addition).collect(),

@@ -45,6 +45,7 @@ fn plan(workload: Workload) -> CampaignPlan {
         time_limit: Duration::from_millis(700),
         mix: Mix::default(),
         has_strict_clients: true,
+        drops_tokens: false,
         pinned_clients: 1,
         carts: 3,
         cart_size: 20,

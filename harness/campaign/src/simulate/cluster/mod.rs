@@ -22,6 +22,7 @@ use cartwheel_simulator::{
     protocol::{
         bucket::BucketName,
         context::Context,
+        id::AddId,
         key::Key,
         latency::Coordinators,
         requests::retry::RetryBudget,
@@ -237,6 +238,10 @@ impl Cluster for SimulatedCluster {
 
     fn call(&self, call: Call) -> LocalBoxFuture<'_, Result<CallResponse, CallError>> {
         Box::pin(self.execute(call))
+    }
+
+    fn reap_floor(&self) -> Option<AddId> {
+        self.simulation().newest_view()?.reaped().floor
     }
 
     fn shared_additions(&self) -> LocalBoxFuture<'_, Option<u64>> {

@@ -1,0 +1,267 @@
+//! What clients were shown: their own changes (read your writes), and the quantities of lines.
+//!
+//! Nothing here feeds back into the other rules, which see only what the store returned.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    batch::{Batch, ShownSpans},
+    results::{Class, ShownCounts},
+    rules::{Read, Recorder},
+    state::Cart,
+    timeline::Moment,
+    wait::Write,
+};
+
+/// The size for which a change counts at least.
+///
+/// Guarantees: "A token holds at least the latest 20 changes of 100 bytes."
+const MIN_CHANGE_BYTES: usize = 100;
+/// The total size of the latest changes that even a truncated token must hold.
+const PROMISED_BYTES: usize = 20 * MIN_CHANGE_BYTES;
+/// The size of a removed id. An addition counts with the length of its SKU and attributes.
+const ID_BYTES: usize = 16;
+/// Guarantees: "A cart keeps the 2,048 newest removed ids"
+const KEPT_REMOVALS: usize = 2_048;
+
+/// The sessions of a history, and how much their reads have exercised.
+#[derive(Debug, Default)]
+pub(crate) struct ShownChecker {
+    pub(crate) counts: ShownCounts,
+    /// The sessions, by number and cart.
+    sessions: BTreeMap<(u64, u32), Session>,
+    /// For a cart and an addition, the additions of the atomic changes that remove it.
+    replacements: BTreeMap<(u32, u32), Vec<u32>>,
+}
+
+/// A successful read, with what the store returned and what the client was shown.
+#[derive(Clone, Copy)]
+pub(crate) struct ShownRead<'a> {
+    pub(crate) read: Read,
+    pub(crate) session: Option<u64>,
+    pub(crate) returned: &'a [u32],
+    pub(crate) batch: &'a Batch,
+    pub(crate) spans: ShownSpans,
+}
+
+/// One client's operations on one cart.
+#[derive(Debug, Default)]
+struct Session {
+    is_busy: bool,
+    /// The acknowledged changes, oldest first.
+    changes: Vec<Change>,
+    /// The session's additions that one of its reads must have found removed.
+    found_removed: BTreeSet<u32>,
+}
+
+#[derive(Debug)]
+struct Change {
+    add: Option<u32>,
+    cancel: Vec<u32>,
+    bytes: usize,
+    acknowledged: Moment,
+}
+
+impl ShownChecker {
+    /// Records the invocation of an operation in a session.
+    ///
+    /// # Errors
+    /// Fails if the session has an open operation on the cart.
+    ///
+    /// Guarantees: "The promise covers a session's requests that do not overlap."
+    pub(crate) fn begin(
+        &mut self,
+        session: u64,
+        cart: u32,
+        add: Option<u32>,
+        cancel: &[u32],
+    ) -> Result<(), String> {
+        let state = self.sessions.entry((session, cart)).or_default();
+        if std::mem::replace(&mut state.is_busy, true) {
+            return Err(format!("session {session} has overlapping operations on one cart"));
+        }
+        for removed in cancel {
+            self.replacements.entry((cart, *removed)).or_default().extend(add);
+        }
+        Ok(())
+    }
+
+    /// Records the completion of that operation, whatever its outcome.
+    pub(crate) fn end(&mut self, session: u64, cart: u32) {
+        self.sessions.entry((session, cart)).or_default().is_busy = false;
+    }
+
+    /// Records an acknowledged change of a session.
+    pub(crate) fn acknowledge(&mut self, session: u64, cart: &Cart, write: &Write) {
+        let added = write.add.map_or(0, |added| cart.additions[added as usize].content.bytes);
+        let bytes = MIN_CHANGE_BYTES.max(usize::from(added) + ID_BYTES * write.cancel.len());
+        let Write { add, acknowledged, .. } = *write;
+        let change = Change { add, cancel: write.cancel.clone(), bytes, acknowledged };
+        self.sessions.entry((session, write.cart)).or_default().changes.push(change);
+    }
+
+    /// Checks what a read showed. The cart must already have been given what the store returned.
+    pub(crate) fn check(
+        &mut self,
+        cart: &mut Cart,
+        read: ShownRead<'_>,
+        recorder: &mut Recorder<'_>,
+    ) {
+        self.counts.line_count += read.batch.lines(read.spans).len() as u64;
+        let shown = check_lines(cart, read, recorder);
+        let mut none = Session::default();
+        // Guarantees: "A strict read returns only what the store has."
+        let session = match read.session.filter(|_| !read.read.strict) {
+            Some(session) => {
+                self.counts.session_read_count += 1;
+                self.sessions.entry((session, recorder.cart)).or_default()
+            }
+            None => &mut none,
+        };
+        // A change is atomic, so a read that returns its addition has also found its removals.
+        for added in session.changes.iter().filter_map(|change| change.add) {
+            let mut later = self.replacements.get(&(recorder.cart, added)).into_iter().flatten();
+            let is_proof = |later: &u32| {
+                read.has_returned(cart, *later) && cart.additions[*later as usize].attempts == 1
+            };
+            if later.any(is_proof) && !read.may_have_forgotten(cart, added) {
+                session.found_removed.insert(added);
+            }
+        }
+        let is_corrected = session.check_differences(cart, read, &shown, recorder);
+        self.counts.corrected_count += u64::from(is_corrected);
+        session.check_own_changes(cart, read, &shown, &mut self.counts, recorder);
+    }
+}
+
+impl Session {
+    /// Checks that the session accounts for every difference between what the store returned and
+    /// what was shown. Returns whether there is one.
+    fn check_differences(
+        &self,
+        cart: &mut Cart,
+        read: ShownRead<'_>,
+        shown: &BTreeSet<u32>,
+        recorder: &mut Recorder<'_>,
+    ) -> bool {
+        let supplied = shown.iter().filter(|addition| !read.has_returned(cart, **addition));
+        let hidden = read.returned.iter().filter(|addition| !shown.contains(addition));
+        let differences: Vec<u32> = supplied.chain(hidden).copied().collect();
+        for addition in &differences {
+            let is_accounted_for = if shown.contains(addition) {
+                // Guarantees: "Once a read has found an addition removed, the session no longer
+                // supplies it."
+                self.changes.iter().any(|change| change.add == Some(*addition))
+                    && !self.found_removed.contains(addition)
+            } else {
+                self.changes.iter().any(|change| change.cancel.contains(addition))
+            };
+            if !is_accounted_for {
+                read.misreported(cart, *addition, recorder);
+            }
+        }
+        !differences.is_empty()
+    }
+
+    /// Checks that the session's additions were shown, and its removals were not.
+    fn check_own_changes(
+        &self,
+        cart: &mut Cart,
+        read: ShownRead<'_>,
+        shown: &BTreeSet<u32>,
+        counts: &mut ShownCounts,
+        recorder: &mut Recorder<'_>,
+    ) {
+        let mut is_judged = false;
+        let mut is_excused = false;
+        let mut bytes = 0;
+        for change in self.changes.iter().rev() {
+            bytes += change.bytes;
+            // Guarantees: "it drops its oldest changes and says that it is truncated, and a read
+            // may miss those"
+            let is_dropped = read.spans.is_truncated && bytes > PROMISED_BYTES;
+            // Guarantees: "it shows its addition until a read learns that another client has
+            // removed it"
+            let due = change.add.filter(|added| cart.additions[*added as usize].is_due());
+            let removed = change.cancel.iter().map(|removed| (*removed, false));
+            for (addition, must_show) in removed.chain(due.map(|added| (added, true))) {
+                let is_seen = shown.contains(&addition) == must_show;
+                if is_dropped || (must_show && read.may_have_forgotten(cart, addition)) {
+                    is_excused |= !is_seen;
+                    continue;
+                }
+                is_judged = true;
+                let state = &mut cart.additions[addition as usize];
+                if !is_seen && !std::mem::replace(&mut state.unseen, true) {
+                    recorder.record(
+                        Class::Unseen,
+                        addition,
+                        change.acknowledged,
+                        read.read.invoked,
+                    );
+                }
+            }
+        }
+        counts.judged_count += u64::from(is_judged);
+        counts.excused_count += u64::from(is_excused);
+    }
+}
+
+impl ShownRead<'_> {
+    fn has_returned(self, cart: &Cart, addition: u32) -> bool {
+        cart.additions[addition as usize].returned_in == self.read.number
+    }
+
+    /// Returns whether the cart could have forgotten a removal of this addition. Ids are ordered as
+    /// strings.
+    ///
+    /// Guarantees: "a session does not supply an addition at or below the reap floor"
+    ///
+    /// Guarantees: "it does not supply an addition that is older than all of them"
+    fn may_have_forgotten(self, cart: &Cart, addition: u32) -> bool {
+        let add_id = cart.add_id(addition);
+        let is_newer_removal =
+            |other: &u32| !cart.additions[*other as usize].is_due() && cart.add_id(*other) > add_id;
+        let newer_removals = (0..cart.additions.len() as u32).filter(is_newer_removal);
+        self.spans.reap_floor.is_some_and(|floor| add_id <= self.batch.text(floor))
+            || (cart.additions.len() > KEPT_REMOVALS && newer_removals.count() >= KEPT_REMOVALS)
+    }
+
+    fn misreported(self, cart: &mut Cart, addition: u32, recorder: &mut Recorder<'_>) {
+        if !std::mem::replace(&mut cart.additions[addition as usize].misreported, true) {
+            recorder.record(Class::Misreported, addition, Moment::NEVER, self.read.invoked);
+        }
+    }
+}
+
+/// Checks the lines against the additions as their clients made them, and returns those additions.
+///
+/// Guarantees: "Its quantity is its largest live *setting* plus its plain additions."
+fn check_lines(cart: &mut Cart, read: ShownRead<'_>, recorder: &mut Recorder<'_>) -> BTreeSet<u32> {
+    let ShownRead { batch, spans, .. } = read;
+    let mut shown = BTreeSet::new();
+    let mut lines = BTreeSet::new();
+    for line in batch.lines(spans) {
+        let mut first = None;
+        let mut largest_setting = 0;
+        let mut added = 0;
+        for item in batch.items(line.additions) {
+            let addition = cart.intern(item.add_id.hash, batch.text(item.add_id.text));
+            let content = cart.additions[addition as usize].content;
+            if !shown.insert(addition) || content.line != line.line {
+                read.misreported(cart, addition, recorder);
+            }
+            if content.is_setting {
+                largest_setting = largest_setting.max(u64::from(content.quantity));
+            } else {
+                added += u64::from(content.quantity);
+            }
+            first.get_or_insert(addition);
+        }
+        let is_wrong = !lines.insert(line.line) || line.quantity != largest_setting + added;
+        if let Some(addition) = first.filter(|_| is_wrong) {
+            read.misreported(cart, addition, recorder);
+        }
+    }
+    shown
+}
