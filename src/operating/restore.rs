@@ -7,7 +7,7 @@ use std::{
 
 use cartwheel_backup::{
     BackupDir, BackupError,
-    restore::{self, Mode, Outcome, Restore, Written},
+    restore::{self, Mode, Outcome, Restore},
 };
 use serde_json::json;
 
@@ -34,8 +34,8 @@ Counters and fencing tokens return to their saved values; advance them before cl
 With --merge, a bucket of carts or sibling registers may have data, and keeps it. What was removed
 or overwritten after the backup may come back. A merge can be repeated, but not aborted.
 
-Exit codes: 0 done, 1 refused, corrupt or keys left out, 2 restored from a backup that may lack
-writes, 254 bad arguments, 255 the cluster is unreachable.")]
+Exit codes: 0 done, 1 refused or corrupt, 2 restored from a backup that may lack writes, 254 bad
+arguments, 255 the cluster is unreachable.")]
 pub(crate) struct Args {
     /// Backup directory
     #[arg(required_unless_present = "abort")]
@@ -58,7 +58,7 @@ pub(crate) struct Args {
 
 /// What a restore has written.
 struct Restored {
-    written: Written,
+    records: u64,
     buckets: Vec<String>,
     /// Those of the buckets into which the backup was merged.
     merged: Vec<String>,
@@ -88,26 +88,15 @@ async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
     report(args, &restored)?;
     let mut at_risk = dir.manifest().buckets_at_risk();
     at_risk.retain(|name| args.bucket.as_deref().is_none_or(|only| only == *name));
-    let risk = (!at_risk.is_empty()).then(|| {
-        format!(
-            "the backup may lack acknowledged writes to {}; `cartwheel backup verify` says why",
-            at_risk.join(", ")
-        )
-    });
-    match (restored.written.skipped.len(), risk) {
-        (0, None) => Ok(Exit::Done),
-        (0, Some(risk)) => {
-            Err(Failure::new(Exit::Unknown, format!("the restore is complete, but {risk}")))
-        }
-        (skipped, risk) => {
-            let also = risk.map_or_else(String::new, |risk| format!(". Also, {risk}"));
-            let why = format!(
-                "keys not restored: {skipped}; the rest is merged and the buckets are open. To \
-                 read the saved values, restore with --bucket BUCKET --as NAME{also}"
-            );
-            Err(Failure::new(Exit::Failed, why))
-        }
+    if at_risk.is_empty() {
+        return Ok(Exit::Done);
     }
+    let why = format!(
+        "the restore is complete, but the backup may lack acknowledged writes to {}; \
+         `cartwheel backup verify` says why",
+        at_risk.join(", ")
+    );
+    Err(Failure::new(Exit::Unknown, why))
 }
 
 /// Maps the names of the selected buckets in the backup to their names in the cluster.
@@ -124,20 +113,18 @@ fn select(args: &Args, dir: &BackupDir) -> BTreeMap<String, String> {
 /// Writes all records. The buckets open last, so that the command can be repeated until then.
 async fn fill(plan: Restore<'_>) -> Result<Restored, BackupError> {
     let mut shown = Progress::new("partitions");
-    let written = plan.write(|at| show(&mut shown, at)).await?;
+    let records = plan.write(|at| show(&mut shown, at)).await?;
     let merged = plan.merged_buckets();
     let buckets = plan.commit().await?.open().await?;
-    Ok(Restored { written, buckets, merged })
+    Ok(Restored { records, buckets, merged })
 }
 
-fn report(args: &Args, Restored { written, buckets, merged }: &Restored) -> Result<(), Failure> {
-    let Written { records, skipped } = written;
+fn report(args: &Args, Restored { records, buckets, merged }: &Restored) -> Result<(), Failure> {
     if args.target.json {
         return output::json(&json!({
             "records": records,
             "buckets": buckets,
             "merged_buckets": merged,
-            "skipped_keys": skipped.iter().map(ToString::to_string).collect::<Vec<_>>(),
         }));
     }
     output::line(format_args!(
@@ -149,11 +136,6 @@ fn report(args: &Args, Restored { written, buckets, merged }: &Restored) -> Resu
             false => "restored",
         };
         output::line(format_args!("bucket {name}: {outcome}"));
-    }
-    for key in skipped {
-        output::line(format_args!(
-            "key {key}: not restored; the cluster already uses it as an atomic register"
-        ));
     }
     Ok(())
 }

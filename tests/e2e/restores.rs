@@ -92,32 +92,23 @@ async fn corrupt_and_aborted_restores_leave_the_cluster_usable_and_restorable() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
     let dir = tempfile::tempdir().expect("a directory");
-    let atomic = |client: &Client| client.atomic(Options::default().with_timeout(MAX_WAIT));
     let old = TestCluster::start(3).await;
     old.run("cart add ann milk");
     old.run("put colour red");
-    // The second update gives the backup's lock a higher ballot than the new cluster's.
-    let locks = atomic(&connect(&old).await);
-    locks.compare_and_swap(b"lock", None, Some(b"ann")).await.expect("it is free");
-    locks.compare_and_swap(b"lock", Some(b"ann"), Some(b"bo")).await.expect("ann has it");
-    locks.compare_and_swap(b"other", None, Some(b"bo")).await.expect("it is free");
     let monday = back_up(&old, dir.path(), "monday");
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
     let client = connect(&new).await;
-    let locks = atomic(&client);
     new.run("cart add ann tea --strict");
     new.run("put colour green --strict");
-    locks.compare_and_swap(b"lock", None, Some(b"cy")).await.expect("it is free");
     assert_refused(&new, &format!("restore {monday}"), "with --merge");
 
     interrupt_restore(&client, &monday, Mode::Merge).await;
     assert_refused(&new, "restore --abort", "a merge cannot be aborted");
     assert_eq!(client.refresh().await.expect("a layout").restores().len(), 2, "both stay closed");
-    let said = assert_refused(&new, &format!("restore {monday} --merge"), "keys not restored: 1;");
+    let said = new.run(&format!("restore {monday} --merge"));
     assert!(said.contains("bucket carts: merged") && said.contains("may be back"), "{said}");
-    assert!(said.contains("lock: not restored") && !said.contains("other: not"), "{said}");
 
     let cart = client.cart_with("ann", Options::bucket("carts").strict()).show().await;
     let cart = cart.expect("the bucket is open");
@@ -127,8 +118,6 @@ async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
     let mut colours = colours.expect("the bucket is open").values;
     colours.sort_unstable();
     assert_eq!(colours, [&b"green"[..], b"red"]);
-    assert_eq!(locks.get(b"lock").await.expect("it is read").value, Some(b"cy".to_vec()));
-    assert_eq!(locks.get(b"other").await.expect("it is read").value, Some(b"bo".to_vec()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,22 +150,22 @@ async fn a_merge_after_an_abort_restores_every_addition_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_merge_fails_if_a_failed_swap_keeps_a_register_out() {
+async fn an_atomic_bucket_is_restored_as_atomic_and_never_merged() {
     let dir = tempfile::tempdir().expect("a directory");
     let options = |bucket: &str| Options::bucket(bucket).with_timeout(MAX_WAIT);
     let old = TestCluster::start(3).await;
-    let locks = connect(&old).await.atomic(options("default"));
+    let locks = connect(&old).await.atomic(options("orders"));
     locks.compare_and_swap(b"lock", None, Some(b"ann")).await.expect("it is free");
     let monday = back_up(&old, dir.path(), "monday");
     old.nodes.stop().await;
 
     let new = TestCluster::start(3).await;
-    let locks = connect(&new).await.atomic(options("default"));
+    let locks = connect(&new).await.atomic(options("orders"));
     locks.compare_and_swap(b"lock", Some(b"ann"), None).await.expect_err("it has no value");
-    let said = assert_refused(&new, &format!("restore {monday} --merge"), "lock: not restored");
+    let said = assert_refused(&new, &format!("restore {monday} --merge"), "in an atomic");
     assert!(said.contains("--as NAME"), "{said}");
     assert_eq!(locks.get(b"lock").await.expect("the bucket is open").value, None);
-    new.run(&format!("restore {monday} --bucket default --as saved"));
+    new.run(&format!("restore {monday} --bucket orders --as saved"));
     let saved = connect(&new).await.atomic(options("saved"));
     assert_eq!(saved.get(b"lock").await.expect("it is read").value, Some(b"ann".to_vec()));
 }

@@ -21,12 +21,12 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_client::{AtomicRecord, Client, Error, SYSTEM_BUCKET, service::Directory};
+use cartwheel_client::{Client, Error, SYSTEM_BUCKET, service::Directory};
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, RestoreId, Spread},
     id::AddId,
     key::Key,
-    object::{Entry, Object},
+    object::Object,
 };
 
 pub use self::outcome::Outcome;
@@ -54,20 +54,9 @@ type TargetKey = (String, Arc<[u8]>);
 pub enum Mode {
     /// The bucket must be new or empty.
     Fill,
-    /// Carts and sibling registers are merged with the backup's. A last-write-wins bucket must
-    /// still be new or empty.
+    /// Carts and sibling registers are merged with the backup's. A last-write-wins or atomic
+    /// bucket must still be new or empty.
     Merge,
-}
-
-/// The result of [`Restore::write`].
-#[derive(Debug)]
-pub struct Written {
-    /// The number of restored records.
-    pub records: u64,
-    /// The backup's keys that a merge left out, because the cluster has an atomic register there.
-    /// The higher ballot would win, and could overwrite an acknowledged update. The register may
-    /// have no value (rule A2), so the caller must not report success.
-    pub skipped: Vec<Key>,
 }
 
 /// A restore whose target was checked. Call [`Self::close`], [`Self::write`] and [`Self::commit`].
@@ -77,18 +66,13 @@ pub struct Restore<'a> {
     timeout: Duration,
     /// The buckets to close and fill, by their names in the backup.
     targets: BTreeMap<String, Target>,
-    existing: Existing,
+    cancelled: Cancelled,
 }
 
-/// What the closed buckets had before the restore, as far as it affects the writes.
-#[derive(Default)]
-struct Existing {
-    /// The cancelled add_ids. They must not hide restored additions, even in a merge: what an
-    /// aborted restore has left cannot be told from a client's removal.
-    cancelled: BTreeMap<TargetKey, Vec<AddId>>,
-    /// The atomic registers in buckets that are merged.
-    atomic: BTreeSet<TargetKey>,
-}
+/// The cancelled add_ids that the closed buckets had before the restore. They must not hide
+/// restored additions, even in a merge: what an aborted restore has left cannot be told from a
+/// client's removal.
+type Cancelled = BTreeMap<TargetKey, Vec<AddId>>;
 
 /// A restore that can no longer be aborted.
 #[must_use = "its buckets are still closed"]
@@ -159,7 +143,7 @@ impl<'a> Restore<'a> {
                 return Err(unfinished(bucket.name.as_str()));
             }
         }
-        let plan = Self { client, dir, timeout, targets, existing: Existing::default() };
+        let plan = Self { client, dir, timeout, targets, cancelled: Cancelled::new() };
         plan.check_existing().await?;
         Ok(plan)
     }
@@ -190,7 +174,7 @@ impl<'a> Restore<'a> {
             closing.map(|target| (target.bucket.name.clone(), target.restore)).collect();
         layout::change(self.client, new, Step::Close, &restores, self.timeout).await?;
         match self.check_existing().await {
-            Ok(existing) => self.existing = existing,
+            Ok(cancelled) => self.cancelled = cancelled,
             Err(error) => {
                 layout::change(self.client, Vec::new(), Step::Open, &restores, self.timeout)
                     .await?;
@@ -200,15 +184,12 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    /// Writes all records at a strict quorum. `on_progress` is called for each partition.
+    /// Writes all records at a strict quorum, and returns their number. `on_progress` is called for
+    /// each partition.
     ///
     /// # Errors
     /// [`BackupError`]. The restore can then be repeated or, unless it merges, aborted.
-    pub async fn write(
-        &self,
-        mut on_progress: impl FnMut(Progress),
-    ) -> Result<Written, BackupError> {
-        let mut skipped = Vec::new();
+    pub async fn write(&self, mut on_progress: impl FnMut(Progress)) -> Result<u64, BackupError> {
         let manifest = self.dir.manifest();
         let mut at = Progress { of: manifest.origin.partitions, ..Progress::default() };
         let mut writer = Writer::new(self.client);
@@ -219,10 +200,6 @@ impl<'a> Restore<'a> {
                     at.partitions = place.partition.0;
                     on_progress(at);
                 }
-                if self.is_atomic_in_cluster(&place.key) {
-                    skipped.push(place.key);
-                    continue;
-                }
                 let writes = self.writes(&place.key, &object);
                 at.records += u64::from(!writes.is_empty());
                 for write in writes {
@@ -232,7 +209,7 @@ impl<'a> Restore<'a> {
             at.bytes += part.bytes;
         }
         writer.finish().await?;
-        Ok(Written { records: at.records, skipped })
+        Ok(at.records)
     }
 
     /// Commits the restore of each bucket, so that no abort deletes its records.
@@ -259,7 +236,7 @@ impl<'a> Restore<'a> {
     /// Returns the writes that restore one record of the backup.
     fn writes(&self, key: &Key, object: &Object) -> Vec<Write> {
         let Some(target) = self.targets.get(key.bucket.as_str()) else { return Vec::new() };
-        let cancelled = self.existing.cancelled.get(&target.key(key));
+        let cancelled = self.cancelled.get(&target.key(key));
         let object = avoiding(object, cancelled.map_or(&[], Vec::as_slice));
         let write = |object| Write {
             bucket: target.bucket.name.to_string(),
@@ -268,12 +245,6 @@ impl<'a> Restore<'a> {
             object,
         };
         chunks(&object, incarnation(target.restore)).into_iter().map(write).collect()
-    }
-
-    /// Returns whether a key of the backup would be merged into an atomic register.
-    fn is_atomic_in_cluster(&self, key: &Key) -> bool {
-        let target = self.targets.get(key.bucket.as_str());
-        target.is_some_and(|target| self.existing.atomic.contains(&target.key(key)))
     }
 
     fn merges(&self) -> impl Iterator<Item = &Target> {
@@ -286,12 +257,15 @@ impl<'a> Restore<'a> {
     }
 
     /// Reads the records of the target buckets, and refuses those that the mode forbids.
-    async fn check_existing(&self) -> Result<Existing, BackupError> {
-        let existing = RefCell::new(Existing::default());
+    async fn check_existing(&self) -> Result<Cancelled, BackupError> {
+        let cancelled = RefCell::new(Cancelled::new());
         let check = async |records: Merged| {
             for (place, object) in records {
-                if let Some(target) = self.target_named(place.key.bucket.as_str()) {
-                    existing.borrow_mut().add(target, &place.key, &object)?;
+                let Some(target) = self.target_named(place.key.bucket.as_str()) else { continue };
+                target.check_record(&place.key, &object)?;
+                if !object.cancelled().is_empty() {
+                    let ids = object.cancelled().to_vec();
+                    cancelled.borrow_mut().insert(target.key(&place.key), ids);
                 }
             }
             Ok(())
@@ -301,36 +275,21 @@ impl<'a> Restore<'a> {
         let known: Vec<_> =
             buckets.filter(|of| directory.bucket(of.name.as_str()).is_some()).collect();
         scan(self.client, &known, self.timeout, check).await?;
-        Ok(existing.into_inner())
-    }
-}
-
-impl Existing {
-    /// Notes a record of `target`. Refuses an entry that the restore did not write itself,
-    /// unless it merges.
-    fn add(&mut self, target: &Target, key: &Key, object: &Object) -> Result<(), BackupError> {
-        let own = incarnation(target.restore);
-        let mut foreign = object.entries().iter().filter(|(dot, _)| dot.actor.incarnation != own);
-        match target.mode {
-            Mode::Fill => {
-                if foreign.next().is_some() {
-                    return Err(not_empty(&target.bucket, key));
-                }
-            }
-            Mode::Merge => {
-                if foreign.any(|(_, entry)| is_atomic(entry)) {
-                    self.atomic.insert(target.key(key));
-                }
-            }
-        }
-        if !object.cancelled().is_empty() {
-            self.cancelled.insert(target.key(key), object.cancelled().to_vec());
-        }
-        Ok(())
+        Ok(cancelled.into_inner())
     }
 }
 
 impl Target {
+    /// Refuses a record with an entry that the restore did not write itself, unless it merges.
+    fn check_record(&self, key: &Key, object: &Object) -> Result<(), BackupError> {
+        let own = incarnation(self.restore);
+        let has_foreign = object.entries().iter().any(|(dot, _)| dot.actor.incarnation != own);
+        if self.mode == Mode::Fill && has_foreign {
+            return Err(not_empty(&self.bucket, key));
+        }
+        Ok(())
+    }
+
     /// Returns the key of the same name in this bucket.
     fn key(&self, key: &Key) -> TargetKey {
         (self.bucket.name.to_string(), key.name.clone())
@@ -446,7 +405,7 @@ fn target(
             return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
         }
     };
-    let mode = if bucket.conflict == Conflict::LastWriteWins { Mode::Fill } else { mode };
+    let mode = if is_mergeable(&bucket) { mode } else { Mode::Fill };
     Ok(Target { bucket, restore: id_of(mode, directory.layout().number()), mode, state })
 }
 
@@ -476,14 +435,17 @@ fn check_size(directory: &Directory, bucket: &Bucket) -> Result<(), BackupError>
     Err(BackupError::Refused(format!("{why}, and the cluster has {count}; {hint}")))
 }
 
-fn is_atomic(entry: &Entry) -> bool {
-    matches!(entry, Entry::Value(value) if AtomicRecord::decode(&[&value.bytes]).is_ok())
+/// Returns whether a merge keeps both sides' writes. Otherwise the later timestamp or the higher
+/// ballot wins, which may be the backup's.
+fn is_mergeable(bucket: &Bucket) -> bool {
+    bucket.conflict == Conflict::Siblings && !bucket.is_atomic
 }
 
 fn not_empty(bucket: &Bucket, key: &Key) -> BackupError {
-    let advice = match bucket.conflict {
-        Conflict::LastWriteWins => "a merge would lose writes in a last-write-wins bucket, so",
-        Conflict::Siblings => "add the backup to its contents with --merge, or",
+    let advice = if is_mergeable(bucket) {
+        "add the backup to its contents with --merge, or"
+    } else {
+        "a merge would lose writes in an atomic or last-write-wins bucket, so"
     };
     let why = format!("bucket {} is not empty: it contains {key}", bucket.name);
     BackupError::Refused(format!("{why}; {advice} {ANOTHER_NAME}"))
