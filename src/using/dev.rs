@@ -24,7 +24,7 @@ fn greeting(started: &Started<'_>) -> String {
     let list = nodes.join(",");
     let mut lines = vec!["The cluster is ready.".to_owned(), String::new()];
     if let Some(console) = started.console {
-        lines.push(format!("  Console  http://{console}  (start the shopper, then kill a node)"));
+        lines.push(format!("  Console  http://{console}  (split the network, or kill a node)"));
     }
     lines.push(format!("  Nodes    {list}"));
     if let Some(http) = started.first_http {

@@ -1,5 +1,5 @@
-// The console of `cartwheel dev` in a browser: the shopper runs while a node is killed and healed,
-// and a cart is looked up meanwhile.
+// The console of `cartwheel dev` in a browser. A cart diverges in a split and merges again. Then
+// the shopper runs while a node is killed and healed, and a cart is looked up meanwhile.
 // Arguments: the browser, the console's port, and optionally a file for a picture of it on a phone.
 import assert from "node:assert";
 import { chromium } from "playwright-core";
@@ -14,11 +14,34 @@ try {
   page.setDefaultTimeout(90_000);
   const url = `http://127.0.0.1:${port}`;
   await page.goto(url);
+
+  const sides = page.locator("#sides table");
+  const press = name => page.getByRole("button", { name }).click();
+  await press("Split the network");
+  await page.getByText("The network is split.").waitFor();
+  await press("Add milk on the left");
+  await page.getByText("The left side is ahead.").waitFor();
+  await press("Add tea on the right");
+  await page.getByText("The clocks are concurrent.").waitFor();
+  const entries = [];
+  for (const [side, foreign] of [[sides.first(), /tea/], [sides.last(), /milk/]]) {
+    assert.doesNotMatch(await side.innerText(), foreign, "an addition has crossed the split");
+    const entry = await side.locator(".entry").first().innerText();
+    const names = await side.locator(".name").allInnerTexts();
+    assert(names.some(name => entry === `${name}:1`), `${entry} names none of ${names}`);
+    entries.push(entry);
+  }
+  await press("Heal the network");
+  await page.getByText("Merged, and nothing was lost.").waitFor();
+  const merged = new RegExp(`owner\\s+1 × milk, 1 × tea\\s+${entries.sort().join("\\s*")}`, "g");
+  assert.equal((await page.locator("#sides").innerText()).match(merged)?.length, 3);
+  await page.getByText(/^healthy/).waitFor();
+
   await page.getByRole("switch", { name: "Shopper" }).click();
 
   const { copies } = await (await page.request.get(`${url}/v1/copies/carts/zoe`)).json();
   const owner = copies[0].name;
-  await page.getByRole("button", { name: `Kill ${owner}` }).click();
+  await press(`Kill ${owner}`);
   await page.getByRole("cell", { name: "killed" }).waitFor();
   await page.locator("#ring .cell.down", { hasText: owner }).first().waitFor();
   const data = { sku: "tea", quantity: 2 };
@@ -26,8 +49,8 @@ try {
   assert(added.ok(), await added.text());
   await page.getByLabel("Bucket").selectOption("carts");
   await page.getByLabel("Key").fill("zoe");
-  await page.getByRole("button", { name: "Look up" }).click();
-  await page.getByRole("row", { name: /fallback \(hint\) 2 × tea a1:1/ }).first().waitFor();
+  await press("Look up");
+  await page.getByRole("row", { name: /fallback \(hint\) 2 × tea n\d:1/ }).first().waitFor();
   await page.locator("#ring .marker").waitFor();
   await page.getByText(/^hints [1-9]/).waitFor();
   assert.doesNotMatch(await page.locator("main").innerHTML(), /os error/);
@@ -35,7 +58,7 @@ try {
   assert(fits, "the page is wider than a phone");
   if (picture) await page.screenshot({ path: picture, fullPage: true });
 
-  await page.getByRole("button", { name: `Heal ${owner}` }).click();
+  await press(`Heal ${owner}`);
   await page.getByText(/^healthy/).waitFor();
   await page.getByRole("switch", { name: "Shopper" }).click();
   await page.getByText("hints 0", { exact: true }).waitFor();

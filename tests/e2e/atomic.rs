@@ -1,15 +1,11 @@
 //! Atomic registers of the client library, on live nodes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use cartwheel_client::{Atomic, AtomicError, Client, Error, Options, Refusal, Update, Versioned};
+use cartwheel_client::{Atomic, AtomicError, Client, Options, Update, Versioned};
 use futures::future::join_all;
-use tokio::time::sleep;
 
-use crate::{
-    cluster::{TestCluster, run},
-    command::cartwheel,
-};
+use crate::cluster::{TestCluster, run};
 
 const CLIENTS: u64 = 8;
 const DRAWS_PER_CLIENT: u64 = 10;
@@ -24,19 +20,19 @@ fn atomic_registers_are_linearizable_and_need_a_quorum() {
         let addresses = cluster.nodes.addresses();
         let client = Client::connect(addresses.iter().map(ToString::to_string)).await;
         let client = client.expect("a client");
-        let atomic = client.atomic(Options::default().with_timeout(TIMEOUT));
+        let atomic = client.atomic(Options::bucket("orders").with_timeout(TIMEOUT));
 
         concurrent_increments_draw_distinct_numbers(&atomic).await;
         swaps_check_their_condition_and_deletions_count(&atomic).await;
         bad_requests_are_rejected_without_effect(&client, &atomic).await;
-        last_write_wins_buckets_are_rejected(&client, &addresses[0].to_string()).await;
 
         cluster.kill(0).await;
         let written = atomic.update(b"counter", increment).await.expect("two owners are a quorum");
         assert_eq!(written.version, CLIENTS * DRAWS_PER_CLIENT + 1);
 
         cluster.kill(1).await;
-        let hasty = client.atomic(Options::default().with_timeout(Duration::from_millis(300)));
+        let hasty =
+            client.atomic(Options::bucket("orders").with_timeout(Duration::from_millis(300)));
         let refused = hasty.update(b"counter", increment).await;
         assert!(matches!(refused, Err(AtomicError::Unavailable(_))), "{refused:?}");
         cluster.nodes.stop().await;
@@ -76,29 +72,8 @@ async fn bad_requests_are_rejected_without_effect(client: &Client, atomic: &Atom
     let largest = atomic.compare_and_swap(b"large", None, Some(&value[1..])).await;
     assert_eq!(largest.map(|written| written.version), Ok(1));
 
-    let strict = Options::default().strict().with_timeout(TIMEOUT);
-    client.put(b"plain", None, b"red", &strict).await.expect("a plain put");
-    assert_rejected(atomic.update(b"plain", increment).await, "not an atomic register");
-    assert_eq!(client.get(b"plain", &strict).await.expect("a plain get").values, [b"red"]);
-}
-
-async fn last_write_wins_buckets_are_rejected(client: &Client, node: &str) {
-    let create = ["bucket", "create", "lww", "--conflict", "last-write-wins", "--node", node];
-    let (code, output) = cartwheel(&create);
-    assert_eq!(code, 0, "{output}");
-    let lww = client.atomic(Options::bucket("lww").with_timeout(TIMEOUT));
-    let began = Instant::now();
-    loop {
-        match lww.update(b"counter", increment).await {
-            // The coordinator has not adopted the new layout yet.
-            Err(AtomicError::Rejected(Error::Refused(Refusal::UnknownBucket)))
-                if began.elapsed() < TIMEOUT =>
-            {
-                sleep(Duration::from_millis(50)).await
-            }
-            result => return assert_rejected(result, "last-write-wins"),
-        }
-    }
+    let plain = client.atomic(Options::default().with_timeout(TIMEOUT));
+    assert_rejected(plain.update(b"counter", increment).await, "bucket default is not atomic");
 }
 
 #[track_caller]

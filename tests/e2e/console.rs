@@ -78,6 +78,21 @@ fn hints_for_a_dead_node_build_up_and_drain() {
 }
 
 #[test]
+fn clock_names_a_node_after_its_restart() {
+    run(async {
+        let cluster = TestCluster::start_with_http().await;
+        cluster.add(Some(0), "ann", &add_id(), Some(3)).await.expect("a quorum");
+        cluster.kill(0).await;
+        cluster.restart(0).await;
+        let console = http(&cluster, 1);
+        until_nodes(console, |nodes| nodes[0]["why"].is_null()).await;
+        let found = get(console, "/v1/copies/carts/ann");
+        let entry = &found["copies"][0]["clock"][0];
+        assert_eq!((&entry["node"], &entry["counter"]), (&json!("n1"), &json!(1)), "{found}");
+    });
+}
+
+#[test]
 fn status_is_served_while_the_first_member_is_paused() {
     run(async {
         let cluster = TestCluster::start_with_http().await;

@@ -21,6 +21,7 @@ use crate::{
     error::Error,
     members::{ChangePreview, MemberStatus, Members, NewChange, Progress, StageError, Standing},
     reaping::{ReapError, ReapSeen},
+    service::Status,
     values::{Options, Written},
 };
 
@@ -68,6 +69,15 @@ impl Client {
     /// Returns [`Error::Unreachable`] if the node does not respond within `timeout`.
     pub async fn members_at(&self, address: &str, timeout: Duration) -> Result<Members, Error> {
         self.call_at(address, timeout, async |connection| connection.members(timeout).await).await
+    }
+
+    /// Returns the status of the node at `address`.
+    ///
+    /// # Errors
+    /// Returns [`Error::Unreachable`] if the node does not respond within `timeout`.
+    #[doc(hidden)]
+    pub async fn status_at(&self, address: &str, timeout: Duration) -> Result<Status, Error> {
+        self.call_at(address, timeout, async |connection| connection.status(timeout).await).await
     }
 
     /// Makes one call at the node at this address.

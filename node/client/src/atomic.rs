@@ -9,10 +9,8 @@ use cartwheel_protocol::{limits::MAX_VALUE, request::Refusal};
 use tokio::time::sleep;
 
 use crate::{
-    Conflict,
     client::Client,
     error::Error,
-    service::Directory,
     values::{Context, Options},
 };
 
@@ -22,8 +20,9 @@ use crate::{
 /// one key interrupt each other and retry with randomized backoff. Unlike the rest of the store, an
 /// atomic register is unavailable without a quorum of its owners.
 ///
-/// Access such a key only through this type: a plain put or delete corrupts the register. A deleted
-/// key keeps a small record forever. Dropping the future of an update leaves its outcome unknown.
+/// The bucket must be atomic (`cartwheel bucket create --atomic`), which refuses plain writes. A
+/// deleted key keeps a small record forever. Dropping the future of an update leaves its outcome
+/// unknown.
 ///
 /// # Example
 ///
@@ -31,7 +30,7 @@ use crate::{
 /// use cartwheel_client::{AtomicError, Client, Options, Update};
 ///
 /// # async fn example(client: Client) -> Result<(), AtomicError> {
-/// let atomic = client.atomic(Options::default());
+/// let atomic = client.atomic(Options::bucket("orders"));
 ///
 /// // Take a lock, unless somebody holds it.
 /// match atomic.compare_and_swap(b"lock", None, Some(b"ann")).await {
@@ -79,8 +78,8 @@ pub enum AtomicError {
 }
 
 impl Client {
-    /// Returns a handle to the atomic registers in the bucket of `options`, which must be a
-    /// register bucket that keeps siblings.
+    /// Returns a handle to the atomic registers in the bucket of `options`, which must be
+    /// atomic.
     ///
     /// Requests always use strict quorums. The timeout covers a whole operation with its retries.
     pub fn atomic(&self, options: Options) -> Atomic {
@@ -209,25 +208,15 @@ impl Atomic {
         })
     }
 
-    /// Refuses a last-write-wins bucket, in which a put could erase a promise that it has not seen.
-    async fn check_bucket(&self) -> Result<(), Error> {
-        let name = &self.options.bucket;
-        let keeps_siblings = |directory: &Directory| {
-            directory.bucket(name).map(|bucket| bucket.conflict == Conflict::Siblings)
-        };
-        let known = match self.client.directory().as_deref().and_then(keeps_siblings) {
-            Some(known) => Some(known),
-            None => keeps_siblings(&*self.client.refresh().await?),
-        };
-        match known {
-            Some(true) => Ok(()),
-            Some(false) => Err(Error::Invalid(format!(
-                "the bucket {name} is last-write-wins; atomic registers need a bucket that keeps \
-                 siblings"
-            ))),
-            // A node has just served the bucket, so the layout came from one that lags behind.
-            None => Err(Error::Refused(Refusal::NotReady)),
+    /// Refuses a bucket in which a plain write could erase a promise (rule A3).
+    async fn check_bucket(&self, options: &Options) -> Result<(), Error> {
+        if self.client.is_atomic(options).await? {
+            return Ok(());
         }
+        Err(Error::Invalid(format!(
+            "the bucket {} is not atomic; create one with `cartwheel bucket create NAME --atomic`",
+            options.bucket
+        )))
     }
 }
 
@@ -245,8 +234,8 @@ impl Store for Register {
 
     async fn get(&mut self, timeout: Duration) -> Result<Record, Error> {
         let options = self.atomic.options.clone().with_timeout(timeout);
+        self.atomic.check_bucket(&options).await?;
         let found = self.atomic.client.get(&self.key, &options).await?;
-        self.atomic.check_bucket().await?;
         let record =
             Record::decode(&found.values).map_err(|why| Error::BadValue(why.to_string()))?;
         self.context = Some(found.context);
@@ -256,7 +245,8 @@ impl Store for Register {
     async fn put(&mut self, record: Record, timeout: Duration) -> Result<(), Error> {
         let options = self.atomic.options.clone().with_timeout(timeout);
         let value = record.encode();
-        self.atomic.client.put(&self.key, self.context.as_ref(), &value, &options).await.map(drop)
+        let client = &self.atomic.client;
+        client.put_unchecked(&self.key, self.context.as_ref(), &value, &options).await.map(drop)
     }
 
     fn is_transient(error: &Error) -> bool {

@@ -173,10 +173,23 @@ impl Client {
     /// # Errors
     /// Returns [`Error::Unknown`] if the write was sent but not acknowledged. The client does not
     /// retry it, because that could create a duplicate sibling; read the key to find out. After any
-    /// other error nothing was written.
+    /// other error nothing was written. After [`Refusal::TooManySiblings`], read the key again and
+    /// retry with the new context. Returns [`Error::Invalid`] in an atomic bucket.
     pub async fn put(
         &self,
         key: impl AsRef<[u8]>,
+        context: Option<&Context>,
+        value: &[u8],
+        options: &Options,
+    ) -> Result<Written, Error> {
+        self.refuse_atomic(options).await?;
+        self.put_unchecked(key.as_ref(), context, value, options).await
+    }
+
+    /// Like [`Client::put`], in any bucket.
+    pub(crate) async fn put_unchecked(
+        &self,
+        key: &[u8],
         context: Option<&Context>,
         value: &[u8],
         options: &Options,
@@ -188,7 +201,7 @@ impl Client {
             time_us: 0,
             value: Arc::from(value),
         };
-        self.write(key.as_ref(), operation, options).await
+        self.write(key, operation, options).await
     }
 
     /// Deletes the values of a register that `context` covers, and returns once W replicas have
@@ -199,7 +212,8 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`Error::Unknown`] if the deletion was sent but not acknowledged; the client does
-    /// not retry it. After any other error nothing was deleted.
+    /// not retry it. After any other error nothing was deleted. Returns [`Error::Invalid`] in an
+    /// atomic bucket.
     pub async fn delete(
         &self,
         key: impl AsRef<[u8]>,
@@ -208,12 +222,38 @@ impl Client {
     ) -> Result<Written, Error> {
         let key = key.as_ref();
         let started = Instant::now();
+        self.refuse_atomic(options).await?;
         let context = match context {
             Some(context) => context.clone(),
             None => self.get(key, options).await?.context,
         };
         let rest = options.clone().with_timeout(options.timeout.saturating_sub(started.elapsed()));
         self.write(key, Operation::Delete { context: Some(context.0) }, &rest).await
+    }
+
+    /// Returns whether the bucket of `options` is atomic. That never changes, so the layout is
+    /// fetched only if the cached one lacks the bucket.
+    ///
+    /// # Errors
+    /// Returns [`Refusal::UnknownBucket`] if the fetched layout lacks it too, and
+    /// [`Error::Unreachable`] if no node returns one in time.
+    pub async fn is_atomic(&self, options: &Options) -> Result<bool, Error> {
+        let find = |directory: Arc<Directory>| Some(directory.bucket(&options.bucket)?.is_atomic);
+        if let Some(is_atomic) = self.directory().and_then(find) {
+            return Ok(is_atomic);
+        }
+        options.bucket_name()?;
+        let fetched = self.routes.refresh(options.timeout).await.map_err(Error::Unreachable)?;
+        find(fetched).ok_or(Error::Refused(Refusal::UnknownBucket))
+    }
+
+    /// Refuses a plain write that would corrupt an atomic register (rule A3).
+    pub(crate) async fn refuse_atomic(&self, options: &Options) -> Result<(), Error> {
+        if !self.is_atomic(options).await? {
+            return Ok(());
+        }
+        let bucket = &options.bucket;
+        Err(Error::Invalid(format!("the bucket {bucket} is atomic, so a write needs a condition")))
     }
 
     pub(crate) fn routes(&self) -> &Arc<Routes> {
@@ -263,15 +303,9 @@ impl Client {
             Response::Held { object, owes } => {
                 let digest = object.digest(&key).0;
                 let is_stored = owes > 0 || !object.is_new();
-                let clock = object
-                    .seen()
-                    .dots()
-                    .iter()
-                    .map(|dot| (dot.actor.to_string(), dot.counter))
-                    .collect();
                 Ok(LocalReplica {
                     content: content(&object)?,
-                    clock,
+                    clock: object.seen().dots().to_vec(),
                     digest,
                     is_stored,
                     hint_targets: owes,

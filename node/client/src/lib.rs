@@ -107,6 +107,7 @@ pub use cartwheel_protocol::{
     object::Addition,
     request::Refusal,
     requests::retry::Ambiguity,
+    version::Dot,
 };
 pub use cartwheel_rpc::{
     TARPC_LOG_FILTER,
@@ -129,7 +130,6 @@ pub use values::{Context, Found, LocalReplica, Options, Target, Written};
 #[doc(hidden)]
 pub use {
     barrier::obstacles,
-    cartwheel_atomic::Record as AtomicRecord,
     cartwheel_rpc::{copies, error_code::ErrorCode, handshake, ids::new_put_id, ports, service},
     connection::{Attempt, Connection},
     listing::{PageMismatch, check_page},

@@ -1,7 +1,10 @@
 //! Application-defined conflict resolution (*semantic reconciliation*, section 4.4 of the Dynamo
 //! paper).
 
+use std::time::Instant;
+
 use crate::{
+    Refusal,
     client::Client,
     error::Error,
     values::{Context, Options, Written},
@@ -79,7 +82,9 @@ impl Client {
     /// the new value and the acknowledgement.
     ///
     /// This is not atomic: a concurrent write becomes a sibling, which the next read merges.
-    /// [`Options::timeout`] applies to the read and the write separately.
+    /// [`Options::timeout`] applies to each read and write separately. If concurrent writes have
+    /// filled the key with siblings, nothing is written, and all steps are repeated until that
+    /// timeout has passed. `change` may therefore be called several times.
     ///
     /// # Errors
     /// Returns the errors of [`Client::resolve`] and [`Client::put`]. After [`Error::Unknown`], a
@@ -89,12 +94,19 @@ impl Client {
         key: impl AsRef<[u8]>,
         resolver: &R,
         options: &Options,
-        change: impl FnOnce(Option<R::Value>) -> R::Value,
+        mut change: impl FnMut(Option<R::Value>) -> R::Value,
     ) -> Result<(R::Value, Written), Error> {
         let key = key.as_ref();
-        let Resolved { value, context, .. } = self.resolve(key, resolver, options).await?;
-        let value = change(value);
-        let written = self.put(key, Some(&context), &resolver.encode(&value), options).await?;
-        Ok((value, written))
+        let began = Instant::now();
+        self.refuse_atomic(options).await?;
+        loop {
+            let Resolved { value, context, .. } = self.resolve(key, resolver, options).await?;
+            let value = change(value);
+            match self.put_unchecked(key, Some(&context), &resolver.encode(&value), options).await {
+                Err(Error::Refused(Refusal::TooManySiblings(_)))
+                    if began.elapsed() < options.timeout => {}
+                result => return result.map(|written| (value, written)),
+            }
+        }
     }
 }

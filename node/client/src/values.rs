@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr, time::Duration};
 
 use cartwheel_protocol::{
-    bucket::BucketName, context::Context as CoreContext, id::NodeId, key::Key,
+    bucket::BucketName, context::Context as CoreContext, id::NodeId, key::Key, version::Dot,
 };
 
 use crate::error::Error;
@@ -73,8 +73,8 @@ pub struct LocalReplica<T> {
     /// A hash of the replicated state, including cancellations and the version vector. Replicas
     /// with equal digests are identical.
     pub digest: u128,
-    /// The version vector, as pairs of actor and counter.
-    pub clock: Vec<(String, u64)>,
+    /// The version vector, as the latest dot of each actor.
+    pub clock: Vec<Dot>,
     /// Whether the node stores a record for the key, which may be a tombstone.
     pub is_stored: bool,
     /// The number of owners for which the node holds this record as a hint.
@@ -173,8 +173,11 @@ impl Options {
 
     /// Returns the key with this name in the options' bucket.
     pub(crate) fn key(&self, name: &[u8]) -> Result<Key, Error> {
-        let bucket = BucketName::new(&self.bucket);
-        Ok(Key::new(bucket.ok_or_else(|| Error::BucketName(self.bucket.clone()))?, name))
+        Ok(Key::new(self.bucket_name()?, name))
+    }
+
+    pub(crate) fn bucket_name(&self) -> Result<BucketName, Error> {
+        BucketName::new(&self.bucket).ok_or_else(|| Error::BucketName(self.bucket.clone()))
     }
 }
 
@@ -183,7 +186,7 @@ mod tests {
     use cartwheel_protocol::{
         context::Binding,
         id::{ClusterId, Incarnation},
-        version::{Actor, Dot, VersionVector},
+        version::{Actor, VersionVector},
     };
 
     use super::*;

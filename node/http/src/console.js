@@ -12,6 +12,9 @@ const MAX_LABELLED = 32;
 const MAX_BANDS = 5;
 /** The lengths of the charts' time axis in seconds. It grows with the history, up to the last. */
 const SPANS = [60, 120, 300];
+/** The fewest nodes with which both sides of a split have a write quorum. */
+const MIN_STORY_NODES = 4;
+const NO_ANSWER = "The cluster does not answer; retrying.";
 const FAULTS = {
   kill: { button: "Kill", state: "killed" },
   pause: { button: "Pause", state: "paused" },
@@ -23,8 +26,12 @@ let cluster = null;
 let isReachable = false;
 /** The fault of each node of `cartwheel dev`, by name. */
 let faults = {};
-/** The key that is looked up, with the last response of /v1/copies as `found`. */
+/** The two sides of the split of `cartwheel dev`, as lists of names, or null if there is none. */
+let split = null;
+/** The key that is looked up; see `watch`. */
 let lookup = null;
+/** The cart of the story. `diverged` has the clocks of both sides, once they were concurrent. */
+const story = { ...watch("carts", "ann"), diverged: null };
 /** The history of the charts, oldest first. */
 const samples = [];
 
@@ -59,10 +66,12 @@ function isDown(name) {
   return !isReachable || Boolean(faults[name] || node?.why);
 }
 
-function colourOf(name) {
+function ownColour(name) {
   const index = cluster.nodes.findIndex(node => node.name === name);
-  return index < 0 || isDown(name) ? "var(--down)" : COLOURS[index % COLOURS.length];
+  return index < 0 ? "var(--soft)" : COLOURS[index % COLOURS.length];
 }
+
+const colourOf = name => isDown(name) ? "var(--down)" : ownColour(name);
 
 function nameCell(name) {
   const swatch = html("span", { class: "swatch", style: `background: ${colourOf(name)}` });
@@ -192,27 +201,67 @@ function faultButtons(name) {
 
 // The replicas of a key
 
-function showCopies() {
-  const { copies } = lookup.found;
-  const actors = [...new Set(copies.flatMap(copy => copy.clock ?? []).map(([actor]) => actor))];
-  actors.sort();
-  const clock = copy => (copy.clock ?? [])
-    .map(([actor, counter]) => `a${actors.indexOf(actor) + 1}:${counter}`).join(" ");
-  const isCart = cluster.ring.buckets.find(bucket => bucket.name === lookup.bucket)?.kind === "cart";
+/**
+ * Returns a key to watch. `found` is the last response of /v1/copies, and `writers` has the node
+ * and label of each actor. It is kept, because only a node itself knows its earlier runs.
+ */
+function watch(bucket, key) {
+  return { bucket, key, found: null, writers: new Map() };
+}
+
+/** Labels actors by their nodes. A node's further actors get primes: n1, n1′, n1′′. */
+function learnWriters({ found, writers }) {
+  for (const { actor, node } of found.copies.flatMap(copy => copy.clock ?? [])) {
+    if (!node || writers.has(actor)) continue;
+    const earlier = [...writers.values()].filter(writer => writer.node === node).length;
+    writers.set(actor, { node, label: node + "′".repeat(earlier) });
+  }
+}
+
+function clockElement({ writers }, clock) {
+  const named = clock.map(entry => ({ label: "?", ...entry, ...writers.get(entry.actor) }));
+  named.sort((a, b) => a.label.localeCompare(b.label, "en", { numeric: true }));
+  return html("span", {}, ...named.map(({ node, label, actor, counter }) => html("span", {
+    class: "entry",
+    style: `background: ${ownColour(node)}`,
+    title: `Writes coordinated by ${node ?? "an unknown node"}, as the actor ${actor}`,
+  }, `${label}:${counter}`)));
+}
+
+/** Returns the pointwise maximum of the replicas' vector clocks. */
+function joinClocks(copies) {
+  const entries = copies.flatMap(copy => copy.clock ?? []).sort((a, b) => a.counter - b.counter);
+  return [...new Map(entries.map(entry => [entry.actor, entry])).values()];
+}
+
+/** Returns whether `clock` has seen every write that `other` has. */
+const descends = (clock, other) => other.every(({ actor, counter }) =>
+  clock.some(entry => entry.actor === actor && entry.counter >= counter));
+
+function replicaTable(watched, copies) {
+  const bucket = cluster.ring.buckets.find(bucket => bucket.name === watched.bucket);
+  const isCart = bucket?.kind === "cart";
+  const role = copy => {
+    if (copy.is_owner) return html("td", {}, "owner");
+    if (!copy.clock) return html("td", { class: "soft" }, "fallback");
+    return html("td", { class: "hint" }, "fallback (hint)");
+  };
   const content = copy => {
     if (copy.why) return html("td", { class: "bad" }, copy.why);
-    if (!copy.content.length) return html("td", { class: "soft" }, "nothing");
+    if (!copy.content?.length) return html("td", { class: "soft" }, "nothing");
     if (isCart) return html("td", {}, copy.content.join(", "));
     return html("td", {}, ...copy.content.map(sibling => html("div", {}, sibling)));
   };
-  const row = copy => html("tr", {},
-    nameCell(copy.name),
-    copy.is_owner ? html("td", {}, "owner") : html("td", { class: "hint" }, "fallback (hint)"),
-    content(copy),
-    html("td", {}, clock(copy)));
+  const row = copy => html("tr", {}, nameCell(copy.name), role(copy), content(copy),
+    html("td", {}, clockElement(watched, copy.clock ?? [])));
   const columns = [["node"], ["role"], [isCart ? "items" : "siblings"], ["vector clock"]];
-  const table = html("table", {}, html("tr", {}, ...columns.map(heading)), ...copies.map(row));
-  show(byId("copies"), table, html("p", { class: "note" }, summarize(copies)));
+  return html("table", {}, html("tr", {}, ...columns.map(heading)), ...copies.map(row));
+}
+
+function showCopies() {
+  const { copies } = lookup.found;
+  const note = html("p", { class: "note" }, summarize(copies));
+  show(byId("copies"), replicaTable(lookup, copies), note);
 }
 
 function summarize(copies) {
@@ -229,6 +278,70 @@ function summarize(copies) {
   return sentences.join(" ") || "All replicas are identical.";
 }
 
+// The story: a cart diverges during a partition, and merges afterwards (section 4.4 of the paper)
+
+/** Returns the sides of the split, or else two that each have an owner of the story's cart. */
+function sides() {
+  const owners = story.found.copies.filter(copy => copy.is_owner).map(copy => copy.name);
+  const names = [...new Set([...owners, ...Object.keys(faults)])].filter(name => name in faults);
+  return split ?? [0, 1].map(side => names.filter((_, index) => index % 2 === side).sort());
+}
+
+function showStory() {
+  const copyOf = name => story.found.copies.find(copy => copy.name === name)
+    ?? { name, why: isDown(name) && "no answer" };
+  const [left, right] = sides().map(side => side.map(copyOf));
+  const { next, text } = narrate(joinClocks(left), joinClocks(right));
+  const box = copies => html("div", { class: "scroll" }, replicaTable(story, copies));
+  const link = split ? html("div", { class: "link bad" }, "split")
+    : html("div", { class: "link good" }, "connected");
+  byId("story").hidden = false;
+  show(byId("sides"), box(left), link, box(right));
+  show(byId("narration"), html("span", {}, ...text));
+  byId("split").disabled = Boolean(split);
+  byId("join").disabled = !split;
+  for (const button of byId("story").querySelectorAll("button")) {
+    button.classList.toggle("primary", button.id === next);
+  }
+}
+
+/** Returns what the clocks of the two sides mean, and the id of the button to press next. */
+function narrate(left, right) {
+  const clock = entries => clockElement(story, entries);
+  const [isLeftAhead, isRightAhead] = [!descends(right, left), !descends(left, right)];
+  if (split) {
+    story.diverged = isLeftAhead && isRightAhead ? [left, right] : null;
+    if (story.diverged) {
+      return { next: "join", text: [html("b", {}, "The clocks are concurrent. "), "Neither ",
+        clock(left), " nor ", clock(right), " includes the other, so no version may win."] };
+    }
+    if (!isLeftAhead && !isRightAhead) {
+      return { next: "add-left", text: [html("b", {}, "The network is split. "),
+        "Both sides still accept writes, because fallbacks stand in for unreachable owners."] };
+    }
+    const [ahead, next] = isLeftAhead ? ["left", "add-right"] : ["right", "add-left"];
+    return { next, text: [html("b", {}, `The ${ahead} side is ahead. `), "Its clock ",
+      clock(isLeftAhead ? left : right), " counts the writes that each node has coordinated."] };
+  }
+  if (!story.diverged) {
+    return { next: "split", text: ["These are the replicas of the cart ", html("b", {}, story.key),
+      ". Follow the four steps to make them diverge and merge, as in the Dynamo paper."] };
+  }
+  const owners = story.found.copies.filter(copy => copy.is_owner);
+  const hasBoth = copy => story.diverged.every(side => descends(copy.clock ?? [], side));
+  if (!owners.every(hasBoth)) {
+    return { text: [html("b", {}, "Merging… "), "The nodes reconnect and hand off their hints."] };
+  }
+  return { next: "split", text: [html("b", { class: "good" }, "Merged, and nothing was lost. "),
+    clock(story.diverged[0]), " and ", clock(story.diverged[1]), " became ",
+    clock(joinClocks(owners)), " on every owner."] };
+}
+
+function addOnSide(side, sku) {
+  const [node] = sides()[side].filter(name => !faults[name]).concat(sides()[side]);
+  return control(`/v1/carts/${story.key}/items`, { sku }, "POST", node);
+}
+
 // The charts
 
 function addSample() {
@@ -236,7 +349,8 @@ function addSample() {
   const nodes = cluster.nodes.filter(node => !node.why);
   const previous = samples.at(-1);
   const down = cluster.nodes.map(node => node.name).filter(isDown).join(", ");
-  const sample = { time, nodes, down, hints: sum(nodes.map(node => node.hints)) };
+  const outage = split ? "split" : down && `${down} down`;
+  const sample = { time, nodes, outage, hints: sum(nodes.map(node => node.hints)) };
   for (const kind of ["read", "write"]) {
     const requests = node => {
       const before = previous?.nodes.find(other => other.name === node.name) ?? node;
@@ -283,10 +397,10 @@ function chart(title, series) {
     svg("text", { x: x(age), y: bottom + 13, "text-anchor": "middle", class: "soft" },
       age ? `−${age} s` : "now"),
   ]);
-  const shading = outages().flatMap(({ names, from, to }) => {
+  const shading = outages().flatMap(({ outage, from, to }) => {
     const start = x(last.time - from);
     const width = x(last.time - to) - start;
-    const label = width > 7 * `${names} down`.length ? `${names} down` : "";
+    const label = width > 7 * outage.length ? outage : "";
     return [
       svg("rect", { x: start, y: top, width, height: bottom - top, class: "outage" }),
       svg("text", { x: start + 3, y: top + 9, class: "bad" }, label),
@@ -305,15 +419,15 @@ function chart(title, series) {
       ...yAxis, ...xAxis, ...shading, ...lines));
 }
 
-/** Returns the periods in which nodes were down, with the names of those nodes. */
+/** Returns the periods in which nodes were down or split, each with its label. */
 function outages() {
   const periods = [];
-  samples.forEach(({ time, down }, index) => {
+  samples.forEach(({ time, outage }, index) => {
     const from = samples[index - 1]?.time ?? time;
-    if (periods.at(-1)?.names === down) periods.at(-1).to = time;
-    else periods.push({ names: down, from, to: time });
+    if (periods.at(-1)?.outage === outage) periods.at(-1).to = time;
+    else periods.push({ outage, from, to: time });
   });
-  return periods.filter(period => period.names);
+  return periods.filter(period => period.outage);
 }
 
 // The shopper
@@ -335,20 +449,40 @@ function showShopper({ is_shopping, additions }) {
 
 // Requests
 
+/** Returns the header that makes `cartwheel dev` forward a request to `node`, if there is one. */
+const via = node => node ? { "cartwheel-dev-node": node } : {};
+
 /** Returns the status and the JSON body of a GET. The status is 0 if there was no response. */
-async function get(path) {
-  const response = await fetch(path).catch(() => null);
+async function get(path, node) {
+  const response = await fetch(path, { headers: via(node) }).catch(() => null);
   return { status: response?.status ?? 0, body: await response?.json().catch(() => null) };
 }
 
-/** Sends a setting to `cartwheel dev`. */
-async function control(path, value) {
-  const headers = { "content-type": "application/json" };
-  const request = { method: "PUT", headers, body: JSON.stringify(value) };
+/**
+ * Like `get`, for a body whose `field` lists nodes. A node cannot see across a split, so one on
+ * each side is asked, and their lists are merged.
+ */
+async function getFromAllSides(path, field) {
+  const nodes = split?.map(side => side.find(name => !faults[name])) ?? [null];
+  const responses = await Promise.all(nodes.map(node => get(path, node)));
+  const good = responses.filter(({ status, body }) => status === 200 && body);
+  if (!good.length) return responses[0];
+  const byName = new Map();
+  for (const node of good.flatMap(({ body }) => body[field])) {
+    if (!node.why || !byName.has(node.name)) byName.set(node.name, node);
+  }
+  return { status: 200, body: { ...good[0].body, [field]: [...byName.values()] } };
+}
+
+/** Sends a change to `cartwheel dev`, and shows its effect or its error. */
+async function control(path, value, method = "PUT", node = null) {
+  const headers = { "content-type": "application/json", ...via(node) };
+  const request = { method, headers, body: JSON.stringify(value) };
   const response = await fetch(path, request).catch(() => null);
   byId("problem").hidden = Boolean(response?.ok);
   byId("problem").textContent = await response?.text() ?? "cartwheel dev is not running.";
   await updateDev();
+  await updateStory();
 }
 
 /** Updates the faults and the shopper. Returns false on a node's own port, which has neither. */
@@ -356,15 +490,18 @@ async function updateDev() {
   const { status, body } = await get("/dev/state");
   if (status !== 200 || !body) return status === 0;
   faults = body.faults;
+  const others = Object.keys(faults).filter(name => !body.split.includes(name));
+  split = body.split.length ? [body.split, others] : null;
   showShopper(body);
   showCluster();
   return true;
 }
 
 async function updateCluster() {
-  const { status, body } = await get("/v1/status");
+  const { status, body } = await getFromAllSides("/v1/status", "nodes");
   isReachable = status === 200 && Boolean(body);
-  const verdict = isReachable ? body.verdict : "The cluster does not answer; retrying.";
+  let verdict = isReachable ? body.verdict : NO_ANSWER;
+  if (split) verdict = `split: ${split.map(side => side.join(", ")).join(" cannot reach ")}`;
   byId("verdict").className = verdict.startsWith("healthy") ? "good" : "bad";
   show(byId("verdict"), new Text(verdict));
   if (isReachable) {
@@ -376,18 +513,31 @@ async function updateCluster() {
   showCluster();
 }
 
+/** Fetches the replicas of a watched key. Returns the reason if that fails. */
+async function updateCopies(watched) {
+  const path = [watched.bucket, watched.key].map(encodeURIComponent).join("/");
+  const { status, body } = await getFromAllSides(`/v1/copies/${path}`, "copies");
+  if (status !== 200) return status < 500 && body?.error || NO_ANSWER;
+  if (!body?.copies.length) return `There is no bucket ${watched.bucket}.`;
+  watched.found = body;
+  learnWriters(watched);
+}
+
 async function updateLookup() {
   const asked = lookup;
   if (!asked || !cluster) return;
-  const path = [asked.bucket, asked.key].map(encodeURIComponent).join("/");
-  const { status, body } = await get(`/v1/copies/${path}`);
-  if (asked !== lookup) return;
-  lookup.found = status === 200 && body?.copies.length ? body : null;
-  if (!lookup.found) {
-    const why = status === 200 ? `There is no bucket ${lookup.bucket}.`
-      : status < 500 && body?.error || "The cluster does not answer; retrying.";
+  const why = await updateCopies(asked);
+  if (why && asked === lookup) {
+    lookup.found = null;
     show(byId("copies"), html("p", { class: "note bad" }, why));
   }
+  showCluster();
+}
+
+/** After a failure the story keeps its last replicas, and the verdict says what is wrong. */
+async function updateStory() {
+  if (Object.keys(faults).length < MIN_STORY_NODES) return;
+  await updateCopies(story);
   showCluster();
 }
 
@@ -405,6 +555,7 @@ function showCluster() {
   showRing();
   showNodes();
   if (lookup?.found) showCopies();
+  if (story.found) showStory();
 }
 
 /** Calls `update` again and again, until it returns false. */
@@ -413,15 +564,20 @@ async function poll(update) {
 }
 
 byId("shopping").addEventListener("change", event => control("/dev/shopper", event.target.checked));
+byId("split").addEventListener("click", () => control("/dev/split", sides()[0]));
+byId("add-left").addEventListener("click", () => addOnSide(0, "milk"));
+byId("add-right").addEventListener("click", () => addOnSide(1, "tea"));
+byId("join").addEventListener("click", () => control("/dev/split", []));
 byId("find").addEventListener("submit", event => {
   event.preventDefault();
-  lookup = { bucket: byId("bucket").value, key: byId("key").value };
-  history.replaceState(null, "", `?${new URLSearchParams(lookup)}`);
+  const [bucket, key] = [byId("bucket").value, byId("key").value];
+  lookup = watch(bucket, key);
+  history.replaceState(null, "", `?${new URLSearchParams({ bucket, key })}`);
   updateLookup();
 });
 const query = new URLSearchParams(location.search);
 if (query.get("key")) {
-  lookup = { bucket: query.get("bucket") ?? "carts", key: query.get("key") };
+  lookup = watch(query.get("bucket") ?? "carts", query.get("key"));
   byId("key").value = lookup.key;
 }
-[updateDev, updateCluster, updateLookup].forEach(poll);
+[updateDev, updateCluster, updateLookup, updateStory].forEach(poll);

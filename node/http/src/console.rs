@@ -1,6 +1,6 @@
 //! The console: one page that shows the ring, its nodes, their load, and the replicas of a key.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use axum::{
     Extension,
@@ -9,12 +9,12 @@ use axum::{
     response::IntoResponse,
 };
 use cartwheel_client::{
-    Client, Directory, Error, Kind, Line, LocalReplica, Options, Target,
+    Client, Directory, Dot, Error, Kind, Line, LocalReplica, NodeId, Options, Target,
     members::{Member, MemberStatus},
     service::Status,
     verdict,
 };
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -119,13 +119,25 @@ pub(crate) async fn copies(
         let replica = read_replica(client, &key, is_cart, options).await;
         let is_owner = owners.contains(&node);
         let is_listed = is_owner || replica.as_ref().is_ok_and(|replica| replica.is_stored);
-        let mut copy = describe(replica);
-        copy["name"] = json!(node.name);
-        copy["is_owner"] = is_owner.into();
-        is_listed.then_some(copy)
+        is_listed.then_some((&node.name, is_owner, replica))
     });
-    let copies: Vec<Json> = join_all(copies).await.into_iter().flatten().collect();
-    Ok(ReadAnswer(json!({ "partition": partition, "copies": copies })))
+    let (copies, writers) = join(join_all(copies), writers(client, &ring)).await;
+    let copies = copies.into_iter().flatten().map(|(name, is_owner, replica)| {
+        let mut copy = describe(replica, &writers);
+        copy["name"] = json!(name);
+        copy["is_owner"] = is_owner.into();
+        copy
+    });
+    Ok(ReadAnswer(json!({ "partition": partition, "copies": Vec::from_iter(copies) })))
+}
+
+/// Returns the name of the member for each incarnation that a reachable member knows.
+async fn writers<'a>(client: &Client, ring: &'a Directory) -> BTreeMap<u64, &'a str> {
+    let statuses = ring.members.iter().map(|node| client.status_at(&node.address, NODE_TIMEOUT));
+    // What only a silent node knows stays unnamed.
+    let statuses = join_all(statuses).await.into_iter().flatten();
+    let named = |(incarnation, node)| Some((incarnation, &*ring.member(NodeId(node))?.name));
+    statuses.flat_map(|status| status.known_incarnations).filter_map(named).collect()
 }
 
 /// Reads one node's replica, with a line of text for each cart item or sibling.
@@ -137,7 +149,10 @@ async fn read_replica(
 ) -> Result<LocalReplica<Vec<String>>, Error> {
     if is_cart {
         let replica = client.cart_with(key, options).show_local().await?;
-        return Ok(in_lines(replica, |item: Line| format!("{} × {}", item.quantity, item.sku)));
+        return Ok(in_lines(replica, |Line { sku, attributes, quantity, .. }| match attributes {
+            Some(attributes) => format!("{quantity} × {sku} {attributes}"),
+            None => format!("{quantity} × {sku}"),
+        }));
     }
     let replica = client.get_local(key.as_bytes(), &options).await?;
     Ok(in_lines(replica, |value| String::from_utf8_lossy(&value).chars().take(200).collect()))
@@ -157,10 +172,18 @@ fn in_lines<T>(
     }
 }
 
-fn describe(replica: Result<LocalReplica<Vec<String>>, Error>) -> Json {
+fn describe(
+    replica: Result<LocalReplica<Vec<String>>, Error>,
+    writers: &BTreeMap<u64, &str>,
+) -> Json {
+    let entry = |Dot { actor, counter }: Dot| {
+        let node = writers.get(&actor.incarnation.0);
+        json!({ "node": node, "actor": actor.to_string(), "counter": counter })
+    };
     match replica {
         Ok(LocalReplica { content, clock, digest, hint_targets, .. }) => {
             let digest = format!("{digest:032x}");
+            let clock = Vec::from_iter(clock.into_iter().map(entry));
             json!({ "content": content, "clock": clock, "digest": digest, "owes": hint_targets })
         }
         // The socket's error would tell the reader nothing more.

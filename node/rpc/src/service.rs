@@ -183,6 +183,9 @@ pub struct Status {
     pub cluster: u64,
     /// A random id that changes with every start of the process.
     pub incarnation: u64,
+    /// The incarnations that this node can attribute, each with its node's id: its own recent ones,
+    /// and the latest of each peer.
+    pub known_incarnations: Vec<(u64, u64)>,
     /// The version of the binary, which also marks a build with mutants.
     pub version: String,
     /// The node's current view, formatted like [`ViewSeen::id`](crate::members::ViewSeen::id).

@@ -350,6 +350,7 @@ impl Starting {
             store: store.id.clone(),
             cluster,
             incarnation,
+            incarnations: identity.incarnations.clone(),
             engine_kind: store.engine_kind,
             engine: store.engine.clone(),
             space: space.clone(),

@@ -36,7 +36,7 @@ use crate::{
     shard::{Reply, Router, ShardStatus, pool::pending},
     store::StoreId,
     system::process::resident_bytes,
-    transport::{Dropped, PeerTransport, TcpPeers},
+    transport::{Dropped, Incarnations, PeerTransport, TcpPeers},
 };
 
 /// The version of the binary, with a suffix for builds that include mutants.
@@ -53,6 +53,7 @@ pub(crate) struct NodeHandle {
     pub(crate) store: StoreId,
     pub(crate) cluster: ClusterId,
     pub(crate) incarnation: Incarnation,
+    pub(crate) incarnations: Arc<Incarnations>,
     pub(crate) engine_kind: EngineKind,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) space: Arc<Space>,
@@ -346,11 +347,16 @@ impl NodeService for NodeHandle {
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
         let of_certificate = self.tls.iter().flat_map(Tls::problems);
         let tokens = self.tokens.as_ref().map(|report| report.borrow().clone());
+        let history = self.incarnations.history();
+        let own = history.runs().iter().map(|run| (run.incarnation.0, self.id().0));
+        let peers = self.incarnations.known().into_iter();
+        let of_peers = peers.map(|peer| (peer.run.incarnation.0, peer.node.0));
         Status {
             node: self.store.id.0,
             name: self.store.name.clone(),
             cluster: self.cluster.0,
             incarnation: self.incarnation.0,
+            known_incarnations: own.chain(of_peers).collect(),
             version: VERSION.to_owned(),
             view: self.view_text(),
             engine: self.engine_kind.to_string(),

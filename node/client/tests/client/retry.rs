@@ -4,7 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use cartwheel_client::{
-    Ambiguity, Client, ClientConfig, ConnectOptions, Error, Options, Target, Written, new_add_id,
+    Ambiguity, AtomicError, Client, ClientConfig, ConnectOptions, Error, Options, Resolver, Target,
+    Written, new_add_id,
 };
 use cartwheel_protocol::{
     bucket::BucketName,
@@ -327,4 +328,49 @@ async fn unknown_addition_is_retried_under_the_id_that_was_sent_last() {
     cart.change(&[], &[error.addition]).await.unwrap();
     let requests = cluster.nodes[0].requests();
     assert_eq!(requests[1].operation, requests[2].operation);
+}
+
+/// Stores one byte, and keeps the larger of two.
+struct Largest;
+
+impl Resolver for Largest {
+    type Value = u8;
+
+    fn decode(&self, bytes: &[u8]) -> Result<u8, String> {
+        bytes.first().copied().ok_or_else(|| "no byte".to_owned())
+    }
+
+    fn encode(&self, value: &u8) -> Vec<u8> {
+        vec![*value]
+    }
+
+    fn merge(&self, left: u8, right: u8) -> u8 {
+        left.max(right)
+    }
+}
+
+#[tokio::test]
+async fn update_reads_again_after_the_sibling_limit() {
+    let (cluster, client) = cluster().await;
+    let read = || Act::Answer(nothing_found("k"));
+    let full = refused(Refusal::TooManySiblings(64));
+    cluster.nodes[0].will([read(), full, read(), Act::Answer(WRITTEN)]);
+    let options = registers(60_000).at(Target::Only(node_id(0)));
+    assert_eq!(client.update("k", &Largest, &options, |_| 7).await, Ok((7, ACKNOWLEDGED)));
+    let sent = operations(cluster.nodes[0].requests());
+    assert!(matches!(sent[2..], [Operation::Get, Operation::Put { .. }]), "{sent:?}");
+}
+
+#[tokio::test]
+async fn plain_writes_and_atomic_updates_never_share_a_bucket() {
+    let (cluster, client) = cluster().await;
+    let orders = Options::bucket("orders");
+    let refusal =
+        Error::Invalid("the bucket orders is atomic, so a write needs a condition".into());
+    assert_eq!(client.put("k", None, b"v", &orders).await, Err(refusal.clone()));
+    assert_eq!(client.delete("k", None, &orders).await, Err(refusal.clone()));
+    assert_eq!(client.update("k", &Largest, &orders, |_| 7).await, Err(refusal));
+    let swapped = client.atomic(Options::default()).compare_and_swap("k", None, Some(b"v")).await;
+    assert!(matches!(swapped, Err(AtomicError::Rejected(Error::Invalid(_)))), "{swapped:?}");
+    assert!(cluster.nodes.iter().all(|node| node.requests().is_empty()));
 }

@@ -18,7 +18,7 @@ use cartwheel_client::{
 };
 use cartwheel_protocol::{
     BarrierStatus, PassScope,
-    bucket::Bucket,
+    bucket::{Bucket, BucketName, Kind},
     format,
     id::{ClusterId, NodeId, Zone},
     key::{Partition, Partitions},
@@ -265,7 +265,10 @@ fn view() -> View {
         zone: Zone("z".into()),
         weight: 1,
     };
-    let layout = Layout::form((1..=3).map(member), Partitions::new(1).unwrap(), Bucket::built_in());
+    let mut buckets = Bucket::built_in();
+    let orders = Bucket::new(BucketName::new("orders").unwrap(), Kind::Register, 3);
+    buckets.push(Bucket { is_atomic: true, ..orders });
+    let layout = Layout::form((1..=3).map(member), Partitions::new(1).unwrap(), buckets);
     View::new(Arc::new(layout.unwrap()))
 }
 

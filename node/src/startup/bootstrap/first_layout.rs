@@ -47,7 +47,7 @@ pub(super) fn first_layout(
     let zones: BTreeSet<_> = nodes.iter().map(|node| &node.member.zone).collect();
     let system = BucketName::new(SYSTEM_BUCKET).expect("the name is valid");
     let mut buckets = Bucket::built_in();
-    buckets.push(Bucket::new(system, Kind::Register, SYSTEM_N));
+    buckets.push(Bucket { is_atomic: true, ..Bucket::new(system, Kind::Register, SYSTEM_N) });
     buckets.extend(cluster.buckets.iter().cloned());
     let buckets = buckets.into_iter().map(|bucket| match cluster.spread {
         Some(spread) => Bucket { spread, ..bucket },
