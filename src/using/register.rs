@@ -1,8 +1,9 @@
-//! `cartwheel put`, `get` and `delete`: registers, with siblings and contexts.
+//! `cartwheel put`, `get` and `delete`: registers, with siblings and contexts, and atomic
+//! registers, with versions.
 
 use std::{fs::File, io::Read as _, path::PathBuf};
 
-use cartwheel_client::{Context, Found, Written};
+use cartwheel_client::{AtomicError, Client, Context, Found, Options, Versioned, Written};
 use cartwheel_protocol::limits::MAX_VALUE;
 use serde_json::json;
 
@@ -19,8 +20,10 @@ use crate::{
   cartwheel put colour blue --context 01…    # replace the values that a get returned
   cartwheel put colour green -w 1
   cartwheel put photo --file photo.png
+  cartwheel put 17 claimed --bucket orders --if-absent
 
-Without --context the write is concurrent with existing values, so it becomes a sibling.")]
+Without --context the write is concurrent with existing values, so it becomes a sibling. A write to
+an atomic bucket needs --if-absent or --if-version instead.")]
 pub(crate) struct PutArgs {
     /// Key
     key: String,
@@ -35,6 +38,12 @@ pub(crate) struct PutArgs {
     /// Causal context from `get`; the values of that read are replaced
     #[arg(long, value_name = "HEX")]
     context: Option<String>,
+    /// In an atomic bucket, write only if the key has this version, which `get` prints
+    #[arg(long, value_name = "VERSION", conflicts_with = "context")]
+    if_version: Option<u64>,
+    /// In an atomic bucket, write only if the key has no value
+    #[arg(long, conflicts_with_all = ["context", "if_version"])]
+    if_absent: bool,
     /// Bucket
     #[arg(long, default_value = "default", value_name = "NAME")]
     bucket: String,
@@ -72,7 +81,8 @@ pub(crate) struct GetArgs {
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   cartwheel delete colour                    # read the key, then delete the values found
-  cartwheel delete colour --context 01…")]
+  cartwheel delete colour --context 01…
+  cartwheel delete 17 --bucket orders --if-version 2")]
 pub(crate) struct DeleteArgs {
     /// Key
     key: String,
@@ -81,6 +91,9 @@ pub(crate) struct DeleteArgs {
     /// Causal context from `get`; only the values of that read are deleted
     #[arg(long, value_name = "HEX")]
     context: Option<String>,
+    /// In an atomic bucket, delete only if the key has this version, which `get` prints
+    #[arg(long, value_name = "VERSION", conflicts_with = "context")]
+    if_version: Option<u64>,
     /// Bucket
     #[arg(long, default_value = "default", value_name = "NAME")]
     bucket: String,
@@ -98,6 +111,10 @@ pub(crate) fn put(args: &PutArgs) -> Result<Exit, Failure> {
     block_on(async {
         let client = args.target.connect().await?;
         let options = args.target.options(&args.bucket, &args.quorum);
+        if args.if_absent || args.if_version.is_some() {
+            let swapped = swap(&client, options, &key, args.if_version, Some(&value)).await?;
+            return print_version(&swapped, args.target.json);
+        }
         let put = client.put(&key, context.as_ref(), &value, &options).await;
         print_written(
             &put.map_err(|error| failure_in(&client, &args.bucket, error))?,
@@ -112,9 +129,22 @@ pub(crate) fn get(args: &GetArgs) -> Result<Exit, Failure> {
     block_on(async {
         let client = args.target.connect().await?;
         let options = args.target.options(&args.bucket, &args.quorum);
-        let found = client.get(&key, &options).await;
-        let found = found.map_err(|error| failure_in(&client, &args.bucket, error))?;
-        if args.raw { show_raw(&found) } else { show(&found, args.target.json) }
+        let failure = |error| failure_in(&client, &args.bucket, error);
+        if client.is_atomic(&options).await.map_err(failure)? {
+            let current = client.atomic(options).get(&key).await;
+            let current = current.map_err(|error| atomic_failure(&client, &args.bucket, error))?;
+            let values = current.value.as_slice();
+            return if args.raw {
+                show_raw(values)
+            } else {
+                show_atomic(&current, args.target.json)
+            };
+        }
+        let found = client.get(&key, &options).await.map_err(failure)?;
+        if !args.target.json {
+            warn_if_degraded(found.degraded, found.owners);
+        }
+        if args.raw { show_raw(&found.values) } else { show(&found, args.target.json) }
     })
 }
 
@@ -125,10 +155,43 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<Exit, Failure> {
     block_on(async {
         let client = args.target.connect().await?;
         let options = args.target.options(&args.bucket, &args.quorum);
+        if args.if_version.is_some() {
+            let swapped = swap(&client, options, &key, args.if_version, None).await?;
+            return print_version(&swapped, args.target.json);
+        }
         let failure = |error| failure_in(&client, &args.bucket, error);
         let deleted = client.delete(&key, context.as_ref(), &options).await.map_err(failure)?;
         print_written(&deleted, args.target.json)
     })
+}
+
+/// Changes an atomic register if it has `version`, or without one, if it has no value.
+async fn swap(
+    client: &Client,
+    options: Options,
+    key: &[u8],
+    version: Option<u64>,
+    new: Option<&[u8]>,
+) -> Result<Versioned, Failure> {
+    let bucket = options.bucket.clone();
+    let condition = |current: &Versioned| match version {
+        Some(version) => current.version == version,
+        None => current.value.is_none(),
+    };
+    let swapped = client.atomic(options).swap_if(key, condition, new).await;
+    swapped.map_err(|error| atomic_failure(client, &bucket, error))
+}
+
+fn atomic_failure(client: &Client, bucket: &str, error: AtomicError) -> Failure {
+    match error {
+        AtomicError::Rejected(cause) => failure_in(client, bucket, cause),
+        AtomicError::ConditionFailed(_) | AtomicError::Unavailable(_) => {
+            Failure::new(Exit::Failed, error)
+        }
+        AtomicError::Unknown(_) | _ => {
+            Failure::new(Exit::Unknown, format!("{error}; `get` shows its current value"))
+        }
+    }
 }
 
 fn parse(context: &str) -> Result<Context, Failure> {
@@ -154,9 +217,9 @@ fn value(args: &PutArgs) -> Result<Vec<u8>, Failure> {
 }
 
 /// Writes the only value, byte for byte. Siblings are refused: a pipe cannot choose among them.
-fn show_raw(found: &Found) -> Result<Exit, Failure> {
-    let [value] = &found.values[..] else {
-        let count = found.values.len();
+fn show_raw(values: &[Vec<u8>]) -> Result<Exit, Failure> {
+    let [value] = values else {
+        let count = values.len();
         return Err(Failure::new(
             Exit::Failed,
             format!("there are {count} values, and --raw needs exactly one"),
@@ -190,6 +253,7 @@ fn show(found: &Found, is_json: bool) -> Result<Exit, Failure> {
         output::json(&json!({
             "values": found.values.iter().map(|value| as_json(value)).collect::<Vec<_>>(),
             "context": found.context.to_string(),
+            "degraded": found.degraded,
             "owners": found.owners,
             "fallbacks": found.fallbacks,
         }))?;
@@ -205,7 +269,38 @@ fn show(found: &Found, is_json: bool) -> Result<Exit, Failure> {
         }
     }
     output::line(format!("context {}", found.context));
+    output::line(format!("read: owners {}, fallbacks {}", found.owners, found.fallbacks));
     Ok(Exit::Done)
+}
+
+fn show_atomic(current: &Versioned, is_json: bool) -> Result<Exit, Failure> {
+    let value = current.value.as_deref();
+    if is_json {
+        let values = Vec::from_iter(value.map(as_json));
+        output::json(&json!({ "values": values, "version": current.version }))?;
+        return Ok(Exit::Done);
+    }
+    output::line(value.map_or_else(|| "no value".to_owned(), as_text));
+    print_version(current, false)
+}
+
+fn print_version(Versioned { version, .. }: &Versioned, is_json: bool) -> Result<Exit, Failure> {
+    if is_json {
+        output::json(&json!({ "version": version }))?;
+    } else {
+        output::line(format!("version {version}"));
+    }
+    Ok(Exit::Done)
+}
+
+/// Warns that a read gave up waiting for its owners, of which `owners` answered.
+pub(crate) fn warn_if_degraded(is_degraded: bool, owners: u8) {
+    if is_degraded {
+        output::warning(format!(
+            "the read was degraded, so it may have missed writes: {owners} of the key's owners \
+             answered in time (see `cartwheel status`)"
+        ));
+    }
 }
 
 /// The number of copies of a write, as an object.

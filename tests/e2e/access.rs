@@ -181,7 +181,7 @@ fn tls_node_authorizes_certificates_of_its_ca_by_role() {
     for reserved in [
         &["list", "--bucket", "system"][..],
         &["get", "k", "--bucket", "system"],
-        &["put", "k", "junk", "--bucket", "system"],
+        &["put", "k", "junk", "--bucket", "system", "--if-absent"],
     ] {
         let (code, said) = as_who(&client, &[reserved, &["--node", &address]].concat());
         assert!(code == 1 && said.contains("forbidden"), "{code}: {said}");

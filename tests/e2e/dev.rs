@@ -29,18 +29,18 @@ fn example(name: &str, node: &str) -> String {
 
 /// A change prints its add_id and the number of its copies, and is repeated under that id.
 fn change_again(node: &str, other: &str) {
-    let id = json(node, &["cart", "add", "bob", "milk"])["add_id"].clone();
+    let id = json(node, &["cart", "add", "bob", "milk"])["add_ids"][0].clone();
     let cancel = id.as_str().expect("an add_id");
-    let change = ["cart", "change", "bob", "--cancel", cancel, "--add", "tea"];
+    let change = ["cart", "change", "bob", "--remove", cancel, "--add", "tea"];
     let changed = json(node, &change);
     assert!(changed["slots"].as_u64() >= Some(2) && changed["zones"].is_u64(), "{changed}");
-    let again = changed["add_id"].as_str().expect("it says under which id");
+    let again = changed["add_ids"][0].as_str().expect("it says under which id");
     json(other, &[&change[..], &["--again", again]].concat());
     let items = json(node, &["cart", "show", "bob"])["items"].clone();
     assert_eq!(items.as_array().map(Vec::len), Some(1), "{items}");
     assert_eq!((&items[0]["sku"], &items[0]["quantity"]), (&"tea".into(), &1.into()));
     let removed = json(other, &["cart", "remove", "bob", "tea"]);
-    assert_eq!(removed["cancelled"], serde_json::json!([again]));
+    assert_eq!(removed["removed"], serde_json::json!([again]));
     assert!(removed["nodes"].as_u64() >= Some(2), "{removed}");
 }
 
@@ -74,7 +74,7 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
     json(nodes[0], &["put", "colour", "red"]);
     assert_eq!(json(nodes[1], &["get", "colour"])["values"], serde_json::json!(["red"]));
     let added = json(nodes[1], &["cart", "add", "ann", "milk", "2"]);
-    let id = added["add_id"].as_str().expect("it says under which id");
+    let id = added["add_ids"][0].as_str().expect("it says under which id");
     json(nodes[0], &["cart", "add", "ann", "milk", "2", "--again", id]);
     let shown = json(nodes[2], &["cart", "show", "ann"]);
     assert_eq!(
@@ -83,6 +83,9 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
         "an addition that is made again counts once"
     );
     change_again(nodes[0], nodes[1]);
+    json(nodes[0], &["put", "17", "claimed", "--bucket", "orders", "--if-absent"]);
+    let order = json(nodes[1], &["get", "17", "--bucket", "orders"]);
+    assert_eq!(order, serde_json::json!({ "values": ["claimed"], "version": 1 }));
     bytes_come_back(dir.path(), nodes[2]);
     let status = json(nodes[0], &["status"]);
     assert_eq!(status["nodes"].as_array().map(Vec::len), Some(5), "{status}");

@@ -9,6 +9,7 @@ mod backups;
 mod bench;
 mod bootstrap;
 mod campaigns;
+mod cart;
 mod certificates;
 mod cluster;
 mod command;

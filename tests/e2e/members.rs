@@ -194,23 +194,24 @@ fn buckets_are_created_listed_and_set() {
         let cluster = TestCluster::start(3).await;
         let node = cluster.nodes.addresses()[0].to_string();
         let list = || json(&node, &["bucket", "list"]);
-        let orders = |buckets: &Value| {
-            let orders = buckets.as_array()?.iter().find(|bucket| bucket["name"] == "orders")?;
-            Some((orders["r"].clone(), orders["w"].clone()))
+        let wishes = |buckets: &Value| {
+            let wishes = buckets.as_array()?.iter().find(|bucket| bucket["name"] == "wishes")?;
+            Some((wishes["r"].clone(), wishes["w"].clone()))
         };
-        done(&node, &["bucket", "create", "orders", "--kind", "cart"]);
-        until("the bucket is listed", list, |buckets| orders(buckets).is_some()).await;
-        first_addition(&node, "orders").await;
-        done(&node, &["bucket", "set", "orders", "-r", "1", "-w", "3"]);
-        let are_set = |buckets: &Value| orders(buckets) == Some((json!(1), json!(3)));
+        done(&node, &["bucket", "create", "wishes", "--kind", "cart"]);
+        until("the bucket is listed", list, |buckets| wishes(buckets).is_some()).await;
+        first_addition(&node, "wishes").await;
+        done(&node, &["bucket", "set", "wishes", "-r", "1", "-w", "3"]);
+        let are_set = |buckets: &Value| wishes(buckets) == Some((json!(1), json!(3)));
         let buckets = until("r and w are set", list, are_set).await;
         let rows: &[Row<'_>] = &[
             (&["bucket", "create", "Bad Name"], 254, "1 to 64"),
             (&["bucket", "create", "x", "--kind", "list"], 254, "register, cart"),
             (&["bucket", "create", "x", "-n", "0"], 254, "n"),
             (&["bucket", "create", "x", "--strict-r", "1", "--strict-w", "1"], 254, "strict"),
+            (&["bucket", "create", "x", "--atomic", "--kind", "cart"], 254, "atomic bucket must"),
             (&["bucket", "set", "nowhere", "-r", "1"], 254, "unknown bucket 'nowhere'"),
-            (&["bucket", "set", "orders", "-w", "4"], 1, "expected 1 to n"),
+            (&["bucket", "set", "wishes", "-w", "4"], 1, "expected 1 to n"),
         ];
         check(&node, rows);
         let after = json(&node, &["bucket", "list"]);

@@ -66,8 +66,15 @@ fn out_of_bounds_input_is_refused_and_stores_nothing() {
             (&["get", "k", "-r", "1", "--strict"], 1, "at least 2"),
             (&["put", "k", "v", "--context", "zz"], 254, "corrupt"),
             (&["put", "k", "v", "--context", "0102030405"], 254, "corrupt"),
-            (&["cart", "change", "k", "--cancel", "tea"], 254, "add_id"),
+            (&["cart", "change", "k", "--remove", "tea"], 254, "add_id"),
             (&["cart", "add", "k", "milk", "--again", "tea"], 254, "add_id"),
+            (&["cart", "add", "k", "milk", "--attributes", "{size"], 254, "not JSON"),
+            (&["cart", "change", "k"], 254, "--remove"),
+            (&["cart", "change", "k", "--add", "milk=two"], 254, "SKU[=QUANTITY"),
+            (&["put", "k", "v", "--bucket", "orders"], 254, "is atomic"),
+            (&["delete", "k", "--bucket", "orders"], 254, "is atomic"),
+            (&["put", "k", "v", "--if-absent"], 254, "is not atomic"),
+            (&["put", "k", "v", "--bucket", "orders", "--if-version", "7"], 1, "at version 0"),
             (&["reap", "--wait", "32d"], 254, "0s to 31d"),
             (&["record", "accept-loss", "default", "k", "--at", "n1"], 1, "not corrupt"),
             (&["record", "accept-loss", "default", "k", "--at", "n9"], 254, "unknown node 'n9'"),
@@ -136,7 +143,7 @@ fn below_the_reserve_of_free_space_writes_are_refused_and_reads_go_on() {
             &[&["put", "k", "v"], &["put", "k", "v", "--strict"], &["cart", "add", "k", "milk"]];
         let rows: Vec<Row<'_>> = rows.iter().map(|row| (&row[..], 1, "short of space")).collect();
         check(&node, &rows);
-        for row in [&["delete", "k"][..], &["cart", "change", "k", "--cancel", &id]] {
+        for row in [&["delete", "k"][..], &["cart", "change", "k", "--remove", &id]] {
             let (code, said) = cartwheel(&[row, &["--node", &node]].concat());
             assert_eq!(code, 0, "{said}");
         }

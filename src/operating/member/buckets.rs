@@ -18,9 +18,10 @@ use crate::{
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   cartwheel bucket list
-  cartwheel bucket create orders --kind cart
+  cartwheel bucket create wish-lists --kind cart
+  cartwheel bucket create orders --atomic
   cartwheel bucket create logins --conflict last-write-wins -n 2
-  cartwheel bucket set orders -r 1 -w 3
+  cartwheel bucket set wish-lists -r 1 -w 3
   cartwheel bucket set carts --spread zone && cartwheel wait
   cartwheel bucket delete orders --with-all-keys")]
 pub(crate) struct BucketArgs {
@@ -45,6 +46,9 @@ enum BucketCommand {
         /// Conflict resolution for concurrent writes
         #[arg(long, default_value = "siblings", value_parser = ["siblings", "last-write-wins"])]
         conflict: String,
+        /// Make every key an atomic register, with linearizable reads and conditional writes only
+        #[arg(long)]
+        atomic: bool,
         /// What W counts [default: zone with 3 or more zones and more than W, else node]
         #[arg(long, value_parser = ["node", "zone"])]
         spread: Option<String>,
@@ -103,6 +107,7 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                 name,
                 kind,
                 conflict,
+                atomic,
                 spread,
                 n,
                 strict_r,
@@ -127,6 +132,7 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                     } else {
                         Conflict::LastWriteWins
                     },
+                    is_atomic: *atomic,
                     spread,
                     strict_r: strict_r.unwrap_or(majority),
                     strict_w,
@@ -205,7 +211,7 @@ async fn buckets(target: &Target) -> Result<Exit, Failure> {
         [
             format!("{name}{reserved}{closed}"),
             kind.to_string(),
-            conflict.to_string(),
+            if bucket.is_atomic { "atomic".to_owned() } else { conflict.to_string() },
             spread.to_string(),
             n.to_string(),
             r.to_string(),

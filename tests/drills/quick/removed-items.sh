@@ -4,7 +4,7 @@ set_up
 recipe backup
 write_additions later
 
-removed=$(cartwheel cart remove ann first --strict --json | jq -er '.cancelled[0]')
+removed=$(cartwheel cart remove ann first --strict --json | jq -er '.removed[0]')
 recipe reclaim
 fails check_additions
 

@@ -1,0 +1,73 @@
+//! `cartwheel cart`: lines, settings, sessions and degraded reads.
+
+use serde_json::{Value, json};
+
+use crate::{
+    cluster::{TestCluster, run},
+    refusals::{check, json},
+};
+
+const MEDIUM: &str = r#"{"size":"M"}"#;
+
+fn quantities(node: &str) -> Vec<Value> {
+    let shown = json(node, &["cart", "show", "ann", "-r", "3"]);
+    let lines = shown["items"].as_array().expect("a list of lines");
+    lines.iter().map(|line| line["quantity"].clone()).collect()
+}
+
+#[test]
+fn lines_are_added_set_removed_and_cleared() {
+    run(async {
+        let cluster = TestCluster::start(3).await;
+        let node = &cluster.nodes.addresses()[0].to_string();
+        let shirt = format!("shirt=4={MEDIUM}");
+        let add = ["cart", "change", "ann", "--add", "milk=2", "--add", "shirt", "--add", &shirt];
+        let added = json(node, &add);
+        assert_eq!(quantities(node), [2, 1, 4]);
+
+        let seen = added["add_ids"][0].as_str().expect("an add_id");
+        json(node, &["cart", "set", "ann", "milk", "3", "--seen", seen]);
+        json(node, &["cart", "set", "ann", "milk", "3", "--seen", seen]);
+        assert_eq!(quantities(node), [3, 1, 4], "concurrent settings do not add up");
+        json(node, &["cart", "set", "ann", "milk", "1"]);
+        json(node, &["cart", "remove", "ann", "shirt", "--attributes", MEDIUM]);
+        assert_eq!(quantities(node), [1, 1]);
+        json(node, &["cart", "clear", "ann"]);
+        assert_eq!(quantities(node), [0; 0]);
+        cluster.nodes.stop().await;
+    });
+}
+
+#[test]
+fn degraded_read_says_so_and_a_session_supplies_its_changes() {
+    run(async {
+        // The only owner has the cart, so a fallback answers without it.
+        let cluster = TestCluster::start(3).await;
+        cluster.run("bucket create single --kind cart -n 1");
+        cluster.run("wait");
+        let owner = cluster.nodes.owners("single", "ann").await.expect("owners")[0].0;
+        let node = &cluster.nodes.addresses()[(owner + 1) % 3].to_string();
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = dir.path().join("token").display().to_string();
+        let session = ["--bucket", "single", "--session", &file];
+        json(node, &[&["cart", "add", "ann", "milk"], &session[..]].concat());
+        cluster.kill(owner).await;
+
+        let shown = json(node, &[&["cart", "show", "ann"], &session[..]].concat());
+        assert_eq!((&shown["degraded"], &shown["owners"]), (&json!(true), &json!(0)));
+        assert_eq!(shown["items"][0]["additions"][0]["from_session"], true, "{shown}");
+        check(
+            node,
+            &[
+                (&["cart", "show", "ann", "--bucket", "single"], 0, "read was degraded"),
+                (
+                    &["cart", "remove", "ann", "milk", "--bucket", "single"],
+                    2,
+                    "nothing was removed",
+                ),
+                (&[&["cart", "show", "bob"], &session[..]].concat(), 254, "a file for each cart"),
+            ],
+        );
+        cluster.nodes.stop().await;
+    });
+}
