@@ -115,6 +115,7 @@ pub(crate) fn put(args: &PutArgs) -> Result<Exit, Failure> {
             let swapped = swap(&client, options, &key, args.if_version, Some(&value)).await?;
             return print_version(&swapped, args.target.json);
         }
+        refuse_atomic(&client, &options, "--if-absent or --if-version").await?;
         let put = client.put(&key, context.as_ref(), &value, &options).await;
         print_written(
             &put.map_err(|error| failure_in(&client, &args.bucket, error))?,
@@ -130,7 +131,7 @@ pub(crate) fn get(args: &GetArgs) -> Result<Exit, Failure> {
         let client = args.target.connect().await?;
         let options = args.target.options(&args.bucket, &args.quorum);
         let failure = |error| failure_in(&client, &args.bucket, error);
-        if client.is_atomic(&options).await.map_err(failure)? {
+        if client.bucket(&options).await.map_err(failure)?.is_atomic {
             let current = client.atomic(options).get(&key).await;
             let current = current.map_err(|error| atomic_failure(&client, &args.bucket, error))?;
             let values = current.value.as_slice();
@@ -159,10 +160,20 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<Exit, Failure> {
             let swapped = swap(&client, options, &key, args.if_version, None).await?;
             return print_version(&swapped, args.target.json);
         }
+        refuse_atomic(&client, &options, "--if-version").await?;
         let failure = |error| failure_in(&client, &args.bucket, error);
         let deleted = client.delete(&key, context.as_ref(), &options).await.map_err(failure)?;
         print_written(&deleted, args.target.json)
     })
+}
+
+/// Refuses a plain write to an atomic bucket as the client would, but names the missing `flags`.
+async fn refuse_atomic(client: &Client, options: &Options, flags: &str) -> Result<(), Failure> {
+    let name = &options.bucket;
+    if client.bucket(options).await.map_err(|error| failure_in(client, name, error))?.is_atomic {
+        return Err(Failure::arguments(format!("the bucket {name} is atomic; add {flags}")));
+    }
+    Ok(())
 }
 
 /// Changes an atomic register if it has `version`, or without one, if it has no value.

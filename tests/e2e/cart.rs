@@ -1,5 +1,6 @@
 //! `cartwheel cart`: lines, settings, sessions and degraded reads.
 
+use cartwheel_harness::cluster::Cluster;
 use serde_json::{Value, json};
 
 use crate::{

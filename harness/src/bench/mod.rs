@@ -127,7 +127,12 @@ impl Target {
             None => args.against.clone(),
         };
         let client = SharedClient::new(addresses);
-        client.connect().await.context("no node is reachable")?;
+        let layout = client.connect().await.context("no node is reachable")?.directory();
+        let name = &args.bucket;
+        anyhow::ensure!(
+            !layout.is_some_and(|layout| layout.bucket(name).is_some_and(|of| of.is_atomic)),
+            "the bucket {name} is atomic, and refuses plain writes; choose another --bucket"
+        );
         Ok(Self { own, client })
     }
 

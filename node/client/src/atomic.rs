@@ -210,7 +210,7 @@ impl Atomic {
 
     /// Refuses a bucket in which a plain write could erase a promise (rule A3).
     async fn check_bucket(&self, options: &Options) -> Result<(), Error> {
-        if self.client.is_atomic(options).await? {
+        if self.client.bucket(options).await?.is_atomic {
             return Ok(());
         }
         Err(Error::Invalid(format!(

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
+    bucket::Bucket,
     bucket::Kind,
     id::AddId,
     object::{Entry, Object},
@@ -231,16 +232,16 @@ impl Client {
         self.write(key, Operation::Delete { context: Some(context.0) }, &rest).await
     }
 
-    /// Returns whether the bucket of `options` is atomic. That never changes, so the layout is
-    /// fetched only if the cached one lacks the bucket.
+    /// Returns the definition of the bucket of `options`. The layout is fetched only if the cached
+    /// one lacks the bucket, so settings that can change may be out of date.
     ///
     /// # Errors
     /// Returns [`Refusal::UnknownBucket`] if the fetched layout lacks it too, and
     /// [`Error::Unreachable`] if no node returns one in time.
-    pub async fn is_atomic(&self, options: &Options) -> Result<bool, Error> {
-        let find = |directory: Arc<Directory>| Some(directory.bucket(&options.bucket)?.is_atomic);
-        if let Some(is_atomic) = self.directory().and_then(find) {
-            return Ok(is_atomic);
+    pub async fn bucket(&self, options: &Options) -> Result<Bucket, Error> {
+        let find = |directory: Arc<Directory>| directory.bucket(&options.bucket).cloned();
+        if let Some(bucket) = self.directory().and_then(find) {
+            return Ok(bucket);
         }
         options.bucket_name()?;
         let fetched = self.routes.refresh(options.timeout).await.map_err(Error::Unreachable)?;
@@ -249,7 +250,7 @@ impl Client {
 
     /// Refuses a plain write that would corrupt an atomic register (rule A3).
     pub(crate) async fn refuse_atomic(&self, options: &Options) -> Result<(), Error> {
-        if !self.is_atomic(options).await? {
+        if !self.bucket(options).await?.is_atomic {
             return Ok(());
         }
         let bucket = &options.bucket;

@@ -294,7 +294,7 @@ function showStory() {
   const { next, text } = narrate(joinClocks(left), joinClocks(right));
   const box = copies => html("div", { class: "scroll" }, replicaTable(story, copies));
   const link = split ? html("div", { class: "link bad" }, "split")
-    : html("div", { class: "link good" }, "connected");
+    : html("div", { class: "link good" }, "← connected →");
   byId("story").hidden = false;
   show(byId("sides"), box(left), link, box(right));
   show(byId("narration"), html("span", {}, ...text));
@@ -307,13 +307,13 @@ function showStory() {
 
 /** Returns what the clocks of the two sides mean, and the id of the button to press next. */
 function narrate(left, right) {
-  const clock = entries => clockElement(story, entries);
+  const clock = entries => html("span", { class: "clock" }, clockElement(story, entries));
   const [isLeftAhead, isRightAhead] = [!descends(right, left), !descends(left, right)];
   if (split) {
     story.diverged = isLeftAhead && isRightAhead ? [left, right] : null;
     if (story.diverged) {
       return { next: "join", text: [html("b", {}, "The clocks are concurrent. "), "Neither ",
-        clock(left), " nor ", clock(right), " includes the other, so no version may win."] };
+        clock(left), " nor ", clock(right), " includes the other, so a merge must keep both."] };
     }
     if (!isLeftAhead && !isRightAhead) {
       return { next: "add-left", text: [html("b", {}, "The network is split. "),
@@ -327,14 +327,14 @@ function narrate(left, right) {
     return { next: "split", text: ["These are the replicas of the cart ", html("b", {}, story.key),
       ". Follow the four steps to make them diverge and merge, as in the Dynamo paper."] };
   }
-  const owners = story.found.copies.filter(copy => copy.is_owner);
+  const owners = story.found.copies.filter(copy => copy.is_owner && !faults[copy.name]);
   const hasBoth = copy => story.diverged.every(side => descends(copy.clock ?? [], side));
   if (!owners.every(hasBoth)) {
     return { text: [html("b", {}, "Merging… "), "The nodes reconnect and hand off their hints."] };
   }
   return { next: "split", text: [html("b", { class: "good" }, "Merged, and nothing was lost. "),
     clock(story.diverged[0]), " and ", clock(story.diverged[1]), " became ",
-    clock(joinClocks(owners)), " on every owner."] };
+    clock(joinClocks(owners)), " on the owners."] };
 }
 
 function addOnSide(side, sku) {

@@ -32,7 +32,7 @@ use axum::{
     routing::{delete, get, post},
 };
 use cartwheel_client::{
-    Bucket, Client, ClientConfig, ConnectOptions, Error, ErrorCode, Tls,
+    Bucket, Client, ClientConfig, ConnectOptions, Error, Options, Tls,
     service::{LocalNode, TokenReport},
 };
 use tokio::sync::{OnceCell, watch};
@@ -162,17 +162,8 @@ impl Api {
         ConnectOptions { tls: self.tls.clone(), origin, ..ConnectOptions::default() }
     }
 
-    /// Looks up a bucket. Its kind never changes and its name is never reused, so a cached layout
-    /// can be wrong about the kind only by lacking the bucket.
-    async fn bucket(&self, name: &str) -> Result<Bucket, Failure> {
-        let client = self.client().await?;
-        let directory = match client.directory().filter(|known| known.bucket(name).is_some()) {
-            Some(known) => known,
-            None => client.refresh().await?,
-        };
-        directory.bucket(name).cloned().ok_or_else(|| {
-            Failure::new(ErrorCode::UnknownBucket, format!("there is no bucket {name:?}"))
-        })
+    async fn bucket(&self, name: &str) -> Result<Bucket, Error> {
+        self.client().await?.bucket(&Options::bucket(name)).await
     }
 }
 
