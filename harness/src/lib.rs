@@ -14,6 +14,7 @@ pub mod campaign;
 pub mod cluster;
 mod crowd;
 pub mod dev;
+mod http;
 mod options;
 mod orphans;
 pub mod proxy;

@@ -49,8 +49,8 @@ fn status(to: SocketAddr, token: &str, method: &str, path: &str, body: &str) -> 
 async fn token_is_accepted_from_its_creation_until_its_revocation() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("tokens.toml");
-    let options = [("http", "127.0.0.1:0"), ("tokens", &*file.display().to_string())];
-    let cluster = TestCluster::start_with(3, &options).await;
+    let options = [("tokens", &*file.display().to_string())];
+    let cluster = TestCluster::start_serving_http(3, &options).await;
     let node = cluster.nodes.addresses()[0].to_string();
     let web = http(&cluster, 1);
     let cart = "/v1/carts/ann";
@@ -127,8 +127,8 @@ fn status_reports_token_files_that_differ_or_are_broken() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn require_tokens_without_a_file_leaves_only_the_probes() {
-    let options = [("http", "127.0.0.1:0"), ("require-tokens", "true")];
-    let cluster = TestCluster::start_with(2, &options).await;
+    let options = [("require-tokens", "true")];
+    let cluster = TestCluster::start_serving_http(2, &options).await;
     let web = http(&cluster, 0);
     assert_eq!(send(web, "GET", "/health", "", "").0, 200);
     for path in ["/", "/metrics", "/v1/carts/ann"] {

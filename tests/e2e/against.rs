@@ -83,9 +83,15 @@ fn campaign_against_a_running_cluster_heals_its_faults_and_leaves_other_keys_alo
     assert_eq!((code, &results["always-writable"]["judged-count"]), (0, &0.into()), "{said}");
     assert!(said.contains("availability was not judged: the faults are unknown"), "{said}");
     assert!(said.contains("kept the") && !first_cart(&results).contains("empty"), "{said}");
+    assert!(said.contains("no client uses HTTP, because"), "{said}");
 
-    let cas = ["--workload", "cas-register"];
-    let (code, _, said) = campaign(&store, &[&against[..], &short, &cas].concat());
+    let cas = [&against[..], &short, &["--workload", "cas-register"]].concat();
+    let (code, said) = cartwheel(&[&["campaign"], &cas[..]].concat());
+    assert!(code == 254 && said.contains("bucket create atomic --atomic"), "{said}");
+    let create = ["bucket", "create", "atomic", "--atomic", "--node", seed, "--tls", &admin];
+    let (code, said) = cartwheel(&create);
+    assert_eq!(code, 0, "{said}");
+    let (code, _, said) = campaign(&store, &cas);
     assert!(code == 0 && said.contains("kept the registers under campaign-"), "{said}");
 
     write_faults("9m");

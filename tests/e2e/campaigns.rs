@@ -99,6 +99,7 @@ fn atomic_registers_are_linearizable_under_faults() {
         campaign(store.path(), &[&arguments[..], &faults, &RELAXED_TIMEOUTS].concat());
     assert_eq!((code, &results["valid?"]), (0, &Value::Bool(true)), "{said}");
     assert!(results["condition-failed-count"].as_u64() > Some(0), "{results}");
+    assert!(said.contains("over HTTP"), "{said}");
 }
 
 #[test]

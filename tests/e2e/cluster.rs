@@ -55,8 +55,12 @@ impl TestCluster {
 
     /// The same with further options of `serve`.
     pub(crate) async fn start_with_http_and(options: &[(&str, &str)]) -> Self {
-        let options = [&[("http", "127.0.0.1:0")], options].concat();
-        Self::start_with(3, &options).await
+        Self::start_serving_http(3, options).await
+    }
+
+    /// The same with this number of nodes.
+    pub(crate) async fn start_serving_http(nodes: usize, options: &[(&str, &str)]) -> Self {
+        Self::start_as(nodes, options, |spec| spec.first_http_port = Some(0)).await
     }
 
     /// The same with these options of `serve`, without dashes, and their values.
@@ -69,7 +73,8 @@ impl TestCluster {
         Self::start_as(nodes, options, |spec| spec.network = NetworkKind::Proxy).await
     }
 
-    async fn start_as(
+    /// The same with any change of the specification.
+    pub(crate) async fn start_as(
         nodes: usize,
         options: &[(&str, &str)],
         change: impl FnOnce(&mut ClusterSpec),
@@ -156,6 +161,7 @@ impl TestCluster {
             zone: None,
             node: node.map(NodeNumber),
             only: false,
+            is_http: false,
             bucket: "carts".to_owned(),
             key: cart.to_owned(),
             action,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use cartwheel_harness::{
-    cluster::Cluster,
+    cluster::{Cluster, process::NetworkKind},
     fault::{Connections, Link, NodeNumber, Partition, Pause, Shape},
 };
 use serde_json::{Value, json};
@@ -43,8 +43,8 @@ fn hints(nodes: &[Value]) -> u64 {
 #[test]
 fn hints_for_a_dead_node_build_up_and_drain() {
     run(async {
-        let options = [("http", "127.0.0.1:0"), ("shards", "1"), ("suspect-after", "3")];
-        let cluster = TestCluster::start_with(5, &options).await;
+        let options = [("shards", "1"), ("suspect-after", "3")];
+        let cluster = TestCluster::start_serving_http(5, &options).await;
         let console = http(&cluster, 1);
         cluster.kill(0).await;
         // A suspected owner is sent one hint per pass, but all of its hints must be counted.
@@ -107,7 +107,11 @@ fn status_is_served_while_the_first_member_is_paused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn partition_cuts_the_connections_of_the_http_server() {
-    let cluster = TestCluster::start_linked(3, &[("http", "127.0.0.1:0")]).await;
+    let cluster = TestCluster::start_as(3, &[], |spec| {
+        spec.network = NetworkKind::Proxy;
+        spec.first_http_port = Some(0);
+    })
+    .await;
     let alone = http(&cluster, 0);
     let add = || send(alone, "POST", "/v1/carts/ann/items", "", r#"{"sku": "milk"}"#);
     assert_eq!(add().0, 200);

@@ -136,8 +136,8 @@ async fn fuzzed_unauthenticated_requests_are_refused_and_leak_nothing() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("tokens.toml");
     let valid = token(&file, &["shop"]);
-    let options = [("http", "127.0.0.1:0"), ("tokens", &*file.display().to_string())];
-    let cluster = TestCluster::start_with(2, &options).await;
+    let options = [("tokens", &*file.display().to_string())];
+    let cluster = TestCluster::start_serving_http(2, &options).await;
     // No two mutations restore the valid token.
     let callers = [format!("Bearer {}", &valid[..valid.len() / 2]), "Basic YTpi".to_owned()];
     let mut rng = Rng::new(SEED);

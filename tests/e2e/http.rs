@@ -18,7 +18,7 @@ use crate::{
     running::{MAX_WAIT, eventually},
 };
 
-/// The HTTP address of a node, as its log has it.
+/// The HTTP address of a node.
 pub(crate) fn http(cluster: &TestCluster, node: usize) -> SocketAddr {
     cluster.nodes.http_address(NodeNumber(node)).expect("the node has an HTTP port")
 }

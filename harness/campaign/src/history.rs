@@ -14,7 +14,7 @@ use cartwheel_checker::{
     Event, EventType, HistoryWriter, Process, Value,
     cart::{self, CartValue, Shown},
     cas_register,
-    writable::{ERROR_KIND, ErrorKind, PINNED, STALL, Stall, VIA},
+    writable::{ERROR_KIND, ErrorKind, HTTP, PINNED, STALL, Stall, VIA},
 };
 
 use crate::fault::{Fault, NodeNumber};
@@ -96,6 +96,8 @@ pub struct Invocation {
     pub node: Option<String>,
     /// Whether the client never fails over from that node.
     pub pinned: bool,
+    /// Whether the client uses the HTTP API.
+    pub is_http: bool,
     /// The nodes that a register put can go through, if they are known.
     pub via: Option<Vec<NodeNumber>>,
     /// Whether the operation uses a strict quorum.
@@ -391,6 +393,9 @@ impl Invocation {
         event.reap_floor.clone_from(&self.reap_floor);
         if self.pinned {
             event.extras.push((PINNED.to_owned(), true.into()));
+        }
+        if self.is_http {
+            event.extras.push((HTTP.to_owned(), true.into()));
         }
         if let Some(via) = &self.via {
             let names = via.iter().map(|node| node.to_string().into());

@@ -18,10 +18,7 @@ use super::{
     report::{ServerWork, cpu_time},
     requests::{FILL_CONCURRENCY, Requests, Sampler, value},
 };
-use crate::cluster::{
-    Cluster,
-    process::{NodeProcess, http_option},
-};
+use crate::cluster::{Cluster, process::NodeProcess};
 
 /// The number of rounds per side and operation.
 const ROUNDS: usize = 3;
@@ -49,9 +46,7 @@ pub(super) async fn measure(
     binary: &Path,
     dir: &Path,
 ) -> anyhow::Result<Vec<Comparison>> {
-    let mut own = args.clone();
-    own.node_option.extend(args.gateway.then(http_option));
-    let ours = Target::start(&own, binary, dir).await?;
+    let ours = Target::start(args, binary, dir).await?;
     let comparisons = run_rounds(args, &sides(args, &ours, dir).await?).await;
     ours.stop().await;
     comparisons

@@ -4,26 +4,19 @@ use std::net::SocketAddr;
 
 use anyhow::ensure;
 use axum::{
-    body::{Body, Bytes, to_bytes},
+    body::Bytes,
     http::{Request, header::CONTENT_TYPE, request::Builder},
-};
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
 };
 use serde::Deserialize;
 use serde_json::json;
-use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::{BenchArgs, Operation, requests::TIMEOUT};
+use crate::http::HttpClient;
 
-/// The maximum size of a response, in bytes.
-const MAX_RESPONSE_BYTES: usize = 64 << 20;
-
-/// A client of the nodes' HTTP ports, with a connection pool.
+/// The HTTP ports of the nodes.
 pub(super) struct HttpApi {
-    client: Client<HttpConnector, Body>,
+    client: HttpClient,
     addresses: Vec<SocketAddr>,
 }
 
@@ -35,9 +28,7 @@ struct Register {
 
 impl HttpApi {
     pub(super) fn new(addresses: Vec<SocketAddr>) -> Self {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        Self { client: Client::builder(TokioExecutor::new()).build(connector), addresses }
+        Self { client: HttpClient::new(None, None), addresses }
     }
 
     /// Performs one operation on a key. `number` selects the node, as a load balancer would.
@@ -78,14 +69,9 @@ impl HttpApi {
 
     /// Sends a request and returns the body of a successful response.
     async fn send(&self, request: Builder, body: String) -> anyhow::Result<Bytes> {
-        let exchange = async {
-            let response = self.client.request(request.body(body.into())?).await?;
-            let status = response.status();
-            let body = to_bytes(Body::new(response.into_body()), MAX_RESPONSE_BYTES).await?;
-            ensure!(status.is_success(), "{status}: {}", String::from_utf8_lossy(&body));
-            Ok(body)
-        };
-        timeout(TIMEOUT, exchange).await?
+        let (head, body) = self.client.send(request, body, TIMEOUT).await?.into_parts();
+        ensure!(head.status.is_success(), "{}: {}", head.status, String::from_utf8_lossy(&body));
+        Ok(body)
     }
 }
 

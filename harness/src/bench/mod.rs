@@ -105,7 +105,8 @@ async fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<
 
 fn cluster_spec(args: &BenchArgs, binary: &Path, dir: &Path) -> ClusterSpec {
     let options = args.node_option.clone();
-    ClusterSpec { options, ..ClusterSpec::in_dir(binary, args.nodes.into(), dir) }
+    let first_http_port = args.gateway.then_some(0);
+    ClusterSpec { options, first_http_port, ..ClusterSpec::in_dir(binary, args.nodes.into(), dir) }
 }
 
 /// The cluster that is measured.

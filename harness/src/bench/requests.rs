@@ -84,6 +84,7 @@ impl Requests<'_> {
             zone: None,
             node: None,
             only: false,
+            is_http: false,
             bucket: bucket.to_owned(),
             key,
             action,

@@ -33,7 +33,7 @@ use crate::{
     runtime,
     schedule::{Planned, Schedule},
     words::{counted, relative},
-    workload::Workload,
+    workload::{ATOMIC_BUCKET, Workload},
 };
 
 /// The script in `--store` that heals the active fault.
@@ -59,6 +59,13 @@ pub(super) async fn run(
     let cluster = cluster.map_err(|why| connection_error(&why))?;
     let name = built_in_bucket(plan.workload.bucket());
     let bucket = cluster.layout()?.bucket(name).cloned();
+    if name == ATOMIC_BUCKET && !bucket.as_ref().is_some_and(|bucket| bucket.is_atomic) {
+        let why = format!(
+            "--workload cas-register needs an atomic bucket named '{name}': create it with \
+             `cartwheel bucket create {name} --atomic`"
+        );
+        return Err(BadArguments::Unusable(why).into());
+    }
     let bucket = bucket.with_context(|| format!("the cluster has no bucket '{name}'"))?;
     let members = cluster.members();
     let faults = file.schedule(plan.seed, &members, args.fault_every, args.time_limit);

@@ -81,6 +81,7 @@ fn run_one(args: &CampaignArgs, binary: &Path) -> Outcome {
         Ok(plan) => plan,
         Err(error) => return failed(BAD_ARGUMENTS, error.to_string()),
     };
+    args.http_notice().inspect(|notice| say(notice));
     let binaries = match binaries::identify(args, &plan, binary) {
         Ok(binaries) => binaries,
         Err(error) => return failed(BAD_ARGUMENTS, format!("{error:#}")),
@@ -142,7 +143,9 @@ async fn run_on_processes(
         new_binary: binaries.as_ref().map(|both| both.new.path.clone()),
         zones: args.zones.into(),
         zone_latency: plan.zone_latency.clone(),
+        buckets: ClusterSpec::buckets_of(plan.workload),
         spread: args.spread,
+        first_http_port: (plan.http_clients > 0).then_some(0),
         options: args.options_on_disks(disk != DiskKind::Directory),
         network: args.network,
         hosts: args.hosts.clone(),

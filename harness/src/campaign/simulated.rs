@@ -29,7 +29,6 @@ use crate::{
     history::Recorder,
     run_dir::RunDir,
     words::counted,
-    workload::buckets,
 };
 
 /// The time for which simulated clusters are tried with the flags of a campaign that failed.
@@ -122,7 +121,7 @@ fn settings(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<Settings
     let zones = usize::from(args.zones);
     let mut settings = Settings {
         zones: (0..args.nodes.into()).map(|node| node % zones).collect(),
-        buckets: buckets(N, plan.spread),
+        buckets: plan.workload.buckets(N, plan.spread),
         zone_latency: plan.zone_latency.clone(),
         ..Settings::new(plan.seed, args.nodes.into())
     };

@@ -31,11 +31,13 @@ pub(crate) struct History {
     latencies_ms: Vec<f64>,
     /// The completed cart writes before the final phase, by kind of client.
     pub(super) writes: BTreeMap<ClientKind, Writes>,
+    /// The completed operations of clients that use the HTTP API.
+    pub(super) over_http: Writes,
     /// The number of nemesis events, by name.
     nemesis: BTreeMap<String, u64>,
 }
 
-/// Counts of writes.
+/// Counts of writes, or of all operations.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Writes {
     pub(super) attempted: u64,
@@ -48,6 +50,7 @@ pub(super) struct Operation {
     /// The client's process number.
     pub(super) client: u64,
     kind: ClientKind,
+    is_http: bool,
     pub(super) invoked: Moment,
     pub(super) completed: Moment,
     /// `Info` if it never completed. A failed condition is an answer, and counts as `Ok`.
@@ -113,6 +116,8 @@ impl History {
             writes.attempted += 1;
             writes.ok += u64::from(operation.is_ok());
         }
+        self.over_http.attempted += u64::from(operation.is_http);
+        self.over_http.ok += u64::from(operation.is_http && operation.is_ok());
         if !operation.is_ok() {
             return;
         }
@@ -166,6 +171,7 @@ impl Operation {
         Self {
             client,
             kind: ClientKind::of(&event),
+            is_http: writable::is_http(&event),
             invoked,
             completed: invoked,
             outcome: EventType::Info,

@@ -106,6 +106,7 @@ impl Summary {
         summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
         summary.facts.extend(availability(check, history));
         summary.facts.extend(statistics.reads());
+        summary.facts.extend(over_http(history));
         summary.facts.extend(results.shared_count.filter(|count| *count > 0).map(shared));
         summary.facts.extend(results.versions.as_ref().and_then(statistics::versions));
         summary.facts.push(("report", page.display().to_string()));
@@ -257,6 +258,15 @@ fn lacking(results: &Results<impl Check>) -> Option<Row> {
     });
     let nodes: Vec<_> = nodes.collect();
     (!nodes.is_empty()).then(|| ("additions", nodes.join(", ")))
+}
+
+/// Reports the operations that went through the HTTP API, if there were any.
+fn over_http(history: &History) -> Option<Row> {
+    let Writes { attempted, ok } = history.over_http;
+    let operations = counted(attempted, "operation");
+    (attempted > 0).then(|| {
+        ("over HTTP", format!("{operations}, of which {} succeeded", percent(ok, attempted)))
+    })
 }
 
 /// Reports how many additions the nodes merged into shared changes.

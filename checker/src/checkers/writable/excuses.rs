@@ -69,7 +69,8 @@ impl Excuse {
             Self::ClockSkew => {
                 let is_silence =
                     matches!(error, None | Some(ErrorKind::Unreachable | ErrorKind::Unanswered));
-                error == Some(ErrorKind::TooOld) || (outcome == EventType::Info && is_silence)
+                matches!(error, Some(ErrorKind::TooOld | ErrorKind::InvalidId))
+                    || (outcome == EventType::Info && is_silence)
             }
         }
     }

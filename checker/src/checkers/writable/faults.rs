@@ -141,6 +141,8 @@ pub(super) struct Disturbance {
     pub(super) has_overload: bool,
     /// Whether a client that fails over finds a sloppy quorum, once that has been computed.
     pub(super) has_coordinator: OnceLock<bool>,
+    /// The same for a client of the HTTP API.
+    pub(super) has_gateway: OnceLock<bool>,
 }
 
 impl Faults {

@@ -9,6 +9,7 @@ use super::{
     ClientKind, ErrorKind, Excuse, Quorums, RECOVERY_NS, Refused, STALL, Stall, VIA,
     excuses::MAX_SIBLINGS,
     faults::{Faults, Node, nodes},
+    is_http,
 };
 use crate::history::{Event, EventType, Process, Value};
 
@@ -30,6 +31,7 @@ pub(super) struct Write {
     pub(super) invoked: i64,
     pub(super) deadline: i64,
     pub(super) client: ClientKind,
+    pub(super) is_http: bool,
     pub(super) contacted: Option<Node>,
     /// The nodes that a register put can go through, if they are known.
     pub(super) via: Option<BTreeSet<Node>>,
@@ -117,6 +119,7 @@ impl Write {
             invoked: invocation.time,
             deadline,
             client: ClientKind::of(invocation),
+            is_http: is_http(invocation),
             contacted: invocation.node.as_deref().and_then(Node::parse),
             via: invocation.extra(VIA).map(nodes),
             key: quorums.has_registers.then(key).flatten(),

@@ -19,6 +19,7 @@
 //!   contacted node.
 //!
 //! A register put cannot fail over, so every node that it can go through must have had a quorum.
+//! An HTTP client reaches its coordinator through a *gateway*, the node whose HTTP port it calls.
 
 mod excuses;
 mod faults;
@@ -33,7 +34,7 @@ use std::borrow::Borrow;
 
 pub use excuses::{Excuse, OVERLOAD_RECOVERY_NS, RECONNECT_NS, RECOVERY_NS, STALL, Stall};
 pub use faults::is_known_fault;
-pub use kinds::{ClientKind, ERROR_KIND, ErrorKind, PINNED, VIA};
+pub use kinds::{ClientKind, ERROR_KIND, ErrorKind, HTTP, PINNED, VIA, is_http};
 pub use quorums::{Quorums, SloppyQuorum};
 pub use results::{AfterOverload, Refused, Writable};
 

@@ -81,19 +81,25 @@ impl Quorums {
         if has_owners {
             return true;
         }
+        let Some(quorum) = sloppy else { return false };
         if write.client == ClientKind::Pinned {
             // Guarantees: "A client that never fails over is only as available as its node."
             return contacted.is_some_and(can_coordinate);
         }
-        let Some(quorum) = sloppy else { return false };
-        *during.has_coordinator.get_or_init(|| {
+        let known = if write.is_http { &during.has_gateway } else { &during.has_coordinator };
+        *known.get_or_init(|| {
             // Then the owners still have a quorum. The client skips at most its preferred node and
             // one owner, each within a quarter of the timeout.
             if self.may_miss > Some(0) && quorum.lacks_one_domain(faults, during) {
                 return true;
             }
-            let coordinators = quorum.members(faults, during).filter(|node| can_coordinate(*node));
-            quorum.is_found_in_time(coordinators.count(), faults)
+            let members = quorum.members(faults, during);
+            let coordinators: Vec<_> = members.filter(|node| can_coordinate(*node)).collect();
+            if write.is_http {
+                quorum.has_gateway(&coordinators, faults, during)
+            } else {
+                quorum.is_found_in_time(coordinators.len(), faults)
+            }
         })
     }
 
@@ -134,10 +140,30 @@ impl SloppyQuorum {
             && self.is_found_in_time(reached.len(), faults)
     }
 
+    /// Returns whether an HTTP client finds a gateway in time, and that gateway one of these
+    /// `coordinators`, even if both try all other nodes first.
+    ///
+    /// Guarantees: "Over HTTP, the nodes that the client skips and those that its node then skips
+    /// add up."
+    fn has_gateway(&self, coordinators: &[Node], faults: &Faults, during: &Disturbance) -> bool {
+        let all = self.node_count(faults);
+        let skipped_by = |gateway: &Node| {
+            all - coordinators.iter().filter(|node| during.are_connected(*gateway, **node)).count()
+        };
+        let mut skipped: Vec<_> = coordinators.iter().map(skipped_by).collect();
+        skipped.sort_unstable();
+        // The client needs any one of the `usable` gateways that skip the fewest nodes.
+        (1..).zip(skipped).any(|(usable, skipped)| all - usable + skipped <= self.max_skipped)
+    }
+
     /// Returns whether one of `usable` nodes is found in time, even if all others are tried first.
     fn is_found_in_time(&self, usable: usize, faults: &Faults) -> bool {
+        usable > 0 && self.node_count(faults) - usable <= self.max_skipped
+    }
+
+    /// Returns the number of nodes that may be members.
+    fn node_count(&self, faults: &Faults) -> usize {
         let initial = self.domains.len();
-        let joined = faults.uncertain_members.range(Node(initial)..).count();
-        usable > 0 && initial + joined - usable <= self.max_skipped
+        initial + faults.uncertain_members.range(Node(initial)..).count()
     }
 }

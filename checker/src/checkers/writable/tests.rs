@@ -350,6 +350,17 @@ fn sloppy_write_needs_any_two_nodes_and_a_strict_one_its_owners() {
 }
 
 #[test]
+fn http_write_is_judged_unless_its_client_and_its_gateway_skip_too_many_nodes_together() {
+    let http = || with(timed_out(Some("n1")), HTTP, true);
+    assert!(is_judged(&[down("n1 n2")], http()), "each skips two nodes");
+    assert!(!is_judged(&[down("n1 n2 n3")], http()), "each skips three");
+    assert!(is_judged(&[down("n1 n2 n3")], timed_out(Some("n1"))));
+    let split = ["n1", "n2"].map(|node| one_way("start-partition", "n3 n4 n5", node));
+    assert!(is_judged(&split, http()), "every node is a gateway, and skips at most three");
+    assert!(is_judged(&[down("n2")], http().with_strict(true)));
+}
+
+#[test]
 fn coordinator_needs_healthy_links_in_both_directions() {
     for f in ["start-partition", "start-zone-cut", "slow-links", "start-loss"] {
         let deaf = [one_way(f, "n1 n2 n3 n4", "n5")];

@@ -174,6 +174,9 @@ pub struct Call {
     pub node: Option<NodeNumber>,
     /// Whether failover to other nodes is disabled.
     pub only: bool,
+    /// Whether to use the HTTP API instead of the client library. Only a cluster of Cartwheel's own
+    /// processes has one.
+    pub is_http: bool,
     /// The bucket.
     pub bucket: String,
     /// The key.

@@ -185,6 +185,7 @@ impl Campaign<'_> {
             zone: None,
             node: Some(node),
             only: true,
+            is_http: false,
             strict: false,
             r: None,
             w: None,

@@ -51,6 +51,8 @@ pub struct CampaignPlan {
     pub drops_tokens: bool,
     /// The number of clients that are pinned to one node and never fail over.
     pub pinned_clients: u64,
+    /// The number of clients that use the HTTP API instead of the client library.
+    pub http_clients: u64,
     /// The number of carts or registers in use at a time.
     pub carts: usize,
     /// The number of additions to a cart, or of operations on a register, until it is retired.
@@ -108,6 +110,14 @@ impl CampaignPlan {
         Mix { strict: if thread < count { 1.0 } else { 0.0 }, ..mix }
     }
 
+    /// Returns whether a client uses the HTTP API. Such clients are spread evenly among the strict
+    /// and the sloppy ones.
+    pub(super) fn uses_http(&self, thread: u64) -> bool {
+        let before =
+            |thread| (thread * self.http_clients + self.concurrency / 2) / self.concurrency;
+        before(thread + 1) > before(thread)
+    }
+
     /// Returns the options of a process's sloppy requests to any node.
     ///
     /// If zones are apart, pairs of clients live in them in turn, as they prefer the nodes in turn.
@@ -115,7 +125,7 @@ impl CampaignPlan {
         let pair = (process % self.concurrency / 2) as usize;
         let zone = (!self.zone_latency.is_zero()).then(|| ZoneNumber(pair % self.schedule.zones));
         let Self { r, w, timeout, .. } = *self;
-        CallOptions { zone, node: None, only: false, strict: false, r, w, timeout }
+        CallOptions { zone, node: None, only: false, is_http: false, strict: false, r, w, timeout }
     }
 
     /// Returns the shortest timeout within which a loaded cluster must complete a write.

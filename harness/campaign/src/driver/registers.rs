@@ -49,12 +49,11 @@ impl<'a> Registers<'a> {
         Self { campaign, generator, keys: RefCell::default(), successes: RefCell::new(successes) }
     }
 
-    /// Executes the next operation as `process`, using `route`. Returns whether the outcome is
-    /// known.
-    pub(super) async fn operate(&self, process: u64, route: (Option<NodeNumber>, bool)) -> bool {
+    /// Executes the next operation as `process`. Returns whether the outcome is known.
+    pub(super) async fn operate(&self, process: u64, options: CallOptions) -> bool {
         let thread = process % self.campaign.plan.concurrency;
         let (key, action) = self.generator.borrow_mut().next(thread);
-        self.operate_as_planned(process, key, action, route).await
+        self.operate_as_planned(process, key, action, options).await
     }
 
     /// Executes `action` on `key` as `process`. Returns whether its outcome is known.
@@ -63,10 +62,10 @@ impl<'a> Registers<'a> {
         process: u64,
         key: i64,
         action: AtomicAction,
-        route: (Option<NodeNumber>, bool),
+        options: CallOptions,
     ) -> bool {
         self.keys.borrow_mut().insert(key);
-        let executed = self.execute(Invocation::by(process), key, action, route).await;
+        let executed = self.execute(Invocation::by(process), key, action, options).await;
         let is_unknown = executed.is_err_and(|error| !error.definite);
         if is_unknown {
             self.generator.borrow_mut().unknown(key);
@@ -99,7 +98,12 @@ impl<'a> Registers<'a> {
             while let Some(node) = nodes.pop_front() {
                 let read = async || {
                     let invocation = Invocation { final_read: true, ..Invocation::by(process) };
-                    self.execute(invocation, key, AtomicAction::Read, (Some(node), true)).await
+                    let options = self.campaign.plan.options_of(process);
+                    // Healing does not end a network's standing delays, so each request gets as
+                    // much time as the final read of a cart.
+                    let timeout = options.timeout * REQUESTS_PER_ROUND;
+                    let options = CallOptions { node: Some(node), only: true, timeout, ..options };
+                    self.execute(invocation, key, AtomicAction::Read, options).await
                 };
                 let Err(error) = self.campaign.retry_final_read(read).await else {
                     nodes.push_back(node);
@@ -128,10 +132,11 @@ impl<'a> Registers<'a> {
         mut invocation: Invocation,
         key: i64,
         action: AtomicAction,
-        (node, only): (Option<NodeNumber>, bool),
+        options: CallOptions,
     ) -> Result<(), CallError> {
-        let Campaign { cluster, plan, recorder, .. } = *self.campaign;
-        invocation.node = node.map(|node| node.to_string());
+        let Campaign { cluster, recorder, .. } = *self.campaign;
+        invocation.node = options.node.map(|node| node.to_string());
+        invocation.is_http = options.is_http;
         let request = match action {
             AtomicAction::Read => Request::Read(None),
             AtomicAction::Write(new) => Request::Write(Some(new)),
@@ -141,12 +146,6 @@ impl<'a> Registers<'a> {
             recorder.register(cluster.now(), &invocation, event_type, key, request, error);
         };
         record(EventType::Invoke, request, None);
-        let mut options = CallOptions { node, only, ..plan.options_of(invocation.process) };
-        if invocation.final_read {
-            // Healing does not end a network's standing delays, so each request gets as much time
-            // as the final read of a cart.
-            options.timeout *= REQUESTS_PER_ROUND;
-        }
         let result = match (action, self.call(key, action, options).await) {
             (AtomicAction::Read, Ok(CallResponse::Value(value))) => {
                 Ok((value, Request::Read(value)))

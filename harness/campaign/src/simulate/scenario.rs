@@ -19,7 +19,7 @@ use crate::{
     driver::{CampaignPlan, PlannedOperation, majority},
     schedule::{MIN_MEMBERS, Schedule},
     simulate::cluster::{OTHER_BUCKET, Reaping},
-    workload::{Mix, Workload, buckets},
+    workload::{Mix, Workload},
 };
 
 /// The complete input of a simulated campaign. A saved scenario reproduces the campaign even if
@@ -220,13 +220,14 @@ impl Scenario {
         let is_used = |bucket: &Bucket| {
             cluster.uses_other && bucket.name.as_str() == clients.workload.bucket()
         };
-        let other = match buckets(cluster.other_n, spread).into_iter().find(is_used) {
+        let buckets = |n| clients.workload.buckets(n, spread).into_iter();
+        let other = match buckets(cluster.other_n).find(is_used) {
             Some(of_workload) => Bucket { name, ..of_workload },
             None => Bucket::new(name, Kind::Register, cluster.other_n),
         };
         let mut settings = Settings {
             zones: (0..schedule.nodes).map(|node| node % schedule.zones).collect(),
-            buckets: buckets(cluster.n, spread).into_iter().chain([other]).collect(),
+            buckets: buckets(cluster.n).chain([other]).collect(),
             partitions: Partitions::new(cluster.partitions).unwrap_or(Partitions::DEFAULT),
             shards: cluster.shards.max(1),
             shards_vary: cluster.shards_vary,
@@ -295,6 +296,7 @@ impl Scenario {
             has_strict_clients: false,
             drops_tokens: false,
             pinned_clients: PINNED_CLIENTS,
+            http_clients: 0,
             carts: clients.carts,
             cart_size: clients.cart_size,
             volley_every: clients.volley_every_ms.map(|ms| Duration::from_millis(ms.get())),

@@ -28,24 +28,12 @@ use crate::{
 
 /// The bucket of the `cart` workload: built in.
 pub const CART_BUCKET: &str = "carts";
-/// The bucket of `paper-cart`, `cas-register` and `cas-sloppy`: a register with siblings.
+/// The bucket of `paper-cart` and `cas-sloppy`: a register with siblings.
 pub const PAPER_BUCKET: &str = "paper";
 /// The bucket of the `lww-cart` workload: a register where the last write wins.
 pub const LWW_BUCKET: &str = "lww";
-
-/// Returns the workloads' buckets.
-pub fn buckets(n: u8, spread: Spread) -> Vec<Bucket> {
-    let named = |name: &str, kind, conflict| Bucket {
-        conflict,
-        spread,
-        ..Bucket::new(BucketName::new(name).expect("a valid name"), kind, n)
-    };
-    vec![
-        named(CART_BUCKET, Kind::Cart, Conflict::Siblings),
-        named(LWW_BUCKET, Kind::Register, Conflict::LastWriteWins),
-        named(PAPER_BUCKET, Kind::Register, Conflict::Siblings),
-    ]
-}
+/// The bucket of the `cas-register` workload: atomic registers.
+pub const ATOMIC_BUCKET: &str = "atomic";
 
 /// The kind of data and operations that clients use.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -59,7 +47,7 @@ pub enum Workload {
     /// Carts stored in last-write-wins registers. This loses additions, and so is a negative
     /// control for the checker.
     LwwCart,
-    /// Reads, writes and compare-and-set on the client library's atomic registers.
+    /// Reads, writes and compare-and-set on atomic registers.
     CasRegister,
     /// The same operations as plain sloppy gets and puts: the control, which is not linearizable.
     CasSloppy,
@@ -74,6 +62,8 @@ pub struct CallOptions {
     pub node: Option<NodeNumber>,
     /// Whether failover to other nodes is disabled.
     pub only: bool,
+    /// Whether to use the HTTP API instead of the client library.
+    pub is_http: bool,
     /// Whether to use a strict quorum.
     pub strict: bool,
     /// The sloppy read quorum; `None` uses the bucket's default.
@@ -171,9 +161,26 @@ impl Workload {
     pub fn bucket(self) -> &'static str {
         match self {
             Self::Cart => CART_BUCKET,
-            Self::PaperCart | Self::CasRegister | Self::CasSloppy => PAPER_BUCKET,
+            Self::PaperCart | Self::CasSloppy => PAPER_BUCKET,
             Self::LwwCart => LWW_BUCKET,
+            Self::CasRegister => ATOMIC_BUCKET,
         }
+    }
+
+    /// Returns the buckets of a cluster that runs this workload, which include its own.
+    pub fn buckets(self, n: u8, spread: Spread) -> Vec<Bucket> {
+        let named = |name: &str, kind, conflict| Bucket {
+            conflict,
+            spread,
+            is_atomic: name == ATOMIC_BUCKET,
+            ..Bucket::new(BucketName::new(name).expect("a valid name"), kind, n)
+        };
+        let with_siblings = if self == Self::CasRegister { ATOMIC_BUCKET } else { PAPER_BUCKET };
+        vec![
+            named(CART_BUCKET, Kind::Cart, Conflict::Siblings),
+            named(LWW_BUCKET, Kind::Register, Conflict::LastWriteWins),
+            named(with_siblings, Kind::Register, Conflict::Siblings),
+        ]
     }
 
     /// Executes one operation on a cart, in the session of `token`. Its reads of a register are
@@ -244,6 +251,7 @@ impl CallOptions {
             zone: self.zone,
             node: self.node,
             only: self.only,
+            is_http: self.is_http,
             bucket: bucket.to_owned(),
             key: key.to_owned(),
             action,

@@ -17,6 +17,7 @@ const OPTIONS: CallOptions = CallOptions {
     zone: None,
     node: None,
     only: false,
+    is_http: false,
     strict: false,
     r: Some(1),
     w: Some(2),

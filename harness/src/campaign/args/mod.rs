@@ -3,6 +3,7 @@
 pub(super) mod against;
 mod availability;
 mod command;
+mod http;
 mod network;
 mod platform;
 mod replay;
@@ -69,6 +70,7 @@ const CARTWHEEL_FLAGS: &[&str] = &[
     "node_option",
     "sla",
     "strict_fraction",
+    "http_fraction",
     "r",
     "w",
 ];
@@ -259,6 +261,9 @@ pub struct CampaignArgs {
     #[arg(long, default_value_t = 0.3, value_name = "FRACTION", value_parser = parse_fraction,
         help_heading = "Workload")]
     pub strict_fraction: f64,
+    /// Fraction of clients that use the HTTP API, 0 to 1 [default: 0.3, or 0 with --sla]
+    #[arg(long, value_name = "FRACTION", value_parser = parse_fraction, help_heading = "Workload")]
+    pub http_fraction: Option<f64>,
     /// Never present session tokens: a control, in which clients must miss their own changes
     #[arg(long, conflicts_with = "target", help_heading = "Workload")]
     pub drop_tokens: bool,
@@ -354,6 +359,7 @@ impl CampaignArgs {
             drops_tokens: self.drop_tokens,
             // A pinned client misses any SLA while its node is down.
             pinned_clients: self.pinned_clients.unwrap_or(u64::from(self.sla.is_none())),
+            http_clients: self.http_clients(),
             carts: self.carts.unwrap_or(in_use) as usize,
             cart_size: self.cart_size.unwrap_or(size),
             volley_every: self.volley_every(),

@@ -257,3 +257,12 @@ fn documented_schedule_format_has_every_kind_of_fault() {
         assert!(faults.contains(&format!(r#""kind": "{kind}""#)), "{kind} has no example");
     }
 }
+
+#[test]
+fn some_clients_use_http_wherever_it_can_be_reached() {
+    let http = |flags| parse(flags).expect("flags").plan(1).expect("a plan").http_clients;
+    assert_eq!(["", "--workload cas-register", "--network kernel"].map(http), [3; 3]);
+    assert_eq!(["--http-fraction 1", "--http-fraction 0.01"].map(http), [10, 1]);
+    assert_eq!(["--on simulator", "--against a:1", "--workload paper-cart"].map(http), [0; 3]);
+    assert_eq!(["--sla p99<2s", "--sla p99<2s --http-fraction 0.5"].map(http), [0, 5]);
+}

@@ -1,5 +1,5 @@
 //! Bootstrap as in the operations guide: certificates, `serve --seed --join` and `init`. Only
-//! clusters on a kernel network have TLS.
+//! clusters on a kernel network have TLS, and with it access tokens.
 
 use std::time::Duration;
 
@@ -13,8 +13,10 @@ use crate::cluster::process::{
     ClusterSpec, NetworkKind, NodeProcess, READY_WITHIN, RETRY_EVERY, host::output,
 };
 
-/// The name of the certificate that the harness and its clients use.
+/// The name of the certificate and of the access token that the harness and its clients use.
 const ADMIN: &str = "harness";
+/// The name of the token file.
+pub(super) const TOKEN_FILE: &str = "tokens.toml";
 
 impl ClusterSpec {
     /// The directory of the certificate with this name, or `None` if the cluster has no TLS.
@@ -36,6 +38,20 @@ impl ClusterSpec {
         self.issue_certificate("admin", ADMIN).await?;
         let tls = self.certificate(ADMIN).as_deref().map(Tls::read).transpose()?;
         Ok(ConnectOptions { tls, ..ConnectOptions::default() })
+    }
+
+    /// The directory of the token file, or `None` if the nodes need none.
+    pub(super) fn tokens(&self) -> Option<PathBuf> {
+        self.first_http_port.and(self.certificate("tokens"))
+    }
+
+    /// Creates the access token of the HTTP clients, if they need one.
+    pub(super) async fn create_access_token(&self) -> anyhow::Result<Option<String>> {
+        let Some(dir) = self.tokens() else { return Ok(None) };
+        std::fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+        let mut command = Command::new(&self.binary);
+        command.args(["token", "create", ADMIN, "--file"]).arg(dir.join(TOKEN_FILE));
+        Ok(Some(String::from_utf8(output(&mut command).await?)?.trim().to_owned()))
     }
 
     /// Bootstraps the cluster as `init` does, through the node at `first`, and waits until all

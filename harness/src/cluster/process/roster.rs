@@ -26,6 +26,7 @@ struct Table {
     members: Vec<NodeNumber>,
     /// The slot that is reached under each address.
     addresses: BTreeMap<SocketAddr, NodeNumber>,
+    http_addresses: BTreeMap<NodeNumber, SocketAddr>,
 }
 
 impl Roster {
@@ -41,6 +42,16 @@ impl Roster {
     /// Notes an address that the node in a slot advertises or listens on.
     pub fn set_address(&self, slot: NodeNumber, address: SocketAddr) {
         self.table().addresses.insert(address, slot);
+    }
+
+    /// Notes the address of a slot's HTTP port.
+    pub fn set_http_address(&self, slot: NodeNumber, address: SocketAddr) {
+        self.table().http_addresses.insert(slot, address);
+    }
+
+    /// The address of a slot's HTTP port, if it has one.
+    pub fn http_address(&self, slot: NodeNumber) -> Option<SocketAddr> {
+        self.table().http_addresses.get(&slot).copied()
     }
 
     /// Empties a slot.

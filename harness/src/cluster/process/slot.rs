@@ -6,7 +6,7 @@ use std::{net::SocketAddr, path::PathBuf};
 use cartwheel_client::ports::Reservation;
 
 use crate::{
-    cluster::process::{Disk, Host, NodeProcess, Prepared},
+    cluster::process::{Disk, Host, HttpPort, NodeProcess, Prepared},
     fault::{NodeNumber, ZoneNumber},
     proxy::Proxy,
 };
@@ -25,6 +25,8 @@ pub struct NodeSlot {
     pub listen: SocketAddr,
     /// The address under which others reach it: its proxy's, if it has one.
     pub address: SocketAddr,
+    /// Its HTTP port, if it has one.
+    pub http: Option<HttpPort>,
     /// The directory of its store.
     pub data: PathBuf,
     /// The disk of its own on which the store lies, if there is one.
@@ -61,6 +63,7 @@ impl NodeSlot {
             host: node.host,
             listen: node.listen,
             address: proxy.as_ref().map_or(node.listen, Proxy::address),
+            http: node.http,
             data: node.data,
             disk: node.disk,
             damaged: false,

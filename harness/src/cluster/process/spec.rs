@@ -6,6 +6,7 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     process::Stdio,
+    sync::Arc,
 };
 
 use anyhow::{Context, bail};
@@ -23,17 +24,20 @@ use tokio::process::Command;
 use crate::{
     cluster::process::{
         Host, Hosts, NetworkKind,
+        bootstrap::TOKEN_FILE,
         disks::{Disk, DiskKind},
         node::NodeProcess,
         remote,
         slot::NodeSlot,
     },
     fault::{NodeNumber, ZoneNumber},
-    workload::{self, CART_BUCKET},
+    workload::{CART_BUCKET, Workload},
 };
 
 /// The replication factor of the workloads' buckets.
 const REPLICAS: u8 = 3;
+/// The distance from the port of a node with a host of its own to its HTTP port.
+const HTTP_OFFSET: u16 = 80;
 
 /// The specification of a cluster of processes.
 #[derive(Clone, Debug)]
@@ -58,7 +62,8 @@ pub struct ClusterSpec {
     pub logs: PathBuf,
     /// The first node's port, which the others follow; `None` lets the system choose.
     pub first_port: Option<u16>,
-    /// The first node's port for metrics, which the others follow; `None` for no metrics.
+    /// The first node's HTTP port, which the others follow; 0 lets the system choose them. With
+    /// `None`, the nodes serve no HTTP.
     pub first_http_port: Option<u16>,
     /// The number of partitions.
     pub partitions: Partitions,
@@ -88,12 +93,23 @@ pub struct Prepared {
     pub host: Host,
     /// The address on which it will listen.
     pub listen: SocketAddr,
+    /// Its HTTP port, if it has one.
+    pub http: Option<HttpPort>,
     /// The directory of its store.
     pub data: PathBuf,
     /// The disk of its own on which the store lies, if there is one.
     pub disk: Option<Disk>,
     /// Keeps the port for the node while it is down.
     pub(super) reserved: Option<Reservation>,
+}
+
+/// The HTTP port of a slot, which stays the same across restarts.
+#[derive(Clone, Debug)]
+pub struct HttpPort {
+    /// The address on which the node listens.
+    pub address: SocketAddr,
+    /// Keeps other programs off the port while the node is down.
+    _reserved: Option<Arc<Reservation>>,
 }
 
 /// The source from which a node learns of the cluster.
@@ -126,6 +142,14 @@ struct Formatted {
     id: String,
 }
 
+impl HttpPort {
+    /// Returns the port of a node that has a host of its own, where it listens on `listen`.
+    pub(super) fn beside(listen: SocketAddr) -> Self {
+        let address = SocketAddr::new(listen.ip(), listen.port().saturating_add(HTTP_OFFSET));
+        Self { address, _reserved: None }
+    }
+}
+
 impl Prepared {
     /// A node that starts again in its slot, which keeps port and disk.
     pub(super) fn again(slot: &NodeSlot, id: String) -> Self {
@@ -136,6 +160,7 @@ impl Prepared {
             id,
             host: slot.host.clone(),
             listen,
+            http: slot.http.clone(),
             data: slot.data.clone(),
             disk: None,
             reserved: None,
@@ -147,15 +172,13 @@ impl ClusterSpec {
     /// A cluster without faults in one zone, with its stores in `dir/data` and its logs in
     /// `dir/nodes`.
     pub fn in_dir(binary: &Path, nodes: usize, dir: &Path) -> Self {
-        let mut buckets = workload::buckets(REPLICAS, Spread::Node);
-        buckets.retain(|bucket| bucket.name.as_str() != CART_BUCKET);
         Self {
             binary: binary.to_owned(),
             new_binary: None,
             nodes,
             zones: 1,
             zone_latency: ZoneLatency::default(),
-            buckets,
+            buckets: Self::buckets_of(Workload::Cart),
             spread: None,
             data: dir.join("data"),
             logs: dir.join("nodes"),
@@ -168,6 +191,13 @@ impl ClusterSpec {
             has_key_traces: false,
             disk: DiskKind::Directory,
         }
+    }
+
+    /// Returns the buckets that a workload needs beside the built-in ones.
+    pub(crate) fn buckets_of(workload: Workload) -> Vec<Bucket> {
+        let mut buckets = workload.buckets(REPLICAS, Spread::Node);
+        buckets.retain(|bucket| bucket.name.as_str() != CART_BUCKET);
+        buckets
     }
 
     /// Formats the stores that do not exist yet, and finds the ports.
@@ -195,7 +225,8 @@ impl ClusterSpec {
             };
             self.issue_certificate("node", &number.to_string()).await?;
             let host = Host::default();
-            prepared.push(Prepared { number, zone, id, host, listen, data, disk, reserved });
+            let http = self.http_port(number)?;
+            prepared.push(Prepared { number, zone, id, host, listen, http, data, disk, reserved });
         }
         Ok(prepared)
     }
@@ -203,6 +234,17 @@ impl ClusterSpec {
     /// The port under which others reach a node; 0 if the system chooses.
     pub(super) fn port(&self, number: NodeNumber) -> u16 {
         self.first_port.map_or(0, |first| first + number.0 as u16)
+    }
+
+    /// Finds the HTTP port of a new slot on this machine, if nodes have one.
+    fn http_port(&self, number: NodeNumber) -> anyhow::Result<Option<HttpPort>> {
+        let Some(first) = self.first_http_port else { return Ok(None) };
+        if first > 0 {
+            let address = SocketAddr::from(([127, 0, 0, 1], first + number.0 as u16));
+            return Ok(Some(HttpPort { address, _reserved: None }));
+        }
+        let (address, reserved) = reserve().context("there is no free port")?;
+        Ok(Some(HttpPort { address, _reserved: Some(Arc::new(reserved)) }))
     }
 
     /// Formats a store and finds a port for a node in a new slot.
@@ -219,7 +261,8 @@ impl ClusterSpec {
         let (listen, reserved) = reserve().context("there is no free port")?;
         self.issue_certificate("node", &number.to_string()).await?;
         let host = Host::default();
-        Ok(Prepared { number, zone, id, host, listen, data, disk, reserved: Some(reserved) })
+        let http = self.http_port(number)?;
+        Ok(Prepared { number, zone, id, host, listen, http, data, disk, reserved: Some(reserved) })
     }
 
     /// The directory for the store of a slot, and the disk on which it lies if it has one of its
@@ -328,9 +371,12 @@ impl ClusterSpec {
         if let Some(dir) = self.certificate(&node.number.to_string()) {
             arguments.extend(["--tls".to_owned(), path(&dir, remote::TLS)]);
         }
-        if let Some(first) = self.first_http_port {
-            let http = format!("127.0.0.1:{}", first + node.number.0 as u16);
-            arguments.extend(["--http".to_owned(), http]);
+        if let Some(http) = &node.http {
+            arguments.extend(["--http".to_owned(), http.address.to_string()]);
+        }
+        if let Some(dir) = self.tokens() {
+            let file = format!("{}/{TOKEN_FILE}", path(&dir, remote::TOKENS));
+            arguments.extend(["--tokens".to_owned(), file]);
         }
         if self.has_key_traces {
             let dir = path(&self.key_trace(node.number), remote::TRACE);
@@ -377,6 +423,7 @@ mod tests {
             id: "n3fa".to_owned(),
             host: Host::default(),
             listen,
+            http: spec.http_port(NodeNumber(0)).expect("a port"),
             data: PathBuf::from("here/data/n1"),
             disk: None,
             reserved: None,

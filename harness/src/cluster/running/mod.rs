@@ -37,8 +37,8 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two surveys while a node does not respond.
 const SURVEY_EVERY: Duration = Duration::from_millis(200);
 
-/// Returns the bucket of a running cluster that stands in for a workload's. Only the built-in
-/// buckets are known to exist there.
+/// Returns the bucket of a running cluster that stands in for a workload's, because only the
+/// built-in buckets are known to exist there. None of them can stand in for the atomic one.
 pub fn built_in_bucket(of_workload: &str) -> &str {
     if of_workload == PAPER_BUCKET { "default" } else { of_workload }
 }
@@ -144,6 +144,7 @@ impl RunningCluster {
             zone: None,
             node: None,
             only: false,
+            is_http: false,
             strict: true,
             r: None,
             w: None,

@@ -19,7 +19,7 @@ use crate::{
     history::{History, Recorder},
     schedule::{Planned, Schedule, ScheduleParams},
     simulate::SimulatedCluster,
-    workload::{Mix, Workload, buckets},
+    workload::{Mix, Workload},
 };
 
 fn params() -> ScheduleParams {
@@ -47,6 +47,7 @@ fn plan(workload: Workload) -> CampaignPlan {
         has_strict_clients: true,
         drops_tokens: false,
         pinned_clients: 1,
+        http_clients: 0,
         carts: 3,
         cart_size: 20,
         volley_every: None,
@@ -125,7 +126,8 @@ fn campaign_with_sla(sla: &str, faults: Vec<Planned>) -> Results {
 
 /// Runs a campaign on five simulated nodes, with or without sloppy quorums.
 fn simulated(plan: &CampaignPlan, fallbacks: bool) -> Results {
-    let mut settings = Settings { buckets: buckets(3, plan.spread), ..Settings::new(1, 5) };
+    let mut settings =
+        Settings { buckets: plan.workload.buckets(3, plan.spread), ..Settings::new(1, 5) };
     settings.core.fallbacks = fallbacks;
     let quorums = plan.quorums(Duration::from_millis(settings.core.fallback_after_ms.into()));
     let epoch = Duration::from_micros(settings.epoch_us);
@@ -561,4 +563,14 @@ fn strict_and_sloppy_operations_get_clients_of_their_own() {
     assert_eq!(fractions(2, 0.0), [0.0, 0.0]);
     assert_eq!(fractions(2, 1.0), [1.0, 1.0]);
     assert_eq!(fractions(1, 0.3), [0.3], "a single client issues both");
+}
+
+#[test]
+fn http_clients_are_spread_among_the_others() {
+    let threads = |http_clients| {
+        let plan = CampaignPlan { concurrency: 10, http_clients, ..plan(Workload::Cart) };
+        (0..10).filter(|thread| plan.uses_http(*thread)).collect::<Vec<_>>()
+    };
+    assert_eq!(threads(3), [1, 4, 8], "one is strict, and the pinned client is not among them");
+    assert!((0..=10).all(|count| threads(count).len() as u64 == count));
 }

@@ -14,6 +14,7 @@ fn read(key: &str) -> Call {
         zone: None,
         node: None,
         only: false,
+        is_http: false,
         bucket: "carts".to_owned(),
         key: key.to_owned(),
         action: Action::Read,

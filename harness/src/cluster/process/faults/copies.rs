@@ -65,7 +65,8 @@ impl ProcessCluster {
         let logs = self.spec.logs.join(format!("clone-of-{number}"));
         fs::create_dir_all(&logs).with_context(|| logs.display().to_string())?;
         let spec = ClusterSpec { logs, ..self.spec.clone() };
-        let node = Prepared { listen, data: copy_of(&slot.data), ..Prepared::again(slot, id) };
+        let data = copy_of(&slot.data);
+        let node = Prepared { listen, http: None, data, ..Prepared::again(slot, id) };
         // With seeds, a copy that is behind would become a new member, which has no slot.
         let mut process = spec.process(&node, listen, Origin::Store);
         process.start()?;

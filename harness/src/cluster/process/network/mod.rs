@@ -21,7 +21,7 @@ pub(super) use nftables::table;
 
 use self::zones::Zones;
 use crate::{
-    cluster::process::{Hosts, Prepared, Roster},
+    cluster::process::{Hosts, HttpPort, Prepared, Roster},
     fault::{Fault, Need, NodeNumber, ZoneNumber},
     proxy::{Links, Proxy},
 };
@@ -68,18 +68,24 @@ impl Network {
         port: u16,
         roster: &Arc<Roster>,
     ) -> anyhow::Result<Option<Proxy>> {
-        match self {
-            Self::Direct => Ok(None),
+        let proxy = match self {
+            Self::Direct => None,
             Self::Proxy(links, zones) => {
                 let proxy = proxied::start_proxy(port, node, links, roster)?;
-                zones.add(node.number, node.zone, proxy.address(), links);
-                Ok(Some(proxy))
+                let http = node.http.iter().map(|http| http.address);
+                zones.add(node.number, node.zone, http.chain([proxy.address()]), links);
+                Some(proxy)
             }
             Self::Kernel(kernel) => {
                 (node.host, node.listen) = kernel.add_host(node.number).await?;
-                Ok(None)
+                node.http = node.http.as_ref().map(|_| HttpPort::beside(node.listen));
+                None
             }
+        };
+        if let Some(http) = &node.http {
+            roster.set_http_address(node.number, http.address);
         }
+        Ok(proxy)
     }
 
     /// Returns the translator that puts a client into a zone, if this network can delay traffic.

@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug)]
 pub(in crate::cluster::process) struct Zones {
     latency: ZoneLatency,
-    /// The nodes, by their advertised addresses.
+    /// The nodes, by their advertised and their HTTP addresses.
     nodes: Mutex<BTreeMap<SocketAddr, (NodeNumber, ZoneNumber)>>,
 }
 
@@ -39,7 +39,13 @@ impl Zones {
     }
 
     /// Puts a node into a zone, and sets the latency of its links to all earlier nodes.
-    pub(super) fn add(&self, node: NodeNumber, zone: ZoneNumber, at: SocketAddr, links: &Links) {
+    pub(super) fn add(
+        &self,
+        node: NodeNumber,
+        zone: ZoneNumber,
+        addresses: impl IntoIterator<Item = SocketAddr>,
+        links: &Links,
+    ) {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         for (peer, peer_zone) in nodes.values() {
             let latency = self.latency.one_way(zone.0, peer_zone.0);
@@ -47,7 +53,7 @@ impl Zones {
                 links.change(Link { from, to }, |state| state.latency = latency);
             }
         }
-        nodes.insert(at, (node, zone));
+        nodes.extend(addresses.into_iter().map(|address| (address, (node, zone))));
     }
 
     /// Returns the translator that puts a client into a zone.
@@ -87,7 +93,7 @@ mod tests {
         let links = Links::default();
         for node in 0..4 {
             let address = ([127, 0, 0, 1], node as u16 + 1).into();
-            zones.add(NodeNumber(node), ZoneNumber(node % 3), address, &links);
+            zones.add(NodeNumber(node), ZoneNumber(node % 3), [address], &links);
         }
         let one_way_ms = |(from, to)| {
             links.state(Link { from: NodeNumber(from), to: NodeNumber(to) }).latency.as_millis()

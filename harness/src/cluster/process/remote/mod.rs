@@ -10,7 +10,7 @@ mod lease;
 use std::{io::Write as _, path::Path, process::Stdio, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _},
     process::{Child, Command},
@@ -25,6 +25,8 @@ use crate::cluster::process::{ClusterSpec, Host, Prepared, ProcessCluster};
 pub(super) const STORE: &str = "store";
 /// The directory of a node's certificate on its host.
 pub(super) const TLS: &str = "tls";
+/// The directory of its token file.
+pub(super) const TOKENS: &str = "tokens";
 /// The directory of a node's key trace on its host.
 pub(super) const TRACE: &str = "trace";
 
@@ -143,12 +145,15 @@ impl Host {
 }
 
 impl ClusterSpec {
-    /// Copies a node's formatted store and its certificate to its host, if that is remote.
+    /// Copies a node's formatted store, certificate and token file to its host, if that is remote.
     pub(super) async fn upload(&self, node: &Prepared) -> anyhow::Result<()> {
         let certificate = self.certificate(&node.number.to_string());
         let Some(certificate) = certificate.filter(|_| self.hosts.is_some()) else { return Ok(()) };
         let host = &node.host;
-        tokio::try_join!(host.upload(&node.data, STORE), host.upload(&certificate, TLS))
+        let mut dirs = vec![(node.data.clone(), STORE), (certificate, TLS)];
+        dirs.extend(self.tokens().map(|dir| (dir, TOKENS)));
+        try_join_all(dirs.iter().map(|(dir, name)| host.upload(dir, name)))
+            .await
             .map(drop)
             .with_context(|| format!("cannot copy the files of {} to `{host}`", node.number))
     }

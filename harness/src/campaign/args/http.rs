@@ -1,0 +1,40 @@
+//! The clients that use the HTTP API: the flag `--http-fraction`, and where it cannot apply.
+
+use super::{Backend, CampaignArgs, Workload};
+
+/// The default fraction of clients that use the HTTP API.
+const DEFAULT_FRACTION: f64 = 0.3;
+
+impl CampaignArgs {
+    /// Returns the number of clients that use the HTTP API. Any fraction above zero gives one.
+    pub(super) fn http_clients(&self) -> u64 {
+        // An SLA measures one kind of client, by default the library.
+        let default = if self.sla.is_some() { 0.0 } else { DEFAULT_FRACTION };
+        let fraction = self.http_fraction.unwrap_or(default);
+        if fraction == 0.0 || self.http_obstacle().is_some() {
+            return 0;
+        }
+        ((fraction * self.concurrency as f64).round() as u64).max(1)
+    }
+
+    /// Returns a line that says why no client uses the HTTP API, if the user can expect some to.
+    pub(in crate::campaign) fn http_notice(&self) -> Option<String> {
+        let is_expected = self.http_fraction.map_or(!self.running.against.is_empty(), |f| f > 0.0);
+        let why = self.http_obstacle().filter(|_| is_expected)?;
+        Some(format!("no client uses HTTP, because {why}"))
+    }
+
+    fn http_obstacle(&self) -> Option<&'static str> {
+        if self.on == Backend::Simulator {
+            Some("simulated nodes have no HTTP API")
+        } else if !self.running.against.is_empty() {
+            Some("a running cluster does not announce its HTTP ports")
+        } else if self.target.is_some() {
+            Some("another store has its own API")
+        } else if !matches!(self.workload, Workload::Cart | Workload::CasRegister) {
+            Some("only the workloads cart and cas-register have HTTP clients")
+        } else {
+            None
+        }
+    }
+}
