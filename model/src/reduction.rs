@@ -27,6 +27,8 @@ pub enum Reduction {
     StartupScan,
     /// A barrier does not read a status that would only keep it waiting.
     WaitingPolls,
+    /// A sloppy read's wait for its owners ends only when that lets it reply.
+    EarlyOwnerWait,
 }
 
 /// The reductions that a model applies: all by default.
@@ -40,7 +42,7 @@ impl Reduction {
     /// The reductions of the atomic register's model.
     pub const OF_ATOMIC: [Self; 1] = [Self::ReplacedPuts];
     /// The reductions of the models that presets describe.
-    pub const OF_PRESETS: [Self; 9] = [
+    pub const OF_PRESETS: [Self; 10] = [
         Self::OwnerHandoff,
         Self::UnusedContexts,
         Self::IgnoredMessages,
@@ -50,6 +52,7 @@ impl Reduction {
         Self::BuiltTrees,
         Self::StartupScan,
         Self::WaitingPolls,
+        Self::EarlyOwnerWait,
     ];
 
     /// Its name in presets and on the command line.
@@ -65,6 +68,7 @@ impl Reduction {
             Self::BuiltTrees => "built-trees",
             Self::StartupScan => "startup-scan",
             Self::WaitingPolls => "waiting-polls",
+            Self::EarlyOwnerWait => "early-owner-wait",
         }
     }
 }

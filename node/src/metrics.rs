@@ -60,6 +60,7 @@ pub const METRICS: [MetricGroup; 3] = [
 
 const COUNTERS: &[(&str, &str)] = &[
     ("cartwheel_requests_total", "Client requests answered, by kind and outcome"),
+    ("cartwheel_degraded_reads_total", "Sloppy reads answered with too few owners or zones"),
     ("cartwheel_shared_additions_total", "Cart additions acknowledged in a change with others"),
     ("cartwheel_steps_total", "Inputs processed by the protocol state machines"),
     ("cartwheel_commit_steps_total", "Protocol steps made durable by group commit"),
@@ -227,6 +228,7 @@ impl Outcome {
 #[derive(Clone)]
 pub(crate) struct RequestMetrics {
     kinds: Vec<(Vec<Counter>, Histogram)>,
+    degraded_reads: Counter,
 }
 
 impl RequestMetrics {
@@ -238,13 +240,16 @@ impl RequestMetrics {
         };
         let seconds = |kind: &'static str| histogram!("cartwheel_request_seconds", "kind" => kind);
         let kinds = KINDS.map(|(_, kind)| (outcomes(kind), seconds(kind)));
-        Self { kinds: kinds.into() }
+        Self { kinds: kinds.into(), degraded_reads: counter!("cartwheel_degraded_reads_total") }
     }
 
     pub(crate) fn record_response(&self, kind: OperationKind, response: &Response, took: Duration) {
         let (outcomes, seconds) = &self.kinds[kind as usize];
         outcomes[Outcome::of(response) as usize].increment(1);
         seconds.record(took);
+        if matches!(response, Response::Found { degraded: true, .. }) {
+            self.degraded_reads.increment(1);
+        }
     }
 }
 

@@ -1,6 +1,9 @@
 //! The environment of one step: the view, storage and effect list that every handler receives.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 use core::time::Duration;
 
 use crate::{
@@ -35,6 +38,8 @@ pub(crate) struct Env<'a, S> {
     pub(crate) shard: Shard,
     /// The suspected peers, sorted.
     pub(crate) suspected: &'a [NodeId],
+    /// The peers to which there is no connection.
+    pub(crate) disconnected: &'a BTreeSet<NodeId>,
     /// The response times of the peers that have been measured.
     pub(crate) latencies: &'a BTreeMap<NodeId, Latency>,
     /// The level of free disk space.
@@ -80,6 +85,11 @@ impl<'a, S> Env<'a, S> {
 
     pub(crate) fn is_suspected(&self, node: NodeId) -> bool {
         self.suspected.binary_search(&node).is_ok()
+    }
+
+    /// Returns whether a message can still reach a node. A suspected node may just be slow.
+    pub(crate) fn is_connected(&self, node: NodeId) -> bool {
+        !self.disconnected.contains(&node)
     }
 
     /// Returns a node's expected response time; zero for this node and for unmeasured peers.

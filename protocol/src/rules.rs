@@ -228,6 +228,18 @@ mutants! {
     FilledSlotsStay = "filled-slots-stay" of "Q3",
     /// A write in flight goes on counting nodes after its bucket has changed to counting zones.
     WriteKeepsOldSpread = "write-keeps-old-spread" of "Q3",
+    /// A sloppy read replies as soon as any R nodes have responded.
+    FallbacksEndRead = "fallbacks-end-read" of "Q4",
+    /// A sloppy read does not wait for a suspected owner, although that owner is connected.
+    ReadSkipsSuspected = "read-skips-suspected" of "Q4",
+    /// A sloppy read waits for an owner to which there is no connection.
+    ReadAwaitsDisconnected = "read-awaits-disconnected" of "Q4",
+    /// Two owners of one zone complete a sloppy read in a bucket that is spread over zones.
+    ReadIgnoresZones = "read-ignores-zones" of "Q4",
+    /// A read that has R responses fails if its deadline passes while it waits for an owner.
+    WaitingReadTimesOut = "waiting-read-times-out" of "Q4",
+    /// A response does not say that the read is degraded.
+    DegradedUnreported = "degraded-unreported" of "Q4",
     /// A wiped disk serves under its old id.
     WipedDiskKeepsIdentity = "wiped-disk-keeps-identity" of "W1",
     /// A rolled-back disk serves under its old id.

@@ -56,6 +56,14 @@ pub enum Input {
         /// Whether it is suspected.
         suspected: bool,
     },
+    /// The connection to a peer has opened, or it has closed or could not be opened. A sloppy read
+    /// waits only for connected owners (Q4). A peer counts as connected until this says otherwise.
+    Connection {
+        /// The peer.
+        node: NodeId,
+        /// Whether messages can be sent to it.
+        is_open: bool,
+    },
     /// The measured response times of a peer have changed. This affects timers and routing, but
     /// never safety.
     Latency {
@@ -189,6 +197,8 @@ pub enum Timer {
     Fallback(RequestId),
     /// The request has timed out.
     Deadline(RequestId),
+    /// A sloppy read has waited long enough for its owners: any R nodes suffice from now on (Q4).
+    OwnerWait(RequestId),
     /// The next page of hints is due.
     Handoff,
     /// The next catch-up page is due, or a page request has timed out.
@@ -330,6 +340,8 @@ impl fmt::Display for Input {
             Self::View(view) => write!(f, "view {}", view.id()),
             Self::Suspect { node, suspected: true } => write!(f, "suspect {node}"),
             Self::Suspect { node, suspected: false } => write!(f, "trust {node}"),
+            Self::Connection { node, is_open: true } => write!(f, "connected to {node}"),
+            Self::Connection { node, is_open: false } => write!(f, "disconnected from {node}"),
             Self::Latency { node, latency: Latency { read_ms, write_ms } } => {
                 write!(f, "{node} reads in {read_ms} ms and writes in {write_ms} ms")
             }
@@ -379,6 +391,7 @@ impl fmt::Display for Timer {
         match self {
             Self::Fallback(request) => write!(f, "fallback {request}"),
             Self::Deadline(request) => write!(f, "deadline {request}"),
+            Self::OwnerWait(request) => write!(f, "owner-wait {request}"),
             Self::Handoff => f.write_str("handoff"),
             Self::CatchUp => f.write_str("catch-up"),
             Self::Trees => f.write_str("trees"),

@@ -8,7 +8,10 @@ use cartwheel_campaign::{
     simulate::{Kind, Scenario, play, play_with_proposers},
     workload::Workload,
 };
-use cartwheel_simulator::protocol::rules::{HAS_MUTANTS, Mutant, Rules};
+use cartwheel_simulator::{
+    Property,
+    protocol::rules::{HAS_MUTANTS, Mutant, Rules},
+};
 
 #[test]
 fn saved_scenarios_pass_and_catch_their_mutants() {
@@ -79,6 +82,21 @@ fn seeds_with_sessions_catch_mutants_of_lines_and_tokens() {
             (0..100).map(Scenario::draw).filter(|of| of.clients.workload == Workload::Cart);
         let mut failures = scenarios.filter_map(|of| play(&of, rules).failure);
         assert_eq!(failures.next().map(|failure| failure.kind), Some(kind), "{mutant}");
+    }
+}
+
+/// Each of these mutants needs a degraded read, so this also shows that generated scenarios have
+/// such reads, with slow owners, dead owners and zones. The exception needs a deadline before the
+/// end of the wait, which only the model's timers allow.
+#[test]
+fn seeds_with_degraded_reads_catch_dishonest_ones() {
+    let is_reachable =
+        |mutant: &&Mutant| mutant.rule() == "Q4" && **mutant != Mutant::WaitingReadTimesOut;
+    for mutant in Mutant::ALL.iter().filter(|_| HAS_MUTANTS).filter(is_reachable) {
+        let rules = Rules::with_mutant(Some(*mutant)).expect("there are mutants");
+        let scenarios = (0..100).map(Scenario::draw);
+        let kind = scenarios.filter_map(|of| play(&of, rules).failure).map(|of| of.kind).next();
+        assert_eq!(kind, Some(Kind::Violation(Property::ReadsAreHonest)), "{mutant}");
     }
 }
 

@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use cartwheel_properties::claims::SloppyReads;
 use cartwheel_properties::claims::stages_own_forget;
 use cartwheel_protocol::{
     FreeSpace, ReapRun, Replica, SyncToken, Timer, TreeId,
@@ -76,6 +77,8 @@ pub(crate) struct Process {
     pub(crate) contacts: Contacts,
     /// The host of each connected peer.
     pub(crate) connected: BTreeMap<NodeId, usize>,
+    /// The peers that the shards have been told are not connected.
+    pub(crate) disconnected: BTreeSet<NodeId>,
     /// The peers that membership has been told are connected with the next wire version.
     pub(crate) upgraded_peers: BTreeSet<NodeId>,
     /// A node that an upgrade had to wait for when this process last began a ballot.
@@ -113,6 +116,8 @@ pub(crate) struct Shard {
     pub(crate) caught_up: Option<Epoch>,
     /// The partners with which each tree was found equal in this view, and not written since.
     pub(crate) equal: BTreeSet<(TreeId, NodeId)>,
+    /// What the check of honest reads knows of the shard.
+    pub(crate) reads: SloppyReads,
 }
 
 /// A sync token that waits for an fsync.

@@ -35,6 +35,7 @@ pub const RULES: &[Rule] = &[
     rule("Q1", "a quorum counts each slot once, on distinct nodes"),
     rule("Q2", "a fallback's \"not found\" does not count for a strict read"),
     rule("Q3", "a quorum that is spread over zones counts distinct zones"),
+    rule("Q4", "a sloppy read waits for connected owners, or says that it is degraded"),
     rule("H1", "a hint is settled only when its owner has stored the current version"),
     rule("H2", "hints never expire"),
     rule("H3", "a non-owner drops its copy only after every handoff"),
@@ -161,7 +162,7 @@ mod tests {
     use crate::mutants::CAUGHT;
 
     const DESIGNED: &str =
-        "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 D1 Q1 Q2 Q3 H1 H2 H3 B1 F1 T1 W1 L0 L1 L2 L3 L4 O2 O3 U1";
+        "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 D1 Q1 Q2 Q3 Q4 H1 H2 H3 B1 F1 T1 W1 L0 L1 L2 L3 L4 O2 O3 U1";
 
     #[test]
     fn every_rule_and_every_mutant_is_in_the_table() {

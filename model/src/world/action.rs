@@ -3,13 +3,18 @@
 
 use std::hash::{Hash, Hasher};
 
-use cartwheel_protocol::{FreeSpace, Timer};
+use cartwheel_protocol::{Effect, FreeSpace, Input, Timer};
 
 use crate::{
     budget::Budget,
     hashed::FoldHasher,
     reduction::Reduction,
-    world::{World, host::Host, plan::Suspicion},
+    world::{
+        World,
+        host::Host,
+        plan::Suspicion,
+        turn::{Act, Cause},
+    },
 };
 
 /// One step of a world. Nodes and clients are numbered from zero, messages by their position in
@@ -261,14 +266,26 @@ impl World {
     fn list_timers(&self, actions: &mut Vec<Action>) {
         for (at, host) in self.hosts.iter().enumerate() {
             for timer in &host.timers {
-                let is_idle = *timer == Timer::Handoff
-                    && self.reduces(Reduction::OwnerHandoff)
-                    && self.owns_every_key(at);
+                let is_idle = if let Timer::OwnerWait(_) = timer {
+                    self.reduces(Reduction::EarlyOwnerWait) && !self.responds_to(at, *timer)
+                } else {
+                    *timer == Timer::Handoff
+                        && self.reduces(Reduction::OwnerHandoff)
+                        && self.owns_every_key(at)
+                };
                 if budget_of(host, *timer).is_none_or(|budget| self.left(budget) > 0) && !is_idle {
                     actions.push(Action::Fire(at as u8, *timer));
                 }
             }
         }
+    }
+
+    /// Whether a node would respond to a client or a peer if this timer fired.
+    fn responds_to(&self, at: usize, timer: Timer) -> bool {
+        let turn = self.turn(at, &Cause::Input(Box::new(Input::Timeout(timer))));
+        turn.acts
+            .iter()
+            .any(|act| matches!(act, Act::Effect(Effect::Reply { .. } | Effect::Send { .. })))
     }
 
     /// Whether a node owns every partition in every bucket, so that it can hold no hint.
@@ -338,6 +355,8 @@ pub(crate) const fn budget_of(host: &Host, timer: Timer) -> Option<Budget> {
     match timer {
         Timer::Fallback(_) => Some(Budget::Silence),
         Timer::Deadline(_) => Some(Budget::Deadline),
+        // Each read sets this timer once.
+        Timer::OwnerWait(_) => None,
         Timer::Handoff => Some(Budget::Handoff),
         Timer::CatchUp => Some(Budget::CatchUp),
         Timer::AntiEntropy => Some(Budget::AntiEntropy),

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use cartwheel_properties::claims::SloppyReads;
 use cartwheel_protocol::{
     Config, FreeSpace, Replica, Timer,
     id::{Incarnation, NodeId},
@@ -25,6 +26,8 @@ pub struct Host {
     pub(crate) is_between_batches: bool,
     /// The bitset of suspected peers.
     pub(crate) suspects: u16,
+    /// What the check of honest reads knows of the process.
+    pub(crate) reads: SloppyReads,
     /// Number of times the process has started.
     starts: u8,
     /// Number of client requests sent to this incarnation.
@@ -65,6 +68,7 @@ impl Host {
             timers: BTreeSet::new(),
             is_between_batches: false,
             suspects: 0,
+            reads: SloppyReads::default(),
             starts: 0,
             requests: 0,
             is_lost: false,
@@ -93,6 +97,7 @@ impl Host {
         self.timers.clear();
         self.is_between_batches = false;
         self.suspects = 0;
+        self.reads = SloppyReads::default();
         self.requests = 0;
         self.view = None;
         self.space = FreeSpace::Ample;

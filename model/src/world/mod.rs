@@ -21,6 +21,7 @@ pub(crate) mod turn;
 
 use std::{
     fmt::{self, Write as _},
+    rc::Rc,
     sync::Arc,
 };
 
@@ -34,7 +35,7 @@ use cartwheel_protocol::{
 use self::{
     action::{Action, budget_of},
     barrier::Caller,
-    client::ClientState,
+    client::{ClientState, TaskKind},
     disk::Cell,
     ghost::Ghost,
     host::Host,
@@ -298,7 +299,15 @@ impl World {
         }
     }
 
+    /// Starts or ends a suspicion. A node that suspects a stopped peer has also lost its connection
+    /// to it, until it trusts the peer again. That matters only to sloppy reads (Q4).
     fn suspect(&mut self, node: u8, other: u8, suspected: bool, observer: &mut dyn Observer) {
+        let mut tasks = self.setup.plan.clients.iter().flat_map(|script| &script.tasks);
+        if tasks.any(|task| task.kind == TaskKind::Get && !task.strict) {
+            let is_open = !suspected || self.hosts[usize::from(other)].is_up();
+            let input = Input::Connection { node: self.node(other), is_open };
+            self.input(usize::from(node), input, observer);
+        }
         let input = Input::Suspect { node: self.node(other), suspected };
         self.input(usize::from(node), input, observer);
     }
@@ -391,12 +400,16 @@ impl World {
         self.step(at, &Cause::Input(Box::new(input)), observer);
     }
 
+    /// Returns a node's turn, without applying it.
+    fn turn(&self, at: usize, cause: &Cause) -> Rc<Turn> {
+        let view = self.view_of(at).map(|view| &**view);
+        Turn::memoized(&self.setup, &self.hosts[at], view, cause, self.is_safe(at))
+    }
+
     /// Runs a node's turn and applies its externally visible effects.
     fn step(&mut self, at: usize, cause: &Cause, observer: &mut dyn Observer) {
         let id = self.setup.nodes[at];
-        let is_safe = self.is_safe(at);
-        let view = self.view_of(at).map(|view| &**view);
-        let turn = Turn::memoized(&self.setup, &self.hosts[at], view, cause, is_safe);
+        let turn = self.turn(at, cause);
         let mut last_input = None;
         self.hosts[at] = turn.host.clone();
         self.record_reaped(at, &turn);

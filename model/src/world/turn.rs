@@ -151,7 +151,15 @@ impl Host {
         let Some(replica) = &mut self.replica else { return };
         let mut effects = Vec::new();
         replica.step(&mut self.disk, input.clone(), &mut effects);
-        let claimed = view.map(|view| self.check_claims(setup, view, &input, &effects));
+        let node = replica.id();
+        self.reads.note_input(view, &input);
+        let claimed = view.map(|view| {
+            let mut exercised = self.check_claims(setup, view, &input, &effects)?;
+            if self.reads.check(node, view, &self.disk, &effects)? {
+                exercised |= Property::ReadsAreHonest;
+            }
+            Ok(exercised)
+        });
         acts.push(Act::Input(input));
         let mut tokens: Vec<SyncToken> = Vec::new();
         let is_reap = |effect: &Effect| matches!(effect, Effect::Report(Report::Reaped(_)));
@@ -232,6 +240,7 @@ impl Host {
             }
             Input::Space(space) => self.space = *space,
             Input::Abandon { .. }
+            | Input::Connection { .. }
             | Input::Latency { .. }
             | Input::Message { .. }
             | Input::Synced(_)

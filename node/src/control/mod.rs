@@ -176,6 +176,8 @@ impl Control {
                 if let Evidence::Opened(node) | Evidence::Closed(node) = evidence {
                     let version = self.parts.dialer.transport.wire_version(node);
                     self.step(MemberInput::WireVersion { node, version });
+                    let is_open = evidence == Evidence::Opened(node);
+                    self.parts.router.broadcast(&Input::Connection { node, is_open });
                 }
                 self.step(MemberInput::Evidence(evidence));
                 self.publish_lasting_suspicions();

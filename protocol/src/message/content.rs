@@ -114,6 +114,19 @@ impl Message {
             _ => return None,
         })
     }
+
+    /// Returns the client's read for which this message queries a replica, or in which it is a
+    /// replica's response. A response without [content](Self::content) reports a corrupt record.
+    pub fn read_id(&self) -> Option<RequestId> {
+        let (Body::Get { request, .. }
+        | Body::GetOk { request, .. }
+        | Body::Delta(DeltaBody::Get { request, .. } | DeltaBody::GetOk { request, .. })) =
+            self.body
+        else {
+            return None;
+        };
+        Some(request)
+    }
 }
 
 impl<'a> From<&'a Object> for Carried<'a> {

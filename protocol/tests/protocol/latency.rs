@@ -1,18 +1,21 @@
 //! Timers and routing that follow measured latency.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
     Config, Effect, Effects, Input, Message, Replica, SyncToken, Timer,
-    id::{ClusterId, Incarnation, NodeId},
-    key::RecordKey,
-    latency::{Access, Coordinators, Stopwatch, hedge_delay},
+    bucket::{Bucket, Spread},
+    id::{ClusterId, Incarnation, NodeId, Zone},
+    key::{Partitions, RecordKey},
+    latency::{Access, Coordinators, Latency, Stopwatch, hedge_delay},
+    layout::{Layout, Member},
     record::Record,
-    request::{Operation, Response},
+    request::{Operation, Request, Response},
+    view::View,
 };
 
 use crate::support::{
-    layouts::view,
+    layouts::{member, view},
     requests::{key, put, sloppy},
 };
 
@@ -53,6 +56,7 @@ struct Node {
 struct Started {
     sent: Vec<(NodeId, Message)>,
     fallback_ms: u32,
+    owner_wait_ms: u32,
 }
 
 impl Node {
@@ -70,13 +74,15 @@ impl Node {
     fn start(&mut self, operation: Operation) -> Started {
         self.requests += 1;
         let request = sloppy(key("default", "k"), operation);
-        let mut started = Started { sent: Vec::new(), fallback_ms: 0 };
+        let mut started = Started { sent: Vec::new(), fallback_ms: 0, owner_wait_ms: 0 };
         for effect in step(&mut self.replica, Input::Request { number: self.requests, request }) {
             if let Effect::Send { to, message } = effect {
                 self.stopwatch.sent(to, &message, self.now);
                 started.sent.push((to, message));
             } else if let Effect::SetTimer { timer: Timer::Fallback(_), after_ms, .. } = effect {
                 started.fallback_ms = after_ms;
+            } else if let Effect::SetTimer { timer: Timer::OwnerWait(_), after_ms, .. } = effect {
+                started.owner_wait_ms = after_ms;
             }
         }
         started
@@ -133,6 +139,16 @@ fn suspected_peer_does_not_set_the_delay_for_the_others() {
 }
 
 #[test]
+fn wait_for_owners_follows_the_slowest_connected_one_even_if_it_is_suspected() {
+    let slow = preference_list()[2];
+    let mut node = Node::new(0, [0, 1, 70]);
+    step(&mut node.replica, Input::Suspect { node: slow, suspected: true });
+    assert_eq!(node.start(Operation::Get).owner_wait_ms, 420);
+    step(&mut node.replica, Input::Connection { node: slow, is_open: false });
+    assert_eq!(node.start(Operation::Get).owner_wait_ms, 150);
+}
+
+#[test]
 fn paused_peer_does_not_raise_the_delay() {
     for pause_ms in [400, 5_000] {
         let mut node = Node::new(0, [1; 3]);
@@ -144,7 +160,7 @@ fn paused_peer_does_not_raise_the_delay() {
 
 /// Returns the index of the only owner that a read at index `at` asks, and its fallback delay.
 fn asked(at: usize, round_trips_ms: [u64; 3]) -> (usize, u32) {
-    let Started { sent, fallback_ms } = Node::new(at, round_trips_ms).start(Operation::Get);
+    let Started { sent, fallback_ms, .. } = Node::new(at, round_trips_ms).start(Operation::Get);
     assert_eq!(sent.len(), 1);
     (preference_list().iter().position(|id| *id == sent[0].0).expect("a member"), fallback_ms)
 }
@@ -153,6 +169,32 @@ fn asked(at: usize, round_trips_ms: [u64; 3]) -> (usize, u32) {
 fn read_asks_the_nearest_owner() {
     assert_eq!(asked(0, [0, 70, 140]), (1, 140));
     assert_eq!(asked(0, [0, 140, 70]), (2, 140));
+}
+
+#[test]
+fn sloppy_read_that_counts_zones_prefers_another_zone_to_a_nearer_owner() {
+    let members = [(1, "a"), (2, "a"), (3, "b")]
+        .map(|(id, zone)| Member { zone: Zone(zone.into()), ..member(id) });
+    for (spread, strict, expected) in
+        [(Spread::Zone, false, 3), (Spread::Zone, true, 2), (Spread::Node, false, 2)]
+    {
+        let buckets = Bucket::built_in().into_iter().map(|bucket| Bucket { spread, ..bucket });
+        let partitions = Partitions::new(2).expect("a power of two");
+        let layout = Layout::form(members.clone(), partitions, buckets.collect::<Vec<_>>())
+            .expect("a layout");
+        let config = Config { read_all_one_in: 0, ..Config::new(ClusterId(7)) };
+        let mut replica = Replica::new(NodeId(1), Incarnation(1), config);
+        step(&mut replica, Input::View(Arc::new(View::new(Arc::new(layout)))));
+        let latency = Latency { read_ms: 70, write_ms: 70 };
+        step(&mut replica, Input::Latency { node: NodeId(3), latency });
+        let request = Request { strict, ..sloppy(key("default", "k"), Operation::Get) };
+        let effects = step(&mut replica, Input::Request { number: 1, request }).into_iter();
+        let asked =
+            effects.filter_map(
+                |effect| if let Effect::Send { to, .. } = effect { Some(to) } else { None },
+            );
+        assert_eq!(asked.collect::<Vec<_>>(), [NodeId(expected)], "{spread:?}, strict: {strict}");
+    }
 }
 
 #[test]

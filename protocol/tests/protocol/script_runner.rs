@@ -16,7 +16,7 @@
 //!   the messages that are in flight now.
 //! * `sync [n1]` fsyncs pending writes and returns their sync tokens.
 //! * `settle` delivers and syncs until nothing is left to do.
-//! * `fire n1 fallback|deadline|handoff|repair|reap [r1]` fires a timer that is set.
+//! * `fire n1 fallback|owner-wait|deadline|handoff|repair|reap [r1]` fires a timer that is set.
 //! * `crash n1 [keep=N]` ends a process. `restart n1` starts it with the view that it had, and
 //!   `restart n1 blind` without a view. `view n1` gives it the newest one.
 //! * `layout join=n6 leave=n3 remove=n3 replace=n3/n6 forget=n3 [zone=a] [lost=n3]` has the members
@@ -26,6 +26,7 @@
 //! * `reap n1 [bound=9]` starts reaping at n1, including cancelled add ids up to the bound.
 //! * `wipe n1` loses the node and its disk.
 //! * `suspect n1 n3` and `trust n1 n3` tell n1 whether to suspect n3.
+//! * `disconnect n1 n3` and `connect n1 n3` tell n1 whether it has a connection to n3.
 //! * `space n1 free|short|critical` reports the level of free disk space to n1.
 //! * `damage n1 k` corrupts a record, and `lose n1 k` loses it silently.
 //! * `trees [n1]` shows the root hashes of the complete Merkle trees.
@@ -117,10 +118,13 @@ impl Runner {
                 self.cluster()?.wipe(parse_node(args)?);
                 String::new()
             }
-            "suspect" | "trust" => {
+            "suspect" | "trust" | "connect" | "disconnect" => {
                 let at = parse_node(args)?;
-                let peer = parse_node(args)?;
-                let input = Input::Suspect { node: peer, suspected: name == "suspect" };
+                let node = parse_node(args)?;
+                let input = match name {
+                    "suspect" | "trust" => Input::Suspect { node, suspected: name == "suspect" },
+                    _ => Input::Connection { node, is_open: name == "connect" },
+                };
                 lines(self.cluster()?.step(at, input))
             }
             "abandon" => {

@@ -8,6 +8,7 @@
 //! | a write or a hint is acknowledged | it is stored, and a fallback will hand it off |
 //! | a copy, a hint or a page of catch-up | it is exactly what is stored |
 //! | a read's response | it includes the replica's copy that completed its quorum |
+//! | a sloppy read is *degraded*, or is not | it has waited for its owners, or has R of them |
 //! | a message's view, *adopted* | it is the shard's view |
 //! | a view is adopted | every partition has N distinct owners, spread over the zones |
 //! | a message's partition and slot | they are those that the view gives the key |
@@ -21,6 +22,7 @@
 mod backup;
 mod digest;
 mod members;
+mod reads;
 mod ring;
 mod step;
 
@@ -35,6 +37,7 @@ pub use self::{
     backup::check_backup,
     digest::check_digest,
     members::{check_member_effect, stages_own_forget},
+    reads::SloppyReads,
     step::{Step, includes},
 };
 use crate::{Property, Violation};

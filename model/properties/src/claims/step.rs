@@ -390,7 +390,7 @@ fn object_of(stored: &Stored) -> Object {
     }
 }
 
-fn is_corrupt(stored: &Stored) -> bool {
+pub(super) fn is_corrupt(stored: &Stored) -> bool {
     match stored {
         Stored::Found(record) => record.corrupt.is_some(),
         Stored::Absent => false,

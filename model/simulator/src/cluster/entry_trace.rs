@@ -209,7 +209,7 @@ impl Watch {
                         && (message.priority() != Priority::Background || message.names_keys())
                 }
             },
-            Input::Timeout(Timer::Fallback(id) | Timer::Deadline(id)) => {
+            Input::Timeout(Timer::Fallback(id) | Timer::Deadline(id) | Timer::OwnerWait(id)) => {
                 self.requests.contains(id) || self.asked.contains(&(host, id.number))
             }
             Input::Space(space) => *space != FreeSpace::Ample,
@@ -219,6 +219,7 @@ impl Watch {
             | Input::Barrier(_)
             | Input::Reap { .. }
             | Input::Suspect { .. }
+            | Input::Connection { .. }
             | Input::Latency { .. }
             | Input::Abandon { .. } => false,
         }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cartwheel_protocol::{
+    Input,
     id::NodeId,
     membership::{Evidence, LastSeenIncarnation, MemberInput},
 };
@@ -52,6 +53,7 @@ impl Cluster {
         });
         let is_connected = reachable.is_some_and(|to| self.handshake(from, to));
         if !is_connected && self.hosts[from].is_run(of) {
+            self.report_connection(from, node);
             let pause = REDIAL_US.draw(&mut self.random(Purpose::Connection, from as u64));
             self.events.add(self.now_us + pause, Event::Dial { of, node });
         }
@@ -78,6 +80,7 @@ impl Cluster {
         }
         self.time_handshake(from, to);
         self.report_wire_version(from, listener.node);
+        self.report_connection(from, listener.node);
         let opened = MemberInput::Evidence(Evidence::Opened(listener.node));
         self.follow_ups.push_back(FollowUp::Member(from, opened));
         self.greeted(to, dialer);
@@ -103,6 +106,18 @@ impl Cluster {
         for (index, shard) in (0..).zip(&mut process.shards) {
             let latency = shard.stopwatch.connected(node, round_trip);
             self.follow_ups.extend(latency.map(|input| FollowUp::Shard(from, index, input)));
+        }
+    }
+
+    /// Tells a node's shards if a peer has been connected or disconnected, unless a script drives
+    /// them.
+    fn report_connection(&mut self, host: usize, node: NodeId) {
+        let Some(process) = &mut self.hosts[host].process else { return };
+        let is_open = process.connected.contains_key(&node);
+        let told = &mut process.disconnected;
+        let has_changed = if is_open { told.remove(&node) } else { told.insert(node) };
+        if has_changed && !matches!(self.part, Part::Shards(_)) {
+            self.notify_shards(host, &Input::Connection { node, is_open });
         }
     }
 
@@ -158,6 +173,7 @@ impl Cluster {
         }
         if let Evidence::Closed(node) = evidence {
             self.report_wire_version(of.host, node);
+            self.report_connection(of.host, node);
         }
         self.step_member(of.host, MemberInput::Evidence(evidence));
     }

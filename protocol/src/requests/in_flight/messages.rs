@@ -17,6 +17,11 @@ use crate::{
     versions::delta::Delta,
 };
 
+/// The number of response timeouts for which a sloppy read waits for its owners. At their floor
+/// that is 150 ms: longer than a client's hedge delay, so that another coordinator gets its chance,
+/// and short enough that a hedge and a wait together stay within the paper's 300 ms.
+const OWNER_WAIT_TIMEOUTS: u32 = 3;
+
 /// Returns the response timeout of the slowest replica that a write waits for.
 pub(super) fn write_timeout_ms<S>(env: &Env<'_, S>, put: &Put) -> u32 {
     let awaited = put.missing().chain(put.fallbacks());
@@ -27,6 +32,24 @@ pub(super) fn write_timeout_ms<S>(env: &Env<'_, S>, put: &Put) -> u32 {
 pub(super) fn read_timeout_ms<S>(env: &Env<'_, S>, get: &Get) -> u32 {
     let awaited = get.missing_owners().chain(get.silent_fallbacks());
     response_timeout_ms(env, env.slowest(awaited, Access::Read), get.bytes())
+}
+
+/// Returns how long after its start a sloppy read may wait for its owners (Q4), in milliseconds.
+/// Suspected owners count here, because the wait is for them. It ends after half of the request's
+/// timeout at the latest, so that the response still reaches a forwarding node and the client.
+pub(super) fn owner_wait_ms<S>(env: &Env<'_, S>, get: &Get, timeout_ms: u32) -> u32 {
+    let connected = get.missing_owners().filter(|owner| env.is_connected(*owner));
+    let slowest = connected.map(|owner| env.latency(owner, Access::Read)).max().unwrap_or_default();
+    let wait_ms =
+        response_timeout_ms(env, slowest, get.bytes()).saturating_mul(OWNER_WAIT_TIMEOUTS);
+    wait_ms.min(timeout_ms / 2)
+}
+
+/// Cancels the timer of a read's wait for owners, if it is running.
+pub(super) fn cancel_owner_wait<S>(env: &mut Env<'_, S>, id: RequestId, get: &mut Get) {
+    if core::mem::take(&mut get.awaits_owners) {
+        env.cancel_timer(Timer::OwnerWait(id));
+    }
 }
 
 /// Returns how long to wait for a replica before trying a fallback or retransmitting, in

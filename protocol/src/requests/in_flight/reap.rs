@@ -3,7 +3,9 @@
 
 use alloc::vec::Vec;
 
-use super::{InFlight, ask_missing_owners, ask_silent_fallbacks, includes, retransmit};
+use super::{
+    InFlight, ask_missing_owners, ask_silent_fallbacks, cancel_owner_wait, includes, retransmit,
+};
 use crate::{
     env::Env,
     id::RequestId,
@@ -99,9 +101,10 @@ impl InFlight {
             let response = put.response(env.me, env.view, env.config.rules);
             env.reply(reply_to, &put.key, response);
         }
-        if let Some((reply_to, get)) = self.gets.remove(&id)
+        if let Some((reply_to, mut get)) = self.gets.remove(&id)
             && !get.replied
         {
+            cancel_owner_wait(env, id, &mut get);
             env.reply(reply_to, &get.key, Response::Refused(Refusal::UnknownBucket));
         }
         self.sizes.remove(id);

@@ -41,15 +41,16 @@ impl Cluster {
         }
         let at = &mut self.hosts[host];
         let node = at.id();
-        let Some(process) = &at.process else { return };
-        let Shard { replica, view: Some(view), .. } = &process.shards[usize::from(shard)] else {
-            return;
-        };
+        let Some(process) = &mut at.process else { return };
+        let shards = process.shards.len() as u16;
+        let Shard { replica, view, reads, .. } = &mut process.shards[usize::from(shard)];
+        reads.note_input(view.as_deref(), input);
+        let Some(view) = view else { return };
         let written = at.disk.written().map(|(key, before, _)| (key.clone(), before.clone()));
         let mut written: Vec<(RecordKey, Stored)> = written.collect();
         written.reverse();
         let is_audit_due = at.disk.step().is_multiple_of(AUDIT_ONE_IN);
-        let storage = &ShardDisk { disk: &mut at.disk, shard, shards: process.shards.len() as u16 };
+        let storage = &ShardDisk { disk: &mut at.disk, shard, shards };
         let durable = &|key: &RecordKey| storage.disk.durable(key).clone();
         let mut checked =
             Step { node, view, input, effects, written: &written, storage, durable }.check();
@@ -60,6 +61,7 @@ impl Cluster {
                 checked = checked.and_then(|()| check_digest(&key.key, object, Object::digest));
             }
         }
+        let checked = checked.and(reads.check(node, view, storage, effects).map(drop));
         let checked = checked.and(self.check_equal_pairs(host, shard, input, effects));
         self.record_violation(checked);
     }
