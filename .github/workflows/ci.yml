@@ -18,7 +18,7 @@ jobs:
           - { group: lints, stages: format lints scripts rustdoc }
           - { group: tests, stages: build tests slow_tests benchmarks }
           - { group: model, stages: presets simulator loom mutants }
-          - { group: live, stages: campaign kernel console docs drills }
+          - { group: live, stages: campaign kernel console shop docs drills }
     runs-on: ubuntu-latest
     timeout-minutes: 40
     steps:

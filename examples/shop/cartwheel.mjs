@@ -1,0 +1,213 @@
+// A client for Cartwheel's HTTP API. It needs only Node.js: copy it into your project.
+//
+//   const client = new Client(["http://127.0.0.1:7480", "http://127.0.0.1:7481"]);
+//   const cart = new Cart(client, "ann");
+//   await cart.add("shirt", 2, { size: "M" });
+//   await cart.setQuantity((await cart.read()).items[0], 3);
+//
+// cartwheel.py is the same client in Python.
+import { createHash, randomUUID } from "node:crypto";
+import { readFileSync } from "node:fs";
+import http from "node:http";
+import https from "node:https";
+import { json } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
+
+// The number of its own additions that a Cart remembers, chosen to fit in a cookie.
+const MAX_SENT = 50;
+
+/**
+ * A failed request. If `unknown` is true, it may have taken effect, or may still.
+ *
+ * `code` is the API's error code, or "unreachable". `status` and `date` are the response's status
+ * and Date header, or undefined if there was no response.
+ */
+export class CartwheelError extends Error {
+  constructor(code, message, unknown = false, status, date) {
+    super(`${code}: ${message}`);
+    Object.assign(this, { code, unknown, status, date });
+  }
+}
+
+/**
+ * Serializes JSON with sorted keys and no spaces, because attributes are compared bytewise.
+ *
+ * Avoid fractions in attributes: languages print them differently.
+ */
+export function canonical(value) {
+  if (Array.isArray(value)) return `[${value.map(canonical).join(",")}]`;
+  if (value === null || typeof value !== "object") return JSON.stringify(value);
+  // The default order of sort() is that of UTF-16, which differs from Python's.
+  const byBytes = (a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b));
+  const keys = Object.keys(value).filter(key => value[key] !== undefined).sort(byBytes);
+  return `{${keys.map(key => `${JSON.stringify(key)}:${canonical(value[key])}`).join(",")}}`;
+}
+
+/** Returns a version 7 UUID with this timestamp. The same arguments give the same id. */
+export function deriveId(unixMs, ...parts) {
+  const raw = Buffer.concat([Buffer.alloc(6), digest(parts)], 16);
+  raw.writeUIntBE(unixMs, 0, 6);
+  raw[6] = 0x70 | (raw[6] & 0x0f);
+  raw[8] = 0x80 | (raw[8] & 0x3f);
+  return raw.toString("hex").replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+}
+
+/** Returns a random version 7 UUID. */
+export function newId(unixMs = Date.now()) {
+  return deriveId(unixMs, randomUUID());
+}
+
+/**
+ * Sends requests to any of `nodes`, which are base URLs.
+ *
+ * `token` is an access token, and `caFile` the certificate of a private CA. An attempt may take
+ * `timeoutMs`, and none starts more than `deadlineMs` after the first.
+ */
+export class Client {
+  constructor(nodes, { token, caFile, timeoutMs = 3000, deadlineMs = 10_000 } = {}) {
+    this.nodes = [...nodes];
+    this.headers = token ? { Authorization: `Bearer ${token}` } : {};
+    this.ca = caFile && readFileSync(caFile);
+    this.timeoutMs = timeoutMs;
+    this.deadlineMs = deadlineMs;
+    this.current = 0;
+  }
+
+  /**
+   * Returns the `body` and the `headers` of the response, or throws CartwheelError.
+   *
+   * It tries each node up to twice, with the same bytes. The request must therefore be idempotent,
+   * as reads, cart changes with ids and conditional writes are.
+   */
+  async request(method, path, body, headers) {
+    // The node gives up a little earlier, so that it can still say whether it wrote anything.
+    path += `${path.includes("?") ? "&" : "?"}timeout_ms=${Math.round(0.8 * this.timeoutMs)}`;
+    const data = body === undefined ? undefined : canonical(body);
+    headers = { "Content-Type": "application/json", ...this.headers, ...headers };
+    const deadline = performance.now() + this.deadlineMs;
+    const first = this.current;
+    let unknown = false;
+    for (let attempt = 0; ; attempt++) {
+      // The next request starts at the node where this one ends.
+      this.current = (first + attempt) % this.nodes.length;
+      try {
+        return await this.send(this.nodes[this.current], method, path, data, headers);
+      } catch (error) {
+        // The refusal of a retry says nothing about the attempts before it.
+        unknown = error.unknown ||= unknown;
+        const isLast = attempt === 2 * this.nodes.length - 1 || performance.now() > deadline;
+        if (isLast || ![undefined, 408, 503, 504].includes(error.status)) throw error;
+        await sleep(20 * attempt);
+      }
+    }
+  }
+
+  /** Makes one attempt. */
+  async send(node, method, path, data, headers) {
+    const [transport, event] = node.startsWith("https:")
+      ? [https, "secureConnect"]
+      : [http, "connect"];
+    const signal = AbortSignal.timeout(this.timeoutMs);
+    const options = { method, path, headers, signal, ca: this.ca, agent: false };
+    let connected = false;
+    let response, body;
+    try {
+      response = await new Promise((resolve, reject) => {
+        const request = transport.request(node, options, resolve);
+        request.on("socket", socket => socket.once(event, () => (connected = true)));
+        request.on("error", reject).end(data);
+      });
+      body = await json(response);
+    } catch (error) {
+      throw new CartwheelError("unreachable", `${node}: ${error.message}`, connected);
+    }
+    const status = response.statusCode;
+    if (status < 300) return { body, headers: response.headers };
+    const unknown = status >= 500 && status !== 503;
+    throw new CartwheelError(body.code, body.error, unknown, status, response.headers.date);
+  }
+}
+
+/**
+ * One shopper's session with one cart. Use it for one request at a time.
+ *
+ * To continue the session in another process, save `session` and `sent` after every call, even one
+ * that failed. `session` is the token with which reads show this shopper's own changes. `sent` maps
+ * the ids of her latest additions to their lines, including those with an unknown outcome.
+ */
+export class Cart {
+  constructor(client, name, session, sent) {
+    this.client = client;
+    this.name = name;
+    this.session = session;
+    this.sent = { ...sent };
+    this.path = `/v1/carts/${encodeURIComponent(name)}`;
+  }
+
+  /** Returns the cart as the API does. A strict read returns only what the owners store. */
+  async read({ strict = false } = {}) {
+    if (strict) return (await this.client.request("GET", `${this.path}?strict=true`)).body;
+    return this.#request("GET", this.path);
+  }
+
+  /** Adds an item. Pass an `addId` if the call may be repeated: it then counts once. */
+  async add(sku, quantity = 1, attributes, addId) {
+    const addition = { sku, quantity, attributes: attributes ?? undefined };
+    if (addId) await this.change({ add: [{ ...addition, add_id: addId }] });
+    else await this.#changeWithNewId([], addition);
+  }
+
+  /** Sets the quantity of a line that `read` returned; 0 removes it. It is safe to repeat. */
+  async setQuantity(line, quantity) {
+    // An addition with an unknown outcome could arrive late, and change the new quantity.
+    const own = Object.keys(this.sent).filter(addId => this.sent[addId] === lineKey(line));
+    const remove = [...new Set([...line.add_ids, ...own])].sort();
+    const setting = { sku: line.sku, quantity, attributes: line.attributes, setting: true };
+    if (quantity !== 0) await this.#changeWithNewId(remove, setting);
+    else if (remove.length > 0) await this.change({ remove });
+  }
+
+  /** Atomically removes these ids and makes these additions, each of which has an `add_id`. */
+  async change({ remove = [], add = [], strict = false }) {
+    const sending = Object.fromEntries(add.map(addition => [addition.add_id, lineKey(addition)]));
+    const path = `${this.path}/changes${strict ? "?strict=true" : ""}`;
+    try {
+      await this.#request("POST", path, { remove, add });
+    } catch (error) {
+      if (error.unknown) this.#remember(sending);
+      throw error;
+    }
+    for (const addId of remove) delete this.sent[addId];
+    this.#remember(sending);
+  }
+
+  async #changeWithNewId(remove, addition) {
+    try {
+      await this.change({ remove, add: [{ ...addition, add_id: newId() }] });
+    } catch (error) {
+      // If an attempt may have succeeded, a second id could add the item twice.
+      if (error.code !== "add_id_too_old" || error.unknown) throw error;
+      // This machine's clock is behind, so use the node's.
+      await this.change({ remove, add: [{ ...addition, add_id: newId(Date.parse(error.date)) }] });
+    }
+  }
+
+  #remember(additions) {
+    this.sent = Object.fromEntries(Object.entries({ ...this.sent, ...additions }).slice(-MAX_SENT));
+  }
+
+  async #request(method, path, body) {
+    const headers = this.session ? { "Cartwheel-Session": this.session } : {};
+    const response = await this.client.request(method, path, body, headers);
+    this.session = response.headers["cartwheel-session"];
+    return response.body;
+  }
+}
+
+function lineKey(line) {
+  return digest([line.sku, line.attributes ?? null]).toString("hex", 0, 4);
+}
+
+function digest(value) {
+  return createHash("sha256").update(canonical(value)).digest();
+}

@@ -1,0 +1,215 @@
+"""A client for Cartwheel's HTTP API, to copy into your project. It needs only the standard library.
+
+    client = Client(["http://127.0.0.1:7480", "http://127.0.0.1:7481"])
+    cart = Cart(client, "ann")
+    cart.add("shirt", 2, {"size": "M"})
+    cart.set_quantity(cart.read()["items"][0], 3)
+
+cartwheel.mjs is the same client in JavaScript.
+"""
+
+import hashlib
+import http.client
+import json
+import secrets
+import ssl
+import time
+import uuid
+from contextlib import closing
+from email.utils import parsedate_to_datetime
+from urllib.parse import quote, urlsplit
+
+# The number of its own additions that a Cart remembers, chosen to fit in a cookie.
+MAX_SENT = 50
+
+
+class Error(Exception):
+    """A failed request. If `unknown` is true, it may have taken effect, or may still.
+
+    `code` is the API's error code, or "unreachable". `status` and `date` are the response's status
+    and Date header, or None if there was no response.
+    """
+
+    def __init__(self, code, message, unknown=False, status=None, date=None):
+        super().__init__(f"{code}: {message}")
+        self.code = code
+        self.unknown = unknown
+        self.status = status
+        self.date = date
+
+
+def canonical(value):
+    """Serializes JSON with sorted keys and no spaces, because attributes are compared bytewise.
+
+    Avoid fractions in attributes: languages print them differently.
+    """
+    return json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
+
+
+def now_ms():
+    return time.time_ns() // 1_000_000
+
+
+def derive_id(unix_ms, *parts):
+    """Returns a version 7 UUID with this timestamp. The same arguments give the same id."""
+    raw = bytearray(unix_ms.to_bytes(6, "big") + _digest(parts)[:10])
+    raw[6] = 0x70 | (raw[6] & 0x0F)
+    raw[8] = 0x80 | (raw[8] & 0x3F)
+    return str(uuid.UUID(bytes=bytes(raw)))
+
+
+def new_id(unix_ms=None):
+    """Returns a random version 7 UUID."""
+    return derive_id(unix_ms or now_ms(), secrets.token_hex(16))
+
+
+class Client:
+    """Sends requests to any of `nodes`, which are base URLs. Threads may share a client.
+
+    `token` is an access token, and `ca_file` the certificate of a private CA. An attempt may take
+    `timeout` seconds, and none starts more than `deadline` seconds after the first.
+    """
+
+    def __init__(self, nodes, token=None, ca_file=None, timeout=3, deadline=10):
+        self.nodes = list(nodes)
+        self.headers = {"Authorization": f"Bearer {token}"} if token else {}
+        self.tls = ssl.create_default_context(cafile=ca_file)
+        self.timeout = timeout
+        self.deadline = deadline
+        self.current = 0
+
+    def request(self, method, path, body=None, headers=None):
+        """Returns the JSON and the headers of the response, or raises Error.
+
+        It tries each node up to twice, with the same bytes. The request must therefore be
+        idempotent, as reads, cart changes with ids and conditional writes are.
+        """
+        # The node gives up a little earlier, so that it can still say whether it wrote anything.
+        path += f"{'&' if '?' in path else '?'}timeout_ms={round(800 * self.timeout)}"
+        data = None if body is None else canonical(body).encode()
+        headers = {"Content-Type": "application/json", **self.headers, **(headers or {})}
+        deadline = time.monotonic() + self.deadline
+        first = self.current
+        unknown = False
+        for attempt in range(2 * len(self.nodes)):
+            # The next request starts at the node where this one ends.
+            index = self.current = (first + attempt) % len(self.nodes)
+            try:
+                return self.send(self.nodes[index], method, path, data, headers)
+            except Error as error:
+                # The refusal of a retry says nothing about the attempts before it.
+                unknown = error.unknown = unknown or error.unknown
+                is_last = attempt == 2 * len(self.nodes) - 1 or time.monotonic() > deadline
+                if is_last or error.status not in (None, 408, 503, 504):
+                    raise
+                time.sleep(0.02 * attempt)
+
+    def send(self, node, method, path, data, headers):
+        """Makes one attempt."""
+        url = urlsplit(node)
+        if url.scheme == "https":
+            link = http.client.HTTPSConnection(url.netloc, timeout=self.timeout, context=self.tls)
+        else:
+            link = http.client.HTTPConnection(url.netloc, timeout=self.timeout)
+        connected = False
+        try:
+            with closing(link):
+                link.connect()
+                connected = True
+                link.request(method, path, data, headers)
+                response = link.getresponse()
+                body = json.load(response)
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            raise Error("unreachable", f"{node}: {error}", unknown=connected) from error
+        if response.status < 300:
+            return body, response.headers
+        unknown = response.status >= 500 and response.status != 503
+        raise Error(body["code"], body["error"], unknown, response.status, response.headers["Date"])
+
+
+class Cart:
+    """One shopper's session with one cart. Use it for one request at a time.
+
+    To continue the session in another process, save `session` and `sent` after every call, even one
+    that failed. `session` is the token with which reads show this shopper's own changes. `sent`
+    maps the ids of her latest additions to their lines, including those with an unknown outcome.
+    """
+
+    def __init__(self, client, name, session=None, sent=None):
+        self.client = client
+        self.name = name
+        self.session = session
+        self.sent = dict(sent or {})
+        self.path = f"/v1/carts/{quote(name, safe='')}"
+
+    def read(self, strict=False):
+        """Returns the cart as the API does. A strict read returns only what the owners store."""
+        if strict:
+            return self.client.request("GET", f"{self.path}?strict=true")[0]
+        return self._request("GET", self.path)
+
+    def add(self, sku, quantity=1, attributes=None, add_id=None):
+        """Adds an item. Pass an `add_id` if the call may be repeated: it then counts once."""
+        addition = _addition(sku, quantity, attributes)
+        if add_id:
+            self.change(add=[{**addition, "add_id": add_id}])
+        else:
+            self._change_with_new_id([], addition)
+
+    def set_quantity(self, line, quantity):
+        """Sets the quantity of a line that `read` returned; 0 removes it. It is safe to repeat."""
+        # An addition with an unknown outcome could arrive late, and change the new quantity.
+        own = [add_id for add_id, key in self.sent.items() if key == _line_key(line)]
+        remove = sorted({*line["add_ids"], *own})
+        if quantity != 0:
+            setting = _addition(line["sku"], quantity, line.get("attributes"))
+            self._change_with_new_id(remove, {**setting, "setting": True})
+        elif remove:
+            self.change(remove)
+
+    def change(self, remove=(), add=(), strict=False):
+        """Atomically removes these ids and makes these additions, each of which has an `add_id`."""
+        sending = {addition["add_id"]: _line_key(addition) for addition in add}
+        path = f"{self.path}/changes" + ("?strict=true" if strict else "")
+        try:
+            self._request("POST", path, {"remove": list(remove), "add": list(add)})
+        except Error as error:
+            if error.unknown:
+                self._remember(sending)
+            raise
+        for add_id in remove:
+            self.sent.pop(add_id, None)
+        self._remember(sending)
+
+    def _change_with_new_id(self, remove, addition):
+        try:
+            self.change(remove, [{**addition, "add_id": new_id()}])
+        except Error as error:
+            # If an attempt may have succeeded, a second id could add the item twice.
+            if error.code != "add_id_too_old" or error.unknown:
+                raise
+            # This machine's clock is behind, so use the node's.
+            unix_ms = int(parsedate_to_datetime(error.date).timestamp()) * 1000
+            self.change(remove, [{**addition, "add_id": new_id(unix_ms)}])
+
+    def _remember(self, additions):
+        self.sent = dict(list({**self.sent, **additions}.items())[-MAX_SENT:])
+
+    def _request(self, method, path, body=None):
+        headers = {"Cartwheel-Session": self.session} if self.session else {}
+        body, headers = self.client.request(method, path, body, headers)
+        self.session = headers["Cartwheel-Session"]
+        return body
+
+
+def _addition(sku, quantity, attributes):
+    addition = {"sku": sku, "quantity": quantity}
+    return addition if attributes is None else {**addition, "attributes": attributes}
+
+
+def _line_key(line):
+    return _digest([line["sku"], line.get("attributes")])[:4].hex()
+
+
+def _digest(value):
+    return hashlib.sha256(canonical(value).encode()).digest()

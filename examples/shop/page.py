@@ -1,0 +1,135 @@
+"""The shop's catalogue and its one page. Every value from a visitor or a cart is escaped."""
+
+import json
+from collections import namedtuple
+from html import escape
+from pathlib import Path
+
+from recipes import add_ids
+
+Product = namedtuple("Product", "name cents sizes drawing")
+CATALOGUE = {
+    "shirt": Product(
+        "Linen shirt", 3900, ["S", "M", "L"],
+        "M24 12 8 21l5 11 7-3v24h24V29l7 3 5-11-16-9q-8 9-16 0zM32 17v36",
+    ),
+    "socks": Product(
+        "Wool socks", 1200, ["S", "M", "L"],
+        "M28 9h18v28q0 5-4 8l-14 9c-9 5-16-7-8-12l8-6zM28 17h18M38 47q-1-12 8-13",
+    ),
+    "tea": Product(
+        "Green tea", 650, [],
+        "M12 26h34v10a17 15 0 0 1-34 0zM46 29c12-2 12 14-2 13M10 55h38M24 10v9M34 10v9",
+    ),
+    "milk": Product(
+        "Oat milk", 240, [],
+        "M24 9h16v7l6 10v29H18V26l6-10zM24 16h16M18 26h28M32 34q-9 13 0 13t0-13z",
+    ),
+}
+NOTICES = {
+    "outdated": "That page was out of date. Please check your cart, and try again.",
+    "changed": "Your cart has changed, or is still syncing. Please check it, and try again.",
+    "unconfirmed": "We could not confirm that. Please try again: it will not count twice.",
+    "unmerged": "We could not bring in your guest cart yet. Nothing is lost.",
+    "full": "Your cart is full.",
+    "degraded": "Your cart may be incomplete: some of our servers are unreachable. "
+    "You can keep shopping, and missing items will return.",
+    "unreadable": "We cannot show your cart right now. Please reload the page in a moment.",
+}
+STYLE = Path(__file__).with_name("page.css").read_text()
+POLICY = "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'"
+
+
+def render(visitor, contents, order, notice, unix_ms):
+    """Returns the page. `contents` is a read of the cart, or None if that failed."""
+
+    def form(action, body, **fields):
+        fields["csrf"] = visitor.csrf
+        for name, value in fields.items():
+            body += f'<input type="hidden" name="{name}" value="{escape(str(value))}">'
+        return f'<form method="post" action="{action}">{body}</form>'
+
+    if visitor.user:
+        account = form("/logout", f"Hello, {escape(visitor.user)} <button>Log out</button>")
+    else:
+        account = form("/login", """<input name="user" aria-label="Name" placeholder="your name"
+            required pattern="[a-z]{1,20}" title="Lowercase letters" autocapitalize="none">
+            <button>Log in</button>""")
+    notices = [notice, (contents["degraded"] and "degraded") if contents else "unreadable"]
+    messages = [f'<p role="alert">{NOTICES[key]}</p>' for key in notices if key in NOTICES]
+    if visitor.guest:
+        messages.append(form("/merge", "<button>Bring in my guest cart</button>"))
+    if order:
+        ordered = "".join(f"<br>{line['quantity']} × {title(line)}" for line in order["items"])
+        messages.append(f'<p role="status">Thank you! Order {order["number"]}:{ordered}</p>')
+    return f"""<!doctype html>
+<html lang="en">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<title>The Corner Shop</title>
+<style>{STYLE}</style>
+<header><h1><a href="/">The Corner Shop</a></h1>{account}</header>
+<main>
+  <section class="products">{"".join(product(form, sku, unix_ms) for sku in CATALOGUE)}</section>
+  <section class="cart">
+    <h2>Your cart</h2>{"".join(messages)}{cart(form, contents, visitor.user) if contents else ""}
+  </section>
+</main>"""
+
+
+def product(form, sku, unix_ms):
+    name, cents, sizes, drawing = CATALOGUE[sku]
+    options = "".join(f"<option>{size}</option>" for size in sizes)
+    controls = options and f'<select name="size" aria-label="Size of {name}">{options}</select>'
+    controls += f'<button class="primary" aria-label="Add {name}">Add to cart</button>'
+    return f"""<article>
+      <svg class="{sku}" viewBox="0 0 64 64" aria-hidden="true"><path d="{drawing}"/></svg>
+      <h3>{name} <span>{money(cents)}</span></h3>{form("/add", controls, sku=sku, time=unix_ms)}
+    </article>"""
+
+
+def cart(form, contents, user):
+    lines = contents["items"]
+    if not lines:
+        return "" if contents["degraded"] else '<p class="hint">Your cart is empty.</p>'
+    if contents["degraded"]:
+        checkout = '<p class="hint">Checkout will be back shortly.</p>'
+    elif user:
+        shown = " ".join(add_ids(contents))
+        checkout = form("/checkout", '<button class="primary">Check out</button>', shown=shown)
+    else:
+        checkout = '<p class="hint">Log in to check out. Your cart comes with you.</p>'
+    return f"""<ul>{"".join(row(form, line) for line in lines)}</ul>
+      <h3>Total <span>{money(sum(map(price, lines)))}</span></h3>{checkout}"""
+
+
+def row(form, line):
+    name = title(line)
+    # A change names the ids that this page shows, so it spares whatever is added later.
+    seen = json.dumps({field: line.get(field) for field in ("sku", "attributes", "add_ids")})
+    is_syncing = any(addition["from_session"] for addition in line["additions"])
+    update = f"""<input type="number" name="quantity" value="{line["quantity"]}" min="0" max="9999"
+        required aria-label="Quantity of {name}">
+        <button aria-label="Update {name}">Update</button>"""
+    remove = f'<button class="link" aria-label="Remove {name}">Remove</button>'
+    return f"""<li>
+      <h3>{name}{"<small>syncing</small>" if is_syncing else ""}
+        <span>{money(price(line))}</span></h3>
+      {form("/set", update, line=seen)}{form("/set", remove, line=seen, quantity=0)}
+    </li>"""
+
+
+def title(line):
+    """Returns a line's name as HTML. Other clients may have added any SKU and attributes."""
+    name = CATALOGUE[line["sku"]].name if line["sku"] in CATALOGUE else line["sku"]
+    match line.get("attributes"):
+        case {"size": size}:
+            name += f" ({size})"
+    return escape(name)
+
+
+def price(line):
+    return line["quantity"] * CATALOGUE[line["sku"]].cents if line["sku"] in CATALOGUE else 0
+
+
+def money(cents):
+    return f"€{cents / 100:,.2f}"

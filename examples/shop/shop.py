@@ -1,0 +1,206 @@
+#!/usr/bin/env python3
+"""A small shop that keeps its carts in Cartwheel. See docs/tutorials/build-a-shop.md.
+
+It stores nothing itself: a visitor's state is in signed cookies, so any copy of the shop with the
+same SHOP_SECRET can serve any request. CARTWHEEL_TOKEN is the cluster's access token, if any.
+"""
+
+import argparse
+import hmac
+import json
+import os
+import re
+import secrets
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qsl, urlencode, urlsplit
+
+import page
+import recipes
+from cartwheel import Cart, Client, Error, derive_id, now_ms
+
+SECRET = os.environb.get(b"SHOP_SECRET") or secrets.token_bytes(32)
+MAX_FORM_BYTES = 100_000
+
+
+def sign(purpose, text):
+    return f"{text}.{hmac.new(SECRET, f'{purpose}={text}'.encode(), 'sha256').hexdigest()}"
+
+
+def verify(purpose, signed):
+    """Returns the text that was signed for this purpose, or None."""
+    text = signed.rpartition(".")[0]
+    return text if hmac.compare_digest(sign(purpose, text).encode(), signed.encode()) else None
+
+
+class Visitor:
+    """One browser: its user, its cart, and a guest cart that still has to be merged."""
+
+    def __init__(self, client, cookies):
+        self.client = client
+        state = json.loads(urlsafe_b64decode(cookies["visitor"])) if "visitor" in cookies else {}
+        self.user = state.get("user")
+        self.csrf = state.get("csrf") or secrets.token_hex(16)
+        name = state.get("cart") or f"guest-{secrets.token_hex(16)}"
+        self.cart = Cart(client, name, cookies.get("session"), state.get("sent"))
+        self.guest = state.get("guest") and Cart(client, state["guest"], cookies.get("guest"))
+
+    def cookies(self):
+        """Returns the state to save. A session token can fill a cookie, so each has its own."""
+        state = {"user": self.user, "csrf": self.csrf, "guest": self.guest and self.guest.name}
+        state.update(cart=self.cart.name, sent=self.cart.sent)
+        compact = json.dumps(state, separators=(",", ":"))
+        return {
+            "visitor": urlsafe_b64encode(compact.encode()).decode(),
+            "session": self.cart.session,
+            "guest": self.guest and self.guest.session,
+        }
+
+    def show(self, query):
+        contents = order = None
+        try:
+            contents = self.cart.read()
+            if self.user and "order" in query:
+                order = recipes.get(self.client, f"{self.cart.name}/{int(query['order'])}")
+        except Error as error:
+            print(f"cannot read {self.cart.name}: {error}", flush=True)
+        unix_ms = int(query.get("time") or now_ms())
+        return page.render(self, contents, order, query.get("notice"), unix_ms)
+
+    def add(self, form):
+        sku, size = form["sku"], form.get("size")
+        if size not in (page.CATALOGUE[sku].sizes or [None]):
+            raise ValueError(f"no such size: {size}")
+        # The form has the time of its page, so submitting it twice gives the same id.
+        add_id = derive_id(int(form["time"]), self.csrf, sku, size)
+        self.cart.add(sku, 1, size and {"size": size}, add_id)
+
+    def set_quantity(self, form):
+        self.cart.set_quantity(json.loads(form["line"]), int(form["quantity"]))
+
+    def checkout(self, form):
+        if not self.user:
+            raise ValueError("log in first")
+        order = recipes.checkout(self.cart, form["shown"].split())
+        return order and {"order": order["number"]}
+
+    def log_in(self, form):
+        # A real shop checks a password here.
+        if self.user or not re.fullmatch("[a-z]{1,20}", form["user"]):
+            raise ValueError("log out first, and use a name of 1 to 20 lowercase letters")
+        self.user = form["user"]
+        self.guest = self.cart
+        self.switch_to(Cart(self.client, f"user-{self.user}"))
+        self.merge(form)
+
+    def merge(self, _form):
+        # After a failure the guest cart stays in the cookies, and the page offers to try again.
+        if self.guest:
+            recipes.merge(self.guest, self.cart)
+            self.guest = None
+
+    def log_out(self, _form):
+        self.switch_to(self.guest or Cart(self.client, f"guest-{secrets.token_hex(16)}"))
+        self.user = self.guest = None
+
+    def switch_to(self, cart):
+        self.cart = cart
+        # This invalidates the forms of open pages, which show the previous cart.
+        self.csrf = secrets.token_hex(16)
+
+
+ACTIONS = {
+    "/add": Visitor.add,
+    "/set": Visitor.set_quantity,
+    "/checkout": Visitor.checkout,
+    "/login": Visitor.log_in,
+    "/merge": Visitor.merge,
+    "/logout": Visitor.log_out,
+}
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        url = urlsplit(self.path)
+        if url.path != "/":
+            return self.send_error(404)
+        visitor = Visitor(self.server.client, self.cookies())
+        try:
+            html = visitor.show(dict(parse_qsl(url.query)))
+        except ValueError as error:
+            return self.send_error(400, explain=str(error))
+        self.respond(200, {"Content-Type": "text/html; charset=utf-8"}, visitor.cookies(), html)
+
+    def do_POST(self):
+        if self.path not in ACTIONS:
+            return self.send_error(404)
+        visitor = Visitor(self.server.client, self.cookies())
+        try:
+            form = self.read_form()
+            if not hmac.compare_digest(form.get("csrf", "").encode(), visitor.csrf.encode()):
+                # Another site's form arrives without our cookies, and must not replace them.
+                return self.respond(303, {"Location": "/?notice=outdated"}, {})
+            query = ACTIONS[self.path](visitor, form)
+        except (KeyError, TypeError, ValueError, OverflowError) as error:
+            return self.send_error(400, explain=f"Invalid form: {error!r}")
+        except recipes.CartChanged:
+            query = {"notice": "changed"}
+        except Error as error:
+            self.log_error("%s", error)
+            if self.path in ("/login", "/merge"):
+                query = {"notice": "unmerged"}
+            elif error.code == "add_id_too_old":
+                query = {"notice": "outdated"}
+            elif error.code == "cart_full":
+                query = {"notice": "full"}
+            else:
+                # The next page keeps the form's time, so that trying again uses the same id.
+                query = {"notice": "unconfirmed", "time": form.get("time", "")}
+        location = f"/?{urlencode(query)}" if query else "/"
+        self.respond(303, {"Location": location}, visitor.cookies())
+
+    def read_form(self):
+        length = int(self.headers.get("Content-Length", 0))
+        if not 0 <= length <= MAX_FORM_BYTES:
+            raise ValueError(f"a form has at most {MAX_FORM_BYTES} bytes")
+        return dict(parse_qsl(self.rfile.read(length).decode()))
+
+    def cookies(self):
+        """Returns the request's cookies that have a valid signature."""
+        pairs = re.findall(r"([^\s;=]+)=([^;]*)", self.headers.get("Cookie", ""))
+        return {name: text for name, signed in pairs if (text := verify(name, signed))}
+
+    def respond(self, status, headers, cookies, html=""):
+        self.send_response(status)
+        for name, value in headers.items():
+            self.send_header(name, value)
+        self.send_header("Cache-Control", "no-store")
+        self.send_header("Content-Security-Policy", page.POLICY)
+        received = self.cookies()
+        for name, text in cookies.items():
+            # Resending an unchanged cookie could undo what an overlapping request has saved.
+            if text != received.get(name):
+                # Behind HTTPS, add Secure.
+                options = f"Max-Age={30 * 86400 if text else 0}; Path=/; HttpOnly; SameSite=Lax"
+                self.send_header("Set-Cookie", f"{name}={sign(name, text or '')}; {options}")
+        self.end_headers()
+        self.wfile.write(html.encode())
+
+
+def main():
+    dev = [f"http://127.0.0.1:{port}" for port in range(7480, 7485)]
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("nodes", nargs="*", default=dev, help="URLs (default: `cartwheel dev`)")
+    parser.add_argument("--port", type=int, default=8000, help="the shop's port (default: 8000)")
+    parser.add_argument("--ca", metavar="FILE", help="the certificate of the cluster's CA")
+    arguments = parser.parse_args()
+    server = ThreadingHTTPServer(("127.0.0.1", arguments.port), Handler)
+    server.client = Client(arguments.nodes, os.environ.get("CARTWHEEL_TOKEN"), arguments.ca)
+    print(f"The shop is open at http://127.0.0.1:{server.server_port}", flush=True)
+    with suppress(KeyboardInterrupt):
+        server.serve_forever()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,271 @@
+"""The Python client and the recipes, against the cluster that tests/shop/run starts."""
+
+import os
+import socket
+import subprocess
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from itertools import count
+from unittest.mock import patch
+
+from cartwheel import Cart, Client, Error, new_id, now_ms
+from recipes import CartChanged, add_ids, checkout, get, merge
+
+NODES = os.environ["NODES"].split()
+ACCESS = {"token": os.environ["TOKEN"], "ca_file": "certs/ca.crt"}
+CLIENT = Client(NODES, **ACCESS, timeout=10)
+DAY_MS = 86_400_000
+
+
+class Crash(Exception):
+    """The application's process ends."""
+
+
+def crash(_send):
+    raise Crash
+
+
+def lose_response(send):
+    with suppress(Error):
+        send()
+    raise Error("unknown_outcome", "injected", unknown=True, status=504)
+
+
+def through(fault, is_hit, cart):
+    """Returns the same cart, with a client that passes the attempts that are hit to `fault`."""
+
+    class Faulty(Client):
+        def send(self, *request):
+            def send():
+                return CLIENT.send(*request)
+
+            return fault(send) if is_hit(*request) else send()
+
+    return Cart(Faulty(NODES, **ACCESS, timeout=10), cart.name, cart.session, cart.sent)
+
+
+class Nth:
+    """Hits one attempt, counting from 0."""
+
+    def __init__(self, n):
+        self.left = n
+
+    def __call__(self, *_request):
+        self.left -= 1
+        return self.left == -1
+
+
+def every_fault():
+    """Yields a crash and a 504 at each attempt in turn, until the caller makes no such attempt."""
+    for fault in crash, lose_response:
+        for n in count():
+            nth = Nth(n)
+            yield fault, nth
+            if nth.left >= 0:
+                break
+
+
+def is_change(_node, _method, path, *_rest):
+    return "/changes" in path
+
+
+def new_cart(**items):
+    cart = Cart(CLIENT, f"cart/{new_id()}")
+    if items:
+        cart.change(add=[addition(*item) for item in items.items()], strict=True)
+    return cart
+
+
+def addition(sku, quantity, **fields):
+    return {"add_id": new_id(), "sku": sku, "quantity": quantity, **fields}
+
+
+def quantities(contents):
+    return {line["sku"]: line["quantity"] for line in contents["items"]}
+
+
+def stored(cart):
+    """Returns what all three replicas store, without a session."""
+    return quantities(CLIENT.request("GET", f"{cart.path}?r=3")[0])
+
+
+@contextmanager
+def days_ago(days):
+    with patch("time.time_ns", return_value=(now_ms() - days * DAY_MS) * 1_000_000):
+        yield
+
+
+def refuse_ids_older_than(days):
+    """Raises the reap floor, which takes a removed item of that age."""
+    with days_ago(days + 1):
+        cart = new_cart(milk=1)
+    cart.set_quantity(cart.read()["items"][0], 0)
+    for command in ["wait"], ["reap", "--older-than", f"{days}d"]:
+        subprocess.run([os.environ["CARTWHEEL"], *command], check=True, capture_output=True)
+
+
+def setUpModule():
+    refuse_ids_older_than(10)
+
+
+class Case(unittest.TestCase):
+    @contextmanager
+    def fails(self, code, unknown=False):
+        with self.assertRaises(Error) as raised:
+            yield
+        self.assertEqual((raised.exception.code, raised.exception.unknown), (code, unknown))
+
+
+class Requests(Case):
+    def test_token_and_ca_are_required(self):
+        with self.fails("unauthorized"):
+            Cart(Client(NODES, ca_file=ACCESS["ca_file"]), "ann").read()
+        with self.fails("unreachable"):
+            Cart(Client(NODES, ACCESS["token"]), "ann").read()
+
+    def test_failover_from_a_dead_and_a_silent_node(self):
+        with socket.socket() as dead, socket.create_server(("127.0.0.1", 0)) as silent:
+            dead.bind(("127.0.0.1", 0))
+            urls = [f"http://127.0.0.1:{node.getsockname()[1]}" for node in (dead, silent)]
+            for url, unknown in zip(urls, [False, True]):
+                with self.fails("unreachable", unknown):
+                    Cart(Client([url], timeout=0.05), "ann").add("milk")
+            cart = Cart(Client(urls + NODES, **ACCESS, timeout=1), new_id())
+            cart.add("milk")
+        self.assertEqual(stored(cart), {"milk": 1})
+
+    def test_retry_counts_once(self):
+        cart = through(lose_response, Nth(0), new_cart())
+        cart.add("milk", 2)
+        self.assertEqual(stored(cart), {"milk": 2})
+
+    def test_old_id_is_replaced_only_if_it_was_never_used(self):
+        cart = new_cart()
+        with days_ago(20):
+            cart.add("milk")
+            with self.fails("add_id_too_old", unknown=True):
+                through(lose_response, Nth(0), cart).add("tea")
+            with self.fails("add_id_too_old"):
+                cart.add("tea", add_id=new_id())
+        self.assertEqual(stored(cart), {"milk": 1})
+
+
+class Quantities(Case):
+    def test_two_tabs_set_two_to_three(self):
+        cart = new_cart(milk=2)
+        [line] = cart.read()["items"]
+        for _ in range(2):
+            Cart(CLIENT, cart.name).set_quantity(line, 3)
+        self.assertEqual(stored(cart), {"milk": 3})
+
+    def test_outdated_page_replaces_the_shoppers_own_setting(self):
+        cart = new_cart(milk=2)
+        [line] = cart.read()["items"]
+        for quantity in 5, 3:
+            cart.set_quantity(line, quantity)
+        self.assertEqual(stored(cart), {"milk": 3})
+
+    def test_setting_cancels_an_addition_that_arrives_late(self):
+        delayed = []
+
+        def delay(send):
+            delayed.append(send)
+            raise Error("unreachable", "injected", unknown=True)
+
+        cart = through(delay, is_change, new_cart(milk=2, tea=1))
+        with self.fails("unreachable", unknown=True):
+            cart.add("milk")
+        resumed = Cart(CLIENT, cart.name, cart.session, cart.sent)
+        resumed.set_quantity(resumed.read()["items"][0], 5)
+        delayed[0]()
+        self.assertEqual(stored(cart), {"milk": 5, "tea": 1})
+
+
+class Checkout(Case):
+    def test_concurrent_checkouts_place_one_order(self):
+        cart = new_cart(milk=2)
+        shown = add_ids(cart.read())
+        with ThreadPoolExecutor() as pool:
+            orders = list(pool.map(lambda _: checkout(Cart(CLIENT, cart.name), shown), range(3)))
+        self.assertEqual(orders, 3 * [get(CLIENT, f"{cart.name}/1")])
+        self.assertEqual(quantities(orders[0]), {"milk": 2})
+        self.assertEqual(stored(cart), {})
+
+    def test_checkout_is_repeated_after_a_fault_at_any_step(self):
+        for fault, nth in every_fault():
+            cart = new_cart(milk=2)
+            shown = add_ids(cart.read())
+            with suppress(Crash):
+                checkout(through(fault, nth, cart), shown)
+            order = checkout(cart, shown)
+            self.assertEqual((order["number"], quantities(order)), (1, {"milk": 2}))
+            self.assertEqual(stored(cart), {})
+
+    def test_addition_after_the_claim_stays_for_the_next_order(self):
+        cart = new_cart(milk=2)
+        with self.assertRaises(Crash):
+            checkout(through(crash, is_change, cart), add_ids(cart.read()))
+        cart.change(add=[addition("milk", 1)], strict=True)
+        for expected in (1, {"milk": 2}), (2, {"milk": 1}):
+            order = checkout(cart, add_ids(cart.read()))
+            self.assertEqual((order["number"], quantities(order)), expected)
+        self.assertIsNone(checkout(cart, []))
+
+    def test_nothing_is_ordered_unless_the_owners_store_what_was_shown(self):
+        cart = new_cart(milk=2, tea=1)
+        ids = list(add_ids(cart.read()))
+        for shown in ids[:1], [*ids, new_id()]:
+            with self.assertRaises(CartChanged):
+                checkout(cart, shown)
+        self.assertIsNone(get(CLIENT, f"{cart.name}/1"))
+
+
+class Merge(Case):
+    def test_concurrent_merges_of_an_old_cart_with_settings_count_once(self):
+        guest, account = new_cart(), new_cart()
+        with days_ago(2):
+            settings = [addition("milk", quantity, setting=True) for quantity in (5, 3)]
+            shirt = addition("shirt", 1, attributes={"size": "M"})
+            guest.change(add=[*settings, addition("milk", 1), shirt], strict=True)
+        account.change(add=[addition("milk", 10, setting=True)], strict=True)
+
+        def log_in(_):
+            merge(Cart(CLIENT, guest.name), Cart(CLIENT, account.name))
+
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(log_in, range(3)))
+        self.assertEqual((stored(guest), stored(account)), ({}, {"milk": 16, "shirt": 1}))
+        self.assertEqual(account.read()["items"][1]["attributes"], {"size": "M"})
+
+    def test_merge_is_repeated_after_a_fault_at_any_step(self):
+        for fault, nth in every_fault():
+            guest, account = new_cart(milk=2, tea=1), new_cart(milk=1)
+            with suppress(Crash):
+                merge(through(fault, nth, guest), through(fault, nth, account))
+            merge(guest, account)
+            self.assertEqual((stored(guest), stored(account)), ({}, {"milk": 3, "tea": 1}))
+
+    def test_merge_is_finished_when_its_ids_are_too_old(self):
+        with days_ago(5):
+            guest, account = new_cart(milk=2, tea=1), new_cart()
+            with self.assertRaises(Crash):
+                merge(guest, through(crash, Nth(1), account))
+        self.assertEqual(stored(account), {"milk": 2})
+        refuse_ids_older_than(3)
+        with self.assertRaises(Crash):
+            merge(through(crash, is_change, guest), account)
+        merge(guest, account)
+        self.assertEqual((stored(guest), stored(account)), ({}, {"milk": 2, "tea": 1}))
+
+    def test_cart_that_exceeds_one_request_is_merged(self):
+        guest, account = new_cart(), new_cart()
+        skus = [f"{n}".ljust(8000, "x") for n in range(9)]
+        for sku in skus:
+            guest.change(add=[addition(sku, 1)], strict=True)
+        with patch("recipes.MAX_REMOVED", 4):
+            merge(guest, account)
+        self.assertEqual((stored(guest), stored(account)), ({}, dict.fromkeys(skus, 1)))
+
+
+unittest.main()

@@ -1,0 +1,209 @@
+// The example shop in a browser, while the owners of the shopper's cart are killed and cut off.
+// Arguments: the browser, the port of `cartwheel dev`, the shop's directory, and optionally a
+// directory for screenshots.
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { setTimeout as sleep } from "node:timers/promises";
+import { chromium } from "playwright-core";
+
+const [executablePath, port, directory, pictures] = process.argv.slice(2);
+const { Cart, Client } = await import(`${directory}/cartwheel.mjs`);
+const dev = `http://127.0.0.1:${Number(port) + 79}`;
+const nodeUrl = name => `http://127.0.0.1:${Number(port) + 79 + Number(name.slice(1))}`;
+
+/** Starts a copy of the shop that uses these nodes, and returns its URL. */
+async function startShop(nodes) {
+  const command = [`${directory}/shop.py`, "--port", "0", ...nodes.map(nodeUrl)];
+  const shop = spawn("python3", command, { env: { ...process.env, SHOP_SECRET: "test" } });
+  let log = "";
+  shop.stderr.on("data", data => (log += data));
+  process.on("exit", status => {
+    shop.kill();
+    if (status !== 0) console.error(log);
+  });
+  const [line] = await once(shop.stdout, "data", { signal: AbortSignal.timeout(30_000) });
+  return String(line).match(/http\S+/)[0];
+}
+
+async function put(path, value) {
+  const request = { method: "PUT", headers: { "content-type": "application/json" } };
+  const response = await fetch(`${dev}/dev/${path}`, { ...request, body: JSON.stringify(value) });
+  assert(response.ok, await response.text());
+}
+
+/** Repeats `check` until it passes. */
+async function eventually(check) {
+  for (const deadline = Date.now() + 60_000; ; await sleep(200)) {
+    try {
+      return await check();
+    } catch (error) {
+      if (Date.now() > deadline) throw error;
+    }
+  }
+}
+
+const browser = await chromium.launch({ executablePath });
+const context = await browser.newContext({ viewport: { width: 1060, height: 660 } });
+context.setDefaultTimeout(60_000);
+const page = await context.newPage();
+
+async function press(name, tab = page) {
+  const button = tab.getByRole("button", { name, exact: true });
+  await Promise.all([tab.waitForEvent("load"), button.click()]);
+}
+
+async function add(product, size) {
+  if (size) await page.getByLabel(`Size of ${product}`).selectOption(size);
+  await press(`Add ${product}`);
+}
+
+async function set(line, quantity, tab = page) {
+  await tab.getByLabel(`Quantity of ${line}`).fill(String(quantity));
+  await press(`Update ${line}`, tab);
+}
+
+async function logIn(tab = page) {
+  await tab.getByLabel("Name").fill("zoe");
+  await press("Log in", tab);
+}
+
+/** Asserts the cart's lines, and that the page has this alert, or none. */
+async function shows(expected, alert = /^$/) {
+  const lines = await page.getByRole("spinbutton").evaluateAll(inputs =>
+    inputs.map(input => [input.ariaLabel.replace("Quantity of ", ""), Number(input.value)]),
+  );
+  assert.deepEqual(Object.fromEntries(lines), expected);
+  assert.match((await page.getByRole("alert").allInnerTexts()).join(" "), alert);
+}
+
+/** Waits until the cluster is healthy and has handed off its hints. */
+function settles() {
+  return eventually(async () => {
+    const { healthy, nodes } = await (await fetch(`${dev}/v1/status`)).json();
+    const isSettled = node => node.hints === 0 && node.suspects.length === 0;
+    assert(healthy && nodes.every(isSettled), JSON.stringify(nodes));
+  });
+}
+
+/** Reloads until the store has the lines by itself, without the help of the session. */
+async function settlesOn(expected) {
+  await settles();
+  await eventually(async () => {
+    await context.clearCookies({ name: "session" });
+    await page.goto(shop);
+    await shows(expected);
+  });
+}
+
+async function picture(name, tab = page) {
+  if (pictures) await tab.screenshot({ path: `${pictures}/${name}.png`, fullPage: true });
+}
+
+function step(name) {
+  console.log(`${process.uptime().toFixed(0).padStart(3)} s  ${name}`);
+}
+
+const { copies } = await (await fetch(`${dev}/v1/copies/carts/user-zoe`)).json();
+const owners = copies.slice(0, 3).map(copy => copy.name);
+const others = ["n1", "n2", "n3", "n4", "n5"].filter(name => !owners.includes(name));
+const shop = await startShop([...owners, ...others]);
+const phone = new Cart(new Client(owners.map(nodeUrl)), "user-zoe");
+const incomplete = /^Your cart may be incomplete/;
+
+step("a guest picks sizes, submits a form twice, and sets 2 to 3 in two tabs");
+await page.goto(shop);
+await picture("empty");
+await add("Linen shirt", "M");
+await add("Linen shirt", "L");
+const milk = page.locator("form", { has: page.getByLabel("Add Oat milk") });
+const form = await milk.evaluate(element => Object.fromEntries(new FormData(element)));
+await Promise.all([1, 2].map(() => context.request.post(`${shop}/add`, { form })));
+await page.reload();
+await add("Oat milk");
+await shows({ "Linen shirt (M)": 1, "Linen shirt (L)": 1, "Oat milk": 2 });
+const tab = await context.newPage();
+await tab.goto(shop);
+await set("Oat milk", 3, tab);
+await set("Oat milk", 3);
+await press("Remove Linen shirt (L)");
+await shows({ "Linen shirt (M)": 1, "Oat milk": 3 });
+await picture("guest");
+
+step("a forged form or cookie changes nothing");
+const tea = { ...form, sku: "tea" };
+await context.request.post(`${shop}/add`, { form: { ...tea, csrf: "forged" } });
+const { value } = (await context.cookies()).find(cookie => cookie.name === "visitor");
+const headers = { cookie: `visitor=${value}0` };
+const body = new URLSearchParams(tea);
+const forged = await fetch(`${shop}/add`, { method: "POST", headers, body, redirect: "manual" });
+assert.equal(forged.headers.get("location"), "/?notice=outdated");
+assert.equal(forged.headers.get("set-cookie"), null);
+
+step("logging in merges the guest cart");
+const markup = '"><b>tea';
+await phone.add("milk");
+await phone.add(markup, 1, { size: markup });
+await logIn();
+await settlesOn({ "Linen shirt (M)": 1, "Oat milk": 4, [`${markup} (${markup})`]: 1 });
+await press(`Remove ${markup} (${markup})`);
+
+step("two owners are down");
+for (const name of owners.slice(0, 2)) await put(`faults/${name}`, "kill");
+await add("Green tea");
+await set("Green tea", 2);
+await shows({ "Linen shirt (M)": 1, "Oat milk": 4, "Green tea": 2 }, incomplete);
+
+step("all three owners are down");
+await put(`faults/${owners[2]}`, "kill");
+await add("Wool socks", "S");
+await set("Green tea", 1);
+// The fallbacks store the whole cart, which an owner sent them with the previous changes.
+const cart = { "Linen shirt (M)": 1, "Oat milk": 4, "Green tea": 1, "Wool socks (S)": 1 };
+await shows(cart, incomplete);
+await picture("three-down");
+
+step("a login on a tablet succeeds meanwhile, and its guest cart is merged after healing");
+const tablet = await browser.newPage();
+tablet.setDefaultTimeout(60_000);
+await tablet.goto(shop);
+await press("Add Green tea", tablet);
+await logIn(tablet);
+await tablet.getByText("Hello, zoe").waitFor();
+await tablet.getByText("We could not bring in your guest cart yet").waitFor();
+await picture("merge-pending", tablet);
+for (const name of owners) await put(`faults/${name}`, "heal");
+await settles();
+await press("Bring in my guest cart", tablet);
+cart["Green tea"] = 2;
+await settlesOn(cart);
+
+step("the shop is cut off from the owners, where the phone adds milk");
+await page.goto(await startShop(others));
+await set("Wool socks (S)", 2);
+await put("split", others);
+await phone.add("milk");
+await add("Linen shirt", "L");
+// This side stores only the new shirt. The socks come from the session.
+await shows({ "Linen shirt (L)": 1, "Wool socks (S)": 2 }, incomplete);
+await page.getByRole("listitem").filter({ hasText: "socks" }).getByText("syncing").waitFor();
+await picture("split");
+await page.setViewportSize({ width: 390, height: 800 });
+assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth));
+await picture("phone");
+await page.setViewportSize({ width: 1060, height: 660 });
+await put("split", []);
+await settlesOn({ ...cart, "Oat milk": 5, "Wool socks (S)": 2, "Linen shirt (L)": 1 });
+
+step("two tabs check out");
+await tab.goto(shop);
+for (const each of [page, tab]) {
+  await press("Check out", each);
+  assert.match(await each.getByRole("status").innerText(), /Order 1:\n5 × Oat milk\n/);
+}
+await shows({});
+await picture("ordered");
+
+step("the shop: all is as it should be");
+await browser.close();
+process.exit();
