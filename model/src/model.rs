@@ -117,7 +117,7 @@ pub(crate) fn always_properties<M: HasProperties>() -> Vec<stateright::Property<
     }
     let conditions = conditions!(
         0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31
-        32 33 34 35
+        32 33 34 35 36 37 38 39
     );
     let named = M::PROPERTIES.iter().zip(conditions);
     named.map(|(property, holds)| stateright::Property::always(property.name(), holds)).collect()

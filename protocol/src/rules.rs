@@ -106,6 +106,8 @@ mutants! {
     SessionKeepsCancelled = "session-keeps-cancelled" of "C3",
     /// A session keeps additions at or below the reap floor.
     SessionIgnoresFloor = "session-ignores-floor" of "C3",
+    /// A read reports the reap floor from when it began, and misses a round that ran meanwhile.
+    FloorPrecedesRead = "floor-precedes-read" of "C3",
     /// A session keeps additions that are older than all in a full list of cancelled ids.
     SessionIgnoresBound = "session-ignores-bound" of "C3",
     /// Acknowledgements are sent before the fsync.

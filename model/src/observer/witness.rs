@@ -63,6 +63,24 @@ pub enum Witness {
     FreshActor,
     /// A cart forgot the oldest of its cancelled add_ids.
     CancelledBound,
+    /// A read showed two settings of a quantity.
+    ConcurrentSettings,
+    /// A read showed a setting and a plain addition.
+    AdditionBesideSetting,
+    /// A client set a quantity after an addition with an unknown outcome.
+    SettingAfterUnknown,
+    /// A session showed an addition that the store did not return.
+    SessionSupplied,
+    /// A session supplied an addition to a read that only fallbacks answered.
+    SessionWithoutOwners,
+    /// A session hid an addition that the store returned.
+    SessionHid,
+    /// A session read another client's cancellation of its addition.
+    SessionFoundCancelled,
+    /// A session read after another client's cancellation of its addition was reaped.
+    SessionFoundReaped,
+    /// A session read a cart that had evicted another client's cancellation of its addition.
+    SessionFoundEvicted,
     /// A request with a foreign context was refused.
     ForeignRefused,
     /// A request was refused because too many were in progress.
@@ -125,7 +143,7 @@ pub enum Witness {
 
 impl Witness {
     /// All witnesses, in reporting order.
-    pub const ALL: [Self; 57] = [
+    pub const ALL: [Self; 66] = [
         Self::Acknowledged,
         Self::FallbackCounted,
         Self::Siblings,
@@ -154,6 +172,15 @@ impl Witness {
         Self::Replaced,
         Self::FreshActor,
         Self::CancelledBound,
+        Self::ConcurrentSettings,
+        Self::AdditionBesideSetting,
+        Self::SettingAfterUnknown,
+        Self::SessionSupplied,
+        Self::SessionWithoutOwners,
+        Self::SessionHid,
+        Self::SessionFoundCancelled,
+        Self::SessionFoundReaped,
+        Self::SessionFoundEvicted,
         Self::ForeignRefused,
         Self::Overloaded,
         Self::TooManySiblings,
@@ -218,6 +245,15 @@ impl Witness {
             Self::Replaced => "a replaced value is gone",
             Self::FreshActor => "a node opens a second actor",
             Self::CancelledBound => "a cart forgets a cancelled id",
+            Self::ConcurrentSettings => "concurrent settings are shown",
+            Self::AdditionBesideSetting => "an addition counts beside a setting",
+            Self::SettingAfterUnknown => "a setting follows an unknown outcome",
+            Self::SessionSupplied => "a session supplies an addition",
+            Self::SessionWithoutOwners => "a session completes a read of fallbacks alone",
+            Self::SessionHid => "a session hides an addition",
+            Self::SessionFoundCancelled => "a session finds its addition cancelled",
+            Self::SessionFoundReaped => "a session finds its addition reaped",
+            Self::SessionFoundEvicted => "a session finds a cancellation evicted",
             Self::ForeignRefused => "a foreign context is refused",
             Self::Overloaded => "a node is overloaded",
             Self::TooManySiblings => "too many siblings refuse a put",

@@ -151,7 +151,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "barrier-change"
         "two-barriers"
     ]
-    "carts": "Additions, retries and removals" [
+    "carts": "Additions, retries, removals, settings and sessions" [
         "cart-retry"
         "cart-context"
         "cart-bound"
@@ -161,6 +161,12 @@ const SUBJECTS: &[Subject] = subjects! {
         "foreign-cart"
         "cart-replica"
         "cart-batch"
+        "settings"
+        "setting-after-timeout"
+        "session-partition"
+        "session-hints"
+        "session-reap"
+        "session-bound"
     ]
     "large-objects": "Delta replication" [
         "large-object"

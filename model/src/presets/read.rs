@@ -18,7 +18,7 @@ use crate::{
     reduction::Reduction,
     suggest::{suggest, suggest_or_list},
     world::{
-        client::Script,
+        client::{ClientKind, Script},
         plan::{Reaper, Suspicion, WorldPlan, clocks::SlowClock},
     },
 };
@@ -57,6 +57,10 @@ impl Line<'_> {
         let nodes = words.nodes();
         let rest = words.next();
         rest.map_or(Ok(nodes), |word| Err(format!("`{word}` is not a node such as n1")))
+    }
+
+    fn script(&self, kind: ClientKind) -> Result<Script, ErrorMessage> {
+        Ok(Script { tasks: self.value.split(',').map(task).collect::<Result<_, _>>()?, kind })
     }
 
     /// Parses the value as a property, which must be in `allowed`.
@@ -177,7 +181,7 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           handoff-page first-source first-fallback read-all-one-in max-siblings \
                           max-cart-entries max-loss-requests tree-page reap-page max-marks \
                           repair-parallel max-pending max-replied max-object-bytes \
-                          large-object-bytes page-bytes key-owners slow-clock no-reduction";
+                          large-object-bytes page-bytes key-owners slow-clock no-reduction session";
 
 /// Returns the error for a key that is neither among `keys` nor a budget.
 fn unknown(key: &str, keys: &str) -> ErrorMessage {
@@ -236,12 +240,9 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         "slow-clock" => plan.slow_clock = Some(slow_clock(line)?),
         "suspects" => plan.suspicions.push(suspicion(line)?),
         "may-suspect" => plan.possible_suspicions.push(suspicion(line)?),
-        "client" | "client-goes-on" => {
-            let tasks = line.value.split(',').map(task).collect::<Result<Vec<_>, _>>()?;
-            let mut script = Script::new(tasks);
-            script.continues_after_failure = line.key == "client-goes-on";
-            plan.clients.push(script);
-        }
+        "client" => plan.clients.push(line.script(ClientKind::Stops)?),
+        "client-goes-on" => plan.clients.push(line.script(ClientKind::GoesOn)?),
+        "session" => plan.clients.push(line.script(ClientKind::Session)?),
         "decree" => plan.decrees.push(decree(line.value)?),
         "reaper" => {
             let mut words = Words::of(line.value);

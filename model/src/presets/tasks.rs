@@ -20,7 +20,7 @@ use crate::{
 pub(super) struct Words<'a>(std::iter::Peekable<std::str::SplitWhitespace<'a>>);
 
 /// The kinds of tasks that need no argument, by the words that name them.
-const KINDS: [(&str, TaskKind); 9] = [
+const KINDS: [(&str, TaskKind); 10] = [
     ("get", TaskKind::Get),
     ("put", TaskKind::Put),
     ("put-forged", TaskKind::PutForeign),
@@ -29,6 +29,7 @@ const KINDS: [(&str, TaskKind); 9] = [
     ("add-forged", TaskKind::AddForeign),
     ("cancel-shown", TaskKind::CancelShown),
     ("change", TaskKind::Change),
+    ("set", TaskKind::Set),
     ("accept-loss", TaskKind::AcceptLoss),
 ];
 
@@ -126,11 +127,12 @@ pub(super) fn task(text: &str) -> Result<Task, ErrorMessage> {
             "key" => task.key = words.number()?,
             "after" => task.after = Some(words.op()?),
             "time" => task.time_ms = words.time_ms()?,
+            "quantity" => task.quantity = words.number()?,
             "batch" => task.batch = words.batch()?,
             _ => {
                 return Err(format!(
                     "unexpected `{word}`; a task takes at, retry, strict, quorum, key, after, \
-                     time and batch"
+                     time, quantity and batch"
                 ));
             }
         }
@@ -214,9 +216,12 @@ impl fmt::Display for TaskKind {
 }
 
 impl Task {
-    /// Returns the words for the timestamp and the batch, if any: ` time 2h batch own c1.1`.
+    /// Returns the words for the quantity, timestamp and batch, if any: ` time 2h batch own c1.1`.
     pub(crate) fn contents(&self) -> String {
         let mut words = String::new();
+        if self.quantity != 1 {
+            words += &format!(" quantity {}", self.quantity);
+        }
         if self.time_ms > 0 {
             words += &format!(" time {}", Time(self.time_ms));
         }

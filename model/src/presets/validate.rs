@@ -11,7 +11,7 @@ use crate::{
     decrees::DecreePlan,
     world::{
         World,
-        client::{Op, Task, TaskKind},
+        client::{ClientKind, Op, Task, TaskKind},
         plan::{
             OtherBuckets, WorldPlan,
             decrees::PlannedCommand,
@@ -31,10 +31,10 @@ const MAX_RESTARTS: u32 = 14;
 /// Views are numbered with one byte.
 const MAX_VIEWS: usize = 255;
 
-const CLIENT_KEYS: [&str; 2] = ["client", "client-goes-on"];
+const CLIENT_KEYS: [&str; 3] = ["client", "client-goes-on", "session"];
 /// The keys whose lines accumulate. For any other key the last line wins.
-const REPEATABLE_KEYS: [&str; 6] =
-    ["client", "client-goes-on", "decree", "suspects", "may-suspect", "change"];
+const REPEATABLE_KEYS: [&str; 7] =
+    ["client", "client-goes-on", "session", "decree", "suspects", "may-suspect", "change"];
 
 /// Checks a plan against the lines that it was read from.
 pub(super) fn validate(plan: &Plan, lines: &[Line<'_>]) -> Result<(), ErrorMessage> {
@@ -190,6 +190,14 @@ fn check_clients(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
         if script.tasks.len() > MAX_TASKS {
             return Err(line.wrong(&format!("a client may have at most {MAX_TASKS} tasks")));
         }
+        let is_session = script.kind == ClientKind::Session;
+        let has_one_key = script.tasks.windows(2).all(|pair| pair[0].key == pair[1].key);
+        if is_session && (plan.kind != Kind::Cart || !has_one_key) {
+            return Err(line.wrong("a session needs `kind: cart`, and the same key in every task"));
+        }
+        if !is_session && script.tasks.iter().any(|task| task.kind == TaskKind::Set) {
+            return Err(line.wrong("`set` needs a `session` line"));
+        }
         let mut last_read = None;
         for task in &script.tasks {
             let checked = check_task(plan, task, last_read);
@@ -219,6 +227,9 @@ fn check_task(plan: &WorldPlan, task: &Task, last_read: Option<u8>) -> Result<()
         return Err("only a task that puts or adds has a `time`".into());
     }
     let adds = |of: &Task| matches!(of.kind, TaskKind::Add | TaskKind::Change);
+    if task.quantity == 0 || (task.quantity > 1 && !adds(task) && task.kind != TaskKind::Set) {
+        return Err("only `add`, `change` and `set` take a `quantity`, of at least 1".into());
+    }
     if !task.batch.is_empty() && !adds(task) {
         return Err("only `add` and `change` take a `batch`".into());
     }

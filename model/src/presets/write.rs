@@ -8,9 +8,12 @@ use super::{Plan, Preset, tasks::Nodes};
 use crate::{
     budget::{Budget, Budgets},
     decrees::DecreePlan,
-    world::plan::{
-        Reaper, Suspicion, WorldPlan,
-        clocks::{SlowClock, Time},
+    world::{
+        client::ClientKind,
+        plan::{
+            Reaper, Suspicion, WorldPlan,
+            clocks::{SlowClock, Time},
+        },
     },
 };
 
@@ -97,7 +100,11 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", decree.after.map_or_else(String::new, |op| format!(", after {op}")))?;
     }
     for script in &plan.clients {
-        let key = if script.continues_after_failure { "client-goes-on" } else { "client" };
+        let key = match script.kind {
+            ClientKind::Stops => "client",
+            ClientKind::GoesOn => "client-goes-on",
+            ClientKind::Session => "session",
+        };
         let tasks: Vec<String> = script.tasks.iter().map(ToString::to_string).collect();
         writeln!(f, "{key}: {}", tasks.join(", "))?;
     }

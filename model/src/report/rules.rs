@@ -31,6 +31,8 @@ pub const RULES: &[Rule] = &[
     rule("V6", "vector-clock entries are pruned only in a reap round"),
     rule("V7", "a context is bound to its cluster, bucket and key"),
     rule("C1", "cart additions are idempotent, and cancellations are remembered"),
+    rule("C2", "a line's quantity is its largest setting plus its plain additions"),
+    rule("C3", "a session shows its own changes, and never revives a removed addition"),
     rule("D1", "every acknowledgement waits for the disk sync"),
     rule("Q1", "a quorum counts each slot once, on distinct nodes"),
     rule("Q2", "a fallback's \"not found\" does not count for a strict read"),
@@ -161,8 +163,8 @@ mod tests {
     use super::*;
     use crate::mutants::CAUGHT;
 
-    const DESIGNED: &str =
-        "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 D1 Q1 Q2 Q3 Q4 H1 H2 H3 B1 F1 T1 W1 L0 L1 L2 L3 L4 O2 O3 U1";
+    const DESIGNED: &str = "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 C2 C3 \
+         D1 Q1 Q2 Q3 Q4 H1 H2 H3 B1 F1 T1 W1 L0 L1 L2 L3 L4 O2 O3 U1";
 
     #[test]
     fn every_rule_and_every_mutant_is_in_the_table() {

@@ -17,6 +17,7 @@ pub mod plan;
 pub(crate) mod reap;
 mod requests;
 mod rest;
+mod session;
 pub(crate) mod turn;
 
 use std::{
@@ -81,7 +82,7 @@ impl World {
         let mut world = Self {
             hosts: setup.nodes.iter().map(|_| Hashed::new(Host::new())).collect(),
             network: Hashed::new(Network::default()),
-            clients: Hashed::new(vec![ClientState::default(); setup.plan.clients.len()]),
+            clients: Hashed::new(setup.plan.clients.iter().map(ClientState::new).collect()),
             callers: Hashed::new(Vec::new()),
             ghost: Hashed::new(Ghost::new(plan)),
             left: plan.budgets,

@@ -67,6 +67,7 @@ impl World {
             {
                 let reaped = &mut self.ghost.make_mut().reaped;
                 written.reaped.iter().for_each(|object| reaped.add(&object.before, &object.after));
+                self.note_reap_in_sessions();
             }
         }
     }

@@ -49,16 +49,35 @@ const LATE_ADDITIONS: [&str; 5] = [
     "add, add, get, cancel-shown | add | add",
 ];
 
+/// Operation sequences on one cart, by clients that keep sessions.
+const SESSIONS: [&str; 6] = [
+    "add, get, get | cancel c1.1",
+    "add, add, get, get | get, cancel-shown",
+    "add, get, cancel-shown, get | add, get",
+    "add, set, get | get",
+    "add, get, set, get | add | get",
+    "add, get, set, get | get, set, get",
+];
+
 /// Generates the lines of clients and returns the names of their tasks.
 pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
+    let has_sessions = draft.is_cart && draft.rng.random_ratio(30, 100);
     let (stories, batch_percent): (&[&str], _) = match draft.is_cart {
+        true if has_sessions => (&SESSIONS, 30),
         true if draft.has(Theme::Late) => (&LATE_ADDITIONS, 70),
         true => (&CARTS, 30),
         false => (&REGISTERS, 0),
     };
     let story = *draft.rng.pick(stories);
     let strict = [100, 0, 50][draft.rng.weighted(&[45, 25, 30])];
-    let who = if draft.rng.random_ratio(12, 100) { "client-goes-on" } else { "client" };
+    let who = if has_sessions {
+        "session"
+    } else if draft.rng.random_ratio(12, 100) {
+        "client-goes-on"
+    } else {
+        "client"
+    };
+    let has_second_key = draft.keys > 1 && !has_sessions;
     let mut names = Vec::new();
     let mut on_second_key = Vec::new();
     let mut additions: [Vec<String>; 2] = Default::default();
@@ -75,7 +94,7 @@ pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
             }
             let is_second = match kind.strip_prefix("cancel ") {
                 Some(added) => on_second_key.iter().any(|name| name == added),
-                None => read.unwrap_or_else(|| draft.keys > 1 && draft.rng.random_ratio(40, 100)),
+                None => read.unwrap_or_else(|| has_second_key && draft.rng.random_ratio(40, 100)),
             };
             // Tasks after a read depend on its context.
             read = read.or((kind == "get").then_some(is_second));

@@ -69,12 +69,13 @@ const REGISTER_TASKS: [(usize, &str); 5] =
     [(48, "put"), (30, "get"), (18, "delete"), (3, "accept-loss"), (1, "put-forged")];
 
 /// The tasks on a cart, with their weights.
-const CART_TASKS: [(usize, &str); 7] = [
+const CART_TASKS: [(usize, &str); 8] = [
     (43, "add"),
     (20, "get"),
     (20, "cancel"),
     (7, "cancel-shown"),
     (6, "change"),
+    (6, "set"),
     (3, "accept-loss"),
     (1, "add-forged"),
 ];
@@ -343,7 +344,16 @@ impl Draft<'_> {
                 let adds = times::adds(&kind);
                 tasks.push(Task { name: format!("c{client}.{step}"), key, adds });
             }
-            let key = if self.chance(30) { "client-goes-on" } else { "client" };
+            let sets = script.iter().any(|task| task.starts_with("set "));
+            let own = &tasks[tasks.len() - script.len()..];
+            let has_one_cart = bucket.is_cart && own.iter().all(|task| task.key == own[0].key);
+            let key = if sets || (has_one_cart && self.chance(40)) {
+                "session"
+            } else if self.chance(30) {
+                "client-goes-on"
+            } else {
+                "client"
+            };
             self.line(key, script.join(", "));
         }
         tasks
