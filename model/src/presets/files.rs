@@ -163,6 +163,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "cart-batch"
         "settings"
         "setting-after-timeout"
+        "setting-reap"
         "session-partition"
         "session-hints"
         "session-reap"
