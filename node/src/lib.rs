@@ -47,7 +47,7 @@ pub use axum::Router;
 pub use config::{ConfigError, NodeConfig};
 pub use engine::EngineKind;
 pub use error::NodeError;
-pub use node::{EXIT_FAIL_STOP, ExitReason, Node, OnFailure, Options, run};
+pub use node::{EXIT_FAIL_STOP, ExitReason, Expire, Node, OnFailure, Options, run};
 pub use server::http::{Routes, Site};
 pub use store::{Records, Salvage, StoreError, StoreId, format_store, set_aside_stores, store_id};
 pub use system::log;

@@ -60,7 +60,9 @@ fn child() {
             setrlimit(Resource::Nofile, files).expect("the limit can be lowered");
             rustix::process::umask(rustix::fs::Mode::empty());
             let config = NodeConfig::from_layers(Some(Path::new(&file)), Flags::default());
-            let reason = run(config.expect("a good configuration"), None).expect("the node serves");
+            let config = config.expect("a good configuration");
+            let reason = run(config, None, |_, _, _| unreachable!("no bucket expires"));
+            let reason = reason.expect("the node serves");
             assert_ne!(getrlimit(Resource::Nofile).current, Some(GIVEN_FILES));
             std::process::exit(if reason.drained { 0 } else { 3 });
         }

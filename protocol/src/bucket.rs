@@ -1,7 +1,7 @@
 //! Buckets: namespaces that set the replication factor, quorums and data type of their keys.
 
 use alloc::{format, string::String, sync::Arc, vec::Vec};
-use core::{fmt, num::NonZeroU32};
+use core::{fmt, num::NonZeroU32, time::Duration};
 
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
 
@@ -50,7 +50,8 @@ pub enum Spread {
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub struct RestoreId(pub NonZeroU32);
 
-/// A bucket's settings. Only `spread`, `r`, `w` and `restore` can change after creation.
+/// A bucket's settings. Only `spread`, `r`, `w`, `expire_after_s` and `restore` can change after
+/// creation.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bucket {
@@ -76,7 +77,7 @@ pub struct Bucket {
     pub w: u8,
     /// Whether the keys are atomic registers, which nothing else may write (A3).
     pub is_atomic: bool,
-    /// The age, in seconds, at which a key whose entries are all that old is removed.
+    /// The *period*, in seconds: a key is removed once its newest live entry is this old (E1).
     pub expire_after_s: Option<NonZeroU32>,
     /// The restore in progress. While it is set, the bucket is *closed*: it refuses clients' reads
     /// and writes, and reap rounds skip it (I5).
@@ -100,6 +101,8 @@ pub enum BucketError {
     AtomicKind,
     /// An atomic bucket, or `system`, has an expiry.
     AtomicExpiry,
+    /// The period is below [`Bucket::MIN_EXPIRE_AFTER_S`].
+    ShortExpiry,
 }
 
 impl BucketName {
@@ -158,6 +161,14 @@ impl Bucket {
         self.restore.is_some()
     }
 
+    /// Returns the period after which the bucket's keys expire, if they do.
+    pub fn expire_after(&self) -> Option<Duration> {
+        self.expire_after_s.map(|after_s| Duration::from_secs(after_s.get().into()))
+    }
+
+    /// The shortest period, in seconds. Half of it must cover the error of the cluster's time and a
+    /// client's retries.
+    pub const MIN_EXPIRE_AFTER_S: u32 = 60;
     /// The maximum replication factor.
     pub const MAX_N: u8 = 16;
     /// The maximum number of live entries to which a client may grow a cart.
@@ -201,8 +212,9 @@ impl Bucket {
     ///
     /// # Errors
     ///
-    /// Fails if the name is invalid, if `n`, a quorum or `cancelled_bound` is out of range, if
-    /// the strict quorums do not overlap, or if the settings do not suit atomic registers.
+    /// Fails if the name is invalid, if `n`, a quorum, `cancelled_bound` or the period is out of
+    /// range, if the strict quorums do not overlap, or if the settings do not suit atomic
+    /// registers.
     pub fn check(&self) -> Result<(), BucketError> {
         if BucketName::new(self.name.as_str()).is_none() {
             return Err(BucketError::Name);
@@ -233,6 +245,9 @@ impl Bucket {
         if self.expire_after_s.is_some() && (self.is_atomic || self.name.as_str() == SYSTEM_BUCKET)
         {
             return Err(BucketError::AtomicExpiry);
+        }
+        if self.expire_after_s.is_some_and(|after_s| after_s.get() < Self::MIN_EXPIRE_AFTER_S) {
+            return Err(BucketError::ShortExpiry);
         }
         Ok(())
     }
@@ -312,6 +327,9 @@ impl fmt::Display for BucketError {
                 2 * Bucket::MAX_CART_ENTRIES
             ),
             Self::AtomicKind => f.write_str("an atomic bucket must have registers with siblings"),
+            Self::ShortExpiry => {
+                write!(f, "keys must expire after at least {} s", Bucket::MIN_EXPIRE_AFTER_S)
+            }
             Self::AtomicExpiry => f.write_str(
                 "atomic registers cannot expire, because their records must outlive a deletion",
             ),

@@ -335,6 +335,26 @@ mutants! {
     StalledOwnerBlocksFallbacks = "stalled-owner-blocks-fallbacks" of "O3",
     /// A client waits for a silent node until the timeout.
     ClientNeverHedges = "client-never-hedges" of "O3",
+    /// An expiry run passes no barrier.
+    ExpirySkipsBarrier = "expiry-skips-barrier" of "E1",
+    /// An expiry run reads the clocks after its barrier.
+    CutoffAfterBarrier = "cutoff-after-barrier" of "E1",
+    /// An expiry run judges age by the first member's clock instead of the slowest.
+    CutoffFromOneClock = "cutoff-from-one-clock" of "E1",
+    /// An expiry run reads a candidate with a sloppy quorum.
+    ExpiryReadsSloppily = "expiry-reads-sloppily" of "E1",
+    /// An expiry run removes whatever a candidate's read returns, without judging it again.
+    ExpiryTrustsScan = "expiry-trusts-scan" of "E1",
+    /// A key expires when its oldest entry has reached the period.
+    ExpiryJudgesOldest = "expiry-judges-oldest" of "E1",
+    /// The context of an expiry's delete also covers each actor's next write.
+    ExpiryRemovesUnread = "expiry-removes-unread" of "E1",
+    /// An expiry run keeps the period with which it began, although the layout has changed.
+    ExpiryIgnoresLayout = "expiry-ignores-layout" of "E1",
+    /// An expiring bucket accepts an add_id of any age.
+    OldIdsAccepted = "old-ids-accepted" of "E1",
+    /// A put keeps the receiving node's wall clock as its timestamp, however wrong it is.
+    OwnClockStamps = "own-clock-stamps" of "E1",
     /// A command of a newer wire version is proposed although a node is not known to support it.
     UpgradeSkipsCheck = "upgrade-skips-check" of "U1",
     /// A peer's wire version outlives its connection, although the peer may have been rolled back.

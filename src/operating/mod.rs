@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod cert;
+pub(crate) mod expire;
 pub(crate) mod init;
 pub(crate) mod member;
 pub(crate) mod reap;

@@ -14,6 +14,7 @@ use tracing_subscriber::{filter::Targets, fmt, layer::SubscriberExt, util::Subsc
 
 use crate::{
     exit::{Exit, Failure},
+    operating::expire,
     output,
 };
 
@@ -200,7 +201,7 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
     let is_json = config.log_format == "json";
     start_logging(is_json)?;
     let _close_log = CloseLog;
-    let failure = match cartwheel_node::run(config, Some(Arc::new(http_api))) {
+    let failure = match cartwheel_node::run(config, Some(Arc::new(http_api)), expire::run_if_due) {
         Ok(reason) => {
             tracing::info!("{reason}");
             return Ok(Exit::Done);

@@ -16,6 +16,7 @@ mod command;
 mod console;
 mod dev;
 mod durability;
+mod expiry;
 mod formats;
 mod fuzz;
 mod http;

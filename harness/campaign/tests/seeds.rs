@@ -52,6 +52,16 @@ fn seeds_with_noisy_neighbours_catch_mutants_of_the_request_queue() {
     }
 }
 
+/// The check of a removal would pass in a run that removes nothing.
+#[test]
+fn seeds_with_expiry_remove_keys() {
+    let expires = |of: &Scenario| of.cluster.adversary.is_some_and(|of| of.expires);
+    let scenario = (0..200).map(Scenario::draw).find(expires).expect("a seed has expiry");
+    let played = play(&scenario, Rules::sound());
+    assert_eq!(played.failure, None, "seed {}", scenario.seed);
+    assert!(played.counts.expired > 0, "seed {}", scenario.seed);
+}
+
 /// Both mutants only refuse writes, so this also shows that such scenarios are judged.
 #[test]
 fn seeds_with_three_nodes_out_of_service_catch_clients_that_do_not_fail_over() {

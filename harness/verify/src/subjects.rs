@@ -65,6 +65,7 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
     (
         &[SIMULATOR],
         &[
+            "src/expiry",
             "src/format",
             "src/format/tests",
             "src/latency",

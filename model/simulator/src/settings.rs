@@ -102,6 +102,9 @@ pub struct Adversary {
     /// Whether a permanently removed or replaced node keeps running with a hung disk until it has
     /// left the layout, instead of being killed first.
     pub hangs_disks: bool,
+    /// Whether expiry runs all the time in the buckets that have a period, which must be the
+    /// shortest. This cuts links and skews one clock, so it cannot be combined with clock faults.
+    pub expires: bool,
 }
 
 impl fmt::Display for Adversary {
@@ -121,6 +124,7 @@ impl fmt::Display for Adversary {
             (self.request_ppm > 0, "sends unusual requests"),
             (self.retry_ppm > 0, "sends late retries"),
             (self.accepts_losses, "accepts losses"),
+            (self.expires, "revives expiring keys, cuts links and skews a clock"),
             (self.hangs_disks, "hangs the disks of removed nodes"),
         ];
         let used: Vec<&str> = faults.iter().filter(|(is, _)| *is).map(|(_, what)| *what).collect();

@@ -52,6 +52,7 @@ pub const RULES: &[Rule] = &[
     rule("L4", "a sloppy request keeps the view in which it began"),
     rule("O2", "a hot key or an unreachable quorum queues by itself"),
     rule("O3", "a client fails over, but never multiplies an overload"),
+    rule("E1", "a key expires only if it was idle for its bucket's period"),
     rule(
         "U1",
         "a new message, command or stored encoding is used only when every node understands it",

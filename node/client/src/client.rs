@@ -351,7 +351,11 @@ impl Client {
 
     /// Carries a request out at one node after the other until one answers it or the time is over.
     /// Boxed: else every caller's future holds it, and every caller's crate compiles it.
-    fn execute(&self, request: Request, options: &Options) -> BoxFuture<'_, OperationResult> {
+    pub(crate) fn execute(
+        &self,
+        request: Request,
+        options: &Options,
+    ) -> BoxFuture<'_, OperationResult> {
         self.routes.maybe_refresh(DIRECTORY_MAX_AGE);
         let policy = Policy {
             timeout: options.timeout,

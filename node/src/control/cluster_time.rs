@@ -7,8 +7,12 @@ use std::{
 };
 
 use cartwheel_protocol::{
+    bucket::Bucket,
+    expiry,
     id::{Incarnation, NodeId},
     membership::{ClusterClock, ClusterTime, LocalTime, MemberMessage, Stamp, Stamped},
+    request::{Operation, Refusal, Request},
+    rules::Rules,
     view::View,
 };
 use metrics::gauge;
@@ -49,6 +53,20 @@ impl SharedClock {
             // After a timeout, the caller finds that the time is not agreed.
             drop(timeout_at(deadline.into(), agreed).await);
         }
+    }
+
+    /// Stamps a client's request, and checks it against the cluster's time (rule E1). This is the
+    /// only place where a clock enters stored values.
+    pub(crate) fn admit(
+        &self,
+        request: &mut Request,
+        bucket: &Bucket,
+        rules: Rules,
+    ) -> Result<(), Refusal> {
+        if let Operation::Put { time_us, .. } = &mut request.operation {
+            *time_us = u64::try_from(self.wall.since_1970().as_micros()).unwrap_or(u64::MAX);
+        }
+        expiry::admit(request, bucket, &self.clock.borrow(), self.local(), rules)
     }
 
     pub(super) fn set_view(&self, view: &View) {

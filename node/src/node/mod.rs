@@ -27,7 +27,7 @@ use tokio::{
     task::{JoinError, JoinSet},
 };
 
-pub use self::run::{ExitReason, run};
+pub use self::run::{ExitReason, Expire, run};
 use crate::{
     config::NodeConfig,
     control::{
@@ -355,7 +355,7 @@ impl Starting {
             engine: store.engine.clone(),
             space: space.clone(),
             throttle: throttle.clone(),
-            mutant: config.mutant.clone(),
+            rules: config.rules()?,
             seeds: config.seed.clone(),
             router: router.clone(),
             snapshot: snapshot_now.clone(),

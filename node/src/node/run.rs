@@ -1,7 +1,9 @@
 //! Node process: runs a node until a signal ends it, for `cartwheel serve`.
 
-use std::{fmt, time::Duration};
+use std::{convert::Infallible, error::Error, fmt, net::SocketAddr, time::Duration};
 
+use cartwheel_rpc::tls::Tls;
+use futures::future::LocalBoxFuture;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Node, Options};
@@ -17,6 +19,14 @@ use crate::{
 /// Repeated signals within this window are ignored, because some supervisors forward a signal
 /// twice.
 const SAME_SIGNAL: Duration = Duration::from_secs(1);
+
+/// The interval at which a node checks whether an expiry run is due.
+const CHECK_EXPIRY_EVERY: Duration = Duration::from_secs(10);
+
+/// Performs an expiry run (rule E1) if one is due, given the node's address, its certificate and
+/// the interval between runs. A run is a client of the cluster, so the caller supplies it.
+pub type Expire =
+    fn(SocketAddr, Option<Tls>, Duration) -> LocalBoxFuture<'static, Result<(), Box<dyn Error>>>;
 
 /// How the node shut down.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -44,7 +54,11 @@ impl fmt::Display for ExitReason {
 ///
 /// # Errors
 /// Fails if the node cannot start or cannot write its clean-shutdown marker.
-pub fn run(mut config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason, NodeError> {
+pub fn run(
+    mut config: NodeConfig,
+    routes: Option<Routes>,
+    expire: Expire,
+) -> Result<ExitReason, NodeError> {
     config.check()?;
     let system = |what| move |source| NodeError::System { what, source };
     if config.die_with_parent {
@@ -74,6 +88,7 @@ pub fn run(mut config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason,
         let signal = tokio::select! {
             _ = terminate.recv() => "SIGTERM",
             _ = interrupt.recv() => "SIGINT",
+            never = schedule_expiry(&node, expire) => match never {},
         };
         tracing::info!(
             signal,
@@ -88,6 +103,18 @@ pub fn run(mut config: NodeConfig, routes: Option<Routes>) -> Result<ExitReason,
     // Blocking tasks, such as opening the store or a DNS lookup, must not delay the exit.
     runtime.shutdown_background();
     ended
+}
+
+/// Calls `expire` periodically, while this node is the one that starts expiry runs.
+async fn schedule_expiry(node: &Node, expire: Expire) -> Infallible {
+    loop {
+        tokio::time::sleep(CHECK_EXPIRY_EVERY).await;
+        if let Some(interval) = node.handle.expiry_interval()
+            && let Err(error) = expire(node.address, node.handle.tls.clone(), interval).await
+        {
+            tracing::warn!(%error, "expiry cannot read or record its last run");
+        }
+    }
 }
 
 /// Raises the limit of open files as far as allowed, because a login shell often passes on a

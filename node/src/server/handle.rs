@@ -1,18 +1,18 @@
 //! Node handle: implements the RPC services, and supplies the data for status and metrics.
 
 use std::{
-    future::Future,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use cartwheel_protocol::{
     BarrierStatus, Message, PassScope,
+    expiry::Expiry,
     id::{AddId, ClusterId, Incarnation, NodeId},
     membership::{LastSeenIncarnation, Stamped},
-    request::Request,
+    request::{Refusal, Request, Response},
     requests::stall::refuse_forwarded,
-    rules::HAS_MUTANTS,
+    rules::{HAS_MUTANTS, Rules},
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
@@ -58,7 +58,7 @@ pub(crate) struct NodeHandle {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) space: Arc<Space>,
     pub(crate) throttle: Arc<Throttle>,
-    pub(crate) mutant: Option<String>,
+    pub(crate) rules: Rules,
     pub(crate) seeds: Vec<String>,
     pub(crate) router: Arc<Router>,
     pub(crate) snapshot: watch::Receiver<Snapshot>,
@@ -175,6 +175,22 @@ impl NodeHandle {
         self.router.in_flight() == 0 && self.pending() == 0
     }
 
+    /// Applies the cluster's time to a write.
+    fn admit(&self, request: &mut Request) -> Result<(), Refusal> {
+        if request.operation.is_read() {
+            return Ok(());
+        }
+        let view = self.snapshot.borrow().view.clone().ok_or(Refusal::NotReady)?;
+        // A shard may adopt a new bucket a moment earlier, and must not store an unstamped put.
+        let bucket = view.bucket(&request.key.bucket).ok_or(Refusal::UnknownBucket)?;
+        self.clock.admit(request, bucket, self.rules)
+    }
+
+    /// Returns the interval at which this node starts expiry runs, if it does.
+    pub(crate) fn expiry_interval(&self) -> Option<Duration> {
+        Expiry::interval(self.snapshot.borrow().view.as_deref()?, self.id())
+    }
+
     fn counts(&self) -> Vec<(String, u64)> {
         let (waiting_requests, waiting_messages) = self.router.waiting();
         let sum = |of: fn(&ShardStatus) -> u64| self.shards.iter().map(|shard| of(shard)).sum();
@@ -244,8 +260,11 @@ impl NodeHandle {
 }
 
 impl NodeService for NodeHandle {
-    fn handle(&self, request: Request) -> impl Future<Output = Reply> + Send {
-        self.router.request(request)
+    async fn handle(&self, mut request: Request) -> Reply {
+        match self.admit(&mut request) {
+            Ok(()) => self.router.request(request).await,
+            Err(refusal) => Response::Refused(refusal).into(),
+        }
     }
 
     fn memory(&self) -> &Memory {
@@ -361,7 +380,7 @@ impl NodeService for NodeHandle {
             view: self.view_text(),
             engine: self.engine_kind.to_string(),
             is_draining: self.is_draining(),
-            mutant: self.mutant.clone(),
+            mutant: self.rules.broken().map(|mutant| mutant.name().to_owned()),
             suspected: ids(&self.snapshot().suspected),
             connected: ids(&self.peers.connected()),
             counts: self.counts(),

@@ -16,7 +16,7 @@ use cartwheel_protocol::{
     id::NodeId,
     key::{Partition, Partitions},
     limits::MAX_KEY,
-    request::{Operation, Refusal, Request, Response},
+    request::{Refusal, Request, Response},
     view::View,
 };
 use cartwheel_rpc::copies::CopyError;
@@ -104,12 +104,11 @@ impl Router {
         self.overloaded.load(Ordering::Relaxed)
     }
 
-    async fn dispatch(&self, mut request: Request) -> Reply {
+    async fn dispatch(&self, request: Request) -> Reply {
         let refused = |refusal| Reply::from(Response::Refused(refusal));
         let Some(_request) = self.drain.enter() else {
             return refused(Refusal::NotReady);
         };
-        stamp(&mut request, self.now_us());
         // Requests cannot be routed before the first view.
         let Some(partitions) = self.partitions.get() else {
             return refused(Refusal::NotReady);
@@ -272,23 +271,5 @@ impl Router {
     /// The node's wall clock.
     pub(crate) fn clock(&self) -> WallClock {
         self.clock
-    }
-
-    /// Returns the wall-clock time in microseconds since the Unix epoch.
-    fn now_us(&self) -> u64 {
-        u64::try_from(self.clock.since_1970().as_micros()).unwrap_or(u64::MAX)
-    }
-}
-
-/// Timestamps a put. This is the only place where the node's wall clock enters stored values.
-fn stamp(request: &mut Request, now_us: u64) {
-    match &mut request.operation {
-        Operation::Put { time_us, .. } => *time_us = now_us,
-        Operation::Get
-        | Operation::GetLocal
-        | Operation::AcceptLoss
-        | Operation::Delete { .. }
-        | Operation::Change { .. }
-        | Operation::Restore { .. } => {}
     }
 }

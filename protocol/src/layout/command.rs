@@ -1,7 +1,7 @@
 //! Members, and the operator commands that change a layout.
 
 use alloc::sync::Arc;
-use core::fmt;
+use core::{fmt, num::NonZeroU32};
 
 use serde::{Deserialize, Serialize};
 
@@ -80,6 +80,13 @@ pub enum Command {
     },
     /// Raises the cluster's wire version to this one, and changes nothing else (U1).
     Upgrade(u8),
+    /// Changes the period after which a bucket's keys expire (E1).
+    BucketExpiry {
+        /// The bucket.
+        name: BucketName,
+        /// The new period, in seconds; `None` turns expiry off.
+        after_s: Option<NonZeroU32>,
+    },
 }
 
 impl Member {
@@ -102,6 +109,7 @@ impl Command {
             | Self::BucketCreate(_)
             | Self::BucketSet { .. }
             | Self::BucketRestore { .. }
+            | Self::BucketExpiry { .. }
             | Self::BucketSpread { .. } => BASE_VERSION,
             Self::Upgrade(version) => (*version).max(BASE_VERSION),
         }
@@ -126,6 +134,7 @@ impl Command {
             | Self::Upgrade(_)
             | Self::BucketSet { .. }
             | Self::BucketRestore { .. }
+            | Self::BucketExpiry { .. }
             | Self::BucketSpread { .. } => None,
         }
     }
@@ -145,6 +154,7 @@ impl Command {
             Self::BucketCreate(_)
             | Self::BucketSet { .. }
             | Self::BucketRestore { .. }
+            | Self::BucketExpiry { .. }
             | Self::BucketSpread { .. } => [None; 2],
         };
         nodes.into_iter().flatten()
@@ -186,6 +196,10 @@ impl fmt::Display for Command {
                 write!(f, "bucket {name} closed for {restore}")
             }
             Self::BucketRestore { name, restore: None } => write!(f, "bucket {name} opened"),
+            Self::BucketExpiry { name, after_s: Some(after_s) } => {
+                write!(f, "bucket {name} expires after {after_s} s")
+            }
+            Self::BucketExpiry { name, after_s: None } => write!(f, "bucket {name} never expires"),
             Self::BucketSpread { name, spread } => write!(f, "bucket {name} spread={spread}"),
         }
     }

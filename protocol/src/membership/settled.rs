@@ -62,6 +62,9 @@ pub(crate) fn is_moot(layout: &Layout, command: &Command) -> bool {
         Command::BucketSet { name, r, w } => {
             layout.bucket(name).is_some_and(|bucket| (bucket.r, bucket.w) == (*r, *w))
         }
+        Command::BucketExpiry { name, after_s } => {
+            layout.bucket(name).is_some_and(|bucket| bucket.expire_after_s == *after_s)
+        }
         Command::BucketSpread { name, spread } => {
             layout.bucket(name).is_some_and(|bucket| bucket.spread == *spread)
         }

@@ -1,6 +1,9 @@
 //! `cartwheel bucket`: bucket definitions are part of the layout, so they are staged like
 //! membership changes.
 
+use std::num::NonZeroU32;
+
+use cartwheel_args::{duration_in, format_duration};
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
     layout::Command,
@@ -22,6 +25,7 @@ use crate::{
   cartwheel bucket create orders --atomic
   cartwheel bucket create logins --conflict last-write-wins -n 2
   cartwheel bucket set wish-lists -r 1 -w 3
+  cartwheel bucket set carts --expire-after 30d
   cartwheel bucket set carts --spread zone && cartwheel wait
   cartwheel bucket delete orders --with-all-keys")]
 pub(crate) struct BucketArgs {
@@ -36,7 +40,7 @@ enum BucketCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Create a bucket; only R, W and the spread can be changed later
+    /// Create a bucket; only R, W, the spread and the expiry can be changed later
     Create {
         /// Bucket name
         name: String,
@@ -52,6 +56,9 @@ enum BucketCommand {
         /// What W counts [default: zone with 3 or more zones and more than W, else node]
         #[arg(long, value_parser = ["node", "zone"])]
         spread: Option<String>,
+        /// Remove the keys whose newest entry is this old (at least 1m)
+        #[arg(long, default_value = "never", value_name = "DURATION", value_parser = parse_period)]
+        expire_after: Period,
         /// Replication factor
         #[arg(short = 'n', default_value_t = 3)]
         n: u8,
@@ -80,13 +87,17 @@ enum BucketCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Change a bucket's default R and W, or its spread
+    /// Change a bucket's default R and W, its spread, or its expiry
     Set {
         /// Bucket name
         name: String,
         /// What W counts; a change to zone protects all writes once `cartwheel wait` succeeds
         #[arg(long, value_parser = ["node", "zone"], conflicts_with_all = ["r", "w"])]
         spread: Option<String>,
+        /// Remove all keys whose newest entry is this old (at least 1m, or never)
+        #[arg(long, value_name = "DURATION", value_parser = parse_period,
+            conflicts_with_all = ["r", "w", "spread"])]
+        expire_after: Option<Period>,
         /// Default read quorum
         #[arg(short = 'r')]
         r: Option<u8>,
@@ -97,6 +108,10 @@ enum BucketCommand {
         flags: ChangeFlags,
     },
 }
+
+/// A value of `--expire-after`, in seconds; `None` is `never`.
+#[derive(Clone, Copy)]
+struct Period(Option<NonZeroU32>);
 
 /// Runs `cartwheel bucket`.
 pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
@@ -109,6 +124,7 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                 conflict,
                 atomic,
                 spread,
+                expire_after,
                 n,
                 strict_r,
                 strict_w,
@@ -138,6 +154,7 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                     strict_w,
                     r: r.unwrap_or(majority),
                     w,
+                    expire_after_s: expire_after.0,
                     ..Bucket::new(name, kind, *n)
                 };
                 (flags, Command::BucketCreate(bucket))
@@ -153,15 +170,16 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                 let name = known.name.clone();
                 (flags, Command::BucketRestore { name, restore: Some(RestoreId::NEVER) })
             }
-            BucketCommand::Set { name, spread, r, w, flags } => {
+            BucketCommand::Set { name, spread, expire_after, r, w, flags } => {
                 let directory = flags.target.directory().await?;
                 let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
                 let name = known.name.clone();
                 let r = r.unwrap_or(known.r);
                 let w = w.unwrap_or(known.w);
-                let change = match spread {
-                    Some(to) => Command::BucketSpread { name, spread: spread_named(to) },
-                    None => Command::BucketSet { name, r, w },
+                let change = match (spread, *expire_after) {
+                    (Some(to), _) => Command::BucketSpread { name, spread: spread_named(to) },
+                    (None, Some(Period(after_s))) => Command::BucketExpiry { name, after_s },
+                    (None, None) => Command::BucketSet { name, r, w },
                 };
                 (flags, change)
             }
@@ -175,6 +193,14 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
         }
         Ok(exit)
     })
+}
+
+fn parse_period(text: &str) -> Result<Period, String> {
+    if text == "never" {
+        return Ok(Period(None));
+    }
+    let period = duration_in("1m", "3650d")(text).map_err(|why| format!("{why}, or never"))?;
+    Ok(Period(NonZeroU32::new(period.as_secs_f64().ceil() as u32)))
 }
 
 /// Converts a value of `--spread`.
@@ -218,9 +244,21 @@ async fn buckets(target: &Target) -> Result<Exit, Failure> {
             w.to_string(),
             strict_r.to_string(),
             strict_w.to_string(),
+            bucket.expire_after().map_or("never".to_owned(), format_duration),
         ]
     });
-    let headings = ["name", "kind", "conflict", "spread", "n", "r", "w", "strict-r", "strict-w"];
+    let headings = [
+        "name",
+        "kind",
+        "conflict",
+        "spread",
+        "n",
+        "r",
+        "w",
+        "strict-r",
+        "strict-w",
+        "expire-after",
+    ];
     output::table(headings, rows);
     Ok(Exit::Done)
 }

@@ -79,6 +79,8 @@ impl Scenario {
             9 => scenario.target_late_objects(&mut rng),
             10 => scenario.target_failover(&mut rng),
             11 => scenario.target_queues(&mut rng),
+            // These last minutes, so they must not get the load that is added below.
+            12 if seed.is_multiple_of(2) => return scenario.with_expiry(&mut rng),
             14 => scenario.target_upgrades(&mut rng),
             15 => scenario.target_commands(&mut rng),
             _ => {}

@@ -246,6 +246,13 @@ impl Scenario {
             neighbours: cluster.neighbours,
             ..Settings::new(*seed, schedule.nodes)
         };
+        if cluster.adversary.is_some_and(|adversary| adversary.expires) {
+            settings.buckets.extend([Kind::Cart, Kind::Register].map(|kind| {
+                let name = BucketName::new(&format!("expiring-{kind}")).expect("a valid name");
+                let expire_after_s = Bucket::MIN_EXPIRE_AFTER_S.try_into().ok();
+                Bucket { expire_after_s, ..Bucket::new(name, kind, cluster.n) }
+            }));
+        }
         for bucket in settings.buckets.iter_mut().filter(|_| cluster.writes_all) {
             (bucket.w, bucket.strict_w, bucket.r, bucket.strict_r) = (bucket.n, bucket.n, 1, 1);
         }

@@ -208,6 +208,36 @@ impl Scenario {
         schedule.faults.sort_by_key(|planned| planned.at_ms);
     }
 
+    /// Expires keys for two periods, amid partitions and a wrong clock, with little other load.
+    pub(super) fn with_expiry(mut self, rng: &mut Rng) -> Self {
+        let jams = self.make_small(rng);
+        let names = ["partition", if rng.chance(0.25) { "kill" } else { "partition" }];
+        let params = ScheduleParams {
+            nodes: 5,
+            zones: 1,
+            time_limit_ms: 120_000,
+            nemeses: NEMESES.iter().filter(|of| names.contains(&of.name)).copied().collect(),
+            // A barrier needs the gaps between faults.
+            fault_every_ms: rng.between(10_000, 30_000),
+            fault_for_ms: Some(3_000),
+            may_lose: 0,
+        };
+        self.schedule = Schedule::generate(self.seed, &params);
+        let Self { cluster, clients, .. } = &mut self;
+        (cluster.tries_outages, cluster.gossip_every_ms) = (false, 500);
+        cluster.anti_entropy_rest_ms = 20_000;
+        cluster.fallback_after_ms = rng.between(20, 60) as u32;
+        cluster.handoff_every_ms = rng.between(1_000, 5_000) as u32;
+        cluster.limits.clear();
+        cluster.limits.insert("backup-page".to_owned(), rng.between(8, 64) as usize);
+        cluster.reaping =
+            rng.chance(0.3).then_some(Reaping { every_ms: 20_000, older_than_ms: 60_000 });
+        cluster.adversary =
+            Some(Adversary { expires: true, jam_ppm: jams.jam_ppm / 16, starves: false, ..jams });
+        (clients.concurrency, clients.rate) = (2, 1);
+        self
+    }
+
     /// Configures a small cluster with short timers and few scheduled faults. Returns an adversary
     /// that jams messages.
     fn make_small(&mut self, rng: &mut Rng) -> Adversary {

@@ -3,8 +3,10 @@
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
+    expiry,
     id::NodeId,
     membership::{ClusterClock, LocalTime, MemberMessage, Stamp},
+    request::{Operation, Refusal, Request},
     view::View,
 };
 
@@ -12,7 +14,7 @@ use super::Cluster;
 use crate::event::Envelope;
 
 /// The largest error of an agreed time: a wrong clock within the tolerance, read after a delay.
-const MAX_ERROR_MS: u64 = ClusterClock::TOLERANCE_MS + ClusterClock::MAX_ROUND_TRIP_MS;
+pub(super) const MAX_ERROR_MS: u64 = ClusterClock::TOLERANCE_MS + ClusterClock::MAX_ROUND_TRIP_MS;
 
 impl Cluster {
     /// Stamps a membership message with the sender's clock, and sends it.
@@ -38,6 +40,20 @@ impl Cluster {
             process.clock.observe(from, stamp, now);
         }
         self.record_violation(self.check_cluster_time(host, now));
+    }
+
+    /// Stamps a client's request, and checks it against the cluster's time (rule E1).
+    pub(super) fn admit(&mut self, host: usize, request: &mut Request) -> Result<(), Refusal> {
+        let now = self.local_time(host);
+        if let Operation::Put { time_us, .. } = &mut request.operation {
+            *time_us = now.wall_ms * 1_000 + self.now_us % 1_000;
+        }
+        let Some(process) = &self.hosts[host].process else { return Ok(()) };
+        let view = process.membership.view();
+        let Some(bucket) = view.and_then(|view| view.bucket(&request.key.bucket)) else {
+            return Ok(());
+        };
+        expiry::admit(request, bucket, &process.clock, now, self.settings.core.rules)
     }
 
     fn check_cluster_time(&self, host: usize, now: LocalTime) -> Result<(), Violation> {

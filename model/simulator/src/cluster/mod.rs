@@ -2,14 +2,15 @@
 //!
 //! The other modules extend [`Cluster`] by concern: `queue` and `steps` drive the core, `links`
 //! and `peers` model the network, `nodes` and `adversary` inject faults, `operator` runs
-//! administrative commands, `commands`, `requests`, `neighbours` and `upgrades` add random inputs,
-//! and `checks`, `clocks`, `quiet` and `entry_trace` observe the result.
+//! administrative commands, `commands`, `requests`, `neighbours`, `expiry` and `upgrades` add random
+//! inputs, and `checks`, `clocks`, `quiet` and `entry_trace` observe the result.
 
 mod adversary;
 mod checks;
 mod clocks;
 mod commands;
 pub(crate) mod entry_trace;
+mod expiry;
 pub(crate) mod links;
 mod member_trace;
 mod neighbours;
@@ -46,6 +47,7 @@ pub use self::checks::BarrierCall;
 use self::{
     checks::{Barriers, Listings, Outages, Probes, Rounds},
     entry_trace::Watch,
+    expiry::Expiries,
     links::{Traffic, Wire},
     scripted::Part,
 };
@@ -108,6 +110,7 @@ pub struct Cluster {
     pub(crate) probes: Probes,
     outages: Outages,
     barriers: Barriers,
+    expiries: Expiries,
     /// The newest view that a shard of each node has ever adopted.
     pub(crate) adopted: BTreeMap<NodeId, ViewId>,
     pub(crate) violation: Option<Violation>,
@@ -153,6 +156,8 @@ pub struct Counts {
     pub steps_lost: u64,
     /// Barriers that completed and were checked against the disks.
     pub barriers: u64,
+    /// Acknowledged removals of expired keys (rule E1).
+    pub expired: u64,
     /// Additions that were acknowledged in a change with others (rule O2).
     pub shared_additions: u64,
     /// Messages that delivered copies, by replication path, in the order of [`REPLICATION_PATHS`].
@@ -186,6 +191,7 @@ impl Counts {
             strikes: self.strikes + other.strikes,
             steps_lost: self.steps_lost + other.steps_lost,
             barriers: self.barriers + other.barriers,
+            expired: self.expired + other.expired,
             shared_additions: self.shared_additions + other.shared_additions,
             ways: std::array::from_fn(|way| self.ways[way] + other.ways[way]),
         }
@@ -216,6 +222,7 @@ pub(crate) enum Purpose {
     Proposer,
     Period,
     Neighbours,
+    Expiry,
 }
 
 impl Cluster {
@@ -282,6 +289,7 @@ impl Cluster {
             probes: Probes::default(),
             outages: Outages::default(),
             barriers: Barriers::default(),
+            expiries: Expiries::default(),
             adopted: BTreeMap::new(),
             violation: None,
         })
@@ -329,6 +337,7 @@ impl Cluster {
             let Some(event) = self.advance(until_us) else { return };
             self.handle(event);
             self.maybe_poll_barrier();
+            self.maybe_expire();
             self.maybe_check_progress();
         }
     }
@@ -454,7 +463,10 @@ impl Cluster {
                 self.respond(to, number, RequestOutcome::Response(response));
             }
             Event::Request { to, number, request } => self.accept_request(to, number, *request),
-            Event::RequestOutcome { number, outcome } => self.outcomes.push((number, outcome)),
+            Event::RequestOutcome { number, outcome } => {
+                self.note_expiry_outcome(number, &outcome);
+                self.outcomes.push((number, outcome));
+            }
         }
         self.settle();
     }

@@ -9,7 +9,7 @@ use cartwheel_protocol::{
     key::RecordKey,
     queue::{Call, Load, Start},
     record::Stored,
-    request::{Operation, Request, Response},
+    request::{Request, Response},
     shard_of,
 };
 
@@ -25,14 +25,15 @@ const IDLE: Load = Load { backlog: 0, free_bytes: usize::MAX };
 impl Cluster {
     /// Passes the request with the client's `number` to its shard's queue.
     pub(super) fn accept_request(&mut self, to: usize, number: u64, mut request: Request) {
-        let time_us = self.clock_ms(to) * 1_000 + self.now_us % 1_000;
+        let refusal = self.admit(to, &mut request).err();
+        self.note_admission(to, number, refusal);
+        if let Some(refusal) = refusal {
+            return self.respond(to, number, RequestOutcome::Response(Response::Refused(refusal)));
+        }
         let Some(process) = &mut self.hosts[to].process else {
             self.respond(to, number, RequestOutcome::Refused);
             return;
         };
-        if let Operation::Put { time_us: stamp, .. } = &mut request.operation {
-            *stamp = time_us;
-        }
         let partition = self.settings.partitions.of(&request.key);
         let shard = shard_of(partition, process.shards.len() as u16);
         process.calls.insert(number, shard);

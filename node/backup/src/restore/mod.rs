@@ -412,8 +412,8 @@ fn target(
 /// Returns whether the definitions differ only in what `bucket set` can change. An existing bucket
 /// keeps its own values of those.
 fn is_compatible(known: &Bucket, saved: &Bucket) -> bool {
-    let Bucket { r, w, spread, .. } = *known;
-    *known == Bucket { r, w, spread, ..saved.clone() }
+    let Bucket { r, w, spread, expire_after_s, .. } = *known;
+    *known == Bucket { r, w, spread, expire_after_s, ..saved.clone() }
 }
 
 /// Refuses a bucket whose writes need more nodes or zones than the cluster has: each write would
@@ -518,6 +518,8 @@ mod tests {
         let plain = buckets()[0].clone();
         let zoned = Bucket { spread: Spread::Zone, ..plain.clone() };
         assert!(is_compatible(&plain, &zoned) && is_compatible(&zoned, &plain));
+        let expire_after_s = std::num::NonZeroU32::new(60);
+        assert!(is_compatible(&plain, &Bucket { expire_after_s, ..plain.clone() }));
         assert!(!is_compatible(&plain, &Bucket { n: 5, ..plain.clone() }));
         assert_eq!(refusal(&["z1"; 3], Some(&plain), &zoned), "");
         assert!(refusal(&["z1"; 3], Some(&zoned), &plain).contains("needs 2 zones"));

@@ -113,10 +113,14 @@ impl Members {
                 member(node).is_some_and(|row| row.address == **address)
             }
             Command::BucketCreate(new) => bucket(&new.name).is_some_and(|is| {
-                *is == Bucket { r: is.r, w: is.w, restore: is.restore, ..new.clone() }
+                let Bucket { r, w, expire_after_s, restore, .. } = *is;
+                *is == Bucket { r, w, expire_after_s, restore, ..new.clone() }
             }),
             Command::BucketSet { name, r, w } => {
                 bucket(name).is_some_and(|bucket| (bucket.r, bucket.w) == (*r, *w))
+            }
+            Command::BucketExpiry { name, after_s } => {
+                bucket(name).is_some_and(|bucket| bucket.expire_after_s == *after_s)
             }
             Command::BucketSpread { name, spread } => {
                 bucket(name).is_some_and(|bucket| bucket.spread == *spread)

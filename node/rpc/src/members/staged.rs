@@ -114,6 +114,7 @@ impl NewChange {
             | Command::Remove(_)
             | Command::Forget(_)
             | Command::Weight(..)
+            | Command::BucketExpiry { .. }
             | Command::BucketSpread { .. }
             | Command::Upgrade(_) => Ok(()),
         }

@@ -11,8 +11,7 @@ use super::Pages;
 use crate::{
     control::SharedClock,
     load::memory::Part,
-    server::{NodeService, blame_stalled_disk},
-    shard::Router,
+    server::{NodeHandle, NodeService, blame_stalled_disk},
     system::clock::WallClock,
 };
 
@@ -31,10 +30,10 @@ impl OwnNode {
     }
 
     /// Applies the RPC server's admission control to an in-process request.
-    fn admit(&self) -> Result<(Arc<Router>, OwnedSemaphorePermit), RequestError> {
+    fn admit(&self) -> Result<(Arc<NodeHandle>, OwnedSemaphorePermit), RequestError> {
         let pages = self.pages.upgrade().ok_or(RequestError::ShuttingDown)?;
         let (node, server) = pages.serving().ok_or(RequestError::ShuttingDown)?;
-        node.refusal().map_or_else(|| Ok((node.router.clone(), server.admit_request()?)), Err)
+        node.refusal().map_or_else(|| Ok((node.clone(), server.admit_request()?)), Err)
     }
 }
 
@@ -66,7 +65,7 @@ impl LocalNode for OwnNode {
         let pages = self.pages.clone();
         Box::pin(async move {
             let result = match admitted {
-                Ok((router, _permit)) => Ok(router.request(request).await),
+                Ok((node, _permit)) => Ok(node.handle(request).await),
                 Err(rejected) => Err(rejected),
             };
             let commit_age = || Some(pages.upgrade()?.serving()?.0.commit_age());

@@ -54,8 +54,9 @@ pub(super) fn commands() -> Vec<Command> {
         Command::BucketSet { name: name.clone(), r: 1, w: 3 },
         closes(),
         Command::BucketRestore { name: name.clone(), restore: None },
-        Command::BucketSpread { name, spread: Spread::Zone },
+        Command::BucketSpread { name: name.clone(), spread: Spread::Zone },
         Command::Upgrade(BASE_VERSION),
+        Command::BucketExpiry { name, after_s: core::num::NonZeroU32::new(86_400) },
     ]
 }
 

@@ -217,6 +217,7 @@ impl Draft {
             | Command::Upgrade(_)
             | Command::Address(..)
             | Command::BucketSet { .. }
+            | Command::BucketExpiry { .. }
             | Command::BucketSpread { .. }
             | Command::BucketRestore { .. } => true,
             Command::BucketCreate(new) => self.buckets.values().any(|bucket| bucket.n == new.n),
@@ -254,6 +255,11 @@ impl Draft {
                 check_bucket(bucket)?;
             }
             Command::BucketRestore { name, restore } => self.bucket(name)?.restore = *restore,
+            Command::BucketExpiry { name, after_s } => {
+                let bucket = self.bucket(name)?;
+                bucket.expire_after_s = *after_s;
+                check_bucket(bucket)?;
+            }
             Command::BucketSpread { name, spread } => self.bucket(name)?.spread = *spread,
         }
         Ok(())

@@ -199,6 +199,24 @@ impl ClusterClock {
         ClusterTime { unix_ms: origin_ms.saturating_add(now.monotonic_ms), is_agreed }
     }
 
+    /// Returns a time that is not behind the true one if at most one clock is wrong, in
+    /// milliseconds since the Unix epoch, or `None` if the node knows only its own clock.
+    ///
+    /// Without agreement, this is the upper median of the clocks and the last estimate. It can be
+    /// ahead if there are just two of them, or if the node's own clock has just jumped.
+    pub fn latest_ms(&self, now: LocalTime) -> Option<u64> {
+        if let ClusterTime { unix_ms, is_agreed: true } = self.time(now) {
+            return Some(unix_ms);
+        }
+        let mut origins = self.origins(now);
+        origins.extend(self.estimate.filter(|of| !of.is_disputed).map(|of| of.origin_ms));
+        origins.sort_unstable();
+        // After a suspension, only the node's own clock is current until the next stamp arrives.
+        let are_stale = self.has_jumped(self.own_origin_ms, now);
+        let at = if are_stale { origins.len() - 1 } else { origins.len() / 2 };
+        (origins.len() > 1).then(|| origins[at].saturating_add(now.monotonic_ms))
+    }
+
     fn set_members(&mut self, members: impl Iterator<Item = NodeId>, now: LocalTime) {
         let mut peers: Vec<NodeId> = members.filter(|node| *node != self.me).collect();
         peers.sort_unstable();

@@ -210,6 +210,7 @@ fn is_fulfilled(view: &View, command: &Command) -> bool {
             | Command::Upgrade(_)
             | Command::BucketCreate(_)
             | Command::BucketSet { .. }
+            | Command::BucketExpiry { .. }
             | Command::BucketSpread { .. }
             | Command::BucketRestore { .. } => true,
         }

@@ -134,6 +134,9 @@ impl Listings {
             Command::BucketSet { name, r, w } => {
                 layout.bucket(name).is_some_and(|of| of.r == *r && of.w == *w)
             }
+            Command::BucketExpiry { name, after_s } => {
+                layout.bucket(name).is_some_and(|bucket| bucket.expire_after_s == *after_s)
+            }
             Command::BucketSpread { name, spread } => {
                 layout.bucket(name).is_some_and(|bucket| bucket.spread == *spread)
             }

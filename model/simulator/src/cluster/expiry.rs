@@ -1,0 +1,372 @@
+//! Expiry: runs one after another, amid clients that abandon and revive keys, and one wrong clock.
+//! Every removal is checked against the true time and the clients' writes (rule E1).
+//!
+//! The keys are in no history. The ledger ends its guarantees only for the entries that a removal
+//! names, so it detects the loss of any other.
+
+use std::collections::BTreeMap;
+
+use cartwheel_properties::{Property, Violation};
+use cartwheel_protocol::{
+    bucket::{Bucket, Kind},
+    expiry::{Expiry, ExpiryAction, ExpiryInput},
+    id::{AddId, NodeId, PutId},
+    key::{Key, RecordKey},
+    layout::Command,
+    object::{Addition, Entry},
+    record::Stored,
+    request::{Operation, Refusal, Request, Response},
+    shard_of,
+};
+
+use super::{
+    BarrierCall, Cluster, Purpose,
+    clocks::MAX_ERROR_MS,
+    links::{Cut, Link},
+};
+use crate::{disk::ShardDisk, event::RequestOutcome, host::Process, rng::Rng};
+
+/// The period of the expiring buckets, in milliseconds.
+const PERIOD_MS: u64 = Bucket::MIN_EXPIRE_AFTER_S as u64 * 1_000;
+/// The interval at which the clients and the run act.
+const TURN_US: u64 = 50_000;
+/// The number of turns after which a run gives up an action.
+const MAX_TURNS: u64 = 400;
+/// The number of turns after which a run sends a request to another node.
+const FAILOVER_TURNS: u64 = 8;
+
+/// The current run, and the writes against which its removals are checked.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Expiries {
+    next_us: u64,
+    run: Option<Run>,
+    /// The hosts that are cut off from the others to hide a revival, and the time until which.
+    split: Option<(Vec<usize>, u64)>,
+    /// The clients' writes that no removal has named, by request number.
+    writes: BTreeMap<u64, Write>,
+}
+
+#[derive(Clone, Debug)]
+struct Run {
+    expiry: Expiry,
+    action: ExpiryAction,
+    /// The number of turns for which the action has been due.
+    turns: u64,
+    barrier: Option<BarrierCall>,
+    /// The number of the request in flight.
+    request: Option<u64>,
+    /// The true time at which the last read was sent.
+    read_ms: u64,
+    /// Whether any node then had a period for the key's bucket.
+    may_expire: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Write {
+    key: Key,
+    /// The add_id or put_id.
+    id: u128,
+    is_strict: bool,
+    /// The true time at which it was sent.
+    sent_ms: u64,
+    /// Whether the node that admitted it had a period for its bucket.
+    is_protected: bool,
+    /// The true time at which its acknowledgement arrived.
+    acknowledged_ms: Option<u64>,
+}
+
+impl Cluster {
+    /// Gives the clients, the wrong clock and the run a turn, if that is due.
+    pub(super) fn maybe_expire(&mut self) {
+        let expires = self.settings.adversary.is_some_and(|adversary| adversary.expires);
+        if !expires || self.now_us < self.expiries.next_us {
+            return;
+        }
+        self.expiries.next_us = self.now_us + TURN_US;
+        let mut rng = self.random(Purpose::Expiry, 0);
+        let is_over =
+            |(_, until_us): &mut (_, u64)| self.is_adversary_paused || self.now_us >= *until_us;
+        if let Some((side, _)) = self.expiries.split.take_if(is_over) {
+            self.set_cut(&side, None);
+        }
+        let wrong = usize::from(self.settings.seed.is_multiple_of(3));
+        if self.is_adversary_paused {
+            return self.set_clock(wrong, 0);
+        }
+        if rng.chance(0.01) {
+            let skew_ms = rng.between(0, 4 * PERIOD_MS) as i64 - 2 * PERIOD_MS as i64;
+            self.set_clock(wrong, if rng.chance(0.5) { 0 } else { skew_ms });
+        }
+        self.disturb_expiry(&mut rng);
+        self.expiries.run = match self.expiries.run.take() {
+            Some(run) => self.advance_run(run, &mut rng),
+            None => self.start_run(),
+        };
+    }
+
+    /// Records that `host` has admitted or refused a request, and checks a refusal.
+    pub(super) fn note_admission(&mut self, host: usize, number: u64, refusal: Option<Refusal>) {
+        let Some(write) = self.expiries.writes.get(&number) else { return };
+        let is_protected = self.expires_at(host, &write.key);
+        let age_ms = self.wall_clock_ms().saturating_sub(AddId(write.id).time_ms());
+        if matches!(refusal, Some(Refusal::TooOld(_))) && age_ms + MAX_ERROR_MS < PERIOD_MS / 2 {
+            let why = format!("r{number} was refused as too old at an age of {age_ms} ms");
+            let property = Property::AnswersAreTrue;
+            self.record_violation(Err(Violation { property, about: None, why }));
+        }
+        self.expiries.writes.entry(number).and_modify(|write| write.is_protected = is_protected);
+    }
+
+    /// Passes the outcome of a request to the client or the run that sent it.
+    pub(super) fn note_expiry_outcome(&mut self, number: u64, outcome: &RequestOutcome) {
+        let RequestOutcome::Response(response) = outcome else {
+            self.expiries.run.take_if(|run| run.request == Some(number));
+            return;
+        };
+        let is_written = matches!(response, Response::Written { .. });
+        let now_ms = self.wall_clock_ms();
+        if let Some(write) = self.expiries.writes.get_mut(&number) {
+            write.acknowledged_ms = is_written.then_some(now_ms);
+        }
+        if let Some(run) = self.expiries.run.take_if(|run| run.request == Some(number)) {
+            self.counts.expired += u64::from(is_written);
+            self.expiries.run = run.step(ExpiryInput::Response(response.clone()));
+        }
+    }
+
+    /// Writes new keys, revives those that are about to expire, and turns expiry off and on.
+    fn disturb_expiry(&mut self, rng: &mut Rng) {
+        let expiring = self.settings.buckets.iter().filter(|of| of.expire_after_s.is_some());
+        let Some(bucket) = rng.pick(&Vec::from_iter(expiring)).copied().cloned() else { return };
+        if rng.chance(0.1) {
+            let key = Key::new(bucket.name.clone(), format!("k{}", self.requests).as_bytes());
+            self.write_expiring(rng.below(self.hosts.len() as u64) as usize, key, false, rng);
+        }
+        let due_ms = self.wall_clock_ms() - PERIOD_MS;
+        let is_due = |write: &&Write| (due_ms..due_ms + 1_000).contains(&AddId(write.id).time_ms());
+        let due = self.expiries.writes.values().filter(is_due).filter(|_| rng.chance(0.04));
+        for key in Vec::from_iter(due.map(|write| write.key.clone())) {
+            self.revive(key, false, rng);
+        }
+        if let Some(Run { action: ExpiryAction::Request(request), request: None, .. }) =
+            &self.expiries.run
+            && rng.chance(0.3)
+        {
+            self.revive(request.key.clone(), true, rng);
+        }
+        let current = self.newest_view().and_then(|view| view.bucket(&bucket.name));
+        let is_on = current.is_some_and(|current| current.expire_after_s.is_some());
+        if rng.chance(if is_on { 0.001 } else { 0.03 }) {
+            let after_s = bucket.expire_after_s.filter(|_| !is_on);
+            let command = Command::BucketExpiry { name: bucket.name, after_s };
+            let is_staged = self.stage(0, self.strike_id(), command).is_ok();
+            self.counts.strikes += u64::from(is_staged);
+        }
+    }
+
+    /// Writes to a key, and may first cut its first two owners off from the other nodes. A strict
+    /// write goes to their side, and a sloppy one to the other.
+    fn revive(&mut self, key: Key, strict: bool, rng: &mut Rng) {
+        let Some(view) = self.newest_view() else { return };
+        let owners = view.owners(view.partitions().of(&key), 3).iter().take(2);
+        let side: Vec<usize> = owners.filter_map(|owner| self.host_of(*owner)).collect();
+        let hosts = (0..self.hosts.len()).filter(|host| side.contains(host) == strict);
+        let Some(host) = rng.pick(&Vec::from_iter(hosts)).copied() else { return };
+        if self.expiries.split.is_none() && rng.chance(0.2) {
+            self.set_cut(&side, Some(Cut::Resets));
+            self.expiries.split = Some((side, self.now_us + rng.between(1_000_000, 5_000_000)));
+        }
+        self.write_expiring(host, key, strict, rng);
+    }
+
+    /// Cuts or heals the links between `side` and the other hosts.
+    fn set_cut(&mut self, side: &[usize], cut: Option<Cut>) {
+        for other in (0..self.hosts.len()).filter(|host| !side.contains(host)) {
+            for (from, to) in side.iter().flat_map(|host| [(*host, other), (other, *host)]) {
+                self.set_link(from, to, Link { cut, ..Link::default() });
+            }
+        }
+    }
+
+    /// Sends a put or an addition to `host`. Some additions come from slow clients.
+    fn write_expiring(&mut self, host: usize, key: Key, strict: bool, rng: &mut Rng) {
+        let is_cart = |bucket: &Bucket| bucket.name == key.bucket && bucket.kind == Kind::Cart;
+        let is_cart = self.settings.buckets.iter().any(is_cart);
+        let sent_ms = self.wall_clock_ms();
+        let lag_ms = if is_cart && rng.chance(0.8) { rng.below(PERIOD_MS * 3 / 4) } else { 0 };
+        let id = AddId::first_at(sent_ms - lag_ms).0 + u128::from(self.requests);
+        let operation = if is_cart {
+            let add = [Addition::new(AddId(id), "s", 1)].into();
+            Operation::Change { cancel: [].into(), add, context: None }
+        } else {
+            Operation::Put { context: None, put_id: PutId(id), time_us: 0, value: [].into() }
+        };
+        let request =
+            Request { key: key.clone(), operation, quorum: None, strict, timeout_ms: 900 };
+        let number = self.request(host, request);
+        let write = Write {
+            key,
+            id,
+            is_strict: strict,
+            sent_ms,
+            is_protected: false,
+            acknowledged_ms: None,
+        };
+        self.expiries.writes.insert(number, write);
+    }
+
+    fn start_run(&self) -> Option<Run> {
+        let expiry = Expiry::new(self.newest_view()?.clone(), self.settings.core.rules);
+        let action = expiry.start().ok()?;
+        let read_ms = 0;
+        Some(Run {
+            expiry,
+            action,
+            turns: 0,
+            barrier: None,
+            request: None,
+            read_ms,
+            may_expire: true,
+        })
+    }
+
+    /// Works on the run's action, unless the run stalls. Returns `None` if it has ended.
+    ///
+    /// Only its requests are subject to partitions. This allows more than a real network does.
+    fn advance_run(&mut self, mut run: Run, rng: &mut Rng) -> Option<Run> {
+        run.turns += 1;
+        if run.turns > MAX_TURNS {
+            return None;
+        }
+        run.request.take_if(|_| run.turns.is_multiple_of(FAILOVER_TURNS));
+        if run.request.is_some() || rng.chance(run.stall_chance()) {
+            return Some(run);
+        }
+        let input = match &run.action {
+            ExpiryAction::ReadClocks(nodes) => {
+                let read = |node: &NodeId| Some((*node, self.clock_ms(self.responsive(*node)?.0)));
+                ExpiryInput::Clocks(nodes.iter().filter_map(read).collect())
+            }
+            ExpiryAction::PassBarrier => {
+                if !self.poll_barrier(run.barrier.get_or_insert_with(|| self.begin_barrier())) {
+                    return Some(run);
+                }
+                ExpiryInput::BarrierPassed
+            }
+            ExpiryAction::Scan(node, query) => {
+                let host = self.responsive(*node)?.0;
+                let at = &mut self.hosts[host];
+                let replicas = &at.process.as_ref()?.shards;
+                let shards = replicas.len() as u16;
+                let shard = shard_of(query.partition, shards);
+                let disk = ShardDisk { disk: &mut at.disk, shard, shards };
+                ExpiryInput::Page(replicas[usize::from(shard)].replica.copies(&disk, query)?)
+            }
+            ExpiryAction::ReadView(node) => {
+                ExpiryInput::View(self.responsive(*node)?.1.membership.view()?.id())
+            }
+            ExpiryAction::Request(request) => {
+                if request.operation.is_read() {
+                    run.read_ms = self.wall_clock_ms();
+                    run.may_expire =
+                        (0..self.hosts.len()).any(|at| self.expires_at(at, &request.key));
+                } else {
+                    let checked = self.check_expiry(&run, request);
+                    self.record_violation(checked);
+                }
+                let host = rng.below(self.hosts.len() as u64) as usize;
+                run.request = Some(self.request(host, request.clone()));
+                return Some(run);
+            }
+            ExpiryAction::Finish => return None,
+        };
+        run.step(input)
+    }
+
+    fn responsive(&self, node: NodeId) -> Option<(usize, &Process)> {
+        let host = self.host_of(node).filter(|host| self.hosts[*host].is_responsive())?;
+        Some((host, self.hosts[host].process.as_ref()?))
+    }
+
+    /// Returns whether the node on `host` runs, and has a period for the key's bucket.
+    fn expires_at(&self, host: usize, key: &Key) -> bool {
+        let at = &self.hosts[host];
+        let view = at.process.as_ref().and_then(|process| process.membership.view());
+        view.and_then(|view| view.bucket(&key.bucket)).is_some_and(|of| of.expire_after_s.is_some())
+    }
+
+    /// Checks a removal that the run is about to send, and forgets the writes that it names.
+    fn check_expiry(&mut self, run: &Run, removal: &Request) -> Result<(), Violation> {
+        let partition = self.settings.partitions.of(&removal.key);
+        let key = RecordKey { partition, key: removal.key.clone() };
+        let violation = |id, why: String| {
+            let about = Some((key.clone(), id));
+            Err(Violation { property: Property::OnlyIdleKeysExpire, about, why })
+        };
+        let named = self.named_by(&key, &removal.operation);
+        let Some((newest, newest_ms)) = named.iter().max_by_key(|(_, time_ms)| **time_ms) else {
+            return Ok(());
+        };
+        let now_ms = self.wall_clock_ms();
+        let due_ms = newest_ms + PERIOD_MS;
+        if now_ms < due_ms {
+            return violation(*newest, format!("expired {} ms early", due_ms - now_ms));
+        }
+        if !run.may_expire {
+            return violation(*newest, "expired after expiry was turned off".to_owned());
+        }
+        for write in self.expiries.writes.values().filter(|write| write.key == key.key) {
+            let age_ms = now_ms - write.sent_ms;
+            let seen_ms = if write.is_strict { due_ms.max(run.read_ms) } else { due_ms };
+            if !named.contains_key(&write.id) {
+                if write.acknowledged_ms.is_some_and(|at_ms| at_ms < seen_ms) {
+                    let why = format!("expired although {:x} had revived the key", write.id);
+                    return violation(*newest, why);
+                }
+            } else if write.is_protected && age_ms + MAX_ERROR_MS < PERIOD_MS / 2 {
+                return violation(write.id, format!("expired {age_ms} ms after it was written"));
+            }
+        }
+        self.expiries.writes.retain(|_, write| !named.contains_key(&write.id));
+        Ok(())
+    }
+
+    /// Returns the id and the timestamp, in milliseconds, of each entry that `removal` names.
+    fn named_by(&self, key: &RecordKey, removal: &Operation) -> BTreeMap<u128, u64> {
+        let mut named = BTreeMap::new();
+        if let Operation::Change { cancel, .. } = removal {
+            named.extend(cancel.iter().map(|add_id| (add_id.0, add_id.time_ms())));
+        }
+        for at in &self.hosts {
+            let Stored::Found(record) = at.disk.record(key) else { continue };
+            for (dot, entry) in record.object.entries() {
+                if let Entry::Value(value) = entry
+                    && removal.context().is_some_and(|context| context.seen().covers(*dot))
+                {
+                    named.insert(value.put_id.0, value.time_us / 1_000);
+                }
+            }
+        }
+        named
+    }
+}
+
+impl Run {
+    /// Returns the probability that the run does nothing in a turn.
+    fn stall_chance(&self) -> f64 {
+        match self.action {
+            ExpiryAction::ReadClocks(_) => 0.96,
+            ExpiryAction::Request(_) => 0.4,
+            ExpiryAction::PassBarrier
+            | ExpiryAction::Scan(..)
+            | ExpiryAction::ReadView(_)
+            | ExpiryAction::Finish => 0.0,
+        }
+    }
+
+    /// Passes the action's result to the run. Returns `None` if that is postponed.
+    fn step(mut self, input: ExpiryInput) -> Option<Self> {
+        let action = self.expiry.step(input).ok()?;
+        Some(Self { action, turns: 0, barrier: None, request: None, ..self })
+    }
+}

@@ -1,0 +1,61 @@
+//! Admission of writes: keeps a new write from being stored with an old timestamp, which would make
+//! it expire early.
+
+use crate::{
+    bucket::Bucket,
+    id::AddId,
+    membership::{ClusterClock, LocalTime},
+    requests::request::{Operation, Refusal, Request},
+    rules::{Mutant, Rules},
+};
+
+/// Checks a client's request against the cluster's time (K1), at the node that receives it.
+///
+/// A put MUST already have that node's wall clock as its timestamp. It keeps this more precise
+/// value unless the cluster's time contradicts it. A restore keeps its timestamps.
+///
+/// # Errors
+/// Only in an expiring bucket: [`Refusal::TooOld`] if an add_id is older than half the period, and
+/// [`Refusal::NotReady`] if the node cannot rule that out, or cannot check its own clock.
+pub fn admit(
+    request: &mut Request,
+    bucket: &Bucket,
+    clock: &ClusterClock,
+    now: LocalTime,
+    rules: Rules,
+) -> Result<(), Refusal> {
+    match (&mut request.operation, bucket.expire_after()) {
+        (Operation::Put { time_us, .. }, period) => {
+            if period.is_some() || clock.time(now).is_agreed {
+                let latest_ms = clock.latest_ms(now).ok_or(Refusal::NotReady)?;
+                if latest_ms.abs_diff(now.wall_ms) > ClusterClock::TOLERANCE_MS
+                    && !rules.mutant(Mutant::OwnClockStamps)
+                {
+                    *time_us = latest_ms.saturating_mul(1_000);
+                }
+            }
+        }
+        (Operation::Change { add, .. }, Some(period)) => {
+            let Some(oldest) = add.iter().map(|added| added.add_id).min() else { return Ok(()) };
+            let latest_ms = clock.latest_ms(now).ok_or(Refusal::NotReady)?;
+            let age_ms = latest_ms.saturating_sub(oldest.time_ms());
+            if u128::from(age_ms) > period.as_millis() / 2 && !rules.mutant(Mutant::OldIdsAccepted)
+            {
+                // A client retries just above the id in the refusal. The limit itself would have
+                // moved on by then.
+                let too_old = Refusal::TooOld(AddId::first_at(latest_ms));
+                return Err(if clock.time(now).is_agreed { too_old } else { Refusal::NotReady });
+            }
+        }
+        (Operation::Change { .. }, None)
+        | (
+            Operation::Get
+            | Operation::GetLocal
+            | Operation::Delete { .. }
+            | Operation::AcceptLoss
+            | Operation::Restore { .. },
+            _,
+        ) => {}
+    }
+    Ok(())
+}

@@ -1,0 +1,52 @@
+//! Expiry on real nodes, by `cartwheel expire` and on a schedule.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use cartwheel_client::{Addition, Client, Error, Refusal, new_add_id_at};
+
+use crate::{
+    cluster::TestCluster,
+    command::cartwheel,
+    refusals::{Row, check},
+    running::eventually,
+};
+
+/// Adds an item whose id has this age.
+async fn add_aged(client: &Client, cart: &str, age: Duration) -> Result<(), Error> {
+    let then = UNIX_EPOCH.elapsed().expect("it is after 1970") - age;
+    let addition = Addition::new(new_add_id_at(then.as_millis() as u64), "milk", 1);
+    client.cart(cart).add_with_id(&addition).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: waits for a scheduled run"]
+async fn abandoned_carts_expire_unless_a_member_is_down() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    let cluster = TestCluster::start(3).await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    let client = Client::connect([&node]).await.expect("the cluster runs");
+    for (cart, days) in [("abandoned", 31), ("revived", 31), ("revived", 29)] {
+        add_aged(&client, cart, days * DAY).await.expect("nothing expires yet");
+    }
+    let rows: &[Row<'_>] = &[
+        (&["expire"], 1, "no bucket expires"),
+        (&["expire", "--show"], 1, "has not run yet"),
+        (&["bucket", "set", "carts", "--expire-after", "59s"], 254, "1m"),
+        (&["bucket", "set", "system", "--expire-after", "1d"], 254, "cannot expire"),
+    ];
+    check(&node, rows);
+
+    cluster.run("bucket set carts --expire-after 30d");
+    assert!(cluster.run("bucket list").contains("30d"));
+    eventually("a scheduled run removes the abandoned cart", || {
+        let (code, said) = cartwheel(&["expire", "--show", "--node", &node]);
+        code == 0 && said.contains("removed 1 expired keys")
+    });
+    assert_eq!(cluster.run("list --bucket carts").trim(), "revived");
+    let refused = add_aged(&client, "late", 16 * DAY).await;
+    assert!(matches!(refused, Err(Error::Refused(Refusal::TooOld(_)))), "{refused:?}");
+
+    cluster.kill(2).await;
+    check(&node, &[(&["expire"], 1, "postponed: n3 is unreachable")]);
+    check(&node, &[(&["expire", "--show"], 1, "postponed: n3 is unreachable")]);
+}
