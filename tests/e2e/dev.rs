@@ -93,6 +93,7 @@ fn a_local_cluster_serves_commands_and_examples_and_ends_at_ctrl_c() {
     let cart = example("cart", nodes[0]);
     let after = cart.split("after a removal and an addition at once:").nth(1).expect("the end");
     assert!(after.contains("1 × milk") && after.contains("1 × tea"), "{cart}");
+    assert!(after.contains("3 × shirt"), "{cart}");
     let catalogue = example("catalogue", nodes[1]);
     for kept in ["kitchen", "sale", "4499", "3999", "siblings arose 1 times"] {
         assert!(catalogue.contains(kept), "{kept} is missing:\n{catalogue}");
