@@ -42,7 +42,7 @@ const PIECES: [&str; 14] = [
     "99999999999999999999",
 ];
 /// The method, path and body of requests that succeed.
-const REQUESTS: [(&str, &str, &str); 9] = [
+const REQUESTS: [(&str, &str, &str); 11] = [
     ("GET", "/metrics", ""),
     ("GET", "/v1/copies/carts/ann", ""),
     ("GET", "/v1/carts/ann?bucket=carts&r=2", ""),
@@ -53,6 +53,8 @@ const REQUESTS: [(&str, &str, &str); 9] = [
         r#"{"sku":"milk","add_id":"019b76da-ab93-7ea2-85e8-1eef41b81485"}"#,
     ),
     ("DELETE", "/v1/carts/bo/items/milk?add_ids=019b76da-ab93-7ea2-85e8-1eef41b81485", ""),
+    ("POST", "/v1/carts/cy/changes", r#"{"add":[{"sku":"hat","attributes":{"size":7}}]}"#),
+    ("GET", "/v1/buckets/carts/keys?limit=1", ""),
     ("PUT", "/v1/buckets/default/keys/colour?w=2&strict=false", "red"),
     ("GET", "/v1/buckets/default/keys/colour", ""),
     ("DELETE", "/v1/buckets/default/keys/colour", ""),

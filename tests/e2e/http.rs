@@ -6,7 +6,9 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use cartwheel_client::{MAX_VALUE, add_id_text, new_add_id_at, parse_add_id};
+use cartwheel_client::{
+    AddId, Addition, Client, MAX_VALUE, Options, add_id_text, new_add_id_at, parse_add_id,
+};
 use cartwheel_harness::{
     cluster::Cluster,
     fault::{Clock, NodeNumber},
@@ -17,6 +19,24 @@ use crate::{
     cluster::TestCluster,
     running::{MAX_WAIT, eventually},
 };
+
+struct Reply {
+    status: u16,
+    head: String,
+    body: Value,
+}
+
+impl Reply {
+    fn header(&self, name: &str) -> &str {
+        let value = self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+        value.unwrap_or_else(|| panic!("no {name} in {}\n{}", self.head, self.body))
+    }
+
+    /// Returns the header that continues this response's session.
+    fn session(&self) -> String {
+        format!("cartwheel-session: {}", self.header("cartwheel-session"))
+    }
+}
 
 /// The HTTP address of a node.
 pub(crate) fn http(cluster: &TestCluster, node: usize) -> SocketAddr {
@@ -32,16 +52,24 @@ pub(crate) fn send(
     headers: &str,
     body: &str,
 ) -> (u16, Value) {
-    let request = format!(
+    exchange(to, &request(to, method, path, headers, body))
+}
+
+fn request(to: SocketAddr, method: &str, path: &str, headers: &str, body: &str) -> String {
+    format!(
         "{method} {path} HTTP/1.1\r\nhost: {to}\r\nconnection: close\r\n{headers}\
          content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
         body.len()
-    );
-    exchange(to, &request)
+    )
 }
 
 /// Sends a text over a connection of its own, and returns the response like [`send`].
 pub(crate) fn exchange(to: SocketAddr, request: &str) -> (u16, Value) {
+    let Reply { status, body, .. } = reply(to, request);
+    (status, body)
+}
+
+fn reply(to: SocketAddr, request: &str) -> Reply {
     let mut stream = TcpStream::connect(to).expect("the node listens");
     stream.set_read_timeout(Some(MAX_WAIT)).expect("a timeout");
     stream.write_all(request.as_bytes()).expect("it takes a request");
@@ -49,7 +77,14 @@ pub(crate) fn exchange(to: SocketAddr, request: &str) -> (u16, Value) {
     stream.read_to_string(&mut answer).expect("it answers");
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
-    (status.expect("a status"), serde_json::from_str(body).unwrap_or_else(|_| body.into()))
+    let body = serde_json::from_str(body).unwrap_or_else(|_| body.into());
+    Reply { status: status.expect("a status"), head: head.to_owned(), body }
+}
+
+/// Sends a request for a path below `/v1`, with one further header unless that is empty.
+fn ask_with(to: SocketAddr, header: &str, method: &str, path: &str, body: &str) -> Reply {
+    let headers = if header.is_empty() { String::new() } else { format!("{header}\r\n") };
+    reply(to, &request(to, method, &format!("/v1/{path}"), &headers, body))
 }
 
 /// Sends a request for a path below `/v1`, without a token.
@@ -86,6 +121,11 @@ async fn routes_apply_or_refuse_every_part_of_a_request() {
         ("DELETE", &format!("carts/ann/items/tea?add_ids={id}"), "", "another item"),
         ("DELETE", &format!("carts/ann/items/tea?add_ids={random}"), "", "not a version 7"),
         ("DELETE", "carts/ann/items/milk", r#"{"add_ids": []}"#, "no body"),
+        ("POST", "carts/ann/changes", &format!(r#"{{"add": [{}]}}"#, tea(id)), "add_id_reused"),
+        ("POST", "carts/ann/changes", &json!({ "remove": [random] }).to_string(), "add_id_invalid"),
+        ("GET", "buckets/carts/keys/nobody", "", "wrong_bucket_kind"),
+        ("GET", "buckets/orders/keys/k?strict=true", "", "wrong_bucket_kind"),
+        ("GET", "buckets/carts/keys?cursor=AA", "", "cursor_invalid"),
     ] {
         let (status, answer) = v1(node, method, path, body);
         assert!(status == 400 && answer.to_string().contains(why), "{method} {path}: {answer}");
@@ -155,6 +195,88 @@ async fn routes_show_carts_and_siblings_and_serve_no_other_host() {
     let (status, answer) = v1(first, "GET", "buckets/no/keys/k", "");
     assert!(status == 400 && answer["error"].is_string(), "{answer}");
     assert_eq!(exchange(first, "GET /v1/carts/ann HTTP/1.0\r\nhost: shop.example\r\n\r\n").0, 403);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_tabs_that_set_a_quantity_agree_and_bad_tokens_and_ids_block_nothing() {
+    let cluster = TestCluster::start_with_http().await;
+    let node = http(&cluster, 0);
+    let shirts = |quantity: u32| json!({ "sku": "shirt", "attributes": "M", "quantity": quantity });
+    let path = "carts/ann/changes?w=3&strict=true";
+    let added = ask_with(node, "", "POST", path, &json!({ "add": [shirts(2)] }).to_string());
+    let mut setting = shirts(3);
+    setting["setting"] = true.into();
+    let set = json!({ "remove": added.body["add_ids"], "add": [setting] }).to_string();
+    for _tab in 0..2 {
+        assert_eq!(ask_with(node, &added.session(), "POST", path, &set).status, 200);
+    }
+    let shown = ask_with(node, &added.session(), "GET", "carts/ann", "");
+    assert_eq!(shown.body["items"][0]["quantity"], 3, "{}", shown.body);
+    assert_eq!(shown.body["session"], "complete");
+    assert_eq!(shown.header("cache-control"), "no-store");
+
+    // The token of another cart, or an oversized one, is ignored.
+    let milk = ask_with(node, "", "POST", "carts/bo/items?strict=true", r#"{"sku": "milk"}"#);
+    let other = ask_with(node, &milk.session(), "GET", "carts/cy", "").body;
+    assert_eq!((&other["session"], &other["items"]), (&json!("invalid"), &json!([])));
+    let oversized = format!("cartwheel-session: {}", "A".repeat(8_000));
+    assert_eq!(ask_with(node, &oversized, "GET", "carts/bo", "").body["session"], "invalid");
+
+    // An addition under an invalid id stays removable.
+    let client =
+        Client::connect([cluster.nodes.addresses()[0].to_string()]).await.expect("a client");
+    let cart =
+        client.cart_with("bo", Options::bucket("carts").with_quorums(None, Some(3)).strict());
+    let invalid = AddId(u128::MAX);
+    cart.change(&[], &[Addition::new(invalid, "tea", 1)]).await.expect("it is added");
+    let clear = json!({ "remove": [add_id_text(invalid), milk.body["add_id"]] }).to_string();
+    assert_eq!(v1(node, "POST", "carts/bo/changes?strict=true", &clear).0, 200);
+    assert_eq!(v1(node, "GET", "carts/bo?strict=true", "").1["items"], json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_of_two_checkouts_claims_an_order_and_listings_omit_deleted_ones() {
+    let cluster = TestCluster::start_with_http().await;
+    let node = http(&cluster, 0);
+    let order = "buckets/orders/keys/ann?timeout_ms=30000";
+    let claim = |to| ask_with(to, "if-none-match: *", "PUT", order, "claimed").status;
+    let mut statuses = std::thread::scope(|scope| {
+        [node, http(&cluster, 1)]
+            .map(|to| scope.spawn(move || claim(to)))
+            .map(|thread| thread.join().expect("no panic"))
+    });
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 412]);
+    assert_eq!(ask_with(node, "", "GET", order, "").header("etag"), r#""1""#);
+    for (header, method, status) in [
+        ("", "PUT", 428),
+        ("", "DELETE", 428),
+        (r#"if-none-match: "1""#, "GET", 304),
+        (r#"if-match: "1""#, "PUT", 200),
+        (r#"if-match: "1""#, "DELETE", 412),
+        (r#"if-match: "2""#, "DELETE", 200),
+        ("if-match: *", "PUT", 412),
+    ] {
+        assert_eq!(ask_with(node, header, method, order, "").status, status, "{method} {header}");
+    }
+    let plain = ask_with(node, "if-none-match: *", "PUT", "buckets/default/keys/k", "");
+    assert_eq!(plain.body["code"], "wrong_bucket_kind");
+
+    for key in ["%00", "a", "b", "c", "d"] {
+        let path = format!("buckets/orders/keys/{key}?timeout_ms=30000");
+        assert_eq!(ask_with(node, "if-none-match: *", "PUT", &path, "").status, 200);
+    }
+    let mut keys = Vec::new();
+    let mut cursor = Some(String::new());
+    while let Some(query) = cursor {
+        let (_, page) = v1(node, "GET", &format!("buckets/orders/keys?limit=2{query}"), "");
+        let listed = page["keys"].as_array().unwrap_or_else(|| panic!("{page}"));
+        assert!(listed.len() <= 2, "{page}");
+        keys.extend(listed.iter().cloned());
+        cursor = page["next"].as_str().map(|next| format!("&cursor={next}"));
+    }
+    keys.sort_by_key(Value::to_string);
+    assert_eq!(Value::from(keys), json!(["a", "b", "c", "d", { "base64": "AA==" }]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

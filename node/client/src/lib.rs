@@ -104,7 +104,7 @@ pub use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
     cart::Line,
     id::{AddId, ClusterId, NodeId, Zone},
-    limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_SKU, MAX_VALUE},
+    limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_SKU, MAX_VALUE},
     object::Addition,
     request::Refusal,
     requests::retry::Ambiguity,

@@ -107,6 +107,9 @@ pub(crate) async fn copies(
 ) -> Result<ReadAnswer<Json>, Failure> {
     Parameters::parse(query.as_deref(), &[])?;
     grant.check(Right::Admin, &bucket)?;
+    if key.len() > cartwheel_client::MAX_KEY {
+        return Err(Error::Refused(cartwheel_client::Refusal::KeyTooLong(key.len())).into());
+    }
     let client = api.client().await?;
     let ring = client.refresh().await?;
     let owners = ring.owners_of(&bucket, key.as_bytes()).unwrap_or_default();

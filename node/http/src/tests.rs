@@ -1,15 +1,16 @@
-//! Tests of the router without a cluster: which requests reach their route.
+//! Tests of the router without a cluster: which requests reach their route, and what describes them.
 
-use std::{io, net::SocketAddr, path::Path, time::UNIX_EPOCH};
+use std::{collections::BTreeSet, io, net::SocketAddr, path::Path, time::UNIX_EPOCH};
 
 use axum::{
     Router,
-    body::Body,
+    body::{Body, to_bytes},
     extract::Request,
     http::{StatusCode, header::ALLOW},
     response::Response,
     routing::get,
 };
+use cartwheel_client::ErrorCode;
 use futures::stream;
 use serde_json::Value as Json;
 use tower_service::Service;
@@ -18,6 +19,8 @@ use crate::{
     DESCRIPTION, Site, start,
     tokens::{self, Grant, Right},
 };
+
+const REFERENCE: &str = include_str!("../../../docs/reference/http.md");
 
 fn router(needs_tokens: bool, token_file: Option<&Path>) -> Router {
     let site = Site {
@@ -33,10 +36,14 @@ fn router(needs_tokens: bool, token_file: Option<&Path>) -> Router {
     start(site).0
 }
 
+fn description() -> Json {
+    serde_json::from_str(DESCRIPTION).expect("it is JSON")
+}
+
 /// Returns the method and an example path of every operation in the OpenAPI description, except for
 /// the probes, which the node serves itself.
 fn described(bucket: &str) -> Vec<(String, String)> {
-    let description: Json = serde_json::from_str(DESCRIPTION).expect("it is JSON");
+    let description = description();
     let mut all = Vec::new();
     for (path, operations) in description["paths"].as_object().expect("there are paths") {
         let mut path = path.replace("{bucket}", bucket).replace(['{', '}'], "");
@@ -53,8 +60,7 @@ fn described(bucket: &str) -> Vec<(String, String)> {
 
 /// Returns every operation that shows or changes something about the cluster or `bucket`.
 fn protected(bucket: &str) -> Vec<(String, String)> {
-    let pages = ["/", "/metrics"].map(|path| ("GET".to_owned(), path.to_owned()));
-    [described(bucket), pages.to_vec()].concat()
+    described(bucket).into_iter().filter(|(_, path)| path != "/v1/openapi.json").collect()
 }
 
 async fn call(router: &mut Router, token: &str, method: &str, path: &str, body: Body) -> Response {
@@ -68,18 +74,84 @@ fn create(file: &Path, name: &str, right: Right, prefix: &str) -> String {
     tokens::create(file, name, grant, None).expect("a token")
 }
 
+/// Returns the body of the error with which an open port refuses a JSON request.
+async fn refusal(method: &str, path: &str, header: (&str, &str), body: &str) -> Json {
+    let request = Request::builder().method(method).uri(path).header(header.0, header.1);
+    let request = request.header("content-type", "application/json").body(body.to_owned());
+    let response = router(false, None).call(request.expect("a request")).await.expect("a response");
+    let status = response.status().as_u16();
+    let body = to_bytes(response.into_body(), usize::MAX).await.expect("a body");
+    let error: Json = serde_json::from_slice(&body).expect("JSON");
+    let code = ErrorCode::ALL.iter().find(|code| error["code"] == code.name()).expect("a code");
+    assert_eq!(code.status(), status, "{error}");
+    error
+}
+
 #[tokio::test]
-async fn every_described_route_exists() {
+async fn routes_are_exactly_those_described() {
     let mut router = router(false, None);
-    let mut methods = async |path: &str| {
+    let operations = described("default");
+    for (_, path) in &operations {
         let response = call(&mut router, "", "TRACE", path, Body::empty()).await;
-        let allowed = response.headers().get(ALLOW).and_then(|allowed| allowed.to_str().ok());
-        allowed.unwrap_or_default().to_owned()
-    };
-    assert!(methods("/v1/nothing").await.is_empty());
-    for (method, path) in described("default") {
-        let allowed = methods(&path).await;
-        assert!(allowed.split(',').any(|known| known == method), "{method} {path}: {allowed}");
+        let allowed = response.headers()[ALLOW].to_str().expect("text").split(',');
+        let allowed = BTreeSet::from_iter(allowed.filter(|method| *method != "HEAD"));
+        let of_path = operations.iter().filter(|(_, other)| other == path);
+        assert_eq!(allowed, of_path.map(|(method, _)| method.as_str()).collect(), "{path}");
+    }
+    // A router cannot list its paths.
+    for route in include_str!("lib.rs").split(".route(\"").skip(1) {
+        let (path, _) = route.split_once('"').expect("a string");
+        assert!(description()["paths"][path].is_object(), "{path} is not in openapi.json");
+        assert!(REFERENCE.contains(&format!(" {path}`")), "{path} is not in http.md");
+    }
+}
+
+#[test]
+fn description_and_reference_have_exactly_the_error_codes() {
+    let names = Vec::from_iter(ErrorCode::ALL.iter().map(|code| code.name()));
+    assert_eq!(description()["components"]["schemas"]["ErrorCode"]["enum"], Json::from(names));
+    let documented = REFERENCE.lines().filter_map(|row| {
+        let mut cells = row.split('|').skip(1).map(|cell| cell.trim_matches([' ', '`']));
+        Some((cells.next()?.parse().ok()?, cells.next()?))
+    });
+    let codes = ErrorCode::ALL.iter().map(|code| (code.status(), code.name()));
+    assert_eq!(Vec::from_iter(documented), Vec::from_iter(codes));
+}
+
+#[tokio::test]
+async fn every_refusal_has_a_code() {
+    let plain = ("accept", "*/*");
+    let changes = "/v1/carts/ann/changes";
+    let too_large = " ".repeat(2 << 20);
+    let too_many = format!(r#"{{"add": [{}]}}"#, [r#"{"sku": "tea"}"#; 1_001].join(","));
+    for (method, path, header, body, code) in [
+        ("GET", "/v1/nothing", plain, "", "not_found"),
+        ("PATCH", "/v1/carts/ann", plain, "", "method_not_allowed"),
+        ("GET", "/v1/carts/%ff", plain, "", "invalid_request"),
+        ("GET", "/v1/carts/ann", ("if-none-match", "*"), "", "wrong_bucket_kind"),
+        ("POST", changes, ("if-match", "*"), "{}", "wrong_bucket_kind"),
+        ("POST", changes, ("content-type", "text/plain"), "{}", "unsupported_media_type"),
+        ("POST", changes, plain, &too_large, "body_too_large"),
+        ("POST", changes, plain, &too_many, "invalid_request"),
+        ("POST", changes, plain, "[]", "invalid_request"),
+        ("POST", changes, plain, r#"{"add": [["tea", 1, null, null, null]]}"#, "invalid_request"),
+        ("POST", changes, plain, r#"{"remove": ["milk"]}"#, "add_id_invalid"),
+        ("POST", "/v1/carts/ann/items", plain, r#"{"sku":"a","setting":true}"#, "invalid_request"),
+        ("PUT", "/v1/buckets/default/keys/k?context=00", plain, "", "context_invalid"),
+        // Without a layout, the bucket might be atomic.
+        ("PUT", "/v1/buckets/default/keys/k", plain, "", "unavailable"),
+    ] {
+        let error = refusal(method, path, header, body).await;
+        assert_eq!(error["code"], code, "{method} {path}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn removal_that_names_no_addition_is_refused_with_the_right_request() {
+    for path in ["/v1/carts/ann/items/milk", "/v1/carts/ann/items/milk?add_ids="] {
+        let error = refusal("DELETE", path, ("accept", "*/*"), "").await;
+        assert_eq!(error["code"], "add_ids_required");
+        assert!(error.to_string().contains("DELETE /v1/carts/ann/items/milk?add_ids="), "{error}");
     }
 }
 

@@ -16,8 +16,8 @@ use axum::{
     BoxError, Router,
     extract::{Request, State},
     http::{
-        StatusCode,
-        header::{CONTENT_TYPE, RETRY_AFTER},
+        Method, StatusCode,
+        header::{ALLOW, CONTENT_TYPE, RETRY_AFTER},
     },
     response::{IntoResponse, Response},
     routing::get,
@@ -204,6 +204,11 @@ async fn route(
     };
     if let Some(page) = probe {
         caller.end_request(false);
+        // HAProxy's health checks use OPTIONS.
+        if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
+            let refusal = failure(ErrorCode::MethodNotAllowed, "a probe takes GET");
+            return Ok(([(ALLOW, "GET,HEAD,OPTIONS")], refusal).into_response());
+        }
         return Ok(page.into_response());
     }
     let Some(routes) = pages.routes.get() else {
