@@ -123,6 +123,7 @@ async fn routes_apply_or_refuse_every_part_of_a_request() {
         ("DELETE", "carts/ann/items/milk", r#"{"add_ids": []}"#, "no body"),
         ("POST", "carts/ann/changes", &format!(r#"{{"add": [{}]}}"#, tea(id)), "add_id_reused"),
         ("POST", "carts/ann/changes", &json!({ "remove": [random] }).to_string(), "add_id_invalid"),
+        ("GET", "carts/nobody?bucket=default", "", "wrong_bucket_kind"),
         ("GET", "buckets/carts/keys/nobody", "", "wrong_bucket_kind"),
         ("GET", "buckets/orders/keys/k?strict=true", "", "wrong_bucket_kind"),
         ("GET", "buckets/carts/keys?cursor=AA", "", "cursor_invalid"),

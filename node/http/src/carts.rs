@@ -11,8 +11,8 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use cartwheel_client::{
-    AddId, Addition, Cart, CartContents, Error, ErrorCode, Line, MAX_ADDITIONS, Options, Refusal,
-    Written, add_id_text,
+    AddId, Addition, Cart, CartContents, Error, ErrorCode, Kind, Line, MAX_ADDITIONS, Options,
+    Refusal, Written, add_id_text,
 };
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value as Json, json, value::RawValue};
@@ -202,6 +202,7 @@ impl<'a> Session<'a> {
         headers: &HeaderMap,
     ) -> Result<Self> {
         preconditions::refuse(headers)?;
+        api.bucket(&options, Kind::Cart).await?;
         let cart = api.client().await?.cart_with(name, options.clone());
         let token = headers.get(SESSION).filter(|token| !token.is_empty());
         let is_invalid = token.is_some_and(|token| {

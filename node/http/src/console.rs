@@ -9,7 +9,8 @@ use axum::{
     response::IntoResponse,
 };
 use cartwheel_client::{
-    Client, Directory, Dot, Error, Kind, Line, LocalReplica, NodeId, Options, Target,
+    Client, Directory, Dot, Error, Kind, Line, LocalReplica, MAX_KEY, NodeId, Options, Refusal,
+    Target,
     members::{Member, MemberStatus},
     service::Status,
     verdict,
@@ -107,8 +108,8 @@ pub(crate) async fn copies(
 ) -> Result<ReadAnswer<Json>, Failure> {
     Parameters::parse(query.as_deref(), &[])?;
     grant.check(Right::Admin, &bucket)?;
-    if key.len() > cartwheel_client::MAX_KEY {
-        return Err(Error::Refused(cartwheel_client::Refusal::KeyTooLong(key.len())).into());
+    if key.len() > MAX_KEY {
+        return Err(Error::Refused(Refusal::KeyTooLong(key.len())).into());
     }
     let client = api.client().await?;
     let ring = client.refresh().await?;

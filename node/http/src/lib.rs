@@ -32,7 +32,7 @@ use axum::{
     routing::{delete, get, post},
 };
 use cartwheel_client::{
-    Bucket, Client, ClientConfig, ConnectOptions, Error, Options, Tls,
+    Bucket, Client, ClientConfig, ConnectOptions, Error, Kind, Options, Refusal, Tls,
     service::{LocalNode, TokenReport},
 };
 use tokio::sync::{OnceCell, watch};
@@ -162,8 +162,14 @@ impl Api {
         ConnectOptions { tls: self.tls.clone(), origin, ..ConnectOptions::default() }
     }
 
-    async fn bucket(&self, name: &str) -> Result<Bucket, Error> {
-        self.client().await?.bucket(&Options::bucket(name)).await
+    /// Returns the bucket of `options`, which must be of this kind. A read would not notice the
+    /// wrong kind if its key is missing.
+    async fn bucket(&self, options: &Options, kind: Kind) -> Result<Bucket, Error> {
+        let bucket = self.client().await?.bucket(options).await?;
+        if bucket.kind != kind {
+            return Err(Error::Refused(Refusal::WrongKind(bucket.kind)));
+        }
+        Ok(bucket)
     }
 }
 

@@ -38,8 +38,10 @@ pub(crate) async fn page(
     grant.check(Right::Read, &bucket)?;
     preconditions::refuse(&headers)?;
     let parameters = Parameters::parse(query.as_deref(), &["limit", "cursor", "timeout_ms"])?;
-    let bucket = api.bucket(&bucket).await?;
-    let mut listing = api.client().await?.list(&parameters.options(bucket.name.as_str()));
+    let options = parameters.options(bucket);
+    let client = api.client().await?;
+    client.bucket(&options).await?;
+    let mut listing = client.list(&options);
     if let Some(cursor) = &parameters.cursor {
         let resumed = listing.resume(cursor);
         listing = resumed.map_err(|why| Failure::new(ErrorCode::CursorInvalid, why.to_string()))?;

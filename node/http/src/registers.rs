@@ -126,11 +126,8 @@ impl Conditional {
         parameters: &Parameters,
         headers: &HeaderMap,
     ) -> Result<Option<Self>> {
-        let settings = api.bucket(bucket).await?;
-        if settings.kind != Kind::Register {
-            return Err(Error::Refused(Refusal::WrongKind(settings.kind)).into());
-        }
-        if !settings.is_atomic {
+        let options = parameters.options(bucket);
+        if !api.bucket(&options, Kind::Register).await?.is_atomic {
             return preconditions::refuse(headers).map(|()| None);
         }
         if parameters.needs_plain_bucket() {
@@ -138,7 +135,7 @@ impl Conditional {
                        are always strict, and a write has If-Match instead of a context";
             return Err(Failure::new(ErrorCode::WrongBucketKind, why));
         }
-        let atomic = api.client().await?.atomic(parameters.options(bucket));
+        let atomic = api.client().await?.atomic(options);
         Ok(Some(Self { atomic, conditions: Preconditions::parse(headers)? }))
     }
 

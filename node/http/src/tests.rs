@@ -1,4 +1,4 @@
-//! Tests of the router without a cluster: which requests reach their route, and what describes them.
+//! Tests of the router without a cluster: its refusals, and the documents that describe it.
 
 use std::{collections::BTreeSet, io, net::SocketAddr, path::Path, time::UNIX_EPOCH};
 
