@@ -1,6 +1,6 @@
 //! Reductions: the shortcuts that keep state spaces small, and their off switches.
 //!
-//! The tour (`model/README.md`, "What the model skips") says why each is sound or what it hides.
+//! `docs/reference/model-limits.md` says why each is sound or what it hides.
 
 use crate::{presets::ErrorMessage, suggest::suggest_or_list};
 
