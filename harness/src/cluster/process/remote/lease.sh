@@ -15,7 +15,7 @@ clean() {
         sleep 0.1
     done
     nft "add table $table; delete table $table"
-    rm -rf stopping store tls trace
+    rm -rf stopping store tls tokens trace
 }
 
 for need in nft:nftables flock:util-linux tar:tar timeout:coreutils; do
