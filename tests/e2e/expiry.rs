@@ -32,7 +32,7 @@ async fn abandoned_carts_expire_unless_a_member_is_down() {
         (&["expire"], 1, "no bucket expires"),
         (&["expire", "--show"], 1, "has not run yet"),
         (&["bucket", "set", "carts", "--expire-after", "59s"], 254, "1m"),
-        (&["bucket", "set", "system", "--expire-after", "1d"], 254, "cannot expire"),
+        (&["bucket", "set", "system", "--expire-after", "1d"], 1, "cannot expire"),
     ];
     check(&node, rows);
 
