@@ -33,9 +33,9 @@ impl World {
         let client = &self.clients[usize::from(op.client)];
         let state = client.session.as_ref().expect("only a session sets a quantity");
         let seen = client.shown.iter().filter_map(|add_id| Op::of(add_id.0));
-        let seen = seen.map(|of| self.addition(of)).collect();
-        let line = Line { additions: seen, ..Line::empty(self.addition(op).sku, None) };
-        state.session.replaced(&line, self.setup.config.rules).into()
+        let seen: Vec<_> = seen.map(|of| self.addition(of)).collect();
+        let line = Line::empty(self.addition(op).sku, None);
+        state.session.replaced(&seen, |added| line.matches(added), self.setup.config.rules).into()
     }
 
     /// Tells the client's session, if it has one, how its current task ended.

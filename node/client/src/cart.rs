@@ -1,6 +1,9 @@
 //! Shopping carts: replicated sets of additions that merge without conflicts.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use cartwheel_protocol::{
@@ -21,6 +24,9 @@ use crate::{
     error::Error,
     values::{Context, LocalReplica, Options, Written},
 };
+
+/// How long a write waits for a replica against which its ids are checked first.
+const PEEK_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A handle to one shopping cart, created by [`Client::cart`].
 ///
@@ -253,14 +259,15 @@ impl Cart {
     /// Sets the quantity of a line that [`Cart::show`] returned, or of a [`Line::empty`]. Zero
     /// removes the line.
     ///
-    /// This replaces the additions in `line`, and those that this session has sent. Of concurrent
+    /// This replaces the additions in `line`, and those that this handle has sent. Of concurrent
     /// settings the largest wins, and a concurrent addition is added to it. Returns `None` if there
     /// was nothing to write.
     ///
     /// # Errors
-    /// Fails like [`Cart::change`]. After [`Error::Unknown`], call it again in the same session.
+    /// Fails like [`Cart::change`]. After [`Error::Unknown`], call it again on the same handle.
     pub async fn set_quantity(&self, line: &Line, quantity: u32) -> Result<Option<Written>, Error> {
-        let cancel = self.session().replaced(line, Rules::sound());
+        let cancel =
+            self.session().replaced(&line.additions, |added| line.matches(added), Rules::sound());
         let mut add = Vec::from_iter((quantity > 0).then(|| line.setting(new_add_id(), quantity)));
         if cancel.is_empty() && add.is_empty() {
             return Ok(None);
@@ -302,35 +309,38 @@ impl Cart {
         check_add_id(addition.add_id, None)?;
         let add = std::slice::from_ref(addition);
         // Both go to the same node, the check first. If it knows the id, the write changes nothing.
-        tokio::select! {
+        let check = async { check_reuse(&self.peek_within(self.options.timeout).await, add) };
+        let mut is_sent = false;
+        let write = async {
+            is_sent = true;
+            self.change(&[], add).await
+        };
+        let reused = tokio::select! {
             biased;
-            Err(error) = self.check_reuse(add) => Err(error),
-            result = self.change(&[], add) => result,
+            Err(error) = check => error,
+            result = write => return result,
+        };
+        if is_sent {
+            // A later setting must not cancel the id, which is that of another item.
+            self.session().refuse(add);
         }
+        Err(reused)
     }
 
-    /// Checks the ids of `add` against the coordinator's replica, if that can be read.
+    /// Checks the ids of `add` against the coordinator's replica, if that can be read at once.
     ///
     /// # Errors
     /// Returns [`Error::Invalid`] if the replica has a different addition under one of them.
     #[doc(hidden)]
     pub async fn check_reuse(&self, add: &[Addition]) -> Result<(), Error> {
-        let stored = self.peek().await;
-        let conflicts = |added: &&Addition| {
-            stored.iter().any(|stored| stored.add_id == added.add_id && stored != *added)
-        };
-        let Some(reused) = add.iter().find(conflicts) else { return Ok(()) };
-        Err(Error::Invalid(format!(
-            "add_id {} belongs to another item or quantity; give each addition a new id",
-            add_id_text(reused.add_id)
-        )))
+        check_reuse(&self.peek().await, add)
     }
 
-    /// Returns the live additions in the coordinator's replica, or none if it cannot be read.
+    /// Returns the live additions in the coordinator's replica, or none if it cannot be read at
+    /// once.
     #[doc(hidden)]
     pub async fn peek(&self) -> Vec<Addition> {
-        let object = self.client.peek(&self.name, &self.options).await.unwrap_or_default();
-        object.additions().into_iter().cloned().collect()
+        self.peek_within(PEEK_TIMEOUT.min(self.options.timeout)).await
     }
 
     /// Cancels the additions with the given ids, including any that have not reached the
@@ -369,21 +379,26 @@ impl Cart {
     }
 
     /// Removes every line of `sku`, by reading the cart and cancelling the additions that the read
-    /// returned. Concurrent additions survive.
+    /// returned or this handle has sent. Concurrent additions survive.
     ///
     /// # Errors
     /// Returns the errors of [`Cart::show`] and [`Cart::cancel`]. A retry reads the cart again, so
     /// it also cancels additions made in the meantime; [`Cart::cancel`] is safe to retry.
     pub async fn remove(&self, sku: &str) -> Result<Removed, Error> {
         let shown = self.show().await?;
-        let items = shown.items.iter().filter(|item| *item.sku == *sku);
-        let cancelled: Vec<AddId> =
-            items.flat_map(|item| &item.additions).map(|addition| addition.add_id).collect();
+        let seen = shown.items.iter().flat_map(|item| &item.additions);
+        let cancelled = self.session().replaced(seen, |added| *added.sku == *sku, Rules::sound());
         let written = match &cancelled[..] {
             [] => None,
             shown => Some(self.cancel(shown).await?),
         };
         Ok(Removed { cancelled, written, degraded: shown.degraded })
+    }
+
+    async fn peek_within(&self, timeout: Duration) -> Vec<Addition> {
+        let options = self.options.clone().with_timeout(timeout);
+        let object = self.client.peek(&self.name, &options).await.unwrap_or_default();
+        object.additions().into_iter().cloned().collect()
     }
 
     async fn add_fresh(&self, mut addition: Addition) -> Result<Added, AddError> {
@@ -410,6 +425,17 @@ fn check_kind(object: &Object) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Refused(Refusal::WrongKind(Kind::Register)))
+}
+
+fn check_reuse(stored: &[Addition], add: &[Addition]) -> Result<(), Error> {
+    let conflicts = |added: &&Addition| {
+        stored.iter().any(|stored| stored.add_id == added.add_id && stored != *added)
+    };
+    let Some(reused) = add.iter().find(conflicts) else { return Ok(()) };
+    Err(Error::Invalid(format!(
+        "add_id {} belongs to another item or quantity; give each addition a new id",
+        add_id_text(reused.add_id)
+    )))
 }
 
 fn check_attributes(addition: &Addition) -> Result<(), Error> {

@@ -3,7 +3,7 @@
 //! A cart write must not depend on a read. An id is therefore judged by itself where that is
 //! possible, and compared with the cart only as far as one replica answers promptly.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use cartwheel_client::{
     AddId, Addition, Cart, Error, ErrorCode, Options, add_id_text, new_add_id, parse_add_id,
@@ -13,10 +13,6 @@ use crate::{
     Api,
     response::{Failure, bad_request},
 };
-
-/// How long a write waits for the replica that its ids are compared with, not counting the client's
-/// grace period.
-const PEEK_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(crate) fn parse(text: &str) -> Result<AddId, Failure> {
     parse_add_id(text).ok_or_else(|| {
@@ -37,7 +33,7 @@ pub(crate) fn check_distinct(remove: &[AddId], add: &[Addition]) -> Result<(), F
 
 /// Refuses additions whose ids are seen to belong to others.
 pub(crate) async fn check_reuse(cart: &Cart, add: &[Addition]) -> Result<(), Failure> {
-    impatient(cart).check_reuse(add).await.map_err(reuse_failure)
+    cart.check_reuse(add).await.map_err(reuse_failure)
 }
 
 /// Converts an error of [`Cart::check_reuse`] or [`Cart::add_with_id`]. For additions with valid
@@ -49,7 +45,7 @@ pub(crate) fn reuse_failure(error: Error) -> Failure {
 
 /// Refuses the removal of an id that is seen to belong to another item than `sku`.
 pub(crate) async fn check_sku(cart: &Cart, sku: &str, remove: &[AddId]) -> Result<(), Failure> {
-    let stored = impatient(cart).peek().await;
+    let stored = cart.peek().await;
     let is_foreign = |added: &&Addition| *added.sku != *sku && remove.contains(&added.add_id);
     let Some(foreign) = stored.iter().find(is_foreign) else { return Ok(()) };
     let id = add_id_text(foreign.add_id);
@@ -95,8 +91,4 @@ pub(crate) async fn check_removable(
         api.check_add_id(add_id).await?;
     }
     Ok(())
-}
-
-fn impatient(cart: &Cart) -> Cart {
-    cart.with_options(Options::default().with_timeout(PEEK_TIMEOUT))
 }

@@ -10,7 +10,6 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::Line;
 use crate::{
     format::{self, encoded_len},
     id::AddId,
@@ -36,10 +35,11 @@ pub struct Session {
     is_truncated: bool,
     /// The latest acknowledged changes, oldest first. No addition is listed twice, or cancelled.
     changes: VecDeque<Change>,
-    /// The additions that were sent and may still take effect, once per attempt. They are not in
-    /// the token, because a client that gets no response gets no token either.
+    /// The additions that this process has sent and not cancelled, once per attempt that was not
+    /// refused. They are not in the token: a client that gets no response gets no token either, and
+    /// a forged token must not decide what a setting cancels.
     #[serde(skip)]
-    unresolved: VecDeque<Addition>,
+    sent: VecDeque<Addition>,
 }
 
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
@@ -92,18 +92,18 @@ impl Session {
         self.is_truncated
     }
 
-    /// Notes that a change with these additions is about to be sent. Their outcome is unknown until
-    /// [`Session::acknowledge`] or [`Session::refuse`]. Only the latest 1,000 are remembered.
+    /// Notes that a change with these additions is about to be sent. Only the latest 1,000
+    /// additions are remembered.
     pub fn send(&mut self, add: &[Addition]) {
-        self.unresolved.extend(add.iter().cloned());
-        self.unresolved.drain(..self.unresolved.len().saturating_sub(MAX_ADDITIONS));
+        self.sent.extend(add.iter().cloned());
+        self.sent.drain(..self.sent.len().saturating_sub(MAX_ADDITIONS));
     }
 
-    /// Notes that one attempt at these additions had no effect. Earlier attempts stay unresolved.
+    /// Notes that one attempt at these additions had no effect. Earlier attempts still may.
     pub fn refuse(&mut self, add: &[Addition]) {
         for added in add {
-            if let Some(at) = self.unresolved.iter().rposition(|sent| sent.add_id == added.add_id) {
-                self.unresolved.remove(at);
+            if let Some(at) = self.sent.iter().rposition(|sent| sent == added) {
+                self.sent.remove(at);
             }
         }
     }
@@ -111,9 +111,7 @@ impl Session {
     /// Records an acknowledged change, and drops the oldest ones until the token fits. Changes are
     /// dropped whole, because half of a setting would show a quantity that the cart never had.
     pub fn acknowledge(&mut self, cancel: &[AddId], add: &[Addition]) {
-        let is_resolved =
-            |id: AddId| cancel.contains(&id) || add.iter().any(|added| added.add_id == id);
-        self.unresolved.retain(|sent| !is_resolved(sent.add_id));
+        self.sent.retain(|sent| !cancel.contains(&sent.add_id));
         self.record(cancel, add);
         self.truncate();
     }
@@ -148,14 +146,22 @@ impl Session {
         SessionRead { shown, from_session, hidden }
     }
 
-    /// Returns the ids that a setting or a removal of `line` must cancel, sorted: those that the
-    /// client saw, and the additions to that line which it has sent itself (rule C2). An attempt
-    /// with an unknown outcome could otherwise arrive late, and change the quantity that was set.
-    pub fn replaced(&self, line: &Line, rules: Rules) -> Vec<AddId> {
-        let unresolved =
-            self.unresolved.iter().filter(|_| !rules.mutant(Mutant::SettingSparesUnknown));
-        let own = self.additions().chain(unresolved).filter(|added| line.matches(added));
-        let mut ids: Vec<_> = line.additions.iter().chain(own).map(|added| added.add_id).collect();
+    /// Returns the ids that a setting or a removal of the `chosen` items must cancel, sorted: those
+    /// that the client has `seen`, and those that it has sent itself (rule C2). An attempt with an
+    /// unknown outcome could otherwise arrive late, and change the quantity that was set.
+    pub fn replaced<'a>(
+        &'a self,
+        seen: impl IntoIterator<Item = &'a Addition>,
+        chosen: impl Fn(&Addition) -> bool,
+        rules: Rules,
+    ) -> Vec<AddId> {
+        let is_acknowledged = |sent: &Addition| self.additions().any(|added| added == sent);
+        let sent = self
+            .sent
+            .iter()
+            .filter(|sent| !rules.mutant(Mutant::SettingSparesUnknown) || is_acknowledged(sent));
+        let replaced = seen.into_iter().chain(sent).filter(|added| chosen(added));
+        let mut ids: Vec<_> = replaced.map(|added| added.add_id).collect();
         ids.sort_unstable();
         ids.dedup();
         ids
@@ -239,6 +245,7 @@ mod tests {
 
     use super::*;
     use crate::{
+        cart::Line,
         id::Incarnation,
         versions::{
             object::Entry,
@@ -350,13 +357,23 @@ mod tests {
     #[test]
     fn setting_replaces_what_was_seen_or_may_still_arrive() {
         let mut session = Session::default();
+        session.send(&[milk(2)]);
         session.acknowledge(&[], &[milk(2)]);
         session.send(&[milk(3), Addition::new(AddId(4), "tea", 1)]);
         // A refused retry says nothing about the first attempt.
         session.send(&[milk(3), milk(5)]);
         session.refuse(&[milk(3), milk(5)]);
-        let line = Line { additions: vec![milk(1)], ..Line::empty("milk", None) };
-        assert_eq!(session.replaced(&line, RULES), [1, 2, 3].map(AddId));
+        let is_milk = |added: &Addition| &*added.sku == "milk";
+        assert_eq!(session.replaced(&[milk(1)], is_milk, RULES), [1, 2, 3].map(AddId));
+    }
+
+    #[test]
+    fn token_does_not_decide_what_a_setting_cancels() {
+        let mut session = Session::default();
+        session.send(&[milk(1)]);
+        session.acknowledge(&[], &[milk(1)]);
+        let resumed = Session::resume(&session.token(ANN), ANN).expect("its own token");
+        assert_eq!(resumed.replaced(&[], |_| true, RULES), []);
     }
 
     proptest! {

@@ -4,17 +4,17 @@
 use std::{sync::Arc, time::Duration};
 
 use cartwheel_client::{
-    Ambiguity, AtomicError, Client, ClientConfig, ConnectOptions, Error, Options, Resolver, Target,
-    Written, new_add_id,
+    Ambiguity, AtomicError, Client, ClientConfig, ConnectOptions, Error, Line, Options, Resolver,
+    Target, Written, new_add_id,
 };
 use cartwheel_protocol::{
     bucket::BucketName,
     context::{Binding, Context},
-    id::AddId,
+    id::{AddId, Incarnation},
     key::Key,
-    object::{Addition, Object},
+    object::{Addition, Entry, Object},
     request::{Operation, Refusal, Request, Response},
-    version::VersionVector,
+    version::{Actor, Dot, VersionVector},
 };
 
 use crate::support::{Act, CLUSTER, Cluster, WRITTEN, node_id, until};
@@ -108,6 +108,20 @@ async fn addition_succeeds_if_its_id_cannot_be_checked_for_reuse() {
         let cart = client.cart_with("k", carts(60_000));
         assert_eq!(cart.add_with_id(&addition).await, Ok(ACKNOWLEDGED));
     }
+}
+
+#[tokio::test]
+async fn setting_does_not_cancel_an_id_that_was_refused_as_reused() {
+    let (cluster, client) = cluster().await;
+    let tea = Addition::new(new_add_id(), "tea", 1);
+    let dot = Dot { actor: Actor { incarnation: Incarnation(1), n: 1 }, counter: 1 };
+    let entries = vec![(dot, Entry::Addition(tea.clone()))];
+    let object = Object::from_parts(VersionVector::from_dots([dot]), entries, Vec::new());
+    cluster.nodes[0].will([Act::Answer(Response::Held { object, owes: 0 }), Act::Silence]);
+    let cart = client.cart_with("k", carts(60_000).at(Target::Only(node_id(0))));
+    let reused = cart.add_with_id(&Addition::new(tea.add_id, "milk", 1)).await;
+    assert!(matches!(reused, Err(Error::Invalid(_))), "{reused:?}");
+    assert_eq!(cart.set_quantity(&Line::empty("milk", None), 0).await, Ok(None));
 }
 
 #[tokio::test]
