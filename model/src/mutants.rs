@@ -34,6 +34,7 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::LastWriteWins, "siblings", Property::AcknowledgementsAreTrue),
     caught(Mutant::HighestIdWins, "last-write-times", Property::AcknowledgementsAreTrue),
     caught(Mutant::TieKeepsLocal, "last-write-times", Property::AcknowledgementsAreTrue),
+    caught(Mutant::PutPredatesReplaced, "last-write-times", Property::AcknowledgementsAreTrue),
     caught(Mutant::TreeMissesAnUpdate, "anti-entropy", Property::EqualTreesMeanEqualCopies),
     caught(Mutant::DigestWithoutValues, "two-deletes", Property::EqualTreesMeanEqualCopies),
     caught(Mutant::ExchangeWaitsForEver, "anti-entropy-lost", Property::OwnersConverge),

@@ -66,6 +66,8 @@ mutants! {
     HighestIdWins = "highest-id-wins" of "V5",
     /// If timestamps tie under last-write-wins, each replica keeps the value that it had.
     TieKeepsLocal = "tie-keeps-local" of "V5",
+    /// Under last-write-wins, a put may have an earlier timestamp than the value that it replaces.
+    PutPredatesReplaced = "put-predates-replaced" of "V5",
     /// A coordinator's local write does not update the Merkle tree.
     TreeMissesAnUpdate = "tree-misses-an-update" of "V5",
     /// A Merkle leaf hashes an object's version vector but not its live entries.

@@ -14,13 +14,14 @@ use crate::{
 const CHECKSUM_BYTES: usize = 8;
 
 impl Context {
-    /// Encodes the context: format, binding, version vector, checksum. The bytes are opaque to
-    /// clients.
+    /// Encodes the context: format, binding, version vector, timestamp, checksum. The bytes are
+    /// opaque to clients.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(1 + 8 + 1 + 20 * self.seen().len() + CHECKSUM_BYTES);
+        let mut bytes =
+            Vec::with_capacity(1 + 8 + 1 + 10 + 20 * self.seen().len() + CHECKSUM_BYTES);
         bytes.push(BASE_VERSION);
         bytes.extend_from_slice(&self.binding().0.to_le_bytes());
-        let mut bytes = postcard_io::append(bytes, self.seen());
+        let mut bytes = postcard_io::append(bytes, &(self.seen(), self.time_us()));
         let checksum = xxh3_64(&bytes);
         bytes.extend_from_slice(&checksum.to_le_bytes());
         bytes
@@ -40,8 +41,9 @@ impl Context {
         if *format != BASE_VERSION {
             return Err(CorruptContext);
         }
-        let seen = postcard_io::parse("version vector", clock).map_err(|_| CorruptContext)?;
-        Ok(Self::new(Binding(u64::from_le_bytes(*binding)), seen))
+        let (seen, time_us) =
+            postcard_io::parse("version vector", clock).map_err(|_| CorruptContext)?;
+        Ok(Self::new(Binding(u64::from_le_bytes(*binding)), seen).with_time(time_us))
     }
 }
 

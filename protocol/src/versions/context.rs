@@ -15,6 +15,7 @@ use crate::{id::ClusterId, key::Key, versions::version::VersionVector};
 pub struct Context {
     binding: Binding,
     seen: VersionVector,
+    time_us: Option<u64>,
 }
 
 /// The 64-bit hash of a cluster and a key that a context belongs to.
@@ -37,7 +38,26 @@ impl Binding {
 impl Context {
     /// Creates a context from a version vector and the binding of its key.
     pub fn new(binding: Binding, seen: VersionVector) -> Self {
-        Self { binding, seen }
+        Self { binding, seen, time_us: None }
+    }
+
+    /// Adds the timestamp of the value that was read from a last-write-wins bucket.
+    #[must_use]
+    pub(crate) fn with_time(self, time_us: Option<u64>) -> Self {
+        Self { time_us, ..self }
+    }
+
+    /// Returns the timestamp for a put with this context at `now_us`, in microseconds.
+    ///
+    /// Under last-write-wins it is later than that of the value that the put replaces, as with a
+    /// Lamport clock (V5). Otherwise a concurrent put between the two would lose to the old value
+    /// at one replica and beat the new one at another, and their merge would be empty.
+    pub fn stamp(&self, now_us: u64) -> u64 {
+        self.time_us.map_or(now_us, |read_us| now_us.max(read_us.saturating_add(1)))
+    }
+
+    pub(crate) fn time_us(&self) -> Option<u64> {
+        self.time_us
     }
 
     /// Returns the context's version vector.
