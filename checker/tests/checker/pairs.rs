@@ -13,7 +13,7 @@ use cartwheel_checker::{
 };
 
 /// The anomaly in the bad history of each pair: its class, and the addition or cart.
-const INVALID: [(&str, &str, &str); 39] = [
+const INVALID: [(&str, &str, &str); 42] = [
     ("lost", "lost", "a2"),
     ("lost-dead-node", "lost", "a2"),
     ("lost-cancel", "lost", "a1"),
@@ -42,6 +42,7 @@ const INVALID: [(&str, &str, &str); 39] = [
     ("unseen-removal", "unseen", "a1"),
     ("unseen-new-process", "unseen", "a1"),
     ("unseen-cancel", "unseen", "a1"),
+    ("unseen-open-cancel", "unseen", "a1"),
     ("unseen-strict", "unseen", "a1"),
     ("unseen-reaped", "unseen", "a1"),
     ("unseen-reaped-removal", "unseen", "a1"),
@@ -53,6 +54,8 @@ const INVALID: [(&str, &str, &str); 39] = [
     ("misreported-hidden", "misreported", "a1"),
     ("misreported-strict", "misreported", "a1"),
     ("misreported-replaced", "misreported", "a1"),
+    ("misreported-removed", "misreported", "a1"),
+    ("misreported-resent", "misreported", "a1"),
 ];
 
 /// Histories without tokens that violate session guarantees, so they are reported but valid.

@@ -186,7 +186,10 @@ impl Cart {
         let is_match = |deferred: &mut DeferredMiss| deferred.addition == addition;
         let released: Vec<_> = self.deferred.extract_if(.., is_match).collect();
         for DeferredMiss { kind, addition, miss } in released {
-            self.record_miss(kind, addition, miss, recorder);
+            match kind {
+                Some(kind) => self.record_miss(kind, addition, miss, recorder),
+                None => self.unseen(addition, miss, recorder),
+            }
         }
     }
 
@@ -277,7 +280,7 @@ impl Cart {
         let expected = &mut self.expected[kind as usize];
         let Some(miss) = expected.end_miss(kind, addition, &mut self.additions) else { return };
         if self.additions[addition as usize].open_cancels > 0 {
-            self.deferred.push(DeferredMiss { kind, addition, miss });
+            self.deferred.push(DeferredMiss { kind: Some(kind), addition, miss });
         } else {
             self.record_miss(kind, addition, miss, recorder);
         }
@@ -312,6 +315,13 @@ impl Cart {
                     recorder.record(Class::StaleStrict, addition, promised, read);
                 }
             }
+        }
+    }
+
+    /// Records that a read did not show its session's addition or removal of `addition`.
+    pub(crate) fn unseen(&mut self, addition: u32, miss: Miss, recorder: &mut Recorder<'_>) {
+        if !std::mem::replace(&mut self.additions[addition as usize].unseen, true) {
+            recorder.record(Class::Unseen, addition, miss.promised, miss.read);
         }
     }
 

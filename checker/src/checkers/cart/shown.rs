@@ -8,8 +8,9 @@ use super::{
     batch::{Batch, ShownSpans},
     results::{Class, ShownCounts},
     rules::{Read, Recorder},
-    state::Cart,
+    state::{Cart, DeferredMiss},
     timeline::Moment,
+    tracker::Miss,
     wait::Write,
 };
 
@@ -50,8 +51,8 @@ struct Session {
     is_busy: bool,
     /// The acknowledged changes, oldest first.
     changes: Vec<Change>,
-    /// The session's additions that one of its reads must have found removed.
-    found_removed: BTreeSet<u32>,
+    /// The additions that the token must have dropped, and the client has not sent again.
+    dropped: BTreeSet<u32>,
 }
 
 #[derive(Debug)]
@@ -79,6 +80,9 @@ impl ShownChecker {
         let state = self.sessions.entry((session, cart)).or_default();
         if std::mem::replace(&mut state.is_busy, true) {
             return Err(format!("session {session} has overlapping operations on one cart"));
+        }
+        if let Some(added) = add {
+            state.dropped.remove(&added);
         }
         for removed in cancel {
             self.replacements.entry((cart, *removed)).or_default().extend(add);
@@ -118,14 +122,17 @@ impl ShownChecker {
             }
             None => &mut none,
         };
-        // A change is atomic, so a read that returns its addition has also found its removals.
         for added in session.changes.iter().filter_map(|change| change.add) {
             let mut later = self.replacements.get(&(recorder.cart, added)).into_iter().flatten();
             let is_proof = |later: &u32| {
                 read.has_returned(cart, *later) && cart.additions[*later as usize].attempts == 1
             };
-            if later.any(is_proof) && !read.may_have_forgotten(cart, added) {
-                session.found_removed.insert(added);
+            // A read shows every addition that its token still holds. And a change is atomic, so a
+            // read that returns its addition has also found its removals.
+            if !shown.contains(&added)
+                || (later.any(is_proof) && !read.may_have_forgotten(cart, added))
+            {
+                session.dropped.insert(added);
             }
         }
         let is_corrected = session.check_differences(cart, read, &shown, recorder);
@@ -150,9 +157,9 @@ impl Session {
         for addition in &differences {
             let is_accounted_for = if shown.contains(addition) {
                 // Guarantees: "Once a read has found an addition removed, the session no longer
-                // supplies it."
+                // supplies it, unless its client sends it again."
                 self.changes.iter().any(|change| change.add == Some(*addition))
-                    && !self.found_removed.contains(addition)
+                    && !self.dropped.contains(addition)
             } else {
                 self.changes.iter().any(|change| change.cancel.contains(addition))
             };
@@ -182,7 +189,7 @@ impl Session {
             let is_dropped = read.spans.is_truncated && bytes > PROMISED_BYTES;
             // Guarantees: "it shows its addition until a read learns that another client has
             // removed it"
-            let due = change.add.filter(|added| cart.additions[*added as usize].is_due());
+            let due = change.add.filter(|added| cart.additions[*added as usize].may_be_due());
             let removed = change.cancel.iter().map(|removed| (*removed, false));
             for (addition, must_show) in removed.chain(due.map(|added| (added, true))) {
                 let is_seen = shown.contains(&addition) == must_show;
@@ -190,15 +197,16 @@ impl Session {
                     is_excused |= !is_seen;
                     continue;
                 }
-                is_judged = true;
-                let state = &mut cart.additions[addition as usize];
-                if !is_seen && !std::mem::replace(&mut state.unseen, true) {
-                    recorder.record(
-                        Class::Unseen,
-                        addition,
-                        change.acknowledged,
-                        read.read.invoked,
-                    );
+                let is_being_removed = must_show && !cart.additions[addition as usize].is_due();
+                is_judged |= !is_being_removed;
+                if is_seen {
+                    continue;
+                }
+                let miss = Miss { promised: change.acknowledged, read: read.read.invoked };
+                if is_being_removed {
+                    cart.deferred.push(DeferredMiss { kind: None, addition, miss });
+                } else {
+                    cart.unseen(addition, miss, recorder);
                 }
             }
         }

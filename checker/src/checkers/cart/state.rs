@@ -41,7 +41,8 @@ pub(crate) struct Cart {
 /// A miss that may be excused by a cancellation in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeferredMiss {
-    pub(crate) kind: ReadKind,
+    /// The kind of read that did not return the addition; `None` if its session did not show it.
+    pub(crate) kind: Option<ReadKind>,
     pub(crate) addition: u32,
     pub(crate) miss: Miss,
 }
