@@ -118,6 +118,13 @@ impl CampaignPlan {
         before(thread + 1) > before(thread)
     }
 
+    /// Returns whether a `clock` fault skews a client's clock. It does for every third client, and
+    /// for the last one that uses HTTP.
+    pub(super) fn is_skewed(&self, thread: u64) -> bool {
+        thread.is_multiple_of(3)
+            || (0..self.concurrency).rfind(|other| self.uses_http(*other)) == Some(thread)
+    }
+
     /// Returns the options of a process's sloppy requests to any node.
     ///
     /// If zones are apart, pairs of clients live in them in turn, as they prefer the nodes in turn.

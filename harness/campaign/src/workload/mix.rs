@@ -56,6 +56,8 @@ pub struct Generator {
     epoch: Duration,
     /// How far this client's wall clock is ahead, in milliseconds.
     ahead_ms: i64,
+    /// Whether removals and settings leave out the ids that are ahead of the true time.
+    spares_future_ids: bool,
     /// The cart to remove items from once the pending read completes.
     removing: Option<String>,
     /// The cart and the change that comes next.
@@ -103,6 +105,7 @@ impl Generator {
             carts,
             epoch,
             ahead_ms: 0,
+            spares_future_ids: false,
             removing: None,
             next: None,
             unresolved: Vec::new(),
@@ -112,6 +115,12 @@ impl Generator {
     /// Sets the skew of the wall clock that timestamps this client's add ids.
     pub fn set_clock(&mut self, ahead_ms: i64) {
         self.ahead_ms = ahead_ms;
+    }
+
+    /// Makes this client remove no id from the future. The HTTP API refuses to unless a read finds
+    /// the id in the cart, so such a write can fail long after a clock fault has ended.
+    pub fn spare_future_ids(&mut self) {
+        self.spares_future_ids = true;
     }
 
     /// Returns a retry of a refused operation, with an `add_id` above the reap floor `floor_ms` (in
@@ -129,9 +138,12 @@ impl Generator {
 
     /// Generates the next operation at campaign time `now`.
     pub fn next(&mut self, now: Duration) -> Operation {
-        let removal = self.next.take().map(|(cart, next)| match next {
-            Next::Remove(add_ids) => self.removal(cart, add_ids, now),
-            Next::Set(line) => self.setting(cart, line, now),
+        let removal = self.next.take().and_then(|(cart, next)| match next {
+            Next::Remove(mut add_ids) => {
+                add_ids.retain(|add_id| self.may_remove(add_id, now));
+                (!add_ids.is_empty()).then(|| self.removal(cart, add_ids, now))
+            }
+            Next::Set(line) => Some(self.setting(cart, line, now)),
         });
         let strict = self.rng.chance(self.mix.strict);
         let value = match removal {
@@ -203,8 +215,15 @@ impl Generator {
                 cancel.push(sent.add_id.clone());
             }
         }
+        cancel.retain(|add_id| self.may_remove(add_id, now));
         let add = Some(Item { sku, attributes, is_setting: true, ..self.item(now) });
         CartValue::Change { cart, cancel, add }
+    }
+
+    fn may_remove(&self, add_id: &str, now: Duration) -> bool {
+        // The first 48 bits of an id are its timestamp, in milliseconds.
+        let is_future = |id: Uuid| id.as_u128() >> 80 > (self.epoch + now).as_millis();
+        !(self.spares_future_ids && add_id.parse().is_ok_and(is_future))
     }
 
     /// Returns a new addition at campaign time `now`.
@@ -239,7 +258,7 @@ impl Generator {
 
 #[cfg(test)]
 mod tests {
-    use std::{sync::Arc, time::Duration};
+    use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
     use cartwheel_checker::cart::{CartValue, Item, Line, Shown};
 
@@ -338,6 +357,39 @@ mod tests {
         };
         assert_eq!(cancel, ["shown", "unknown"]);
         assert_eq!((&*added.sku, added.attributes, added.is_setting), ("milk", None, true));
+    }
+
+    #[test]
+    fn only_a_client_that_spares_future_ids_never_removes_one() {
+        for (spares, settings) in [(false, 0.0), (false, 1.0), (true, 0.0), (true, 1.0)] {
+            let mut generator =
+                generator(Mix { adds: 0.0, removes: 1.0, settings, ..Mix::default() });
+            if spares {
+                generator.spare_future_ids();
+            }
+            let [present, live, unknown] =
+                [0, 86_400_000, 86_400_000].map(|ms| generator.add_id(1_700_000_000_000 + ms));
+            let add_ids = vec![present.clone(), live.clone()];
+            let line = Line { sku: "milk".into(), attributes: None, quantity: 2, add_ids };
+            let shown = Shown { lines: vec![line], ..Shown::default() };
+            let mut removed = BTreeSet::new();
+            for _ in 0..100 {
+                match generator.next(Duration::ZERO).value {
+                    CartValue::Cancel { add_ids, .. }
+                    | CartValue::Change { cancel: add_ids, .. } => {
+                        assert!(!add_ids.is_empty());
+                        removed.extend(add_ids);
+                    }
+                    CartValue::Add { cart, .. } | CartValue::Read { cart, .. } => {
+                        let read = CartValue::Read { cart: cart.clone(), items: Some(Vec::new()) };
+                        generator.completed(&read, Some(&shown));
+                        generator.failed(&CartValue::Add { cart, item: item(&unknown) }, false);
+                    }
+                }
+            }
+            let found = [present, live, unknown].map(|add_id| removed.contains(&add_id));
+            assert_eq!(found, [true, !spares, !spares && settings > 0.0], "{spares} {settings}");
+        }
     }
 
     /// A quiet point can fall between the read and the change. An id generated before it could be

@@ -574,3 +574,13 @@ fn http_clients_are_spread_among_the_others() {
     assert_eq!(threads(3), [1, 4, 8], "one is strict, and the pinned client is not among them");
     assert!((0..=10).all(|count| threads(count).len() as u64 == count));
 }
+
+#[test]
+fn clock_faults_skew_clients_of_both_apis() {
+    let skewed = |http_clients| {
+        let plan = CampaignPlan { concurrency: 10, http_clients, ..plan(Workload::Cart) };
+        (0..10).filter(|thread| plan.is_skewed(*thread)).collect::<Vec<_>>()
+    };
+    assert_eq!(skewed(0), [0, 3, 6, 9]);
+    assert_eq!(skewed(3), [0, 3, 6, 8, 9]);
+}
