@@ -19,13 +19,13 @@ const MAX_SENT = 50;
 /**
  * A failed request. If `unknown` is true, it may have taken effect, or may still.
  *
- * `code` is the API's error code, or "unreachable". `status` and `date` are the response's status
- * and Date header, or undefined if there was no response.
+ * `code` is the API's error code, or "unreachable". `status` is undefined if there was no response.
+ * With "add_id_too_old", `floorMs` is the latest timestamp that is refused.
  */
 export class CartwheelError extends Error {
-  constructor(code, message, unknown = false, status, date) {
+  constructor(code, message, unknown = false, status, floorMs) {
     super(`${code}: ${message}`);
-    Object.assign(this, { code, unknown, status, date });
+    Object.assign(this, { code, unknown, status, floorMs });
   }
 }
 
@@ -124,7 +124,7 @@ export class Client {
     const status = response.statusCode;
     if (status < 300) return { body, headers: response.headers };
     const unknown = status >= 500 && status !== 503;
-    throw new CartwheelError(body.code, body.error, unknown, status, response.headers.date);
+    throw new CartwheelError(body.code, body.error, unknown, status, body.floor_ms);
   }
 }
 
@@ -133,7 +133,7 @@ export class Client {
  *
  * To continue the session in another process, save `session` and `sent` after every call, even one
  * that failed. `session` is the token with which reads show this shopper's own changes. `sent` maps
- * the ids of her latest additions to their lines, including those with an unknown outcome.
+ * the ids of her settings, and of her additions with an unknown outcome, to their lines.
  */
 export class Cart {
   constructor(client, name, session, sent) {
@@ -159,7 +159,7 @@ export class Cart {
 
   /** Sets the quantity of a line that `read` returned; 0 removes it. It is safe to repeat. */
   async setQuantity(line, quantity) {
-    // An addition with an unknown outcome could arrive late, and change the new quantity.
+    // Her larger setting, or an addition that arrives late, would change the new quantity.
     const own = Object.keys(this.sent).filter(addId => this.sent[addId] === lineKey(line));
     const remove = [...new Set([...line.add_ids, ...own])].sort();
     const setting = { sku: line.sku, quantity, attributes: line.attributes, setting: true };
@@ -169,16 +169,16 @@ export class Cart {
 
   /** Atomically removes these ids and makes these additions, each of which has an `add_id`. */
   async change({ remove = [], add = [], strict = false }) {
-    const sending = Object.fromEntries(add.map(addition => [addition.add_id, lineKey(addition)]));
     const path = `${this.path}/changes${strict ? "?strict=true" : ""}`;
     try {
       await this.#request("POST", path, { remove, add });
     } catch (error) {
-      if (error.unknown) this.#remember(sending);
+      if (error.unknown) this.#remember(add);
       throw error;
     }
-    for (const addId of remove) delete this.sent[addId];
-    this.#remember(sending);
+    // An acknowledged plain addition may be removed only from a page that has shown it.
+    for (const addId of [...remove, ...add.map(each => each.add_id)]) delete this.sent[addId];
+    this.#remember(add.filter(addition => addition.setting));
   }
 
   async #changeWithNewId(remove, addition) {
@@ -187,13 +187,14 @@ export class Cart {
     } catch (error) {
       // If an attempt may have succeeded, a second id could add the item twice.
       if (error.code !== "add_id_too_old" || error.unknown) throw error;
-      // This machine's clock is behind, so use the node's.
-      await this.change({ remove, add: [{ ...addition, add_id: newId(Date.parse(error.date)) }] });
+      // This machine's clock is behind.
+      await this.change({ remove, add: [{ ...addition, add_id: newId(error.floorMs + 1) }] });
     }
   }
 
   #remember(additions) {
-    this.sent = Object.fromEntries(Object.entries({ ...this.sent, ...additions }).slice(-MAX_SENT));
+    for (const addition of additions) this.sent[addition.add_id] = lineKey(addition);
+    this.sent = Object.fromEntries(Object.entries(this.sent).slice(-MAX_SENT));
   }
 
   async #request(method, path, body) {

@@ -16,7 +16,6 @@ import ssl
 import time
 import uuid
 from contextlib import closing
-from email.utils import parsedate_to_datetime
 from urllib.parse import quote, urlsplit
 
 # The number of its own additions that a Cart remembers, chosen to fit in a cookie.
@@ -26,16 +25,16 @@ MAX_SENT = 50
 class Error(Exception):
     """A failed request. If `unknown` is true, it may have taken effect, or may still.
 
-    `code` is the API's error code, or "unreachable". `status` and `date` are the response's status
-    and Date header, or None if there was no response.
+    `code` is the API's error code, or "unreachable". `status` is None if there was no response.
+    With "add_id_too_old", `floor_ms` is the latest timestamp that is refused.
     """
 
-    def __init__(self, code, message, unknown=False, status=None, date=None):
+    def __init__(self, code, message, unknown=False, status=None, floor_ms=None):
         super().__init__(f"{code}: {message}")
         self.code = code
         self.unknown = unknown
         self.status = status
-        self.date = date
+        self.floor_ms = floor_ms
 
 
 def canonical(value):
@@ -124,7 +123,7 @@ class Client:
         if response.status < 300:
             return body, response.headers
         unknown = response.status >= 500 and response.status != 503
-        raise Error(body["code"], body["error"], unknown, response.status, response.headers["Date"])
+        raise Error(body["code"], body["error"], unknown, response.status, body.get("floor_ms"))
 
 
 class Cart:
@@ -132,7 +131,7 @@ class Cart:
 
     To continue the session in another process, save `session` and `sent` after every call, even one
     that failed. `session` is the token with which reads show this shopper's own changes. `sent`
-    maps the ids of her latest additions to their lines, including those with an unknown outcome.
+    maps the ids of her settings, and of her additions with an unknown outcome, to their lines.
     """
 
     def __init__(self, client, name, session=None, sent=None):
@@ -158,7 +157,7 @@ class Cart:
 
     def set_quantity(self, line, quantity):
         """Sets the quantity of a line that `read` returned; 0 removes it. It is safe to repeat."""
-        # An addition with an unknown outcome could arrive late, and change the new quantity.
+        # Her larger setting, or an addition that arrives late, would change the new quantity.
         own = [add_id for add_id, key in self.sent.items() if key == _line_key(line)]
         remove = sorted({*line["add_ids"], *own})
         if quantity != 0:
@@ -169,17 +168,17 @@ class Cart:
 
     def change(self, remove=(), add=(), strict=False):
         """Atomically removes these ids and makes these additions, each of which has an `add_id`."""
-        sending = {addition["add_id"]: _line_key(addition) for addition in add}
         path = f"{self.path}/changes" + ("?strict=true" if strict else "")
         try:
             self._request("POST", path, {"remove": list(remove), "add": list(add)})
         except Error as error:
             if error.unknown:
-                self._remember(sending)
+                self._remember(add)
             raise
-        for add_id in remove:
+        # An acknowledged plain addition may be removed only from a page that has shown it.
+        for add_id in [*remove, *(addition["add_id"] for addition in add)]:
             self.sent.pop(add_id, None)
-        self._remember(sending)
+        self._remember(addition for addition in add if addition.get("setting"))
 
     def _change_with_new_id(self, remove, addition):
         try:
@@ -188,12 +187,12 @@ class Cart:
             # If an attempt may have succeeded, a second id could add the item twice.
             if error.code != "add_id_too_old" or error.unknown:
                 raise
-            # This machine's clock is behind, so use the node's.
-            unix_ms = int(parsedate_to_datetime(error.date).timestamp()) * 1000
-            self.change(remove, [{**addition, "add_id": new_id(unix_ms)}])
+            # This machine's clock is behind.
+            self.change(remove, [{**addition, "add_id": new_id(error.floor_ms + 1)}])
 
     def _remember(self, additions):
-        self.sent = dict(list({**self.sent, **additions}.items())[-MAX_SENT:])
+        self.sent.update((addition["add_id"], _line_key(addition)) for addition in additions)
+        self.sent = dict(list(self.sent.items())[-MAX_SENT:])
 
     def _request(self, method, path, body=None):
         headers = {"Cartwheel-Session": self.session} if self.session else {}

@@ -1,11 +1,11 @@
 """The shop's catalogue and its one page. Every value from a visitor or a cart is escaped."""
 
-import json
 from collections import namedtuple
 from html import escape
 from pathlib import Path
 
-from recipes import add_ids
+from cartwheel import now_ms
+from recipes import add_ids, number
 
 Product = namedtuple("Product", "name cents sizes drawing")
 CATALOGUE = {
@@ -29,8 +29,8 @@ CATALOGUE = {
 NOTICES = {
     "outdated": "That page was out of date. Please check your cart, and try again.",
     "changed": "Your cart has changed, or is still syncing. Please check it, and try again.",
-    "unconfirmed": "We could not confirm that. Please try again: it will not count twice.",
-    "unmerged": "We could not bring in your guest cart yet. Nothing is lost.",
+    "unmerged": "We could not bring in your guest cart yet. It is kept until you log out.",
+    "abandoned": "You are logged out, but we could not save your guest cart.",
     "full": "Your cart is full.",
     "degraded": "Your cart may be incomplete: some of our servers are unreachable. "
     "You can keep shopping, and missing items will return.",
@@ -40,14 +40,13 @@ STYLE = Path(__file__).with_name("page.css").read_text()
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'"
 
 
-def render(visitor, contents, order, notice, unix_ms):
+def render(visitor, contents, order, can_order, notice):
     """Returns the page. `contents` is a read of the cart, or None if that failed."""
 
     def form(action, body, **fields):
-        fields["csrf"] = visitor.csrf
-        for name, value in fields.items():
-            body += f'<input type="hidden" name="{name}" value="{escape(str(value))}">'
-        return f'<form method="post" action="{action}">{body}</form>'
+        if "line" in fields:
+            fields["line"] = visitor.sign_line(fields["line"])
+        return post(action, body, {**fields, "csrf": visitor.csrf})
 
     if visitor.user:
         account = form("/logout", f"Hello, {escape(visitor.user)} <button>Log out</button>")
@@ -61,41 +60,57 @@ def render(visitor, contents, order, notice, unix_ms):
         messages.append(form("/merge", "<button>Bring in my guest cart</button>"))
     if order:
         ordered = "".join(f"<br>{line['quantity']} × {title(line)}" for line in order["items"])
-        messages.append(f'<p role="status">Thank you! Order {order["number"]}:{ordered}</p>')
+        messages.append(f'<p role="status">Thank you for order {order["number"]}:{ordered}</p>')
+    if contents and contents["items"]:
+        messages.append(cart(form, contents, visitor.user, order, can_order))
+    elif contents and not contents["degraded"]:
+        messages.append('<p class="hint">Your cart is empty.</p>')
+    products = "".join(product(form, sku) for sku in CATALOGUE)
+    return document(account, f"""<section class="products">{products}</section>
+      <section class="cart"><h2>Your cart</h2>{"".join(messages)}</section>""")
+
+
+def retry(action, fields):
+    """Returns a page that submits a form again. An addition keeps its time, and so its id."""
+    button = post(action, '<button class="primary">Try again</button>', fields)
+    return document("", f"""<section class="cart"><p role="alert">We could not confirm that.
+      Please try again: it will not count twice.</p>{button}</section>""")
+
+
+def document(account, main):
     return f"""<!doctype html>
 <html lang="en">
 <meta name="viewport" content="width=device-width, initial-scale=1">
 <title>The Corner Shop</title>
 <style>{STYLE}</style>
 <header><h1><a href="/">The Corner Shop</a></h1>{account}</header>
-<main>
-  <section class="products">{"".join(product(form, sku, unix_ms) for sku in CATALOGUE)}</section>
-  <section class="cart">
-    <h2>Your cart</h2>{"".join(messages)}{cart(form, contents, visitor.user) if contents else ""}
-  </section>
-</main>"""
+<main>{main}</main>"""
 
 
-def product(form, sku, unix_ms):
+def post(action, body, fields):
+    for name, value in fields.items():
+        body += f'<input type="hidden" name="{escape(name)}" value="{escape(str(value))}">'
+    return f'<form method="post" action="{action}">{body}</form>'
+
+
+def product(form, sku):
     name, cents, sizes, drawing = CATALOGUE[sku]
     options = "".join(f"<option>{size}</option>" for size in sizes)
     controls = options and f'<select name="size" aria-label="Size of {name}">{options}</select>'
     controls += f'<button class="primary" aria-label="Add {name}">Add to cart</button>'
     return f"""<article>
       <svg class="{sku}" viewBox="0 0 64 64" aria-hidden="true"><path d="{drawing}"/></svg>
-      <h3>{name} <span>{money(cents)}</span></h3>{form("/add", controls, sku=sku, time=unix_ms)}
+      <h3>{name} <span>{money(cents)}</span></h3>{form("/add", controls, sku=sku, time=now_ms())}
     </article>"""
 
 
-def cart(form, contents, user):
+def cart(form, contents, user, order, can_order):
     lines = contents["items"]
-    if not lines:
-        return "" if contents["degraded"] else '<p class="hint">Your cart is empty.</p>'
-    if contents["degraded"]:
-        checkout = '<p class="hint">Checkout will be back shortly.</p>'
+    if can_order:
+        fields = {"shown": " ".join(add_ids(contents)), "last_order": number(order)}
+        checkout = form("/checkout", '<button class="primary">Check out</button>', **fields)
     elif user:
-        shown = " ".join(add_ids(contents))
-        checkout = form("/checkout", '<button class="primary">Check out</button>', shown=shown)
+        checkout = '<p class="hint">Checkout will be back shortly.</p>'
     else:
         checkout = '<p class="hint">Log in to check out. Your cart comes with you.</p>'
     return f"""<ul>{"".join(row(form, line) for line in lines)}</ul>
@@ -104,17 +119,16 @@ def cart(form, contents, user):
 
 def row(form, line):
     name = title(line)
-    # A change names the ids that this page shows, so it spares whatever is added later.
-    seen = json.dumps({field: line.get(field) for field in ("sku", "attributes", "add_ids")})
     is_syncing = any(addition["from_session"] for addition in line["additions"])
     update = f"""<input type="number" name="quantity" value="{line["quantity"]}" min="0" max="9999"
         required aria-label="Quantity of {name}">
         <button aria-label="Update {name}">Update</button>"""
     remove = f'<button class="link" aria-label="Remove {name}">Remove</button>'
+    # A change names the ids that this page shows, so it spares whatever is added later.
     return f"""<li>
       <h3>{name}{"<small>syncing</small>" if is_syncing else ""}
         <span>{money(price(line))}</span></h3>
-      {form("/set", update, line=seen)}{form("/set", remove, line=seen, quantity=0)}
+      {form("/set", update, line=line)}{form("/set", remove, line=line, quantity=0)}
     </li>"""
 
 

@@ -5,10 +5,9 @@ acts on the stored claim, so it is safe to repeat after any failure and to run c
 """
 
 import json
-from itertools import count
 from urllib.parse import quote
 
-from cartwheel import Error, derive_id, now_ms
+from cartwheel import Cart, Error, derive_id, now_ms
 
 REGISTERS = "/v1/buckets/orders/keys/"
 # The number of ids in one removal, chosen to fit in the 64 KiB of a request.
@@ -19,42 +18,61 @@ class CartChanged(Exception):
     """The cart's owners store other additions than the shopper saw. Nothing was claimed."""
 
 
-def checkout(cart, shown):
+def checkout(cart, shown, last_shown):
     """Orders the additions with the ids `shown`, and returns the order; None if there are none.
 
-    If an earlier order has any of them, it finishes and returns that one instead.
+    `last_shown` is the number of the last order that the shopper saw, or 0. If there is a later
+    one, it finishes and returns that one instead.
     """
-    order = claim(cart, shown)
+    order = last_claim(cart)
     if order:
+        clear(cart, order)
+    if number(order) == last_shown and (order := claim(cart, shown, order)):
         clear(cart, order)
     return order
 
 
 def merge(guest, account):
     """Moves the contents of a guest cart, which gets no further changes, to the account's cart."""
-    while login := claim(guest, add_ids(guest.read())):
+    login = last_claim(guest)
+    while True:
+        shown = add_ids(guest.read())
+        if not (login and add_ids(login) & shown):
+            login = claim(guest, shown, login, account=account.name)
+        if not login:
+            return
+        # If a login under another name has claimed the items, they belong to that account.
+        is_ours = login["account"] == account.name
+        target = account if is_ours else Cart(account.client, login["account"])
         for line in login["items"]:
             for addition in counted(line):
-                copy(account, line, addition, login["unix_ms"])
+                copy(target, line, addition, login["unix_ms"])
         clear(guest, login)
 
 
-def claim(cart, shown):
-    """Returns the cart's first claim that has one of the ids `shown`, and makes it if necessary."""
-    # The cart is read first: if a rival has already cleared it, the loop finds that rival's claim.
+def last_claim(cart):
+    """Returns the cart's latest claim, or None. The earlier ones are finished."""
+    last = None
+    while found := get(cart.client, f"{cart.name}/{number(last) + 1}"):
+        last = found
+    return last
+
+
+def claim(cart, shown, last, **fields):
+    """Returns the claim after `last`. If there is none, it claims the ids `shown`, if any."""
+    new = {"number": number(last) + 1, "unix_ms": now_ms(), **fields}
+    key = f"{cart.name}/{new['number']}"
+    # The cart is read first: if a rival has already cleared it, that rival's claim is found.
     stored = cart.read(strict=True)
-    for number in count(1):
-        key = f"{cart.name}/{number}"
-        found = get(cart.client, key)
-        if not found:
-            if add_ids(stored) != set(shown):
-                raise CartChanged
-            if not shown:
-                return None
-            new = {"number": number, "unix_ms": now_ms(), "items": stored["items"]}
-            found = put_once(cart.client, key, new)
-        if add_ids(found) & set(shown):
-            return found
+    if found := get(cart.client, key):
+        return found
+    if add_ids(stored) != set(shown):
+        raise CartChanged
+    return put_once(cart.client, key, {**new, "items": stored["items"]}) if shown else None
+
+
+def number(claimed):
+    return claimed["number"] if claimed else 0
 
 
 def clear(cart, claimed):

@@ -14,14 +14,15 @@ import secrets
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.parse import parse_qsl, urlencode, urlsplit
+from urllib.parse import parse_qsl, urlsplit
 
 import page
 import recipes
-from cartwheel import Cart, Client, Error, derive_id, now_ms
+from cartwheel import Cart, Client, Error, derive_id
 
 SECRET = os.environb.get(b"SHOP_SECRET") or secrets.token_bytes(32)
 MAX_FORM_BYTES = 100_000
+HTML = {"Content-Type": "text/html; charset=utf-8"}
 
 
 def sign(purpose, text):
@@ -57,16 +58,26 @@ class Visitor:
             "guest": self.guest and self.guest.session,
         }
 
-    def show(self, query):
+    def show(self, notice):
         contents = order = None
+        can_order = False
         try:
             contents = self.cart.read()
-            if self.user and "order" in query:
-                order = recipes.get(self.client, f"{self.cart.name}/{int(query['order'])}")
+            if self.user and not contents["degraded"]:
+                # A checkout that failed may have placed its order, so finish it and show it.
+                order = recipes.last_claim(self.cart)
+                if order and recipes.add_ids(order) & recipes.add_ids(contents):
+                    recipes.clear(self.cart, order)
+                    contents = self.cart.read()
+                can_order = True
         except Error as error:
             print(f"cannot read {self.cart.name}: {error}", flush=True)
-        unix_ms = int(query.get("time") or now_ms())
-        return page.render(self, contents, order, query.get("notice"), unix_ms)
+        return page.render(self, contents, order, can_order, notice)
+
+    def sign_line(self, line):
+        """Returns a form field, signed so that a visitor cannot invent a product or an id."""
+        seen = {field: line.get(field) for field in ("sku", "attributes", "add_ids")}
+        return sign(f"line {self.csrf}", json.dumps(seen))
 
     def add(self, form):
         sku, size = form["sku"], form.get("size")
@@ -77,13 +88,15 @@ class Visitor:
         self.cart.add(sku, 1, size and {"size": size}, add_id)
 
     def set_quantity(self, form):
-        self.cart.set_quantity(json.loads(form["line"]), int(form["quantity"]))
+        line = verify(f"line {self.csrf}", form["line"])
+        if not line:
+            raise ValueError("the line is not from this visitor's page")
+        self.cart.set_quantity(json.loads(line), int(form["quantity"]))
 
     def checkout(self, form):
         if not self.user:
             raise ValueError("log in first")
-        order = recipes.checkout(self.cart, form["shown"].split())
-        return order and {"order": order["number"]}
+        recipes.checkout(self.cart, form["shown"].split(), int(form["last_order"]))
 
     def log_in(self, form):
         # A real shop checks a password here.
@@ -100,9 +113,13 @@ class Visitor:
             recipes.merge(self.guest, self.cart)
             self.guest = None
 
-    def log_out(self, _form):
-        self.switch_to(self.guest or Cart(self.client, f"guest-{secrets.token_hex(16)}"))
-        self.user = self.guest = None
+    def log_out(self, form):
+        try:
+            self.merge(form)
+        finally:
+            # A pending guest cart may be partly copied, so it must never be edited again.
+            self.switch_to(Cart(self.client, f"guest-{secrets.token_hex(16)}"))
+            self.user = self.guest = None
 
     def switch_to(self, cart):
         self.cart = cart
@@ -123,14 +140,11 @@ ACTIONS = {
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         url = urlsplit(self.path)
-        if url.path != "/":
+        if url.path not in ("/", *ACTIONS):
             return self.send_error(404)
         visitor = Visitor(self.server.client, self.cookies())
-        try:
-            html = visitor.show(dict(parse_qsl(url.query)))
-        except ValueError as error:
-            return self.send_error(400, explain=str(error))
-        self.respond(200, {"Content-Type": "text/html; charset=utf-8"}, visitor.cookies(), html)
+        html = visitor.show(dict(parse_qsl(url.query)).get("notice"))
+        self.respond(200, HTML, visitor.cookies(), html)
 
     def do_POST(self):
         if self.path not in ACTIONS:
@@ -141,23 +155,24 @@ class Handler(BaseHTTPRequestHandler):
             if not hmac.compare_digest(form.get("csrf", "").encode(), visitor.csrf.encode()):
                 # Another site's form arrives without our cookies, and must not replace them.
                 return self.respond(303, {"Location": "/?notice=outdated"}, {})
-            query = ACTIONS[self.path](visitor, form)
+            ACTIONS[self.path](visitor, form)
+            location = "/"
         except (KeyError, TypeError, ValueError, OverflowError) as error:
             return self.send_error(400, explain=f"Invalid form: {error!r}")
         except recipes.CartChanged:
-            query = {"notice": "changed"}
+            location = "/?notice=changed"
         except Error as error:
             self.log_error("%s", error)
             if self.path in ("/login", "/merge"):
-                query = {"notice": "unmerged"}
+                location = "/?notice=unmerged"
+            elif self.path == "/logout":
+                location = "/?notice=abandoned"
             elif error.code == "add_id_too_old":
-                query = {"notice": "outdated"}
+                location = "/?notice=outdated"
             elif error.code == "cart_full":
-                query = {"notice": "full"}
+                location = "/?notice=full"
             else:
-                # The next page keeps the form's time, so that trying again uses the same id.
-                query = {"notice": "unconfirmed", "time": form.get("time", "")}
-        location = f"/?{urlencode(query)}" if query else "/"
+                return self.respond(503, HTML, visitor.cookies(), page.retry(self.path, form))
         self.respond(303, {"Location": location}, visitor.cookies())
 
     def read_form(self):
@@ -196,7 +211,9 @@ def main():
     parser.add_argument("--ca", metavar="FILE", help="the certificate of the cluster's CA")
     arguments = parser.parse_args()
     server = ThreadingHTTPServer(("127.0.0.1", arguments.port), Handler)
-    server.client = Client(arguments.nodes, os.environ.get("CARTWHEEL_TOKEN"), arguments.ca)
+    token = os.environ.get("CARTWHEEL_TOKEN")
+    # A shopper is waiting, so give up after two slow attempts.
+    server.client = Client(arguments.nodes, token, arguments.ca, timeout=2, deadline=3)
     print(f"The shop is open at http://127.0.0.1:{server.server_port}", flush=True)
     with suppress(KeyboardInterrupt):
         server.serve_forever()

@@ -39,13 +39,15 @@ from cartwheel import Cart, Client, canonical, derive_id
 name, attributes = json.load(sys.stdin)
 cart = Cart(Client(os.environ["NODES"].split(), os.environ["TOKEN"], "certs/ca.crt"), name)
 cart.add("shirt", 2, attributes)
+cart.set_quantity(cart.read()["items"][0], 3)
 add_id = derive_id(2**41, "é", attributes)
 print(json.dumps([canonical(attributes), add_id, *cart.sent.values()]))`;
   const input = JSON.stringify([cart.name, attributes]);
   const python = JSON.parse(execFileSync("python3", ["-X", "utf8", "-c", program], { input }));
   const id = deriveId(2 ** 41, "é", attributes);
-  assert.deepEqual(python, [canonical(attributes), id, ...Object.values(cart.sent)]);
   assert.deepEqual(await stored(cart), [3]);
+  await cart.setQuantity((await cart.read()).items[0], 4);
+  assert.deepEqual(python, [canonical(attributes), id, ...Object.values(cart.sent)]);
 });
 
 test("token and CA are required", async () => {
@@ -83,9 +85,25 @@ test("old id is replaced only if it was never used", async t => {
   await assert.rejects(new Cart(lossy(), cart.name).add("tea"), { code, unknown: true });
   await assert.rejects(cart.add("tea", 1, null, newId()), { code, unknown: false });
   assert.deepEqual(await stored(cart), [1]);
+  const { floorMs } = await cart.add("tea", 1, null, newId()).catch(error => error);
+  const [renewed] = (await cart.read()).items[0].add_ids;
+  assert.equal(renewed.slice(0, 13), newId(floorMs + 1).slice(0, 13));
 });
 
-test("setting cancels the session's own additions, even one that arrives late", async () => {
+test("outdated page spares an acknowledged addition, even one that was retried", async () => {
+  const cart = new Cart(client, newId());
+  await cart.add("milk", 2);
+  const [line] = (await cart.read()).items;
+  const addId = newId();
+  cart.client = Object.assign(lossy(), { deadlineMs: 0 });
+  await assert.rejects(cart.add("milk", 1, null, addId), { unknown: true });
+  cart.client = client;
+  await cart.add("milk", 1, null, addId);
+  await cart.setQuantity(line, 0);
+  assert.deepEqual(await stored(cart), [1]);
+});
+
+test("setting cancels the session's own setting, and an addition that arrives late", async () => {
   const cart = new Cart(client, newId());
   await cart.add("milk", 2);
   const [line] = (await cart.read()).items;

@@ -1,14 +1,24 @@
-"""The Python client and the recipes, against the cluster that tests/shop/run starts."""
+"""The Python client, the recipes and the shop, against the cluster that tests/shop/run starts."""
 
 import os
+import random
+import re
 import socket
+import string
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from html import unescape
+from http.server import ThreadingHTTPServer
 from itertools import count
+from threading import Thread
 from unittest.mock import patch
+from urllib.error import HTTPError
+from urllib.parse import urlencode, urljoin
+from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
+import shop
 from cartwheel import Cart, Client, Error, new_id, now_ms
 from recipes import CartChanged, add_ids, checkout, get, merge
 
@@ -30,6 +40,10 @@ def lose_response(send):
     with suppress(Error):
         send()
     raise Error("unknown_outcome", "injected", unknown=True, status=504)
+
+
+def refuse(_send):
+    raise Error("unavailable", "injected", status=503)
 
 
 def through(fault, is_hit, cart):
@@ -113,7 +127,7 @@ class Case(unittest.TestCase):
     @contextmanager
     def fails(self, code, unknown=False):
         with self.assertRaises(Error) as raised:
-            yield
+            yield raised
         self.assertEqual((raised.exception.code, raised.exception.unknown), (code, unknown))
 
 
@@ -146,9 +160,11 @@ class Requests(Case):
             cart.add("milk")
             with self.fails("add_id_too_old", unknown=True):
                 through(lose_response, Nth(0), cart).add("tea")
-            with self.fails("add_id_too_old"):
+            with self.fails("add_id_too_old") as raised:
                 cart.add("tea", add_id=new_id())
         self.assertEqual(stored(cart), {"milk": 1})
+        [renewed] = add_ids(cart.read())
+        self.assertEqual(renewed[:13], new_id(raised.exception.floor_ms + 1)[:13])
 
 
 class Quantities(Case):
@@ -165,6 +181,17 @@ class Quantities(Case):
         for quantity in 5, 3:
             cart.set_quantity(line, quantity)
         self.assertEqual(stored(cart), {"milk": 3})
+
+    def test_outdated_page_spares_an_acknowledged_addition_even_one_that_was_retried(self):
+        cart = through(lose_response, is_change, new_cart(milk=2))
+        [line] = cart.read()["items"]
+        add_id = new_id()
+        with self.fails("unknown_outcome", unknown=True):
+            cart.add("milk", add_id=add_id)
+        cart.client = CLIENT
+        cart.add("milk", add_id=add_id)
+        cart.set_quantity(line, 0)
+        self.assertEqual(stored(cart), {"milk": 1})
 
     def test_setting_cancels_an_addition_that_arrives_late(self):
         delayed = []
@@ -186,8 +213,9 @@ class Checkout(Case):
     def test_concurrent_checkouts_place_one_order(self):
         cart = new_cart(milk=2)
         shown = add_ids(cart.read())
+        carts = [Cart(CLIENT, cart.name) for _ in range(3)]
         with ThreadPoolExecutor() as pool:
-            orders = list(pool.map(lambda _: checkout(Cart(CLIENT, cart.name), shown), range(3)))
+            orders = list(pool.map(checkout, carts, 3 * [shown], 3 * [0]))
         self.assertEqual(orders, 3 * [get(CLIENT, f"{cart.name}/1")])
         self.assertEqual(quantities(orders[0]), {"milk": 2})
         self.assertEqual(stored(cart), {})
@@ -197,27 +225,35 @@ class Checkout(Case):
             cart = new_cart(milk=2)
             shown = add_ids(cart.read())
             with suppress(Crash):
-                checkout(through(fault, nth, cart), shown)
-            order = checkout(cart, shown)
+                checkout(through(fault, nth, cart), shown, 0)
+            order = checkout(cart, shown, 0)
             self.assertEqual((order["number"], quantities(order)), (1, {"milk": 2}))
             self.assertEqual(stored(cart), {})
 
     def test_addition_after_the_claim_stays_for_the_next_order(self):
         cart = new_cart(milk=2)
         with self.assertRaises(Crash):
-            checkout(through(crash, is_change, cart), add_ids(cart.read()))
+            checkout(through(crash, is_change, cart), add_ids(cart.read()), 0)
         cart.change(add=[addition("milk", 1)], strict=True)
-        for expected in (1, {"milk": 2}), (2, {"milk": 1}):
-            order = checkout(cart, add_ids(cart.read()))
-            self.assertEqual((order["number"], quantities(order)), expected)
-        self.assertIsNone(checkout(cart, []))
+        for last_shown, expected in enumerate([{"milk": 2}, {"milk": 1}]):
+            order = checkout(cart, add_ids(cart.read()), last_shown)
+            self.assertEqual((order["number"], quantities(order)), (last_shown + 1, expected))
+        self.assertIsNone(checkout(cart, [], 2))
+
+    def test_unfinished_order_is_returned_although_its_items_were_replaced(self):
+        cart = new_cart(tea=2)
+        with self.assertRaises(Crash):
+            checkout(through(crash, is_change, cart), add_ids(cart.read()), 0)
+        cart.set_quantity(cart.read()["items"][0], 3)
+        self.assertEqual(quantities(checkout(cart, add_ids(cart.read()), 0)), {"tea": 2})
+        self.assertIsNone(get(CLIENT, f"{cart.name}/2"))
 
     def test_nothing_is_ordered_unless_the_owners_store_what_was_shown(self):
         cart = new_cart(milk=2, tea=1)
         ids = list(add_ids(cart.read()))
         for shown in ids[:1], [*ids, new_id()]:
             with self.assertRaises(CartChanged):
-                checkout(cart, shown)
+                checkout(cart, shown, 0)
         self.assertIsNone(get(CLIENT, f"{cart.name}/1"))
 
 
@@ -246,6 +282,13 @@ class Merge(Case):
             merge(guest, account)
             self.assertEqual((stored(guest), stored(account)), ({}, {"milk": 3, "tea": 1}))
 
+    def test_claimed_items_go_to_one_account(self):
+        guest, first, second = new_cart(milk=2), new_cart(), new_cart()
+        with self.assertRaises(Crash):
+            merge(through(crash, is_change, guest), first)
+        merge(guest, second)
+        self.assertEqual([stored(cart) for cart in (guest, first, second)], [{}, {"milk": 2}, {}])
+
     def test_merge_is_finished_when_its_ids_are_too_old(self):
         with days_ago(5):
             guest, account = new_cart(milk=2, tea=1), new_cart()
@@ -266,6 +309,101 @@ class Merge(Case):
         with patch("recipes.MAX_REMOVED", 4):
             merge(guest, account)
         self.assertEqual((stored(guest), stored(account)), ({}, dict.fromkeys(skus, 1)))
+
+
+class Shop(Case):
+    """One browser, which submits the forms of the shop's pages."""
+
+    def setUp(self):
+        quiet = patch.object(shop.Handler, "log_message")
+        quiet.start()
+        self.addCleanup(quiet.stop)
+        self.server = ThreadingHTTPServer(("127.0.0.1", 0), shop.Handler)
+        self.server.client = CLIENT
+        Thread(target=self.server.serve_forever).start()
+        self.addCleanup(self.server.server_close)
+        self.addCleanup(self.server.shutdown)
+        self.browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())
+        self.user = "".join(random.choices(string.ascii_lowercase, k=20))
+        self.account = Cart(CLIENT, f"user-{self.user}")
+        self.url = f"http://127.0.0.1:{self.server.server_port}"
+        self.open("/")
+
+    def open(self, path, data=None):
+        try:
+            response = self.browser.open(urljoin(self.url, path), data, timeout=60)
+        except HTTPError as error:
+            response = error
+        with response:
+            self.url, self.html = response.url, response.read().decode()
+            return response.status
+
+    def form(self, action, containing=""):
+        forms = re.findall(f'action="{action}">(.*?)</form>', self.html, re.DOTALL)
+        form = next(form for form in forms if containing in form)
+        fields = re.findall(r'"hidden" name="(\w+)" value="(.*?)"', form)
+        return {name: unescape(value) for name, value in fields}
+
+    def submit(self, action, containing="", **fields):
+        return self.open(action, urlencode({**self.form(action, containing), **fields}).encode())
+
+    @contextmanager
+    def faulty(self, fault, is_hit=is_change):
+        with patch.object(self.server, "client", through(fault, is_hit, self.account).client):
+            yield
+
+    def test_failed_checkout_is_finished_and_shown_by_the_next_page(self):
+        self.submit("/login", user=self.user)
+        self.submit("/add", '"tea"')
+        with self.faulty(refuse):
+            self.submit("/checkout")
+            self.open("/")
+            self.assertIn("1:<br>1 × Green tea", self.html)
+            self.assertNotIn("/checkout", self.html)
+        self.open("/")
+        self.assertIn("1:<br>1 × Green tea", self.html)
+        self.assertEqual(stored(self.account), {})
+
+    def test_logout_finishes_a_failed_merge(self):
+        self.submit("/add", '"tea"')
+        with self.faulty(refuse):
+            self.submit("/login", user=self.user)
+        self.submit("/logout")
+        self.assertIn("Your cart is empty", self.html)
+        self.assertEqual(stored(self.account), {"tea": 1})
+
+    def test_logout_never_returns_to_a_claimed_guest_cart(self):
+        self.submit("/add", '"tea"')
+        with self.faulty(refuse, lambda *request: re.search("guest.*/changes", request[2])):
+            self.submit("/login", user=self.user)
+            outdated = self.form("/add", '"milk"')
+            self.submit("/logout")
+        self.assertIn("could not save your guest cart", self.html)
+        self.open("/add", urlencode(outdated).encode())
+        self.assertIn("Your cart is empty", self.html)
+        self.submit("/login", user=self.user)
+        self.assertEqual(stored(self.account), {"tea": 1})
+
+    def test_unconfirmed_addition_counts_once_and_its_url_does_not_affect_later_ones(self):
+        self.submit("/login", user=self.user)
+        with self.faulty(lose_response):
+            self.submit("/add", '"tea"')
+        url = self.url
+        self.submit("/add", '"tea"')
+        self.assertEqual(stored(self.account), {"tea": 1})
+        self.open(url)
+        self.submit("/add", '"tea"')
+        self.assertEqual(stored(self.account), {"tea": 2})
+
+    def test_forged_line_is_refused(self):
+        self.submit("/login", user=self.user)
+        self.submit("/add", '"tea"')
+        line = self.form("/set")["line"]
+        [add_id] = add_ids(self.account.read())
+        for forged in line.replace("tea", "gold"), line.replace(add_id, new_id()):
+            self.open("/")
+            self.assertEqual(self.submit("/set", line=forged, quantity=5), 400)
+        self.assertEqual(stored(self.account), {"tea": 1})
 
 
 unittest.main()
