@@ -173,7 +173,9 @@ export class Cart {
     try {
       await this.#request("POST", path, { remove, add });
     } catch (error) {
-      if (error.unknown) this.#remember(add);
+      // An id from a fast clock would make every later change of its line invalid too.
+      if (error.code === "add_id_invalid") this.sent = {};
+      else if (error.unknown) this.#remember(add);
       throw error;
     }
     // An acknowledged plain addition may be removed only from a page that has shown it.

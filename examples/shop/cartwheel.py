@@ -172,7 +172,10 @@ class Cart:
         try:
             self._request("POST", path, {"remove": list(remove), "add": list(add)})
         except Error as error:
-            if error.unknown:
+            if error.code == "add_id_invalid":
+                # An id from a fast clock would make every later change of its line invalid too.
+                self.sent = {}
+            elif error.unknown:
                 self._remember(add)
             raise
         # An acknowledged plain addition may be removed only from a page that has shown it.

@@ -123,6 +123,14 @@ test("setting cancels the session's own setting, and an addition that arrives la
   assert.deepEqual(await stored(cart), []);
 });
 
+test("id from a fast clock does not block its line", async () => {
+  const cart = new Cart(lossy(), newId());
+  const adding = cart.add("milk", 1, null, newId(Date.now() + 86_400_000));
+  await assert.rejects(adding, { code: "add_id_invalid", unknown: true });
+  await cart.setQuantity({ sku: "milk", add_ids: [] }, 3);
+  assert.deepEqual(await stored(cart), [3]);
+});
+
 test("only a sloppy read presents the session", async () => {
   const cart = new Cart(client, newId(), "corrupt");
   assert.equal((await cart.read({ strict: true })).session, "complete");

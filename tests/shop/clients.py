@@ -193,6 +193,13 @@ class Quantities(Case):
         cart.set_quantity(line, 0)
         self.assertEqual(stored(cart), {"milk": 1})
 
+    def test_id_from_a_fast_clock_does_not_block_its_line(self):
+        cart = through(lose_response, Nth(0), new_cart(milk=2))
+        with days_ago(-1), self.fails("add_id_invalid", unknown=True):
+            cart.add("milk")
+        cart.set_quantity(cart.read()["items"][0], 3)
+        self.assertEqual(stored(cart), {"milk": 3})
+
     def test_setting_cancels_an_addition_that_arrives_late(self):
         delayed = []
 
