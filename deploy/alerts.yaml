@@ -53,6 +53,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: Garbage collection has not completed for days. Run `cartwheel reap --show`.
+      # If the member that starts the runs is down, CartwheelNodeDown fires instead.
+      - alert: CartwheelExpiryOverdue
+        expr: max_over_time(cartwheel_expiry_incomplete[1h]) == 1
+        for: 2d
+        labels: { severity: warning }
+        annotations:
+          summary: Expiry has not completed for days. Run `cartwheel expire --show`.
       - alert: CartwheelDiskFilling
         expr: cartwheel_free_bytes < cartwheel_store_bytes + cartwheel_free_space_reserve_bytes
         for: 15m

@@ -132,6 +132,10 @@ const GAUGES: &[(&str, &str)] = &[
         "cartwheel_reap_completed_timestamp_seconds",
         "Unix time of the node's last complete garbage collection run, or 0",
     ),
+    (
+        "cartwheel_expiry_incomplete",
+        "1 at the member that starts expiry runs, if the last was incomplete",
+    ),
     ("cartwheel_pending", "Requests in flight"),
     ("cartwheel_background_allowance", "Speed of background work, as a fraction of full speed"),
     ("cartwheel_foreground_seconds", "95th percentile of recent latency, by kind"),

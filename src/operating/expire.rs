@@ -2,6 +2,7 @@
 //! runs here too.
 
 use std::{
+    cell::RefCell,
     error::Error,
     fmt,
     net::SocketAddr,
@@ -12,6 +13,7 @@ use cartwheel_args::{duration_in, format_duration};
 use cartwheel_client::{
     AtomicError, Client, ClientConfig, ConnectOptions, Expired, Options, SYSTEM_BUCKET, Tls, Update,
 };
+use cartwheel_protocol::expiry::Expiry;
 use futures::{FutureExt, future::LocalBoxFuture};
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +32,12 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// A clock that is further behind than this, in seconds, is pointed out.
 const MAX_LAG_S: u64 = 60;
 
+thread_local! {
+    /// The node's own last run. It keeps the schedule while `system` has no quorum, which in a
+    /// cluster of one is always.
+    static OWN_RUN: RefCell<Option<LastRun>> = const { RefCell::new(None) };
+}
+
 /// Arguments of `cartwheel expire`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
@@ -41,7 +49,8 @@ A key expires when its newest live entry is as old as its bucket's --expire-afte
 expiry by itself, ten times per period and at least daily. A run needs every member, and is
 postponed by whatever delays `cartwheel wait`.
 
-Exit codes: 0 the run is complete, 1 it was postponed or there has been none.")]
+Exit codes: 0 the run is complete, 1 it was postponed or skipped keys, there has been none, or the
+next is overdue.")]
 pub(crate) struct Args {
     /// Show the last run instead of starting one
     #[arg(long)]
@@ -55,13 +64,15 @@ pub(crate) struct Args {
 }
 
 /// The outcome of the latest run. Times are in seconds since the Unix epoch.
-#[derive(Deserialize, Serialize)]
+#[derive(Clone, Deserialize, Serialize)]
 struct LastRun {
     started_s: u64,
     ended_s: u64,
     /// The slowest member's clock at the start.
     clock_s: Option<u64>,
     removed: u64,
+    /// The number of keys that could not be read or removed, and the last reason.
+    skipped: Option<(u64, String)>,
     postponed: Option<String>,
 }
 
@@ -91,29 +102,45 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         } else {
             output::line(last.to_string());
         }
-        Ok(if last.postponed.is_none() { Exit::Done } else { Exit::Failed })
+        if let Some(directory) = client.directory()
+            && let Some(first) = directory.layout().members().first()
+            && Expiry::interval(&directory.view, first.id)
+                .is_some_and(|of| last.is_next_overdue(of))
+        {
+            let name = &first.name;
+            return Err(failed(format!("the next run is overdue; check {name}, which starts it")));
+        }
+        Ok(if last.is_complete() { Exit::Done } else { Exit::Failed })
     })
 }
 
-/// Starts a run through the node at `address`, if the last one ended `interval` ago.
+/// Starts a run through the node at `address`, if the last one ended `interval` ago. Returns
+/// whether the latest run is complete.
 pub(crate) fn run_if_due(
     address: SocketAddr,
     tls: Option<Tls>,
     interval: Duration,
-) -> LocalBoxFuture<'static, Result<(), Box<dyn Error>>> {
+) -> LocalBoxFuture<'static, Result<bool, Box<dyn Error>>> {
     let connecting = ConnectOptions { tls, ..ConnectOptions::default() };
     let config = ClientConfig { connecting, ..ClientConfig::default() };
     async move {
         let client = Client::connect_with([address.to_string()], config).await?;
-        if LastRun::load(&client).await?.is_none_or(|last| last.is_next_due(interval)) {
-            let last = LastRun::perform(&client, BARRIER_TIMEOUT).await;
-            match last.postponed {
-                None => tracing::info!("expiry: {last}"),
-                Some(_) => tracing::warn!("expiry: {last}"),
-            }
-            last.store(&client).await?;
+        let last =
+            LastRun::load(&client).await.unwrap_or_else(|_| OWN_RUN.with_borrow(Clone::clone));
+        if let Some(last) = last.filter(|last| !last.is_next_due(interval)) {
+            return Ok(last.is_complete());
         }
-        Ok(())
+        let last = LastRun::perform(&client, BARRIER_TIMEOUT).await;
+        if last.is_complete() {
+            tracing::info!("expiry: {last}");
+        } else {
+            tracing::warn!("expiry: {last}");
+        }
+        if let Err(error) = last.store(&client).await {
+            tracing::warn!(%error, "expiry cannot record its run");
+        }
+        OWN_RUN.set(Some(last.clone()));
+        Ok(last.is_complete())
     }
     .boxed_local()
 }
@@ -121,9 +148,9 @@ pub(crate) fn run_if_due(
 impl LastRun {
     async fn perform(client: &Client, barrier_timeout: Duration) -> Self {
         let started_s = now_s();
-        let Expired { removed, clock, postponed } = client.expire(barrier_timeout).await;
+        let Expired { removed, clock, skipped, postponed } = client.expire(barrier_timeout).await;
         let clock_s = clock.map(|clock| clock.as_secs());
-        Self { started_s, ended_s: now_s(), clock_s, removed, postponed }
+        Self { started_s, ended_s: now_s(), clock_s, removed, skipped, postponed }
     }
 
     /// Reads the last run. A record that cannot be decoded counts as none, so that the next run
@@ -146,6 +173,16 @@ impl LastRun {
         Duration::from_secs(now_s().abs_diff(self.ended_s))
     }
 
+    fn is_complete(&self) -> bool {
+        self.postponed.is_none() && self.skipped.is_none()
+    }
+
+    /// Returns whether the next run should long have ended, if it takes about as long as this one.
+    fn is_next_overdue(&self, interval: Duration) -> bool {
+        let duration = Duration::from_secs(self.ended_s.saturating_sub(self.started_s));
+        self.age() > 2 * (interval + duration + RETRY_AFTER)
+    }
+
     fn is_next_due(&self, interval: Duration) -> bool {
         self.age() >= if self.postponed.is_some() { interval.min(RETRY_AFTER) } else { interval }
     }
@@ -154,6 +191,9 @@ impl LastRun {
 impl fmt::Display for LastRun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "removed {} expired keys", self.removed)?;
+        if let Some((count, why)) = &self.skipped {
+            write!(f, "; skipped {count} keys: {why}")?;
+        }
         let lag_s = self.clock_s.map_or(0, |clock_s| self.started_s.saturating_sub(clock_s));
         if lag_s > MAX_LAG_S {
             write!(f, "; a member's clock is {lag_s} s behind, which delays expiry")?;
@@ -164,4 +204,20 @@ impl fmt::Display for LastRun {
 
 fn now_s() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn next_run_is_overdue_after_two_intervals_unless_runs_take_long() {
+        let is_overdue = |age_s: u64, duration_s: u64| {
+            let ended_s = now_s() - age_s;
+            let (started_s, clock_s) = (ended_s - duration_s, None);
+            LastRun { started_s, ended_s, clock_s, removed: 0, skipped: None, postponed: None }
+                .is_next_overdue(Duration::from_secs(3_600))
+        };
+        assert!(!is_overdue(7_200, 0) && is_overdue(7_500, 0) && !is_overdue(7_500, 3_600));
+    }
 }

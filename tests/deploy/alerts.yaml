@@ -64,6 +64,19 @@ tests:
         eval_time: 97h
         exp_samples:
           - { labels: '{alertname="CartwheelReapOverdue"}', value: 1 }
+  # Expiry completes for one day, and never again.
+  - interval: 30m
+    input_series:
+      - series: 'cartwheel_expiry_incomplete'
+        values: 0x47 1x150
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 71h
+        exp_samples: []
+      - expr: *firing
+        eval_time: 73h
+        exp_samples:
+          - { labels: '{alertname="CartwheelExpiryOverdue"}', value: 1 }
   # A disk fills up.
   - interval: 1m
     input_series:

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use cartwheel_client::{Addition, Client, Error, Refusal, new_add_id_at};
+use cartwheel_client::{Addition, Client, Error, Options, Refusal, new_add_id_at};
 
 use crate::{
     cluster::TestCluster,
@@ -49,4 +49,20 @@ async fn abandoned_carts_expire_unless_a_member_is_down() {
     cluster.kill(2).await;
     check(&node, &[(&["expire"], 1, "postponed: n3 is unreachable")]);
     check(&node, &[(&["expire", "--show"], 1, "postponed: n3 is unreachable")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: waits for a scheduled run"]
+async fn cluster_of_one_expires_on_schedule() {
+    let cluster = TestCluster::start(1).await;
+    let client = Client::connect([cluster.nodes.addresses()[0].to_string()]).await;
+    let client = client.expect("the cluster runs");
+    cluster.run("bucket create alone --kind cart -n 1");
+    let addition = Addition::new(new_add_id_at(1), "milk", 1);
+    let cart = client.cart("abandoned").with_options(Options::bucket("alone"));
+    cart.add_with_id(&addition).await.expect("nothing expires yet");
+    cluster.run("bucket set alone --expire-after 1h");
+    eventually("a scheduled run removes the cart", || {
+        cluster.run("list --bucket alone").trim().is_empty()
+    });
 }

@@ -5,6 +5,8 @@ use std::{sync::Arc, time::Duration};
 use cartwheel_protocol::{
     expiry::{Expiry, ExpiryAction, ExpiryInput, Postponed},
     id::NodeId,
+    request::{Refusal, Response},
+    requests::retry::Ambiguity,
     rules::Rules,
 };
 use futures::future::join_all;
@@ -13,6 +15,7 @@ use crate::{
     admin::ONE_NODE_TIMEOUT,
     client::Client,
     connection::{Connection, ConnectionError},
+    error::Error,
     service::Directory,
     values::Options,
 };
@@ -25,7 +28,9 @@ pub struct Expired {
     /// The slowest member's clock, by which the run judged age, as the time since the Unix epoch.
     /// It is `None` if the run ended before it had read the clocks.
     pub clock: Option<Duration>,
-    /// Why the run ended early, or `None` if it is complete.
+    /// The number of keys that the run could not read or remove, and the last reason, if any.
+    pub skipped: Option<(u64, String)>,
+    /// Why the run ended early, or `None` if it visited every key.
     pub postponed: Option<String>,
 }
 
@@ -44,7 +49,8 @@ impl Client {
         let driver = Driver { client: self, directory: &directory, barrier_timeout };
         let postponed = driver.drive(&mut run).await.err();
         let clock = run.clock_ms().map(Duration::from_millis);
-        Expired { removed: run.removed(), clock, postponed }
+        let skipped = run.skipped().map(|(count, why)| (count, why.to_string()));
+        Expired { removed: run.removed(), clock, skipped, postponed }
     }
 }
 
@@ -76,8 +82,15 @@ impl Driver<'_> {
                 ExpiryAction::Request(request) => {
                     let timeout = Duration::from_millis(request.timeout_ms.into());
                     let options = Options::default().with_timeout(timeout);
-                    let response = self.client.execute(request, &options).await;
-                    ExpiryInput::Response(response.map_err(|why| why.to_string())?)
+                    ExpiryInput::Response(match self.client.execute(request, &options).await {
+                        Ok(response) => response,
+                        Err(Error::Refused(refusal)) => Response::Refused(refusal),
+                        Err(
+                            Error::Unavailable { have, need }
+                            | Error::Unknown(Ambiguity::Unavailable { have, need }),
+                        ) => Response::Refused(Refusal::Unavailable { have, need }),
+                        Err(why) => return Err(why.to_string()),
+                    })
                 }
                 ExpiryAction::ReadView(node) => {
                     // The status of a barrier is the smallest response that has the view's id.

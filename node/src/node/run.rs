@@ -4,6 +4,7 @@ use std::{convert::Infallible, error::Error, fmt, net::SocketAddr, time::Duratio
 
 use cartwheel_rpc::tls::Tls;
 use futures::future::LocalBoxFuture;
+use metrics::gauge;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Node, Options};
@@ -24,9 +25,10 @@ const SAME_SIGNAL: Duration = Duration::from_secs(1);
 const CHECK_EXPIRY_EVERY: Duration = Duration::from_secs(10);
 
 /// Performs an expiry run (rule E1) if one is due, given the node's address, its certificate and
-/// the interval between runs. A run is a client of the cluster, so the caller supplies it.
+/// the interval between runs, and returns whether the latest run is complete. A run is a client of
+/// the cluster, so the caller supplies it.
 pub type Expire =
-    fn(SocketAddr, Option<Tls>, Duration) -> LocalBoxFuture<'static, Result<(), Box<dyn Error>>>;
+    fn(SocketAddr, Option<Tls>, Duration) -> LocalBoxFuture<'static, Result<bool, Box<dyn Error>>>;
 
 /// How the node shut down.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -109,11 +111,13 @@ pub fn run(
 async fn schedule_expiry(node: &Node, expire: Expire) -> Infallible {
     loop {
         tokio::time::sleep(CHECK_EXPIRY_EVERY).await;
-        if let Some(interval) = node.handle.expiry_interval()
-            && let Err(error) = expire(node.address, node.handle.tls.clone(), interval).await
-        {
-            tracing::warn!(%error, "expiry cannot read or record its last run");
-        }
+        let outcome = match node.handle.expiry_interval() {
+            Some(interval) => expire(node.address, node.handle.tls.clone(), interval).await,
+            None => Ok(true),
+        };
+        let outcome = outcome.inspect_err(|error| tracing::warn!(%error, "expiry cannot start"));
+        gauge!("cartwheel_expiry_incomplete")
+            .set(f64::from(u8::from(!matches!(outcome, Ok(true)))));
     }
 }
 

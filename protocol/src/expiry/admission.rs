@@ -16,7 +16,8 @@ use crate::{
 ///
 /// # Errors
 /// Only in an expiring bucket: [`Refusal::TooOld`] if an add_id is older than half the period, and
-/// [`Refusal::NotReady`] if the node cannot rule that out, or cannot check its own clock.
+/// [`Refusal::NotReady`] if the node cannot rule that out, or cannot check its own clock. That
+/// includes a timestamp that is so old by a peer's clock that has just jumped ahead.
 pub fn admit(
     request: &mut Request,
     bucket: &Bucket,
@@ -24,7 +25,11 @@ pub fn admit(
     now: LocalTime,
     rules: Rules,
 ) -> Result<(), Refusal> {
-    match (&mut request.operation, bucket.expire_after()) {
+    let is_too_old = |time_ms: u64, now_ms: u64| {
+        let age_ms = u128::from(now_ms.saturating_sub(time_ms));
+        bucket.expire_after().is_some_and(|period| age_ms > period.as_millis() / 2)
+    };
+    let time_ms = match (&mut request.operation, bucket.expire_after()) {
         (Operation::Put { time_us, .. }, period) => {
             if period.is_some() || clock.time(now).is_agreed {
                 let latest_ms = clock.latest_ms(now).ok_or(Refusal::NotReady)?;
@@ -34,18 +39,18 @@ pub fn admit(
                     *time_us = latest_ms.saturating_mul(1_000);
                 }
             }
+            *time_us / 1_000
         }
-        (Operation::Change { add, .. }, Some(period)) => {
+        (Operation::Change { add, .. }, Some(_)) => {
             let Some(oldest) = add.iter().map(|added| added.add_id).min() else { return Ok(()) };
             let latest_ms = clock.latest_ms(now).ok_or(Refusal::NotReady)?;
-            let age_ms = latest_ms.saturating_sub(oldest.time_ms());
-            if u128::from(age_ms) > period.as_millis() / 2 && !rules.mutant(Mutant::OldIdsAccepted)
-            {
+            if is_too_old(oldest.time_ms(), latest_ms) && !rules.mutant(Mutant::OldIdsAccepted) {
                 // A client retries just above the id in the refusal. The limit itself would have
                 // moved on by then.
                 let too_old = Refusal::TooOld(AddId::first_at(latest_ms));
                 return Err(if clock.time(now).is_agreed { too_old } else { Refusal::NotReady });
             }
+            oldest.time_ms()
         }
         (Operation::Change { .. }, None)
         | (
@@ -55,7 +60,10 @@ pub fn admit(
             | Operation::AcceptLoss
             | Operation::Restore { .. },
             _,
-        ) => {}
+        ) => return Ok(()),
+    };
+    if clock.challenge_ms(now).is_some_and(|now_ms| is_too_old(time_ms, now_ms)) {
+        return Err(Refusal::NotReady);
     }
     Ok(())
 }

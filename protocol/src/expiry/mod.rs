@@ -67,6 +67,7 @@ pub struct Expiry {
     /// Whether that removal leaves entries for another one.
     is_partial: bool,
     removed: u64,
+    skipped: Option<(u64, Refusal)>,
 }
 
 /// What the driver of an [`Expiry`] does next.
@@ -82,7 +83,7 @@ pub enum ExpiryAction {
     Request(Request),
     /// Ask this node for its current view.
     ReadView(NodeId),
-    /// Nothing: the run is complete.
+    /// Nothing: the run has visited every key.
     Finish,
 }
 
@@ -108,7 +109,7 @@ pub enum Postponed {
     Silent(NodeId),
     /// The layout is changing or has changed, and a bucket's period may be part of that change.
     LayoutChanged,
-    /// A read or a removal failed.
+    /// A read or a removal was refused for a reason that would apply to any key.
     Refused(Refusal),
 }
 
@@ -136,6 +137,7 @@ impl Expiry {
             removal: None,
             is_partial: false,
             removed: 0,
+            skipped: None,
         }
     }
 
@@ -197,6 +199,12 @@ impl Expiry {
         self.removed
     }
 
+    /// Returns the number of keys whose read or removal was refused, and the last refusal, if any.
+    /// The run continues after them, so that they do not starve the others.
+    pub fn skipped(&self) -> Option<(u64, Refusal)> {
+        self.skipped
+    }
+
     /// Returns the clock by which the run judges age, in milliseconds since the Unix epoch, once it
     /// has been read.
     pub fn clock_ms(&self) -> Option<u64> {
@@ -223,7 +231,12 @@ impl Expiry {
             Response::Written { .. } if self.is_partial => return Ok(self.advance()),
             Response::Written { .. } => self.removed += 1,
             Response::Found { .. } | Response::Held { .. } => {}
-            Response::Refused(refusal) => return Err(Postponed::Refused(refusal)),
+            Response::Refused(refusal) if refusal.is_overload() || refusal == Refusal::NotReady => {
+                return Err(Postponed::Refused(refusal));
+            }
+            Response::Refused(refusal) => {
+                self.skipped = Some((self.skipped.map_or(1, |(count, _)| count + 1), refusal));
+            }
         }
         self.candidates.pop();
         Ok(self.advance())

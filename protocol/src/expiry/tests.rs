@@ -9,7 +9,7 @@ use crate::{
     id::{ClusterId, Incarnation, PutId, Zone},
     key::Partitions,
     layout::{Layout, Member},
-    membership::{ClusterClock, LocalTime, MemberMessage},
+    membership::{ClusterClock, LocalTime, MemberMessage, Stamp},
     versions::{context::Binding, object::Addition, version::Actor},
 };
 
@@ -72,28 +72,59 @@ fn after_barrier() -> Expiry {
     run
 }
 
-/// Admits a write at a node that has just started, and has read the other clocks in `clocks_ms`.
-/// Its own is the first.
-fn admitted(operation: Operation, clocks_ms: &[u64]) -> Result<Operation, Refusal> {
-    let local = |node: usize| LocalTime { wall_ms: clocks_ms[node], monotonic_ms: 0 };
-    let me = NodeId(0);
-    let mut clock = ClusterClock::new(me, Incarnation(0));
-    clock.set_view(&view(bucket()), local(0));
-    for (at, peer) in (1..clocks_ms.len()).map(|at| (at, NodeId(at as u64))) {
-        let stamp = |from: &ClusterClock, to, now| {
-            from.stamp(to, MemberMessage::AskClock, now).stamp.expect("it is stamped")
-        };
-        let mut theirs = ClusterClock::new(peer, Incarnation(1));
-        theirs.observe(me, stamp(&clock, peer, local(0)), local(at));
-        clock.observe(peer, stamp(&theirs, me, local(at)), local(0));
+/// Node 0, which admits writes.
+struct Receiver {
+    clock: ClusterClock,
+    now: LocalTime,
+}
+
+impl Receiver {
+    /// Starts a node that has read the other clocks in `clocks_ms`. Its own is the first.
+    fn new(clocks_ms: &[u64]) -> Self {
+        let now = LocalTime { wall_ms: clocks_ms[0], monotonic_ms: 0 };
+        let mut node = Self { clock: ClusterClock::new(NodeId(0), Incarnation(0)), now };
+        node.clock.set_view(&view(bucket()), now);
+        (1..).zip(&clocks_ms[1..]).for_each(|(peer, wall_ms)| node.gossip(peer, *wall_ms));
+        node
     }
-    let mut request = Request { key: key(), operation, quorum: None, strict: false, timeout_ms: 1 };
-    admit(&mut request, &bucket(), &clock, local(0), Rules::sound()).map(|()| request.operation)
+
+    fn gossip(&mut self, peer: u64, wall_ms: u64) {
+        self.clock.observe(NodeId(peer), self.response_of(peer, wall_ms), self.now);
+    }
+
+    fn response_of(&self, peer: u64, wall_ms: u64) -> Stamp {
+        let stamp = |from: &ClusterClock, to, now| {
+            from.stamp(NodeId(to), MemberMessage::AskClock, now).stamp.expect("it is stamped")
+        };
+        let now = LocalTime { wall_ms, monotonic_ms: 0 };
+        let mut theirs = ClusterClock::new(NodeId(peer), Incarnation(1));
+        theirs.observe(NodeId(0), stamp(&self.clock, peer, self.now), now);
+        stamp(&theirs, 0, now)
+    }
+
+    fn admit(&self, operation: Operation) -> Result<Operation, Refusal> {
+        let mut request =
+            Request { key: key(), operation, quorum: None, strict: false, timeout_ms: 1 };
+        admit(&mut request, &bucket(), &self.clock, self.now, Rules::sound())?;
+        Ok(request.operation)
+    }
+
+    fn add(&self, time_ms: u64) -> Result<(), Refusal> {
+        let add = [Addition::new(AddId::first_at(time_ms), "s", 1)].into();
+        self.admit(Operation::Change { cancel: [].into(), add, context: None }).map(drop)
+    }
+
+    fn put(&self) -> Result<Operation, Refusal> {
+        self.admit(put(self.now.wall_ms * 1_000 + 7))
+    }
+}
+
+fn put(time_us: u64) -> Operation {
+    Operation::Put { context: None, put_id: PutId(1), time_us, value: [].into() }
 }
 
 fn add(time_ms: u64, clocks_ms: &[u64]) -> Result<(), Refusal> {
-    let add = [Addition::new(AddId::first_at(time_ms), "s", 1)].into();
-    admitted(Operation::Change { cancel: [].into(), add, context: None }, clocks_ms).map(drop)
+    Receiver::new(clocks_ms).add(time_ms)
 }
 
 #[test]
@@ -176,11 +207,52 @@ fn without_agreement_an_id_is_accepted_only_if_it_is_certainly_recent() {
 
 #[test]
 fn put_is_never_stamped_by_a_slow_clock() {
-    let put =
-        |time_us| Operation::Put { context: None, put_id: PutId(1), time_us, value: [].into() };
-    let stamped = |clocks_ms: &[u64]| admitted(put(clocks_ms[0] * 1_000 + 7), clocks_ms);
+    let stamped = |clocks_ms: &[u64]| Receiver::new(clocks_ms).put();
     let slow_ms = NOW_MS - YEAR_MS;
     assert_eq!(stamped(&[NOW_MS, slow_ms]), Ok(put(NOW_MS * 1_000 + 7)));
     assert_eq!(stamped(&[slow_ms, NOW_MS]), Ok(put(NOW_MS * 1_000)));
     assert_eq!(stamped(&[slow_ms]), Err(Refusal::NotReady));
+}
+
+#[test]
+fn frozen_machine_admits_no_old_timestamp_after_its_first_reading() {
+    let frozen_ms = NOW_MS - PERIOD_MS;
+    let mut node = Receiver::new(&[frozen_ms; 5]);
+    let buffered = node.response_of(4, frozen_ms);
+    node.now.monotonic_ms += 1;
+    for peer in [1, 1, 2, 1] {
+        node.gossip(peer, NOW_MS);
+        node.clock.observe(NodeId(4), buffered, node.now);
+        assert_eq!(node.put(), Err(Refusal::NotReady), "after node {peer}");
+        assert_eq!((node.add(frozen_ms), node.add(NOW_MS)), (Err(Refusal::NotReady), Ok(())));
+    }
+    node.gossip(3, NOW_MS);
+    assert_eq!(node.put(), Ok(put(NOW_MS * 1_000)));
+}
+
+#[test]
+fn fast_peer_delays_writes_only_from_its_jump_until_the_next_reading() {
+    for known in [2, 3, 5] {
+        let mut node = Receiver::new(&[NOW_MS; 5][..known]);
+        let accepted = (Ok(put(NOW_MS * 1_000 + 7)), Ok(()));
+        node.gossip(4, NOW_MS + PERIOD_MS / 4);
+        assert_eq!((node.put(), node.add(NOW_MS)), accepted);
+        node.gossip(4, NOW_MS + YEAR_MS);
+        for (peer, wall_ms) in [(1, NOW_MS), (4, NOW_MS + YEAR_MS)] {
+            node.gossip(peer, wall_ms);
+            assert_eq!((node.put(), node.add(NOW_MS)), accepted, "{known} clocks, node {peer}");
+        }
+    }
+}
+
+#[test]
+fn refused_key_is_skipped_but_an_overload_postpones_the_run() {
+    let mut run = after_barrier();
+    assert_eq!(run.step(page(&run, cart(&[1]))), Ok(run.request(Operation::Get)));
+    let refused = |refusal| ExpiryInput::Response(Response::Refused(refusal));
+    let overloaded = run.clone().step(refused(Refusal::Overloaded));
+    assert_eq!(overloaded, Err(Postponed::Refused(Refusal::Overloaded)));
+    let refusal = Refusal::TooFewZones { asked: 2, zones: 1 };
+    assert_eq!(run.step(refused(refusal)), Ok(ExpiryAction::Finish));
+    assert_eq!((run.removed(), run.skipped()), (0, Some((1, refusal))));
 }

@@ -47,6 +47,9 @@ pub struct ClusterClock {
     /// The last stamp received, which a response echoes.
     last_heard: Option<(NodeId, Tick)>,
     estimate: Option<Estimate>,
+    /// The last peer whose clock jumped ahead of the cluster's time, and the monotonic time of that
+    /// reading. A later round trip that confirms the cluster's time clears it.
+    challenger: Option<(NodeId, u64)>,
     #[cfg(test)]
     mutant: Option<Mutant>,
 }
@@ -148,6 +151,7 @@ impl ClusterClock {
             own_origin_ms: 0,
             last_heard: None,
             estimate: None,
+            challenger: None,
             #[cfg(test)]
             mutant: None,
         }
@@ -163,10 +167,18 @@ impl ClusterClock {
     pub fn observe(&mut self, from: NodeId, stamp: Stamp, now: LocalTime) {
         self.last_heard = Some((from, stamp.sent));
         self.forget_stale_readings(now);
-        if stamp.echo.is_some_and(|echo| self.is_recent(echo, now)) {
-            let origin_ms = stamp.wall_ms.saturating_sub(now.monotonic_ms);
-            self.readings.insert(from, Reading { origin_ms, received_ms: now.monotonic_ms });
-            self.maybe_agree(now);
+        let Some(echo) = stamp.echo.filter(|echo| self.is_recent(*echo, now)) else { return };
+        let origin_ms = stamp.wall_ms.saturating_sub(now.monotonic_ms);
+        let last = self.readings.insert(from, Reading { origin_ms, received_ms: now.monotonic_ms });
+        self.maybe_agree(now);
+        let time_ms = self.time(now).unix_ms;
+        if agree(stamp.wall_ms, time_ms) {
+            self.challenger.take_if(|(_, since_ms)| echo.monotonic_ms >= *since_ms);
+        } else if stamp.wall_ms > time_ms
+            && last.is_none_or(|last| !agree(last.origin_ms, origin_ms))
+            && self.peers.as_ref().is_some_and(|peers| peers.contains(&from))
+        {
+            self.challenger = Some((from, now.monotonic_ms));
         }
     }
 
@@ -202,6 +214,8 @@ impl ClusterClock {
     /// Returns a time that is not behind the true one if at most one clock is wrong, in
     /// milliseconds since the Unix epoch, or `None` if the node knows only its own clock.
     ///
+    /// A frozen machine is an exception: see [`Self::challenge_ms`].
+    ///
     /// Without agreement, this is the upper median of the clocks and the last estimate. It can be
     /// ahead if there are just two of them, or if the node's own clock has just jumped.
     pub fn latest_ms(&self, now: LocalTime) -> Option<u64> {
@@ -215,6 +229,14 @@ impl ClusterClock {
         let are_stale = self.has_jumped(self.own_origin_ms, now);
         let at = if are_stale { origins.len() - 1 } else { origins.len() / 2 };
         (origins.len() > 1).then(|| origins[at].saturating_add(now.monotonic_ms))
+    }
+
+    /// Returns the time of a peer whose clock has just jumped ahead, in milliseconds since the Unix
+    /// epoch. Either that clock is wrong, or this machine was frozen with both of its clocks, and
+    /// its older readings only look recent. Readings from other peers decide which.
+    pub(crate) fn challenge_ms(&self, now: LocalTime) -> Option<u64> {
+        let (peer, _) = self.challenger?;
+        Some(self.readings.get(&peer)?.origin_ms.saturating_add(now.monotonic_ms))
     }
 
     fn set_members(&mut self, members: impl Iterator<Item = NodeId>, now: LocalTime) {
