@@ -200,7 +200,7 @@ fn invalid_record_is_rejected() {
         [vec![BASE_VERSION], seen, entries, cancelled, vec![0], targets, vec![0]].concat()
     };
     let none = || vec![0];
-    let addition = |at: Vec<u8>| [at, vec![1], vec![0; 16], vec![1, b'x', 1]].concat();
+    let addition = |at: Vec<u8>| [at, vec![1], vec![0; 16], vec![1, b'x', 0, 1, 0]].concat();
     let good = record(
         seen(&[dot(1, 1), dot(2, 1)]),
         [vec![2], addition(dot(1, 1)), addition(dot(2, 1))].concat(),
