@@ -38,7 +38,7 @@ pub(crate) struct PutArgs {
     /// Causal context from `get`; the values of that read are replaced
     #[arg(long, value_name = "HEX")]
     context: Option<String>,
-    /// In an atomic bucket, write only if the key has this version, which `get` prints
+    /// In an atomic bucket, write only if `get` would print this version
     #[arg(long, value_name = "VERSION", conflicts_with = "context")]
     if_version: Option<u64>,
     /// In an atomic bucket, write only if the key has no value
@@ -91,7 +91,7 @@ pub(crate) struct DeleteArgs {
     /// Causal context from `get`; only the values of that read are deleted
     #[arg(long, value_name = "HEX")]
     context: Option<String>,
-    /// In an atomic bucket, delete only if the key has this version, which `get` prints
+    /// In an atomic bucket, delete only if `get` would print this version
     #[arg(long, value_name = "VERSION", conflicts_with = "context")]
     if_version: Option<u64>,
     /// Bucket

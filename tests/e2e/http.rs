@@ -173,7 +173,10 @@ async fn routes_show_carts_and_siblings_and_serve_no_other_host() {
     );
     let copies = ask(second, "GET", "copies/carts/ann", "");
     assert!(copies["copies"].to_string().contains("2 × milk"), "{copies}");
-    assert!((0..3).any(|at| copies["copies"][at]["clock"][0][1].as_u64() > Some(0)), "{copies}");
+    assert!(
+        (0..3).any(|at| copies["copies"][at]["clock"][0]["counter"].as_u64() > Some(0)),
+        "{copies}"
+    );
     let status = ask(first, "GET", "status", "");
     assert!(status["verdict"].to_string().contains("healthy: all 3 nodes answer"), "{status}");
     assert_eq!(send(first, "GET", "/", "", "").0, 200);

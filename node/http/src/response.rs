@@ -9,7 +9,7 @@ use axum::{
     },
     response::{IntoResponse, Response},
 };
-use cartwheel_client::{AddId, AtomicError, Error, ErrorCode, Refusal};
+use cartwheel_client::{AddId, AtomicError, Error, ErrorCode, Kind, Refusal};
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
@@ -52,7 +52,10 @@ pub(crate) async fn with_error_code(response: Response) -> Response {
         return response;
     }
     let (code, default) = match status {
-        StatusCode::NOT_FOUND => (ErrorCode::NotFound, "no such route; see /v1/openapi.json"),
+        StatusCode::NOT_FOUND => (
+            ErrorCode::NotFound,
+            "no such route; see /v1/openapi.json, and write a / in a key as %2F",
+        ),
         StatusCode::METHOD_NOT_ALLOWED => {
             (ErrorCode::MethodNotAllowed, "this route takes the methods in the Allow header")
         }
@@ -88,7 +91,16 @@ impl From<Error> for Failure {
             Error::Unknown(_) => ErrorCode::UnknownOutcome,
             Error::Unexpected(_) | Error::BadValue(_) | _ => ErrorCode::Internal,
         };
-        Self { floor_ms: error.floor().map(AddId::time_ms), ..Self::new(code, error.to_string()) }
+        let advice = match error {
+            Error::Refused(Refusal::WrongKind(Kind::Cart)) => "; use /v1/carts/CART?bucket=BUCKET",
+            Error::Refused(Refusal::WrongKind(Kind::Register)) => {
+                "; use /v1/buckets/BUCKET/keys/KEY"
+            }
+            Error::Refused(Refusal::UnknownBucket) => "; `cartwheel bucket list` shows the buckets",
+            _ => "",
+        };
+        let floor_ms = error.floor().map(AddId::time_ms);
+        Self { floor_ms, ..Self::new(code, format!("{error}{advice}")) }
     }
 }
 

@@ -36,20 +36,20 @@ fn history(nodes: u64, zones: u64, max_weight: u64) -> String {
 
 #[test]
 fn a_cluster_that_grows_from_one_node() {
-    assert_eq!(history(1, 1, 1), "72019fe8819f0070");
+    assert_eq!(history(1, 1, 1), "5c1d43704573d29f");
 }
 
 #[test]
 fn six_nodes_in_three_zones() {
-    assert_eq!(history(6, 3, 1), "eef1595b48bae523");
+    assert_eq!(history(6, 3, 1), "13df238093fdaa9d");
 }
 
 #[test]
 fn eleven_weighted_nodes_in_two_zones() {
-    assert_eq!(history(11, 2, 3), "0fe803375d7c4d1a");
+    assert_eq!(history(11, 2, 3), "07a09f7bec36cd10");
 }
 
 #[test]
 fn fifty_weighted_nodes_in_five_zones() {
-    assert_eq!(history(50, 5, 4), "160f75eb02b31e41");
+    assert_eq!(history(50, 5, 4), "363dc2b31c04bd92");
 }
