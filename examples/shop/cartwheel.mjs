@@ -24,7 +24,7 @@ const MAX_SENT = 50;
  */
 export class CartwheelError extends Error {
   constructor(code, message, unknown = false, status, floorMs) {
-    super(`${code}: ${message}`);
+    super(message.startsWith(`${code}: `) ? message : `${code}: ${message}`);
     Object.assign(this, { code, unknown, status, floorMs });
   }
 }

@@ -30,7 +30,7 @@ class Error(Exception):
     """
 
     def __init__(self, code, message, unknown=False, status=None, floor_ms=None):
-        super().__init__(f"{code}: {message}")
+        super().__init__(f"{code}: {message.removeprefix(f'{code}: ')}")
         self.code = code
         self.unknown = unknown
         self.status = status

@@ -1,6 +1,9 @@
 """The shop's catalogue and its one page. Every value from a visitor or a cart is escaped."""
 
+import secrets
+from base64 import b64encode
 from collections import namedtuple
+from hashlib import sha256
 from html import escape
 from pathlib import Path
 
@@ -31,13 +34,27 @@ NOTICES = {
     "changed": "Your cart has changed, or is still syncing. Please check it, and try again.",
     "unmerged": "We could not bring in your guest cart yet. It is kept until you log out.",
     "abandoned": "You are logged out, but we could not save your guest cart.",
+    "removed": "That item has since been removed or changed. Add it again if you want another.",
     "full": "Your cart is full.",
     "degraded": "Your cart may be incomplete: some of our servers are unreachable. "
     "You can keep shopping, and missing items will return.",
     "unreadable": "We cannot show your cart right now. Please reload the page in a moment.",
 }
 STYLE = Path(__file__).with_name("page.css").read_text()
-POLICY = "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'"
+# A click leaves the page, so further clicks before the next page arrives are repetitions. A new
+# nonce is due whenever the page is shown, as after Back, and for a click that opens another tab.
+SCRIPT = """
+function renew() {
+  const nonce = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  for (const input of document.getElementsByName("nonce")) input.value = nonce;
+}
+addEventListener("pageshow", renew);
+addEventListener("click", event => (event.ctrlKey || event.metaKey || event.shiftKey) && renew());
+"""
+POLICY = (
+    "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'; "
+    f"script-src 'sha256-{b64encode(sha256(SCRIPT.encode()).digest()).decode()}'"
+)
 
 
 def render(visitor, contents, order, can_order, notice):
@@ -67,11 +84,12 @@ def render(visitor, contents, order, can_order, notice):
         messages.append('<p class="hint">Your cart is empty.</p>')
     products = "".join(product(form, sku) for sku in CATALOGUE)
     return document(account, f"""<section class="products">{products}</section>
-      <section class="cart"><h2>Your cart</h2>{"".join(messages)}</section>""")
+      <section class="cart"><h2>Your cart</h2>{"".join(messages)}</section>
+      <script>{SCRIPT}</script>""")
 
 
 def retry(action, fields):
-    """Returns a page that submits a form again. An addition keeps its time, and so its id."""
+    """Returns a page that submits a form again. It has no script, so an addition keeps its id."""
     button = post(action, '<button class="primary">Try again</button>', fields)
     return document("", f"""<section class="cart"><p role="alert">We could not confirm that.
       Please try again: it will not count twice.</p>{button}</section>""")
@@ -98,9 +116,10 @@ def product(form, sku):
     options = "".join(f"<option>{size}</option>" for size in sizes)
     controls = options and f'<select name="size" aria-label="Size of {name}">{options}</select>'
     controls += f'<button class="primary" aria-label="Add {name}">Add to cart</button>'
+    add = form("/add", controls, sku=sku, time=now_ms(), nonce=secrets.token_hex(16))
     return f"""<article>
       <svg class="{sku}" viewBox="0 0 64 64" aria-hidden="true"><path d="{drawing}"/></svg>
-      <h3>{name} <span>{money(cents)}</span></h3>{form("/add", controls, sku=sku, time=now_ms())}
+      <h3>{name} <span>{money(cents)}</span></h3>{add}
     </article>"""
 
 

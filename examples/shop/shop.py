@@ -35,6 +35,10 @@ def verify(purpose, signed):
     return text if hmac.compare_digest(sign(purpose, text).encode(), signed.encode()) else None
 
 
+class AlreadyRemoved(Exception):
+    """A form was submitted again after its addition had been removed."""
+
+
 class Visitor:
     """One browser: its user, its cart, and a guest cart that still has to be merged."""
 
@@ -83,9 +87,12 @@ class Visitor:
         sku, size = form["sku"], form.get("size")
         if size not in (page.CATALOGUE[sku].sizes or [None]):
             raise ValueError(f"no such size: {size}")
-        # The form has the time of its page, so submitting it twice gives the same id.
-        add_id = derive_id(int(form["time"]), self.csrf, sku, size)
+        # A double click or a retry has the same nonce, and so the same id. See page.SCRIPT.
+        add_id = derive_id(int(form["time"]), form["nonce"], self.csrf, sku, size)
         self.cart.add(sku, 1, size and {"size": size}, add_id)
+        # Repeating an addition that was removed succeeds, but does not bring it back.
+        if add_id not in recipes.add_ids(self.cart.read()):
+            raise AlreadyRemoved
 
     def set_quantity(self, form):
         line = verify(f"line {self.csrf}", form["line"])
@@ -159,6 +166,8 @@ class Handler(BaseHTTPRequestHandler):
             location = "/"
         except (KeyError, TypeError, ValueError, OverflowError) as error:
             return self.send_error(400, explain=f"Invalid form: {error!r}")
+        except AlreadyRemoved:
+            location = "/?notice=removed"
         except recipes.CartChanged:
             location = "/?notice=changed"
         except Error as error:

@@ -50,6 +50,12 @@ print(json.dumps([canonical(attributes), add_id, *cart.sent.values()]))`;
   assert.deepEqual(python, [canonical(attributes), id, ...Object.values(cart.sent)]);
 });
 
+test("an error names its code once", () => {
+  for (const message of ["no quorum", "unavailable: no quorum"]) {
+    assert.equal(new CartwheelError("unavailable", message).message, "unavailable: no quorum");
+  }
+});
+
 test("token and CA are required", async () => {
   const read = options => new Cart(new Client(nodes, options), "ann").read();
   await assert.rejects(read({ caFile: access.caFile }), { status: 401 });

@@ -149,6 +149,10 @@ class Requests(Case):
             cart.add("milk")
         self.assertEqual(stored(cart), {"milk": 1})
 
+    def test_error_names_its_code_once(self):
+        for message in "no quorum", "unavailable: no quorum":
+            self.assertEqual(str(Error("unavailable", message)), "unavailable: no quorum")
+
     def test_retry_counts_once(self):
         cart = through(lose_response, Nth(0), new_cart())
         cart.add("milk", 2)
@@ -401,6 +405,17 @@ class Shop(Case):
         self.open(url)
         self.submit("/add", '"tea"')
         self.assertEqual(stored(self.account), {"tea": 2})
+
+    def test_repeated_form_of_a_removed_addition_gets_a_notice(self):
+        form = self.form("/add", '"milk"')
+        for _ in range(2):
+            self.open("/add", urlencode(form).encode())
+            self.assertNotIn('<p role="alert"', self.html)
+        self.submit("/set", quantity=0)
+        self.open("/add", urlencode(form).encode())
+        self.assertIn("has since been removed", self.html)
+        self.open("/add", urlencode({**form, "nonce": "another"}).encode())
+        self.assertIn("Quantity of Oat milk", self.html)
 
     def test_forged_line_is_refused(self):
         self.submit("/login", user=self.user)

@@ -130,6 +130,23 @@ await press("Remove Linen shirt (L)");
 await shows({ "Linen shirt (M)": 1, "Oat milk": 3 });
 await picture("guest");
 
+step("an old page adds again, also after its addition was removed");
+const old = await context.newPage();
+const html = await (await context.request.get(shop)).text();
+const policy = (await context.request.get(shop)).headers()["content-security-policy"];
+// The same page every time, as from the browser's cache.
+const cached = { contentType: "text/html", headers: { "content-security-policy": policy } };
+await old.route(`${shop}/old`, route => route.fulfill({ ...cached, body: html }));
+for (const quantity of [1, 2, 1]) {
+  await old.goto(`${shop}/old`);
+  await press("Add Green tea", old);
+  await page.reload();
+  await shows({ "Linen shirt (M)": 1, "Oat milk": 3, "Green tea": quantity });
+  if (quantity === 2) await press("Remove Green tea");
+}
+await press("Remove Green tea");
+await old.close();
+
 step("a forged form or cookie changes nothing");
 const tea = { ...form, sku: "tea" };
 await context.request.post(`${shop}/add`, { form: { ...tea, csrf: "forged" } });
