@@ -74,16 +74,12 @@ fn seeds_with_three_nodes_out_of_service_catch_clients_that_do_not_fail_over() {
     }
 }
 
-/// These mutants change only what clients are shown, so this also shows that generated scenarios
-/// have concurrent settings, and reads that need their session. The other mutants of sessions
-/// need rarer sequences of reads, and are left to the model.
+/// These mutants change only the quantities that clients are shown, so this also shows that
+/// generated scenarios have concurrent settings. The mutants of sessions need rarer sequences of
+/// reads: one has a saved scenario, and the model catches them all.
 #[test]
-fn seeds_with_sessions_catch_mutants_of_lines_and_tokens() {
-    for (mutant, kind) in [
-        (Mutant::SettingsAddUp, Kind::Misreported),
-        (Mutant::SettingHidesAdditions, Kind::Misreported),
-        (Mutant::SessionHidesNone, Kind::Unseen),
-    ] {
+fn seeds_with_settings_catch_mutants_of_lines() {
+    for mutant in [Mutant::SettingsAddUp, Mutant::SettingHidesAdditions] {
         if !HAS_MUTANTS {
             return;
         }
@@ -91,7 +87,11 @@ fn seeds_with_sessions_catch_mutants_of_lines_and_tokens() {
         let scenarios =
             (0..100).map(Scenario::draw).filter(|of| of.clients.workload == Workload::Cart);
         let mut failures = scenarios.filter_map(|of| play(&of, rules).failure);
-        assert_eq!(failures.next().map(|failure| failure.kind), Some(kind), "{mutant}");
+        assert_eq!(
+            failures.next().map(|failure| failure.kind),
+            Some(Kind::Misreported),
+            "{mutant}"
+        );
     }
 }
 
