@@ -59,7 +59,7 @@ async fn cluster_of_one_expires_on_schedule() {
     let client = client.expect("the cluster runs");
     cluster.run("bucket create alone --kind cart -n 1");
     let addition = Addition::new(new_add_id_at(1), "milk", 1);
-    let cart = client.cart("abandoned").with_options(Options::bucket("alone"));
+    let cart = client.cart_with("abandoned", Options::bucket("alone"));
     cart.add_with_id(&addition).await.expect("nothing expires yet");
     cluster.run("bucket set alone --expire-after 1h");
     eventually("a scheduled run removes the cart", || {

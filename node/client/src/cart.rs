@@ -148,18 +148,6 @@ impl Client {
 }
 
 impl Cart {
-    /// Returns a handle to the same cart and session that uses `options`, except for their bucket.
-    #[must_use]
-    pub fn with_options(&self, options: Options) -> Self {
-        let options = Options { bucket: self.options.bucket.clone(), ..options };
-        Self {
-            options,
-            client: self.client.clone(),
-            name: self.name.clone(),
-            session: self.session.clone(),
-        }
-    }
-
     /// Returns the session's latest acknowledged changes as an opaque token of at most 3,800
     /// URL-safe characters. It is the token of the HTTP API, and changes with every operation.
     ///

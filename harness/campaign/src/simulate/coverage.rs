@@ -25,7 +25,7 @@ use super::{Scenario, play::play_with};
 /// The number of seeds that must produce everything.
 const MAX_SEEDS: u64 = 600;
 /// The seeds that are tried first, to save time. The test prints what each seed contributes.
-const FIRST_SEEDS: &[u64] = &[141, 114, 53, 50, 36, 21, 19, 16];
+const FIRST_SEEDS: &[u64] = &[172, 141, 114, 76, 53, 50, 45, 36, 16, 14, 10];
 /// The types whose variants must occur, with those of all types nested in them. A response or a
 /// report counts when a shard emits it, because only some of them are passed on as inputs.
 const ROOTS: [&str; 3] = ["Input", "MemberInput", "Stored"];
