@@ -7,8 +7,8 @@
 //! | `change` | `["cart-7", {"cancel": ["add_id", …], "add": {…}}]`, either may be missing |
 //! | `read` | `["cart-7", [{"add_id": …, "sku": …, "quantity": 1}, …]]`, `null` at the invocation |
 //!
-//! An addition may also have `"attributes"`, a string, and `"setting": true`. A read's value is what
-//! the store returned; see [`Shown`] for what its client made of that. In EDN the names are
+//! An addition may also have `"attributes"`, a string, and `"setting": true`. A read's value is
+//! what the store returned; see [`Shown`] for what its client made of that. In EDN the names are
 //! keywords.
 
 use std::time::Duration;

@@ -91,13 +91,14 @@ impl From<Error> for Failure {
             Error::Unknown(_) => ErrorCode::UnknownOutcome,
             Error::Unexpected(_) | Error::BadValue(_) | _ => ErrorCode::Internal,
         };
-        let advice = match error {
-            Error::Refused(Refusal::WrongKind(Kind::Cart)) => "; use /v1/carts/CART?bucket=BUCKET",
-            Error::Refused(Refusal::WrongKind(Kind::Register)) => {
-                "; use /v1/buckets/BUCKET/keys/KEY"
-            }
-            Error::Refused(Refusal::UnknownBucket) => "; `cartwheel bucket list` shows the buckets",
-            _ => "",
+        let advice = if error == Error::Refused(Refusal::WrongKind(Kind::Cart)) {
+            "; use /v1/carts/CART?bucket=BUCKET"
+        } else if error == Error::Refused(Refusal::WrongKind(Kind::Register)) {
+            "; use /v1/buckets/BUCKET/keys/KEY"
+        } else if error == Error::Refused(Refusal::UnknownBucket) {
+            "; `cartwheel bucket list` shows the buckets"
+        } else {
+            ""
         };
         let floor_ms = error.floor().map(AddId::time_ms);
         Self { floor_ms, ..Self::new(code, format!("{error}{advice}")) }

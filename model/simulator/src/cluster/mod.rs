@@ -2,8 +2,8 @@
 //!
 //! The other modules extend [`Cluster`] by concern: `queue` and `steps` drive the core, `links`
 //! and `peers` model the network, `nodes` and `adversary` inject faults, `operator` runs
-//! administrative commands, `commands`, `requests`, `neighbours`, `expiry` and `upgrades` add random
-//! inputs, and `checks`, `clocks`, `quiet` and `entry_trace` observe the result.
+//! administrative commands, `commands`, `requests`, `neighbours`, `expiry` and `upgrades` add
+//! random inputs, and `checks`, `clocks`, `quiet` and `entry_trace` observe the result.
 
 mod adversary;
 mod checks;

@@ -214,7 +214,7 @@ impl ClusterClock {
     /// Returns a time that is not behind the true one if at most one clock is wrong, in
     /// milliseconds since the Unix epoch, or `None` if the node knows only its own clock.
     ///
-    /// A frozen machine is an exception: see [`Self::challenge_ms`].
+    /// A frozen machine is an exception: see `challenge_ms`.
     ///
     /// Without agreement, this is the upper median of the clocks and the last estimate. It can be
     /// ahead if there are just two of them, or if the node's own clock has just jumped.
