@@ -1,9 +1,9 @@
 //! Admission: which peer messages a replica handles, and which writes its disk has space for.
 
 use crate::{
-    bucket::SYSTEM_BUCKET,
+    bucket::{Bucket, SYSTEM_BUCKET},
     env::Env,
-    key::{Key, Partition},
+    key::{Key, Partition, RecordKey},
     message::{Body, Sender},
     record::Storage,
     requests::{
@@ -23,8 +23,7 @@ pub(crate) fn admit<S: Storage>(
     partition: Partition,
     body: &Body,
 ) -> bool {
-    let is_misplaced = |key: &Key| env.view.partitions().of(key) != partition;
-    let is_wrong = |key: &Key| key.name.len() > MAX_KEY || is_misplaced(key);
+    let is_wrong = |key: &Key| !belongs_to(env, partition, key);
     if partition.0 >= env.view.partitions().count() || body.key().is_some_and(is_wrong) {
         // The peer is faulty. Storing this record would put it where no read can find it.
         return false;
@@ -56,6 +55,18 @@ pub(crate) fn admit<S: Storage>(
         return false;
     }
     true
+}
+
+/// Returns whether to compare or merge one of a peer's offers, as [`admit`] does for a message
+/// about a single key.
+pub(crate) fn accepts_offer<S>(env: &Env<'_, S>, key: &RecordKey) -> bool {
+    let is_served =
+        |bucket: &Bucket| !bucket.is_deleted() || env.mutant(Mutant::DeletedBucketServes);
+    belongs_to(env, key.partition, &key.key) && env.bucket(key).is_some_and(is_served)
+}
+
+fn belongs_to<S>(env: &Env<'_, S>, partition: Partition, key: &Key) -> bool {
+    key.name.len() <= MAX_KEY && env.view.partitions().of(key) == partition
 }
 
 /// Returns whether this node may coordinate a request at this level of free space (H2).

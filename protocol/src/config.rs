@@ -10,8 +10,8 @@ pub struct Config {
     /// Minimum time to wait for an owner's response before trying a fallback, in milliseconds. The
     /// wait grows with the measured [latency](crate::latency).
     pub fallback_after_ms: u32,
-    /// Maximum exponent of a request's retransmission backoff. Without backoff, retransmissions to
-    /// a slow node keep it from catching up.
+    /// Maximum exponent of the retransmission backoff of requests and offers. Without backoff,
+    /// retransmissions to a slow node keep it from catching up.
     pub retransmit_doublings: u8,
     /// Whether sloppy quorums are enabled. If not, only owners fill slots and coordinate writes, so
     /// writes create no hints and fail if too few owners respond. Campaigns disable them to test
@@ -30,21 +30,24 @@ pub struct Config {
     /// The default, `None`, disables truncation, because it can resurrect overwritten values: see
     /// `Object::truncated`.
     pub clock_entries: Option<usize>,
-    /// Pause between two passes over the hints, in milliseconds.
+    /// Interval at which hinted handoff looks for hints to deliver, in milliseconds.
     pub handoff_every_ms: u32,
-    /// Number of records that hinted handoff or the corruption scan reads per step.
+    /// Number of records that hinted handoff, catch-up or the corruption scan reads per step.
     pub handoff_page: usize,
+    /// Total size up to which fresh hints, or a barrier's batch, are sent without offering their
+    /// digests first, in bytes.
+    pub eager_bytes: usize,
     /// Maximum number of records in a backup page.
     pub backup_page: usize,
     /// Size limit of a page of background work, in bytes. The record that reaches the limit is
-    /// still included.
+    /// still included. It also limits the offers that await a peer's receipt.
     pub page_bytes: usize,
     /// Number of partitions that a shard catches up on concurrently.
     pub catch_up_parallel: usize,
     /// Preference-list index of the first owner to catch up from. Tests vary it, because
     /// correctness must not depend on the choice.
     pub first_source: usize,
-    /// Timeout after which catch-up tries other sources and a barrier resends, in milliseconds.
+    /// Initial timeout of catch-up's pages, of offers and of a barrier's batch, in milliseconds.
     pub catch_up_retry_ms: u32,
     /// Rate limit for each of catch-up and hinted handoff, in bytes per second.
     pub move_bytes_per_s: u32,
@@ -60,9 +63,9 @@ pub struct Config {
     pub anti_entropy_skips_equal: bool,
     /// Timeout for a partner's response in an anti-entropy exchange, in milliseconds.
     pub anti_entropy_timeout_ms: u32,
-    /// Maximum number of times that the anti-entropy timeout doubles while a page of objects is
-    /// overdue. With a fixed timeout, an exchange of large objects could restart forever.
-    pub anti_entropy_doublings: u8,
+    /// Maximum number of times that the timeout of anti-entropy or catch-up doubles while a page of
+    /// objects is overdue. With a fixed timeout, a slow link could be asked for it forever.
+    pub page_doublings: u8,
     /// Depth of the Merkle trees, whose fan-out is 16: 0 to [`crate::MAX_TREE_DEPTH`]. Nodes may
     /// use different depths.
     pub tree_depth: u8,
@@ -143,6 +146,7 @@ impl Config {
             clock_entries: None,
             handoff_every_ms: 500,
             handoff_page: 64,
+            eager_bytes: 16 << 10,
             backup_page: 256,
             page_bytes: 256 << 10,
             catch_up_parallel: 8,
@@ -154,7 +158,7 @@ impl Config {
             anti_entropy_rest_ms: 2_000,
             anti_entropy_skips_equal: true,
             anti_entropy_timeout_ms: 1_000,
-            anti_entropy_doublings: 6,
+            page_doublings: 6,
             tree_depth: 2,
             tree_page: 64,
             tree_rescan_every_ms: 60_000,
@@ -186,6 +190,7 @@ impl Config {
     pub fn limit_mut(&mut self, name: &str) -> Option<&mut usize> {
         match name {
             "handoff-page" => Some(&mut self.handoff_page),
+            "eager-bytes" => Some(&mut self.eager_bytes),
             "backup-page" => Some(&mut self.backup_page),
             "catch-up-parallel" => Some(&mut self.catch_up_parallel),
             "anti-entropy-batch" => Some(&mut self.anti_entropy_batch),

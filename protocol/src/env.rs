@@ -18,7 +18,7 @@ use crate::{
     repair::{
         anti_entropy::trees::Trees,
         corruption::{loss_requests::LossRequests, marks::Marks},
-        hints::StoredHints,
+        hint_index::HintIndex,
     },
     requests::{
         reply_to::{Receiver, ReplyTo},
@@ -48,7 +48,7 @@ pub(crate) struct Env<'a, S> {
     pub(crate) marks: &'a mut Marks,
     pub(crate) loss_requests: &'a mut LossRequests,
     pub(crate) storage: &'a mut S,
-    pub(crate) stored_hints: &'a mut StoredHints,
+    pub(crate) hints: &'a mut HintIndex,
     pub(crate) trees: &'a mut Trees,
     pub(crate) effects: &'a mut Effects,
 }

@@ -9,13 +9,12 @@ use crate::{
     env::Env,
     id::{NodeId, RequestId},
     key::RecordKey,
-    message::Sender,
     record::{Record, Storage, Stored},
     records::{self, OwnCopy},
     requests::put::Put,
     rules::Mutant,
     versions::{
-        object::{Digest, Object},
+        object::Object,
         version::{Actor, Dot},
     },
 };
@@ -89,32 +88,20 @@ pub(crate) fn repair<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey, object: 
     overwrites
 }
 
-/// Returns whether a mutant drops the hint too early: on any acknowledgement (H1), or on the first
-/// owner's (H3).
-pub(crate) fn drops_hint<S: Storage>(
-    env: &Env<'_, S>,
-    from: Sender,
+/// Drops a hint instead of handing it off: at a removed node (H3), or if one of its targets is
+/// suspected (H2). Returns whether it did.
+pub(crate) fn discards_hint<S: Storage>(
+    env: &mut Env<'_, S>,
     key: &RecordKey,
     record: &Record,
-    (digest, is_owner): (Digest, bool),
+    targets: &[NodeId],
 ) -> bool {
-    if env.mutant(Mutant::DeleteHintUnconditionally) {
-        return true;
+    let discards = (env.mutant(Mutant::RemovedNodeDiscards) && !env.view.is_member(env.me))
+        || (env.mutant(Mutant::ExpireHints) && targets.iter().any(|to| env.is_suspected(*to)));
+    if discards {
+        records::write(env, key, &record.object, None);
     }
-    let n = env.bucket(key).map_or(0, |bucket| bucket.n);
-    let is_in_view = from.view == env.view.id() && env.view.owns(from.node, key.partition, n);
-    let first = if is_owner && is_in_view {
-        env.mutant(Mutant::DropAfterFirstOwnerAcks)
-    } else {
-        env.mutant(Mutant::AnySettles)
-    };
-    first && record.object.digest(&key.key) == digest
-}
-
-/// For `dead-owner-blocks-hints`: returns whether a handoff pass ends at this unsent record (H2).
-pub(crate) fn ends_pass<S: Storage>(env: &Env<'_, S>, key: &RecordKey) -> bool {
-    env.mutant(Mutant::DeadOwnerBlocksHints)
-        && matches!(env.storage.read(key), Stored::Found(Record { hint_targets: Some(_), .. }))
+    discards
 }
 
 /// For `ack-counts-for-covered`: returns the key's other in-flight writes whose version vectors

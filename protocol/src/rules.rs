@@ -116,6 +116,8 @@ mutants! {
     AckBeforeSync = "ack-before-sync" of "D1",
     /// A write that changes nothing is acknowledged without an fsync.
     AckUnchangedAtOnce = "ack-unchanged-at-once" of "D1",
+    /// An offered digest that equals the record's is acknowledged without an fsync.
+    DigestAckedAtOnce = "digest-acked-at-once" of "D1",
     /// An acknowledgement also counts for the key's other writes whose version vectors it covers.
     AckCountsForCovered = "ack-counts-for-covered" of "D1",
     /// One fallback stands in for two unresponsive owners, and fills two slots with one copy.
@@ -148,7 +150,9 @@ mutants! {
     OwedWithoutView = "owed-without-view" of "H1",
     /// An owner acknowledges a hint that it had no space to store.
     UnstoredHintAcked = "unstored-hint-acked" of "H1",
-    /// A pass of hinted handoff ends at the first hint that has to wait for a suspected owner.
+    /// An owner acknowledges an offered digest if it has any version of the key.
+    AnyDigestIsHeld = "any-digest-is-held" of "H1",
+    /// Hinted handoff stops for all owners while one of them does not respond.
     DeadOwnerBlocksHints = "dead-owner-blocks-hints" of "H2",
     /// A hint is dropped when it could not be delivered for a while.
     ExpireHints = "expire-hints" of "H2",
@@ -156,12 +160,22 @@ mutants! {
     HandoffSkipsOwned = "handoff-skips-owned" of "H2",
     /// An unacknowledged hint is never retransmitted.
     HintSentOnce = "hint-sent-once" of "H2",
+    /// A new hint is not entered in the hint index.
+    HintNotIndexed = "hint-not-indexed" of "H2",
     /// A hint is dropped as soon as one of its targets acknowledges it.
     DropAfterFirstOwnerAcks = "drop-after-first-owner-acks" of "H3",
     /// Anti-entropy includes fallbacks, which then receive records that they do not own.
     TreesWithFallbacks = "trees-with-fallbacks" of "H3",
     /// A removed node discards its records instead of handing them off.
     RemovedNodeDiscards = "removed-node-discards" of "H3",
+    /// A removed node reports that it has drained before it has counted all its partitions.
+    DrainedBeforeCounted = "drained-before-counted" of "H3",
+    /// A retransmitted offer carries its objects.
+    TimeoutResendsObjects = "timeout-resends-objects" of "H4",
+    /// A catch-up request lists no digests, so every source sends all its objects.
+    CatchUpOmitsDigests = "catch-up-omits-digests" of "H4",
+    /// Hinted handoff reads all partitions that may hold hints at every interval.
+    HintsRescanned = "hints-rescanned" of "H4",
     /// A barrier compares the owners without handing off hints first.
     BarrierSkipsHints = "barrier-skips-hints" of "B1",
     /// A barrier sends records to their owners, but does not wait for the acknowledgements.
@@ -209,6 +223,8 @@ mutants! {
     FloorIgnoresAge = "floor-ignores-age" of "T1",
     /// Objects that were sent before a reap round are accepted.
     ReapTakesOlderObjects = "reap-takes-older-objects" of "T1",
+    /// Pending offers are kept in a new view, so an object from before a reap round may be sent.
+    OfferOutlivesView = "offer-outlives-view" of "T1",
     /// A reap verdict counts for any round in the same epoch.
     VerdictCountsInEra = "verdict-counts-in-era" of "T1",
     /// A reap verdict is sent before the records that it refers to are fsynced.
@@ -290,6 +306,10 @@ mutants! {
     UnfencedSync = "unfenced-sync" of "L3",
     /// Catch-up pages omit tombstones.
     PageSkipsTombstones = "page-skips-tombstones" of "L3",
+    /// A catch-up page counts although it omits objects that were lost in a crash since its request.
+    PageOutlivesRestart = "page-outlives-restart" of "L3",
+    /// A source treats the end of the requester's digests as the end of the partition.
+    PageEndsWithDigests = "page-ends-with-digests" of "L3",
     /// A membership change finishes before enough old owners know of it.
     FinishUnseen = "finish-unseen" of "L3",
     /// A shard reports that it has caught up before the merged pages are durable.

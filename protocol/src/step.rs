@@ -145,7 +145,7 @@ pub enum Effect {
         /// The delay from now, in milliseconds.
         after_ms: u32,
         /// Whether this is a pause between pages of background work, which the driver may extend
-        /// while request latency is high (paper §6.5). True for [`Timer::Handoff`] and
+        /// while request latency is high (paper §6.5). True for [`Timer::HandoffPage`],
         /// [`Timer::Recover`] within a pass, [`Timer::CatchUp`] between pages, [`Timer::Trees`]
         /// within a scan, [`Timer::AntiEntropy`] between exchanges or pages, and
         /// [`Timer::Barrier`] between batches.
@@ -199,8 +199,12 @@ pub enum Timer {
     Deadline(RequestId),
     /// A sloppy read has waited long enough for its owners: any R nodes suffice from now on (Q4).
     OwnerWait(RequestId),
-    /// The next page of hints is due.
+    /// It is time to look for hints to deliver.
     Handoff,
+    /// The next page of hints is due.
+    HandoffPage,
+    /// The offers to this peer have timed out, or the pause after its refusal is over.
+    Transfer(NodeId),
     /// The next catch-up page is due, or a page request has timed out.
     CatchUp,
     /// The next page of the scan that builds Merkle trees is due.
@@ -393,6 +397,8 @@ impl fmt::Display for Timer {
             Self::Deadline(request) => write!(f, "deadline {request}"),
             Self::OwnerWait(request) => write!(f, "owner-wait {request}"),
             Self::Handoff => f.write_str("handoff"),
+            Self::HandoffPage => f.write_str("handoff-page"),
+            Self::Transfer(peer) => write!(f, "transfer {peer}"),
             Self::CatchUp => f.write_str("catch-up"),
             Self::Trees => f.write_str("trees"),
             Self::AntiEntropy => f.write_str("anti-entropy"),

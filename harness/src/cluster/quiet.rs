@@ -1,18 +1,12 @@
 //! Waiting for convergence: no requests in flight, no pending hints, and identical replicas.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use cartwheel_client::{Client, NodeReport, NotConverged, members::ShardSeen, obstacles};
 use tokio::time::sleep;
 
 /// The time limit of one survey of the cluster.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
-/// The hand-off passes that each shard must complete after everything else is quiet, the last
-/// without a hint: the first of them may have begun before.
-const QUIET_PASSES: u64 = 2;
 
 /// Waits until the cluster is *quiet*, that is, has converged:
 ///
@@ -36,16 +30,22 @@ pub async fn wait_until_quiet(
 ) -> Result<(), NotConverged> {
     let deadline = Instant::now() + timeout;
     let left = || deadline.saturating_duration_since(Instant::now());
-    let mut passes = BTreeMap::new();
+    let mut was_quiet = false;
     let mut reported = Vec::new();
     loop {
         let waits_for = match client.survey(left().min(SURVEY_TIMEOUT)).await {
-            Ok(reports) => waits_for(&reports, &mut passes),
+            Ok(reports) => waits_for(&reports),
             Err(error) => vec![error.to_string()],
         };
-        if waits_for.is_empty() {
+        // A hint may have arrived between the reports of its receiver and its holder, so a second
+        // survey must confirm the first.
+        if waits_for.is_empty() && std::mem::replace(&mut was_quiet, true) {
             return Ok(());
         }
+        if waits_for.is_empty() {
+            continue;
+        }
+        was_quiet = false;
         if waits_for != reported {
             report(&waits_for);
             reported = waits_for;
@@ -58,9 +58,8 @@ pub async fn wait_until_quiet(
     }
 }
 
-/// Returns a sentence for each thing that is not quiet. `passes` holds, for each shard, the number
-/// of its completed hand-off passes when everything else was quiet for the first time.
-fn waits_for(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -> Vec<String> {
+/// Returns a sentence for each thing that is not quiet.
+fn waits_for(reports: &[NodeReport]) -> Vec<String> {
     let mut waits = obstacles(reports);
     let mut views: Vec<&str> = Vec::new();
     for NodeReport { row, members } in reports {
@@ -85,10 +84,9 @@ fn waits_for(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -
     waits.sort_unstable();
     waits.dedup();
     if !waits.is_empty() {
-        passes.clear();
         return waits;
     }
-    waits = hints(reports, passes);
+    waits = hints(reports);
     waits.extend(trees(reports));
     waits
 }
@@ -128,22 +126,14 @@ fn trees(reports: &[NodeReport]) -> Vec<String> {
 }
 
 /// The nodes whose shards may hold hints.
-fn hints(reports: &[NodeReport], passes: &mut BTreeMap<(u64, usize), u64>) -> Vec<String> {
+fn hints(reports: &[NodeReport]) -> Vec<String> {
     let mut waits = Vec::new();
     for NodeReport { row, members } in reports {
         let Ok(members) = members else { continue };
-        let mut looks_through = false;
-        let mut hints = 0;
-        for (at, shard) in members.shards.iter().enumerate() {
-            let begun = passes.entry((row.node, at)).or_insert(shard.passes);
-            *begun = shard.passes.min(*begun);
-            // A hint that was just delivered may not show in its receiver's report yet.
-            hints += shard.hints.max(shard.handed_over);
-            looks_through |= shard.passes - *begun < QUIET_PASSES;
-        }
+        let hints: u64 = members.shards.iter().map(|shard| shard.hints).sum();
         if hints > 0 {
             waits.push(format!("{} holds {hints} undelivered hints", row.name));
-        } else if looks_through {
+        } else if members.shards.iter().any(|shard| shard.is_counting_hints) {
             waits.push(format!("{} is scanning for hints", row.name));
         }
     }
@@ -170,7 +160,7 @@ mod tests {
             standing: Standing::Member,
             view: Some(view),
             rows: vec![row.clone()],
-            shards: vec![ShardSeen { passes: 7, ..ShardSeen::default() }; 2],
+            shards: vec![ShardSeen::default(); 2],
             ..Members::default()
         };
         NodeReport { row, members: Ok(members) }
@@ -181,26 +171,18 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_quiet_after_two_passes_without_a_hint() {
-        let mut passes = BTreeMap::new();
+    fn a_cluster_is_not_quiet_while_it_may_hold_hints() {
         let mut reports = [quiet(1), quiet(2)];
-        let looks_through = ["n1 is scanning for hints", "n2 is scanning for hints"];
-        assert_eq!(waits_for(&reports, &mut passes), looks_through);
-        for report in &mut reports {
-            answer(report).shards.iter_mut().for_each(|shard| shard.passes += QUIET_PASSES);
-        }
-        answer(&mut reports[1]).shards[1].handed_over = 4;
-        assert_eq!(waits_for(&reports, &mut passes), ["n2 holds 4 undelivered hints"]);
-        answer(&mut reports[1]).shards[1].handed_over = 0;
-        assert_eq!(waits_for(&reports, &mut passes), Vec::<String>::new());
+        answer(&mut reports[0]).shards[0].is_counting_hints = true;
+        answer(&mut reports[1]).shards[1].hints = 4;
+        let expected = ["n1 is scanning for hints", "n2 holds 4 undelivered hints"];
+        assert_eq!(waits_for(&reports), expected);
     }
 
     #[test]
     fn a_cluster_is_not_quiet_while_trees_may_differ() {
-        let mut passes = BTreeMap::from([((1, 0), 0), ((1, 1), 0)]);
         let mut reports = [quiet(1)];
         let with = |trees_left, equal| ShardSeen {
-            passes: 7,
             trees_left,
             exchanges: 6,
             equal,
@@ -208,14 +190,11 @@ mod tests {
         };
         answer(&mut reports[0]).shards = vec![with(2, 0), with(1, 6)];
         let builds = ["n1 is building the Merkle trees of 3 partitions"];
-        assert_eq!(waits_for(&reports, &mut passes), builds);
+        assert_eq!(waits_for(&reports), builds);
         answer(&mut reports[0]).shards = vec![with(0, 5), with(0, 6)];
-        assert_eq!(
-            waits_for(&reports, &mut passes),
-            ["n1 is comparing Merkle trees: 11 of 12 are equal"]
-        );
+        assert_eq!(waits_for(&reports), ["n1 is comparing Merkle trees: 11 of 12 are equal"]);
         answer(&mut reports[0]).shards = vec![with(0, 6), with(0, 6)];
-        assert_eq!(waits_for(&reports, &mut passes), Vec::<String>::new());
+        assert_eq!(waits_for(&reports), Vec::<String>::new());
     }
 
     #[test]
@@ -250,17 +229,15 @@ mod tests {
             (|report| answer(report).rows[0].view = None, "a shard of n1 has not adopted v3 yet"),
         ];
         for (spoil, expected) in cases {
-            let mut passes = BTreeMap::from([((1, 0), 0), ((1, 1), 0)]);
-            assert!(waits_for(&[quiet(1)], &mut passes).is_empty(), "it is quiet before");
+            assert!(waits_for(&[quiet(1)]).is_empty(), "it is quiet before");
             let mut report = quiet(1);
             spoil(&mut report);
-            assert_eq!(waits_for(&[report], &mut passes), [expected]);
-            assert!(passes.is_empty());
+            assert_eq!(waits_for(&[report]), [expected]);
         }
         let mut other = quiet(2);
         answer(&mut other).view.as_mut().expect("a view").id = "v2".into();
         answer(&mut other).rows[0].view = Some("v2".into());
-        let waits = waits_for(&[quiet(1), other], &mut BTreeMap::new());
+        let waits = waits_for(&[quiet(1), other]);
         assert_eq!(waits, ["nodes disagree on the view: v2 and v3"]);
     }
 }

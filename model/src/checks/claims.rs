@@ -71,7 +71,7 @@ impl World {
     /// last in some order of deliveries.
     pub(crate) fn check_last_slot(&mut self, at: usize, op: Op, input: &Input) {
         let holder = if let Input::Message { from, message } = input
-            && let Some(Content::WriteHeld { .. } | Content::HintHeld { .. }) = message.content()
+            && let Some(Content::WriteHeld { .. } | Content::Receipts(_)) = message.content()
         {
             self.setup.index(*from)
         } else if let Input::Synced(SyncToken::Coordinated(..)) = input {

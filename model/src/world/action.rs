@@ -357,7 +357,7 @@ pub(crate) const fn budget_of(host: &Host, timer: Timer) -> Option<Budget> {
         Timer::Deadline(_) => Some(Budget::Deadline),
         // Each read sets this timer once.
         Timer::OwnerWait(_) => None,
-        Timer::Handoff => Some(Budget::Handoff),
+        Timer::Handoff | Timer::HandoffPage | Timer::Transfer(_) => Some(Budget::Handoff),
         Timer::CatchUp => Some(Budget::CatchUp),
         Timer::AntiEntropy => Some(Budget::AntiEntropy),
         // This timer is set only until the trees are complete.

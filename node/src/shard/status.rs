@@ -24,10 +24,8 @@ pub(crate) struct ShardStatus {
     pub(crate) unrepaired: AtomicUsize,
     /// Whether the startup scan for corrupt records is still running.
     pub(crate) is_scanning_for_corruption: AtomicBool,
-    /// Number of completed handoff passes over the hints.
-    pub(crate) passes: AtomicU64,
-    /// Number of hints sent in the last handoff pass.
-    pub(crate) handed_over: AtomicU64,
+    /// Whether `hints` may be wrong, because partitions are yet to be counted.
+    pub(crate) is_counting_hints: AtomicBool,
     /// Number of hints that await handoff.
     pub(crate) hints: AtomicU64,
     /// Outcomes of anti-entropy exchanges.

@@ -15,13 +15,12 @@ use std::{
 use bytes::Bytes;
 use cartwheel_protocol::{
     Input, format,
-    id::NodeId,
     key::{Partition, RecordKey},
     record::{Record, Storage, Stored},
 };
 use metrics::Counter;
 
-use super::{cache::RecordCache, hints::HintCount, key_trace::KeyTrace};
+use super::{cache::RecordCache, key_trace::KeyTrace};
 use crate::{
     committer::{Commit, Overlay, ShardId},
     engine::{EngineError, Entry, Unreadable, checksum},
@@ -47,7 +46,6 @@ pub(crate) struct ShardStorage {
     /// Length of the largest version vector written so far. It is monitored because only reap
     /// rounds prune entries (rule V6).
     clock_entries: usize,
-    hints: RefCell<HintCount>,
     corrupt: Counter,
     logged: RefCell<BTreeSet<Bytes>>,
     key_trace: Option<KeyTrace>,
@@ -59,13 +57,7 @@ pub(crate) fn shard_of(partition: Partition, shards: u16) -> ShardId {
 }
 
 impl ShardStorage {
-    pub(crate) fn new(
-        me: NodeId,
-        overlay: Overlay,
-        shard: ShardId,
-        shards: u16,
-        corrupt: Counter,
-    ) -> Self {
+    pub(crate) fn new(overlay: Overlay, shard: ShardId, shards: u16, corrupt: Counter) -> Self {
         let logged = RefCell::default();
         let cache = RecordCache::with_capacity(0).into();
         Self {
@@ -76,7 +68,6 @@ impl ShardStorage {
             has_written: false,
             read_bytes: Cell::new(0),
             clock_entries: 0,
-            hints: HintCount::new(me).into(),
             corrupt,
             logged,
             key_trace: None,
@@ -93,10 +84,9 @@ impl ShardStorage {
         Self { key_trace, ..self }
     }
 
-    /// Passes the input of a new step to the hint counter and the key trace.
+    /// Passes the input of a new step to the key trace.
     pub(crate) fn begin_step(&mut self, input: &Input) {
         self.read_bytes.set(0);
-        self.hints.get_mut().begin_step(input);
         self.key_trace.iter_mut().for_each(|key_trace| key_trace.begin(input));
     }
 
@@ -113,16 +103,6 @@ impl ShardStorage {
     /// Returns whether the current step has written.
     pub(crate) fn has_written(&self) -> bool {
         self.has_written
-    }
-
-    /// Returns the number of hints that await handoff.
-    pub(crate) fn hints(&self) -> u64 {
-        self.hints.borrow().get()
-    }
-
-    /// Records that the current step completed a handoff pass.
-    pub(crate) fn end_handoff_pass(&mut self) {
-        self.hints.get_mut().end_pass();
     }
 
     /// Returns the length of the largest version vector written so far.
@@ -239,9 +219,8 @@ impl Storage for ShardStorage {
 
     fn write(&mut self, key: RecordKey, record: Option<Record>) {
         debug_assert!(self.is_own(key.partition), "{key} is another shard's");
-        if self.key_trace.is_some() || self.hints.get_mut().is_hint(&key) {
+        if self.key_trace.is_some() {
             let before = self.read(&key);
-            self.hints.get_mut().wrote(&key, &before, record.as_ref());
             self.key_trace
                 .iter_mut()
                 .for_each(|key_trace| key_trace.wrote(&key, &before, record.as_ref()));
@@ -278,7 +257,6 @@ impl Storage for ShardStorage {
             let page = page.unwrap_or_else(|error| fail_stop(&error));
             next = self.decode_own(page, page_limit, &mut found);
         }
-        self.hints.borrow_mut().scanned(from, until, &found);
         found
     }
 }
@@ -294,7 +272,7 @@ mod tests {
 
     use cartwheel_protocol::{
         bucket::BucketName,
-        id::Incarnation,
+        id::{Incarnation, NodeId},
         key::Key,
         record::HintTargets,
         version::{Actor, Dot},
@@ -319,7 +297,7 @@ mod tests {
 
     fn storage<E: Engine>(engine: &Arc<E>, shard: u16) -> ShardStorage {
         let overlay = Overlay::new(engine.clone(), ShardId(shard), 0);
-        ShardStorage::new(NodeId(1), overlay, ShardId(shard), SHARDS, Counter::noop())
+        ShardStorage::new(overlay, ShardId(shard), SHARDS, Counter::noop())
     }
 
     /// Commits the writes of the step to the engine.

@@ -2,24 +2,28 @@
 
 use crate::{
     layout::reap_page::{ReapScope, Reapable},
-    message::{Body, DeltaBody, Message, ReadResult},
+    message::{Body, DeltaBody, Message, Offer, ReadResult},
     requests::request::{Operation, Request, Response},
-    versions::delta::Delta,
+    versions::{delta::Delta, object::Object},
 };
 
 /// The approximate size of a message in bytes, encoded or in memory.
 pub fn message_size_hint(message: &Message) -> usize {
     const FIXED: usize = 192;
     let content = match &message.body {
-        Body::Put { key, object, .. }
-        | Body::Repair { key, object }
-        | Body::Handoff { key, object, .. } => key.name.len() + object.size_hint(),
+        Body::Put { key, object, .. } | Body::Repair { key, object } => {
+            key.name.len() + object.size_hint()
+        }
+        Body::Handoff { offers } => {
+            let object = |offer: &Offer| offer.object.as_ref().map_or(0, Object::size_hint);
+            offers.iter().map(|offer| 32 + offer.key.name.len() + object(offer)).sum()
+        }
+        Body::HandoffOk { receipts } => 17 * receipts.len(),
+        Body::Sync { known, .. } => 16 * known.len(),
         Body::GetOk { result: ReadResult::Found(object), .. } => object.size_hint(),
         Body::Delta(body) => delta_size_hint(body),
         Body::RecoverOk { key, object, .. } => key.name.len() + object.size_hint(),
-        Body::Get { key, .. } | Body::HandoffOk { key, .. } | Body::Recover { key } => {
-            key.name.len()
-        }
+        Body::Get { key, .. } | Body::Recover { key } => key.name.len(),
         Body::Forward { asked, .. } => request_size_hint(asked),
         Body::ForwardOk { response, .. } => response_size_hint(response),
         Body::Compare { sums, .. } => 20 * sums.len(),
@@ -42,7 +46,6 @@ pub fn message_size_hint(message: &Message) -> usize {
         | Body::Judge
         | Body::JudgeOk { .. }
         | Body::Outdated
-        | Body::Sync { .. }
         | Body::GetOk { result: ReadResult::Absent | ReadResult::Corrupt, .. } => 0,
     };
     FIXED + content

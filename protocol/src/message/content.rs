@@ -1,7 +1,7 @@
 //! A read-only description of what a message requests or claims. The model and the simulator
 //! compare these claims with the sender's storage; drivers have no use for them.
 
-use super::{Body, DeltaBody, Message, ReadResult};
+use super::{Body, DeltaBody, Message, Offer, ReadResult, Receipt};
 use crate::{
     id::{NodeId, RequestId},
     key::Key,
@@ -42,29 +42,18 @@ pub enum Content<'a> {
         /// The owner whose slot the sender fills.
         slot: NodeId,
     },
-    /// Hands off the sender's record.
-    Hint {
-        /// The key.
-        key: &'a Key,
-        /// The record's object.
-        object: &'a Object,
-        /// The digest that the acknowledgement echoes.
-        digest: Digest,
-    },
-    /// Claims that a hint is durable at the sender.
-    HintHeld {
-        /// The key.
-        key: &'a Key,
-        /// The digest of the hint.
-        digest: Digest,
-        /// Whether the sender owns the key.
-        owner: bool,
-    },
+    /// Offers versions of the sender's records.
+    Offers(&'a [Offer]),
+    /// Answers offers, and claims that the held ones are durable at the sender.
+    Receipts(&'a [(Digest, Receipt)]),
     /// Requests the receiver's copy of a key, for a read or to repair a corrupt record.
     Read(&'a Key),
     /// Claims that this is the sender's intact copy; `None` if it has no record.
     Copy(Option<Carried<'a>>),
-    /// Claims that these are all of the sender's records in a range of keys.
+    /// Requests a catch-up page, and claims that the sender has the objects with these digests.
+    Known(&'a [Digest]),
+    /// Claims that these are all of the sender's records in a range of keys, except for those that
+    /// the requester knows.
     Page {
         /// The replication factor of the buckets that the page covers.
         n: u8,
@@ -91,12 +80,9 @@ impl Message {
             Body::PutOk { request, slot, .. } => {
                 Content::WriteHeld { request: *request, slot: *slot }
             }
-            Body::Handoff { key, object, digest, .. } => {
-                Content::Hint { key, object, digest: *digest }
-            }
-            Body::HandoffOk { key, digest, owner, .. } => {
-                Content::HintHeld { key, digest: *digest, owner: *owner }
-            }
+            Body::Handoff { offers } => Content::Offers(offers),
+            Body::HandoffOk { receipts } => Content::Receipts(receipts),
+            Body::Sync { known, .. } => Content::Known(known),
             Body::Get { key, .. }
             | Body::Recover { key, .. }
             | Body::Delta(DeltaBody::Get { key, .. }) => Content::Read(key),

@@ -121,7 +121,7 @@ mod tests {
         let last = MESSAGE_KINDS.len() - 1;
         for body in [
             Body::PutOk { request, slot: NodeId(1) },
-            Body::Sync { n: 1, after: None },
+            Body::HandoffOk { receipts: [].into() },
             Body::Judge,
             Body::Outdated,
             Body::Delta(DeltaBody::PutLacks { request, slot: NodeId(1) }),

@@ -56,17 +56,28 @@ pub(crate) enum Body {
     GetOk { request: RequestId, result: ReadResult },
     /// Read repair: delivers the merged object to a stale owner. There is no response.
     Repair { key: Key, object: Object },
-    /// Hinted handoff: delivers a hint to one of its targets. Barriers also use it.
-    Handoff { key: Key, object: Object, digest: Digest },
-    /// Acknowledges that the hint with `digest` is durable. `owner` is true if the sender owns the
-    /// key.
-    HandoffOk { key: Key, digest: Digest, owner: bool },
+    /// Hinted handoff or a barrier: offers records to one of their owners.
+    Handoff { offers: Arc<[Offer]> },
+    /// The receipt for each offered digest.
+    HandoffOk { receipts: Arc<[(Digest, Receipt)]> },
     /// Catch-up: requests a page of the partition's objects in buckets with replication factor `n`,
-    /// starting after the key `after`.
-    Sync { n: u8, after: Option<Key> },
+    /// after the key `after` and up to `until`. It is to omit those whose digests are `known`.
+    Sync {
+        n: u8,
+        requester: Incarnation,
+        after: Option<Key>,
+        until: Option<Key>,
+        known: Arc<[Digest]>,
+    },
     /// A catch-up page, in key order. The next page starts after `next`, which is `None` on the
     /// last page.
-    SyncPage { n: u8, after: Option<Key>, objects: Arc<[(Key, Object)]>, next: Option<Key> },
+    SyncPage {
+        n: u8,
+        requester: Incarnation,
+        after: Option<Key>,
+        objects: Arc<[(Key, Object)]>,
+        next: Option<Key>,
+    },
     /// Anti-entropy: requests a comparison of `sums` with the receiver's Merkle tree for
     /// replication factor `n`.
     Compare { n: u8, sums: Arc<[(Branch, Sum)]> },
@@ -117,6 +128,28 @@ pub(crate) enum Body {
     Outdated,
     /// A message about a large object, which carries only the entries that the receiver lacks.
     Delta(DeltaBody),
+}
+
+/// A version of a record that its holder offers to an owner (H4).
+#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+pub struct Offer {
+    /// The key.
+    pub key: Key,
+    /// The digest of the key and the object, by which the receipt names the offer.
+    pub digest: Digest,
+    /// The object, if the owner wants it or probably lacks it.
+    pub object: Option<Object>,
+}
+
+/// An owner's response to an [`Offer`].
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
+pub enum Receipt {
+    /// The owner's durable record includes the offered version.
+    Held,
+    /// The owner's record has another digest, so it needs the object.
+    Wanted,
+    /// The owner has no space for the object, or its view lacks the bucket.
+    Refused,
 }
 
 /// The sender of a message, and its view at the time of sending.
@@ -175,14 +208,14 @@ impl Body {
             Self::Put { key, .. }
             | Self::Get { key, .. }
             | Self::Repair { key, .. }
-            | Self::Handoff { key, .. }
-            | Self::HandoffOk { key, .. }
             | Self::Recover { key }
             | Self::RecoverOk { key, .. } => Some(key),
             Self::Delta(body) => body.key(),
             Self::Forward { asked, .. } => Some(&asked.key),
             Self::PutOk { .. }
             | Self::GetOk { .. }
+            | Self::Handoff { .. }
+            | Self::HandoffOk { .. }
             | Self::Sync { .. }
             | Self::SyncPage { .. }
             | Self::Compare { .. }
@@ -234,10 +267,10 @@ impl Body {
             Self::Put { .. }
             | Self::GetOk { .. }
             | Self::Repair { .. }
-            | Self::Handoff { .. }
             | Self::SyncPage { .. }
             | Self::KeysOk { .. }
             | Self::RecoverOk { .. } => true,
+            Self::Handoff { offers } => offers.iter().any(|offer| offer.object.is_some()),
             Self::Delta(body) => body.carries_object(),
             Self::PutOk { .. }
             | Self::Get { .. }
@@ -291,7 +324,10 @@ impl Message {
                 Some((ReplicationPath::Replicated, vec![object]))
             }
             Body::Put { object, .. } => Some((ReplicationPath::Hinted, vec![object])),
-            Body::Handoff { object, .. } => Some((ReplicationPath::HandedOff, vec![object])),
+            Body::Handoff { offers } => {
+                let objects = offers.iter().filter_map(|offer| offer.object.as_ref());
+                Some((ReplicationPath::HandedOff, objects.collect()))
+            }
             Body::Repair { object, .. } => Some((ReplicationPath::Repaired, vec![object])),
             Body::KeysOk { objects, .. } => Some((ReplicationPath::Exchanged, all_of(objects))),
             Body::SyncPage { objects, .. } => Some((ReplicationPath::CaughtUp, all_of(objects))),
@@ -346,6 +382,7 @@ impl Message {
             | Body::ForwardOk { .. } => Priority::Request,
             Body::Delta(body) => body.priority(),
             Body::Sync { .. } | Body::Keys { .. } => Priority::Page,
+            Body::Handoff { .. } if !self.body.carries_object() => Priority::Page,
             Body::Repair { .. }
             | Body::Handoff { .. }
             | Body::HandoffOk { .. }
@@ -407,18 +444,22 @@ impl fmt::Display for Message {
             Body::Get { request, key } => write!(f, "Get {key} {request}"),
             Body::GetOk { request, result } => write!(f, "GetOk {request} {result}"),
             Body::Repair { key, object } => write!(f, "Repair {key} {object}"),
-            Body::Handoff { key, object, digest } => {
-                write!(f, "Handoff {key} {object} {digest}")
+            Body::Handoff { offers } => {
+                f.write_str("Handoff")?;
+                offers.iter().try_for_each(|offer| write!(f, " {offer}"))
             }
-            Body::HandoffOk { key, digest, owner } => {
-                write!(f, "HandoffOk {key} {digest}{}", if *owner { "" } else { " not owner" })
+            Body::HandoffOk { receipts } => {
+                f.write_str("HandoffOk")?;
+                receipts.iter().try_for_each(|(digest, receipt)| write!(f, " {receipt} {digest}"))
             }
-            Body::Sync { n, after } => {
-                write!(f, "Sync {} n={n}", self.partition)?;
-                after.iter().try_for_each(|key| write!(f, " after {key}"))
+            Body::Sync { n, requester, after, until, known } => {
+                write!(f, "Sync {} n={n} for {requester}", self.partition)?;
+                after.iter().try_for_each(|key| write!(f, " after {key}"))?;
+                until.iter().try_for_each(|key| write!(f, " until {key}"))?;
+                known.iter().try_for_each(|digest| write!(f, " has {digest}"))
             }
-            Body::SyncPage { n, after, objects, next } => {
-                write!(f, "SyncPage {} n={n}", self.partition)?;
+            Body::SyncPage { n, requester, after, objects, next } => {
+                write!(f, "SyncPage {} n={n} for {requester}", self.partition)?;
                 after.iter().try_for_each(|key| write!(f, " after {key}"))?;
                 objects.iter().try_for_each(|(key, object)| write!(f, " {key} {object}"))?;
                 f.write_str(if next.is_none() { ", all" } else { "" })
@@ -487,6 +528,24 @@ fn write_items(
     write!(f, "Reap {partition}")?;
     items.iter().try_for_each(|item| write!(f, " {item}"))?;
     floor.iter().try_for_each(|floor| write!(f, " up to {floor}"))
+}
+
+impl fmt::Display for Offer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.key.fmt(f)?;
+        self.object.iter().try_for_each(|object| write!(f, " {object}"))?;
+        write!(f, " {}", self.digest)
+    }
+}
+
+impl fmt::Display for Receipt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Held => "holds",
+            Self::Wanted => "wants",
+            Self::Refused => "refuses",
+        })
+    }
 }
 
 impl fmt::Display for ReadResult {

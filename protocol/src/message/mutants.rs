@@ -7,6 +7,8 @@
 //! Read repair, anti-entropy and catch-up have no such mutant: their data also arrives by other
 //! paths, so the omission would only delay convergence.
 
+use alloc::sync::Arc;
+
 use super::Body;
 use crate::{
     id::AddId,
@@ -25,10 +27,12 @@ impl Body {
         {
             *object = object.reaped(all, &[]);
         }
-        if let Self::Handoff { object, .. } = &mut self
+        if let Self::Handoff { offers } = &mut self
             && rules.mutant(Mutant::HintWithoutCancelled)
         {
-            *object = object.reaped(all, &[]);
+            let objects =
+                Arc::make_mut(offers).iter_mut().filter_map(|offer| offer.object.as_mut());
+            objects.for_each(|object| *object = object.reaped(all, &[]));
         }
         self
     }

@@ -1,7 +1,9 @@
 //! Replica synchronisation and garbage collection: the background work that makes the store
 //! eventually consistent (paper §4.6 and §4.7).
 //!
-//! * `hints.rs` and `hint_targets.rs`: hinted handoff from fallbacks and former owners.
+//! * `hints.rs`, `hint_targets.rs` and `hint_index.rs`: hinted handoff from fallbacks and former
+//!   owners.
+//! * `transfer.rs`: digest offers and flow control, for hinted handoff and barriers.
 //! * `anti_entropy/`: Merkle-tree exchange between owners.
 //! * `barrier/`: replication of all earlier writes, on request.
 //! * `catch_up.rs`: data transfer to new owners during a layout change.
@@ -18,8 +20,10 @@ pub(crate) mod barrier;
 pub(crate) mod catch_up;
 pub(crate) mod copies;
 pub(crate) mod corruption;
+pub(crate) mod hint_index;
 pub(crate) mod hint_targets;
 pub(crate) mod hints;
 pub(crate) mod pages;
 pub(crate) mod purge;
 pub(crate) mod reaping;
+pub(crate) mod transfer;

@@ -39,6 +39,53 @@ impl PageLimit {
     pub(crate) fn new(config: &Config, records: usize) -> Self {
         Self { records, bytes: config.page_bytes }
     }
+
+    /// Deducts one record of this size.
+    pub(crate) fn deduct(&mut self, bytes: usize) {
+        self.records = self.records.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(bytes);
+    }
+
+    /// Returns whether deductions have used the limit up.
+    pub(crate) fn is_reached(self) -> bool {
+        self.records == 0 || self.bytes == 0
+    }
+}
+
+/// The backoff of a transfer: each timeout doubles the next one, and halves the data in flight.
+/// Only several responses undo that, or else every other page on a slow link would time out.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub(crate) struct Backoff {
+    /// The number of responses until the backoff is over.
+    penalty: u8,
+}
+
+impl Backoff {
+    const RESPONSES_PER_DOUBLING: u8 = 8;
+
+    /// Records a timeout.
+    pub(crate) fn raise(&mut self, max_doublings: u8) {
+        let max = max_doublings.saturating_mul(Self::RESPONSES_PER_DOUBLING);
+        self.penalty = self.penalty.saturating_add(Self::RESPONSES_PER_DOUBLING).min(max);
+    }
+
+    /// Records a response.
+    pub(crate) fn relax(&mut self) {
+        self.penalty = self.penalty.saturating_sub(1);
+    }
+
+    pub(crate) fn stretch(self, timeout_ms: u32) -> u32 {
+        timeout_ms.saturating_mul(1 << self.doublings())
+    }
+
+    /// Returns how much of `in_flight` is allowed, and at least 1.
+    pub(crate) fn shrink(self, in_flight: usize) -> usize {
+        (in_flight >> self.doublings()).max(1)
+    }
+
+    fn doublings(self) -> u8 {
+        self.penalty.div_ceil(Self::RESPONSES_PER_DOUBLING)
+    }
 }
 
 /// A page of stored records.

@@ -331,7 +331,7 @@ mod tests {
     use super::*;
 
     fn report(view: ViewSeen) -> NodeReport {
-        let busy = ShardSeen { pending: 9, unsynced: 9, handed_over: 9, ..ShardSeen::default() };
+        let busy = ShardSeen { pending: 9, unsynced: 9, hints: 9, ..ShardSeen::default() };
         let members = Members { view: Some(view), shards: vec![busy], ..Members::default() };
         NodeReport { row: MemberStatus::default(), members: Ok(members) }
     }

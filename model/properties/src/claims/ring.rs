@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cartwheel_protocol::{
-    Content, Input, Message, id::NodeId, key::Partition, layout::Layout, view::View,
+    Content, Input, Message, Offer, id::NodeId, key::Partition, layout::Layout, view::View,
 };
 
 use super::require;
@@ -90,7 +90,7 @@ pub(super) fn check_route(
 ) -> Result<(), Violation> {
     let (key, slot) = match message.content() {
         Some(Content::Write { key, slot, .. }) => (key, Some(slot)),
-        Some(Content::Hint { key, .. } | Content::Read(key)) => (key, None),
+        Some(Content::Offers([Offer { key, .. }, ..]) | Content::Read(key)) => (key, None),
         Some(_) | None => return Ok(()),
     };
     let partition = view.partitions().of(key);

@@ -1,7 +1,7 @@
 //! The claims that one step of a shard makes about its own storage.
 
 use cartwheel_protocol::{
-    Carried, Content, Effect, Input, Message, Report, SyncToken,
+    Carried, Content, Effect, Input, Message, Offer, Receipt, Report, SyncToken,
     bucket::{Bucket, Conflict, Spread},
     id::{AddId, NodeId},
     key::{Key, Partition, RecordKey},
@@ -79,10 +79,15 @@ impl<S: Storage> Step<'_, S> {
                     Some(Content::Write { .. } | Content::Read(_)) => {
                         exercised |= PlacementIsAgreed
                     }
-                    Some(Content::WriteHeld { .. } | Content::HintHeld { .. }) => {
+                    Some(Content::WriteHeld { .. } | Content::Receipts(_)) => {
                         exercised |= AcknowledgementsAreTrue;
                     }
-                    Some(Content::Hint { .. } | Content::Copy(_) | Content::Page { .. }) => {
+                    Some(
+                        Content::Offers(_)
+                        | Content::Copy(_)
+                        | Content::Known(_)
+                        | Content::Page { .. },
+                    ) => {
                         exercised |= AnswersAreTrue;
                     }
                     None => {}
@@ -134,19 +139,51 @@ impl<S: Storage> Step<'_, S> {
                 require(request == asked && slot == wanted, AcknowledgementsAreTrue, mismatch)?;
                 self.check_held(message, &place(key), carried, Some(slot), read_record)
             }
-            (Content::HintHeld { key, digest, owner }, received) => {
-                let Some(Content::Hint { object, .. }) = received else {
+            (Content::Receipts(receipts), received) => {
+                let Some(Content::Offers(offers)) = received else {
                     return require(false, AcknowledgementsAreTrue, mismatch);
                 };
-                require(digest == object.digest(key), AcknowledgementsAreTrue, mismatch)?;
-                let key = place(key);
-                require(!owner || self.owns(&key), AcknowledgementsAreTrue, || {
-                    format!("{node} sends {message} as an owner, but does not own the key")
-                })?;
-                self.check_held(message, &key, object.into(), None, read_record)
+                let mut held = receipts.iter().filter(|(_, receipt)| *receipt == Receipt::Held);
+                held.try_for_each(|(digest, _)| {
+                    let Some(offer) = offers.iter().find(|offer| offer.digest == *digest) else {
+                        return require(false, AcknowledgementsAreTrue, mismatch);
+                    };
+                    let key = place(&offer.key);
+                    if let Some(object) = &offer.object {
+                        require(
+                            *digest == object.digest(&key.key),
+                            AcknowledgementsAreTrue,
+                            mismatch,
+                        )?;
+                        return self.check_held(message, &key, object.into(), None, read_record);
+                    }
+                    let stored = read_record(&key);
+                    let is_equal = object_of(&stored).digest(&key.key) == *digest;
+                    require(is_equal, AcknowledgementsAreTrue, || {
+                        format!("{node} acknowledges with {message}, and its record is {stored}")
+                    })
+                })
             }
-            (Content::Hint { key, object, .. }, _) => {
-                self.check_copy(message, &place(key), Some(object.into()))
+            (Content::Offers(offers), _) => {
+                let is_true = |Offer { key, digest, object }: &Offer| {
+                    object.as_ref().is_none_or(|object| object.digest(key) == *digest)
+                };
+                require(offers.iter().all(is_true), AnswersAreTrue, || {
+                    format!("{node} sends {message}, in which an object has another digest")
+                })
+            }
+            (Content::Known(known), _) => {
+                let mut unmatched = known.to_vec();
+                for (key, stored) in records_after(self.storage, partition, None) {
+                    if unmatched.is_empty() {
+                        break;
+                    }
+                    let digest = object_of(&stored).digest(&key.key);
+                    unmatched.retain(|known| *known != digest);
+                }
+                require(unmatched.is_empty(), AnswersAreTrue, || {
+                    format!("{node} sends {message}, and has no record with one of the digests")
+                })
             }
             (Content::Copy(copy), Some(Content::Read(key))) => {
                 let key = place(key);
@@ -236,8 +273,8 @@ impl<S: Storage> Step<'_, S> {
         })
     }
 
-    /// Checks that a catch-up page contains every record in its range, and that none of them is
-    /// corrupt (rules L3, W1).
+    /// Checks that a catch-up page contains every record in its range that the requester does not
+    /// know, and that none of them is corrupt (rules L3, W1).
     fn check_page(
         &self,
         message: &Message,
@@ -246,12 +283,16 @@ impl<S: Storage> Step<'_, S> {
         until: Option<&Key>,
         objects: &[(Key, Object)],
     ) -> Result<(), Violation> {
+        let known = if let Some(Content::Known(known)) = self.received() { known } else { &[] };
         let in_range = records_after(self.storage, message.partition(), after)
             .take_while(|(key, _)| until.is_none_or(|until| key.key <= *until));
         let has_n = |key: &Key| self.view.bucket(&key.bucket).is_some_and(|bucket| bucket.n == n);
         for (RecordKey { key, .. }, stored) in in_range.filter(|(key, _)| has_n(&key.key)) {
             let sent = objects.iter().find(|(sent, _)| *sent == key).map(|(_, object)| object);
-            let is_sent = !is_corrupt(&stored) && sent == Some(&object_of(&stored));
+            let object = object_of(&stored);
+            let is_known = || known.contains(&object.digest(&key));
+            let is_sent =
+                !is_corrupt(&stored) && sent.map_or_else(is_known, |sent| *sent == object);
             require(is_sent, AnswersAreTrue, || {
                 format!("{} sends {message}, and its record of {key} is {stored}", self.node)
             })?;

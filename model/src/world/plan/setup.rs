@@ -97,7 +97,7 @@ impl Setup {
         config.anti_entropy_every_ms = u32::from(plan.trees);
         config.anti_entropy_batch = 1;
         config.anti_entropy_skips_equal = plan.skips_equal;
-        config.anti_entropy_doublings = 0;
+        config.page_doublings = 0;
         config.retransmit_doublings = 0;
         config.tree_rescan_every_ms = 0;
         config.tree_depth = 1;

@@ -159,10 +159,8 @@ pub struct ShardSeen {
     pub unsynced: u64,
     /// The number of partitions still to be fetched, counted once per replication factor.
     pub catching_up: u64,
-    /// The number of completed hinted handoff passes.
-    pub passes: u64,
-    /// The number of hints that the last pass sent.
-    pub handed_over: u64,
+    /// Whether `hints` may be wrong, because partitions are yet to be counted.
+    pub is_counting_hints: bool,
     /// The number of hints that the shard owes: one per record and owner that lacks it.
     pub hints: u64,
     /// The number of partitions to scan before all Merkle trees are built.

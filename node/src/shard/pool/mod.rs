@@ -165,7 +165,7 @@ impl Inboxes {
                 replica: Replica::new(common.id, common.incarnation, common.core.clone())
                     .of_shard(id.0, config.shards)
                     .with_trees(&common.trees),
-                storage: ShardStorage::new(common.id, overlay, id, config.shards, corrupt)
+                storage: ShardStorage::new(overlay, id, config.shards, corrupt)
                     .with_cache((config.record_cache_mib() << 20) / u64::from(config.shards))
                     .with_key_trace(trace),
                 receiver,

@@ -11,7 +11,7 @@ use crate::{
         view::{ViewBump, ViewId},
     },
     merkle::{Branch, KeptTrees, Sum, Tree, TreeId},
-    message::{Body, DeltaBody, Message, ReadResult},
+    message::{Body, DeltaBody, Message, Offer, ReadResult, Receipt},
     record::{HintTargets, Record},
     requests::request::{Operation, Refusal, Request, Response},
     versions::{
@@ -170,6 +170,9 @@ pub(super) fn messages() -> Vec<(&'static str, Message)> {
     let copies: Arc<[(Key, Object)]> = [(next.clone(), cart())].into();
     let asked = requests()[2].1.clone();
     let response = responses()[0].1.clone();
+    let offer = |object| Offer { key: key.clone(), digest, object };
+    let receipts = [Receipt::Held, Receipt::Wanted, Receipt::Refused].map(|of| (digest, of));
+    let requester = request.coordinator;
     let bodies = [
         ("put", Body::Put { request, slot, key: key.clone(), object: object.clone() }),
         ("put ok", Body::PutOk { request, slot }),
@@ -178,14 +181,26 @@ pub(super) fn messages() -> Vec<(&'static str, Message)> {
         ("get ok found", Body::GetOk { request, result: ReadResult::Found(object.clone()) }),
         ("get ok damaged", Body::GetOk { request, result: ReadResult::Corrupt }),
         ("repair", Body::Repair { key: key.clone(), object: object.clone() }),
-        ("handoff", Body::Handoff { key: key.clone(), object, digest }),
-        ("handoff ok", Body::HandoffOk { key: key.clone(), digest, owner: true }),
+        ("handoff", Body::Handoff { offers: [offer(Some(object)), offer(None)].into() }),
+        ("handoff ok", Body::HandoffOk { receipts: receipts.into() }),
         ("recover", Body::Recover { key: key.clone() }),
         ("recover ok", Body::RecoverOk { key, object: cart(), corrupt: true }),
-        ("sync", Body::Sync { n: 3, after: None }),
-        ("sync on", Body::Sync { n: 5, after: Some(next.clone()) }),
-        ("sync page", Body::SyncPage { n: 3, after, objects: copies, next: Some(next) }),
-        ("sync page last", Body::SyncPage { n: 5, after: None, objects: [].into(), next: None }),
+        ("sync", Body::Sync { n: 3, requester, after: None, until: None, known: [].into() }),
+        (
+            "sync on",
+            Body::Sync {
+                n: 5,
+                requester,
+                after: after.clone(),
+                until: Some(next.clone()),
+                known: [digest].into(),
+            },
+        ),
+        ("sync page", Body::SyncPage { n: 3, requester, after, objects: copies, next: Some(next) }),
+        (
+            "sync page last",
+            Body::SyncPage { n: 5, requester, after: None, objects: [].into(), next: None },
+        ),
         ("forward", Body::Forward { request, asked }),
         ("forward ok", Body::ForwardOk { request, response }),
     ];

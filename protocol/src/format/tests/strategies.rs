@@ -18,7 +18,7 @@ use crate::{
         view::{ViewBump, ViewId},
     },
     merkle::{Branch, MAX_DEPTH, Sum},
-    message::{Body, DeltaBody, Message, ReadResult},
+    message::{Body, DeltaBody, Message, Offer, ReadResult, Receipt},
     record::{HintTargets, Record},
     requests::request::{Operation, Request, Response},
     versions::{
@@ -236,6 +236,9 @@ fn any_body() -> impl Strategy<Value = Body> {
     ]
     .boxed();
     let digest = any::<u128>().prop_map(Digest).boxed();
+    let offer = (key.clone(), digest.clone(), option::of(object.clone()))
+        .prop_map(|(key, digest, object)| Offer { key, digest, object });
+    let receipt = proptest::sample::select(&[Receipt::Held, Receipt::Wanted, Receipt::Refused]);
     prop_oneof![
         (id.clone(), node, key.clone(), object.clone()).prop_map(|(request, slot, key, object)| {
             Body::Put { request, slot: NodeId(slot), key, object }
@@ -244,13 +247,8 @@ fn any_body() -> impl Strategy<Value = Body> {
         (id.clone(), key.clone()).prop_map(|(request, key)| Body::Get { request, key }),
         (id.clone(), result).prop_map(|(request, result)| Body::GetOk { request, result }),
         (key.clone(), object.clone()).prop_map(|(key, object)| Body::Repair { key, object }),
-        (key.clone(), object.clone(), digest.clone())
-            .prop_map(|(key, object, digest)| Body::Handoff { key, object, digest }),
-        (key.clone(), digest, any::<bool>()).prop_map(|(key, digest, owner)| Body::HandoffOk {
-            key,
-            digest,
-            owner
-        }),
+        vec_of(offer, 0..3).prop_map(|offers| Body::Handoff { offers: offers.into() }),
+        vec_of((digest, receipt), 0..3).prop_map(|all| Body::HandoffOk { receipts: all.into() }),
         key.clone().prop_map(|key| Body::Recover { key }),
         (key, object, any::<bool>()).prop_map(|(key, object, corrupt)| Body::RecoverOk {
             key,

@@ -100,8 +100,7 @@ impl AntiEntropy {
         if let Some(Exchange { pair, found, stage: Stage::Keys { after, .. }, .. }) = &self.open {
             let resume = |after| ResumePoint { pair: *pair, after, found: *found };
             self.resume = after.clone().map(resume);
-            self.backoff_exponent =
-                env.config.anti_entropy_doublings.min(self.backoff_exponent + 1);
+            self.backoff_exponent = env.config.page_doublings.min(self.backoff_exponent + 1);
         }
         let expired = core::mem::take(&mut self.sent).into_keys();
         let expired = expired.chain(self.open.take().map(|exchange| exchange.pair));

@@ -1,6 +1,6 @@
 //! One pass of a barrier: a shard pushes its records to their owners, one batch at a time.
 //!
-//! A record is pushed as a handoff, which the owner acknowledges after its fsync. An owner skips
+//! A record is pushed as an offer, which the owner acknowledges after its fsync. An owner skips
 //! the branches of its Merkle tree that equal the other owner's. Anti-entropy's own exchanges would
 //! prove nothing: they skip pairs that were equal once, their pushes are not acknowledged, and a
 //! delayed response looks like a new one. A pass therefore compares a nonce in place of a branch's
@@ -18,7 +18,10 @@ use crate::{
     message::{Body, Sender},
     record::{Storage, Stored},
     records,
-    repair::{anti_entropy, hint_targets, pages},
+    repair::{
+        anti_entropy, hint_targets, pages,
+        transfer::{Transfers, Version},
+    },
     rules::Mutant,
     step::{Effect, SyncToken, Timer},
     versions::object::Digest,
@@ -49,7 +52,7 @@ enum Task {
     Compare { to: NodeId, tree: TreeId, branch: Branch },
     /// Reads a page of the keys under a branch, for the owner `to` or else for their hint targets.
     Scan { to: Option<NodeId>, tree: TreeId, branch: Branch, after: Option<Key> },
-    /// Sends the current version of a record to an owner.
+    /// Offers the current version of a record to an owner.
     Push { to: NodeId, key: RecordKey },
 }
 
@@ -68,12 +71,17 @@ impl Pass {
     }
 
     /// Handles the timer: runs the next batch, beginning with the tasks that got no response.
-    pub(crate) fn run_batch<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+    pub(crate) fn run_batch<S: Storage>(
+        &mut self,
+        env: &mut Env<'_, S>,
+        transfers: &mut Transfers,
+    ) {
         if !self.awaited.is_empty() {
             self.timeouts = self.timeouts.saturating_add(1);
             self.tasks.extend(core::mem::take(&mut self.awaited).into_keys());
         }
         self.bytes = 0;
+        let mut offers = BTreeMap::<NodeId, Vec<_>>::new();
         for _ in 0..env.config.anti_entropy_batch {
             let Some(task) = self.tasks.pop() else { break };
             match task {
@@ -85,17 +93,39 @@ impl Pass {
                 Task::Scan { to, tree, branch, after } => {
                     self.scan(env, to, tree, branch, after.as_ref());
                 }
-                Task::Push { to, key } => self.push(env, to, key),
+                Task::Push { to, key } => {
+                    if let Some(version) = self.push(env, to, &key) {
+                        offers.entry(to).or_default().push((key, version));
+                    }
+                }
             }
             if self.bytes >= env.config.page_bytes {
                 break;
             }
+        }
+        for (to, records) in offers {
+            let count = records.len();
+            let eager = |(key, version): (_, Version)| (key, version.eager_among(env, count));
+            let records = records.into_iter().map(eager).collect();
+            transfers.offer(env, to, records);
         }
         if !self.awaited.is_empty() {
             let factor = 1 << self.timeouts.min(env.config.retransmit_doublings);
             env.set_timer(Timer::Barrier, env.config.catch_up_retry_ms.saturating_mul(factor));
         }
         self.maybe_end_batch(env);
+    }
+
+    /// Pushes the awaited records again, because a view bump has discarded their offers.
+    pub(crate) fn repeat_offers<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+        let is_push = |(task, _): &(Task, _)| matches!(task, Task::Push { .. });
+        let (pushes, rest): (BTreeMap<_, _>, _) =
+            core::mem::take(&mut self.awaited).into_iter().partition(is_push);
+        self.awaited = rest;
+        if !pushes.is_empty() {
+            self.tasks.extend(pushes.into_keys());
+            self.maybe_end_batch(env);
+        }
     }
 
     /// Handles the response to a comparison, if it is one of this pass.
@@ -124,7 +154,7 @@ impl Pass {
         self.maybe_end_batch(env);
     }
 
-    /// Handles a handoff acknowledgement. It counts even if the record has been written since.
+    /// Handles the acknowledgement of an offer. It counts even if the record has been written since.
     pub(crate) fn acknowledged<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
@@ -175,16 +205,20 @@ impl Pass {
         }
     }
 
-    /// Sends a record, unless it has been handed off or reaped since the scan.
-    fn push<S: Storage>(&mut self, env: &mut Env<'_, S>, to: NodeId, key: RecordKey) {
-        let Stored::Found(record) = records::read(env, &key) else { return };
-        let object = record.object;
-        let digest = object.digest(&key.key);
-        self.bytes += object.size_hint();
-        env.send(to, key.partition, Body::Handoff { key: key.key.clone(), object, digest });
+    /// Returns the version to offer, unless the record has been handed off or reaped since the scan.
+    fn push<S: Storage>(
+        &mut self,
+        env: &mut Env<'_, S>,
+        to: NodeId,
+        key: &RecordKey,
+    ) -> Option<Version> {
+        let Stored::Found(record) = records::read(env, key) else { return None };
+        let version = Version::new(key, record.object);
+        self.bytes += version.object.size_hint();
         if !env.mutant(Mutant::BarrierIgnoresAcks) {
-            self.awaited.insert(Task::Push { to, key }, Some(digest));
+            self.awaited.insert(Task::Push { to, key: key.clone() }, Some(version.digest));
         }
+        Some(version)
     }
 
     /// Schedules the next batch, or the final fsync, unless a response is outstanding.

@@ -1,0 +1,302 @@
+//! Transfers: a shard pushes records to their owners, digests first and under flow control (rule
+//! H4). Hinted handoff, draining and barriers all send through here.
+//!
+//! The holder *offers* keys with their digests, and the owner sends a *receipt* for each digest. It
+//! holds the object, wants it, or refuses it. An equal digest means that a merge would change
+//! nothing, so it is acknowledged like a merge, after the fsync (D1). A wanted object follows in a
+//! second offer. The first may include it, which saves a round trip if the owner lacks it.
+//!
+//! Each peer has a window of offers that await a receipt. A retransmission carries only digests.
+//! It arrives behind the objects that a slow link is still delivering, so these are not requested
+//! again. Neither side stores any progress: after a restart, the digests are compared again.
+
+use alloc::{collections::BTreeMap, vec::Vec};
+use core::time::Duration;
+
+use crate::{
+    admission,
+    env::Env,
+    id::NodeId,
+    key::{Partition, RecordKey},
+    latency::Access,
+    message::{Body, Offer, Receipt},
+    record::{Storage, Stored},
+    records::{self, Merged},
+    repair::pages::Backoff,
+    rules::Mutant,
+    step::Timer,
+    versions::object::{Digest, Object},
+};
+
+/// A shard's windows. A peer has one only while offers are outstanding or it is backed off.
+#[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub(crate) struct Transfers {
+    windows: BTreeMap<NodeId, Window>,
+}
+
+/// The offers that await a receipt from one peer.
+#[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+struct Window {
+    pending: BTreeMap<RecordKey, Version>,
+    /// The total size of the pending objects.
+    bytes: usize,
+    backoff: Backoff,
+    /// Whether the peer is suspected, has timed out or refuses. Hinted handoff then goes on without
+    /// it (H2).
+    is_stalled: bool,
+}
+
+/// The version of a record that is offered. Later writes do not replace it, so that the transfer of
+/// a hot key finishes.
+#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub(crate) struct Version {
+    pub(crate) object: Object,
+    pub(crate) digest: Digest,
+    /// Whether the latest offer included the object.
+    is_sent: bool,
+}
+
+/// An offer that its receiver holds durably or has refused.
+pub(crate) struct Ended {
+    pub(crate) key: RecordKey,
+    pub(crate) version: Version,
+    pub(crate) is_held: bool,
+}
+
+/// A window times out after this many expected response times without a receipt.
+const TIMEOUT_ROUND_TRIPS: u32 = 4;
+
+impl Version {
+    pub(crate) fn new(key: &RecordKey, object: Object) -> Self {
+        Self { digest: object.digest(&key.key), object, is_sent: false }
+    }
+
+    /// Includes the object in the first offer, if `count` such objects are little data.
+    #[must_use]
+    pub(crate) fn eager_among<S>(self, env: &Env<'_, S>, count: usize) -> Self {
+        let is_sent = self.object.size_hint().saturating_mul(count) <= env.config.eager_bytes;
+        Self { is_sent, ..self }
+    }
+
+    fn offer(&self, key: &RecordKey) -> (Partition, Offer) {
+        let object = self.is_sent.then(|| self.object.clone());
+        (key.partition, Offer { key: key.key.clone(), digest: self.digest, object })
+    }
+}
+
+impl Transfers {
+    /// Forgets all offers in a new view. After a reap round, their objects could resurrect deleted
+    /// data (T1).
+    pub(crate) fn clear<S>(&mut self, env: &mut Env<'_, S>) {
+        if env.mutant(Mutant::OfferOutlivesView) {
+            return;
+        }
+        for peer in core::mem::take(&mut self.windows).into_keys() {
+            env.cancel_timer(Timer::Transfer(peer));
+        }
+    }
+
+    /// Returns how many more bytes the peer's window takes, or `None` if the peer is stalled. It
+    /// takes none until half of it is free, so that pages do not become ever smaller.
+    pub(crate) fn room<S>(&self, env: &Env<'_, S>, peer: NodeId) -> Option<usize> {
+        if env.mutant(Mutant::DeadOwnerBlocksHints)
+            && self.windows.values().any(|window| window.is_stalled)
+        {
+            return None;
+        }
+        let Some(window) = self.windows.get(&peer) else { return Some(env.config.page_bytes) };
+        let size = window.backoff.shrink(env.config.page_bytes);
+        let room = if window.bytes <= size / 2 { size - window.bytes } else { 0 };
+        (!window.is_stalled).then_some(room)
+    }
+
+    /// Returns whether an offer of the key awaits the peer's receipt.
+    pub(crate) fn is_pending(&self, peer: NodeId, key: &RecordKey) -> bool {
+        self.windows.get(&peer).is_some_and(|window| window.pending.contains_key(key))
+    }
+
+    /// Returns whether a receipt for the key is expected soon, from a peer that is not stalled.
+    pub(crate) fn expects_receipt(&self, key: &RecordKey) -> bool {
+        self.windows.values().any(|window| !window.is_stalled && window.pending.contains_key(key))
+    }
+
+    /// Offers records to a peer, except for versions that are pending already. The caller bounds
+    /// their size.
+    pub(crate) fn offer<S>(
+        &mut self,
+        env: &mut Env<'_, S>,
+        to: NodeId,
+        records: Vec<(RecordKey, Version)>,
+    ) {
+        let window = self.windows.entry(to).or_default();
+        if window.pending.is_empty() {
+            window.set_timer(env, to);
+        }
+        window.is_stalled |= env.is_suspected(to);
+        let mut offers = Vec::new();
+        for (key, version) in records {
+            if window.pending.get(&key).is_none_or(|pending| pending.digest != version.digest) {
+                offers.push(version.offer(&key));
+                window.remove(&key);
+                window.bytes += version.object.size_hint();
+                window.pending.insert(key, version);
+            }
+        }
+        send(env, to, offers);
+    }
+
+    /// Handles a peer's receipts: sends the wanted objects, and returns the offers that have ended.
+    pub(crate) fn receive_receipts<S>(
+        &mut self,
+        env: &mut Env<'_, S>,
+        from: NodeId,
+        partition: Partition,
+        receipts: &[(Digest, Receipt)],
+    ) -> Vec<Ended> {
+        let Some(window) = self.windows.get_mut(&from) else { return Vec::new() };
+        let receipts: BTreeMap<Digest, Receipt> = receipts.iter().copied().collect();
+        let mut wanted = Vec::new();
+        let mut answered = Vec::new();
+        let pending = window.pending.range_mut(RecordKey::start_of(partition)..);
+        for (key, version) in pending.take_while(|(key, _)| key.partition == partition) {
+            match receipts.get(&version.digest) {
+                Some(Receipt::Wanted) if !version.is_sent => {
+                    version.is_sent = true;
+                    wanted.push(version.offer(key));
+                }
+                Some(Receipt::Wanted) | None => {}
+                Some(Receipt::Held) => answered.push((key.clone(), true)),
+                Some(Receipt::Refused) => answered.push((key.clone(), false)),
+            }
+        }
+        if wanted.is_empty() && answered.is_empty() {
+            return Vec::new();
+        }
+        window.is_stalled = wanted.is_empty() && answered.iter().all(|(_, is_held)| !is_held);
+        window.backoff.relax();
+        send(env, from, wanted);
+        let end = |(key, is_held)| Some(Ended { version: window.remove(&key)?, key, is_held });
+        let ended = answered.into_iter().filter_map(end).collect();
+        if window.is_stalled || !window.pending.is_empty() {
+            window.set_timer(env, from);
+        } else {
+            env.cancel_timer(Timer::Transfer(from));
+            self.forget_if_unused(from);
+        }
+        ended
+    }
+
+    /// Handles a peer's timer: offers the pending digests again, or ends the pause after a refusal.
+    pub(crate) fn timeout<S>(&mut self, env: &mut Env<'_, S>, peer: NodeId) {
+        let Some(window) = self.windows.get_mut(&peer) else { return };
+        window.backoff.raise(env.config.retransmit_doublings);
+        self.retransmit(env, peer);
+    }
+
+    /// Retransmits without delay to a stalled peer that has recovered, unless objects are on their
+    /// way to it.
+    pub(crate) fn resume<S>(&mut self, env: &mut Env<'_, S>, peer: NodeId) {
+        let Some(window) = self.windows.get_mut(&peer) else { return };
+        if window.is_stalled && window.pending.values().all(|version| !version.is_sent) {
+            window.backoff = Backoff::default();
+            self.retransmit(env, peer);
+        }
+    }
+
+    fn retransmit<S>(&mut self, env: &mut Env<'_, S>, peer: NodeId) {
+        let Some(window) = self.windows.get_mut(&peer) else { return };
+        window.is_stalled = !window.pending.is_empty();
+        if !window.is_stalled {
+            env.cancel_timer(Timer::Transfer(peer));
+            return self.forget_if_unused(peer);
+        }
+        if env.mutant(Mutant::HintSentOnce) {
+            return;
+        }
+        let offers = window.pending.iter_mut().map(|(key, version)| {
+            version.is_sent = env.mutant(Mutant::TimeoutResendsObjects);
+            version.offer(key)
+        });
+        let offers = offers.collect();
+        send(env, peer, offers);
+        window.set_timer(env, peer);
+    }
+
+    fn forget_if_unused(&mut self, peer: NodeId) {
+        if self.windows.get(&peer) == Some(&Window::default()) {
+            self.windows.remove(&peer);
+        }
+    }
+}
+
+impl Window {
+    fn remove(&mut self, key: &RecordKey) -> Option<Version> {
+        let version = self.pending.remove(key)?;
+        self.bytes -= version.object.size_hint();
+        Some(version)
+    }
+
+    fn set_timer<S>(&self, env: &mut Env<'_, S>, peer: NodeId) {
+        let measured = env.latency(peer, Access::Write) * TIMEOUT_ROUND_TRIPS;
+        let timeout = measured.max(Duration::from_millis(env.config.catch_up_retry_ms.into()));
+        env.set_timer(Timer::Transfer(peer), self.backoff.stretch(timeout.as_millis() as u32));
+    }
+}
+
+/// Sends offers, in one message per run of the same partition.
+fn send<S>(env: &mut Env<'_, S>, to: NodeId, offers: Vec<(Partition, Offer)>) {
+    let mut offers = offers.into_iter().peekable();
+    while let Some(&(partition, _)) = offers.peek() {
+        let run = core::iter::from_fn(|| offers.next_if(|(of, _)| *of == partition));
+        env.send(to, partition, Body::Handoff { offers: run.map(|(_, offer)| offer).collect() });
+    }
+}
+
+/// Answers a peer's offers. If it acknowledges any, the response waits for the fsync (D1).
+pub(crate) fn receive_offers<S: Storage>(
+    env: &mut Env<'_, S>,
+    from: NodeId,
+    partition: Partition,
+    offers: &[Offer],
+) {
+    let mut changed = false;
+    let mut receipts = Vec::with_capacity(offers.len());
+    for Offer { key, digest, object } in offers {
+        let key = RecordKey { partition, key: key.clone() };
+        let receipt = match object {
+            _ if !admission::accepts_offer(env, &key) => Receipt::Refused,
+            None => compare(env, &key, *digest),
+            Some(object) => match records::merge(env, &key, object, None) {
+                Merged::Held { changed: has_changed } => {
+                    changed |= has_changed;
+                    Receipt::Held
+                }
+                Merged::NoSpace if env.mutant(Mutant::UnstoredHintAcked) => Receipt::Held,
+                Merged::NoSpace | Merged::UnknownBucket => Receipt::Refused,
+            },
+        };
+        receipts.push((*digest, receipt));
+    }
+    let skips_sync =
+        env.mutant(Mutant::DigestAckedAtOnce) && offers.iter().all(|offer| offer.object.is_none());
+    let acknowledges = receipts.iter().any(|(_, receipt)| *receipt == Receipt::Held);
+    let body = Body::HandoffOk { receipts: receipts.into() };
+    if acknowledges && !skips_sync {
+        env.acknowledge(from, env.message(partition, body), changed);
+    } else {
+        env.send(from, partition, body);
+    }
+}
+
+/// Compares an offered digest with the record. The Merkle tree would not do, because it still
+/// covers a record whose corruption no read has found (W1).
+fn compare<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey, digest: Digest) -> Receipt {
+    match records::read(env, key) {
+        Stored::Found(record)
+            if record.object.digest(&key.key) == digest || env.mutant(Mutant::AnyDigestIsHeld) =>
+        {
+            Receipt::Held
+        }
+        Stored::Found(_) | Stored::Absent | Stored::Corrupt => Receipt::Wanted,
+    }
+}
