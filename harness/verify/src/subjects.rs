@@ -35,6 +35,7 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
     (
         &["quorums", "hinted-handoff"],
         &[
+            "src/requests/availability.rs",
             "src/requests/get.rs",
             "src/requests/in_flight",
             "src/requests/mod.rs",

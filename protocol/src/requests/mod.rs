@@ -4,8 +4,10 @@
 //! (`validate.rs`) and either forwards it to an owner (`forward.rs`) or coordinates it. The
 //! coordinator applies a write to its own replica (`coordinate.rs`) and tracks the request
 //! (`in_flight/`) until the read or write quorum is reached (`get.rs`, `put.rs`). [`retry`] is the
-//! client's retry loop, and [`stall`] lets it avoid a node whose disk hangs.
+//! client's retry loop, and [`stall`] lets it avoid a node whose disk hangs. [`availability`]
+//! predicts which quorums a node misses while it cannot reach some peers.
 
+pub mod availability;
 pub mod limits;
 pub mod request;
 pub mod retry;

@@ -4,6 +4,7 @@ use crate::{
     bucket::{Bucket, Kind},
     config::Config,
     key::RecordKey,
+    latency::Access,
     requests::{
         limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
         request::{Operation, Refusal, Request},
@@ -114,17 +115,23 @@ pub fn check_addition(addition: &Addition) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// Returns the quorum of a request that does not specify one.
+pub(crate) fn default_quorum(bucket: &Bucket, access: Access, strict: bool) -> u8 {
+    let (default, least) = default_and_strict(bucket, access);
+    if strict { default.max(least) } else { default }
+}
+
+fn default_and_strict(bucket: &Bucket, access: Access) -> (u8, u8) {
+    match access {
+        Access::Read => (bucket.r, bucket.strict_r),
+        Access::Write => (bucket.w, bucket.strict_w),
+    }
+}
+
 fn check_quorum(request: &Request, bucket: &Bucket) -> Result<u8, Refusal> {
-    let (default, least) = if request.operation.is_read() {
-        (bucket.r, bucket.strict_r)
-    } else {
-        (bucket.w, bucket.strict_w)
-    };
-    let asked = match request.quorum {
-        Some(asked) => asked,
-        None if request.strict => default.max(least),
-        None => default,
-    };
+    let access = Access::of(&request.operation);
+    let (_, least) = default_and_strict(bucket, access);
+    let asked = request.quorum.unwrap_or_else(|| default_quorum(bucket, access, request.strict));
     if asked == 0 || asked > bucket.n {
         return Err(Refusal::Quorum { asked, n: bucket.n });
     }

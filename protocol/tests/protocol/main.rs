@@ -1,6 +1,7 @@
 //! Tests of the core through its public interface: golden scripts, property tests of its data
 //! types, and clusters of replicas with a simulated network, disks and timers.
 
+mod availability;
 mod backoff;
 mod barriers;
 mod catching_up;
