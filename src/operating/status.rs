@@ -28,9 +28,10 @@ const COLUMNS: [&str; 7] = ["name", "state", "zone", "address", "hints", "disk",
   cartwheel status
   cartwheel status --json --node 10.0.0.1:7400,10.0.0.2:7400
 
-The cluster is healthy if every node responds, every bucket can be read and written at its default
-quorums, and nothing needs an operator. The second line says which losses a write survives at its
-bucket's default W. Older writes have the same protection once `cartwheel wait` has succeeded.
+The cluster is healthy if every node responds, reaches all others, and can read and write every
+bucket at its default quorums, and nothing needs an operator. A cut link is named after 5 s. The
+second line says which losses a write survives at its bucket's default W. Older writes have the same
+protection once `cartwheel wait` has succeeded.
 
 Exit codes: 0 healthy, 1 not healthy, 255 no node responded.")]
 pub(crate) struct Args {

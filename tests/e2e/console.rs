@@ -125,4 +125,6 @@ async fn partition_cuts_the_connections_of_the_http_server() {
     let status = get(alone, "/v1/status");
     let nodes = status["nodes"].as_array().expect("a list of nodes");
     assert_eq!(nodes.iter().filter(|node| node["why"].is_string()).count(), 2, "{status}");
+    let verdict = status["verdict"].as_str().expect("a verdict");
+    assert!(verdict.contains("n1: no write quorum for keys of carts"), "{verdict}");
 }

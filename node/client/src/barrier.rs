@@ -9,6 +9,7 @@ use crate::{
     admin::{NodeReport, ONE_NODE_TIMEOUT, left},
     client::Client,
     connection::Connection,
+    cuts::cuts,
     members::{Disposition, MemberStatus, Progress},
 };
 
@@ -48,8 +49,8 @@ impl Client {
     /// Clients may go on writing, and any number of barriers may run at once.
     ///
     /// The barrier begins when no layout change is staged or in progress and no node is draining.
-    /// An unreachable node, a corrupt record or an owner without disk space blocks it, and after a
-    /// restart or a layout change it begins again.
+    /// An unreachable node, a cut link, a corrupt record or an owner without disk space blocks it,
+    /// and after a restart or a layout change it begins again.
     ///
     /// `report` is called with the reasons for waiting whenever they change.
     ///
@@ -144,11 +145,15 @@ impl Caller {
         }
         waits_for.sort_unstable();
         waits_for.dedup();
+        if statuses.iter().any(|status| status.overdue.is_some()) {
+            // The next survey names the cause, if it is a cut.
+            self.nodes.clear();
+        }
         Round::Waiting(waits_for)
     }
 }
 
-/// Returns a sentence for each unreachable node, pending layout change and sign of corruption.
+/// Returns a sentence for each cut, unreachable node, pending layout change and sign of corruption.
 /// A barrier begins only when there are none.
 pub fn obstacles(reports: &[NodeReport]) -> Vec<String> {
     let mut waits = Vec::new();
@@ -190,7 +195,8 @@ pub fn obstacles(reports: &[NodeReport]) -> Vec<String> {
     }
     waits.sort_unstable();
     waits.dedup();
-    waits
+    let answered = reports.iter().filter_map(|of| Some((&of.row, of.members.as_ref().ok()?)));
+    [cuts(answered), waits].concat()
 }
 
 /// Returns the statuses of a node's shards, or else the outcome of the whole round.

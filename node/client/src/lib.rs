@@ -82,6 +82,7 @@ mod cart;
 mod client;
 mod clocks;
 mod connection;
+mod cuts;
 mod dev_cluster;
 mod error;
 mod expiry;

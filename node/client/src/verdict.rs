@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use crate::{
     client::Client,
     connection::{ConnectOptions, Connection},
+    cuts::cuts,
     error::Error,
 };
 
@@ -85,32 +86,16 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
         let rows = answers.iter().filter(|(_, answer)| is_so(answer)).map(|(row, _)| row);
         names(&rows.collect::<Vec<_>>())
     };
-    let answered = |is_so: fn(&Status, &Members) -> bool| {
-        named(&|answer| answer.as_ref().is_ok_and(|(status, members)| is_so(status, members)))
-    };
-    let is_isolated = |status: &Status, members: &Members| {
-        members.lists(status.node)
-            && status.connected.is_empty()
-            && members.rows.iter().any(|row| row.node != status.node && row.is_member())
-    };
     let answers_us = |node: &u64| answers.iter().any(|(row, of)| row.node == *node && of.is_ok());
-    let max_quorum = view.buckets.iter().map(quorum).max().unwrap_or(0);
-    let is_cut_off = |(status, members): &(Status, Members)| {
-        let is_unreachable = |node: &&u64| status.suspected.contains(node) && answers_us(node);
-        let unreachable = view.voters.iter().filter(is_unreachable).count();
-        unreachable > 0
-            && view.voters.len() - unreachable < max_quorum
-            && !is_isolated(status, members)
-    };
+    let is_corrupt = |(_, members): &(Status, Members)| sum(members, |shard| shard.unrepaired) > 0;
     let reasons = [
         (named(&|answer| answer.is_err()), "no answer from"),
-        (answered(is_isolated), "connected to no other node:"),
-        (named(&|answer| answer.as_ref().is_ok_and(is_cut_off)), "cut off from a quorum:"),
-        (answered(|_, members| sum(members, |shard| shard.unrepaired) > 0), "corrupt records on"),
+        (named(&|answer| answer.as_ref().is_ok_and(is_corrupt)), "corrupt records on"),
     ];
     let reasons =
         reasons.into_iter().filter_map(|(nodes, what)| Some(format!("{what} {}", nodes?)));
     let mut reasons: Vec<String> = reasons.collect();
+    reasons.extend(cuts(answers.iter().filter_map(|(row, of)| Some((row, &of.as_ref().ok()?.1)))));
     reasons.extend(problems(answers));
     reasons.extend(differing_tokens(answers));
     reasons.extend(unavailable_buckets(view));
@@ -254,7 +239,7 @@ mod tests {
 
     fn judged_in(members: &Members, change: impl Fn(u64, &mut Answer)) -> String {
         let answer = |row: &MemberStatus| {
-            let status = Status { node: row.node, connected: vec![9], ..Status::default() };
+            let status = Status { node: row.node, ..Status::default() };
             let mut answer = Ok((status, members.clone()));
             change(row.node, &mut answer);
             answer
@@ -284,16 +269,6 @@ mod tests {
         assert_eq!(said, "not healthy: too few zones for the write quorum of carts; layout 2");
         let said = with_view(|view| view.buckets[1].restore = RestoreId::new(1));
         assert!(said.contains("finished or aborted: default"), "{said}");
-
-        let suspecting = |suspected: &[u64]| {
-            judged(|node, answer| {
-                if let (1, Ok((status, _))) = (node, answer) {
-                    status.suspected = suspected.to_vec();
-                }
-            })
-        };
-        assert!(suspecting(&[2, 3, 4]).starts_with("healthy"));
-        assert_eq!(suspecting(&[2, 3, 4, 5]), "not healthy: cut off from a quorum: n1; layout 2");
     }
 
     #[test]
@@ -316,12 +291,12 @@ mod tests {
         });
         assert_eq!(said, "healthy: all 5 nodes answer; layout 2; 4 hints pending");
         let said = judged(|node, answer| match (node, answer) {
-            (1, Ok((status, _))) => status.connected.clear(),
+            (1, Ok((_, members))) => members.unreachable = vec![2, 3, 4, 5],
             (2, Ok((_, members))) => members.shards[0].unrepaired = 1,
             (_, answer) => *answer = Err("silence".into()),
         });
-        let expected = "not healthy: no answer from n3, n4, n5; connected to no other node: n1; \
-                        corrupt records on n2; no majority: 2 of 5 members are up";
+        let expected = "not healthy: no answer from n3, n4, n5; corrupt records on n2; \
+                        no connection from n1 to n2; no majority: 2 of 5 members are up";
         assert!(said.starts_with(expected), "{said}");
         let said = judged(|_, answer| *answer = Err("silence".into()));
         assert!(said.contains("no answer from n1, n2, n3 and 2 more"), "{said}");

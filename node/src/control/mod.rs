@@ -101,6 +101,8 @@ pub(crate) struct Control {
     reachability: Reachability,
     /// Peers with a conflicting layout, and the epoch of the conflict, so that each is logged once.
     disagreeing: BTreeMap<NodeId, Epoch>,
+    /// When the node began to serve.
+    started: Instant,
     /// Time of the last view change.
     changed: Instant,
     /// Whether the node's own clock was far from the cluster's time in the last gossip period.
@@ -125,6 +127,7 @@ impl Control {
             suspicions: Suspicions::new(),
             reachability: Reachability::default(),
             disagreeing: BTreeMap::new(),
+            started: Instant::now(),
             changed: Instant::now(),
             is_skewed: false,
             has_stopped: false,
@@ -238,11 +241,8 @@ impl Control {
             }
             ControlEvent::Displaced(newer) => self.failure = Some(incarnations::displaced(&newer)),
             ControlEvent::Members { reply } => {
-                let Parts { me, name, membership, shards, reaping, .. } = &self.parts;
-                let members =
-                    snapshot::members(*me, name, membership, shards, reaping.is_running());
                 // The client may have disconnected.
-                let _ = reply.send(members);
+                let _ = reply.send(snapshot::members(&self.parts, self.started.elapsed()));
             }
             ControlEvent::Stage { changes, only_plan, reply } => {
                 // If the client has disconnected, its changes stay staged.

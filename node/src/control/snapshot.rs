@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use cartwheel_protocol::{
@@ -18,7 +19,8 @@ use cartwheel_rpc::members::{
     MemberStatus, Members, ShardSeen, StagedSeen, Standing, TreeRange, ViewSeen, ZoneRange,
 };
 
-use crate::shard::ShardStatus;
+use super::Parts;
+use crate::{shard::ShardStatus, transport::LASTING};
 
 /// State of membership that other threads may read.
 #[derive(Clone, Default)]
@@ -72,28 +74,25 @@ fn awaits_members(view: &View) -> bool {
 }
 
 /// Builds the `members` response: all members, their views, and this node's shard status.
-pub(super) fn members(
-    me: NodeId,
-    name: &str,
-    membership: &Membership,
-    shards: &[Arc<ShardStatus>],
-    reaps: bool,
-) -> Members {
+pub(super) fn members(parts: &Parts, uptime: Duration) -> Members {
+    let &Parts { me, ref name, ref membership, ref shards, ref reaping, ref dialer, .. } = parts;
     let Snapshot { view, standing, suspected, .. } = Snapshot::new(me, membership);
     let catching_up = view.as_deref().map(nodes_to_catch_up).unwrap_or_default();
     let rows =
         membership.rows().map(|row| row_seen(row, view.as_deref(), &suspected, &catching_up));
     Members {
         node: me.0,
-        name: name.to_owned(),
+        name: name.clone(),
         standing,
         rows: rows.collect(),
         staged: membership.dispositions().iter().map(StagedSeen::new).collect(),
         shards: shards.iter().map(|shard| shard_seen(shard)).collect(),
         trees: view.as_deref().map(|view| trees_seen(me, view, shards)).unwrap_or_default(),
         view: view.as_deref().map(view_seen),
-        reaps,
+        reaps: reaping.is_running(),
         is_behind: is_behind(view.as_deref(), membership.rows()),
+        unreachable: dialer.transport.unreachable().iter().map(|node| node.0).collect(),
+        is_starting: uptime < LASTING,
     }
 }
 

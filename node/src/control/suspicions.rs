@@ -2,14 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use cartwheel_protocol::{id::NodeId, membership::Evidence};
 use metrics::{Counter, Gauge, counter, gauge};
 
-/// How long a connected peer must be suspected before the node's status reports it.
-const LASTING: Duration = Duration::from_secs(5);
+use crate::transport::LASTING;
 
 /// Counts suspicions. A suspicion is *false* if it is withdrawn and the connection stayed open
 /// throughout: the peer was alive, but briefly slow, paused or unreachable. If the connection was

@@ -356,6 +356,7 @@ impl Starting {
             space: space.clone(),
             throttle: throttle.clone(),
             rules: config.rules()?,
+            fallbacks: config.fallbacks,
             seeds: config.seed.clone(),
             router: router.clone(),
             snapshot: snapshot_now.clone(),

@@ -9,9 +9,10 @@ use cartwheel_protocol::{
     BarrierStatus, Message, PassScope,
     expiry::Expiry,
     id::{AddId, ClusterId, Incarnation, NodeId},
+    latency::Access,
     membership::{LastSeenIncarnation, Stamped},
     request::{Refusal, Request, Response},
-    requests::stall::refuse_forwarded,
+    requests::{availability::Connectivity, stall::refuse_forwarded},
     rules::{HAS_MUTANTS, Rules},
 };
 use cartwheel_rpc::{
@@ -59,6 +60,8 @@ pub(crate) struct NodeHandle {
     pub(crate) space: Arc<Space>,
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) rules: Rules,
+    /// Whether requests use fallback replicas.
+    pub(crate) fallbacks: bool,
     pub(crate) seeds: Vec<String>,
     pub(crate) router: Arc<Router>,
     pub(crate) snapshot: watch::Receiver<Snapshot>,
@@ -132,6 +135,36 @@ impl NodeHandle {
             Standing::Draining | Standing::Removed => "was removed from the cluster",
         };
         Err(why.to_owned())
+    }
+
+    /// Returns the number of problems that need an operator. Unreachable members count as one. They
+    /// are not among [`Status::problems`], because only a client can tell a cut from a dead peer.
+    pub(super) fn problem_count(&self) -> usize {
+        let view = self.snapshot().view;
+        let is_listed = |node: &NodeId| view.as_ref().is_some_and(|view| view.lists(*node));
+        self.status().problems.len() + usize::from(self.peers.unreachable().iter().any(is_listed))
+    }
+
+    /// Describes the quorums that this member misses because peers do not respond (rule I7).
+    fn missed_quorums(&self) -> Vec<String> {
+        let Snapshot { view: Some(view), standing: Standing::Member, suspected, .. } =
+            self.snapshot()
+        else {
+            return Vec::new();
+        };
+        let unreachable = &suspected.into_iter().chain(self.peers.unreachable()).collect();
+        let fallbacks = self.fallbacks;
+        let links = Connectivity { me: self.id(), view: &view, unreachable, fallbacks };
+        let describe = |(access, kind)| {
+            let buckets = links.buckets_without_quorum(access);
+            let names: Vec<&str> = buckets.iter().map(|bucket| bucket.name.as_str()).collect();
+            (!names.is_empty())
+                .then(|| format!("no {kind} quorum for keys of {}", names.join(", ")))
+        };
+        [(Access::Write, "write"), (Access::Read, "read")]
+            .into_iter()
+            .filter_map(describe)
+            .collect()
     }
 
     /// Formats the node's view id, followed by its membership status if it is not a member.
@@ -390,6 +423,7 @@ impl NodeService for NodeHandle {
                 .chain(tokens.and_then(|report| report.problem))
                 .chain(stall::problem(self.space.commit_age()))
                 .chain(self.space.measured().problem())
+                .chain(self.missed_quorums())
                 .collect(),
         }
     }

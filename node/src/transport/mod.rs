@@ -49,6 +49,10 @@ pub(crate) use self::{
 use self::{link::Link, window::SendWindow};
 use crate::sync::Gate;
 
+/// How long an outage or a suspicion must last before the node's status reports it. It allows for
+/// several attempts to reconnect.
+pub(crate) const LASTING: Duration = Duration::from_secs(5);
+
 /// The interface through which shards send messages to peers.
 ///
 /// Messages are sent in order and delivered at most once. Tests can implement this trait to delay
@@ -182,7 +186,15 @@ impl TcpPeers {
         open.map(|(node, _)| *node).collect()
     }
 
-    /// Returns the address and last connection error of each unreachable peer.
+    /// The peers to which there has been no connection for [`LASTING`], sorted.
+    pub(crate) fn unreachable(&self) -> Vec<NodeId> {
+        let now = Instant::now();
+        let routes = self.routes.borrow();
+        let down = routes.iter().filter(|(_, link)| link.is_unreachable(now));
+        down.map(|(node, _)| *node).collect()
+    }
+
+    /// Returns the address and last connection error of each disconnected peer.
     pub(crate) fn connect_errors(&self) -> Vec<(Arc<str>, String)> {
         let routes = self.routes.borrow();
         let connect_error =

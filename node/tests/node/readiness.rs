@@ -1,10 +1,12 @@
-//! A node's self-reporting: `/ready`, `/health` and the number of hints pending handoff.
+//! A node's self-reporting: `/ready`, `/health`, its links, and its pending hints.
 
 use std::net::SocketAddr;
 
 use cartwheel_client::{
-    Client, NodeId,
+    Client, NodeId, NodeReport,
     members::{Command, NewChange},
+    obstacles,
+    verdict::verdict,
 };
 use cartwheel_node::{EngineKind, Node, NodeConfig, Options};
 use cartwheel_protocol::bucket::{Bucket, BucketName, Kind};
@@ -82,6 +84,35 @@ async fn restarted_node_is_ready_once_a_peer_has_reached_its_advertised_address(
     for node in 0..2 {
         probe(http(cluster.node(node)), 200, "is ready").await;
     }
+}
+
+#[tokio::test]
+async fn one_way_cut_is_named_by_the_verdict_and_the_barrier() {
+    let mut cluster = Cluster::start(3, EngineKind::Fjall).await;
+    cluster.kill(2).await;
+    let (closed, _port) = reserve();
+    cluster.configs[2].advertise = Some(closed.to_string());
+    cluster.restart(2).await.expect("the node starts");
+    let client = Client::connect([cluster.configs[0].listen.to_string()]).await.expect("a client");
+    let cut = "no connection from all other nodes to n3";
+    let expected = format!("not healthy: {cut}; n3: no write quorum for keys of carts, default");
+    let reports = within(&expected, async || {
+        let members = client.members(TIMEOUT).await.ok()?;
+        let mut answers = Vec::new();
+        let mut reports = Vec::new();
+        for config in &cluster.configs {
+            // Unlike its peers, the client knows the address at which n3 listens.
+            let address = config.listen.to_string();
+            let status = client.status_at(&address, TIMEOUT).await.ok()?;
+            let seen = client.members_at(&address, TIMEOUT).await.ok()?;
+            let row = members.row(status.node)?.clone();
+            answers.push((row.clone(), Ok((status, seen.clone()))));
+            reports.push(NodeReport { row, members: Ok(seen) });
+        }
+        verdict(&members, &answers).summary.starts_with(&expected).then_some(reports)
+    })
+    .await;
+    assert_eq!(obstacles(&reports)[0], cut);
 }
 
 #[tokio::test]

@@ -143,7 +143,8 @@ pub(crate) fn members_json(members: &Members) -> Value {
         json!({ "id": NodeId(row.node).to_string(), "name": row.name, "address": row.address,
             "zone": row.zone, "weight": row.weight, "status": row.status, "view": row.view,
             "must_catch_up": row.must_catch_up, "has_caught_up": row.has_caught_up,
-            "suspected": row.is_suspected })
+            "suspected": row.is_suspected,
+            "unreachable": members.unreachable.contains(&row.node) })
     };
     let view = members.view.as_ref().map(|view| {
         let ids = |ids: &[u64]| ids.iter().map(|id| NodeId(*id).to_string()).collect::<Vec<_>>();
