@@ -20,6 +20,8 @@ use crate::{
 
 /// The number of partition ranges that `--verbose` shows.
 const RANGES: usize = 12;
+/// The least reclaimable space that the table shows, in bytes.
+const MIN_RECLAIMABLE_BYTES: u64 = 1 << 20;
 const COLUMNS: [&str; 7] = ["name", "state", "zone", "address", "hints", "disk", "version"];
 
 /// Arguments of `cartwheel status`.
@@ -32,6 +34,8 @@ The cluster is healthy if every node responds, reaches all others, and can read 
 bucket at its default quorums, and nothing needs an operator. A cut link is named after 5 s. The
 second line says which losses a write survives at its bucket's default W. Older writes have the same
 protection once `cartwheel wait` has succeeded.
+
+The column `disk` has the size of the store, and how much of it is removed data yet to be freed.
 
 Exit codes: 0 healthy, 1 not healthy, 255 no node responded.")]
 pub(crate) struct Args {
@@ -97,6 +101,12 @@ fn cells(row: &MemberStatus, answer: &Answer) -> [String; COLUMNS.len()] {
         Some(mutant) => format!("{} ({mutant})", status.version),
         None => status.version.clone(),
     };
+    let disk = |bytes| match count(Status::RECLAIMABLE_BYTES) {
+        Some(dead @ MIN_RECLAIMABLE_BYTES..) => {
+            format!("{} ({} to free)", output::size(bytes), output::size(dead))
+        }
+        Some(_) | None => output::size(bytes),
+    };
     // A replaced node is listed beside its successor, often under the same name.
     let state = match status {
         Some(_) => row.status.clone(),
@@ -109,7 +119,7 @@ fn cells(row: &MemberStatus, answer: &Answer) -> [String; COLUMNS.len()] {
         or_dash(row.zone.clone()),
         row.address.clone(),
         or_dash(count("hints").map(|hints| hints.to_string())),
-        or_dash(count(Status::STORE_BYTES).map(output::size)),
+        or_dash(count(Status::STORE_BYTES).map(disk)),
         or_dash(status.map(version)),
     ]
 }

@@ -215,6 +215,8 @@ pub struct Status {
 impl Status {
     /// The name of the counter that holds the store's size on disk, in bytes.
     pub const STORE_BYTES: &str = "store-bytes";
+    /// The name of the counter that holds how much of that waits to be freed, in bytes.
+    pub const RECLAIMABLE_BYTES: &str = "store-reclaimable-bytes";
 
     /// Returns the counter `name`, or `None` if the node does not report it.
     pub fn count(&self, name: &str) -> Option<u64> {

@@ -82,6 +82,10 @@ impl<L: Layer> Engine for L {
         Layer::size_bytes(self)
     }
 
+    fn reclaimable_bytes(&self) -> u64 {
+        self.below().reclaimable_bytes()
+    }
+
     fn space(&self) -> Result<DiskSpace, EngineError> {
         Layer::space(self)
     }

@@ -75,6 +75,12 @@ pub trait Engine: Send + Sync + 'static {
     /// Fails if the file system cannot be queried.
     fn size_bytes(&self) -> Result<u64, EngineError>;
 
+    /// Estimated size of the removed and shrunk values that wait to be returned to the file system,
+    /// in bytes. It survives a restart. It is 0 for an engine that only reuses such space.
+    fn reclaimable_bytes(&self) -> u64 {
+        0
+    }
+
     /// Free and total space of the disk. Clients' writes are refused below a reserve, long before a
     /// commit could fail for lack of space.
     ///
@@ -87,8 +93,9 @@ pub trait Engine: Send + Sync + 'static {
         0
     }
 
-    /// Asks the engine to return the space of removed keys to the file system soon, even if that
-    /// takes much work for little space. It does not wait for the result.
+    /// Asks the engine to return its [reclaimable bytes](Engine::reclaimable_bytes) soon, even if
+    /// that takes much work for little space. It does not wait for the result. Without a request,
+    /// the engine returns them once that is worthwhile.
     fn reclaim(&self) {}
 }
 

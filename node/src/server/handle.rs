@@ -246,6 +246,7 @@ impl NodeHandle {
         if let Ok(bytes) = self.engine().size_bytes() {
             counts.push((Status::STORE_BYTES.into(), bytes));
         }
+        counts.push((Status::RECLAIMABLE_BYTES.into(), self.engine().reclaimable_bytes()));
         let space @ Measured { free_bytes, reserve_bytes, .. } = self.space.measured();
         counts.extend([
             ("free-bytes".into(), free_bytes),

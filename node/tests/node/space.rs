@@ -1,4 +1,4 @@
-//! Full disks: an engine, or one of three nodes, runs on a small file system.
+//! Disk space: full disks, and the return of the space that removed data took.
 
 use std::{fs, io::Write, path::Path, time::Instant};
 
@@ -270,6 +270,47 @@ fn removed_keys_are_reclaimed_without_space_for_a_full_copy() {
     let engine = open_fjall(&disk);
     for number in 0..count {
         let expected = (!is_removed(&number)).then(|| value(number));
+        assert_eq!(engine.read(&key(number)).expect("it is read"), expected);
+    }
+}
+
+#[test]
+fn store_shrinks_by_itself_after_few_large_values_are_deleted_even_across_a_restart() {
+    const SMALL_VALUES: u64 = 10_000;
+    const LARGE_VALUES: u64 = 14 * PER_MIB;
+    const TOMBSTONE: Bytes = Bytes::from_static(b"deleted");
+    let dir = tempfile::tempdir().expect("a directory");
+    let open = || FjallEngine::open(&dir.path().join("store"), &Options::default());
+    let engine = open().expect("a new store");
+    write(&engine, 0..LARGE_VALUES, false);
+    let overwrite = |numbers: Vec<u64>| {
+        let mut batch = Batch::new();
+        numbers.into_iter().for_each(|number| batch.write(key(number), Some(TOMBSTONE)));
+        engine.commit(batch).expect("it commits");
+    };
+    overwrite((LARGE_VALUES..LARGE_VALUES + SMALL_VALUES).collect());
+    let before = engine.size_bytes().expect("a size");
+
+    // A seventh of the bytes goes, as when a seventh node joins. That is less than the memtable.
+    write(&engine, (0..LARGE_VALUES).step_by(14), true);
+    overwrite((1..LARGE_VALUES).step_by(14).collect());
+    let dead_bytes = engine.reclaimable_bytes();
+    assert!(dead_bytes.abs_diff(2 << 20) < 1_000, "{dead_bytes} bytes are reclaimable");
+    drop(engine);
+
+    let engine = open().expect("an intact store");
+    wait_until("the store is down to its live data", || {
+        engine.reclaimable_bytes() == 0 && engine.size_bytes().expect("a size") < 13 << 20
+    });
+    assert!(before > 14 << 20, "the store had only {before} bytes");
+    drop(engine);
+    let engine = open().expect("an intact store");
+    for number in 0..LARGE_VALUES {
+        let expected = match number % 14 {
+            0 => None,
+            1 => Some(TOMBSTONE),
+            _ => Some(value(number)),
+        };
         assert_eq!(engine.read(&key(number)).expect("it is read"), expected);
     }
 }

@@ -1,5 +1,5 @@
 //! Compactor: runs fjall's leveled compactions within the disk budget, and reclaims the space of
-//! removed keys.
+//! removed and shrunk values.
 //!
 //! fjall's own workers compact whatever space is free, and stop the database if that fails. They
 //! therefore get an [idle strategy](idle_strategy), and one thread of ours compacts instead:
@@ -8,8 +8,8 @@
 //! * The [`SpaceGuard`] aborts a compaction that runs out of space. Its output is deleted, and it
 //!   is tried again later.
 //! * The input tables are deleted as soon as a compaction ends.
-//! * A tombstone frees space only when it reaches the last level, which takes further writes. After
-//!   removals, a *reclaim* therefore pushes all tables down there, a few at a time.
+//! * A tombstone frees space only when it reaches the last level, which takes further writes. When
+//!   the [`Schedule`] says so, a *reclaim* therefore pushes all tables down there, a few at a time.
 //!
 //! The engine takes no snapshots, so only the newest version of a key is ever needed.
 
@@ -26,14 +26,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fjall::{AbstractTree, Keyspace, LsmError, SeqNo, compaction::Leveled};
+use fjall::{AbstractTree, Keyspace, LsmError, PersistMode, SeqNo, compaction::Leveled};
 use lsm_tree::compaction::{CompactionStrategy, MoveDown};
 
 use super::{
-    FjallEngine, incremental_sync::IncrementalSync, memtables::POLL_INTERVAL,
+    FjallEngine, JOURNAL_BYTES,
+    incremental_sync::IncrementalSync,
+    journal,
+    memtables::POLL_INTERVAL,
+    schedule::{MIN_DEAD_BYTES, Schedule},
     space_guard::SpaceGuard,
+    writer::Writer,
 };
-use crate::engine::{EngineError, values::Tree};
+use crate::engine::{
+    EngineError, dir,
+    values::{Tree, Writes},
+};
 
 /// The lowest and the highest key. fjall merges a table into the next level only if that level's
 /// keys enclose it, so every store has these two.
@@ -54,11 +62,18 @@ const CUTS: usize = 256;
 const FENCE_BYTES: RangeInclusive<usize> = 4 << 10..=32 << 10;
 /// The minimum number of last-level tables between two fence keys.
 const FENCE_EVERY: usize = 4;
-/// A reclaim starts automatically once there is one removal per this many entries.
-const ENTRIES_PER_REMOVAL: u64 = 4;
-/// The time without removals after which a reclaim starts, and the shortest pause before a retry.
+/// Key prefix of the tombstones that fill a journal. No value is ever stored under it.
+const FILLER: u8 = 4;
+/// The length of a filler key, in bytes.
+const FILLER_KEY_BYTES: usize = 2 << 10;
+/// The number of filler keys in a batch. A commit waits for at most one batch.
+const FILLER_KEYS: u8 = 128;
+/// The free space beyond a compaction's needs without which no journal is filled, in bytes. The
+/// filler then stays well clear of the node's default reserve.
+const FILLER_ROOM_BYTES: u64 = 8 * JOURNAL_BYTES;
+/// The interval at which the schedule is checked, and the shortest pause before a retry.
 const TICK: Duration = Duration::from_secs(1);
-/// The pause after a reclaim or an aborted compaction, as a multiple of its duration.
+/// The pause after a reclaim, an aborted compaction or a filler batch, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 4;
 
 /// Returns whether an entry is one of the [sentinels](SENTINEL_KEYS).
@@ -88,14 +103,16 @@ pub(super) struct Compactor {
 }
 
 struct Shared {
+    store: PathBuf,
     records: Keyspace,
+    writer: Arc<Writer>,
     table_bytes: u64,
     guard: SpaceGuard,
     incremental_sync: IncrementalSync,
     /// The free space that the next compaction may need, in bytes.
     needed_bytes: AtomicU64,
-    /// The number of removed entries whose space may not have been reclaimed.
-    removals: AtomicU64,
+    /// The size of the tables when the unfinished reclaim began, in bytes; 0 if there is none.
+    reclaim_began_bytes: AtomicU64,
     is_reclaim_requested: AtomicBool,
 }
 
@@ -114,18 +131,19 @@ impl Compactor {
     /// Starts the thread for the keyspace of the store in the directory `store`.
     pub(super) fn spawn(
         store: &Path,
-        records: Keyspace,
+        writer: Arc<Writer>,
         table_bytes: u64,
         guard: SpaceGuard,
     ) -> io::Result<Self> {
+        let records = writer.records.clone();
         let shared = Arc::new(Shared {
+            store: store.to_owned(),
             incremental_sync: IncrementalSync::spawn(store, tables(&records))?,
             needed_bytes: AtomicU64::new(0),
-            // Any tombstone may be from a removal before the restart. Those in the memtable are not
-            // counted, so one is assumed.
-            removals: AtomicU64::new(records.tree.tombstone_count() + 1),
+            reclaim_began_bytes: AtomicU64::new(0),
             is_reclaim_requested: AtomicBool::new(false),
             records,
+            writer,
             table_bytes,
             guard,
         });
@@ -155,12 +173,14 @@ impl Compactor {
         }
     }
 
-    /// Counts entries that are being removed.
-    pub(super) fn count_removals(&self, count: usize) {
-        self.shared.removals.fetch_add(count as u64, Relaxed);
+    /// Returns the dead bytes, less what an unfinished reclaim has already freed.
+    pub(super) fn reclaimable_bytes(&self) -> u64 {
+        let Shared { records, writer, reclaim_began_bytes, .. } = &*self.shared;
+        let freed = reclaim_began_bytes.load(Relaxed).saturating_sub(records.disk_space());
+        writer.dead_bytes().saturating_sub(freed)
     }
 
-    /// Requests a reclaim, even for few removals. The request applies to the next check only.
+    /// Makes the schedule's next check urgent.
     pub(super) fn request_reclaim(&self) {
         self.shared.is_reclaim_requested.store(true, Relaxed);
     }
@@ -187,7 +207,7 @@ impl Shared {
     fn run(&self) -> Result<(), EngineError> {
         let mut next_compaction = Instant::now();
         let mut next_reclaim = Instant::now() + TICK;
-        let mut removals = 0;
+        let mut schedule = Schedule::new(Instant::now());
         let mut was_aborted = false;
         let mut was_complete = true;
         let after_pause = |began: Instant| Instant::now() + TICK + began.elapsed() * PAUSE_FACTOR;
@@ -213,12 +233,14 @@ impl Shared {
                 was_aborted = step == Step::Aborted;
             }
             if began >= next_reclaim {
-                let before = std::mem::replace(&mut removals, self.removals.load(Relaxed));
-                if removals == before && self.is_reclaim_due(removals) {
-                    let is_complete = self.reclaim()?;
-                    if is_complete {
-                        self.removals.fetch_sub(removals, Relaxed);
-                    } else if was_complete && !self.guard.is_closed() {
+                let dead_bytes = self.writer.dead_bytes();
+                let is_urgent = self.is_reclaim_requested.swap(false, Relaxed);
+                let is_due =
+                    schedule.is_due(began, dead_bytes, self.records.disk_space(), is_urgent);
+                // A reclaim adds to level 0, and fjall halts writes if that is never compacted.
+                if is_due && self.records.l0_table_count() < usize::from(L0_THRESHOLD) {
+                    let is_complete = self.reclaim(dead_bytes)?;
+                    if !is_complete && was_complete && !self.guard.is_closed() {
                         tracing::info!("not all space of removed records is reclaimed yet");
                     }
                     was_complete = is_complete;
@@ -252,19 +274,62 @@ impl Shared {
         self.widening_step(L0_THRESHOLD)
     }
 
-    fn is_reclaim_due(&self, removals: u64) -> bool {
-        let is_requested = self.is_reclaim_requested.swap(false, Relaxed);
-        let is_worthwhile = removals * ENTRIES_PER_REMOVAL >= self.records.approximate_len() as u64
-            && self.records.disk_space() >= self.table_bytes;
-        // A reclaim adds to level 0, and fjall halts writes if that is never compacted.
-        let has_backlog = self.records.l0_table_count() >= usize::from(L0_THRESHOLD);
-        removals > 0 && (is_requested || is_worthwhile) && !has_backlog
+    /// Frees `dead_bytes` by pushing all entries to the last level. Returns `false` if it gave up,
+    /// for lack of space or because new writes need their compaction.
+    fn reclaim(&self, dead_bytes: u64) -> Result<bool, EngineError> {
+        let began = Instant::now();
+        self.reclaim_began_bytes.fetch_max(self.records.disk_space(), Relaxed);
+        if !self.drain_middle_levels()? {
+            return Ok(false);
+        }
+        self.maybe_fill_journal()?;
+        if !(self.cut_level_0()? && self.drain_middle_levels()?) {
+            return Ok(false);
+        }
+        self.write(Writes::new(), -(dead_bytes as i64), PersistMode::Buffer)?;
+        self.reclaim_began_bytes.store(0, Relaxed);
+        tracing::info!(dead_bytes, took = ?began.elapsed(), "disk space was reclaimed");
+        Ok(true)
     }
 
-    /// Pushes all entries to the last level. Returns `false` if it gave up, for lack of space or
-    /// because new writes need their compaction.
-    fn reclaim(&self) -> Result<bool, EngineError> {
-        Ok(self.drain_middle_levels()? && self.cut_level_0()? && self.drain_middle_levels()?)
+    /// Fills the journal to its limit, so that fjall deletes it after the next flush. A reclaim
+    /// copies the memtable into tables, so a small store that kept its journal would grow.
+    ///
+    /// fjall has no call that starts a new journal. The filler is tombstones of keys that never
+    /// exist, and is written only while the disk has plenty of space.
+    fn maybe_fill_journal(&self) -> Result<(), EngineError> {
+        let journal_bytes = journal::size_bytes(&self.store)?;
+        let needed_bytes = self.needed_bytes.load(Relaxed) + FILLER_ROOM_BYTES;
+        if journal_bytes < MIN_DEAD_BYTES || dir::space(&self.store)?.free_bytes < needed_bytes {
+            return Ok(());
+        }
+        let key = |number| [&[FILLER, number][..], &[0; FILLER_KEY_BYTES - 2]].concat();
+        let filler: Writes = (0..FILLER_KEYS).map(|number| (key(number), None)).collect();
+        for _ in (journal_bytes..JOURNAL_BYTES).step_by(filler.len() * FILLER_KEY_BYTES) {
+            let has_backlog = self.records.l0_table_count() >= usize::from(L0_THRESHOLD);
+            if !self.wait_for_flush()
+                || (has_backlog && self.compact()? != Step::Progress)
+                || self.is_reclaim_requested.load(Relaxed)
+                || journal::size_bytes(&self.store)? < journal_bytes
+            {
+                break;
+            }
+            let began = Instant::now();
+            // Each batch is synced, or one commit would have to sync many of them.
+            self.write(filler.clone(), 0, self.writer.durable)?;
+            thread::sleep(TICK.min(began.elapsed() * PAUSE_FACTOR));
+        }
+        Ok(())
+    }
+
+    fn write(
+        &self,
+        writes: Writes,
+        dead_change: i64,
+        durability: PersistMode,
+    ) -> Result<(), EngineError> {
+        let on_seal = || self.incremental_sync.expect_flush(Vec::new());
+        self.writer.write(writes, dead_change, durability, on_seal).map(drop)
     }
 
     /// Rewrites the memtable and level 0 as small tables, each of which overlaps few of the last
@@ -275,7 +340,9 @@ impl Shared {
     /// hide nothing, so they need no journal, and they vanish in the last level.
     fn cut_level_0(&self) -> Result<bool, EngineError> {
         let tree = &self.records.tree;
-        let bytes = tree.current_version().l0().size() + tree.active_memtable().size();
+        // Pin the memtable, so that it is not freed under a lock that reads need.
+        let memtable = tree.active_memtable();
+        let bytes = tree.current_version().l0().size() + memtable.size();
         let cut_bytes = (bytes as usize / CUTS).max(*FENCE_BYTES.start());
         let padding = vec![u8::MAX; cut_bytes.min(*FENCE_BYTES.end())];
         let fences: Vec<Vec<u8>> = {
@@ -295,6 +362,7 @@ impl Shared {
             for fence in &fences {
                 tree.remove(fence, 0);
             }
+            self.incremental_sync.expect_flush(Vec::new());
             self.records.rotate_memtable()?;
             self.wait_for_flush();
         }

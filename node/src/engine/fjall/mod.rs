@@ -3,8 +3,8 @@
 //! This module works around the following behaviour of fjall 3.1:
 //! * Recovery may silently stop at corruption in the middle of a journal. The
 //!   [`ledger`](super::ledger) detects that.
-//! * With several journals, commits can also be missing before the last one. Each commit writes a
-//!   numbered *mark* and removes the previous mark, so a gap leaves an extra one.
+//! * With several journals, commits can also be missing before the last one. Each commit replaces
+//!   the previous commit's *mark* (see [`writer`]), so a gap leaves an extra one.
 //! * fjall creates a new store if its version file is missing, and removes a keyspace that lacks
 //!   its marker file. We check for these files first.
 //! * The checksum of a keyspace's list of tables is never compared: see [`version_file`].
@@ -20,14 +20,15 @@ mod compactor;
 mod incremental_sync;
 mod journal;
 mod memtables;
+mod schedule;
 mod space_guard;
 mod version_file;
+mod writer;
 
 use std::{
     io,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -38,9 +39,9 @@ use fjall::{
 
 use self::{
     compactor::{Compactor, SENTINEL, SENTINEL_KEYS, is_sentinel},
-    journal::journals,
     memtables::Memtables,
     space_guard::SpaceGuard,
+    writer::{MARK, Writer, mark, number_of},
 };
 pub(super) use self::{
     journal::remove_corrupt_batches, version_file::accept as accept_version_files,
@@ -54,8 +55,6 @@ use super::{
 };
 use crate::system::descriptors::Descriptors;
 
-/// Key prefix of commit marks. Mark 0 is written when the store is created and is never removed.
-const MARK: u8 = 1;
 /// The size of a table's blocks, in bytes. A cache miss reads and verifies a whole block.
 const BLOCK_BYTES: u32 = 4 << 10;
 /// The number of entries per restart point in a block. A read scans at most this many.
@@ -69,14 +68,9 @@ const NEEDED_FILES: [&str; 3] = ["version", "keyspaces/0/current", "keyspaces/1/
 /// An [`Engine`] on one fjall keyspace.
 pub struct FjallEngine {
     compactor: Compactor,
-    records: Keyspace,
-    db: Database,
+    writer: Arc<Writer>,
     path: PathBuf,
-    durability: PersistMode,
-    /// Number of the last commit. The lock is held during a commit.
-    commits: Mutex<u64>,
     ledger: Ledger,
-    memtables: Mutex<Memtables>,
     values: Values,
 }
 
@@ -110,39 +104,26 @@ impl FjallEngine {
             let reason = format!("commits are missing: the marks {marks:?} are left");
             return Err(EngineError::CannotOpen { path: path.to_owned(), reason });
         }
-        let durability =
-            if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
-        let compactor = Compactor::spawn(path, records.clone(), table_bytes, guard)?;
-        let path = path.to_owned();
-        let commits = commits.into();
+        let durable = if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
+        let memtables = Memtables::within(options.cache_bytes).at_most(table_bytes);
+        let writer = Arc::new(Writer::new(db, records, durable, commits, memtables)?);
+        let compactor = Compactor::spawn(path, writer.clone(), table_bytes, guard)?;
         let values = Values::default();
-        let memtables = Memtables::within(options.cache_bytes).at_most(table_bytes).into();
-        let engine =
-            Self { compactor, records, db, path, durability, commits, ledger, memtables, values };
+        let engine = Self { compactor, writer, path: path.to_owned(), ledger, values };
         engine.values.recover(&engine)?;
         Ok(engine)
     }
 
     /// Applies `writes` as one commit and returns its number. Chunk writes get commit marks too: if
     /// their loss went undetected, a head could reference the chunks of an older value.
-    fn write(&self, writes: Writes, durability: PersistMode) -> Result<u64, EngineError> {
-        let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
+    fn write(
+        &self,
+        writes: Writes,
+        dead_bytes: u64,
+        durability: PersistMode,
+    ) -> Result<u64, EngineError> {
         self.compactor.check()?;
-        memtables.make_room(&self.db, &self.records, &self.compactor)?;
-        self.compactor.count_removals(writes.iter().filter(|(_, value)| value.is_none()).count());
-        let mut entries = self.db.batch().durability(Some(durability));
-        for (key, value) in writes {
-            match value {
-                Some(value) => entries.insert(&self.records, key, value),
-                None => entries.remove(&self.records, key),
-            }
-        }
-        entries.remove(&self.records, mark(*commits));
-        entries.insert(&self.records, mark(*commits + 1), []);
-        entries.commit()?;
-        *commits += 1;
-        Ok(*commits)
+        self.writer.write(writes, dead_bytes as i64, durability, || self.compactor.wake())
     }
 }
 
@@ -193,15 +174,6 @@ fn open_database(
     })
 }
 
-fn mark(commit: u64) -> Vec<u8> {
-    [&[MARK][..], &commit.to_be_bytes()].concat()
-}
-
-/// Reads the number of a commit from its mark.
-pub(super) fn number_of(mark: &[u8]) -> u64 {
-    mark.last_chunk().copied().map_or(0, u64::from_be_bytes)
-}
-
 impl Engine for FjallEngine {
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.values.read(self, key)
@@ -221,9 +193,11 @@ impl Engine for FjallEngine {
     }
 
     fn size_bytes(&self) -> Result<u64, EngineError> {
-        // A journal is a sparse file, and may have been removed since it was listed.
-        let journals = journals(&self.path)?.into_iter().filter_map(|path| path.metadata().ok());
-        Ok(self.records.disk_space() + journals.map(|file| file.blocks() * 512).sum::<u64>())
+        Ok(self.writer.records.disk_space() + journal::size_bytes(&self.path)?)
+    }
+
+    fn reclaimable_bytes(&self) -> u64 {
+        self.compactor.reclaimable_bytes()
     }
 
     fn space(&self) -> Result<DiskSpace, EngineError> {
@@ -244,7 +218,8 @@ impl Tree for FjallEngine {
     const TAGS: Tags = Tags { chunks: 2, inline: &[], chunked: b"\xffin pieces" };
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        Ok(self.records.get(key)?.filter(|value| !is_sentinel(key, value)).map(Bytes::from_owner))
+        let value = self.writer.records.get(key)?;
+        Ok(value.filter(|value| !is_sentinel(key, value)).map(Bytes::from_owner))
     }
 
     fn range(
@@ -252,7 +227,7 @@ impl Tree for FjallEngine {
         from: Vec<u8>,
         until: Vec<u8>,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
-        let entries = self.records.range(from..until).map(|entry| {
+        let entries = self.writer.records.range(from..until).map(|entry| {
             let (key, value) = entry.into_inner()?;
             Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
         });
@@ -260,11 +235,11 @@ impl Tree for FjallEngine {
     }
 
     fn apply(&self, writes: Writes) -> Result<(), EngineError> {
-        self.write(writes, PersistMode::Buffer).map(drop)
+        self.write(writes, 0, PersistMode::Buffer).map(drop)
     }
 
-    fn apply_durably(&self, writes: Writes) -> Result<(), EngineError> {
-        Ok(self.ledger.record(self.write(writes, self.durability)?)?)
+    fn apply_durably(&self, writes: Writes, dead_bytes: u64) -> Result<(), EngineError> {
+        Ok(self.ledger.record(self.write(writes, dead_bytes, self.writer.durable)?)?)
     }
 }
 
@@ -297,7 +272,7 @@ mod tests {
     }
 
     fn chunks(engine: &FjallEngine) -> usize {
-        engine.records.prefix([FjallEngine::TAGS.chunks]).count()
+        engine.writer.records.prefix([FjallEngine::TAGS.chunks]).count()
     }
 
     #[test]
@@ -320,6 +295,25 @@ mod tests {
     }
 
     #[test]
+    fn removed_and_shrunk_values_count_as_dead_bytes_across_restarts() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let open = || FjallEngine::open(&dir.path().join("store"), &Options::default());
+        for (length, dead_bytes) in [
+            (Some(1_000), 0),
+            (Some(1_000), 0),
+            (Some(100), 900),
+            (Some(200_000), 900),
+            (Some(150_000), 50_900),
+            (None, 200_901),
+            (None, 200_901),
+        ] {
+            let engine = open().expect("a store");
+            commit(&engine, length.map(|length| vec![1; length]).as_deref());
+            assert_eq!(engine.writer.dead_bytes(), dead_bytes, "after writing {length:?}");
+        }
+    }
+
+    #[test]
     fn memtable_size_follows_the_current_memory_budget() {
         let dir = tempfile::tempdir().expect("a directory");
         let open = |cache_bytes| {
@@ -330,7 +324,7 @@ mod tests {
         let engine = open(1 << 20);
         for number in 0..=u8::MAX {
             commit(&engine, Some(&[number; 8_000]));
-            assert!(engine.db.write_buffer_size() < 1 << 20, "after commit {number}");
+            assert!(engine.writer.db.write_buffer_size() < 1 << 20, "after commit {number}");
         }
         drop(engine);
         let read = open(1 << 20).read(b"k").expect("it is read");
@@ -353,8 +347,8 @@ mod tests {
         let open = || FjallEngine::open(&dir.path().join("store"), &Options::default());
         open().expect("a new store").commit(Batch::new()).expect("it commits");
         let engine = open().expect("an intact store");
-        *engine.commits.lock().expect("the lock is not poisoned") += 1;
-        engine.commit(Batch::new()).expect("it commits");
+        // Commit 3 is lost, so the mark of commit 2 is never removed.
+        engine.writer.records.insert(mark(4), []).expect("it is written");
         drop(engine);
         assert!(open().is_err_and(|error| error.to_string().contains("commits are missing")));
     }

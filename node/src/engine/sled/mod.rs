@@ -151,7 +151,8 @@ impl Tree for SledEngine {
         Ok(self.db.apply_batch(batch)?)
     }
 
-    fn apply_durably(&self, mut writes: Writes) -> Result<(), EngineError> {
+    /// Dead bytes are not counted: sled reuses their space, and cannot be asked to return it.
+    fn apply_durably(&self, mut writes: Writes, _: u64) -> Result<(), EngineError> {
         let number = self.commits.load(Ordering::Relaxed) + 1;
         writes.push((COMMITS.to_vec(), Some(number.to_be_bytes().to_vec())));
         self.apply(writes)?;

@@ -275,6 +275,7 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     if let Ok(bytes) = node.engine().size_bytes() {
         gauge!("cartwheel_store_bytes").set(bytes as f64);
     }
+    gauge!("cartwheel_store_reclaimable_bytes").set(node.engine().reclaimable_bytes() as f64);
     let space @ Measured { free_bytes, reserve_bytes, .. } = node.space.measured();
     gauge!("cartwheel_free_bytes").set(free_bytes as f64);
     gauge!("cartwheel_free_space_reserve_bytes").set(reserve_bytes as f64);
