@@ -47,7 +47,7 @@ fn hints_for_a_dead_node_build_up_and_drain() {
         let cluster = TestCluster::start_serving_http(5, &options).await;
         let console = http(&cluster, 1);
         cluster.kill(0).await;
-        // A suspected owner is sent one hint per pass, but all of its hints must be counted.
+        // A suspected owner is offered one page of hints, but all of its hints must be counted.
         until_nodes(console, |nodes| {
             nodes[1..].iter().all(|node| node["suspects"] == json!(["n1"]))
         })

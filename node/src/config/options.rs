@@ -180,7 +180,7 @@ node_options! {
         gossip_every_ms as "gossip_every": u32 = 1_000, Amount(Millis, 10, MINUTE_MS);
         /// Number of gossip intervals without a heartbeat after which a node is suspected.
         suspect_after: u32 = 10, Number(2, 1_000);
-        /// Pause between passes of hinted handoff.
+        /// Interval at which a node looks for hints to deliver.
         handoff_every_ms as "handoff_every": u32 = core().handoff_every_ms,
             Amount(Millis, 1, HOUR_MS);
         /// Pause between batches of anti-entropy exchanges; 0s disables anti-entropy.
