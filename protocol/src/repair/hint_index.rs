@@ -66,8 +66,16 @@ impl HintIndex {
         self.uncounted.is_empty() && self.counting.is_none()
     }
 
-    pub(super) fn partitions(&self) -> impl Iterator<Item = Partition> + '_ {
-        self.partitions.keys().copied()
+    /// Returns whether no partition is known to hold records which this node does not own.
+    pub(super) fn is_empty(&self) -> bool {
+        self.partitions.is_empty()
+    }
+
+    /// Returns the partitions that may hold hints, except for those that await their count.
+    pub(super) fn counted(&self) -> impl Iterator<Item = Partition> + '_ {
+        let counting = self.counting.as_ref().map(|count| count.next.partition);
+        let partitions = self.partitions.keys().copied();
+        partitions.filter(move |of| Some(*of) != counting && !self.uncounted.contains(of))
     }
 
     pub(super) fn targets(&self, partition: Partition) -> impl Iterator<Item = NodeId> + '_ {
@@ -132,14 +140,15 @@ fn adjust(counts: &mut Counts, removed: &[NodeId], added: &[NodeId]) {
     counts.retain(|_, count| *count > 0);
 }
 
-/// Counts up to one page of records.
-pub(super) fn count_page<S: Storage>(env: &mut Env<'_, S>) {
+/// Counts up to one page of records. Returns the partitions with hints whose count has ended.
+pub(super) fn count_page<S: Storage>(env: &mut Env<'_, S>) -> Vec<Partition> {
+    let mut counted = Vec::new();
     let mut limit = PageLimit::new(env.config, env.config.handoff_page);
     for _ in 0..PARTITIONS_PER_STEP {
         let begin = |partition| Count { next: RecordKey::start_of(partition), counts: None };
         let count = env.hints.counting.take();
         let count = count.or_else(|| env.hints.uncounted.pop_first().map(begin));
-        let Some(Count { next: from, mut counts }) = count else { return };
+        let Some(Count { next: from, mut counts }) = count else { break };
         let partition = from.partition;
         let HintPage { hints, next } = read_page(env, from, &mut limit);
         for (_, _, targets) in hints {
@@ -147,13 +156,17 @@ pub(super) fn count_page<S: Storage>(env: &mut Env<'_, S>) {
         }
         match (next, counts) {
             (Some(next), counts) => env.hints.counting = Some(Count { next, counts }),
-            (None, Some(counts)) => drop(env.hints.partitions.insert(partition, counts)),
+            (None, Some(counts)) => {
+                env.hints.partitions.insert(partition, counts);
+                counted.push(partition);
+            }
             (None, None) => drop(env.hints.partitions.remove(&partition)),
         }
         if limit.is_reached() {
-            return;
+            break;
         }
     }
+    counted
 }
 
 /// Reads a page that begins with `from`, and deducts it from `limit`. It seeks past the buckets

@@ -54,6 +54,9 @@ pub(crate) struct Version {
     pub(crate) digest: Digest,
     /// Whether the latest offer included the object.
     is_sent: bool,
+    /// Whether the offer is among the oldest. Receipts for later ones do not restart the timer, or
+    /// else steady traffic would keep a lost offer from being repeated.
+    is_timed: bool,
 }
 
 /// An offer that its receiver holds durably or has refused.
@@ -68,7 +71,7 @@ const TIMEOUT_ROUND_TRIPS: u32 = 4;
 
 impl Version {
     pub(crate) fn new(key: &RecordKey, object: Object) -> Self {
-        Self { digest: object.digest(&key.key), object, is_sent: false }
+        Self { digest: object.digest(&key.key), object, is_sent: false, is_timed: false }
     }
 
     /// Includes the object in the first offer, if `count` such objects are little data.
@@ -157,6 +160,7 @@ impl Transfers {
         let receipts: BTreeMap<Digest, Receipt> = receipts.iter().copied().collect();
         let mut wanted = Vec::new();
         let mut answered = Vec::new();
+        let mut is_oldest_answered = false;
         let pending = window.pending.range_mut(RecordKey::start_of(partition)..);
         for (key, version) in pending.take_while(|(key, _)| key.partition == partition) {
             match receipts.get(&version.digest) {
@@ -164,10 +168,11 @@ impl Transfers {
                     version.is_sent = true;
                     wanted.push(version.offer(key));
                 }
-                Some(Receipt::Wanted) | None => {}
+                Some(Receipt::Wanted) | None => continue,
                 Some(Receipt::Held) => answered.push((key.clone(), true)),
                 Some(Receipt::Refused) => answered.push((key.clone(), false)),
             }
+            is_oldest_answered |= version.is_timed;
         }
         if wanted.is_empty() && answered.is_empty() {
             return Vec::new();
@@ -177,11 +182,11 @@ impl Transfers {
         send(env, from, wanted);
         let end = |(key, is_held)| Some(Ended { version: window.remove(&key)?, key, is_held });
         let ended = answered.into_iter().filter_map(end).collect();
-        if window.is_stalled || !window.pending.is_empty() {
-            window.set_timer(env, from);
-        } else {
+        if !window.is_stalled && window.pending.is_empty() {
             env.cancel_timer(Timer::Transfer(from));
             self.forget_if_unused(from);
+        } else if is_oldest_answered || !window.has_timed_offer() {
+            window.set_timer(env, from);
         }
         ended
     }
@@ -236,7 +241,14 @@ impl Window {
         Some(version)
     }
 
-    fn set_timer<S>(&self, env: &mut Env<'_, S>, peer: NodeId) {
+    fn has_timed_offer(&self) -> bool {
+        self.pending.values().any(|version| version.is_timed)
+    }
+
+    fn set_timer<S>(&mut self, env: &mut Env<'_, S>, peer: NodeId) {
+        if !self.has_timed_offer() {
+            self.pending.values_mut().for_each(|version| version.is_timed = true);
+        }
         let measured = env.latency(peer, Access::Write) * TIMEOUT_ROUND_TRIPS;
         let timeout = measured.max(Duration::from_millis(env.config.catch_up_retry_ms.into()));
         env.set_timer(Timer::Transfer(peer), self.backoff.stretch(timeout.as_millis() as u32));
