@@ -76,6 +76,46 @@ fn view_bumps_do_not_restart_a_barrier() {
     }));
 }
 
+/// Returns whether n1's pass finishes while `meanwhile` happens before each of its offers arrives.
+/// Every object follows its digest.
+fn finishes_pass(mut meanwhile: impl FnMut(&mut Replicas, u128)) -> bool {
+    let mut setup = Setup { nodes: 2, n: 2, ..Setup::default() };
+    setup.config.eager_bytes = 0;
+    let mut cluster = Replicas::new(&setup);
+    work(&mut cluster);
+    add_at_n1_only(&mut cluster, 1);
+    cluster.step(N1, Input::Barrier(PassScope::Everything));
+    for round in 2..20 {
+        if cluster.net.is_empty() && cluster.timers(N1).any(|set| set == Timer::Barrier) {
+            cluster.fire(N1, Timer::Barrier);
+        }
+        for flight in std::mem::take(&mut cluster.net) {
+            if flight.to == N2 {
+                meanwhile(&mut cluster, round);
+            }
+            cluster.deliver(flight);
+        }
+        cluster.sync(N1);
+        cluster.sync(N2);
+    }
+    status(&cluster, N1).finished == 1 && cluster.records(N2) == 1
+}
+
+#[test]
+fn pass_finishes_although_its_key_changes_during_every_offer() {
+    assert!(finishes_pass(add_at_n1_only));
+}
+
+#[test]
+fn pass_repeats_the_offer_that_a_view_bump_discards() {
+    assert!(finishes_pass(|cluster, round| {
+        if round < 8 {
+            cluster.bump(N1);
+            cluster.adopt(N2);
+        }
+    }));
+}
+
 #[test]
 fn corrupt_record_blocks_a_barrier() {
     assert!(!completes(&mut two_owners(), |cluster, round| {

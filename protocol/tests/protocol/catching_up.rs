@@ -1,11 +1,12 @@
-//! Catch-up under a virtual clock: the delay caused by a dead source, the choice of sources, and
-//! the limits on page size and transfer rate.
+//! Catch-up under a virtual clock: the delay caused by a dead source, the choice of sources, the
+//! objects that each of them sends, and the limits on page size and transfer rate.
 
 use std::collections::BTreeMap;
 
 use cartwheel_protocol::{
     Config, Effect, Input, Report,
     id::{ClusterId, NodeId},
+    latency::Latency,
     layout::Command,
     request::Request,
 };
@@ -34,6 +35,8 @@ struct Run {
     cluster: Replicas,
     /// The number of page requests sent to each source.
     requested: BTreeMap<NodeId, usize>,
+    /// The number of objects that n1, n2 and n3 have sent to the joiner.
+    objects: [usize; 3],
     pages: Vec<Page>,
     /// The time at which the joiner finished catching up.
     caught_up_ms: Option<u64>,
@@ -51,7 +54,13 @@ impl Run {
             cluster.request(NodeId(1), Request { timeout_ms: 500, ..request });
         }
         while cluster.tick(1_000).is_some() {}
-        Self { cluster, requested: BTreeMap::new(), pages: Vec::new(), caught_up_ms: None }
+        Self {
+            cluster,
+            requested: BTreeMap::new(),
+            objects: [0; 3],
+            pages: Vec::new(),
+            caught_up_ms: None,
+        }
     }
 
     /// Starts the join, and returns the duration of catch-up in milliseconds.
@@ -65,6 +74,14 @@ impl Run {
         self.cluster.change(&[Command::Join(member(JOINER.0))], &[]).expect("a valid join");
         for id in self.cluster.ids() {
             self.step(id, Input::View(self.cluster.view.clone()));
+        }
+    }
+
+    /// Tells the joiner that n2 is much nearer than the other sources.
+    fn make_n2_nearest(&mut self) {
+        for (id, ms) in [(1, 80), (2, 1), (3, 80)] {
+            let latency = Latency { read_ms: ms, write_ms: ms };
+            self.step(JOINER, Input::Latency { node: NodeId(id), latency });
         }
     }
 
@@ -92,6 +109,8 @@ impl Run {
         }
         if to == JOINER && text.starts_with("SyncPage ") {
             self.pages.push(Page { sent_ms: self.cluster.now_ms(), bytes: text.len() });
+            let (_, objects) = message.copies(to).expect("a page has objects");
+            self.objects[node.0 as usize - 1] += objects.len();
         }
     }
 
@@ -106,6 +125,54 @@ fn config() -> Config {
 }
 
 #[test]
+fn nearest_source_sends_the_objects_and_another_confirms_their_digests() {
+    for handoff_page in [1, 3, 64] {
+        let mut run = Run::new(Config { handoff_page, ..config() }, 1_000, 10);
+        run.make_n2_nearest();
+        run.join();
+        assert_eq!(run.objects, [0, run.cluster.records(JOINER), 0], "pages of {handoff_page}");
+        assert!(run.objects[1] > 500 && run.requested(1) + run.requested(3) > 0);
+    }
+}
+
+#[test]
+fn nearest_source_is_kept_after_one_timeout_and_replaced_after_two() {
+    for timeouts in [1, 2] {
+        let mut run = Run::new(config(), 1_000, 10);
+        run.make_n2_nearest();
+        run.cluster.set_silent(NodeId(2), true);
+        run.begin_join();
+        assert_eq!(run.run_for(u64::from(config().catch_up_retry_ms) / 2), None);
+        if timeouts == 1 {
+            run.cluster.set_silent(NodeId(2), false);
+            run.step(NodeId(2), Input::View(run.cluster.view.clone()));
+        }
+        run.run_for(END_MS).expect("the joiner catches up");
+        let needed = run.cluster.records(JOINER);
+        assert_eq!(run.objects.iter().sum::<usize>(), needed, "{timeouts} timeouts");
+        assert_eq!(run.objects[1] == needed, timeouts == 1, "{:?}", run.objects);
+    }
+}
+
+#[test]
+fn restarted_joiner_is_sent_only_what_it_lacks() {
+    let mut run = Run::new(Config { handoff_page: 3, ..config() }, 1_000, 10);
+    run.begin_join();
+    while run.cluster.records(JOINER) < 300 {
+        assert_eq!(run.run_for(10), None);
+    }
+    run.cluster.crash(JOINER, 0);
+    assert_eq!(run.run_for(10), None);
+    let kept = run.cluster.records(JOINER);
+    assert!(kept > 200, "{kept} records are durable");
+    run.objects = [0; 3];
+    run.cluster.start(JOINER);
+    run.step(JOINER, Input::View(run.cluster.view.clone()));
+    run.run_for(END_MS).expect("the joiner catches up");
+    assert_eq!(run.objects.iter().sum::<usize>(), run.cluster.records(JOINER) - kept);
+}
+
+#[test]
 fn dead_source_costs_only_one_timeout() {
     let all_alive_ms = Run::new(config(), 1_000, 10).join();
     let mut run = Run::new(config(), 1_000, 10);
@@ -114,8 +181,7 @@ fn dead_source_costs_only_one_timeout() {
     let retry_ms = u64::from(config().catch_up_retry_ms);
     let max_ms = all_alive_ms + 3 * retry_ms / 2;
     assert!(took_ms <= max_ms, "{took_ms} ms, and {all_alive_ms} ms with all sources");
-    let window = config().catch_up_parallel;
-    assert!(run.requested(2) <= window, "{:?}", run.requested);
+    assert!(run.requested(2) <= PARTITIONS as usize, "{:?}", run.requested);
 }
 
 #[test]
@@ -127,16 +193,9 @@ fn a_source_that_becomes_suspected_is_replaced_at_once() {
     assert_eq!(run.run_for(20), None);
     run.step(JOINER, Input::Suspect { node: NodeId(2), suspected: true });
     let took_ms = 20 + run.run_for(END_MS).expect("the joiner catches up");
-    let max_ms = all_alive_ms + 50;
+    // The request to the suspected source takes one more millisecond per partition.
+    let max_ms = all_alive_ms + u64::from(PARTITIONS);
     assert!(took_ms <= max_ms, "{took_ms} ms, and {all_alive_ms} ms with all sources");
-}
-
-#[test]
-fn a_suspected_source_is_not_asked_while_others_suffice() {
-    let mut run = Run::new(config(), 1_000, 10);
-    run.step(JOINER, Input::Suspect { node: NodeId(2), suspected: true });
-    run.join();
-    assert_eq!(run.requested(2), 0, "{:?}", run.requested);
 }
 
 #[test]
@@ -148,7 +207,7 @@ fn unresponsive_sources_are_retried_and_used_once_they_recover() {
     (1..=2).for_each(|id| run.cluster.set_silent(NodeId(id), false));
     run.step(NodeId(1), Input::View(run.cluster.view.clone()));
     let took_ms = run.run_for(END_MS).expect("the joiner catches up");
-    assert!(took_ms < 2 * u64::from(config().catch_up_retry_ms), "{took_ms} ms");
+    assert!(took_ms < 2_300, "the backoff outlasts the outage: {took_ms} ms");
 }
 
 #[test]

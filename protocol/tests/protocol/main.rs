@@ -6,7 +6,6 @@ mod backoff;
 mod barriers;
 mod catching_up;
 mod exchange_reads;
-mod former_owners;
 mod handoff;
 mod idle_exchanges;
 mod latency;

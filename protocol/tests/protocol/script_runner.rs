@@ -16,7 +16,8 @@
 //!   the messages that are in flight now.
 //! * `sync [n1]` fsyncs pending writes and returns their sync tokens.
 //! * `settle` delivers and syncs until nothing is left to do.
-//! * `fire n1 fallback|owner-wait|deadline|handoff|repair|reap [r1]` fires a timer that is set.
+//! * `fire n1 handoff`, `fire n1 deadline r1` and `fire n1 transfer n3` fire a timer that is set.
+//!   The last word may be omitted if only one timer of that kind is set.
 //! * `crash n1 [keep=N]` ends a process. `restart n1` starts it with the view that it had, and
 //!   `restart n1 blind` without a view. `view n1` gives it the newest one.
 //! * `layout join=n6 leave=n3 remove=n3 replace=n3/n6 forget=n3 [zone=a] [lost=n3]` has the members
@@ -242,11 +243,15 @@ impl Runner {
     fn fire(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String, Failed> {
         let node = parse_node(args)?;
         let kind = args.next_pos().ok_or("a timer is missing")?;
-        let name = args.next_pos().map_or(kind.to_owned(), |request| format!("{kind} {request}@"));
+        let name = args.next_pos().map_or(kind.to_owned(), |of| format!("{kind} {of}"));
+        let is_named = |timer: &Timer| {
+            let timer = timer.to_string();
+            timer
+                .strip_prefix(&name)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with([' ', '@']))
+        };
         let cluster = self.cluster()?;
-        let set = cluster.timers(node);
-        let matching: Vec<Timer> =
-            set.filter(|timer| timer.to_string().starts_with(&name)).collect();
+        let matching: Vec<Timer> = cluster.timers(node).filter(is_named).collect();
         match matching[..] {
             [timer] => Ok(lines(cluster.fire(node, timer))),
             _ => Err(format!("{} timers are called {name}", matching.len()).into()),

@@ -4,18 +4,17 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use cartwheel_protocol::{
     Config, Effects, Input, Replica, Timer,
-    id::{ClusterId, Incarnation, NodeId, PutId},
+    id::{ClusterId, Incarnation, NodeId},
     key::{Key, RecordKey},
     layout::Command,
-    object::{Entry, Object, Value},
     record::Record,
     request::Operation,
-    version::{Actor, Dot, VersionVector},
     view::View,
 };
 
 use crate::support::{
     layouts::{layout, member, view},
+    listing::object,
     requests::{key, sloppy},
 };
 
@@ -25,13 +24,6 @@ type Disk = BTreeMap<RecordKey, Record>;
 
 fn numbered_key(number: u32) -> Key {
     key("default", format!("k{number}"))
-}
-
-fn object() -> Object {
-    let dot = Dot { actor: Actor { incarnation: Incarnation(9), n: 1 }, counter: 1 };
-    let value = Value { put_id: PutId(1), time_us: 0, bytes: (*b"v").into() };
-    let seen = VersionVector::from_dots([dot]);
-    Object::from_parts(seen, vec![(dot, Entry::Value(value))], Vec::new())
 }
 
 fn step(replica: &mut Replica, disk: &mut Disk, input: Input) -> Effects {
@@ -46,7 +38,7 @@ fn tree_scan_continues_across_view_bumps() {
     let mut now = view(1..=3, 1);
     let config = Config { tree_page: 1, ..Config::new(ClusterId(7)) };
     let mut replica = Replica::new(ME, Incarnation(1), config);
-    let record = || Record { object: object(), ..Record::default() };
+    let record = || Record { object: object(1), ..Record::default() };
     let mut disk: Disk = (0..5).map(|number| (now.place(numbered_key(number)), record())).collect();
     step(&mut replica, &mut disk, Input::View(now.clone()));
     for _ in 0..6 {
@@ -74,7 +66,7 @@ fn corrupt_record_is_rediscovered_when_ownership_returns() {
     let number = (0..).find(is_foreign).expect("some partition goes to others");
     let record_key = first.place(numbered_key(number));
 
-    let marked = Record { object: object(), corrupt: Some(first.id()), ..Record::default() };
+    let marked = Record { object: object(1), corrupt: Some(first.id()), ..Record::default() };
     let mut disk = Disk::from([(record_key.clone(), marked)]);
     let mut replica = Replica::new(ME, Incarnation(1), Config::new(ClusterId(7)));
     step(&mut replica, &mut disk, Input::View(first));
