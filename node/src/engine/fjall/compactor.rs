@@ -237,15 +237,21 @@ impl Shared {
                 let is_urgent = self.is_reclaim_requested.swap(false, Relaxed);
                 let is_due =
                     schedule.is_due(began, dead_bytes, self.records.disk_space(), is_urgent);
+                next_reclaim = began + TICK;
                 // A reclaim adds to level 0, and fjall halts writes if that is never compacted.
                 if is_due && self.records.l0_table_count() < usize::from(L0_THRESHOLD) {
+                    // The filler paces itself, and a retry does not repeat it.
+                    if was_complete {
+                        self.maybe_fill_journal()?;
+                    }
+                    let began = Instant::now();
                     let is_complete = self.reclaim(dead_bytes)?;
                     if !is_complete && was_complete && !self.guard.is_closed() {
                         tracing::info!("not all space of removed records is reclaimed yet");
                     }
                     was_complete = is_complete;
+                    next_reclaim = after_pause(began);
                 }
-                next_reclaim = after_pause(began);
             }
             thread::park_timeout(TICK);
         }
@@ -279,11 +285,7 @@ impl Shared {
     fn reclaim(&self, dead_bytes: u64) -> Result<bool, EngineError> {
         let began = Instant::now();
         self.reclaim_began_bytes.fetch_max(self.records.disk_space(), Relaxed);
-        if !self.drain_middle_levels()? {
-            return Ok(false);
-        }
-        self.maybe_fill_journal()?;
-        if !(self.cut_level_0()? && self.drain_middle_levels()?) {
+        if !(self.drain_middle_levels()? && self.cut_level_0()? && self.drain_middle_levels()?) {
             return Ok(false);
         }
         self.write(Writes::new(), -(dead_bytes as i64), PersistMode::Buffer)?;
