@@ -63,7 +63,7 @@ use crate::{
         metadata::{ReapTime, read_reap_time},
         tree_file::TreeFile,
     },
-    system::{clock::WallClock, log},
+    system::{clock::WallClock, descriptors::Descriptors, log},
     transport::{Identity, Limits, TcpPeers},
 };
 
@@ -112,7 +112,7 @@ impl Node {
     pub async fn start(config: NodeConfig, mut options: Options) -> Result<Self, NodeError> {
         let _: Option<_> = metrics::recorder();
         let mut prepared = prepare(config, &mut options.listener).await?;
-        let listeners = prepared.listeners(options.listener, options.routes).await?;
+        let listeners = prepared.listeners(options.listener, options.routes)?;
         let stored = StoredIncarnations::read(prepared.store.engine.as_ref())?;
         let advertised = prepared.address(listeners.address, stored.last_listen_address())?;
         let member_config = prepared.member_config(&advertised)?;
@@ -418,6 +418,7 @@ fn limits(config: &NodeConfig) -> Limits {
     Limits {
         queued_bytes: Memory::from_config(config).waiting_limit() / 4,
         connections: config.connections,
+        spare_connections: Descriptors::of_process().spare_connections(),
         request: Duration::from_millis(config.max_timeout_ms.into()),
         ..Limits::default()
     }

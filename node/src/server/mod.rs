@@ -2,7 +2,7 @@
 //!
 //! Each connection runs in its own task, so invalid input closes only that connection. After the
 //! handshake, [`peer`] or [`client`] serves it and calls the [`NodeService`], which [`NodeHandle`]
-//! implements. Admission control bounds connections and requests in flight.
+//! implements. Admission control bounds [`connections`] and requests in flight.
 //!
 //! tarpc drops a handler at its deadline and when the client disconnects. A write that has started
 //! then continues in a separate task.
@@ -10,6 +10,7 @@
 mod acks;
 pub(crate) mod certificate;
 mod client;
+pub(crate) mod connections;
 mod handle;
 pub(crate) mod http;
 pub(crate) mod isolation;
@@ -61,12 +62,12 @@ use tokio::{
 pub(crate) use self::handle::NodeHandle;
 use self::{
     client::Caller,
+    connections::{Connection, Connections},
     refusals::{Refusals, Sender},
 };
 use crate::{
     load::memory::Memory,
     shard::Reply,
-    system::descriptors::Descriptors,
     transport::{Identity, Limits},
 };
 
@@ -190,7 +191,7 @@ struct Common {
     identity: Identity,
     limits: Limits,
     requests: Arc<Semaphore>,
-    connections: AtomicUsize,
+    connections: Connections,
     peers: AtomicUsize,
     refusals: Refusals,
     overloaded_requests: AtomicU64,
@@ -225,7 +226,7 @@ impl Common {
     fn counts(&self) -> ServerCounts {
         let in_flight = self.limits.requests_in_flight - self.requests.available_permits();
         ServerCounts {
-            connections: self.connections.load(Ordering::Relaxed) as u64,
+            connections: self.connections.open() as u64,
             peers: self.peers.load(Ordering::Relaxed) as u64,
             refused_connections: self.refusals.connections(),
             undecodable: self.refusals.undecodable(),
@@ -245,11 +246,13 @@ impl Server {
         service: Arc<S>,
     ) -> Self {
         let (stage, stages) = watch::channel(Stage::Open);
+        let for_handshakes = limits.spare_connections / 2;
+        let connections = Connections::new("rpc", peer_limit(&limits), for_handshakes);
         let common = Arc::new(Common {
             identity,
             requests: Arc::new(Semaphore::new(limits.requests_in_flight)),
             limits,
-            connections: AtomicUsize::new(0),
+            connections,
             peers: AtomicUsize::new(0),
             refusals: Refusals::default(),
             overloaded_requests: AtomicU64::new(0),
@@ -279,6 +282,12 @@ impl Server {
     }
 }
 
+/// Returns the number of established connections from which even peers are refused. The rest of the
+/// port is left to handshakes, so that no established connection is ever evicted.
+fn peer_limit(limits: &Limits) -> usize {
+    limits.connections + limits.spare_connections / 2
+}
+
 async fn accept<S: NodeService>(
     listener: TcpListener,
     common: Arc<Common>,
@@ -286,31 +295,12 @@ async fn accept<S: NodeService>(
     service: Arc<S>,
 ) {
     let mut draining = stages.clone();
-    // The handshake refuses clients above the limit, so only peers can keep a spare connection.
-    let spare = Descriptors::of_process().spare_connections();
-    let room = Arc::new(Semaphore::new(common.limits.connections + spare));
-    loop {
-        let next = async {
-            let permit = room.clone().acquire_owned().await.expect("it is never closed");
-            (permit, listener.accept().await)
-        };
-        let (permit, accepted) = tokio::select! {
-            next = next => next,
-            _ = draining.wait_for(|stage| *stage >= Stage::Draining) => return,
-        };
-        match accepted {
-            Ok((stream, from)) => {
-                let common = common.clone();
-                let service = service.clone();
-                let serving = serve(stream, from, common, stages.clone(), service);
-                tokio::spawn(serving.map(|()| drop(permit)).boxed());
-            }
-            Err(error) => {
-                // Probably out of file descriptors; wait for other connections to close.
-                tracing::warn!(%error, "a connection could not be accepted");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
+    let accepting = common.connections.accept(&listener, |stream, from, connection| {
+        serve(stream, from, connection, common.clone(), stages.clone(), service.clone())
+    });
+    tokio::select! {
+        never = accepting => match never {},
+        _ = draining.wait_for(|stage| *stage >= Stage::Draining) => {}
     }
 }
 
@@ -318,11 +308,11 @@ async fn accept<S: NodeService>(
 async fn serve<S: NodeService>(
     stream: TcpStream,
     from: SocketAddr,
+    connection: Connection,
     common: Arc<Common>,
     mut stages: watch::Receiver<Stage>,
     service: Arc<S>,
 ) {
-    let open = Open::new(common.clone(), |common| &common.connections);
     if let Err(error) = set_options(&stream) {
         tracing::debug!(%from, %error, "cannot set socket options");
         return;
@@ -336,7 +326,7 @@ async fn serve<S: NodeService>(
     let role = tls::role(&stream);
     let receive = handshake::receive(&mut stream, handshake_timeout, |hello| {
         match Role::check(role, hello) {
-            Ok(()) => common.respond(hello, open.number),
+            Ok(()) => common.respond(hello, &connection),
             Err(refused) => HelloResponse::Refused(refused),
         }
     });
@@ -353,7 +343,7 @@ async fn serve<S: NodeService>(
     let serving = async {
         match hello.kind {
             Kind::Peer { node, address, past } => {
-                let _open = Open::new(common.clone(), |common| &common.peers);
+                let _open = OpenPeer::new(common.clone());
                 let peer = LastSeenIncarnation { node, run: past.last(), address: address.into() };
                 service.greeted(peer.clone());
                 peer::serve(stream, peer, welcome, common, service).await;
@@ -379,8 +369,8 @@ async fn serve<S: NodeService>(
 }
 
 impl Common {
-    fn respond(&self, hello: &Hello, open: usize) -> HelloResponse {
-        match (self.admit(hello, open), &hello.kind) {
+    fn respond(&self, hello: &Hello, connection: &Connection) -> HelloResponse {
+        match (self.admit(hello, connection), &hello.kind) {
             (Err(refused), _) => HelloResponse::Refused(refused),
             (Ok(_), Kind::IdentityQuery { node, address, past }) => {
                 if *node == self.identity.node {
@@ -392,7 +382,7 @@ impl Common {
         }
     }
 
-    fn admit(&self, hello: &Hello, open: usize) -> Result<Welcome, Refused> {
+    fn admit(&self, hello: &Hello, connection: &Connection) -> Result<Welcome, Refused> {
         let Identity { cluster, node, .. } = self.identity;
         let is_peer = match hello.kind {
             Kind::Peer { .. } | Kind::IdentityQuery { .. } => true,
@@ -409,10 +399,8 @@ impl Common {
             }
             Some(_) | None => {}
         }
-        if !is_peer && open > self.limits.connections {
-            let max = u32::try_from(self.limits.connections).unwrap_or(u32::MAX);
-            return Err(Refused::TooManyConnections(max));
-        }
+        let max = if is_peer { peer_limit(&self.limits) } else { self.limits.connections };
+        connection.establish(max)?;
         let format = self.identity.formats_for(&hello.kind).highest_common(hello.formats)?;
         let incarnations = &self.identity.incarnations;
         if let Kind::Peer { node, address, past } = &hello.kind {
@@ -453,22 +441,18 @@ fn clamped<T>(max: Duration) -> impl Fn(ClientMessage<T>) -> ClientMessage<T> {
     }
 }
 
-/// Counts a connection as open until it is dropped.
-struct Open {
-    common: Arc<Common>,
-    count: fn(&Common) -> &AtomicUsize,
-    number: usize,
-}
+/// Counts a peer's connection as open until it is dropped.
+struct OpenPeer(Arc<Common>);
 
-impl Open {
-    fn new(common: Arc<Common>, count: fn(&Common) -> &AtomicUsize) -> Self {
-        let number = count(&common).fetch_add(1, Ordering::Relaxed) + 1;
-        Self { common, count, number }
+impl OpenPeer {
+    fn new(common: Arc<Common>) -> Self {
+        common.peers.fetch_add(1, Ordering::Relaxed);
+        Self(common)
     }
 }
 
-impl Drop for Open {
+impl Drop for OpenPeer {
     fn drop(&mut self) {
-        (self.count)(&self.common).fetch_sub(1, Ordering::Relaxed);
+        self.0.peers.fetch_sub(1, Ordering::Relaxed);
     }
 }

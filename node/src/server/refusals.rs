@@ -1,23 +1,29 @@
 //! Refusal log: counts refused connections and undecodable data, and deduplicates their warnings.
 //!
 //! A refused peer keeps reconnecting about twice per second, so each reason is logged only once per
-//! sender. Decoding errors can differ every time, so only the first one per sender is logged.
+//! sender. Decoding errors can differ every time, so only the first one per sender is logged. A
+//! flood can vary both its address and its reason, so these warnings also have a rate limit.
 
 use std::{
     collections::BTreeSet,
     fmt,
     net::{IpAddr, SocketAddr},
     sync::{
-        Mutex, PoisonError,
+        Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
+    time::Instant,
 };
 
 use cartwheel_protocol::{id::NodeId, membership::Run};
 use cartwheel_rpc::handshake::HandshakeError;
 
+use crate::system::log::RateLimit;
+
 /// Maximum number of remembered warnings. At the limit the set is cleared, so warnings may repeat.
 const MAX_REMEMBERED: usize = 1_024;
+/// Maximum number of warnings per minute. One that is held back is logged when it recurs.
+const MAX_PER_MINUTE: usize = 20;
 
 /// The sender of a refused connection or of undecodable bytes.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -42,7 +48,23 @@ impl fmt::Display for Sender {
 pub(crate) struct Refusals {
     connections: AtomicU64,
     undecodable: AtomicU64,
-    logged: Mutex<BTreeSet<(Sender, String)>>,
+    logged: Mutex<Logged>,
+}
+
+#[derive(Debug, Default)]
+struct Logged {
+    reasons: BTreeSet<(Sender, String)>,
+    rate: RateLimit<MAX_PER_MINUTE>,
+}
+
+impl Logged {
+    /// Remembers a reason, and returns whether it is new.
+    fn insert(&mut self, reason: (Sender, String)) -> bool {
+        if self.reasons.len() >= MAX_REMEMBERED {
+            self.reasons.clear();
+        }
+        self.reasons.insert(reason)
+    }
 }
 
 /// The deduplication key shared by all decoding errors.
@@ -72,7 +94,7 @@ impl Refusals {
             | HandshakeError::Refused(_)
             | HandshakeError::OlderRun(_)
             | HandshakeError::WrongNode { .. } => {
-                if self.is_new(Sender::At(from.ip()), error.to_string()) {
+                if self.should_warn(Sender::At(from.ip()), error.to_string()) {
                     tracing::warn!(%from, %error, "a connection was refused");
                 }
             }
@@ -82,7 +104,7 @@ impl Refusals {
     /// Counts a decoding error, and logs a warning if it is the sender's first.
     pub(crate) fn note_undecodable(&self, from: Sender, error: &dyn fmt::Display) {
         self.undecodable.fetch_add(1, Ordering::Relaxed);
-        if self.is_new(from, UNDECODABLE.to_owned()) {
+        if self.should_warn(from, UNDECODABLE.to_owned()) {
             let note =
                 "received undecodable data; further errors from this sender are only counted";
             tracing::warn!(%from, %error, "{note}");
@@ -92,9 +114,10 @@ impl Refusals {
     }
 
     /// Warns that another process claims this node's id, once per incarnation of that process.
+    /// Only a node can cause this warning, so it is exempt from the rate limit.
     pub(crate) fn note_duplicate(&self, address: &str, run: Run) {
         let node = format!("{} at {address}", run.incarnation);
-        if self.is_new(Sender::At(IpAddr::from([0, 0, 0, 0])), node) {
+        if self.logged().insert((Sender::At(IpAddr::from([0, 0, 0, 0])), node)) {
             tracing::warn!(
                 address, %run,
                 "another process claims this node's id and is waiting for this one to stop: its \
@@ -103,12 +126,16 @@ impl Refusals {
         }
     }
 
-    fn is_new(&self, from: Sender, reason: String) -> bool {
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
-        if logged.len() >= MAX_REMEMBERED {
-            logged.clear();
-        }
-        logged.insert((from, reason))
+    fn should_warn(&self, from: Sender, reason: String) -> bool {
+        let reason = (from, reason);
+        let mut logged = self.logged();
+        !logged.reasons.contains(&reason)
+            && logged.rate.allows(Instant::now())
+            && logged.insert(reason)
+    }
+
+    fn logged(&self) -> MutexGuard<'_, Logged> {
+        self.logged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -160,20 +187,32 @@ mod tests {
     #[test]
     fn a_reason_is_new_once_for_each_sender() {
         let refusals = Refusals::default();
-        assert!(refusals.is_new(at(1), "why".to_owned()));
-        assert!(!refusals.is_new(at(1), "why".to_owned()));
-        assert!(refusals.is_new(at(2), "why".to_owned()));
-        assert!(refusals.is_new(at(1), "another".to_owned()));
-        assert!(refusals.is_new(Sender::Peer(NodeId(1)), "why".to_owned()));
+        assert!(refusals.should_warn(at(1), "why".to_owned()));
+        assert!(!refusals.should_warn(at(1), "why".to_owned()));
+        assert!(refusals.should_warn(at(2), "why".to_owned()));
+        assert!(refusals.should_warn(at(1), "another".to_owned()));
+        assert!(refusals.should_warn(Sender::Peer(NodeId(1)), "why".to_owned()));
     }
 
     #[test]
     fn the_memory_for_reasons_is_bounded() {
-        let refusals = Refusals::default();
+        let mut logged = Logged::default();
         for number in 0..3 * MAX_REMEMBERED {
-            assert!(refusals.is_new(at(1), number.to_string()));
-            assert!(refusals.logged.lock().expect("lock not poisoned").len() <= MAX_REMEMBERED);
+            assert!(logged.insert((at(1), number.to_string())));
+            assert!(logged.reasons.len() <= MAX_REMEMBERED);
         }
+    }
+
+    #[test]
+    fn flood_from_many_addresses_is_counted_and_does_not_fill_the_log() {
+        let refusals = Refusals::default();
+        let logged = warnings(|| {
+            for host in 0..5_000_u32 {
+                let from = SocketAddr::from((host.to_be_bytes(), 1));
+                refusals.note_connection(from, &HandshakeError::Malformed("why"));
+            }
+        });
+        assert_eq!((refusals.connections(), logged), (5_000, MAX_PER_MINUTE));
     }
 
     #[test]

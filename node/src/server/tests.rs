@@ -1,8 +1,8 @@
-//! Server tests: refused handshakes, undecodable data, overload and shutdown.
+//! Server tests: refused handshakes, floods, undecodable data, overload and shutdown.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use cartwheel_client::{Attempt, ConnectOptions, Connection, ConnectionError};
 use cartwheel_protocol::{
@@ -15,11 +15,13 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     codec::{Bytes, Frames, MAX_FRAME},
-    handshake::{self, HandshakeError, Hello, Kind, Refused},
+    connect::dial,
+    handshake::{HandshakeError, Hello, Kind, Refused},
     service::{
         Chunk, ClientApiClient, ClientApiRequest, ClientApiResponse, DeliverError, PeerClient,
         RequestError,
     },
+    tls::{Role, Tls},
 };
 use tarpc::{client, context};
 use tokio::{
@@ -28,7 +30,11 @@ use tokio::{
     sync::Notify,
 };
 
-use super::scripted::{Act, CLUSTER, Cluster, WRITTEN, identity, node_id, until};
+use super::{
+    Server,
+    connections::bind,
+    scripted::{Act, CLUSTER, Cluster, Node, WRITTEN, identity, node_id, until},
+};
 use crate::{
     sync::Gate,
     transport::{
@@ -36,6 +42,9 @@ use crate::{
         tests::{DIALER, Events, get, greet, peer, quick},
     },
 };
+
+/// A timeout that a passing test never reaches.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 async fn ends(stream: &mut TcpStream) {
     let mut rest = Vec::new();
@@ -134,17 +143,72 @@ async fn late_response_is_sent_while_the_client_waits() {
 }
 
 #[tokio::test]
-async fn peers_are_accepted_at_the_client_connection_limit() {
-    let cluster = Cluster::start(&Limits { connections: 1, ..Limits::default() }).await;
-    let _client = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
-    let mut stream = TcpStream::connect(&cluster.addresses[0]).await.unwrap();
-    let cluster_id = Some(CLUSTER);
-    let formats = Formats::SUPPORTED;
-    let hello = Hello { kind: Kind::Client { origin: None }, cluster: cluster_id, formats };
-    let second = handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await;
-    let refused = HandshakeError::Refused(Refused::TooManyConnections(1));
-    assert_eq!(second.unwrap_err().to_string(), refused.to_string());
-    greet(&cluster.addresses[0], peer()).await;
+async fn peers_have_a_reserve_above_the_client_connection_limit() {
+    let limits = Limits { connections: 1, spare_connections: 4, ..Limits::default() };
+    let cluster = Cluster::start(&limits).await;
+    let mut open = Vec::new();
+    for (kind, admitted, limit) in [(Kind::Client { origin: None }, 1, 1), (peer(), 2, 3)] {
+        let hello = Hello { kind, cluster: Some(CLUSTER), formats: Formats::SUPPORTED };
+        let connect = || dial(&cluster.addresses[0], &hello, None, PATIENCE, PATIENCE);
+        for _ in 0..admitted {
+            open.push(connect().await.unwrap());
+        }
+        let refused = HandshakeError::Refused(Refused::TooManyConnections(limit));
+        assert_eq!(connect().await.err().unwrap().to_string(), refused.to_string());
+    }
+    assert_eq!(cluster.servers[0].as_ref().unwrap().counter().counts().peers, 2);
+}
+
+/// Writes a self-signed node certificate to `dir`, and loads it.
+fn self_signed(dir: &Path) -> Tls {
+    let issued = rcgen::generate_simple_self_signed([Role::Node.name().to_owned()]).unwrap();
+    std::fs::write(dir.join("tls.crt"), issued.cert.pem()).unwrap();
+    std::fs::write(dir.join("ca.crt"), issued.cert.pem()).unwrap();
+    std::fs::write(dir.join("tls.key"), issued.signing_key.serialize_pem()).unwrap();
+    Tls::read(dir).unwrap()
+}
+
+#[tokio::test]
+async fn flood_without_handshakes_displaces_neither_old_nor_new_clients_and_peers() {
+    let dir = tempfile::tempdir().unwrap();
+    let tls = self_signed(dir.path());
+    let half_a_hello = b"\0\0\0\x40CWHL".as_slice();
+    let half_a_tls_record = b"\x16\x03\x01\x02\0\x01".as_slice();
+    for (tls, sent) in [
+        (None, [].as_slice()),
+        (None, half_a_hello),
+        (Some(&tls), [].as_slice()),
+        (Some(&tls), half_a_tls_record),
+    ] {
+        // No handshake times out, so only evictions make room.
+        let handshake = Duration::from_secs(3_600);
+        let limits =
+            Limits { connections: 3, spare_connections: 4, handshake, ..Limits::default() };
+        let listener = bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let identity = Identity { tls: tls.cloned(), ..identity(node_id(0), &address) };
+        let server = Server::start(listener, identity, limits, Arc::new(Node::default()));
+        let how = ConnectOptions { tls: tls.cloned(), ..ConnectOptions::default() };
+        let hello = Hello { kind: peer(), cluster: Some(CLUSTER), formats: Formats::SUPPORTED };
+        let mut clients = Vec::new();
+        let mut peers = Vec::new();
+        for _ in 0..2 {
+            let mut flood = Vec::new();
+            for _ in 0..50 {
+                let mut stream = TcpStream::connect(&address).await.unwrap();
+                stream.write_all(sent).await.unwrap();
+                flood.push(stream);
+            }
+            ends(&mut flood[40]).await;
+            clients.push(Connection::open(&address, &how).await.unwrap());
+            peers.push(dial(&address, &hello, tls, PATIENCE, PATIENCE).await.unwrap());
+            assert_eq!(server.counter().counts().connections, 7, "the port is full");
+        }
+        for client in clients {
+            client.status(PATIENCE).await.unwrap();
+        }
+        until("both peers are connected", || server.counter().counts().peers == 2).await;
+    }
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use cartwheel_rpc::{
 use futures::{FutureExt, future::BoxFuture};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{Semaphore, watch},
+    sync::watch,
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -27,13 +27,14 @@ use crate::{
     load::memory::Memory,
     server::{
         certificate,
+        connections::{Connection, Connections, bind},
         http::{self, Pages, Routes, Site, local::OwnNode},
     },
     system::{clock::WallClock, descriptors::Descriptors},
     transport::Limits,
 };
 
-/// Delay before retrying a failed `accept` or `bind`.
+/// Delay before retrying a failed `bind`.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Decides how to answer a handshake while the node is not serving.
@@ -57,12 +58,9 @@ pub(crate) struct Listeners {
 
 impl Listeners {
     /// Listens on the given socket, or on the configured address.
-    pub(crate) async fn open(
-        given: Option<StdListener>,
-        config: &NodeConfig,
-    ) -> Result<Self, NodeError> {
+    pub(crate) fn open(given: Option<StdListener>, config: &NodeConfig) -> Result<Self, NodeError> {
         let tls = config.certificate()?;
-        let (listener, address) = listen(given, config.listen, "listen").await?;
+        let (listener, address) = listen(given, config.listen, "listen")?;
         let mut tasks = JoinSet::new();
         if let Some(tls) = &tls {
             tasks.spawn(certificate::watch(tls.clone()).boxed());
@@ -70,7 +68,7 @@ impl Listeners {
         let pages = Arc::new(Pages::default());
         let mut http_address = None;
         if let Some(address) = config.http {
-            let (socket, address) = listen(None, address, "http").await?;
+            let (socket, address) = listen(None, address, "http")?;
             let serving = http::serve(socket, tls.clone(), pages.clone(), config.connections);
             tasks.spawn(serving.boxed());
             http_address = Some(address);
@@ -111,7 +109,7 @@ pub(crate) async fn answer_probes(config: &NodeConfig, tls: Option<Tls>, why: &s
         // The listener of a failed start may still be closing. If the port stays in use, the next
         // start reports that.
         let socket = loop {
-            match TcpListener::bind(address).await {
+            match bind(address) {
                 Ok(socket) => break socket,
                 Err(error) => tracing::debug!(%address, %error, "cannot bind the HTTP port yet"),
             }
@@ -123,14 +121,14 @@ pub(crate) async fn answer_probes(config: &NodeConfig, tls: Option<Tls>, why: &s
 }
 
 /// Listens on the given socket, or binds a new one to `address`, which `flag` has set.
-async fn listen(
+fn listen(
     given: Option<StdListener>,
     address: SocketAddr,
     flag: &'static str,
 ) -> Result<(TcpListener, SocketAddr), NodeError> {
     let failed = |source| NodeError::Listen { flag, address, source };
     let socket = match given {
-        None => TcpListener::bind(address).await.map_err(failed)?,
+        None => bind(address).map_err(failed)?,
         Some(listener) => {
             listener.set_nonblocking(true).map_err(failed)?;
             TcpListener::from_std(listener).map_err(failed)?
@@ -144,28 +142,34 @@ async fn listen(
 /// Answers each handshake and closes the connection, while the node is not serving yet.
 /// Runs until dropped; calls of `decide` that are in progress then still complete.
 pub(crate) async fn answer_handshakes(listeners: &Listeners, decide: Decide) -> Infallible {
-    let room = Arc::new(Semaphore::new(Descriptors::of_process().spare_connections()));
-    loop {
-        match listeners.listener.accept().await {
-            Ok((stream, from)) => {
-                let Ok(permit) = room.clone().try_acquire_owned() else { continue };
-                let tls = listeners.tls.clone();
-                let decide = decide.clone();
-                let task = async move {
-                    respond(stream, from, tls, decide).await;
-                    drop(permit);
-                };
-                tokio::spawn(task.boxed());
-            }
-            Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
-                sleep(RETRY_DELAY).await;
-            }
-        }
-    }
+    let Listeners { listener, tls, .. } = listeners;
+    let room = Descriptors::of_process().spare_connections();
+    answer_on(listener, tls.as_ref(), room, decide).await
 }
 
-async fn respond(stream: TcpStream, from: SocketAddr, tls: Option<Tls>, decide: Decide) {
+/// Answers handshakes on `room` connections at a time. Half of them may wait for `decide`, as a
+/// bootstrap request does, and those are never evicted.
+async fn answer_on(
+    listener: &TcpListener,
+    tls: Option<&Tls>,
+    room: usize,
+    decide: Decide,
+) -> Infallible {
+    let limit = room / 2;
+    let serve = |stream, from, connection| {
+        respond(stream, from, connection, limit, tls.cloned(), decide.clone())
+    };
+    Connections::new("rpc", limit, room - limit).accept(listener, serve).await
+}
+
+async fn respond(
+    stream: TcpStream,
+    from: SocketAddr,
+    connection: Connection,
+    limit: usize,
+    tls: Option<Tls>,
+    decide: Decide,
+) {
     let deadline = Limits::default().handshake;
     let mut stream = match tls::accept(tls.as_ref(), stream, deadline).await {
         Ok(stream) => stream,
@@ -173,7 +177,9 @@ async fn respond(stream: TcpStream, from: SocketAddr, tls: Option<Tls>, decide: 
     };
     let greeted = timeout(deadline, handshake::read_hello(&mut stream)).await;
     let response = match greeted.unwrap_or(Err(HandshakeError::Timeout(deadline))) {
-        Ok(hello) => match Role::check(tls::role(&stream), &hello) {
+        Ok(hello) => match Role::check(tls::role(&stream), &hello)
+            .and_then(|()| connection.establish(limit))
+        {
             Ok(()) => decide(hello).await,
             Err(refused) => HelloResponse::Refused(refused),
         },
@@ -182,5 +188,44 @@ async fn respond(stream: TcpStream, from: SocketAddr, tls: Option<Tls>, decide: 
     let answered = timeout(deadline, handshake::respond(&mut stream, &response)).await;
     if !matches!(answered, Ok(Ok(()))) {
         tracing::debug!(%from, "cannot send the handshake response");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_protocol::{format::Formats, id::NodeId};
+    use cartwheel_rpc::handshake::{Kind, Refused::NotServing};
+    use tokio::sync::Barrier;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn waiting_node_answers_old_and_new_callers_during_a_flood() -> std::io::Result<()> {
+        let listener = bind(SocketAddr::from(([127, 0, 0, 1], 0)))?;
+        let address = listener.local_addr()?;
+        // The caller before the flood is only answered together with the one after it.
+        let both = Arc::new(Barrier::new(2));
+        let decide: Decide = Arc::new(move |_| {
+            let both = both.clone();
+            let response = HelloResponse::Refused(NotServing(NodeId(1)));
+            async move { both.wait().map(|_| response).await }.boxed()
+        });
+        let kind = Kind::Client { origin: None };
+        let hello = Hello { kind, cluster: None, formats: Formats::SUPPORTED };
+        let mut early = TcpStream::connect(address).await?;
+        let silent = (0..50).map(|_| std::net::TcpStream::connect(address));
+        let _silent = silent.collect::<std::io::Result<Vec<_>>>()?;
+        let mut late = TcpStream::connect(address).await?;
+        let greetings = [&mut early, &mut late]
+            .map(|stream| handshake::greet(stream, &hello, Duration::from_secs(30)));
+        tokio::select! {
+            biased;
+            responses = futures::future::join_all(greetings) => for response in responses {
+                let error = response.expect_err("it is refused");
+                assert!(matches!(error, HandshakeError::Refused(NotServing(_))), "{error}");
+            },
+            never = answer_on(&listener, None, 8, decide) => match never {},
+        }
+        Ok(())
     }
 }

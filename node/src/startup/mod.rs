@@ -87,7 +87,7 @@ pub(crate) async fn prepare(
     let (Discovery { cluster, nodes, bootstrap }, listeners) = match cluster {
         Some(cluster) => (Discovery { cluster, nodes: Vec::new(), bootstrap: None }, None),
         None => {
-            let listeners = Listeners::open(given.take(), &config).await?;
+            let listeners = Listeners::open(given.take(), &config)?;
             let me = WaitingNode {
                 member: own_member(&config, &store.id, own_address(&config, listeners.address)?),
                 joins: config.join,
@@ -209,14 +209,14 @@ fn own_member(config: &NodeConfig, store: &StoreId, address: Arc<str>) -> Member
 
 impl Prepared {
     /// Returns the bound listeners with `routes` added.
-    pub(crate) async fn listeners(
+    pub(crate) fn listeners(
         &mut self,
         given: Option<StdListener>,
         routes: Option<Routes>,
     ) -> Result<Listeners, NodeError> {
         let mut listeners = match self.listeners.take() {
             Some(listeners) => listeners,
-            None => Listeners::open(given, &self.config).await?,
+            None => Listeners::open(given, &self.config)?,
         };
         let clock = WallClock::with_offset(self.config.clock_offset_ms);
         listeners.add(routes, clock, &self.config);

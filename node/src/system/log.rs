@@ -13,7 +13,7 @@ use std::{
         mpsc,
     },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder, WorkerGuard};
@@ -71,6 +71,25 @@ pub(crate) fn dropped_lines() -> u64 {
     overflowed as u64 + FAILED_LINES.load(Ordering::Relaxed)
 }
 
+/// Limits a warning that remote callers can trigger to `LINES` per minute.
+#[derive(Debug, Default)]
+pub(crate) struct RateLimit<const LINES: usize> {
+    /// When the current minute ends.
+    resets_at: Option<Instant>,
+    lines: usize,
+}
+
+impl<const LINES: usize> RateLimit<LINES> {
+    /// Counts a line, and returns whether it may be logged.
+    pub(crate) fn allows(&mut self, now: Instant) -> bool {
+        if self.resets_at.is_none_or(|at| at <= now) {
+            *self = Self { resets_at: Some(now + Duration::from_secs(60)), lines: 0 };
+        }
+        self.lines += 1;
+        self.lines <= LINES
+    }
+}
+
 /// Standard error, with a count of the failed writes, which tracing-appender ignores.
 struct CountingStderr;
 
@@ -84,5 +103,18 @@ impl Write for CountingStderr {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rate_limit_resets_every_minute() {
+        let start = Instant::now();
+        let mut limit = RateLimit::<2>::default();
+        let allowed = [0, 1, 59, 60, 61, 62].map(|s| limit.allows(start + Duration::from_secs(s)));
+        assert_eq!(allowed, [true, true, false, true, true, false]);
     }
 }

@@ -31,8 +31,10 @@ pub(crate) struct Limits {
     pub(crate) bytes_in_flight: usize,
     /// The chunk size for long messages, well below the maximum frame size.
     pub(crate) chunk_bytes: usize,
-    /// Maximum incoming connections, excluding an additional reserve for peers.
+    /// Number of established incoming connections from which new clients are refused.
     pub(crate) connections: usize,
+    /// Additional incoming connections: half for peers, and half for handshakes. At least 2.
+    pub(crate) spare_connections: usize,
     /// Maximum client requests in flight; more are refused as *overloaded*.
     pub(crate) requests_in_flight: usize,
     /// Upper bound on the timeout of a client request.
@@ -55,6 +57,7 @@ impl Default for Limits {
             bytes_in_flight: 4 << 20,
             chunk_bytes: 1 << 20,
             connections: 4_096,
+            spare_connections: 1_024,
             requests_in_flight: 8_192,
             request: Duration::from_secs(30),
         }

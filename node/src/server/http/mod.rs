@@ -1,7 +1,6 @@
 //! HTTP port: serves `/health`, `/ready`, `/metrics`, and the routes that the caller adds, such as
 //! the HTTP API. Connections, header size and request time are bounded.
 
-mod connections;
 pub(crate) mod local;
 
 use std::{
@@ -33,13 +32,17 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{counter, gauge};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::watch,
+    sync::{Notify, watch},
     time::timeout,
 };
 use tower_service::Service as _;
 
-use self::connections::{Caller, Connections};
-use super::{Counter, NodeHandle, NodeService, certificate, handle::VERSION, slow_readers};
+use super::{
+    Counter, NodeHandle, NodeService, certificate,
+    connections::{Connection, Connections},
+    handle::VERSION,
+    slow_readers,
+};
 use crate::{
     load::{
         memory::Part,
@@ -53,8 +56,8 @@ use crate::{
 /// Interval at which buffered samples are drained into histograms, even without a scrape.
 const UPKEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// Delay before retrying a failed `accept`.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Maximum number of connections above the limit.
+const MAX_SPARE: usize = 256;
 /// Timeout for reading request headers, and for idle keep-alive connections.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for receiving a request's body and producing its response.
@@ -145,33 +148,29 @@ pub(crate) async fn serve(
     pages: Arc<Pages>,
     limit: usize,
 ) {
-    let spare = Descriptors::of_process().spare_connections();
-    let mut connections = Connections::new(limit, spare, REQUEST_TIMEOUT + RESPONSE_READ_TIMEOUT);
-    loop {
-        let (stream, from) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "an HTTP connection could not be accepted");
-                tokio::time::sleep(RETRY_DELAY).await;
-                continue;
-            }
-        };
+    let spare = Descriptors::of_process().spare_connections().min(MAX_SPARE);
+    let max_pause = REQUEST_TIMEOUT + RESPONSE_READ_TIMEOUT;
+    let serve = |stream, from: SocketAddr, connection| {
         let tls = tls.clone();
         let pages = pages.clone();
-        connections.make_room().await;
-        connections.spawn(|caller| async move {
-            if let Err(error) = serve_connection(stream, tls, &pages, &caller).await {
+        async move {
+            if let Err(error) = serve_connection(stream, tls, &pages, &connection, max_pause).await
+            {
                 tracing::debug!(%from, %error, "an HTTP connection ended");
             }
-        });
-    }
+        }
+    };
+    match Connections::new("http", limit, spare).accept(&listener, serve).await {}
 }
 
+/// Serves a connection until it ends, or no request has begun for `max_pause`. That also frees the
+/// response of a client that has stopped reading.
 async fn serve_connection(
     stream: TcpStream,
     tls: Option<Tls>,
     pages: &Pages,
-    caller: &Caller,
+    connection: &Connection,
+    max_pause: Duration,
 ) -> Result<(), BoxError> {
     set_options(&stream)?;
     let stream = match tls {
@@ -180,30 +179,36 @@ async fn serve_connection(
     };
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_BYTES);
-    let service = service_fn(|request| route(pages, caller, request));
+    let request_began = Notify::new();
+    let service = service_fn(|request| {
+        request_began.notify_one();
+        route(pages, connection, request)
+    });
+    let stalled = async { while timeout(max_pause, request_began.notified()).await.is_ok() {} };
     let (stream, watchdog) = slow_readers::watch(stream);
     let memory = || pages.serving().map(|(node, _)| node.memory());
     tokio::select! {
         biased;
         served = http.serve_connection(TokioIo::new(stream), service) => Ok(served?),
         () = watchdog.evicted(memory) => Err("the client reads its response too slowly".into()),
+        () = stalled => Err("the client has stalled".into()),
     }
 }
 
 /// Dispatches a request with a timeout, because its body may never arrive.
 async fn route(
     pages: &Pages,
-    caller: &Caller,
+    connection: &Connection,
     request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
-    caller.begin_request();
+    connection.begin_request();
     let probe = match request.uri().path() {
         "/health" => Some(health_page(pages)),
         "/ready" => Some(ready_page(pages)),
         _ => None,
     };
     if let Some(page) = probe {
-        caller.end_request(false);
+        connection.end_request(false);
         // HAProxy's health checks use OPTIONS.
         if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
             let refusal = failure(ErrorCode::MethodNotAllowed, "a probe takes GET");
@@ -218,7 +223,7 @@ async fn route(
     let result = timeout(REQUEST_TIMEOUT, routes.clone().call(request)).await;
     let why = "the request took too long, and may have taken effect";
     let response = result.unwrap_or_else(|_| Ok(failure(ErrorCode::UnknownOutcome, why)))?;
-    caller.end_request(response.status().is_success() || response.status().is_redirection());
+    connection.end_request(response.status().is_success() || response.status().is_redirection());
     Ok(response)
 }
 
@@ -337,7 +342,30 @@ fn unhealthy_reason(is_shutting_down: bool, commit_age: Duration) -> Option<&'st
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::mpsc;
+
     use super::*;
+
+    #[tokio::test]
+    async fn established_connection_that_makes_no_progress_is_closed() -> Result<(), BoxError> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let _client = TcpStream::connect(listener.local_addr()?).await?;
+        let (sender, mut accepted) = mpsc::unbounded_channel();
+        let pass_on = |stream, _, connection| {
+            assert!(sender.send((stream, connection)).is_ok());
+            async {}
+        };
+        let connections = Connections::new("http", 1, 1);
+        let (stream, connection) = tokio::select! {
+            never = connections.accept(&listener, pass_on) => match never {},
+            accepted = accepted.recv() => accepted.expect("a connection"),
+        };
+        connection.end_request(true);
+        let pages = Pages::default();
+        let served = serve_connection(stream, None, &pages, &connection, Duration::ZERO).await;
+        assert_eq!(served.expect_err("it is closed").to_string(), "the client has stalled");
+        Ok(())
+    }
 
     #[test]
     fn node_with_stalled_disk_is_unhealthy() {
