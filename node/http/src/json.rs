@@ -26,7 +26,7 @@ pub(crate) enum ShownBytes {
     Base64(Vec<u8>),
 }
 
-/// Parses the body of a `POST`.
+/// Parses the body of a `POST`. An error names the field at fault, such as `add[1].quantity`.
 pub(crate) fn parse<'a, T: Deserialize<'a>>(
     headers: &HeaderMap,
     body: &'a [u8],
@@ -37,8 +37,11 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(
         let why = "the Content-Type must be application/json";
         return Err(Failure::new(ErrorCode::UnsupportedMediaType, why));
     }
-    let parsed = serde_json::from_slice(body).map(|Object(fields)| fields);
-    parsed.map_err(|error| bad_request(&format!("invalid body: {error}")))
+    let invalid = |error: &dyn fmt::Display| bad_request(&format!("invalid body: {error}"));
+    let mut json = serde_json::Deserializer::from_slice(body);
+    let Object(fields) = serde_path_to_error::deserialize(&mut json).map_err(|e| invalid(&e))?;
+    json.end().map_err(|error| invalid(&error))?;
+    Ok(fields)
 }
 
 /// Refuses the body of a `DELETE`. If it was meant to limit the deletion, ignoring it loses data.

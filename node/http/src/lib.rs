@@ -105,7 +105,7 @@ fn routes(api: Arc<Api>, pages: Router) -> Router {
         .merge(pages)
         .route_layer(from_fn(access::refuse_prefix));
     let keys = get(registers::get).put(registers::put).delete(registers::delete);
-    Router::new()
+    let routes = Router::new()
         .route("/v1/openapi.json", get(description))
         .route("/v1/copies/{bucket}/{key}", get(console::copies))
         .route("/v1/carts/{cart}", get(carts::show))
@@ -115,8 +115,9 @@ fn routes(api: Arc<Api>, pages: Router) -> Router {
         .route("/v1/buckets/{bucket}/keys", get(listing::page))
         .route("/v1/buckets/{bucket}/keys/{key}", keys)
         .with_state(api.clone())
-        .merge(of_cluster)
-        .layer(from_fn_with_state(api, admit))
+        .merge(of_cluster);
+    // A layer on `routes` itself would not see the `Allow` header, which axum adds last.
+    Router::new().fallback_service(routes).layer(from_fn_with_state(api, admit))
 }
 
 /// Middleware that authenticates a request, reads its body, and counts the memory of its response

@@ -5,7 +5,7 @@ use axum::{
     body::to_bytes,
     http::{
         StatusCode,
-        header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
+        header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
     },
     response::{IntoResponse, Response},
 };
@@ -51,14 +51,17 @@ pub(crate) async fn with_error_code(response: Response) -> Response {
     if status.as_u16() < 400 || response.extensions().get::<ErrorCode>().is_some() {
         return response;
     }
+    if let Some(allow) = response.headers().get(ALLOW) {
+        let methods = String::from_utf8_lossy(allow.as_bytes()).replace(',', ", ");
+        let failure =
+            Failure::new(ErrorCode::MethodNotAllowed, format!("this route takes {methods}"));
+        return ([(ALLOW, allow)], failure).into_response();
+    }
     let (code, default) = match status {
         StatusCode::NOT_FOUND => (
             ErrorCode::NotFound,
             "no such route; see /v1/openapi.json, and write a / in a key as %2F",
         ),
-        StatusCode::METHOD_NOT_ALLOWED => {
-            (ErrorCode::MethodNotAllowed, "this route takes the methods in the Allow header")
-        }
         StatusCode::SERVICE_UNAVAILABLE => (ErrorCode::Unavailable, "the node is not ready"),
         _ if status.is_client_error() => (ErrorCode::InvalidRequest, "invalid request"),
         _ => (ErrorCode::Internal, "internal error"),

@@ -147,6 +147,24 @@ async fn every_refusal_has_a_code() {
 }
 
 #[tokio::test]
+async fn refusal_names_the_field_at_fault_or_the_allowed_methods() {
+    let items = "/v1/carts/ann/items";
+    let changes = "/v1/carts/ann/changes";
+    let second_sku = r#"{"add": [{"sku": "tea"}, {"sku": 7}]}"#;
+    for (method, path, body, expected) in [
+        ("POST", items, r#"{"sku": "tea", "quantity": "2"}"#, "body: quantity: invalid type"),
+        ("POST", changes, second_sku, "body: add[1].sku: invalid type"),
+        ("POST", changes, "{} {}", "body: trailing characters"),
+        ("GET", items, "", "this route takes POST"),
+        ("POST", "/v1/buckets/default/keys/k", "", "takes GET, HEAD, PUT, DELETE"),
+        ("POST", "/metrics", "", "takes GET, HEAD"),
+    ] {
+        let error = refusal(method, path, ("accept", "*/*"), body).await;
+        assert!(error["error"].as_str().expect("text").contains(expected), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn removal_that_names_no_addition_is_refused_with_the_right_request() {
     for path in ["/v1/carts/ann/items/milk", "/v1/carts/ann/items/milk?add_ids="] {
         let error = refusal("DELETE", path, ("accept", "*/*"), "").await;

@@ -12,7 +12,7 @@
 //! | cluster | 8, big-endian; 0 from a client that does not know it |
 //! | node | 8, big-endian: the dialling node; 0 from a client |
 //! | oldest and newest format | 1 and 1 |
-//! | address | 2 (length, big-endian) and UTF-8: the dialler's own address; empty from an application |
+//! | address | 2 (length, big-endian) and UTF-8: the dialler's own; empty from an application |
 //! | runs | 1 (their number) and 24 each: [`IncarnationHistory`], oldest first |
 //!
 //! A *run* is one execution of a node on its store, encoded as its start, incarnation and commit

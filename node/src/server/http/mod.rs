@@ -211,7 +211,7 @@ async fn route(
         connection.end_request(false);
         // HAProxy's health checks use OPTIONS.
         if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
-            let refusal = failure(ErrorCode::MethodNotAllowed, "a probe takes GET");
+            let refusal = failure(ErrorCode::MethodNotAllowed, "a probe takes GET, HEAD, OPTIONS");
             return Ok(([(ALLOW, "GET,HEAD,OPTIONS")], refusal).into_response());
         }
         return Ok(page.into_response());
