@@ -95,7 +95,8 @@ async fn one_way_cut_is_named_by_the_verdict_and_the_barrier() {
     cluster.restart(2).await.expect("the node starts");
     let client = Client::connect([cluster.configs[0].listen.to_string()]).await.expect("a client");
     let cut = "no connection from all other nodes to n3";
-    let expected = format!("not healthy: {cut}; n3: no write quorum for keys of carts, default");
+    let keys = "quorum for keys of carts, default, system";
+    let expected = format!("not healthy: {cut}; n3: no read {keys}; n3: no write {keys}; layout 1");
     let reports = within(&expected, async || {
         let members = client.members(TIMEOUT).await.ok()?;
         let mut answers = Vec::new();
