@@ -26,6 +26,8 @@ use alloc::{
     vec::Vec,
 };
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use crate::{
     env::Env,
     id::NodeId,
@@ -105,11 +107,19 @@ impl AntiEntropy {
         let expired = core::mem::take(&mut self.sent).into_keys();
         let expired = expired.chain(self.open.take().map(|exchange| exchange.pair));
         expired.for_each(|pair| self.report(env, pair, Compared::Missed));
-        match self.differing.pop_first() {
+        match self.next_differing(env) {
             Some(pair) => self.send_root(env, pair),
             None => self.send_roots(env),
         }
         self.pause(env, 0);
+    }
+
+    /// Takes the next differing pair from the queue. Each node has its own order: a stale owner and
+    /// its partners would otherwise all repair the same tree at once, with the same objects.
+    fn next_differing<S>(&mut self, env: &Env<'_, S>) -> Option<Pair> {
+        let rank = |pair: &&Pair| xxh3_64_with_seed(&pair.tree.partition.0.to_le_bytes(), env.me.0);
+        let pair = *self.differing.iter().min_by_key(rank)?;
+        self.differing.take(&pair)
     }
 
     /// Sends the next roots of the rotation.
