@@ -112,7 +112,7 @@ impl Key {
     }
 
     /// Returns a lower bound for scanning the bucket's keys from `leaf_bits` upwards.
-    pub(crate) fn start_of(bucket: BucketName, leaf_bits: u16) -> Self {
+    pub fn start_of(bucket: BucketName, leaf_bits: u16) -> Self {
         Self::bound(bucket, leaf_bits, Arc::from([]))
     }
 
@@ -153,7 +153,7 @@ impl RecordKey {
     }
 
     /// Returns the bound at which a scan resumes to skip the rest of this key's bucket.
-    pub(crate) fn after_bucket(&self) -> Self {
+    pub fn after_bucket(&self) -> Self {
         Self { partition: self.partition, key: Key::start_of(self.key.bucket.successor(), 0) }
     }
 

@@ -66,10 +66,17 @@ fn member_list_plan_weight_and_leave() {
         assert_eq!(listed, names);
 
         done(&node, &["cart", "add", "ann", "milk"]);
+        let receivers = names.iter().flat_map(|name| {
+            let plan = json(&node, &["member", "leave", name, "--plan"]);
+            plan["receivers"].as_array().expect("receivers").clone()
+        });
+        let fitting = receivers.filter(|receiver| {
+            receiver["live_bytes"].as_u64() > Some(0) && receiver["disk"]["spare_bytes"].is_u64()
+        });
+        assert!(fitting.count() >= 3, "each owner of the cart would send it to the fourth node");
         let plan = json(&node, &["member", "weight", "n2", "2", "--plan"]);
         let size = &plan["sizes"][0];
         assert!(size["moves"].as_u64() > Some(0), "{plan}");
-        assert!(size["bytes_at_most"].as_u64() > Some(0), "{plan}");
         assert_eq!(json(&node, &["ring"])["layout"], 1, "a plan changes nothing");
 
         done(&node, &["member", "weight", "n2", "2"]);

@@ -19,7 +19,7 @@ pub use crate::directory::Directory;
 use crate::{
     codec::{Bytes, EncodedResponse},
     copies::{CopyError, CopyPage, CopyQuery},
-    members::{ChangePreview, Members, NewChange, StageError},
+    members::{ChangePreview, DiskReport, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
 };
 
@@ -60,6 +60,8 @@ pub trait ClientApi {
     /// Requests a barrier pass of every shard, if a scope is given, and then returns the status of
     /// each; none if the node is not serving.
     async fn barrier(request: Option<PassScope>) -> Vec<BarrierStatus>;
+    /// Measures the node's free space and live data, or returns why it cannot.
+    async fn disk() -> Result<DiskReport, String>;
 }
 
 /// A node's clocks, as times since the Unix epoch.

@@ -17,12 +17,13 @@ use cartwheel_protocol::{
 use cartwheel_rpc::{
     connect::ConnectionError,
     handshake::{HandshakeError, Refused},
-    members::{ChangePreview, Members, NewChange, StageError},
+    members::{Command, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
 };
 use metrics::Counter;
 use tokio::sync::oneshot;
 
+use super::{Checked, Survey};
 use crate::{metrics::dropped, sync::Gate, transport::PeerEvents};
 
 /// Maximum queued failure detector events. Dropping one is safe, since later traffic repeats it.
@@ -55,7 +56,14 @@ pub(crate) enum ControlEvent {
     /// Request for the members and their state.
     Members { reply: oneshot::Sender<Members> },
     /// Request to stage changes, or to preview them only.
-    Stage { changes: Vec<NewChange>, only_plan: bool, reply: oneshot::Sender<StageResult> },
+    Stage {
+        changes: Vec<NewChange>,
+        only_plan: bool,
+        survey: Option<Survey>,
+        reply: oneshot::Sender<StageResult>,
+    },
+    /// This node may stage its own join.
+    Join(Command),
     /// Request to start a reap run, which may collect cancelled add ids up to `up_to`.
     Reap { up_to: Option<AddId>, reply: oneshot::Sender<Result<(), ReapError>> },
     /// Request for the progress of the reap run.
@@ -69,7 +77,7 @@ pub(crate) enum ControlEvent {
 }
 
 /// The result of a request to stage changes.
-pub(crate) type StageResult = Result<ChangePreview, StageError>;
+pub(crate) type StageResult = Result<Checked, StageError>;
 
 /// Peers that shards have seen using a newer view. A set bounds the memory by the cluster size
 /// without dropping any report.
@@ -223,6 +231,7 @@ impl ControlReceiver {
             | ControlEvent::Report { .. }
             | ControlEvent::Newer
             | ControlEvent::Greeted(_)
+            | ControlEvent::Join(_)
             | ControlEvent::Seed(_)
             | ControlEvent::Displaced(_)
             | ControlEvent::Durable

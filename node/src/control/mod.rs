@@ -8,6 +8,7 @@
 //! **Invariant:** this module contains no membership rules. A view reaches the shards only as an
 //! effect of the core, which first asks for it to be persisted.
 
+mod capacity;
 mod cluster_time;
 mod dialer;
 mod inbox;
@@ -39,24 +40,25 @@ use cartwheel_protocol::{
     view::{Epoch, View},
 };
 use cartwheel_rpc::{
-    members::{ChangePreview, NewChange, StageError, Standing},
+    members::{NewChange, StageError, Standing},
     reaping::ReapError,
 };
 use metrics::counter;
 use tokio::sync::watch;
 
 pub(crate) use self::{
+    capacity::Survey,
     cluster_time::SharedClock,
     dialer::Dialer,
     inbox::{ControlEvent, ControlInbox, ControlReceiver, inbox},
     reaping::{Reaping, Schedule},
     seeds::watch_seeds,
     snapshot::Snapshot,
+    staging::Checked,
 };
 use self::{
     reachability::Reachability,
     reaping::{ReapOrder, ShardRun},
-    staging::Allowed,
     suspicions::Suspicions,
 };
 use crate::{
@@ -244,10 +246,11 @@ impl Control {
                 // The client may have disconnected.
                 let _ = reply.send(snapshot::members(&self.parts, self.started.elapsed()));
             }
-            ControlEvent::Stage { changes, only_plan, reply } => {
+            ControlEvent::Stage { changes, only_plan, survey, reply } => {
                 // If the client has disconnected, its changes stay staged.
-                let _ = reply.send(self.stage(&changes, only_plan));
+                let _ = reply.send(self.stage(&changes, only_plan, survey.as_ref()));
             }
+            ControlEvent::Join(command) => self.step(MemberInput::Join(command)),
             ControlEvent::Reap { up_to, reply } => {
                 // If the client has disconnected, the reap run continues.
                 let _ = reply.send(self.reap(up_to));
@@ -510,21 +513,24 @@ impl Control {
         self.publish();
     }
 
-    /// Stages changes if the layout allows all of them. Returns a preview of their effect together
-    /// with that of the changes staged before.
+    /// Stages changes if all of them pass the check, unless `only_plan` is set.
     fn stage(
         &mut self,
         changes: &[NewChange],
         only_plan: bool,
-    ) -> Result<ChangePreview, StageError> {
-        let Allowed { staged, preview } =
-            staging::check(self.parts.me, &self.parts.membership, changes)?;
-        if !only_plan {
+        survey: Option<&Survey>,
+    ) -> Result<Checked, StageError> {
+        let Parts { me, membership, .. } = &self.parts;
+        let checked = staging::check(*me, membership, changes, only_plan, survey)?;
+        if !only_plan && let Checked::Allowed { staged, preview } = &checked {
             for staged in staged {
                 tracing::info!(change = %staged, "staged");
-                self.step(MemberInput::Stage(staged));
+                self.step(MemberInput::Stage(staged.clone()));
+            }
+            if let Some(problems) = preview.disk_problems() {
+                tracing::warn!("the change proceeds, although {problems}");
             }
         }
-        Ok(preview)
+        Ok(checked)
     }
 }

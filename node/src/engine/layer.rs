@@ -94,6 +94,10 @@ impl<L: Layer> Engine for L {
         Layer::compaction_bytes(self)
     }
 
+    fn overhead_bytes(&self) -> u64 {
+        self.below().overhead_bytes()
+    }
+
     fn reclaim(&self) {
         self.below().reclaim();
     }

@@ -93,6 +93,12 @@ pub trait Engine: Send + Sync + 'static {
         0
     }
 
+    /// The most by which the engine's log and [`Engine::compaction_bytes`] together can grow as
+    /// data is added, in bytes. The default is no bound.
+    fn overhead_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Asks the engine to return its [reclaimable bytes](Engine::reclaimable_bytes) soon, even if
     /// that takes much work for little space. It does not wait for the result. Without a request,
     /// the engine returns them once that is worthwhile.

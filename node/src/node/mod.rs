@@ -45,7 +45,7 @@ use crate::{
     server::{
         NodeHandle, NodeService, Server,
         http::{self, Routes},
-        isolation,
+        isolation, join,
     },
     shard::{
         Router,
@@ -56,7 +56,7 @@ use crate::{
         bootstrap::BootstrapRequest,
         claim::{Claimant, StoredIncarnations},
         listeners::Listeners,
-        prepare,
+        own_member, prepare,
     },
     store::{
         Store,
@@ -349,11 +349,14 @@ impl Starting {
         let handle = Arc::new(NodeHandle {
             store: store.id.clone(),
             cluster,
+            address: identity.address.clone(),
             incarnation,
             incarnations: identity.incarnations.clone(),
             engine_kind: store.engine_kind,
             engine: store.engine.clone(),
             space: space.clone(),
+            estimate: Arc::default(),
+            join_problem: watch::Sender::default(),
             throttle: throttle.clone(),
             rules: config.rules()?,
             fallbacks: config.fallbacks,
@@ -373,6 +376,10 @@ impl Starting {
         // Tasks are boxed because tokio compiles its task machinery once per future type.
         if !config.seed.is_empty() {
             tasks.spawn(watch_seeds(config.seed.clone(), identity.clone(), control).boxed());
+        }
+        if config.join {
+            let me = own_member(&config, &store.id, identity.address.clone());
+            tasks.spawn(join::when_allowed(handle.clone(), me).boxed());
         }
         pages.serve(handle.clone(), server.counter());
         tasks.spawn(isolation::watch(handle.clone(), server.counter(), identity.address).boxed());

@@ -13,7 +13,7 @@ use cartwheel_rpc::{
     codec::{Bytes, EncodedResponse, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
-    members::{ChangePreview, Members, NewChange, StageError},
+    members::{ChangePreview, DiskReport, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
     service::{ClientApi, ClientApiRequest, Clocks, Directory, RequestError, Status},
     stream::Stream,
@@ -191,6 +191,10 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
 
     async fn barrier(self, _: Context, request: Option<PassScope>) -> Vec<BarrierStatus> {
         self.service.barrier(request).await
+    }
+
+    async fn disk(self, _: Context) -> Result<DiskReport, String> {
+        self.service.disk().await
     }
 
     async fn clock(self, _: Context) -> Clocks {

@@ -17,16 +17,16 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
-    members::{ChangePreview, Members, NewChange, StageError, Standing},
+    members::{ChangePreview, DiskReport, Members, NewChange, StageError, Standing},
     reaping::{Freed, ReapError, ReapSeen},
     service::{Clocks, Directory, RequestError, Status, TokenReport},
     tls::Tls,
 };
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Mutex, oneshot, watch};
 
-use super::{NodeService, Overloaded};
+use super::{NodeService, Overloaded, disks::Estimate};
 use crate::{
-    control::{ControlEvent, ControlInbox, SharedClock, Snapshot},
+    control::{Checked, ControlEvent, ControlInbox, SharedClock, Snapshot},
     engine::{Engine, EngineKind},
     load::{
         memory::{Memory, Part},
@@ -53,11 +53,16 @@ const FULL_PAGE_BYTES: usize = 64 << 10;
 pub(crate) struct NodeHandle {
     pub(crate) store: StoreId,
     pub(crate) cluster: ClusterId,
+    /// The advertised address.
+    pub(crate) address: Arc<str>,
     pub(crate) incarnation: Incarnation,
     pub(crate) incarnations: Arc<Incarnations>,
     pub(crate) engine_kind: EngineKind,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) space: Arc<Space>,
+    pub(crate) estimate: Arc<Mutex<Estimate>>,
+    /// Why the node does not stage its automatic join yet, as a phrase that follows its name.
+    pub(crate) join_problem: watch::Sender<Option<String>>,
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) rules: Rules,
     /// Whether requests use fallback replicas.
@@ -131,7 +136,10 @@ impl NodeHandle {
             }
             Standing::Member => "is joining, and is still fetching its data",
             Standing::NoView => "is waiting for the layout from another node",
-            Standing::Joining => "is not a member yet; see `cartwheel member list`",
+            Standing::Joining => match self.join_problem.borrow().clone() {
+                Some(problem) => return Err(problem),
+                None => "is not a member yet; see `cartwheel member list`",
+            },
             Standing::Draining | Standing::Removed => "was removed from the cluster",
         };
         Err(why.to_owned())
@@ -352,11 +360,23 @@ impl NodeService for NodeHandle {
         changes: Vec<NewChange>,
         only_plan: bool,
     ) -> Result<ChangePreview, StageError> {
-        let (reply, receiver) = oneshot::channel();
-        if !self.control.request(ControlEvent::Stage { changes, only_plan, reply }) {
-            return Err(StageError::Busy);
+        // The control thread must not wait for other nodes, so the survey runs between two checks.
+        let mut survey = None;
+        loop {
+            let (reply, receiver) = oneshot::channel();
+            let changes = changes.clone();
+            if !self.control.request(ControlEvent::Stage { changes, only_plan, survey, reply }) {
+                return Err(StageError::Busy);
+            }
+            match receiver.await.unwrap_or(Err(StageError::Busy))? {
+                Checked::Allowed { preview, .. } => return Ok(preview),
+                Checked::NeedsSurvey(nodes) => survey = Some(self.survey(nodes).await),
+            }
         }
-        receiver.await.unwrap_or(Err(StageError::Busy))
+    }
+
+    async fn disk(&self) -> Result<DiskReport, String> {
+        self.measure_disk().await
     }
 
     async fn reap(&self, up_to: Option<AddId>) -> Result<(), ReapError> {
@@ -425,6 +445,7 @@ impl NodeService for NodeHandle {
                 .chain(stall::problem(self.space.commit_age()))
                 .chain(self.space.measured().problem())
                 .chain(self.missed_quorums())
+                .chain(self.join_problem.borrow().clone())
                 .collect(),
         }
     }

@@ -11,9 +11,11 @@ mod acks;
 pub(crate) mod certificate;
 mod client;
 pub(crate) mod connections;
+pub(crate) mod disks;
 mod handle;
 pub(crate) mod http;
 pub(crate) mod isolation;
+pub(crate) mod join;
 mod peer;
 mod refusals;
 mod responses;
@@ -45,7 +47,7 @@ use cartwheel_rpc::{
     connect::set_options,
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::{self, Hello, HelloResponse, Kind, Refused, Welcome},
-    members::{ChangePreview, Members, NewChange, StageError},
+    members::{ChangePreview, DiskReport, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
     service::{Clocks, Directory, RequestError, Status},
     tls::{self, Role},
@@ -118,6 +120,9 @@ pub(crate) trait NodeService: Send + Sync + 'static {
         &self,
         request: Option<PassScope>,
     ) -> impl Future<Output = Vec<BarrierStatus>> + Send;
+
+    /// Measures the node's free space and live data.
+    fn disk(&self) -> impl Future<Output = Result<DiskReport, String>> + Send;
 
     /// Returns the node's wall clock and the cluster's time.
     fn clock(&self) -> Clocks;

@@ -17,7 +17,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
-    members::{ChangePreview, Members, NewChange, StageError},
+    members::{ChangePreview, DiskReport, Members, NewChange, StageError},
     ports::{Reservation, reserve},
     reaping::{ReapError, ReapSeen},
     service::{Clocks, Directory, RequestError, Status},
@@ -130,6 +130,10 @@ impl NodeService for Node {
 
     async fn copies(&self, _: CopyQuery) -> Result<CopyPage, CopyError> {
         Err(CopyError::NoView)
+    }
+
+    async fn disk(&self) -> Result<DiskReport, String> {
+        Ok(DiskReport::default())
     }
 
     fn clock(&self) -> Clocks {

@@ -17,7 +17,7 @@ use std::{
 
 use cartwheel_protocol::{
     id::{ClusterId, Zone},
-    layout::{Command, Layout, Member},
+    layout::{Layout, Member},
     membership::{MemberConfig, PersistentState},
     view::View,
 };
@@ -197,7 +197,7 @@ fn own_address(config: &NodeConfig, listens: SocketAddr) -> Result<Arc<str>, Nod
 }
 
 /// Builds this node's layout entry from its configuration.
-fn own_member(config: &NodeConfig, store: &StoreId, address: Arc<str>) -> Member {
+pub(crate) fn own_member(config: &NodeConfig, store: &StoreId, address: Arc<str>) -> Member {
     Member {
         id: store.id,
         name: store.name.as_str().into(),
@@ -253,12 +253,10 @@ impl Prepared {
     /// Builds the configuration of the membership state machine.
     pub(crate) fn member_config(&self, address: &Arc<str>) -> Result<MemberConfig, NodeError> {
         let config = &self.config;
-        let me = own_member(config, &self.store.id, address.clone());
         Ok(MemberConfig {
             shards: config.shards,
             gossip_every_ms: config.gossip_every_ms,
             suspect_after: config.suspect_after,
-            joins: config.join.then_some(Command::Join(me)),
             rules: config.rules()?,
             ..MemberConfig::new(&self.store.id.name, address)
         })

@@ -13,19 +13,15 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    format::Formats,
     id::{ClusterId, NodeId, Zone},
     layout::{Command, Member, StagedChange},
     membership::PersistentState,
 };
 use cartwheel_rpc::{
-    codec::Frames,
-    connect::dial,
-    handshake::{Hello, Kind},
     members::{Members, NewChange},
     service::ClientApiClient,
 };
-use tarpc::{client, context};
+use tarpc::context;
 use tokio::time::sleep;
 
 use super::{listeners::answer_probes, on_disk_thread};
@@ -33,12 +29,12 @@ use crate::{
     config::NodeConfig,
     engine::disk_space,
     error::NodeError,
+    server::disks::connect,
     store::{
         SALVAGE_ADVICE, Store, StoreError, StoreId, has_records,
         metadata::read_membership,
         quarantine::{Disposal, allocated_bytes, replace_store, successor_of},
     },
-    transport::Limits,
 };
 
 /// How long the node waits for its replacement before it exits. This includes the time that its
@@ -183,13 +179,8 @@ async fn fetch_members(
     cluster: Option<ClusterId>,
 ) -> Result<SeedResponse, String> {
     let tls = config.certificate().map_err(|error| error.to_string())?;
-    let kind = Kind::Client { origin: Some(config.listen.to_string()) };
-    let hello = Hello { kind, cluster, formats: Formats::SUPPORTED };
-    let Limits { connect, handshake, .. } = Limits::default();
-    let dialled = dial(seed, &hello, tls.as_ref(), connect, handshake).await;
-    let (stream, welcome) = dialled.map_err(|closed| closed.to_string())?;
-    let transport = Frames::of_dialler(welcome.format).over(stream);
-    let client = ClientApiClient::new(client::Config::default(), transport).spawn();
+    let origin = config.listen.to_string();
+    let (client, welcome) = connect(seed, &origin, cluster, tls.as_ref()).await?;
     let members = client.members(context::current()).await.map_err(|error| error.to_string())?;
     Ok(SeedResponse { client, cluster: welcome.cluster, members })
 }

@@ -17,6 +17,7 @@
 //! committer's step numbers, the node's [`metadata`], or [`RECORDS`].
 
 pub(crate) mod identity;
+pub(crate) mod live_bytes;
 pub(crate) mod metadata;
 pub(crate) mod quarantine;
 mod salvage;

@@ -107,6 +107,16 @@ impl Cluster {
 
     /// Formats and starts one more node, which joins with these nodes as its seeds.
     pub(crate) async fn join(&mut self, name: &str, seeds: &[usize]) -> usize {
+        self.join_with(name, seeds, |_| {}).await
+    }
+
+    /// Like [`Cluster::join`], and `change` adapts the node's configuration.
+    pub(crate) async fn join_with(
+        &mut self,
+        name: &str,
+        seeds: &[usize],
+        change: impl FnOnce(&mut NodeConfig),
+    ) -> usize {
         let number = self.nodes.len();
         let data = self.dir.path().join(format!("data{}", number + 1));
         format_store(&data, name).expect("a new store");
@@ -114,6 +124,7 @@ impl Cluster {
         let mut config = config(data, listen, self.configs[0].engine.expect("it was given"));
         config.seed = seeds.iter().map(|seed| self.configs[*seed].listen.to_string()).collect();
         config.join = true;
+        change(&mut config);
         let node = started(&config, Options::default()).await.expect("the node starts");
         self.configs.push(config);
         self.nodes.push(Some(node));

@@ -7,6 +7,7 @@
 
 mod anti_entropy;
 mod bootstrap;
+mod capacity;
 mod changes;
 mod cluster;
 mod committer;

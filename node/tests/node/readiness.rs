@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Waits until `/ready` returns this status and text, and checks that the node is alive.
-async fn probe(http: SocketAddr, status: u16, text: &str) {
+pub(crate) async fn probe(http: SocketAddr, status: u16, text: &str) {
     within(&format!("/ready answers {status} {text}"), async || {
         TcpStream::connect(http).await.ok()?;
         let ready = page(http, "/ready").await;

@@ -11,7 +11,7 @@ use crate::{
     format::BASE_VERSION,
     id::NodeId,
     layout::{
-        Staged,
+        Command, Staged,
         view::{Epoch, View},
     },
     membership::{
@@ -51,6 +51,10 @@ pub enum MemberInput {
     },
     /// Stages a change, which then spreads by gossip.
     Stage(Staged),
+    /// Sets [`MemberConfig::joins`], for a driver that first checks whether the node may join.
+    ///
+    /// [`MemberConfig::joins`]: crate::membership::MemberConfig::joins
+    Join(Command),
     /// This node id was found at a seed address.
     Seed(NodeId),
     /// A peer announced its incarnation and address in an inbound or outbound handshake.

@@ -7,16 +7,12 @@ mod buckets;
 mod follow;
 mod show;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
     Client,
     members::{Disposition, MemberStatus, Members, NewChange, StageError},
-    service::Status,
     verdict::{lost_majority, state_of},
 };
 use cartwheel_protocol::{
@@ -40,13 +36,15 @@ pub(crate) use show::{members_json, print_nodes};
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   cartwheel member list
-  cartwheel member leave n3 --plan    # show what would move
+  cartwheel member leave n3 --plan    # show what would move, and whether it fits
   cartwheel member leave n3           # wait until n3 has handed off its data
   cartwheel member replace n3 n5
   cartwheel member remove n3 --accept-loss
 
 A node that is started with --seed and --join joins automatically. A change needs a majority of the
-members, and --force if it leaves a bucket with too few members for its quorums.")]
+members. It needs --force if it leaves a bucket with too few members for its quorums, or if a node
+is not known to have the disk space for what it receives; removing or replacing a dead member only
+warns about disk space.")]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
     command: MemberCommand,
@@ -141,13 +139,14 @@ enum MemberCommand {
 /// Flags of every change.
 #[derive(clap::Args)]
 struct ChangeFlags {
-    /// Show which partitions would move, and change nothing
+    /// Show what would move and whether the disks can hold it, and change nothing
     #[arg(long)]
     plan: bool,
     /// Proceed even if data on dead replicas is lost, or replicas span fewer zones
     #[arg(long)]
     accept_loss: bool,
-    /// Proceed even if a bucket is left with too few members for its quorums
+    /// Proceed even if a node lacks disk space, or a bucket is left with too few members for its
+    /// quorums
     #[arg(long)]
     force: bool,
     /// How long to wait for completion
@@ -288,20 +287,6 @@ fn change_id(all: &Members, text: &str) -> Result<u128, Failure> {
     }
 }
 
-/// The sizes of the stores of nodes that are not suspected and answer: by id, in bytes.
-async fn stores(members: &Members, target: &Target) -> BTreeMap<u64, u64> {
-    let mut stores = BTreeMap::new();
-    let Ok(connecting) = target.connecting() else { return stores };
-    let answers = |row: &&MemberStatus| row.status != "removed" && !row.is_suspected;
-    for row in members.rows.iter().filter(answers) {
-        // The plan is shown without the nodes that do not answer.
-        let asked = state_of(row, &connecting, target.timeout).await;
-        let status = asked.ok().map(|(status, _)| status);
-        stores.extend(status.and_then(|s| Some((row.node, s.count(Status::STORE_BYTES)?))));
-    }
-    stores
-}
-
 /// Returns advice if the members that are up cannot decide on a change. A member is down if it is
 /// suspected and does not answer this command either.
 async fn no_majority(members: &Members, target: &Target) -> Result<Option<String>, Failure> {
@@ -330,8 +315,12 @@ async fn apply(
     if !withdraws && let Some(why) = no_majority(members, &flags.target).await? {
         return Err(Failure::new(Exit::Failed, why));
     }
-    let changes: Vec<NewChange> = changes.into_iter().map(NewChange::new).collect();
+    let new = |change| NewChange { skips_disk_check: flags.force, ..NewChange::new(change) };
+    let changes: Vec<NewChange> = changes.into_iter().map(new).collect();
     let within = flags.target.timeout;
+    if flags.force && !flags.plan {
+        warn_about_skipped_check(client, &changes, within).await;
+    }
     let staged = client.stage(changes.clone(), flags.plan, within).await.map_err(|error| {
         if error.is_definite() {
             return failure(error);
@@ -340,11 +329,10 @@ async fn apply(
         let ids: Vec<String> = changes.iter().map(|change| format!("{:032x}", change.id)).collect();
         Failure::new(Exit::Unknown, format!("{error}; {hint} for {}", ids.join(", ")))
     })?;
-    let stores = stores(members, &flags.target).await;
     let preview = match staged {
         Ok(preview) => preview,
         Err(StageError::Refused { why, preview }) => {
-            show_plan(members, &preview, &stores, flags.target.json)?;
+            show_plan(members, &preview, flags.target.json)?;
             return Err(Failure::new(Exit::Failed, why));
         }
         Err(StageError::Invalid(why)) => return Err(Failure::arguments(why)),
@@ -359,7 +347,8 @@ async fn apply(
             | _),
         ) => return Err(Failure::new(Exit::Failed, why)),
     };
-    show_plan(members, &preview, &stores, flags.target.json)?;
+    show_plan(members, &preview, flags.target.json)?;
+    warn_about_disks(preview.disk_problems());
     if flags.plan {
         return Ok(Exit::Done);
     }
@@ -378,6 +367,21 @@ async fn apply(
         follow(client, change, flags).await?;
     }
     Ok(Exit::Done)
+}
+
+/// Warns of what the disk check would refuse, since a forced change is staged without it.
+async fn warn_about_skipped_check(client: &Client, changes: &[NewChange], timeout: Duration) {
+    warn_about_disks(match client.stage(changes.to_vec(), true, timeout).await {
+        Ok(Ok(plan)) => plan.disk_problems(),
+        Ok(Err(why)) => Some(format!("the disks were not checked: {why}")),
+        Err(why) => Some(format!("the disks were not checked: {why}")),
+    });
+}
+
+fn warn_about_disks(problems: Option<String>) {
+    if let Some(problems) = problems {
+        output::warning(problems);
+    }
 }
 
 async fn list(target: &Target) -> Result<Exit, Failure> {

@@ -1,10 +1,8 @@
 //! Members, changes and plans, as lines and as JSON.
 
-use std::collections::BTreeMap;
-
 use cartwheel_client::{
     NodeId,
-    members::{ChangePreview, MemberStatus, Members, SizeChange, StagedSeen},
+    members::{ChangePreview, MemberStatus, Members, StagedSeen},
 };
 use serde_json::{Value, json};
 
@@ -13,16 +11,14 @@ use crate::{exit::Failure, output};
 /// The number of ranges of partitions that a line lists; `--json` lists all.
 const RANGES: usize = 8;
 
-/// Prints what a change would move. `stores` has the sizes of the stores of nodes that answered, by
-/// id, in bytes.
+/// Prints what a change would move.
 pub(super) fn show_plan(
     members: &Members,
     preview: &ChangePreview,
-    stores: &BTreeMap<u64, u64>,
     as_json: bool,
 ) -> Result<(), Failure> {
     if as_json {
-        return output::json(&plan_json(members, preview, stores));
+        return output::json(&plan_json(members, preview));
     }
     output::line(format!(
         "layout {} to {}, {} partitions",
@@ -33,12 +29,9 @@ pub(super) fn show_plan(
     }
     for size in &preview.sizes {
         let total: u32 = size.loads.iter().map(|load| load.after).sum();
-        let bytes = moved_bytes(size, stores);
-        let bytes = bytes.map(|bytes| format!(", at most about {} KiB", bytes.div_ceil(1024)));
         let n = size.n;
         let moves = size.moves;
-        let bytes = bytes.unwrap_or_default();
-        output::line(format!("n={n}: {moves} of {total} partition replicas move{bytes}"));
+        output::line(format!("n={n}: {moves} of {total} partition replicas move"));
         for load in &size.loads {
             let node = members.name_of(load.node);
             let before = load.before;
@@ -64,6 +57,9 @@ pub(super) fn show_plan(
             output::line(format!("  {count} partitions {what}"));
         }
     }
+    for receiver in &preview.receivers {
+        output::line(receiver);
+    }
     Ok(())
 }
 
@@ -80,17 +76,7 @@ fn ranges(partitions: &[u32]) -> String {
     if shown.is_empty() { String::new() } else { format!(": {}{more}", shown.join(", ")) }
 }
 
-/// An estimate of the bytes that move, from what the known stores take on disk for each copy of a
-/// partition. They hold buckets of other sizes too, and space that the engine has not reused yet.
-fn moved_bytes(size: &SizeChange, stores: &BTreeMap<u64, u64>) -> Option<u64> {
-    let known = size.loads.iter().filter_map(|load| Some((load.before, *stores.get(&load.node)?)));
-    let (copies, bytes) = known.fold((0, 0), |(copies, bytes), (before, size)| {
-        if before > 0 { (copies + u64::from(before), bytes + size) } else { (copies, bytes) }
-    });
-    (u64::from(size.moves) * bytes).checked_div(copies)
-}
-
-fn plan_json(members: &Members, preview: &ChangePreview, stores: &BTreeMap<u64, u64>) -> Value {
+fn plan_json(members: &Members, preview: &ChangePreview) -> Value {
     let sizes = preview.sizes.iter().map(|size| {
         let loads = size.loads.iter().map(|load| {
             json!({ "node": NodeId(load.node).to_string(), "name": members.name_of(load.node),
@@ -99,14 +85,18 @@ fn plan_json(members: &Members, preview: &ChangePreview, stores: &BTreeMap<u64, 
         let short = size.zones_short.iter();
         let short =
             short.map(|(partition, zones)| json!({ "partition": partition, "zones": zones }));
-        json!({ "n": size.n, "moves": size.moves, "bytes_at_most": moved_bytes(size, stores),
+        json!({ "n": size.n, "moves": size.moves,
             "zones_short": short.collect::<Vec<_>>(), "thin": size.thin,
             "orphaned": size.orphaned, "nodes": loads.collect::<Vec<_>>() })
+    });
+    let receivers = preview.receivers.iter().map(|receiver| {
+        json!({ "node": NodeId(receiver.node).to_string(), "name": receiver.name,
+            "live_bytes": receiver.live_bytes, "disk": receiver.fit })
     });
     let (sizes, changes): (Vec<_>, Vec<_>) =
         (sizes.collect(), preview.changes.iter().map(change_json).collect());
     json!({ "from": preview.from, "to": preview.to, "partitions": preview.partitions,
-        "wishes": changes, "sizes": sizes })
+        "wishes": changes, "sizes": sizes, "receivers": receivers.collect::<Vec<_>>() })
 }
 
 fn change_json(change: &StagedSeen) -> Value {
@@ -161,11 +151,7 @@ pub(crate) fn members_json(members: &Members) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use cartwheel_client::members::{LoadChange, SizeChange};
-
-    use super::{moved_bytes, ranges};
+    use super::ranges;
 
     #[test]
     fn partitions_are_listed_as_a_bounded_number_of_ranges() {
@@ -174,15 +160,5 @@ mod tests {
         let scattered: Vec<u32> = (0..9).map(|at| at * 2).collect();
         assert_eq!(ranges(&scattered[..8]), ": 0, 2, 4, 6, 8, 10, 12, 14");
         assert_eq!(ranges(&scattered), ": 0, 2, 4, 6, 8, 10, 12, 14, … (--json lists all)");
-    }
-
-    #[test]
-    fn moved_bytes_are_estimated_from_reachable_owners() {
-        let load = |node, before| LoadChange { node, before, ..LoadChange::default() };
-        let loads = vec![load(1, 100), load(2, 60), load(3, 0)];
-        let size = SizeChange { n: 3, moves: 40, loads, ..SizeChange::default() };
-        assert_eq!(moved_bytes(&size, &BTreeMap::from([(1, 5_000), (3, 900)])), Some(2_000));
-        assert_eq!(moved_bytes(&size, &BTreeMap::from([(1, 5_000), (2, 3_000)])), Some(2_000));
-        assert_eq!(moved_bytes(&size, &BTreeMap::new()), None);
     }
 }

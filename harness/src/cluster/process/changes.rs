@@ -267,7 +267,7 @@ impl Change {
     fn to_stage(&self) -> NewChange {
         let command = self.change.clone();
         let change = StagedChange::Change { command, accept_loss: self.accept_loss, force: true };
-        NewChange { id: self.id, change }
+        NewChange { id: self.id, change, skips_disk_check: true }
     }
 }
 

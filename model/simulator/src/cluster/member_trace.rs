@@ -123,6 +123,7 @@ fn describe_input(input: &MemberInput) -> String {
         MemberInput::Evidence(evidence) => format!("observes {evidence}"),
         MemberInput::Report { shard, report } => format!("handles `{report}` of shard {shard}"),
         MemberInput::Stage(staged) => format!("stages {staged}"),
+        MemberInput::Join(command) => format!("may {command}"),
         MemberInput::Seed(node) => format!("reaches the seed {node}"),
         MemberInput::Met(last_seen) => format!("meets {last_seen}"),
         MemberInput::WireVersion { node, version } => format!("speaks {version:?} with {node}"),

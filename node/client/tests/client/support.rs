@@ -12,7 +12,7 @@ use std::{
 use cartwheel_client::{
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::{self, Welcome},
-    members::{ChangePreview, Members, NewChange, StageError},
+    members::{ChangePreview, DiskReport, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
     service::{ClientApi, Clocks, Directory, RequestError, Status},
 };
@@ -165,6 +165,10 @@ impl ClientApi for Link {
 
     async fn copies(self, _: Context, _: CopyQuery) -> Result<CopyPage, CopyError> {
         Err(CopyError::NoView)
+    }
+
+    async fn disk(self, _: Context) -> Result<DiskReport, String> {
+        Ok(DiskReport::default())
     }
 
     async fn clock(self, _: Context) -> Clocks {

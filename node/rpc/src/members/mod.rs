@@ -8,6 +8,7 @@
 //! The types are encoded by position, like those in [`crate::service`], so a new field needs a new
 //! method.
 
+mod disks;
 mod preview;
 mod progress;
 mod staged;
@@ -19,6 +20,7 @@ use cartwheel_protocol::{bucket::Bucket, id::NodeId, layout::Layout};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
+    disks::{DiskReport, Fit, Receiver},
     preview::{ChangePreview, Disposition, LoadChange, SizeChange, StagedSeen},
     progress::Progress,
     staged::{NewChange, StageError},

@@ -3,6 +3,8 @@
 use cartwheel_protocol::{layout::PartitionCount, membership};
 use serde::{Deserialize, Serialize};
 
+use crate::members::Receiver;
+
 /// The effect of staged changes on the layout.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub struct ChangePreview {
@@ -16,6 +18,11 @@ pub struct ChangePreview {
     pub changes: Vec<StagedSeen>,
     /// The data movement for each replication factor in use.
     pub sizes: Vec<SizeChange>,
+    /// The nodes to which the new changes copy data, sorted by name. It is empty if the disks were
+    /// not checked, because the layout refuses a change or [`NewChange::skips_disk_check`] is set.
+    ///
+    /// [`NewChange::skips_disk_check`]: crate::members::NewChange::skips_disk_check
+    pub receivers: Vec<Receiver>,
 }
 
 /// The data movement for the buckets with one replication factor.
@@ -114,7 +121,15 @@ impl ChangePreview {
             partitions: plan.partitions.count(),
             changes: preview.dispositions.iter().map(StagedSeen::new).collect(),
             sizes: sizes.collect(),
+            receivers: Vec::new(),
         }
+    }
+
+    /// Describes the receivers that are not known to have room, if there are any.
+    pub fn disk_problems(&self) -> Option<String> {
+        let lacking = self.receivers.iter().filter(|receiver| !receiver.has_room());
+        let problems: Vec<String> = lacking.map(Receiver::to_string).collect();
+        (!problems.is_empty()).then(|| problems.join("; "))
     }
 
     /// Finds a change by its id.

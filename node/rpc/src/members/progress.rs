@@ -293,7 +293,7 @@ mod tests {
     #[test]
     fn a_change_is_withdrawn_only_where_it_was_not_carried_out_before() {
         let mut members = members();
-        let withdrawn = NewChange { id: 5, change: StagedChange::Withdraw(6) };
+        let withdrawn = NewChange { id: 5, ..NewChange::new(StagedChange::Withdraw(6)) };
         assert_eq!(members.progress(&withdrawn), Progress::Unknown);
         view(&mut members).settled = vec![6];
         let late = Progress::GivenUp { layout: 3 };

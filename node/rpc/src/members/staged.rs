@@ -16,6 +16,9 @@ pub struct NewChange {
     pub id: u128,
     /// The change to apply.
     pub change: StagedChange,
+    /// Whether to stage the change without checking the disks of its receivers (rule I8). A dry run
+    /// still checks them, but does not refuse the change.
+    pub skips_disk_check: bool,
 }
 
 /// The reason why a node rejected changes. None of them was staged.
@@ -31,7 +34,8 @@ pub enum StageError {
     /// A change has an invalid field.
     #[error("{0}")]
     Invalid(String),
-    /// A change is not valid for the current layout, or a dead owner blocks it.
+    /// A change is not valid for the current layout, a dead owner blocks it, or a receiver is not
+    /// known to have the disk space.
     #[error("{why}")]
     Refused {
         /// A human-readable reason.
@@ -80,7 +84,7 @@ impl StageError {
 impl NewChange {
     /// Wraps `change` with a newly generated id.
     pub fn new(change: StagedChange) -> Self {
-        Self { id: new_change_id(), change }
+        Self { id: new_change_id(), change, skips_disk_check: false }
     }
 
     /// Wraps `command` with a newly generated id. It accepts no loss, and is not forced.

@@ -189,6 +189,11 @@ impl Compactor {
     pub(super) fn needed_bytes(&self) -> u64 {
         self.shared.needed_bytes.load(Relaxed)
     }
+
+    /// Returns the free space that the largest compaction of a full store needs, in bytes.
+    pub(super) fn max_needed_bytes(&self) -> u64 {
+        MAX_MERGED_TABLES * self.shared.table_bytes + self.shared.guard.min_free_bytes
+    }
 }
 
 impl Drop for Compactor {

@@ -208,6 +208,10 @@ impl Engine for FjallEngine {
         self.compactor.needed_bytes()
     }
 
+    fn overhead_bytes(&self) -> u64 {
+        JOURNAL_BYTES + self.compactor.max_needed_bytes().saturating_sub(self.compaction_bytes())
+    }
+
     fn reclaim(&self) {
         self.compactor.request_reclaim();
     }

@@ -41,7 +41,7 @@ use crate::{
     rules::{Mutant, Rules},
 };
 
-/// The settings of a node's membership. They do not change while the node runs.
+/// The settings of a node's membership. Only `joins` may change while the node runs.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct MemberConfig {
     /// The number of shards of the node.
@@ -194,6 +194,10 @@ impl Membership {
             MemberInput::Stage(staged) => {
                 self.stage(staged);
                 self.propose_if_due(effects);
+            }
+            MemberInput::Join(command) => {
+                Arc::make_mut(&mut self.config).joins = Some(command);
+                self.stage_own_join();
             }
             MemberInput::Seed(node) => self.add_seed(node, effects),
             MemberInput::Met(last_seen) => self.record_handshake(last_seen, effects),

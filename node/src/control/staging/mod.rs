@@ -1,32 +1,48 @@
 //! Staging: validates an operator's layout changes and previews their effect.
+//!
+//! Every change that moves data passes [`check`], including a node's automatic join.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use cartwheel_protocol::{
     id::NodeId,
     layout::{Command, LayoutError},
-    membership::{Disposition, Membership, Staged, StagedChange},
+    membership::{self, Disposition, Membership, Staged, StagedChange},
     view::View,
 };
 use cartwheel_rpc::members::{ChangePreview, NewChange, StageError, Standing};
 
-use super::Snapshot;
+use super::{
+    Snapshot,
+    capacity::{Movement, Survey, final_layout, only_warns},
+};
 
 use crate::config::DEFAULT_ZONE;
 
-/// Changes that have passed validation.
-pub(super) struct Allowed {
-    pub(super) staged: Vec<Staged>,
-    /// Effect of these changes together with those that were staged before.
-    pub(super) preview: ChangePreview,
+/// The outcome of a check that did not refuse the changes.
+#[derive(Debug)]
+pub(crate) enum Checked {
+    /// The changes have passed.
+    Allowed {
+        staged: Vec<Staged>,
+        /// Effect of these changes together with those that were staged before.
+        preview: ChangePreview,
+    },
+    /// The changes move data. Repeat the check with a survey of the nodes at these addresses.
+    NeedsSurvey(BTreeMap<NodeId, Arc<str>>),
 }
 
-/// Checks that the layout allows all of `changes`.
+/// Checks that the layout allows all of `changes`, and that their receivers have the disk space.
 pub(super) fn check(
     me: NodeId,
     membership: &Membership,
     changes: &[NewChange],
-) -> Result<Allowed, StageError> {
+    only_plan: bool,
+    survey: Option<&Survey>,
+) -> Result<Checked, StageError> {
     let view = membership.view().ok_or(StageError::NoView)?;
     if matches!(Snapshot::new(me, membership).standing, Standing::Removed) {
         return Err(StageError::Removed);
@@ -46,7 +62,8 @@ pub(super) fn check(
     if all.len() > Staged::MAX {
         return Err(StageError::Full(Staged::MAX as u32));
     }
-    let preview = preview(membership, &new, &all)?;
+    let effect = membership.preview(&all).ok_or(StageError::NoView)?;
+    let mut preview = preview(membership, &new, &all, &effect)?;
     let living = new.iter().find_map(|new| membership.live_owner_declared_lost(&new.change));
     if let Some(node) = living {
         let why = format!(
@@ -56,16 +73,45 @@ pub(super) fn check(
         );
         return Err(StageError::Refused { why, preview: Box::new(preview) });
     }
-    Ok(Allowed { staged: new, preview })
+    if !only_plan && changes.iter().all(|change| change.skips_disk_check) {
+        return Ok(Checked::Allowed { staged: new, preview });
+    }
+    let before = final_layout(view, &membership.preview(&known).ok_or(StageError::NoView)?);
+    let movement = Movement::new(view, before, final_layout(view, &effect));
+    let Some(survey) = survey else {
+        let gainers = movement.gainers().map(|member| (member.id, member.address.clone()));
+        let mut nodes: BTreeMap<NodeId, Arc<str>> = gainers.collect();
+        if nodes.is_empty() {
+            return Ok(Checked::Allowed { staged: new, preview });
+        }
+        let members = view.layouts().flat_map(|layout| layout.members());
+        nodes.extend(members.map(|member| (member.id, member.address.clone())));
+        // Gossip knows a node's new address before the layout does (rule I2).
+        let mut newest = membership.addresses();
+        newest.retain(|node, _| nodes.contains_key(node));
+        nodes.extend(newest);
+        return Ok(Checked::NeedsSurvey(nodes));
+    };
+    preview.receivers = movement.receivers(survey);
+    let suspected = membership.suspected();
+    // A node whose disk hangs is not suspected, but it sends no report.
+    let is_dead = |node| suspected.contains(&node) || matches!(survey.get(&node), Some(Err(_)));
+    match preview.disk_problems() {
+        Some(problems) if !changes.iter().all(|change| only_warns(change, is_dead)) => {
+            let why = format!("refused: {problems}; resolve that, or use --force");
+            Err(StageError::Refused { why, preview: Box::new(preview) })
+        }
+        Some(_) | None => Ok(Checked::Allowed { staged: new, preview }),
+    }
 }
 
-/// Previews the effect of `all` changes. Fails if one of the `new` ones is refused or blocked.
+/// Converts the `preview` of `all` changes. Fails if one of the `new` ones is refused or blocked.
 fn preview(
     membership: &Membership,
     new: &[Staged],
     all: &[Staged],
+    preview: &membership::ChangePreview,
 ) -> Result<ChangePreview, StageError> {
-    let preview = membership.preview(all).ok_or(StageError::NoView)?;
     let is_new = |staged: &Staged| new.iter().any(|new| new.id == staged.id);
     for (staged, disposition) in &preview.dispositions {
         if is_new(staged) && matches!(disposition, Disposition::NeedsUpgrade(_)) {
@@ -75,7 +121,7 @@ fn preview(
     let refused = preview.dispositions.iter().find(|(staged, disposition)| {
         is_new(staged) && matches!(disposition, Disposition::Refused(_) | Disposition::Blocked(_))
     });
-    let mut shown = ChangePreview::new(&preview);
+    let mut shown = ChangePreview::new(preview);
     let Some((staged, disposition)) = refused else { return Ok(shown) };
     let accepting: Vec<Staged> =
         all.iter().map(|staged| with_loss_accepted(staged, &preview.dispositions)).collect();
@@ -156,3 +202,6 @@ fn with_loss_accepted(staged: &Staged, dispositions: &[(Staged, Disposition)]) -
     }
     staged
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,75 @@
+//! Automatic join: a node with `--join` stages its join only once that passes the same check as an
+//! operator's change (rule I8). Until then nothing is staged, so it blocks no other change.
+
+use std::{sync::Arc, time::Duration};
+
+use cartwheel_protocol::layout::{Command, Member};
+use cartwheel_rpc::members::{NewChange, StageError, Standing};
+
+use super::{NodeHandle, NodeService};
+use crate::{
+    config::DEFAULT_ZONE,
+    control::{ControlEvent, Snapshot},
+};
+
+/// The pause after the first failed check. It doubles after each one.
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+/// The longest pause between two checks.
+const MAX_PAUSE: Duration = Duration::from_secs(15);
+
+/// Lets the node join as `me` once it may. Returns at once if the cluster already lists it.
+pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
+    let mut snapshots = node.snapshot.clone();
+    let mut pause = MIN_PAUSE;
+    loop {
+        let Snapshot { view, standing, suspected, .. } = snapshots.borrow_and_update().clone();
+        if !matches!(standing, Standing::NoView | Standing::Joining) {
+            break;
+        }
+        let namesake = view.as_deref().map(|view| {
+            let newest = view.next().unwrap_or(view.layout());
+            newest.members().iter().find(|member| member.name == me.name).map(|member| member.id)
+        });
+        let outcome = match namesake {
+            Some(None) => check(&node, Command::Join(me.clone())).await,
+            Some(Some(old)) if suspected.contains(&old) => {
+                if let Err(why) = check(&node, Command::Replace { old, new: me.clone() }).await {
+                    tracing::warn!("this node asks to replace {old}, although {why}");
+                }
+                Ok(())
+            }
+            // The node has no view, or a live member has its name.
+            None | Some(Some(_)) => match snapshots.changed().await {
+                Ok(()) => continue,
+                Err(_control_has_stopped) => return,
+            },
+        };
+        let Err(why) = outcome else {
+            node.control.notify(ControlEvent::Join(Command::Join(me)));
+            break;
+        };
+        let Member { name, zone, .. } = &me;
+        let zone = if &*zone.0 == DEFAULT_ZONE { String::new() } else { format!(" --zone {zone}") };
+        let problem = format!(
+            "waits to join, because {why}; resolve that, or run `cartwheel member join \
+             {name}{zone} --force`"
+        );
+        if node.join_problem.send_replace(Some(problem.clone())).as_ref() != Some(&problem) {
+            tracing::warn!("this node {problem}");
+        }
+        let joined = snapshots.wait_for(|snapshot| snapshot.standing != Standing::Joining);
+        // Both outcomes lead to the next check.
+        drop(tokio::time::timeout(pause, joined).await);
+        pause = MAX_PAUSE.min(2 * pause);
+    }
+    node.join_problem.send_replace(None);
+}
+
+/// Plans `command`. Fails if it is refused, or if a receiver is not known to have room.
+async fn check(node: &NodeHandle, command: Command) -> Result<(), String> {
+    match node.stage(vec![NewChange::of(command)], true).await {
+        Ok(preview) => preview.disk_problems().map_or(Ok(()), Err),
+        Err(StageError::Refused { why, preview }) => Err(preview.disk_problems().unwrap_or(why)),
+        Err(error) => Err(error.to_string()),
+    }
+}
