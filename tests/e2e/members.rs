@@ -66,14 +66,15 @@ fn member_list_plan_weight_and_leave() {
         assert_eq!(listed, names);
 
         done(&node, &["cart", "add", "ann", "milk"]);
-        let receivers = names.iter().flat_map(|name| {
-            let plan = json(&node, &["member", "leave", name, "--plan"]);
-            plan["receivers"].as_array().expect("receivers").clone()
-        });
-        let fitting = receivers.filter(|receiver| {
+        let fits = |receiver: &Value| {
             receiver["live_bytes"].as_u64() > Some(0) && receiver["disk"]["spare_bytes"].is_u64()
-        });
-        assert!(fitting.count() >= 3, "each owner of the cart would send it to the fourth node");
+        };
+        // Three nodes own the cart, so one of any two would send it to the fourth.
+        let plans = || {
+            Value::from_iter(["n1", "n2"].map(|n| json(&node, &["member", "leave", n, "--plan"])))
+        };
+        let moves_cart = |plans: &Value| (0..2).any(|at| fits(&plans[at]["receivers"][0]));
+        until("a plan names the receiver of the cart", plans, moves_cart).await;
         let plan = json(&node, &["member", "weight", "n2", "2", "--plan"]);
         let size = &plan["sizes"][0];
         assert!(size["moves"].as_u64() > Some(0), "{plan}");

@@ -36,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// The same for a suspected node, which is unlikely to respond.
 const SUSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an estimate is reused, as a multiple of the time that it took. Frequent plans therefore
-/// cannot keep a disk busy, and a retry finds the estimate that was too slow for the first attempt.
+/// cannot keep a disk busy.
 const REUSE_FACTOR: u32 = 10;
 
 /// The latest estimate of this node's live bytes.

@@ -3,6 +3,7 @@
 //! An engine's size on disk includes dead space, and does not say which partitions hold the data.
 //! Within a partition and bucket, keys are ordered by 16 bits of their hash, so the start of each
 //! such range is a uniform sample. The sample doubles until it is complete or the time is up.
+//! Partitions that even the first sample has not reached by then count as average.
 
 use std::{
     collections::BTreeMap,
@@ -11,8 +12,9 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_protocol::{
+    bucket::BucketName,
     id::NodeId,
-    key::{Key, RecordKey},
+    key::{Key, Partition, RecordKey},
     view::View,
 };
 
@@ -21,10 +23,12 @@ use crate::engine::{Engine, EngineError};
 
 /// The number of values of the hash bits that order a bucket's keys.
 const HASHES: u64 = 1 << 16;
-/// The expected size of the first sample, in bytes. A smaller store is measured exactly.
+/// The expected size of the first sample, in bytes.
 const FIRST_SAMPLE_BYTES: u64 = 16 << 20;
-/// The time after which the sample is not doubled again.
-const SAMPLE_FOR: Duration = Duration::from_millis(500);
+/// The time after which sampling stops.
+const SAMPLE_FOR: Duration = Duration::from_secs(1);
+/// The number of partitions per replication factor that are sampled however long it takes.
+const MIN_PARTITIONS: usize = 64;
 /// The number of records in memory at a time.
 const PAGE: usize = 8;
 
@@ -41,7 +45,7 @@ pub(crate) fn estimate(
 }
 
 /// Reads the keys whose hash bits are below `first`, widens that range for `duration`, and scales
-/// the result to all keys.
+/// the result to all keys. The replication factors share the time.
 fn sample(
     engine: &dyn Engine,
     me: NodeId,
@@ -49,28 +53,39 @@ fn sample(
     first: u64,
     duration: Duration,
 ) -> Result<BTreeMap<(u32, u8), u64>, EngineError> {
-    let began = Instant::now();
     let mut sizes = BTreeMap::new();
-    let mut hashes = 0..first;
-    loop {
-        for partition in view.partitions().iter() {
-            let buckets = view.layout().live_buckets();
-            for bucket in buckets.filter(|bucket| view.owns(me, partition, bucket.n)) {
-                let at =
-                    |bits| RecordKey { partition, key: Key::start_of(bucket.name.clone(), bits) };
-                let bound = |hash| {
-                    engine_key(&u16::try_from(hash).map_or_else(|_| at(0).after_bucket(), at))
-                };
-                let bytes = range_bytes(engine, bound(hashes.start), &bound(hashes.end))?;
-                *sizes.entry((partition.0, bucket.n)).or_default() += bytes;
+    let factors = view.layout().sizes();
+    for &n in &factors {
+        let began = Instant::now();
+        let is_late = || began.elapsed() >= duration / factors.len() as u32;
+        let owned: Vec<_> = view.partitions().iter().filter(|of| view.owns(me, *of, n)).collect();
+        let mut estimates = BTreeMap::new();
+        let mut sampled = vec![0; owned.len()];
+        let mut hashes = 0..first;
+        'sampling: while !hashes.is_empty() {
+            for (partition, bytes) in owned.iter().zip(&mut sampled) {
+                if estimates.len() >= MIN_PARTITIONS.min(owned.len()) && is_late() {
+                    break 'sampling;
+                }
+                for bucket in view.layout().live_buckets().filter(|bucket| bucket.n == n) {
+                    let from = bound(*partition, &bucket.name, hashes.start);
+                    let until = bound(*partition, &bucket.name, hashes.end);
+                    *bytes += range_bytes(engine, from, &until)?;
+                }
+                estimates.insert(*partition, *bytes * HASHES / hashes.end);
             }
+            hashes = hashes.end..HASHES.min(2 * hashes.end);
         }
-        if hashes.end == HASHES || began.elapsed() >= duration {
-            sizes.values_mut().for_each(|bytes| *bytes = *bytes * HASHES / hashes.end);
-            return Ok(sizes);
-        }
-        hashes = hashes.end..HASHES.min(2 * hashes.end);
+        let mean = estimates.values().sum::<u64>() / estimates.len().max(1) as u64;
+        sizes.extend(owned.iter().map(|of| ((of.0, n), *estimates.get(of).unwrap_or(&mean))));
     }
+    Ok(sizes)
+}
+
+/// Returns the engine key at which a bucket's keys with hash bits from `hash` upwards begin.
+fn bound(partition: Partition, bucket: &BucketName, hash: u64) -> Bytes {
+    let at = |bits| RecordKey { partition, key: Key::start_of(bucket.clone(), bits) };
+    engine_key(&u16::try_from(hash).map_or_else(|_| at(0).after_bucket(), at))
 }
 
 /// Sums the keys and values in `from..until`. An unreadable value counts as empty.
@@ -91,7 +106,7 @@ mod tests {
     use std::sync::Arc;
 
     use cartwheel_protocol::{
-        bucket::{Bucket, BucketName, Kind},
+        bucket::{Bucket, Kind},
         id::Zone,
         key::Partitions,
         layout::{Layout, Member},
@@ -100,9 +115,14 @@ mod tests {
     use super::*;
     use crate::engine::{Batch, MemoryEngine};
 
-    #[test]
-    fn owned_records_are_measured_exactly_or_from_a_sample() {
-        let me = NodeId(1);
+    const ME: NodeId = NodeId(1);
+
+    /// Returns a store whose values have `value_bytes` in each partition, its view, and the true
+    /// sizes of what [`ME`] owns.
+    fn store(
+        partitions: u32,
+        value_bytes: fn(u32) -> u32,
+    ) -> (MemoryEngine, View, BTreeMap<(u32, u8), u64>) {
         let member = |id| Member {
             id: NodeId(id),
             name: "n".into(),
@@ -115,7 +135,7 @@ mod tests {
         let buckets = [bucket("a", 3), bucket("a1", 1), bucket("b", 3)];
         let layout = Layout::form(
             (1..=4).map(member),
-            Partitions::new(4).expect("a power of two"),
+            Partitions::new(partitions).expect("a power of two"),
             buckets.clone(),
         );
         let view = View::new(Arc::new(layout.expect("a layout")));
@@ -125,8 +145,8 @@ mod tests {
             for number in 0..8_000_u32 {
                 let key = view.place(Key::new(bucket.name.clone(), number.to_be_bytes()));
                 let stored = engine_key(&key);
-                let value = vec![0; 100 * key.partition.0 as usize];
-                if view.owns(me, key.partition, bucket.n) {
+                let value = vec![0; value_bytes(key.partition.0) as usize];
+                if view.owns(ME, key.partition, bucket.n) {
                     let bytes = (stored.len() + value.len()) as u64;
                     *expected.entry((key.partition.0, bucket.n)).or_default() += bytes;
                 }
@@ -135,17 +155,30 @@ mod tests {
         }
         let engine = MemoryEngine::new();
         engine.commit(batch).expect("the engine is in memory");
+        (engine, view, expected)
+    }
 
-        assert_eq!(estimate(&engine, me, &view).expect("the engine is in memory"), expected);
-        assert_eq!(
-            sample(&engine, me, &view, 3, Duration::MAX).expect("the engine is in memory"),
-            expected
-        );
-        let sampled = sample(&engine, me, &view, HASHES / 4, Duration::ZERO)
-            .expect("the engine is in memory");
+    #[test]
+    fn owned_records_are_measured_exactly_or_from_a_sample() {
+        let (engine, view, expected) = store(4, |partition| 100 * partition);
+        let measured =
+            |first, duration| sample(&engine, ME, &view, first, duration).expect("a scan");
+        assert_eq!(estimate(&engine, ME, &view).expect("a scan"), expected);
+        assert_eq!(measured(3, Duration::MAX), expected);
+        let sampled = measured(HASHES / 4, Duration::ZERO);
         assert_ne!(sampled, expected, "only a quarter is read");
         for (replica, bytes) in expected {
             assert!(sampled[&replica].abs_diff(bytes) < bytes / 8, "{sampled:?}, not {bytes}");
         }
+    }
+
+    #[test]
+    fn partitions_that_are_not_reached_in_time_count_as_average() {
+        let (engine, view, expected) = store(256, |_| 100);
+        let sampled = sample(&engine, ME, &view, HASHES, Duration::ZERO).expect("a scan");
+        assert_ne!(sampled, expected, "only the first partitions are read");
+        assert!(sampled.keys().eq(expected.keys()));
+        let total: u64 = expected.values().sum();
+        assert!(sampled.values().sum::<u64>().abs_diff(total) < total / 20, "{sampled:?}");
     }
 }
