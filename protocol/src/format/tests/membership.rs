@@ -29,7 +29,11 @@ proptest! {
         let bit = bit % (8 * bytes.len());
         corrupt[bit / 8] ^= 1 << (bit % 8);
         match reencode(&corrupt) {
-            // Any value that decodes must round-trip.
+            // A state that now needs a future wire version is written so that it is refused (U1).
+            Ok(written) if written[0] > BASE_VERSION => {
+                prop_assert_eq!(reencode(&written), Err(DecodeError::Format(written[0])));
+            }
+            // Any other value that decodes must round-trip.
             Ok(written) => prop_assert_eq!(reencode(&written), Ok(written)),
             Err(why) => prop_assert!(!why.to_string().is_empty()),
         }
