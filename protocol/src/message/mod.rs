@@ -31,6 +31,10 @@ pub use self::{
     kinds::MESSAGE_KINDS,
 };
 
+/// Up to this many digests are too little work to be throttled as a page. Sparse hints make
+/// hundreds of such messages.
+const FEW_OFFERS: usize = 16;
+
 /// A message between replicas. Any message may be lost, delayed or duplicated, except that the
 /// transport must never duplicate a forwarded register put (F1).
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
@@ -382,7 +386,11 @@ impl Message {
             | Body::ForwardOk { .. } => Priority::Request,
             Body::Delta(body) => body.priority(),
             Body::Sync { .. } | Body::Keys { .. } => Priority::Page,
-            Body::Handoff { .. } if !self.body.carries_object() => Priority::Page,
+            Body::Handoff { offers }
+                if offers.len() > FEW_OFFERS && !self.body.carries_object() =>
+            {
+                Priority::Page
+            }
             Body::Repair { .. }
             | Body::Handoff { .. }
             | Body::HandoffOk { .. }

@@ -31,6 +31,10 @@ pub(crate) struct HintIndex {
     /// The partitions that may hold records which this node does not own. Only a scan that finds
     /// none removes a partition, because draining relies on it (H3).
     partitions: BTreeMap<Partition, Counts>,
+    /// The sum of all partitions' counts.
+    totals: Counts,
+    /// Whether a view bump has made all counts wrong while a partition was being counted.
+    is_outdated: bool,
     /// The partitions whose counts may be wrong or missing, except for the one being counted.
     uncounted: BTreeSet<Partition>,
     counting: Option<Count>,
@@ -58,7 +62,7 @@ const PARTITIONS_PER_STEP: u8 = 64;
 impl HintIndex {
     /// Returns the number of hints, one per record and target.
     pub(crate) fn len(&self) -> usize {
-        self.partitions.values().flat_map(Counts::values).sum()
+        self.totals.values().sum()
     }
 
     /// Returns whether every partition has been counted in the current view.
@@ -83,11 +87,27 @@ impl HintIndex {
     }
 
     pub(super) fn owed_to(&self, owner: NodeId) -> usize {
-        self.partitions.values().filter_map(|counts| counts.get(&owner)).sum()
+        self.totals.get(&owner).copied().unwrap_or(0)
     }
 
     pub(super) fn recount(&mut self, partition: Partition) {
         self.uncounted.insert(partition);
+    }
+
+    /// Replaces a partition's counts, or removes it with `None`. Returns the previous ones.
+    fn replace(&mut self, partition: Partition, counts: Option<Counts>) -> Option<Counts> {
+        for (owner, count) in counts.iter().flatten() {
+            *self.totals.entry(*owner).or_default() += count;
+        }
+        let previous = match counts {
+            Some(counts) => self.partitions.insert(partition, counts),
+            None => self.partitions.remove(&partition),
+        };
+        for (owner, count) in previous.iter().flatten() {
+            self.totals.entry(*owner).and_modify(|total| *total -= count);
+        }
+        self.totals.retain(|_, total| *total > 0);
+        previous
     }
 
     /// Has the partitions counted again whose last hint is gone.
@@ -98,16 +118,24 @@ impl HintIndex {
 }
 
 /// Has the partitions counted again in a new view, in which every hint is owed to all owners (H1).
-/// A view bump changes no owner, so it concerns only those that hold hints.
+/// A view bump changes no owner, so it concerns only those that hold hints. It lets a running count
+/// finish first, or else the bumps of a reap run would keep it from ever reaching the later ones.
 pub(super) fn adopt<S>(env: &mut Env<'_, S>, is_bump: bool) {
     let mut index = core::mem::take(env.hints);
-    index.uncounted.extend(index.counting.take().map(|count| count.next.partition));
-    index.uncounted.extend(index.partitions.keys());
+    index.is_outdated = is_bump && index.counting.is_some();
     if !is_bump {
-        index.uncounted.extend(env.view.partitions().iter().filter(|of| env.shard.holds(*of)));
+        index.counting = None;
+        index.uncounted.clear();
+        for partition in env.view.partitions().iter().filter(|of| env.shard.holds(*of)) {
+            if owns_all(env, partition) {
+                index.replace(partition, None);
+            } else {
+                index.recount(partition);
+            }
+        }
+    } else if !index.is_outdated {
+        index.uncounted.extend(index.partitions.keys());
     }
-    index.uncounted.retain(|partition| !owns_all(env, *partition));
-    index.partitions.retain(|partition, _| !owns_all(env, *partition));
     *env.hints = index;
 }
 
@@ -127,7 +155,9 @@ pub(crate) fn update<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey, after: O
     if let Some(count) = index.counting.as_mut().filter(has_passed) {
         adjust(count.counts.get_or_insert_default(), &removed, &added);
     }
-    adjust(index.partitions.entry(key.partition).or_default(), &removed, &added);
+    let mut counts = index.replace(key.partition, None).unwrap_or_default();
+    adjust(&mut counts, &removed, &added);
+    index.replace(key.partition, Some(counts));
 }
 
 fn adjust(counts: &mut Counts, removed: &[NodeId], added: &[NodeId]) {
@@ -156,11 +186,14 @@ pub(super) fn count_page<S: Storage>(env: &mut Env<'_, S>) -> Vec<Partition> {
         }
         match (next, counts) {
             (Some(next), counts) => env.hints.counting = Some(Count { next, counts }),
-            (None, Some(counts)) => {
-                env.hints.partitions.insert(partition, counts);
-                counted.push(partition);
+            (None, counts) => {
+                counted.extend(counts.as_ref().map(|_| partition));
+                env.hints.replace(partition, counts);
             }
-            (None, None) => drop(env.hints.partitions.remove(&partition)),
+        }
+        let index = &mut *env.hints;
+        if index.is_complete() && core::mem::take(&mut index.is_outdated) {
+            index.uncounted.extend(index.partitions.keys());
         }
         if limit.is_reached() {
             break;
@@ -183,7 +216,7 @@ pub(super) fn read_page<S: Storage>(
         let read = env.storage.scan(&from, until, count);
         let mut is_end = read.len() < count;
         for (key, stored) in read {
-            limit.deduct(pages::size_of(&stored));
+            limit.deduct(key.key.name.len() + pages::size_of(&stored));
             let stored = records::inspect(env, &key, stored);
             let bucket = env.bucket(&key);
             let is_owned = bucket.is_some_and(|bucket| env.owns(&key, bucket));

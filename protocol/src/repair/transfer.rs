@@ -7,8 +7,9 @@
 //! second offer. The first may include it, which saves a round trip if the owner lacks it.
 //!
 //! Each peer has a window of offers that await a receipt. A retransmission carries only digests.
-//! It arrives behind the objects that a slow link is still delivering, so these are not requested
-//! again. Neither side stores any progress: after a restart, the digests are compared again.
+//! It arrives behind the objects that a slow link is still delivering, so an owner asks for one
+//! again only if it had writes that the holder lacks. Neither side stores any progress: after a
+//! restart, the digests are compared again.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
@@ -38,7 +39,7 @@ pub(crate) struct Transfers {
 #[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 struct Window {
     pending: BTreeMap<RecordKey, Version>,
-    /// The total size of the pending objects.
+    /// The total size of the pending keys and objects.
     bytes: usize,
     backoff: Backoff,
     /// Whether the peer is suspected, has timed out or refuses. Hinted handoff then goes on without
@@ -113,9 +114,9 @@ impl Transfers {
         (!window.is_stalled).then_some(room)
     }
 
-    /// Returns whether an offer of the key awaits the peer's receipt.
-    pub(crate) fn is_pending(&self, peer: NodeId, key: &RecordKey) -> bool {
-        self.windows.get(&peer).is_some_and(|window| window.pending.contains_key(key))
+    /// Returns the digest of the key's offer that awaits the peer's receipt.
+    pub(crate) fn pending(&self, peer: NodeId, key: &RecordKey) -> Option<Digest> {
+        Some(self.windows.get(&peer)?.pending.get(key)?.digest)
     }
 
     /// Returns whether a receipt for the key is expected soon, from a peer that is not stalled.
@@ -141,7 +142,7 @@ impl Transfers {
             if window.pending.get(&key).is_none_or(|pending| pending.digest != version.digest) {
                 offers.push(version.offer(&key));
                 window.remove(&key);
-                window.bytes += version.object.size_hint();
+                window.bytes += key.key.name.len() + version.object.size_hint();
                 window.pending.insert(key, version);
             }
         }
@@ -198,8 +199,8 @@ impl Transfers {
         self.retransmit(env, peer);
     }
 
-    /// Retransmits without delay to a stalled peer that has recovered, unless objects are on their
-    /// way to it.
+    /// Retransmits without delay to a stalled peer that has recovered, unless the latest offers
+    /// carried objects.
     pub(crate) fn resume<S>(&mut self, env: &mut Env<'_, S>, peer: NodeId) {
         let Some(window) = self.windows.get_mut(&peer) else { return };
         if window.is_stalled && window.pending.values().all(|version| !version.is_sent) {
@@ -237,7 +238,7 @@ impl Transfers {
 impl Window {
     fn remove(&mut self, key: &RecordKey) -> Option<Version> {
         let version = self.pending.remove(key)?;
-        self.bytes -= version.object.size_hint();
+        self.bytes -= key.key.name.len() + version.object.size_hint();
         Some(version)
     }
 
@@ -300,8 +301,8 @@ pub(crate) fn receive_offers<S: Storage>(
     }
 }
 
-/// Compares an offered digest with the record. The Merkle tree would not do, because it still
-/// covers a record whose corruption no read has found (W1).
+/// Compares an offered digest with the record. A Merkle tree would not do, because it says
+/// nothing about corrupt records (W1).
 fn compare<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey, digest: Digest) -> Receipt {
     match records::read(env, key) {
         Stored::Found(record)

@@ -107,6 +107,16 @@ fn pass_finishes_although_its_key_changes_during_every_offer() {
 }
 
 #[test]
+fn pass_finishes_although_it_times_out_during_every_offer_of_a_hot_key() {
+    assert!(finishes_pass(|cluster, round| {
+        add_at_n1_only(cluster, round);
+        if cluster.timers(N1).any(|set| set == Timer::Barrier) {
+            cluster.fire(N1, Timer::Barrier);
+        }
+    }));
+}
+
+#[test]
 fn pass_repeats_the_offer_that_a_view_bump_discards() {
     assert!(finishes_pass(|cluster, round| {
         if round < 8 {

@@ -86,8 +86,9 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
 ];
 
 /// The constants that no size is compared with, by prefix: lengths in encodings, the effort of the
-/// layout search, read-ahead, sampling, and a bound that only a faulty peer exceeds.
-const NO_THRESHOLDS: [&str; 12] = [
+/// layout search, read-ahead, sampling, a bound that only a faulty peer exceeds, and a priority that
+/// only real nodes heed.
+const NO_THRESHOLDS: [&str; 13] = [
     "size::FIXED",
     "context::CHECKSUM_BYTES",
     "session::TOKEN_OVERHEAD",
@@ -100,6 +101,7 @@ const NO_THRESHOLDS: [&str; 12] = [
     "coordinators::MIN_ROUND_TRIPS",
     "coordinators::MIN_RESPONSES",
     "mod::MAX_SUMS",
+    "mod::FEW_OFFERS",
 ];
 
 #[test]

@@ -70,7 +70,9 @@ impl Pass {
         pass
     }
 
-    /// Handles the timer: runs the next batch, beginning with the tasks that got no response.
+    /// Handles the timer: runs the next batch, beginning with the tasks that got no response. A
+    /// pending offer is retransmitted by its window. Replacing it by a newer version could keep a hot
+    /// key from ever arriving.
     pub(crate) fn run_batch<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
@@ -78,11 +80,15 @@ impl Pass {
     ) {
         if !self.awaited.is_empty() {
             self.timeouts = self.timeouts.saturating_add(1);
-            self.tasks.extend(core::mem::take(&mut self.awaited).into_keys());
         }
+        let repeated = self.repeat(|task, digest| match task {
+            Task::Push { to, key } => transfers.pending(*to, key) != digest,
+            Task::Compare { .. } | Task::Scan { .. } => true,
+        });
+        let count = if self.awaited.is_empty() { env.config.anti_entropy_batch } else { repeated };
         self.bytes = 0;
         let mut offers = BTreeMap::<NodeId, Vec<_>>::new();
-        for _ in 0..env.config.anti_entropy_batch {
+        for _ in 0..count {
             let Some(task) = self.tasks.pop() else { break };
             match task {
                 Task::Compare { to, tree, branch } => {
@@ -118,14 +124,20 @@ impl Pass {
 
     /// Pushes the awaited records again, because a view bump has discarded their offers.
     pub(crate) fn repeat_offers<S: Storage>(&mut self, env: &mut Env<'_, S>) {
-        let is_push = |(task, _): &(Task, _)| matches!(task, Task::Push { .. });
-        let (pushes, rest): (BTreeMap<_, _>, _) =
-            core::mem::take(&mut self.awaited).into_iter().partition(is_push);
-        self.awaited = rest;
-        if !pushes.is_empty() {
-            self.tasks.extend(pushes.into_keys());
+        if self.repeat(|task, _| matches!(task, Task::Push { .. })) > 0 {
             self.maybe_end_batch(env);
         }
+    }
+
+    /// Puts the selected ones of the awaited tasks back on the stack, and returns their number.
+    fn repeat(&mut self, selects: impl Fn(&Task, Option<Digest>) -> bool) -> usize {
+        let (repeated, rest): (BTreeMap<_, _>, _) = core::mem::take(&mut self.awaited)
+            .into_iter()
+            .partition(|(task, digest)| selects(task, *digest));
+        self.awaited = rest;
+        let count = repeated.len();
+        self.tasks.extend(repeated.into_keys());
+        count
     }
 
     /// Handles the response to a comparison, if it is one of this pass.
