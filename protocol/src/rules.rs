@@ -142,6 +142,8 @@ mutants! {
     DeleteHintUnconditionally = "delete-hint-unconditionally" of "H1",
     /// A write that leaves a hint's object unchanged adds no hint target.
     OwedLeftWhenUnchanged = "owed-left-when-unchanged" of "H1",
+    /// A receipt that awaits those of a hint's other targets still counts after a later write.
+    ReceiptOutlivesWrite = "receipt-outlives-write" of "H1",
     /// An acknowledgement from a non-owner, or from another view, completes a handoff.
     AnySettles = "any-ack-settles" of "H1",
     /// A former owner that is addressed as an owner stores no hint for the write.

@@ -20,6 +20,7 @@ use crate::{
         pages::{self, MAX_READ, MIN_READ, PageLimit},
     },
     rules::Mutant,
+    versions::object::Digest,
 };
 
 /// The number of hints per target, without zeros.
@@ -38,6 +39,9 @@ pub(crate) struct HintIndex {
     /// The partitions whose counts may be wrong or missing, except for the one being counted.
     uncounted: BTreeSet<Partition>,
     counting: Option<Count>,
+    /// The owners that have acknowledged a hint, each with the digest of the version that it holds.
+    /// They remain its targets while the receipts of others are expected.
+    pub(super) receipts: BTreeMap<RecordKey, BTreeMap<NodeId, Digest>>,
 }
 
 /// The count of a partition, as far as it has come.
@@ -90,6 +94,12 @@ impl HintIndex {
         self.totals.get(&owner).copied().unwrap_or(0)
     }
 
+    /// Forgets the receipts for a hint, which has just been counted towards another quorum. Their
+    /// senders may have lost their disks before that write (H1).
+    pub(crate) fn forget_receipts(&mut self, key: &RecordKey) {
+        self.receipts.remove(key);
+    }
+
     pub(super) fn recount(&mut self, partition: Partition) {
         self.uncounted.insert(partition);
     }
@@ -122,6 +132,7 @@ impl HintIndex {
 /// finish first, or else the bumps of a reap run would keep it from ever reaching the later ones.
 pub(super) fn adopt<S>(env: &mut Env<'_, S>, is_bump: bool) {
     let mut index = core::mem::take(env.hints);
+    index.receipts.clear();
     index.is_outdated = is_bump && index.counting.is_some();
     if !is_bump {
         index.counting = None;
