@@ -28,7 +28,7 @@ pub enum Budget {
     /// An owner stays silent until a fallback is asked, a forwarded request is given up, or a
     /// barrier's pass asks again.
     Silence,
-    /// A node hands off its hints.
+    /// A node looks for hints to hand off, or its offers to a peer time out.
     Handoff,
     /// A node that catches up asks again for missing pages.
     CatchUp,

@@ -7,8 +7,10 @@ use crate::{presets::ErrorMessage, suggest::suggest_or_list};
 /// A shortcut that skips or merges states.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Reduction {
-    /// The handoff timer does not fire at a node that owns every key.
-    OwnerHandoff,
+    /// The handoff timer does not fire if that would change nothing.
+    IdleHandoff,
+    /// A member without hints counts them as soon as it adopts a view.
+    CountedHints,
     /// A client forgets a context that none of its later tasks uses.
     UnusedContexts,
     /// An atomic register forgets the puts that no get can return any more.
@@ -42,8 +44,9 @@ impl Reduction {
     /// The reductions of the atomic register's model.
     pub const OF_ATOMIC: [Self; 1] = [Self::ReplacedPuts];
     /// The reductions of the models that presets describe.
-    pub const OF_PRESETS: [Self; 10] = [
-        Self::OwnerHandoff,
+    pub const OF_PRESETS: [Self; 11] = [
+        Self::IdleHandoff,
+        Self::CountedHints,
         Self::UnusedContexts,
         Self::IgnoredMessages,
         Self::MessageSet,
@@ -58,7 +61,8 @@ impl Reduction {
     /// Its name in presets and on the command line.
     pub const fn name(self) -> &'static str {
         match self {
-            Self::OwnerHandoff => "owner-handoff",
+            Self::IdleHandoff => "idle-handoff",
+            Self::CountedHints => "counted-hints",
             Self::UnusedContexts => "unused-contexts",
             Self::ReplacedPuts => "replaced-puts",
             Self::IgnoredMessages => "ignored-messages",

@@ -26,7 +26,12 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
     ),
     (
         &["hinted-handoff", "rebalancing", "barriers"],
-        &["src/repair/hint_targets.rs", "src/repair/hints.rs"],
+        &[
+            "src/repair/hint_index.rs",
+            "src/repair/hint_targets.rs",
+            "src/repair/hints.rs",
+            "src/repair/transfer.rs",
+        ],
     ),
     (&["large-objects"], &["src/message/delta.rs", "src/versions/delta.rs"]),
     (&["membership"], &["src/membership", "src/membership/machine"]),

@@ -26,7 +26,7 @@ impl World {
         if !world.is_handed_off() {
             return Some(world);
         }
-        self.stuck_in_outage(Self::is_handed_off, |world| world.fire_everywhere(Timer::Handoff))
+        self.stuck_in_outage(Self::is_handed_off, Self::hand_off)
     }
 
     /// Whether hinted handoff must complete from this world.
@@ -120,14 +120,23 @@ impl World {
     /// Hands off as many hints as possible, then runs one anti-entropy step. Anti-entropy runs last
     /// so that a record that it leaves on a non-owner is detected.
     fn hand_off_and_compare(&mut self) {
-        self.reaches(Self::is_handed_off, |world| world.fire_everywhere(Timer::Handoff));
+        self.reaches(Self::is_handed_off, Self::hand_off);
         self.fire_everywhere(Timer::AntiEntropy);
+    }
+
+    /// Runs one step of hinted handoff: unanswered offers time out, and scans go on or begin.
+    fn hand_off(&mut self) {
+        for peer in 0..self.hosts.len() {
+            self.fire_if_set(Timer::Transfer(self.setup.nodes[peer]));
+        }
+        self.fire_if_set(Timer::HandoffPage);
+        self.fire_everywhere(Timer::Handoff);
     }
 
     /// Repeats a step of background work until the goal is reached, and returns whether it was.
     ///
     /// The bound allows for the smallest limits: a step may cover a single record or partition,
-    /// and a pass may deliver a single record, as it does to a suspected owner. Catch-up reads
+    /// and a pass may deliver a single record, as it does through a full window. Catch-up reads
     /// a partition again from each owner of the other buckets.
     fn reaches(&mut self, goal: impl Fn(&Self) -> bool, step: impl Fn(&mut Self)) -> bool {
         let records = self.setup.keys.len() + self.setup.other_keys.len();
@@ -145,12 +154,16 @@ impl World {
 
     /// Fires a timer at every node where it is set, then runs until quiescent.
     fn fire_everywhere(&mut self, timer: Timer) {
+        self.fire_if_set(timer);
+        self.run_to_rest();
+    }
+
+    fn fire_if_set(&mut self, timer: Timer) {
         for at in 0..self.hosts.len() {
             if self.hosts[at].timers.contains(&timer) {
                 self.input(at, Input::Timeout(timer), &mut ());
             }
         }
-        self.run_to_rest();
     }
 
     /// Delivers all messages, syncs all disks and completes all trees.

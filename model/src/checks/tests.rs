@@ -20,6 +20,7 @@ use super::*;
 use crate::{
     budget::Budget,
     mutants::Caught,
+    presets::Preset,
     world::{
         action::Action,
         client::{Attempt, Script, Task, TaskKind},
@@ -397,10 +398,16 @@ fn claimed(world: &World, input: &Input, effects: &[Effect]) -> Option<Property>
 fn answered(world: &World) -> (Input, Vec<Effect>) {
     let packet = &world.network.packets()[0];
     let input = Input::Message { from: packet.from, message: packet.message.clone() };
+    let effects = effects_of(world, &input);
+    (input, effects)
+}
+
+/// The effects with which the second node would handle an input.
+fn effects_of(world: &World, input: &Input) -> Vec<Effect> {
     let mut host = (*world.hosts[1]).clone();
     let mut effects = Vec::new();
     host.replica.as_mut().expect("it runs").step(&mut host.disk, input.clone(), &mut effects);
-    (input, effects)
+    effects
 }
 
 #[test]
@@ -441,6 +448,21 @@ fn a_response_that_differs_from_the_record_is_detected() {
     assert_eq!(claimed(&world, &input, &effects), None);
     store_at(&mut world, 1, object(Vec::new(), &[AddId(1)]));
     assert_eq!(claimed(&world, &input, &effects), Some(Property::AnswersAreTrue));
+}
+
+#[test]
+fn a_new_offer_that_differs_from_the_record_is_detected() {
+    for eager_bytes in ["eager-bytes=1", "eager-bytes=255"] {
+        let preset = Preset::find("hint-beside-records", &[eager_bytes.into()]).expect("a preset");
+        let mut world = World::new(preset.world(), Rules::sound());
+        world.apply(Action::Invoke { client: 0, at: 1 }, &mut ());
+        let input = Input::Timeout(Timer::Handoff);
+        let effects = effects_of(&world, &input);
+        assert_eq!(claimed(&world, &input, &effects), None);
+        store_at(&mut world, 1, object(Vec::new(), &[AddId(1)]));
+        assert_eq!(claimed(&world, &input, &[]), None, "the number of hints is the same");
+        assert_eq!(claimed(&world, &input, &effects), Some(Property::AnswersAreTrue));
+    }
 }
 
 #[test]

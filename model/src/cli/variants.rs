@@ -38,9 +38,10 @@ const INCREMENTED_BUDGETS: [&str; 14] = [
     "raise",
 ];
 /// Settings and limits that few presets have.
-const SETTINGS: [&str; 7] = [
+const SETTINGS: [&str; 8] = [
     "no-reduction=all",
     "large-object-bytes=1",
+    "eager-bytes=1",
     "slow-disks=yes",
     "trees=yes",
     "reap-page=1",

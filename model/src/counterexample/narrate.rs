@@ -5,7 +5,7 @@
 //! with its vector clock. `check --verbose` prints every input and effect instead.
 
 use cartwheel_protocol::{
-    Effect, MESSAGE_KINDS, Message, Report,
+    Content, Effect, MESSAGE_KINDS, Message, Receipt, Report,
     id::{AddId, NodeId},
     key::RecordKey,
     object::Object,
@@ -154,11 +154,26 @@ fn packet(world: &World, index: u16, verb: &str) -> String {
 
 /// `Put {c1.1} [n1:1]`
 pub(super) fn message(world: &World, to: NodeId, message: &Message) -> String {
-    let mut text = MESSAGE_KINDS[message.kind()].to_owned();
+    let mut text = kind(message);
     for copy in message.copies(to).into_iter().flat_map(|(_, copies)| copies) {
         text += &format!(" {}", object(world, copy));
     }
     text
+}
+
+/// Names the kind of a message, with what sets it apart in a transfer: `HandoffOk (wants it)`.
+fn kind(message: &Message) -> String {
+    let note = match message.content() {
+        Some(Content::Offers(offers)) if offers.iter().all(|offer| offer.object.is_none()) => {
+            " (digest only)".to_owned()
+        }
+        Some(Content::Receipts(all)) if all.iter().any(|(_, one)| *one != Receipt::Held) => {
+            format!(" ({})", list(all.iter().map(|(_, receipt)| format!("{receipt} it"))))
+        }
+        Some(Content::Known([_, ..])) => " (with digests)".to_owned(),
+        Some(_) | None => String::new(),
+    };
+    MESSAGE_KINDS[message.kind()].to_owned() + &note
 }
 
 /// `the owners in v1.1 are n1 and n2, changing to n2 and n3`
@@ -247,7 +262,7 @@ fn effect(world: &World, action: Action, node: NodeId, effect: &Effect) -> Optio
             let is_shown = matches!(MESSAGE_KINDS[sent.kind()], "PutOk" | "HandoffOk")
                 || matches!(action, Action::Fire(..));
             let receiver = node_name(world.setup.index(*to));
-            is_shown.then(|| format!("{node} sends {} to {receiver}", MESSAGE_KINDS[sent.kind()]))
+            is_shown.then(|| format!("{node} sends {} to {receiver}", kind(sent)))
         }
         Effect::Report(Report::Responded(_) | Report::Silent(_) | Report::Adopted(_))
         | Effect::Sync(_)

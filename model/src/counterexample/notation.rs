@@ -85,11 +85,13 @@ fn entry_name(word: &str) -> Option<String> {
     u128::from_str_radix(id, 16).ok().filter(|_| is_id).map(write_name)
 }
 
-/// Returns `n1` for the actor `i11.1`, and `n1:3` for the dot `i11.1:3`.
+/// Returns `n1` for the incarnation `i11` or the actor `i11.1`, and `n1:3` for the dot `i11.1:3`.
 fn actor_name(word: &str) -> Option<String> {
     let (actor, counter) = word.split_at(word.find(':').unwrap_or(word.len()));
-    let (incarnation, number) = actor.strip_prefix('i')?.split_once('.')?;
-    let incarnation = usize::from_str_radix(incarnation, 16).ok()?;
+    let actor = actor.strip_prefix('i')?;
+    let (incarnation, number) = actor.split_once('.').unwrap_or((actor, "1"));
+    // The word "if" is no incarnation.
+    let incarnation = usize::from_str_radix(incarnation, 16).ok().filter(|id| *id >= 16)?;
     let restarts = "'".repeat((incarnation % 16).checked_sub(1)?);
     let number = if number == "1" { String::new() } else { format!(".{number}") };
     Some(format!("n{}{restarts}{number}{counter}", incarnation / 16))
@@ -112,9 +114,10 @@ mod tests {
             ),
             ("aa4cb8000000000000000000021, a36ee8000000000000000000000", "c2.1, 1h"),
             ("PutOk r1@i11 for n2", "PutOk for n2"),
-            ("HandoffOk b/k #27247b35, and a12.", "HandoffOk b/k, and c1.2."),
+            ("Handoff b/k #27247b35, and a12.", "Handoff b/k, and c1.2."),
+            ("SyncPage p0 n=1 for i22, all", "SyncPage p0 n=1 for n2', all"),
             ("{seen []} damaged, found in v1.1", "{} [], marked as corrupt in v1.1"),
-            ("a node (add) does not own it.", "a node (add) does not own it."),
+            ("if a node (add) does not own it.", "if a node (add) does not own it."),
         ] {
             assert_eq!(rewrite(exact), readable);
         }

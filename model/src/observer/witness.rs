@@ -3,6 +3,7 @@
 use std::fmt;
 
 use cartwheel_properties::PropertySet;
+use cartwheel_protocol::{Content, Effect, Input, SyncToken, Timer};
 
 /// A coverage event, which shows that an exploration exercises a particular behaviour.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -19,6 +20,14 @@ pub enum Witness {
     FallbackRead,
     /// A hint was delivered and dropped.
     HintDelivered,
+    /// A node sent an object because the receiver of its digest wanted it.
+    ObjectWanted,
+    /// A node acknowledged a digest that was offered without its object.
+    DigestHeld,
+    /// A node offered a digest again after a timeout.
+    OfferRepeated,
+    /// A new owner listed a digest in its request for a page.
+    DigestListed,
     /// A node stored one key as an owner and another as a fallback.
     OwnerAndFallback,
     /// A crash lost an unsynced write.
@@ -143,13 +152,17 @@ pub enum Witness {
 
 impl Witness {
     /// All witnesses, in reporting order.
-    pub const ALL: [Self; 66] = [
+    pub const ALL: [Self; 70] = [
         Self::Acknowledged,
         Self::FallbackCounted,
         Self::Siblings,
         Self::StrictReadAfterWrite,
         Self::FallbackRead,
         Self::HintDelivered,
+        Self::ObjectWanted,
+        Self::DigestHeld,
+        Self::OfferRepeated,
+        Self::DigestListed,
         Self::OwnerAndFallback,
         Self::CrashLost,
         Self::CrashKept,
@@ -221,6 +234,10 @@ impl Witness {
             Self::StrictReadAfterWrite => "a strict read follows a strict write",
             Self::FallbackRead => "a fallback answers a read",
             Self::HintDelivered => "a hint is delivered",
+            Self::ObjectWanted => "an object follows its digest",
+            Self::DigestHeld => "a digest alone is acknowledged",
+            Self::OfferRepeated => "an offer is retransmitted",
+            Self::DigestListed => "a new owner lists a digest",
             Self::OwnerAndFallback => "a node is both owner and fallback",
             Self::CrashLost => "a crash loses a batch",
             Self::CrashKept => "a crash keeps a batch",
@@ -291,6 +308,25 @@ impl Witness {
     /// The witness with this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|witness| witness.name() == name)
+    }
+
+    /// Returns the step of a transfer (rule H4) that an effect of an input is, if any.
+    pub(crate) fn of_transfer(input: Option<&Input>, effect: &Effect) -> Option<Self> {
+        let input = input?;
+        let received =
+            || if let Input::Message { message, .. } = input { message.content() } else { None };
+        if let Effect::Sync(SyncToken::Acknowledge { .. }) = effect
+            && let Some(Content::Offers(offers)) = received()
+        {
+            return offers.iter().all(|offer| offer.object.is_none()).then_some(Self::DigestHeld);
+        }
+        let Effect::Send { message, .. } = effect else { return None };
+        match (message.content()?, input) {
+            (Content::Offers(_), Input::Message { .. }) => Some(Self::ObjectWanted),
+            (Content::Offers(_), Input::Timeout(Timer::Transfer(_))) => Some(Self::OfferRepeated),
+            (Content::Known([_, ..]), _) => Some(Self::DigestListed),
+            (_, _) => None,
+        }
     }
 }
 

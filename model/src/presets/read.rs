@@ -181,7 +181,8 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           handoff-page first-source first-fallback read-all-one-in max-siblings \
                           max-cart-entries max-loss-requests tree-page reap-page max-marks \
                           repair-parallel max-pending max-replied max-object-bytes \
-                          large-object-bytes page-bytes key-owners slow-clock no-reduction session";
+                          large-object-bytes page-bytes key-owners slow-clock no-reduction session \
+                          eager-bytes";
 
 /// Returns the error for a key that is neither among `keys` nor a budget.
 fn unknown(key: &str, keys: &str) -> ErrorMessage {

@@ -41,6 +41,7 @@ pub const RULES: &[Rule] = &[
     rule("H1", "a hint is settled only when its owner has stored the current version"),
     rule("H2", "hints never expire"),
     rule("H3", "a non-owner drops its copy only after every handoff"),
+    rule("H4", "a transfer compares digests before it sends objects"),
     rule("B1", "after a barrier, every earlier write is durable on all its owners"),
     rule("F1", "a request is forwarded once, and a register put is coordinated once"),
     rule("T1", "tombstones are removed only in a reap round"),
@@ -165,7 +166,7 @@ mod tests {
     use crate::mutants::CAUGHT;
 
     const DESIGNED: &str = "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 C2 C3 \
-         D1 Q1 Q2 Q3 Q4 H1 H2 H3 B1 F1 T1 W1 L0 L1 L2 L3 L4 O2 O3 E1 U1";
+         D1 Q1 Q2 Q3 Q4 H1 H2 H3 H4 B1 F1 T1 W1 L0 L1 L2 L3 L4 O2 O3 E1 U1";
 
     #[test]
     fn every_rule_and_every_mutant_is_in_the_table() {

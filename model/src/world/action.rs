@@ -3,18 +3,13 @@
 
 use std::hash::{Hash, Hasher};
 
-use cartwheel_protocol::{Effect, FreeSpace, Input, Timer};
+use cartwheel_protocol::{FreeSpace, Timer};
 
 use crate::{
     budget::Budget,
     hashed::FoldHasher,
     reduction::Reduction,
-    world::{
-        World,
-        host::Host,
-        plan::Suspicion,
-        turn::{Act, Cause},
-    },
+    world::{World, host::Host, plan::Suspicion},
 };
 
 /// One step of a world. Nodes and clients are numbered from zero, messages by their position in
@@ -266,38 +261,24 @@ impl World {
     fn list_timers(&self, actions: &mut Vec<Action>) {
         for (at, host) in self.hosts.iter().enumerate() {
             for timer in &host.timers {
-                let is_idle = if let Timer::OwnerWait(_) = timer {
-                    self.reduces(Reduction::EarlyOwnerWait) && !self.responds_to(at, *timer)
-                } else {
-                    *timer == Timer::Handoff
-                        && self.reduces(Reduction::OwnerHandoff)
-                        && self.owns_every_key(at)
-                };
-                if budget_of(host, *timer).is_none_or(|budget| self.left(budget) > 0) && !is_idle {
+                let has_budget = budget_of(host, *timer).is_none_or(|budget| self.left(budget) > 0);
+                if has_budget && !self.skips_timer(at, *timer) {
                     actions.push(Action::Fire(at as u8, *timer));
                 }
             }
         }
     }
 
-    /// Whether a node would respond to a client or a peer if this timer fired.
-    fn responds_to(&self, at: usize, timer: Timer) -> bool {
-        let turn = self.turn(at, &Cause::Input(Box::new(Input::Timeout(timer))));
-        turn.acts
-            .iter()
-            .any(|act| matches!(act, Act::Effect(Effect::Reply { .. } | Effect::Send { .. })))
-    }
-
-    /// Whether a node owns every partition in every bucket, so that it can hold no hint.
-    fn owns_every_key(&self, at: usize) -> bool {
-        let plan = &self.setup.plan;
-        let n = match plan.others.owners {
-            0 => plan.owners,
-            others => others.min(plan.owners),
-        };
-        self.view_of(at).is_some_and(|view| {
-            view.partitions().iter().all(|partition| view.owns(self.setup.nodes[at], partition, n))
-        })
+    /// Whether a reduction keeps a timer from firing.
+    fn skips_timer(&self, at: usize, timer: Timer) -> bool {
+        if let Timer::OwnerWait(_) = timer {
+            self.reduces(Reduction::EarlyOwnerWait) && !self.trial(at, timer).responds()
+        } else if timer == Timer::Handoff && self.reduces(Reduction::IdleHandoff) {
+            let turn = self.trial(at, timer);
+            turn.is_silent() && turn.host == self.hosts[at]
+        } else {
+            false
+        }
     }
 
     fn list_suspicions(&self, actions: &mut Vec<Action>) {
@@ -351,19 +332,21 @@ impl World {
 }
 
 /// The budget that a node's timer spends when it fires.
-pub(crate) const fn budget_of(host: &Host, timer: Timer) -> Option<Budget> {
+pub(crate) fn budget_of(host: &Host, timer: Timer) -> Option<Budget> {
     match timer {
         Timer::Fallback(_) => Some(Budget::Silence),
         Timer::Deadline(_) => Some(Budget::Deadline),
         // Each read sets this timer once.
         Timer::OwnerWait(_) => None,
-        Timer::Handoff | Timer::HandoffPage | Timer::Transfer(_) => Some(Budget::Handoff),
+        Timer::Handoff | Timer::Transfer(_) => Some(Budget::Handoff),
+        // A scan has finitely many pages, and only the handoff timer begins one.
+        Timer::HandoffPage => None,
+        // Catch-up and a barrier have finitely many pauses, but may time out any number of times.
+        Timer::CatchUp | Timer::Barrier if host.pauses.contains(&timer) => None,
         Timer::CatchUp => Some(Budget::CatchUp),
         Timer::AntiEntropy => Some(Budget::AntiEntropy),
         // This timer is set only until the trees are complete.
         Timer::Trees => None,
-        // A pass has finitely many batches, but may time out any number of times.
-        Timer::Barrier if host.is_between_batches => None,
         Timer::Barrier => Some(Budget::Silence),
         Timer::Recover => Some(Budget::Recover),
         Timer::Reap => Some(Budget::Reap),

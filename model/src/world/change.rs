@@ -8,12 +8,13 @@
 use std::sync::Arc;
 
 use cartwheel_protocol::{
-    Compared, Input, Report, bucket::Spread, membership::may_finish, view::View,
+    Compared, Input, Report, Timer, bucket::Spread, membership::may_finish, view::View,
 };
 
 use crate::{
     budget::Budget,
     observer::{Observer, Witness},
+    reduction::Reduction,
     world::{World, action::Action, plan::decrees::PlannedCommand, reap::ReapView},
 };
 
@@ -202,6 +203,14 @@ impl World {
     /// Installs a view in a node's shards.
     pub(crate) fn install_view(&mut self, at: usize, view: Arc<View>, observer: &mut dyn Observer) {
         self.input(at, Input::View(view), observer);
+        if self.reduces(Reduction::CountedHints) && self.hosts[at].timers.contains(&Timer::Handoff)
+        {
+            let turn = self.trial(at, Timer::Handoff);
+            let is_counted = turn.host.replica.as_ref().is_some_and(|of| !of.is_counting_hints());
+            if is_counted && turn.is_silent() {
+                self.input(at, Input::Timeout(Timer::Handoff), observer);
+            }
+        }
     }
 
     /// Checks a shard's report and applies its cluster-wide consequences.

@@ -22,8 +22,8 @@ pub struct Host {
     pub(crate) disk: Disk,
     /// The timers that are set.
     pub(crate) timers: BTreeSet<Timer>,
-    /// Whether the barrier timer is set for the next batch of a pass, and not as a timeout.
-    pub(crate) is_between_batches: bool,
+    /// The timers of a barrier or of catch-up that are set as a pause, and not as a timeout.
+    pub(crate) pauses: BTreeSet<Timer>,
     /// The bitset of suspected peers.
     pub(crate) suspects: u16,
     /// What the check of honest reads knows of the process.
@@ -66,7 +66,7 @@ impl Host {
             replica: None,
             disk: Disk::default(),
             timers: BTreeSet::new(),
-            is_between_batches: false,
+            pauses: BTreeSet::new(),
             suspects: 0,
             reads: SloppyReads::default(),
             starts: 0,
@@ -95,7 +95,7 @@ impl Host {
         self.disk.crash(keep);
         self.replica = None;
         self.timers.clear();
-        self.is_between_batches = false;
+        self.pauses.clear();
         self.suspects = 0;
         self.reads = SloppyReads::default();
         self.requests = 0;

@@ -407,6 +407,11 @@ impl World {
         Turn::memoized(&self.setup, &self.hosts[at], view, cause, self.is_safe(at))
     }
 
+    /// Returns the turn that a node would take if this timer fired.
+    fn trial(&self, at: usize, timer: Timer) -> Rc<Turn> {
+        self.turn(at, &Cause::Input(Box::new(Input::Timeout(timer))))
+    }
+
     /// Runs a node's turn and applies its externally visible effects.
     fn step(&mut self, at: usize, cause: &Cause, observer: &mut dyn Observer) {
         let id = self.setup.nodes[at];
@@ -422,6 +427,9 @@ impl World {
                 }
                 Act::Effect(effect) => {
                     observer.effect(id, effect);
+                    if let Some(witness) = Witness::of_transfer(last_input, effect) {
+                        observer.note(witness);
+                    }
                     match effect {
                         Effect::Reply { number, response } => {
                             self.receive_reply(at, *number, response, last_input, observer);

@@ -140,8 +140,11 @@ impl World {
     /// Whether nothing is in progress but background work, such as catching up.
     pub(crate) fn waits_for_background(&self) -> bool {
         let is_background = |timer: &Timer| {
-            use Timer::{AntiEntropy, CatchUp, Handoff, Reap, Recover, Trees};
-            matches!(timer, Handoff | Trees | AntiEntropy | Recover | Reap | CatchUp)
+            use Timer::{
+                AntiEntropy, CatchUp, Handoff, HandoffPage, Reap, Recover, Transfer, Trees,
+            };
+            matches!(timer, Handoff | HandoffPage | Transfer(_))
+                || matches!(timer, Trees | AntiEntropy | Recover | Reap | CatchUp)
         };
         let only_background = |host: &Host| host.timers.iter().all(is_background);
         let rests = |host: &Host| {

@@ -10,6 +10,7 @@ use cartwheel_properties::{Property, PropertySet, Violation, claims};
 use cartwheel_protocol::{Effect, Input, Report, SyncToken, Timer, view::View};
 
 use crate::{
+    budget::Budget,
     hashed::{Hashed, IdentityHasher, fingerprint},
     reduction::Reduction,
     world::{
@@ -79,6 +80,20 @@ thread_local!(static MEMO: RefCell<Memo> = RefCell::default());
 const MAX_TURNS: usize = 1 << 17;
 
 impl Turn {
+    /// Whether the node responds to a client or sends a message.
+    pub(crate) fn responds(&self) -> bool {
+        let is_output =
+            |act: &Act| matches!(act, Act::Effect(Effect::Reply { .. } | Effect::Send { .. }));
+        self.acts.iter().any(is_output)
+    }
+
+    /// Whether the node only sets timers, and makes no false claim.
+    pub(crate) fn is_silent(&self) -> bool {
+        let is_local =
+            |act: &Act| matches!(act, Act::Input(_) | Act::Effect(Effect::SetTimer { .. }));
+        self.acts.iter().all(is_local)
+    }
+
     /// Returns the turn from this thread's memo, and runs the core only if it is not there.
     /// `view` is the one that the host's replica has adopted.
     pub(crate) fn memoized(
@@ -169,8 +184,10 @@ impl Host {
                 Effect::Sync(token) => tokens.push(token.clone()),
                 Effect::SetTimer { timer, after_ms: _, yields } => {
                     self.timers.insert(*timer);
-                    if *timer == Timer::Barrier {
-                        self.is_between_batches = *yields;
+                    if *yields && matches!(timer, Timer::Barrier | Timer::CatchUp) {
+                        self.pauses.insert(*timer);
+                    } else {
+                        self.pauses.remove(timer);
                     }
                 }
                 Effect::CancelTimer(timer) => {
@@ -181,7 +198,7 @@ impl Host {
             }
             acts.push(Act::Effect(effect));
         }
-        self.is_between_batches &= self.timers.contains(&Timer::Barrier);
+        self.pauses.retain(|timer| self.timers.contains(timer));
         let drops_hint = self.disk.drops_hint();
         let repairs_record = self.disk.repairs_record();
         let forgets_cancel = self.disk.forgets_cancel();
@@ -213,6 +230,8 @@ impl Host {
         let durable = &|key: &_| storage.read_durable(key);
         let step = claims::Step { node, view, input, effects, written, storage, durable };
         step.check()?;
+        let may_be_corrupted = setup.plan.budgets.left(Budget::Damage) > 0;
+        claims::check_hint_count(replica, view, storage, may_be_corrupted)?;
         let mut exercised = step.exercised();
         if written.is_empty() && storage.is_intact() && !matches!(input, Input::View(_)) {
             return Ok(exercised);

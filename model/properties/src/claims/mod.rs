@@ -6,7 +6,9 @@
 //! | claim | required condition |
 //! | --- | --- |
 //! | a write or a hint is acknowledged | it is stored, and a fallback will hand it off |
-//! | a copy, a hint or a page of catch-up | it is exactly what is stored |
+//! | a copy, a new offer or a page of catch-up | it is exactly what is stored |
+//! | a digest is acknowledged, or listed for catch-up | it is that of a stored record |
+//! | the number of hints | it is the number of targets in the stored records |
 //! | a read's response | it includes the replica's copy that completed its quorum |
 //! | a sloppy read is *degraded*, or is not | it has waited for its owners, or has R of them |
 //! | a message's view, *adopted* | it is the shard's view |
@@ -27,6 +29,7 @@ mod ring;
 mod step;
 
 use cartwheel_protocol::{
+    Replica,
     id::NodeId,
     key::{Key, Partition, RecordKey},
     record::{Record, Storage, Stored},
@@ -58,6 +61,34 @@ pub fn handoff_targets(
         Some(targets) => targets.owners.to_vec(),
         None => view.all_owners(key.partition, bucket.n).collect(),
     }
+}
+
+/// Checks a shard's count of its hints against its storage, unless it is still counting (rule H2).
+/// If a record `may_be_corrupted`, the count may be too high, because that record's targets are lost.
+///
+/// # Errors
+/// Returns a violation if the count is wrong.
+pub fn check_hint_count(
+    replica: &Replica,
+    view: &View,
+    storage: &impl Storage,
+    may_be_corrupted: bool,
+) -> Result<(), Violation> {
+    let node = replica.id();
+    if replica.is_counting_hints() || !view.lists(node) {
+        return Ok(());
+    }
+    let records = view.partitions().iter().flat_map(|of| records_after(storage, of, None));
+    let targets = |(key, stored)| match stored {
+        Stored::Found(record) => handoff_targets(node, view, &key, &record).len(),
+        Stored::Absent | Stored::Corrupt => 0,
+    };
+    let stored: usize = records.map(targets).sum();
+    let counted = replica.hints();
+    let is_true = counted == stored || (may_be_corrupted && counted > stored);
+    require(is_true, Property::AnswersAreTrue, || {
+        format!("{node} counts {counted} hints, and stores {stored}")
+    })
 }
 
 /// Returns a violation of `property` unless `holds` is true. `why` builds the message.

@@ -1,7 +1,7 @@
 //! The claims that one step of a shard makes about its own storage.
 
 use cartwheel_protocol::{
-    Carried, Content, Effect, Input, Message, Offer, Receipt, Report, SyncToken,
+    Carried, Content, Effect, Input, Message, Offer, Receipt, Report, SyncToken, Timer,
     bucket::{Bucket, Conflict, Spread},
     id::{AddId, NodeId},
     key::{Key, Partition, RecordKey},
@@ -165,12 +165,7 @@ impl<S: Storage> Step<'_, S> {
                 })
             }
             (Content::Offers(offers), _) => {
-                let is_true = |Offer { key, digest, object }: &Offer| {
-                    object.as_ref().is_none_or(|object| object.digest(key) == *digest)
-                };
-                require(offers.iter().all(is_true), AnswersAreTrue, || {
-                    format!("{node} sends {message}, in which an object has another digest")
-                })
+                offers.iter().try_for_each(|offer| self.check_offer(message, offer))
             }
             (Content::Known(known), _) => {
                 let mut unmatched = known.to_vec();
@@ -249,6 +244,37 @@ impl<S: Storage> Step<'_, S> {
         let mut due = owners().filter(|owner| slot.is_none_or(|slot| slot == *owner));
         let is_hinted = self.owns(key) || due.all(|owner| targets.owners.contains(&owner));
         require(is_hinted, AcknowledgementsAreTrue, why)
+    }
+
+    /// Checks that a new offer is of the stored object. The record may have changed before an offer
+    /// is retransmitted or its object is wanted, so then the object need only match its digest.
+    fn check_offer(&self, message: &Message, offer: &Offer) -> Result<(), Violation> {
+        let node = self.node;
+        let Offer { key, digest, object } = offer;
+        let is_intact = object.as_ref().is_none_or(|object| object.digest(key) == *digest);
+        require(is_intact, AnswersAreTrue, || {
+            format!("{node} sends {message}, in which an object does not match its digest")
+        })?;
+        if let Some(Content::Receipts(receipts)) = self.received() {
+            return require(receipts.contains(&(*digest, Receipt::Wanted)), AnswersAreTrue, || {
+                format!("{node} sends {message}, which was not wanted")
+            });
+        }
+        if let Input::Timeout(Timer::Transfer(_))
+        | Input::Suspect { suspected: false, .. }
+        | Input::Connection { is_open: true, .. } = self.input
+        {
+            return Ok(());
+        }
+        let key = RecordKey { partition: message.partition(), key: key.clone() };
+        let stored = self.storage.read(&key);
+        let is_stored = object.as_ref().map_or_else(
+            || object_of(&stored).digest(&key.key) == *digest,
+            |object| *object == object_of(&stored),
+        );
+        require(is_stored, AnswersAreTrue, || {
+            format!("{node} sends {message}, and its record is {stored}")
+        })
     }
 
     /// Checks that a copy is the stored object. `None` claims that there is no record.

@@ -20,11 +20,12 @@ const REPEAT_PERCENT: u32 = 35;
 
 /// Each limit, the percentage of presets that lower it, and the values that a small cluster
 /// reaches. Limits that refuse requests are rare, because a refused request exercises little.
-const LIMITS: [(&str, u32, &[usize]); 17] = [
+const LIMITS: [(&str, u32, &[usize]); 18] = [
     ("handoff-page", 55, &[1, 1, 1, 2]),
     ("tree-page", 50, &[1]),
     ("reap-page", 50, &[1]),
     ("page-bytes", 40, &[1, 150, 200, 300]),
+    ("eager-bytes", 40, &[1]),
     ("first-source", 30, &[1, 2]),
     ("first-fallback", 30, &[1]),
     ("large-object-bytes", 25, &[1]),

@@ -233,6 +233,9 @@ impl<'a> Draft<'a> {
             let count = 1 + self.rng.random_range(0..2);
             self.line("handoff", count);
         }
+        if self.rng.random_ratio(40, 100) {
+            self.line("eager-bytes", 1);
+        }
     }
 
     /// Generates the faults, and enough view bumps for them and for the reap `rounds`.
@@ -304,6 +307,7 @@ impl<'a> Draft<'a> {
         self.line("barrier", count);
         self.line("repoll", 3);
         self.line("silence", 2);
+        self.line("handoff", 2);
     }
 
     /// Chooses the node that reaps, usually after the last task. In a cart, reaping may be limited
