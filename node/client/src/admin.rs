@@ -136,10 +136,8 @@ impl Client {
     pub async fn survey(&self, timeout: Duration) -> Result<Vec<NodeReport>, Error> {
         let deadline = Instant::now() + timeout;
         let members = self.members(timeout).await?;
-        let draining = members.view.map(|view| view.draining).unwrap_or_default();
-        let is_listed = |row: &MemberStatus| row.is_member() || draining.contains(&row.node);
-        let rows: Vec<MemberStatus> = members.rows.into_iter().filter(is_listed).collect();
-        let asking = rows.into_iter().map(|row| async {
+        let rows = members.rows.iter().filter(|row| is_listed(row, &members)).cloned();
+        let asking = rows.map(|row| async {
             let answer = self.members_at(&row.address, left(deadline)).await;
             let answer = answer.map_err(|error| error.to_string());
             let members = answer.and_then(|members| {
@@ -300,4 +298,9 @@ fn knows_cluster(standing: Standing) -> bool {
 
 pub(crate) fn left(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(Instant::now())
+}
+
+/// Returns whether a node is a member or is draining. Only these hold data.
+pub(crate) fn is_listed(row: &MemberStatus, members: &Members) -> bool {
+    row.is_member() || members.view.as_ref().is_some_and(|view| view.draining.contains(&row.node))
 }

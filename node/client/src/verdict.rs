@@ -11,6 +11,7 @@ use cartwheel_rpc::{
 use futures::future::BoxFuture;
 
 use crate::{
+    admin::is_listed,
     client::Client,
     connection::{ConnectOptions, Connection},
     cuts::cuts,
@@ -95,7 +96,8 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
     let reasons =
         reasons.into_iter().filter_map(|(nodes, what)| Some(format!("{what} {}", nodes?)));
     let mut reasons: Vec<String> = reasons.collect();
-    reasons.extend(cuts(answers.iter().filter_map(|(row, of)| Some((row, &of.as_ref().ok()?.1)))));
+    let listed = answers.iter().filter(|(row, _)| is_listed(row, members));
+    reasons.extend(cuts(listed.filter_map(|(row, of)| Some((row, &of.as_ref().ok()?.1)))));
     reasons.extend(problems(answers));
     reasons.extend(differing_tokens(answers));
     reasons.extend(unavailable_buckets(view));
@@ -279,6 +281,21 @@ mod tests {
         };
         assert!(with_staged(Disposition::Next).starts_with("healthy"));
         assert!(with_staged(Disposition::Refused).starts_with("not healthy: staged change"));
+    }
+
+    #[test]
+    fn only_cuts_between_members_and_draining_nodes_count() {
+        let cut_off_n6 = |node, answer: &mut Answer| {
+            if let Ok((_, members)) = answer {
+                members.unreachable = if node == 6 { (1..=5).collect() } else { vec![6] };
+            }
+        };
+        let mut members = cluster();
+        members.rows.push(MemberStatus { node: 6, name: "n6".into(), ..MemberStatus::default() });
+        assert_eq!(judged_in(&members, cut_off_n6), "healthy: all 6 nodes answer; layout 2");
+        members.view.iter_mut().for_each(|view| view.draining = vec![6]);
+        let said = judged_in(&members, cut_off_n6);
+        assert!(said.contains("no connection from n6 to all other nodes or back"), "{said}");
     }
 
     #[test]
