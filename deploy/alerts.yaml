@@ -20,12 +20,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The node cannot be scraped. Check its process and its certificate.
+      # On a flapping link, every new connection clears the suspicion.
       - alert: CartwheelPeerUnreachable
-        expr: cartwheel_suspected > 0
+        expr: cartwheel_suspected > 0 or cartwheel_unreachable_members > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: The node cannot reach a peer. `cartwheel status` names it.
+      # An unreachable peer counts here only if it costs the node a quorum.
       - alert: CartwheelNeedsOperator
         expr: cartwheel_problems > 0
         for: 10m

@@ -125,6 +125,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("cartwheel_problems", "Problems that need an operator, which `cartwheel status` describes"),
     ("cartwheel_connections", "Open connections from peers and clients"),
     ("cartwheel_suspected", "Suspected peers that are disconnected or silent for 5 s"),
+    ("cartwheel_unreachable_members", "Members whose links have been down or flapping for 5 s"),
     (
         "cartwheel_reap_completed_timestamp_seconds",
         "Unix time of the node's last complete garbage collection run, or 0",

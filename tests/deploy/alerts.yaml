@@ -30,6 +30,18 @@ tests:
           - { labels: '{alertname="CartwheelPeerUnreachable"}', value: 1 }
           - { labels: '{alertname="CartwheelHintsPending"}', value: 1 }
           - { labels: '{alertname="CartwheelNeedsOperator"}', value: 1 }
+  # A link flaps, so its peer is suspected only now and then.
+  - interval: 1m
+    input_series:
+      - series: 'cartwheel_suspected'
+        values: 0 1 0 0 1 0 0 1 0
+      - series: 'cartwheel_unreachable_members'
+        values: 0 1x7
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="CartwheelPeerUnreachable"}', value: 1 }
   # Load grows until requests fail.
   - interval: 1m
     input_series:

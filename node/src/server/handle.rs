@@ -145,12 +145,11 @@ impl NodeHandle {
         Err(why.to_owned())
     }
 
-    /// Returns the number of problems that need an operator. Unreachable members count as one. They
-    /// are not among [`Status::problems`], because only a client can tell a cut from a dead peer.
-    pub(super) fn problem_count(&self) -> usize {
-        let view = self.snapshot().view;
-        let is_listed = |node: &NodeId| view.as_ref().is_some_and(|view| view.lists(*node));
-        self.status().problems.len() + usize::from(self.peers.unreachable().iter().any(is_listed))
+    /// Returns the number of members and draining nodes that this node cannot reach. They are not
+    /// among [`Status::problems`], because only a client can tell a cut from a dead peer.
+    pub(super) fn unreachable_members(&self) -> usize {
+        let Some(view) = self.snapshot().view else { return 0 };
+        self.peers.unreachable().into_iter().filter(|node| view.lists(*node)).count()
     }
 
     /// Describes the quorums that this member misses because peers do not respond (rule I7).

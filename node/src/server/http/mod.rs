@@ -264,7 +264,8 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     if let Some(tls) = &node.tls {
         certificate::export(tls);
     }
-    gauge!("cartwheel_problems").set(node.problem_count() as f64);
+    gauge!("cartwheel_problems").set(node.status().problems.len() as f64);
+    gauge!("cartwheel_unreachable_members").set(node.unreachable_members() as f64);
     gauge!("cartwheel_pending").set(node.pending() as f64);
     gauge!("cartwheel_tree_partitions_left").set(node.trees_left() as f64);
     gauge!("cartwheel_most_clock_entries").set(node.clock_entries() as f64);
