@@ -12,6 +12,8 @@ pub(crate) struct Limits {
     /// The acknowledgement timeout of a batch, in addition to its transfer time at
     /// `min_bytes_per_s`. On expiry the connection is closed.
     pub(crate) deliver: Duration,
+    /// The idle time after which a connection to a peer is probed with an empty batch.
+    pub(crate) probe: Duration,
     /// The minimum supported link bandwidth.
     pub(crate) min_bytes_per_s: u32,
     /// The initial reconnect delay, which doubles after each failure.
@@ -47,6 +49,7 @@ impl Default for Limits {
             connect: Duration::from_secs(1),
             handshake: Duration::from_secs(1),
             deliver: Duration::from_secs(2),
+            probe: Duration::from_secs(10),
             min_bytes_per_s: 128 << 10,
             min_backoff: Duration::from_millis(20),
             max_backoff: Duration::from_millis(500),

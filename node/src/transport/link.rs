@@ -17,9 +17,10 @@ use cartwheel_rpc::service::Chunk;
 use tokio::sync::{Notify, watch};
 
 use super::{
-    Dropped, LASTING, Limits, PeerCounts,
+    Dropped, Limits, PeerCounts,
     chunks::{Chunker, split},
     lock,
+    outage::Outage,
 };
 use crate::sync::Gate;
 
@@ -33,8 +34,7 @@ pub(super) struct Link {
     gossip_filled: Notify,
     /// Reason why the last attempt to connect failed; `None` while there is a connection.
     pub(super) connect_error: Mutex<Option<String>>,
-    /// When the last connection ended, or else when dialling began.
-    down_since: Mutex<Instant>,
+    pub(super) outage: Mutex<Outage>,
     pub(super) stop: watch::Sender<bool>,
     sent: AtomicU64,
     full: AtomicU64,
@@ -87,7 +87,7 @@ impl Link {
             filled: Notify::new(),
             gossip_filled: Notify::new(),
             connect_error: Mutex::default(),
-            down_since: Mutex::new(Instant::now()),
+            outage: Mutex::new(Outage::new(Instant::now())),
             stop: watch::Sender::new(false),
             sent: AtomicU64::new(0),
             full: AtomicU64::new(0),
@@ -168,11 +168,6 @@ impl Link {
         lock(&self.queue).wire_version
     }
 
-    /// Returns whether there has been no connection for [`LASTING`].
-    pub(super) fn is_unreachable(&self, now: Instant) -> bool {
-        self.wire_version().is_none() && now >= *lock(&self.down_since) + LASTING
-    }
-
     pub(super) fn open(&self, wire_version: u8) {
         lock(&self.queue).wire_version = Some(wire_version);
         *lock(&self.connect_error) = None;
@@ -180,7 +175,6 @@ impl Link {
     }
 
     pub(super) fn close(&self) {
-        *lock(&self.down_since) = Instant::now();
         let lost = std::mem::take(&mut *lock(&self.queue));
         let chunked_bytes = lost.chunker.as_ref().map_or(0, |chunker| chunker.message().len());
         self.memory.leave(lost.bytes.iter().sum::<usize>() + chunked_bytes);
@@ -257,19 +251,6 @@ mod tests {
         let link = Link::new("nowhere:1".into(), memory.clone());
         link.open(1);
         link
-    }
-
-    #[test]
-    fn peer_is_unreachable_once_an_outage_has_lasted() {
-        let link = Link::new("nowhere:1".into(), Arc::new(Gate::new(0)));
-        let began = *lock(&link.down_since);
-        assert!(!link.is_unreachable(began + LASTING / 2), "dialling has just begun");
-        assert!(link.is_unreachable(began + LASTING));
-        link.open(1);
-        assert!(!link.is_unreachable(began + LASTING));
-        *lock(&link.down_since) -= LASTING;
-        link.close();
-        assert!(!link.is_unreachable(began), "each outage counts from its own start");
     }
 
     #[test]

@@ -3,12 +3,14 @@
 //! Delivery is in order and at most once, and senders never block. Messages that overflow a queue,
 //! or are queued when a connection is lost, are dropped and counted; the protocol treats that as
 //! message loss. A lost connection is reported immediately, so a killed peer is detected without
-//! waiting for a timeout.
+//! waiting for a timeout. An idle connection is probed with empty batches, so a link that silently
+//! drops packets is detected too.
 
 mod chunks;
 mod identity;
 mod limits;
 mod link;
+mod outage;
 #[cfg(test)]
 pub(crate) mod tests;
 mod window;
@@ -186,11 +188,11 @@ impl TcpPeers {
         open.map(|(node, _)| *node).collect()
     }
 
-    /// The peers to which there has been no connection for [`LASTING`], sorted.
+    /// The peers whose links have been disconnected or flapping for [`LASTING`], sorted.
     pub(crate) fn unreachable(&self) -> Vec<NodeId> {
         let now = Instant::now();
         let routes = self.routes.borrow();
-        let down = routes.iter().filter(|(_, link)| link.is_unreachable(now));
+        let down = routes.iter().filter(|(_, link)| lock(&link.outage).has_lasted(now));
         down.map(|(node, _)| *node).collect()
     }
 
@@ -291,11 +293,14 @@ impl Dialer {
                     backoff = self.limits.min_backoff;
                     was_reported = false;
                     self.link.open(welcome.format);
+                    lock(&self.link.outage).opened(Instant::now());
                     tracing::debug!(peer = %self.node, "connected");
                     self.events.on_opened(self.node, round_trip);
                     min_round_trip = min_round_trip.min(round_trip);
                     let closed = self.feed(stream, welcome, min_round_trip).await;
                     self.link.close();
+                    let has_timed_out = matches!(closed, ConnectionError::Silent(_));
+                    lock(&self.link.outage).closed(has_timed_out, Instant::now());
                     closed
                 }
                 Err(closed) => closed,
@@ -356,6 +361,11 @@ impl Dialer {
         tokio::pin!(dispatch);
         let mut in_flight = FuturesOrdered::new();
         let mut window = SendWindow::new(&self.limits, round_trip, time::Instant::now());
+        let deliver = |batch| {
+            let client = client.clone();
+            let context = distant_deadline();
+            Either::Right(async move { client.deliver(context, batch).await })
+        };
         loop {
             if self.identity.is_too_old(welcome.format) {
                 return ConnectionError::Ended;
@@ -368,20 +378,26 @@ impl Dialer {
                     }
                     return ConnectionError::Ended;
                 }
-                () = sleep_until(window.deadline()), if window.has_unacknowledged() => {
-                    return ConnectionError::Silent(window.timeout());
+                () = sleep_until(window.deadline()) => {
+                    if window.has_unacknowledged() {
+                        return ConnectionError::Silent(window.timeout());
+                    }
+                    window.sent(0, time::Instant::now());
+                    in_flight.push_back(deliver(Vec::new()));
                 }
-                Some(response) = in_flight.next() => match response {
-                    Ok(Ok(())) => window.acknowledged(time::Instant::now()),
-                    Ok(Err(DeliverError::Overloaded)) => {
-                        window.acknowledged(time::Instant::now());
-                        self.link.note_overloaded();
+                Some(response) = in_flight.next() => {
+                    match response {
+                        Ok(Ok(())) => {}
+                        Ok(Err(DeliverError::Overloaded)) => self.link.note_overloaded(),
+                        Ok(Err(DeliverError::Undecodable(why))) => {
+                            return ConnectionError::Undecodable(why);
+                        }
+                        Err(_) => return ConnectionError::Ended,
                     }
-                    Ok(Err(DeliverError::Undecodable(why))) => {
-                        return ConnectionError::Undecodable(why);
-                    }
-                    Err(_) => return ConnectionError::Ended,
-                },
+                    let now = time::Instant::now();
+                    window.acknowledged(now);
+                    lock(&self.link.outage).acknowledged(now.into_std());
+                }
                 chunk = self.link.next_gossip(), if may_send => {
                     window.sent(chunk.bytes(), time::Instant::now());
                     let client = client.clone();
@@ -391,10 +407,7 @@ impl Dialer {
                 }
                 batch = self.link.batch(&self.limits), if may_send => {
                     window.sent(batch.iter().map(Chunk::bytes).sum(), time::Instant::now());
-                    let client = client.clone();
-                    let context = distant_deadline();
-                    let call = async move { client.deliver(context, batch).await };
-                    in_flight.push_back(Either::Right(call));
+                    in_flight.push_back(deliver(batch));
                 }
             }
         }

@@ -4,7 +4,7 @@
 
 use std::{
     sync::{Arc, Mutex, atomic::Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use cartwheel_client::{ConnectOptions, Connection};
@@ -30,11 +30,12 @@ use cartwheel_rpc::{
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
+    task::JoinHandle,
 };
 
 use super::{
-    Dialer, Dropped, Identity, Incarnations, Limits, Link, PeerEvents, PeerTransport, TcpPeers,
-    is_behind,
+    Dialer, Dropped, Identity, Incarnations, LASTING, Limits, Link, PeerEvents, PeerTransport,
+    TcpPeers, is_behind, lock,
 };
 use crate::{
     server::{
@@ -254,9 +255,8 @@ async fn gossip_overtaking_the_hello_is_not_a_rollback() {
     }
 }
 
-#[tokio::test]
-async fn full_queue_drops_messages_and_unresponsive_peer_times_out() {
-    // A peer that completes the handshake and then stops reading.
+/// Starts a peer that completes every handshake and then stops reading. Returns its address.
+async fn silent_peer() -> (String, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let silent = tokio::spawn(async move {
@@ -277,6 +277,45 @@ async fn full_queue_drops_messages_and_unresponsive_peer_times_out() {
             held.push(stream);
         }
     });
+    (address, silent)
+}
+
+#[tokio::test]
+async fn idle_link_that_drops_batches_is_detected_and_stays_unreachable_while_it_flaps() {
+    let (address, silent) = silent_peer().await;
+    let events = Arc::new(Events::default());
+    let brief = Duration::from_millis(20);
+    let peers = transport(Limits { probe: brief, deliver: brief, ..quick() }, &events);
+    peers.set_peers([(node_id(0), address.as_str().into())]);
+    let is_reconnected = || peers.counts()[0].1.opened > 2 && peers.connected() == [node_id(0)];
+    until("two connections have timed out", is_reconnected).await;
+    let link = peers.routes.borrow()[&node_id(0)].clone();
+    assert!(lock(&link.outage).has_lasted(Instant::now() + LASTING));
+    silent.abort();
+}
+
+#[tokio::test]
+async fn acknowledged_probe_ends_the_outage_of_an_idle_link() {
+    let cluster = Cluster::start(&Limits::default()).await;
+    let events = Arc::new(Events::default());
+    let peers = transport(Limits { probe: Duration::from_millis(20), ..quick() }, &events);
+    peers.set_peers([(node_id(0), cluster.addresses[0].as_str().into())]);
+    until("the peer is connected", || peers.connected() == [node_id(0)]).await;
+    let link = peers.routes.borrow()[&node_id(0)].clone();
+    let earlier = Instant::now().checked_sub(LASTING).unwrap();
+    for _ in 0..2 {
+        lock(&link.outage).closed(true, earlier);
+        lock(&link.outage).opened(earlier);
+    }
+    assert_eq!(peers.unreachable(), [node_id(0)]);
+    until("a probe is acknowledged", || peers.unreachable().is_empty()).await;
+    assert_eq!(events.heard(), ["n1 opened"]);
+    assert!(cluster.nodes[0].delivered.lock().unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn full_queue_drops_messages_and_unresponsive_peer_times_out() {
+    let (address, silent) = silent_peer().await;
     let events = Arc::new(Events::default());
     let limits = Limits {
         queued_messages: 10,

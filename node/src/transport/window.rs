@@ -65,9 +65,10 @@ impl<'a> SendWindow<'a> {
         self.limits.deliver + Duration::from_secs_f64(carried)
     }
 
-    /// Returns the acknowledgement deadline, after which the connection is closed.
+    /// Returns the acknowledgement deadline, after which the connection is closed. With nothing in
+    /// flight, returns the time of the next probe.
     pub(crate) fn deadline(&self) -> Instant {
-        self.since + self.timeout()
+        self.since + if self.has_unacknowledged() { self.timeout() } else { self.limits.probe }
     }
 }
 
@@ -102,5 +103,6 @@ mod tests {
         assert_eq!(window.deadline(), begun + second * 2 + second * 5);
         window.acknowledged(begun + second * 4);
         assert!(!window.has_unacknowledged());
+        assert_eq!(window.deadline(), begun + second * 4 + limits.probe);
     }
 }

@@ -67,7 +67,7 @@ pub struct Members {
     /// Whether gossip shows another node at a later step of a layout change. A node whose disk
     /// hangs stays behind, because it cannot save a new view.
     pub is_behind: bool,
-    /// The ids of the peers to which it has been unable to connect for at least 5 s, sorted.
+    /// The ids of the peers whose links have been down or flapping for at least 5 s, sorted.
     pub unreachable: Vec<u64>,
     /// Whether it has been serving for less than 5 s, so that peers may not have reconnected yet.
     pub is_starting: bool,
