@@ -311,12 +311,18 @@ fn lost_offer_is_repeated_although_later_ones_are_acknowledged() {
 
 #[test]
 fn hints_are_handed_off_although_view_bumps_keep_interrupting_their_count() {
-    let mut cluster = Cluster::with_former_owner(Config { handoff_page: 4, ..config() }, 300);
-    for _ in 0..100 {
-        cluster.run_for(30);
-        cluster.adopt(cluster.view.bumped(HOLDER));
+    // With few partitions, even the count of one takes longer than a view lasts.
+    for (partitions, handoff_page) in [(64, 4), (8, 1)] {
+        let mut cluster = Cluster::new(Config { handoff_page, ..config() }, partitions);
+        for key in cluster.keys(false, 300) {
+            cluster.store(HOLDER, key, None);
+        }
+        for _ in 0..200 {
+            cluster.run_for(30);
+            cluster.adopt(cluster.view.bumped(HOLDER));
+        }
+        assert_eq!(cluster.recount(), 0, "{partitions} partitions");
     }
-    assert_eq!(cluster.recount(), 0);
 }
 
 #[test]
