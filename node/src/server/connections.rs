@@ -11,7 +11,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     io::{self, ErrorKind},
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv6Addr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -188,6 +188,16 @@ struct Id {
     from: IpAddr,
 }
 
+impl Id {
+    /// Returns the IPv4 address or the IPv6 /64, all of which one host may use.
+    fn source(self) -> IpAddr {
+        match self.from.to_canonical() {
+            IpAddr::V4(address) => address.into(),
+            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        }
+    }
+}
+
 /// The use of an established connection. Idle ones sort first, and then the least recently used.
 #[derive(Eq, Ord, PartialEq, PartialOrd)]
 struct Activity {
@@ -203,6 +213,7 @@ struct Table {
     /// A task is `None` while it is being spawned.
     tasks: BTreeMap<Id, Option<JoinHandle<()>>>,
     established: BTreeMap<Id, Activity>,
+    /// By [`Id::source`].
     anonymous: BTreeMap<IpAddr, BTreeSet<Id>>,
 }
 
@@ -224,7 +235,7 @@ impl Table {
         if is_established {
             self.established.insert(id, Activity { is_busy: false, used_at: Instant::now() });
         } else {
-            self.anonymous.entry(id.from).or_default().insert(id);
+            self.anonymous.entry(id.source()).or_default().insert(id);
         }
         true
     }
@@ -236,11 +247,11 @@ impl Table {
 
     fn unindex(&mut self, id: Id) {
         self.established.remove(&id);
-        if let Some(ids) = self.anonymous.get_mut(&id.from)
+        if let Some(ids) = self.anonymous.get_mut(&id.source())
             && ids.remove(&id)
             && ids.is_empty()
         {
-            self.anonymous.remove(&id.from);
+            self.anonymous.remove(&id.source());
         }
     }
 
@@ -260,11 +271,12 @@ impl Table {
         (0..count).map_while(remove).collect()
     }
 
-    /// Returns the oldest anonymous connection of the address that has the most, so that a flood
-    /// from one host leaves other hosts the time for their round trips.
+    /// Returns the oldest anonymous connection. A source that has more than an eighth of them goes
+    /// first, so that a flood from one host leaves other hosts the time for their round trips.
     fn anonymous_victim(&self) -> Option<Id> {
-        let most = self.anonymous.values().min_by_key(|ids| (Reverse(ids.len()), ids.first()));
-        most?.first().copied()
+        let excess = |ids: &BTreeSet<Id>| ids.len().saturating_sub(self.anonymous_count() / 8);
+        let first = self.anonymous.values().min_by_key(|ids| (Reverse(excess(ids)), ids.first()));
+        first?.first().copied()
     }
 
     fn established_victim(&self) -> Option<Id> {
@@ -348,6 +360,27 @@ mod tests {
         }
         assert_eq!(closed(&all), [0, 1]);
         assert_eq!(lock(&connections.table).anonymous.len(), 2);
+    }
+
+    #[test]
+    fn flood_with_an_address_per_connection_spares_a_host_that_has_two() {
+        let victim = |before: u16, after: u16, flooder: fn(u16) -> IpAddr| {
+            let host = Ipv6Addr::new(0x2001, 0xdb8, 0, 1, 0, 0, 0, 1).into();
+            let sources = (0..before).map(flooder).chain([host; 2]).chain((0..after).map(flooder));
+            let mut table = Table::default();
+            let ids: Vec<Id> = sources.map(|from| table.insert(from)).collect();
+            ids.iter().position(|id| Some(*id) == table.anonymous_victim())
+        };
+        assert_eq!(
+            victim(30, 0, |at| Ipv6Addr::new(0x2001, 0xdb8, 1, at, 0, 0, 0, 1).into()),
+            Some(0)
+        );
+        assert_eq!(
+            victim(0, 30, |at| Ipv6Addr::new(0x2001, 0xdb8, 0, 2, 0, 0, 0, at).into()),
+            Some(2)
+        );
+        let mapped = |at| Ipv6Addr::new(0, 0, 0, 0, 0, 0xffff, 0xa00, at).into();
+        assert_eq!(victim(0, 30, mapped), Some(0), "IPv4 hosts do not share a /64");
     }
 
     #[cfg(target_os = "linux")]
