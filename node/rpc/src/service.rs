@@ -19,7 +19,7 @@ pub use crate::directory::Directory;
 use crate::{
     codec::{Bytes, EncodedResponse},
     copies::{CopyError, CopyPage, CopyQuery},
-    members::{ChangePreview, DiskReport, Members, NewChange, StageError},
+    members::{ChangePreview, DiskError, DiskReport, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
 };
 
@@ -61,7 +61,7 @@ pub trait ClientApi {
     /// each; none if the node is not serving.
     async fn barrier(request: Option<PassScope>) -> Vec<BarrierStatus>;
     /// Measures the node's free space and live data, or returns why it cannot.
-    async fn disk() -> Result<DiskReport, String>;
+    async fn disk() -> Result<DiskReport, DiskError>;
 }
 
 /// A node's clocks, as times since the Unix epoch.

@@ -3,7 +3,10 @@
 //! A receiver gets no credit for the partitions that it gives away: it stores them until they are
 //! handed off, and their space returns only after a compaction.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use cartwheel_protocol::{
     id::NodeId,
@@ -12,10 +15,10 @@ use cartwheel_protocol::{
     membership::{ChangePreview, Disposition},
     view::View,
 };
-use cartwheel_rpc::members::{DiskReport, Fit, NewChange, Receiver, name_order};
+use cartwheel_rpc::members::{DiskError, DiskReport, Fit, NewChange, Receiver, name_order};
 
 /// Each node's report, or why there is none.
-pub(crate) type Survey = BTreeMap<NodeId, Result<DiskReport, String>>;
+pub(crate) type Survey = BTreeMap<NodeId, Result<DiskReport, DiskError>>;
 
 /// The most disk space that one live byte takes beyond itself, in bytes: once in the engine's log,
 /// and once in the output of a compaction.
@@ -44,56 +47,67 @@ impl<'a> Movement<'a> {
     /// Returns the members that get a partition replica because of the new changes. A node that
     /// only an earlier change fills is not among them, so it blocks no other change.
     pub(super) fn gainers(&self) -> impl Iterator<Item = &Member> {
-        self.after.members().iter().filter(|member| {
-            self.replicas.iter().any(|&(partition, n)| {
-                self.after.owns(member.id, partition, n)
-                    && !self.before.owns(member.id, partition, n)
-                    && !self.view.owns(member.id, partition, n)
-            })
-        })
+        let mut gainers = BTreeSet::new();
+        for &(partition, n) in &self.replicas {
+            gainers.extend(self.after.owners(partition).take(n.into()).filter(|node| {
+                !self.before.owns(*node, partition, n) && !self.view.owns(*node, partition, n)
+            }));
+        }
+        self.after.members().iter().filter(move |member| gainers.contains(&member.id))
     }
 
     /// Judges the disk of every gainer, except those that are known to receive nothing.
     pub(super) fn receivers(&self, survey: &Survey) -> Vec<Receiver> {
-        let mut receivers: Vec<Receiver> =
-            self.gainers().filter_map(|member| self.receiver(member, survey)).collect();
+        let incoming = self.incoming(survey);
+        let judge = |member: &Member| {
+            let data = incoming.get(&member.id).filter(|data| **data != Incoming::default())?;
+            let fit = match survey.get(&member.id) {
+                Some(Ok(disk)) => fit(disk, *data),
+                Some(Err(why)) => Fit::Unknown(why.to_string()),
+                None => Fit::Unknown("the layout changed during the check".to_owned()),
+            };
+            let name = member.name.to_string();
+            Some(Receiver { node: member.id.0, name, live_bytes: data.live_bytes, fit })
+        };
+        let mut receivers: Vec<Receiver> = self.gainers().filter_map(judge).collect();
         receivers.sort_by(|a, b| name_order(&a.name, &b.name));
         receivers
     }
 
-    fn receiver(&self, member: &Member, survey: &Survey) -> Option<Receiver> {
-        let node = member.id;
-        let mut live_bytes = 0;
-        let mut unmeasured = 0;
+    /// Sums what each node has yet to receive, including the rest of a change in progress.
+    fn incoming(&self, survey: &Survey) -> BTreeMap<NodeId, Incoming> {
+        let mut incoming: BTreeMap<NodeId, Incoming> = BTreeMap::new();
         for &(partition, n) in &self.replicas {
-            let gets = self.after.owns(node, partition, n) || self.view.owns(node, partition, n);
-            let owners = self.view.owners(partition, n);
-            if !gets || owners.contains(&node) {
-                continue;
-            }
             let stored_by = |node: &NodeId| {
                 survey.get(node)?.as_ref().ok()?.live_bytes.get(&(partition.0, n)).copied()
             };
-            // An owner that has missed writes reports too little.
-            match owners.iter().filter_map(stored_by).max() {
-                Some(bytes) => live_bytes += bytes.saturating_sub(stored_by(&node).unwrap_or(0)),
-                None => unmeasured += 1,
+            let owners = self.view.owners(partition, n);
+            let later = self.after.owners(partition).take(n.into());
+            let all = later.chain(self.view.all_owners(partition, n));
+            for node in BTreeSet::from_iter(all.filter(|node| !owners.contains(node))) {
+                let data = incoming.entry(node).or_default();
+                let arrived = stored_by(&node).unwrap_or(0);
+                // An owner that has missed writes reports too little.
+                match owners.iter().filter_map(stored_by).max() {
+                    Some(bytes) => data.live_bytes += bytes.saturating_sub(arrived),
+                    None => data.unmeasured += 1,
+                }
             }
         }
-        if live_bytes == 0 && unmeasured == 0 {
-            return None;
-        }
-        let fit = match survey.get(&node) {
-            Some(Ok(disk)) => fit(disk, live_bytes, unmeasured),
-            Some(Err(why)) => Fit::Unknown(why.clone()),
-            None => Fit::Unknown("the layout changed during the check".to_owned()),
-        };
-        Some(Receiver { node: node.0, name: member.name.to_string(), live_bytes, fit })
+        incoming
     }
 }
 
-/// Judges a disk that receives `live_bytes`, and `unmeasured` partition replicas of unknown size.
-fn fit(disk: &DiskReport, live_bytes: u64, unmeasured: usize) -> Fit {
+/// The data that one node has yet to receive.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Incoming {
+    live_bytes: u64,
+    /// The number of further partition replicas, whose size is unknown.
+    unmeasured: usize,
+}
+
+/// Judges whether a disk can hold the incoming data.
+fn fit(disk: &DiskReport, Incoming { live_bytes, unmeasured }: Incoming) -> Fit {
     let overhead = disk.overhead_bytes.min(live_bytes.saturating_mul(OVERHEAD_FACTOR));
     let needed = disk.reserve_bytes.saturating_add(live_bytes).saturating_add(overhead);
     match disk.free_bytes.checked_sub(needed) {

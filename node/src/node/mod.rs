@@ -356,6 +356,8 @@ impl Starting {
             engine: store.engine.clone(),
             space: space.clone(),
             estimate: Arc::default(),
+            plan_survey: tokio::sync::Mutex::default(),
+            change_survey: tokio::sync::Mutex::default(),
             join_problem: watch::Sender::default(),
             throttle: throttle.clone(),
             rules: config.rules()?,

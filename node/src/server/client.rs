@@ -13,7 +13,7 @@ use cartwheel_rpc::{
     codec::{Bytes, EncodedResponse, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
-    members::{ChangePreview, DiskReport, Members, NewChange, StageError},
+    members::{ChangePreview, DiskError, DiskReport, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
     service::{ClientApi, ClientApiRequest, Clocks, Directory, RequestError, Status},
     stream::Stream,
@@ -193,7 +193,7 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
         self.service.barrier(request).await
     }
 
-    async fn disk(self, _: Context) -> Result<DiskReport, String> {
+    async fn disk(self, _: Context) -> Result<DiskReport, DiskError> {
         self.service.disk().await
     }
 

@@ -16,7 +16,7 @@ use cartwheel_rpc::{
     codec::Frames,
     connect::dial,
     handshake::{Hello, Kind, Welcome},
-    members::DiskReport,
+    members::{DiskError, DiskReport},
     service::ClientApiClient,
     tls::Tls,
 };
@@ -26,15 +26,13 @@ use tarpc::{client, context};
 use super::NodeHandle;
 use crate::{
     control::Survey,
-    load::{space::Measured, stall},
+    load::space::{Measured, STALL},
     store::live_bytes,
     transport::Limits,
 };
 
 /// The time that a node has to report. A client waits 5 s for the whole check.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for a suspected node, which is unlikely to respond.
-const SUSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an estimate is reused, as a multiple of the time that it took. Frequent plans therefore
 /// cannot keep a disk busy.
 const REUSE_FACTOR: u32 = 10;
@@ -50,9 +48,9 @@ pub(crate) struct Estimate {
 impl NodeHandle {
     /// Measures this node's disk. One estimate runs at a time, and it ends even if its caller does
     /// not wait.
-    pub(super) async fn measure_disk(&self) -> Result<DiskReport, String> {
-        if let Some(problem) = stall::problem(self.space.commit_age()) {
-            return Err(problem);
+    pub(super) async fn measure_disk(&self) -> Result<DiskReport, DiskError> {
+        if self.space.commit_age() >= STALL {
+            return Err(DiskError::Stalled);
         }
         let mut latest = self.estimate.clone().lock_owned().await;
         let view = self.snapshot().view;
@@ -64,8 +62,8 @@ impl NodeHandle {
             if let Some(view) = view
                 && latest.valid.is_none_or(|(id, until)| id != view.id() || until <= began)
             {
-                let live_bytes = live_bytes::estimate(engine.as_ref(), me, &view)
-                    .map_err(|error| error.to_string())?;
+                let live_bytes =
+                    live_bytes::estimate(engine.as_ref(), me, &view).map_err(failed)?;
                 let until = Instant::now() + REUSE_FACTOR * began.elapsed();
                 *latest = Estimate { live_bytes, valid: Some((view.id(), until)) };
             }
@@ -73,31 +71,44 @@ impl NodeHandle {
             let live_bytes = latest.live_bytes.clone();
             Ok(DiskReport { free_bytes, reserve_bytes, overhead_bytes, live_bytes })
         });
-        measuring.await.map_err(|error| error.to_string())?
+        measuring.await.map_err(failed)?
     }
 
-    /// Requests the reports of the nodes at these addresses, concurrently.
-    pub(super) async fn survey(&self, nodes: BTreeMap<NodeId, Arc<str>>) -> Survey {
-        let suspected = &self.snapshot().suspected;
+    /// Requests the reports of the nodes at these addresses, concurrently. That takes a connection
+    /// to each, so surveys run one at a time. Dry runs have a queue of their own: any client may
+    /// request them, and they must not delay an operator's change.
+    pub(super) async fn survey(
+        &self,
+        nodes: BTreeMap<NodeId, Arc<str>>,
+        only_plan: bool,
+    ) -> Survey {
+        let _turn = if only_plan { &self.plan_survey } else { &self.change_survey }.lock().await;
         let asking = nodes.into_iter().map(|(node, address)| async move {
-            let limit = if suspected.contains(&node) { SUSPECT_TIMEOUT } else { TIMEOUT };
-            let report = tokio::time::timeout(limit, self.disk_of(node, &address)).await;
-            (node, report.unwrap_or_else(|_| Err(format!("no response within {limit:?}"))))
+            let report = tokio::time::timeout(TIMEOUT, self.disk_of(node, &address)).await;
+            (
+                node,
+                report.unwrap_or_else(|_| Err(failed(format!("no response within {TIMEOUT:?}")))),
+            )
         });
         join_all(asking).await.into_iter().collect()
     }
 
-    async fn disk_of(&self, node: NodeId, address: &str) -> Result<DiskReport, String> {
+    async fn disk_of(&self, node: NodeId, address: &str) -> Result<DiskReport, DiskError> {
         if node == self.id() {
             return self.measure_disk().await;
         }
         let tls = self.tls.as_ref();
-        let (client, welcome) = connect(address, &self.address, Some(self.cluster), tls).await?;
+        let (client, welcome) =
+            connect(address, &self.address, Some(self.cluster), tls).await.map_err(failed)?;
         if welcome.node != node {
-            return Err(format!("node {} has its address", welcome.node));
+            return Err(failed(format!("node {} has its address", welcome.node)));
         }
-        client.disk(context::current()).await.map_err(|error| error.to_string())?
+        client.disk(context::current()).await.map_err(failed)?
     }
+}
+
+fn failed(why: impl ToString) -> DiskError {
+    DiskError::Failed(why.to_string())
 }
 
 /// Connects to the node at `address` as a client, from the node at `origin`. It must belong to

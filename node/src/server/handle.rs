@@ -17,7 +17,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
-    members::{ChangePreview, DiskReport, Members, NewChange, StageError, Standing},
+    members::{ChangePreview, DiskError, DiskReport, Members, NewChange, StageError, Standing},
     reaping::{Freed, ReapError, ReapSeen},
     service::{Clocks, Directory, RequestError, Status, TokenReport},
     tls::Tls,
@@ -61,6 +61,10 @@ pub(crate) struct NodeHandle {
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) space: Arc<Space>,
     pub(crate) estimate: Arc<Mutex<Estimate>>,
+    /// Held during the disk survey of a dry run.
+    pub(crate) plan_survey: Mutex<()>,
+    /// Held during the disk survey of a change.
+    pub(crate) change_survey: Mutex<()>,
     /// Why the node does not stage its automatic join yet, as a phrase that follows its name.
     pub(crate) join_problem: watch::Sender<Option<String>>,
     pub(crate) throttle: Arc<Throttle>,
@@ -369,12 +373,12 @@ impl NodeService for NodeHandle {
             }
             match receiver.await.unwrap_or(Err(StageError::Busy))? {
                 Checked::Allowed { preview, .. } => return Ok(preview),
-                Checked::NeedsSurvey(nodes) => survey = Some(self.survey(nodes).await),
+                Checked::NeedsSurvey(nodes) => survey = Some(self.survey(nodes, only_plan).await),
             }
         }
     }
 
-    async fn disk(&self) -> Result<DiskReport, String> {
+    async fn disk(&self) -> Result<DiskReport, DiskError> {
         self.measure_disk().await
     }
 

@@ -21,6 +21,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(15);
 pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
     let mut snapshots = node.snapshot.clone();
     let mut pause = MIN_PAUSE;
+    let mut checked_namesake = None;
     loop {
         let Snapshot { view, standing, suspected, .. } = snapshots.borrow_and_update().clone();
         if !matches!(standing, Standing::NoView | Standing::Joining) {
@@ -33,10 +34,18 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
         let outcome = match namesake {
             Some(None) => check(&node, Command::Join(me.clone())).await,
             Some(Some(old)) if suspected.contains(&old) => {
-                if let Err(why) = check(&node, Command::Replace { old, new: me.clone() }).await {
+                node.join_problem.send_replace(None);
+                let replace = Command::Replace { old, new: me.clone() };
+                if checked_namesake.replace(old) != Some(old)
+                    && let Err(why) = check(&node, replace.clone()).await
+                {
                     tracing::warn!("this node asks to replace {old}, although {why}");
                 }
-                Ok(())
+                // Membership ignores this until `old` is dead. If `old` is removed instead, a plain
+                // join needs its own check.
+                node.control.notify(ControlEvent::Join(replace));
+                tokio::time::sleep(MIN_PAUSE).await;
+                continue;
             }
             // The node has no view, or a live member has its name.
             None | Some(Some(_)) => match snapshots.changed().await {

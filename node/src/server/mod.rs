@@ -47,7 +47,7 @@ use cartwheel_rpc::{
     connect::set_options,
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::{self, Hello, HelloResponse, Kind, Refused, Welcome},
-    members::{ChangePreview, DiskReport, Members, NewChange, StageError},
+    members::{ChangePreview, DiskError, DiskReport, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
     service::{Clocks, Directory, RequestError, Status},
     tls::{self, Role},
@@ -122,7 +122,7 @@ pub(crate) trait NodeService: Send + Sync + 'static {
     ) -> impl Future<Output = Vec<BarrierStatus>> + Send;
 
     /// Measures the node's free space and live data.
-    fn disk(&self) -> impl Future<Output = Result<DiskReport, String>> + Send;
+    fn disk(&self) -> impl Future<Output = Result<DiskReport, DiskError>> + Send;
 
     /// Returns the node's wall clock and the cluster's time.
     fn clock(&self) -> Clocks;
@@ -331,7 +331,7 @@ async fn serve<S: NodeService>(
     let role = tls::role(&stream);
     let receive = handshake::receive(&mut stream, handshake_timeout, |hello| {
         match Role::check(role, hello) {
-            Ok(()) => common.respond(hello, &connection),
+            Ok(()) => common.respond(hello, role, &connection),
             Err(refused) => HelloResponse::Refused(refused),
         }
     });
@@ -374,8 +374,8 @@ async fn serve<S: NodeService>(
 }
 
 impl Common {
-    fn respond(&self, hello: &Hello, connection: &Connection) -> HelloResponse {
-        match (self.admit(hello, connection), &hello.kind) {
+    fn respond(&self, hello: &Hello, role: Option<Role>, connection: &Connection) -> HelloResponse {
+        match (self.admit(hello, role, connection), &hello.kind) {
             (Err(refused), _) => HelloResponse::Refused(refused),
             (Ok(_), Kind::IdentityQuery { node, address, past }) => {
                 if *node == self.identity.node {
@@ -387,7 +387,12 @@ impl Common {
         }
     }
 
-    fn admit(&self, hello: &Hello, connection: &Connection) -> Result<Welcome, Refused> {
+    fn admit(
+        &self,
+        hello: &Hello,
+        role: Option<Role>,
+        connection: &Connection,
+    ) -> Result<Welcome, Refused> {
         let Identity { cluster, node, .. } = self.identity;
         let is_peer = match hello.kind {
             Kind::Peer { .. } | Kind::IdentityQuery { .. } => true,
@@ -404,7 +409,16 @@ impl Common {
             }
             Some(_) | None => {}
         }
-        let max = if is_peer { peer_limit(&self.limits) } else { self.limits.connections };
+        let max = if is_peer {
+            peer_limit(&self.limits)
+        } else if matches!(hello.kind, Kind::Client { origin: Some(_) }) && role == Some(Role::Node)
+        {
+            // Nodes find their seeds and survey disks as clients, and an overloaded cluster must be
+            // able to grow. They may use half of the peers' reserve.
+            self.limits.connections.midpoint(peer_limit(&self.limits))
+        } else {
+            self.limits.connections
+        };
         connection.establish(max)?;
         let format = self.identity.formats_for(&hello.kind).highest_common(hello.formats)?;
         let incarnations = &self.identity.incarnations;

@@ -17,7 +17,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
-    members::{ChangePreview, DiskReport, Members, NewChange, StageError},
+    members::{ChangePreview, DiskError, DiskReport, Members, NewChange, StageError},
     ports::{Reservation, reserve},
     reaping::{ReapError, ReapSeen},
     service::{Clocks, Directory, RequestError, Status},
@@ -132,7 +132,7 @@ impl NodeService for Node {
         Err(CopyError::NoView)
     }
 
-    async fn disk(&self) -> Result<DiskReport, String> {
+    async fn disk(&self) -> Result<DiskReport, DiskError> {
         Ok(DiskReport::default())
     }
 

@@ -143,20 +143,19 @@ async fn late_response_is_sent_while_the_client_waits() {
 }
 
 #[tokio::test]
-async fn peers_have_a_reserve_above_the_client_connection_limit() {
+async fn nodes_have_a_reserve_above_the_client_connection_limit() {
     let limits = Limits { connections: 1, spare_connections: 4, ..Limits::default() };
     let cluster = Cluster::start(&limits).await;
     let mut open = Vec::new();
-    for (kind, admitted, limit) in [(Kind::Client { origin: None }, 1, 1), (peer(), 2, 3)] {
+    let in_node = Kind::Client { origin: Some("127.0.0.1:1".into()) };
+    for (kind, limit) in [(Kind::Client { origin: None }, 1), (in_node, 2), (peer(), 3)] {
         let hello = Hello { kind, cluster: Some(CLUSTER), formats: Formats::SUPPORTED };
         let connect = || dial(&cluster.addresses[0], &hello, None, PATIENCE, PATIENCE);
-        for _ in 0..admitted {
-            open.push(connect().await.unwrap());
-        }
+        open.push(connect().await.unwrap());
         let refused = HandshakeError::Refused(Refused::TooManyConnections(limit));
         assert_eq!(connect().await.err().unwrap().to_string(), refused.to_string());
     }
-    assert_eq!(cluster.servers[0].as_ref().unwrap().counter().counts().peers, 2);
+    assert_eq!(cluster.servers[0].as_ref().unwrap().counter().counts().peers, 1);
 }
 
 /// Writes a self-signed node certificate to `dir`, and loads it.

@@ -4,6 +4,9 @@
 //! Within a partition and bucket, keys are ordered by 16 bits of their hash, so the start of each
 //! such range is a uniform sample. The sample doubles until it is complete or the time is up.
 //! Partitions that even the first sample has not reached by then count as average.
+//!
+//! A partition that is still arriving is not a uniform sample of anything, so only the bytes that
+//! were read count for it.
 
 use std::{
     collections::BTreeMap,
@@ -58,7 +61,9 @@ fn sample(
     for &n in &factors {
         let began = Instant::now();
         let is_late = || began.elapsed() >= duration / factors.len() as u32;
-        let owned: Vec<_> = view.partitions().iter().filter(|of| view.owns(me, *of, n)).collect();
+        let is_complete = |partition: &Partition| view.owners(*partition, n).contains(&me);
+        let mut owned = Vec::from_iter(view.partitions().iter().filter(|of| view.owns(me, *of, n)));
+        owned.sort_by_key(|partition| !is_complete(partition));
         let mut estimates = BTreeMap::new();
         let mut sampled = vec![0; owned.len()];
         let mut hashes = 0..first;
@@ -76,8 +81,12 @@ fn sample(
             }
             hashes = hashes.end..HASHES.min(2 * hashes.end);
         }
+        estimates.retain(|partition, _| is_complete(partition));
         let mean = estimates.values().sum::<u64>() / estimates.len().max(1) as u64;
-        sizes.extend(owned.iter().map(|of| ((of.0, n), *estimates.get(of).unwrap_or(&mean))));
+        for (partition, read) in owned.iter().zip(sampled) {
+            let otherwise = if is_complete(partition) { mean } else { read };
+            sizes.insert((partition.0, n), *estimates.get(partition).unwrap_or(&otherwise));
+        }
     }
     Ok(sizes)
 }
@@ -109,7 +118,8 @@ mod tests {
         bucket::{Bucket, Kind},
         id::Zone,
         key::Partitions,
-        layout::{Layout, Member},
+        layout::{Command, Layout, Member},
+        view::Change,
     };
 
     use super::*;
@@ -180,5 +190,19 @@ mod tests {
         assert!(sampled.keys().eq(expected.keys()));
         let total: u64 = expected.values().sum();
         assert!(sampled.values().sum::<u64>().abs_diff(total) < total / 20, "{sampled:?}");
+    }
+
+    #[test]
+    fn partitions_that_are_still_arriving_are_not_extrapolated() {
+        let (engine, view, old) = store(256, |_| 100);
+        let next = view.layout().step(&[Command::Leave(NodeId(4))], false).expect("a valid change");
+        let joint = view.joint(1, Arc::new(next), Change::default(), view.reaped());
+        let arriving = |duration| {
+            let mut sizes = sample(&engine, ME, &joint, HASHES / 4, duration).expect("a scan");
+            sizes.retain(|replica, _| !old.contains_key(replica));
+            sizes.values().sum::<u64>()
+        };
+        assert_eq!(arriving(Duration::ZERO), 0, "none of them was read");
+        assert!(arriving(Duration::MAX) > 0);
     }
 }

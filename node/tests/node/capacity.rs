@@ -76,3 +76,21 @@ async fn leave_without_room_is_refused_unless_it_is_forced() {
     client.stage(vec![forced], false, TIMEOUT).await.expect("a response").expect("it is staged");
     cluster.wait_for("the change begins", |status| status.view != "v1").await;
 }
+
+#[tokio::test]
+async fn concurrent_plans_do_not_each_open_connections() {
+    const PLANS: usize = 64;
+    let mut cluster = Cluster::start(4, EngineKind::Fjall).await;
+    let leave = NewChange::of(Command::Leave(NodeId(id(&cluster, 3))));
+    let address = cluster.node(1).address();
+    cluster.kill(1).await;
+    // Every survey waits here until its handshake times out.
+    let silent = std::net::TcpListener::bind(address).expect("the port is free");
+    silent.set_nonblocking(true).expect("a socket option");
+    let client = client(&cluster, &[0]).await;
+    let plans = (0..PLANS).map(|_| Box::pin(client.stage(vec![leave.clone()], true, TIMEOUT)));
+    let (first, ..) = futures::future::select_all(plans).await;
+    assert!(first.is_ok(), "{first:?}");
+    let opened = silent.incoming().map_while(Result::ok).count();
+    assert!(opened < PLANS / 2, "{opened} connections, including those of peers");
+}

@@ -52,6 +52,8 @@ pub enum MemberInput {
     /// Stages a change, which then spreads by gossip.
     Stage(Staged),
     /// Sets [`MemberConfig::joins`], for a driver that first checks whether the node may join.
+    /// A `Replace` is not remembered: it is staged now if the old member is dead, and otherwise
+    /// ignored.
     ///
     /// [`MemberConfig::joins`]: crate::membership::MemberConfig::joins
     Join(Command),

@@ -12,7 +12,7 @@ use std::{
 use cartwheel_client::{
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::{self, Welcome},
-    members::{ChangePreview, DiskReport, Members, NewChange, StageError},
+    members::{ChangePreview, DiskError, DiskReport, Members, NewChange, StageError},
     reaping::{ReapError, ReapSeen},
     service::{ClientApi, Clocks, Directory, RequestError, Status},
 };
@@ -167,7 +167,7 @@ impl ClientApi for Link {
         Err(CopyError::NoView)
     }
 
-    async fn disk(self, _: Context) -> Result<DiskReport, String> {
+    async fn disk(self, _: Context) -> Result<DiskReport, DiskError> {
         Ok(DiskReport::default())
     }
 

@@ -84,8 +84,8 @@ pub enum Kind {
     /// A client that will make requests.
     Client {
         /// The advertised or listening address of the node in whose process the client runs;
-        /// `None` from an application. It grants nothing, and only tells a fault-injecting proxy
-        /// which link the connection belongs to.
+        /// `None` from an application. With a node's role, it admits the connection above the
+        /// limit for clients. It also tells a fault-injecting proxy which link this is.
         origin: Option<String>,
     },
     /// An operator's request to bootstrap a new cluster on this node.

@@ -14,8 +14,20 @@ pub struct DiskReport {
     /// The most by which the engine's log and the reserve can grow along with the data.
     pub overhead_bytes: u64,
     /// The estimated size of the keys and records, by partition and replication factor. Every
-    /// partition replica that the node owns has an entry, even if it is empty.
+    /// partition replica that the node owns has an entry, even if it is empty. One that is still
+    /// arriving has a lower bound.
     pub live_bytes: BTreeMap<(u32, u8), u64>,
+}
+
+/// Why a node has no [`DiskReport`].
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
+pub enum DiskError {
+    /// The node reports that a commit hangs (rule I7).
+    #[error("it has stalled")]
+    Stalled,
+    /// The request or the measurement failed, for this reason.
+    #[error("{0}")]
+    Failed(String),
 }
 
 /// A node to which a layout change copies data.

@@ -20,7 +20,7 @@ use cartwheel_protocol::{bucket::Bucket, id::NodeId, layout::Layout};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    disks::{DiskReport, Fit, Receiver},
+    disks::{DiskError, DiskReport, Fit, Receiver},
     preview::{ChangePreview, Disposition, LoadChange, SizeChange, StagedSeen},
     progress::Progress,
     staged::{NewChange, StageError},

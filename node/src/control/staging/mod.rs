@@ -13,7 +13,7 @@ use cartwheel_protocol::{
     membership::{self, Disposition, Membership, Staged, StagedChange},
     view::View,
 };
-use cartwheel_rpc::members::{ChangePreview, NewChange, StageError, Standing};
+use cartwheel_rpc::members::{ChangePreview, DiskError, NewChange, StageError, Standing};
 
 use super::{
     Snapshot,
@@ -94,8 +94,12 @@ pub(super) fn check(
     };
     preview.receivers = movement.receivers(survey);
     let suspected = membership.suspected();
-    // A node whose disk hangs is not suspected, but it sends no report.
-    let is_dead = |node| suspected.contains(&node) || matches!(survey.get(&node), Some(Err(_)));
+    let is_dead = |node| match survey.get(&node) {
+        Some(Ok(_)) => false,
+        // A node whose disk hangs keeps gossiping, so it is not suspected (rule L3).
+        Some(Err(DiskError::Stalled)) => true,
+        Some(Err(DiskError::Failed(_))) | None => suspected.contains(&node),
+    };
     match preview.disk_problems() {
         Some(problems) if !changes.iter().all(|change| only_warns(change, is_dead)) => {
             let why = format!("refused: {problems}; resolve that, or use --force");

@@ -85,7 +85,7 @@ impl Cluster {
     }
 
     fn silence(&mut self, node: u64) {
-        self.survey.insert(NodeId(node), Err("no response".into()));
+        self.survey.insert(NodeId(node), Err(DiskError::Failed("no response".into())));
     }
 
     /// Returns the receivers of allowed changes, or the reason for the refusal. Only the nodes that
@@ -170,8 +170,9 @@ fn shortfall_counts_the_reserve_and_the_engine_but_not_what_the_node_gives_away(
 fn removing_or_replacing_a_dead_member_only_warns() {
     let mut suspected = Cluster::new(view(), 0);
     suspected.step(MemberInput::Evidence(Evidence::Closed(NodeId(4))));
+    suspected.silence(4);
     let mut hung = Cluster::new(view(), 0);
-    hung.silence(4);
+    hung.survey.insert(NodeId(4), Err(DiskError::Stalled));
     for cluster in [suspected, hung] {
         let accept_loss = !cluster.membership.suspected().is_empty();
         let old = NodeId(4);
@@ -184,6 +185,35 @@ fn removing_or_replacing_a_dead_member_only_warns() {
         }
         cluster.assert_refuses(NewChange::of(Command::Leave(old)), "more disk space");
     }
+}
+
+#[test]
+fn neither_a_suspicion_nor_a_missing_report_alone_makes_a_member_dead() {
+    let mut suspected = Cluster::new(view(), 0);
+    suspected.step(MemberInput::Evidence(Evidence::Closed(NodeId(4))));
+    let mut slow = Cluster::new(view(), 0);
+    slow.silence(4);
+    for cluster in [suspected, slow] {
+        let accept_loss = !cluster.membership.suspected().is_empty();
+        let command = Command::Remove(NodeId(4));
+        let change = NewChange::new(StagedChange::Change { command, accept_loss, force: false });
+        cluster.assert_refuses(change, "--force");
+    }
+}
+
+#[test]
+fn request_to_replace_a_namesake_that_may_be_alive_stages_nothing() {
+    let mut membership = Membership::new(NodeId(5), MemberConfig::new("n4", "127.0.0.1:5"));
+    let new = Member { name: "n4".into(), ..member(5) };
+    for input in [
+        MemberInput::Start(Some(Arc::new(PersistentState::new(Arc::new(view()))))),
+        MemberInput::Evidence(Evidence::Closed(NodeId(4))),
+        MemberInput::Join(Command::Replace { old: NodeId(4), new }),
+    ] {
+        membership.step(input, &mut Vec::new());
+    }
+    assert_eq!(membership.suspected(), [NodeId(4)]);
+    assert_eq!(membership.staged().count(), 0);
 }
 
 #[test]

@@ -195,6 +195,7 @@ impl Membership {
                 self.stage(staged);
                 self.propose_if_due(effects);
             }
+            MemberInput::Join(Command::Replace { old, new }) => self.replace_if_dead(old, new),
             MemberInput::Join(command) => {
                 Arc::make_mut(&mut self.config).joins = Some(command);
                 self.stage_own_join();

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use crate::{
     id::NodeId,
     layout::{
-        Command, Staged, StagedChange,
+        Command, Member, Staged, StagedChange,
         view::{View, ViewId},
     },
     membership::{
@@ -52,9 +52,7 @@ impl Membership {
 
     /// Stages this node's join, if it is configured to join and has never been a member.
     ///
-    /// An existing member with the same name is assumed to have lost its disk. It is replaced only
-    /// once it is suspected and its gossiped heartbeat has stopped, so that neither a mistyped name
-    /// nor a refused connection evicts a live node.
+    /// An existing member with the same name is assumed to have lost its disk.
     pub(super) fn stage_own_join(&mut self) {
         let Some(view) = self.view.clone().filter(|_| !self.was_member) else { return };
         let Some(command) = self.config.joins.clone() else { return };
@@ -65,11 +63,17 @@ impl Membership {
         let namesake = newest.members().iter().find(|member| member.name == new.name);
         match namesake.map(|member| member.id) {
             None => self.stage_own(command, &view),
-            Some(old) if self.detector.suspects(old) && self.has_heartbeat_timed_out(old) => {
-                let new = new.clone();
-                self.stage_own(Command::Replace { old, new }, &view);
-            }
-            Some(_) => {}
+            Some(old) => self.replace_if_dead(old, new.clone()),
+        }
+    }
+
+    /// Stages the replacement of `old` by this node, which has never been a member. `old` must be
+    /// suspected and its gossiped heartbeat must have stopped, so that neither a mistyped name nor
+    /// a refused connection evicts a live node.
+    pub(super) fn replace_if_dead(&mut self, old: NodeId, new: Member) {
+        let Some(view) = self.view.clone().filter(|_| !self.was_member) else { return };
+        if self.detector.suspects(old) && self.has_heartbeat_timed_out(old) {
+            self.stage_own(Command::Replace { old, new }, &view);
         }
     }
 
