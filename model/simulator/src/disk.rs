@@ -1,6 +1,7 @@
 //! Simulated disks: stored records, and the unsynced writes that a crash may lose.
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
@@ -29,6 +30,8 @@ pub(crate) struct Disk {
     step: u64,
     /// The number of fsyncs that committed at least one write.
     pub(crate) commits: u64,
+    /// The reads through [`Storage`]: one per lookup or scan, and one per scanned record.
+    pub(crate) reads: Cell<u64>,
     /// The store's incarnation history.
     pub(crate) past: IncarnationHistory,
     /// The last seen incarnations of other nodes.
@@ -205,6 +208,7 @@ impl Disk {
 
 impl Storage for ShardDisk<'_> {
     fn read(&self, key: &RecordKey) -> Stored {
+        self.disk.reads.update(|reads| reads + 1);
         self.disk.records.get(key).cloned().unwrap_or(Stored::Absent)
     }
 
@@ -223,12 +227,14 @@ impl Storage for ShardDisk<'_> {
         limit: usize,
     ) -> Vec<(RecordKey, Stored)> {
         let records = self.disk.records.range(from..);
-        records
+        let found: Vec<_> = records
             .take_while(|(key, _)| until.is_none_or(|until| key.partition < until))
             .filter(|(key, _)| shard_of(key.partition, self.shards) == self.shard)
             .take(limit)
             .map(|(key, stored)| (key.clone(), stored.clone()))
-            .collect()
+            .collect();
+        self.disk.reads.update(|reads| reads + 1 + found.len() as u64);
+        found
     }
 }
 

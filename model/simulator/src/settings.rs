@@ -1,6 +1,6 @@
 //! Settings of a simulated cluster.
 
-use std::{fmt, time::Duration};
+use std::{fmt, num::NonZeroU64, time::Duration};
 
 use cartwheel_protocol::{
     Config, bucket::Bucket, id::ClusterId, key::Partitions, membership::MemberConfig,
@@ -33,6 +33,11 @@ pub struct Network {
     pub late_ppm: u64,
     /// Delay of a late message, in microseconds.
     pub late_us: Span,
+    /// The bandwidth of each direction between two nodes, in bytes per second; unlimited by
+    /// default. Messages wait their turn and arrive in order, as on a TCP connection, unless they
+    /// are late. Membership messages bypass the queue, as on real nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_per_s: Option<NonZeroU64>,
 }
 
 /// The standing round-trip times between zones, in milliseconds; none by default.
@@ -219,6 +224,7 @@ impl Network {
         twice_ppm: 0,
         late_ppm: 0,
         late_us: Span::new(0, 0),
+        bytes_per_s: None,
     };
 }
 

@@ -302,6 +302,7 @@ impl Storm {
             twice_ppm: rng.below(50_000),
             late_ppm: rng.between(20_000, 200_000),
             late_us: Span::new(20_000, rng.between(100_000, 1_000_000)),
+            bytes_per_s: None,
         });
         if self != Self::Reaping && rng.chance(0.7) {
             cluster.fallbacks = false;
@@ -364,6 +365,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
             twice_ppm: rng.below(50_000),
             late_ppm: rng.below(20_000),
             late_us: Span::new(10_000, rng.between(20_000, 3_000_000)),
+            bytes_per_s: None,
         }),
         zone_latency_ms: ZoneLatency::default(),
         disk: rng.chance(0.4).then(|| DiskSpeed {

@@ -1,4 +1,6 @@
-//! Network links: delay, loss, duplication and throttling of messages between two hosts.
+//! Network links: bandwidth, delay, loss, duplication and throttling of messages between two hosts.
+
+use std::sync::Arc;
 
 use cartwheel_protocol::{
     Message, format,
@@ -9,6 +11,7 @@ use cartwheel_protocol::{
 use crate::{
     cluster::{Cluster, Purpose},
     event::{Envelope, Event},
+    settings::Network,
 };
 
 /// The maximum number of messages buffered on a stalled link. Further ones are dropped.
@@ -48,9 +51,13 @@ pub(crate) struct Wire {
     held: Vec<(NodeId, Envelope)>,
     /// The time until which a slow link is busy.
     busy_until_us: u64,
+    /// The time at which the network's bandwidth has carried all queued messages.
+    queued_until_us: u64,
+    /// The time at which the last of them arrives.
+    last_arrival_us: u64,
 }
 
-/// The traffic between nodes. It is counted only with [`Settings::encodes`].
+/// The work of the nodes. Messages are counted only with [`Settings::encodes`].
 ///
 /// [`Settings::encodes`]: crate::Settings::encodes
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -63,12 +70,21 @@ pub struct Traffic {
     pub member_bytes: u64,
     /// The whole objects that were replicated, by any path.
     pub copies: u64,
+    /// Those of the copies that went to another zone.
+    pub cross_zone_copies: u64,
+    /// The disk reads of all shards: one per lookup or scan, and one per scanned record.
+    pub reads: u64,
 }
 
 impl Cluster {
     /// Returns the traffic since the last call.
     pub fn take_traffic(&mut self) -> Traffic {
         std::mem::take(&mut self.traffic)
+    }
+
+    /// Replaces the network. Messages in flight keep their arrival times.
+    pub fn set_network(&mut self, network: Network) {
+        Arc::make_mut(&mut self.settings).network = network;
     }
 
     /// Sets the state of one direction between two hosts.
@@ -154,13 +170,22 @@ impl Cluster {
         let network = self.settings.network;
         let mut rng = self.random(Purpose::Delay, to as u64);
         delay_us += self.zone_delay_us(self.hosts[from].zone, to);
-        delay_us += jammed_us + network.delay_us.draw(&mut rng);
+        delay_us += network.delay_us.draw(&mut rng);
+        if let (Some(rate), Envelope::Shard(_)) = (network.bytes_per_s, &envelope) {
+            let transfer_us = envelope.bytes() * 1_000_000 / rate;
+            let wire = self.wire(from, to);
+            wire.queued_until_us = wire.queued_until_us.max(now) + transfer_us;
+            wire.last_arrival_us = wire.last_arrival_us.max(wire.queued_until_us + delay_us);
+            delay_us = wire.last_arrival_us - now;
+        }
+        delay_us += jammed_us;
         if rng.below(1_000_000) < network.late_ppm {
             self.counts.late += 1;
             delay_us += network.late_us.draw(&mut rng);
         }
         let envelope = if self.settings.encodes {
-            envelope.encode_and_decode(self.hosts[to].id(), &mut self.traffic)
+            let crosses_zones = self.hosts[from].zone != self.hosts[to].zone;
+            envelope.encode_and_decode(self.hosts[to].id(), crosses_zones, &mut self.traffic)
         } else {
             envelope
         };
@@ -201,13 +226,15 @@ impl Envelope {
     }
 
     /// Round-trips the message through its wire encoding, and adds it to `traffic`.
-    fn encode_and_decode(self, to: NodeId, traffic: &mut Traffic) -> Self {
+    fn encode_and_decode(self, to: NodeId, crosses_zones: bool, traffic: &mut Traffic) -> Self {
         match self {
             Self::Shard(message) => {
                 let bytes = format::encode_message(&message);
                 traffic.shard_bytes += bytes.len() as u64;
                 traffic.request_messages += u64::from(message.request().is_some());
-                traffic.copies += message.copies(to).map_or(0, |(_, copies)| copies.len() as u64);
+                let copies = message.copies(to).map_or(0, |(_, copies)| copies.len() as u64);
+                traffic.copies += copies;
+                traffic.cross_zone_copies += if crosses_zones { copies } else { 0 };
                 let received: Result<Message, _> = format::decode_message(&bytes);
                 Self::Shard(Box::new(received.expect("an encoded message decodes")))
             }
