@@ -191,6 +191,9 @@ pub struct Settings {
     pub adversary: Option<Adversary>,
     /// Load from outside the workload.
     pub neighbours: Option<Neighbours>,
+    /// The number of values of 1 KiB per second that are written once, outside the workload, to
+    /// check the cost of moving them.
+    pub cold_values_per_s: u64,
     /// Whether clones of the cluster must make progress while a minority stays down.
     pub tries_outages: bool,
     /// Whether barriers run all the time, and are checked against the disks.
@@ -283,6 +286,7 @@ impl Settings {
             disk: DiskSpeed::SOUND,
             adversary: None,
             neighbours: None,
+            cold_values_per_s: 0,
             tries_outages: false,
             runs_barriers: false,
             out_of_memory_after_ms: None,

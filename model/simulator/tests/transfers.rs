@@ -201,7 +201,13 @@ fn factor(cluster: &mut Cluster, before: Option<&View>, hosts: &[usize]) -> f64 
         needed += owners.filter(|node| is_counted(*node) && is_new(*node)).count() * VALUE_BYTES;
     }
     let traffic = cluster.take_traffic();
-    eprintln!("DBG {:?} t={} needed {} {traffic:?} {:?}", std::thread::current().name(), cluster.now_us()/1000, needed/1024, cluster.counts().ways);
+    eprintln!(
+        "DBG {:?} t={} needed {} {traffic:?} {:?}",
+        std::thread::current().name(),
+        cluster.now_us() / 1000,
+        needed / 1024,
+        cluster.counts().ways
+    );
     traffic.shard_bytes as f64 / needed as f64
 }
 

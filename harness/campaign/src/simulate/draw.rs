@@ -40,6 +40,8 @@ const SIZES: [(&str, &[usize]); 7] = [
 ];
 /// Byte limits of a page that are small enough for a few carts to exceed.
 const PAGE_BYTES: (&str, &[usize]) = ("page-bytes", &[1, 200, 400, 800, 2_000]);
+/// Sizes of a backlog of hints up to which objects are sent without offering their digests first.
+pub(super) const EAGER_BYTES: (&str, &[usize]) = ("eager-bytes", &[0, 0, 400, 2_000]);
 /// Limits on concurrent background work, with values that a few partitions exceed.
 const BATCHES: [(&str, &[usize]); 2] =
     [("catch-up-parallel", &[1, 2, 8]), ("anti-entropy-batch", &[3, 8, 64])];
@@ -81,6 +83,10 @@ impl Scenario {
             11 => scenario.target_queues(&mut rng),
             // These last minutes, so they must not get the load that is added below.
             12 if seed.is_multiple_of(2) => return scenario.with_expiry(&mut rng),
+            // Further faults would excuse the redundant copies that these look for.
+            13 if seed % REGISTERS_EVERY != REGISTERS_EVERY - 1 => {
+                return scenario.with_transfers(&mut rng);
+            }
             14 => scenario.target_upgrades(&mut rng),
             15 => scenario.target_commands(&mut rng),
             _ => {}
@@ -117,7 +123,22 @@ impl Scenario {
         scenario.cluster.abandons_reaps = Rng::of(seed, STREAM + 8).chance(0.1);
         scenario.maybe_add_hot_keys(&mut Rng::of(seed, STREAM + 40));
         scenario.draw_lines(&mut Rng::of(seed, STREAM + 41));
+        scenario.draw_transfers(&mut Rng::of(seed, STREAM + 42));
         scenario
+    }
+
+    /// Varies when hints are offered by digest. Limits the bandwidth of some scenarios, and adds
+    /// data to move.
+    fn draw_transfers(&mut self, rng: &mut Rng) {
+        let may_refuse = !self.must_be_writable();
+        let cluster = &mut self.cluster;
+        cluster.limits.extend(draw_limits(&[EAGER_BYTES], rng));
+        // A slow link rightly makes writes fail, and would take minutes for the largest objects.
+        if may_refuse && cluster.adversary.is_none_or(|of| of.request_ppm == 0) && rng.chance(0.2) {
+            let network = cluster.network.get_or_insert(Network::SOUND);
+            network.bytes_per_s = NonZeroU64::new(128 << 10 << rng.below(5));
+        }
+        cluster.cold_values_per_s = (may_refuse && rng.chance(0.1)).then(|| rng.between(5, 30));
     }
 
     /// Adds settings and attributes. In a few scenarios, three additions overflow a session token.
@@ -356,6 +377,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         fallbacks: true,
         adversary: None,
         neighbours: None,
+        cold_values_per_s: None,
         retry_ms: None,
         tree_depth: None,
         limits,

@@ -139,6 +139,9 @@ pub struct ClusterPlan {
     /// The load from outside the workload, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub neighbours: Option<Neighbours>,
+    /// The rate of values that are written once to check the cost of moving them, per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cold_values_per_s: Option<u64>,
 }
 
 /// The default percentage of strict operations, as in [`Mix::default`].
@@ -244,6 +247,7 @@ impl Scenario {
             disk: cluster.disk.unwrap_or(DiskSpeed::SOUND),
             adversary: cluster.adversary,
             neighbours: cluster.neighbours,
+            cold_values_per_s: cluster.cold_values_per_s.unwrap_or(0),
             ..Settings::new(*seed, schedule.nodes)
         };
         if cluster.adversary.is_some_and(|adversary| adversary.expires) {

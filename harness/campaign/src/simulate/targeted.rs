@@ -3,11 +3,13 @@
 //! Their carts are short-lived. Every write replicates the whole cart, so a later write would
 //! repair a lost copy before the loss is detected.
 
+use std::num::NonZeroU64;
+
 use cartwheel_simulator::{Adversary, DiskSpeed, Neighbours, Network, Span};
 
 use super::{
     Scenario,
-    draw::{LARGE_CARTS, SHARED_CHANGES},
+    draw::{EAGER_BYTES, LARGE_CARTS, SHARED_CHANGES},
 };
 use crate::{
     fault::{DiskFull, Fault, Kill, Leave, NEMESES, NodeNumber, Pause, Remove},
@@ -235,6 +237,36 @@ impl Scenario {
         cluster.adversary =
             Some(Adversary { expires: true, jam_ppm: jams.jam_ppm / 16, starves: false, ..jams });
         (clients.concurrency, clients.rate) = (2, 1);
+        self
+    }
+
+    /// Moves many pages of cold values over slow but reliable links, after an outage or in layout
+    /// changes. Restarts, full disks, barriers and reap rounds interrupt some of the transfers.
+    pub(super) fn with_transfers(mut self, rng: &mut Rng) -> Self {
+        self.make_small(rng);
+        let nemeses: [&[&str]; 5] =
+            [&[], &[], &["membership"], &["membership", "kill"], &["kill", "disk-full"]];
+        let zones = if rng.chance(0.25) { 3 } else { 1 };
+        self.plan_faults(zones, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
+        let Self { cluster, clients, schedule, .. } = &mut self;
+        if schedule.faults.is_empty() {
+            let node = NodeNumber(rng.below(schedule.nodes as u64) as usize);
+            let for_ms = schedule.time_limit_ms - 1_000;
+            schedule.faults.push(Planned::new(200, for_ms, Fault::Kill(Kill { node })));
+        }
+        let bytes_per_s = NonZeroU64::new(32 << 10 << rng.below(4));
+        cluster.network = Some(Network { bytes_per_s, ..Network::SOUND });
+        cluster.cold_values_per_s = Some(rng.between(40, 80));
+        (cluster.partitions, cluster.disk) = (32, None);
+        cluster.limits.clear();
+        cluster.limits.insert("page-bytes".to_owned(), 2 << 10 << rng.below(3));
+        let (name, values) = EAGER_BYTES;
+        cluster.limits.extend(rng.pick(values).map(|value| (name.to_owned(), *value)));
+        cluster.runs_barriers = rng.chance(0.2);
+        cluster.reaping = rng.chance(0.2).then_some(Reaping { every_ms: 1_000, older_than_ms: 1 });
+        // With an adversary, even an idle one, writes may time out.
+        cluster.adversary = Some(Adversary::default());
+        (clients.concurrency, clients.rate) = (2, 10);
         self
     }
 

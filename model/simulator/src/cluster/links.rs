@@ -91,6 +91,7 @@ impl Cluster {
     pub fn set_link(&mut self, from: usize, to: usize, link: Link) {
         let wire = self.wire(from, to);
         let before = std::mem::replace(&mut wire.link, link);
+        self.transfers.faults += u64::from(link != before);
         if link.cut.is_none() && before.cut.is_some() {
             for (sender, envelope) in std::mem::take(&mut self.wire(from, to).held) {
                 self.transmit(from, to, sender, envelope);

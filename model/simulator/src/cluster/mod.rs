@@ -45,7 +45,7 @@ use cartwheel_protocol::{
 
 pub use self::checks::BarrierCall;
 use self::{
-    checks::{Barriers, Listings, Outages, Probes, Rounds},
+    checks::{Barriers, Listings, Outages, Probes, Rounds, Transfers},
     entry_trace::Watch,
     expiry::Expiries,
     links::{Traffic, Wire},
@@ -110,6 +110,7 @@ pub struct Cluster {
     pub(crate) probes: Probes,
     outages: Outages,
     barriers: Barriers,
+    transfers: Transfers,
     expiries: Expiries,
     /// The newest view that a shard of each node has ever adopted.
     pub(crate) adopted: BTreeMap<NodeId, ViewId>,
@@ -289,6 +290,7 @@ impl Cluster {
             probes: Probes::default(),
             outages: Outages::default(),
             barriers: Barriers::default(),
+            transfers: Transfers::default(),
             expiries: Expiries::default(),
             adopted: BTreeMap::new(),
             violation: None,
@@ -442,6 +444,7 @@ impl Cluster {
                         self.maybe_issue_commands(of.host);
                         self.maybe_disturb(of.host);
                         self.maybe_send_bursts(of.host);
+                        self.maybe_write_cold_values(of.host);
                     }
                 }
             }
@@ -498,7 +501,9 @@ impl Cluster {
                     let way = REPLICATION_PATHS.iter().position(|(of, _)| *of == way);
                     way.into_iter().for_each(|way| self.counts.ways[way] += 1);
                 }
+                let copies = self.cold_copies(to, &message);
                 self.step_shard(to, shard, Input::Message { from, message: *message });
+                self.note_cold_copies(to, copies);
             }
             Envelope::Member(stamped) => {
                 let Stamped { stamp, message } = *stamped;

@@ -2,7 +2,8 @@
 //!
 //! This file checks durability, and replica convergence once the cluster is quiet. The submodules
 //! check the claims that nodes make, their identity, write availability, refusals, reap rounds,
-//! membership changes, agreement on views, barriers, and progress during an outage.
+//! membership changes, agreement on views, barriers, progress during an outage, and the cost of
+//! transfers.
 
 mod barriers;
 mod changes;
@@ -12,6 +13,7 @@ mod progress;
 mod quorums;
 mod refusals;
 mod rounds;
+mod transfers;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +33,7 @@ use cartwheel_protocol::{
 pub use self::barriers::BarrierCall;
 pub(crate) use self::{
     barriers::Barriers, changes::Listings, progress::Outages, quorums::Probes, rounds::Rounds,
-    views::Known,
+    transfers::Transfers, views::Known,
 };
 use super::{Cluster, entry_trace::shows};
 use crate::host::{Host, with_node_names};
@@ -92,13 +94,13 @@ impl Cluster {
     }
 
     /// Records that the cluster is quiet, which resets the count of lost disks, and checks
-    /// convergence.
+    /// convergence and its cost.
     pub fn note_quiet(&mut self) {
         // Ignore the disks of nodes that have left.
         let disks = Disks { hosts: &self.hosts, must_run: true };
         let checked = self.ledger.quiet(&disks);
         let checked = checked.and_then(|()| self.check_owners()).and_then(|()| self.check_trees());
-        self.record_violation(checked);
+        self.record_violation(checked.and_then(|()| self.check_transfers()));
     }
 
     /// Checks that all owners store the same objects, as their equal Merkle trees imply.

@@ -3,7 +3,7 @@
 //!
 //! Scheduled faults end, and work that waited for a dead node then finishes too. This check
 //! therefore clones the cluster, takes a minority out for good, ends all other faults, and runs the
-//! clone without clients. It does not affect the cluster.
+//! clone without clients. It does not affect the cluster. The hints that are left must then be idle.
 
 use std::sync::Arc;
 
@@ -32,6 +32,12 @@ const FIRST_OUTAGE_US: u64 = 3_000_000;
 const BACKLOG_GROWTH: usize = 3;
 /// The time that the live nodes get. Anti-entropy may wait a minute for a dead partner.
 const PATIENCE_US: u64 = 200_000_000;
+/// The smallest backlog of hints whose disk reads are checked.
+const MIN_WAITING_HINTS: usize = 50;
+/// The time in which the live nodes count their hints, and notice that an owner is silent.
+const SETTLE_US: u64 = 3_000_000;
+/// The number of handoff intervals for which disk reads are counted.
+const IDLE_INTERVALS: u64 = 4;
 
 /// The schedule of outages.
 #[derive(Clone, Debug, Default)]
@@ -81,15 +87,15 @@ impl Cluster {
         let Some(outage) = self.take_out_minority(first, &mut rng) else { return Ok(()) };
         let mut waited_us = POLL_US;
         let violation = loop {
-            while self.now_us < began_us + waited_us && self.violation.is_none() {
-                self.outcomes.clear();
-                self.run_until(began_us + waited_us);
-            }
+            self.run_without_clients(began_us + waited_us);
             if let Some(violation) = self.violation.take() {
                 break violation;
             }
             match self.check_live_nodes() {
-                Ok(()) => return Ok(()),
+                Ok(()) => match self.check_waiting_hints() {
+                    Ok(()) => return Ok(()),
+                    Err(violation) => break violation,
+                },
                 Err(violation) if waited_us >= PATIENCE_US => break violation,
                 Err(_) => waited_us = PATIENCE_US.min(waited_us + POLL_US.max(waited_us / 4)),
             }
@@ -100,6 +106,38 @@ impl Cluster {
             (self.now_us - began_us) / 1_000_000
         );
         Err(Violation { property: violation.property, about: None, why })
+    }
+
+    fn run_without_clients(&mut self, until_us: u64) {
+        while self.now_us < until_us && self.violation.is_none() {
+            self.outcomes.clear();
+            self.run_until(until_us);
+        }
+    }
+
+    /// Checks that a backlog for unresponsive owners is read less than once in several handoff
+    /// intervals. A full disk is exempt, because its node responds and is asked again.
+    fn check_waiting_hints(&mut self) -> Result<(), Violation> {
+        let Some(view) = self.newest_view().cloned() else { return Ok(()) };
+        let responsive = || self.hosts.iter().filter(|host| host.is_responsive());
+        let hints: usize = responsive().map(|host| handoffs(host, &view).len()).sum();
+        if hints < MIN_WAITING_HINTS || responsive().any(|host| host.space != FreeSpace::Ample) {
+            return Ok(());
+        }
+        let interval_us = u64::from(self.settings.core.handoff_every_ms) * 1_000;
+        self.run_without_clients(self.now_us + SETTLE_US);
+        self.transfers.handoff_reads = 0;
+        self.run_without_clients(self.now_us + IDLE_INTERVALS * interval_us);
+        if let Some(violation) = self.violation.take() {
+            return Err(violation);
+        }
+        let reads = self.transfers.handoff_reads;
+        // A new view changes the targets of all hints.
+        if reads < hints as u64 || self.newest_view().is_none_or(|new| new.id() != view.id()) {
+            return Ok(());
+        }
+        let why = format!("{hints} hints cost {reads} reads in {IDLE_INTERVALS} handoff intervals");
+        Err(Violation { property: Property::WaitingHintsAreIdle, about: None, why })
     }
 
     /// Ends all faults, except that stopped nodes stay down, as do those with a hung disk.
