@@ -158,9 +158,7 @@ fn join(cluster: &mut Cluster) -> [Figure; 3] {
     assert!(slots <= share, "a join moves {slots} slots for a share of {share}");
     let partitions = (1..=CARTS).map(|cart| after.partitions().of(&key_of(cart)));
     let moved = percent(partitions.map(new_owners).sum::<usize>() as u64);
-    // The new owner reads two sources. The former owner hands its copy off to all three owners, and
-    // again to those that did not have the new view yet (H1).
-    assert!((moved..=8.0 * moved).contains(&sent), "a join sends {sent}% to move {moved}%");
+    assert!((moved..=1.3 * moved).contains(&sent), "a join sends {sent}% to move {moved}%");
     [("join", seconds), ("moved", moved), ("sent", sent)]
 }
 

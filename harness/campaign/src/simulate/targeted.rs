@@ -253,6 +253,9 @@ impl Scenario {
             let node = NodeNumber(rng.below(schedule.nodes as u64) as usize);
             let for_ms = schedule.time_limit_ms - 1_000;
             schedule.faults.push(Planned::new(200, for_ms, Fault::Kill(Kill { node })));
+        } else {
+            // A short timeout has catch-up read all sources at once.
+            cluster.retry_ms = None;
         }
         let bytes_per_s = NonZeroU64::new(32 << 10 << rng.below(4));
         cluster.network = Some(Network { bytes_per_s, ..Network::SOUND });

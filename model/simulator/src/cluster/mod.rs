@@ -501,9 +501,9 @@ impl Cluster {
                     let way = REPLICATION_PATHS.iter().position(|(of, _)| *of == way);
                     way.into_iter().for_each(|way| self.counts.ways[way] += 1);
                 }
-                let copies = self.cold_copies(to, &message);
+                let has_cold_copies = self.count_cold_copies(from, to, &message);
                 self.step_shard(to, shard, Input::Message { from, message: *message });
-                self.note_cold_copies(to, copies);
+                if has_cold_copies { self.count_needed_copies(to); }
             }
             Envelope::Member(stamped) => {
                 let Stamped { stamp, message } = *stamped;
