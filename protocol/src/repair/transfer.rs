@@ -55,6 +55,11 @@ pub(crate) struct Version {
     pub(crate) digest: Digest,
     /// Whether the latest offer included the object.
     is_sent: bool,
+    /// How often the digest was offered again while an earlier such offer was unanswered.
+    repeats: u8,
+    /// The receipts still expected for those repeats. They were offered before the object was sent,
+    /// so they ask for it although it is on its way.
+    stale_receipts: u8,
     /// Whether the offer is among the oldest. Receipts for later ones do not restart the timer, or
     /// else steady traffic would keep a lost offer from being repeated.
     is_timed: bool,
@@ -72,7 +77,8 @@ const TIMEOUT_ROUND_TRIPS: u32 = 4;
 
 impl Version {
     pub(crate) fn new(key: &RecordKey, object: Object) -> Self {
-        Self { digest: object.digest(&key.key), object, is_sent: false, is_timed: false }
+        let digest = object.digest(&key.key);
+        Self { digest, object, is_sent: false, repeats: 0, stale_receipts: 0, is_timed: false }
     }
 
     /// Includes the object in the first offer, if `count` such objects are little data.
@@ -165,8 +171,13 @@ impl Transfers {
         let pending = window.pending.range_mut(RecordKey::start_of(partition)..);
         for (key, version) in pending.take_while(|(key, _)| key.partition == partition) {
             match receipts.get(&version.digest) {
+                Some(Receipt::Wanted) if version.stale_receipts > 0 => {
+                    version.stale_receipts -= 1;
+                    continue;
+                }
                 Some(Receipt::Wanted) if !version.is_sent => {
                     version.is_sent = true;
+                    version.stale_receipts = core::mem::take(&mut version.repeats);
                     wanted.push(version.offer(key));
                 }
                 Some(Receipt::Wanted) | None => continue,
@@ -220,6 +231,9 @@ impl Transfers {
             return;
         }
         let offers = window.pending.iter_mut().map(|(key, version)| {
+            // An offer may also be lost, so only as many count as the backoff has steps.
+            let repeats = version.repeats.saturating_add(u8::from(!version.is_sent));
+            version.repeats = repeats.min(env.config.retransmit_doublings);
             version.is_sent = env.mutant(Mutant::TimeoutResendsObjects);
             version.offer(key)
         });
