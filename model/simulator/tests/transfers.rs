@@ -32,7 +32,8 @@ const RECOVERY_FACTOR: f64 = 1.5;
 #[test]
 fn a_backlog_of_hints_is_sent_about_once_at_any_bandwidth() {
     let partitions = Partitions::new(256).expect("a power of two");
-    let away = with_hints_for_first_node(Settings { partitions, ..settings(4) });
+    // The windows of all shards share a link.
+    let away = with_hints_for_first_node(Settings { partitions, shards: 4, ..settings(4) });
     let factors = [1, 10, 10_000].map(|mbit_per_s| {
         let mut cluster = away.clone();
         limit(&mut cluster, mbit_per_s);

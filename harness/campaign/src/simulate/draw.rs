@@ -84,9 +84,7 @@ impl Scenario {
             // These last minutes, so they must not get the load that is added below.
             12 if seed.is_multiple_of(2) => return scenario.with_expiry(&mut rng),
             // Further faults would excuse the redundant copies that these look for.
-            13 if seed % REGISTERS_EVERY != REGISTERS_EVERY - 1 => {
-                return scenario.with_transfers(&mut rng);
-            }
+            13 if seed % 4 < 2 => return scenario.with_transfers(&mut rng),
             14 => scenario.target_upgrades(&mut rng),
             15 => scenario.target_commands(&mut rng),
             _ => {}

@@ -252,7 +252,14 @@ impl Scenario {
         if schedule.faults.is_empty() {
             let node = NodeNumber(rng.below(schedule.nodes as u64) as usize);
             let for_ms = schedule.time_limit_ms - 1_000;
-            schedule.faults.push(Planned::new(200, for_ms, Fault::Kill(Kill { node })));
+            let fault = if rng.chance(0.7) {
+                Fault::Kill(Kill { node })
+            } else {
+                Fault::Pause(Pause { node })
+            };
+            schedule.faults.push(Planned::new(200, for_ms, fault));
+            // Several windows must outlast the timeout, but not all steps of its backoff.
+            cluster.retry_ms = Some(rng.between(150, 300) as u32);
         } else {
             // A short timeout has catch-up read all sources at once.
             cluster.retry_ms = None;

@@ -503,7 +503,9 @@ impl Cluster {
                 }
                 let has_cold_copies = self.count_cold_copies(from, to, &message);
                 self.step_shard(to, shard, Input::Message { from, message: *message });
-                if has_cold_copies { self.count_needed_copies(to); }
+                if has_cold_copies {
+                    self.count_needed_copies(to);
+                }
             }
             Envelope::Member(stamped) => {
                 let Stamped { stamp, message } = *stamped;

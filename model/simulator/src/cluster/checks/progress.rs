@@ -3,7 +3,7 @@
 //!
 //! Scheduled faults end, and work that waited for a dead node then finishes too. This check
 //! therefore clones the cluster, takes a minority out for good, ends all other faults, and runs the
-//! clone without clients. It does not affect the cluster. The hints that are left must then be idle.
+//! clone without clients. It does not affect the cluster. The remaining hints must then be idle.
 
 use std::sync::Arc;
 

@@ -35,6 +35,8 @@ const MAX_COPIES: u64 = 2;
 const REPEATS_ONE_IN: u64 = 10;
 /// The pages per shard that a fault excuses.
 const PAGES_PER_FAULT: u64 = 2;
+/// The copies that are excused in any case, since every holder sends a few hints without an offer.
+const MIN_EXCUSED: u64 = 16;
 
 /// The counts of the whole run.
 #[derive(Clone, Debug, Default)]
@@ -46,7 +48,7 @@ pub(crate) struct Transfers {
     repeated: u64,
     /// The newest view. Each one interrupts transfers, and so counts as a fault.
     view: Option<ViewId>,
-    /// The crashes, pauses, slow fsyncs and changes of links. Other faults are in `Counts`.
+    /// The views, crashes, pauses, slow fsyncs and link faults. Other faults are in `Counts`.
     pub(crate) faults: u64,
     /// The disk reads on the timers of hinted handoff.
     pub(crate) handoff_reads: u64,
@@ -120,8 +122,8 @@ impl Cluster {
         let Counts { lost, twice, late, jammed, strikes, .. } = self.counts;
         let faults = faults + lost + twice + late + jammed + strikes;
         let page = self.settings.core.page_bytes.div_ceil(VALUE_BYTES) as u64;
-        let excused = (1 + faults) * PAGES_PER_FAULT * u64::from(self.settings.shards) * page;
-        if delivered > 0 { eprintln!("DBG seed {} delivered {delivered} needed {needed} repeated {repeated} faults {faults} excused {excused} page {page} bw {:?}", self.settings.seed, self.settings.network.bytes_per_s); }
+        let pages = (1 + faults) * PAGES_PER_FAULT * u64::from(self.settings.shards);
+        let excused = MIN_EXCUSED + pages * page;
         let what = if delivered > MAX_COPIES * needed + excused {
             format!("background transfers delivered {delivered} copies of cold values")
         } else if repeated > needed / REPEATS_ONE_IN + excused {
