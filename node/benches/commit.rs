@@ -54,7 +54,9 @@ impl Writer {
         key.extend_from_slice(&(self.step % KEYS).to_be_bytes());
         let sealed = checksum::seal(&key, black_box(&self.value));
         let writes = vec![(Bytes::from(key), Some(sealed))];
-        self.sender.send(Commit { shard: self.shard, step: self.step, writes }).expect("it runs");
+        self.sender
+            .send(Commit { shard: self.shard, step: self.step, writes, dead_bytes: 0 })
+            .expect("it runs");
         while self.watermarks.take(self.shard) < self.step {
             self.woken.recv().expect("the committer runs");
         }

@@ -139,7 +139,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("cartwheel_foreground_seconds", "95th percentile of recent latency, by kind"),
     ("cartwheel_foreground_usual_seconds", "95th percentile of baseline latency, by kind"),
     ("cartwheel_store_bytes", "Size of the store on disk"),
-    ("cartwheel_store_reclaimable_bytes", "Space of removed data that waits to be freed"),
+    ("cartwheel_store_reclaimable_bytes", "Upper bound on removed data yet to be freed"),
     ("cartwheel_free_bytes", "Free disk space"),
     ("cartwheel_free_space_reserve_bytes", "Free disk space below which client writes are refused"),
     ("cartwheel_memory_budget_bytes", "Memory budget of the node (--memory)"),

@@ -35,7 +35,7 @@ bucket at its default quorums, and nothing needs an operator. A cut link is name
 second line says which losses a write survives at its bucket's default W. Older writes have the same
 protection once `cartwheel wait` has succeeded.
 
-The column `disk` has the size of the store, and how much of it is removed data yet to be freed.
+The column `disk` has the store's size, and an upper bound on removed data yet to be freed.
 
 Exit codes: 0 healthy, 1 not healthy, 255 no node responded.")]
 pub(crate) struct Args {

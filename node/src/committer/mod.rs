@@ -73,6 +73,8 @@ pub struct Commit {
     pub step: u64,
     /// The writes, in order. A step without writes only waits for the fsync of earlier steps.
     pub writes: Vec<(Bytes, Option<Bytes>)>,
+    /// The [dead bytes](Batch::dead_bytes) of the writes.
+    pub dead_bytes: u64,
 }
 
 impl Commit {
@@ -222,13 +224,14 @@ pub fn commit_round(
     let mut batch = Batch::new();
     let mut steps: Vec<(ShardId, u64)> = Vec::with_capacity(commits.len());
     let mut wrote_last = BTreeMap::new();
-    for Commit { shard, step, writes } in commits {
+    for Commit { shard, step, writes, dead_bytes } in commits {
         if !writes.is_empty() {
             wrote_last.insert(shard, step);
         }
         for (key, value) in writes {
             batch.write(key, value);
         }
+        batch.add_dead_bytes(dead_bytes);
         steps.push((shard, step));
     }
     for (shard, step) in wrote_last {

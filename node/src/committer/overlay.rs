@@ -114,7 +114,7 @@ impl Overlay {
         if !writes.is_empty() {
             self.untrimmed.push_back((step, writes.iter().map(|(key, _)| key.clone()).collect()));
         }
-        Commit { shard: self.shard, step, writes }
+        Commit { shard: self.shard, step, writes, dead_bytes: 0 }
     }
 
     /// Drops the writes of the steps up to and including `durable`, which the engine now stores.
@@ -191,8 +191,14 @@ mod tests {
             (bytes("k"), None),
             (bytes("l"), Some(bytes("2"))),
         ];
-        assert_eq!(overlay.end_step(), Commit { shard: ShardId(3), step: 11, writes });
-        assert_eq!(overlay.end_step(), Commit { shard: ShardId(3), step: 12, writes: vec![] });
+        assert_eq!(
+            overlay.end_step(),
+            Commit { shard: ShardId(3), step: 11, writes, dead_bytes: 0 }
+        );
+        assert_eq!(
+            overlay.end_step(),
+            Commit { shard: ShardId(3), step: 12, writes: vec![], dead_bytes: 0 }
+        );
         assert_eq!(read(&overlay, "l"), Some(bytes("2")), "until it is trimmed");
     }
 

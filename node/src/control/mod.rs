@@ -435,7 +435,8 @@ impl Control {
     fn commit(&mut self, write: (Bytes, Option<Bytes>)) {
         let writer = &mut self.parts.writer;
         writer.step += 1;
-        let commit = Commit { shard: writer.shard, step: writer.step, writes: vec![write] };
+        let commit =
+            Commit { shard: writer.shard, step: writer.step, writes: vec![write], dead_bytes: 0 };
         // Sending fails if the committer has halted the node; the write will never be durable.
         self.has_stopped |= writer.commits.send(commit).is_err();
     }

@@ -105,22 +105,6 @@ impl Head {
         entry.advance(tags.inline.len());
         Ok(Self::Inline(entry))
     }
-
-    /// Returns the length of the value.
-    pub(super) fn value_bytes(&self) -> usize {
-        match self {
-            Self::Inline(value) => value.len(),
-            Self::Chunked(index) => index.length,
-        }
-    }
-
-    /// Returns the chunk index, if the value is chunked.
-    pub(super) fn into_index(self) -> Option<ChunkIndex> {
-        match self {
-            Self::Inline(_) => None,
-            Self::Chunked(index) => Some(index),
-        }
-    }
 }
 
 impl ChunkIndex {

@@ -60,8 +60,8 @@ pub(super) fn catch_panic<T>(path: &Path, open: impl FnOnce() -> T) -> Result<T,
 }
 
 /// Returns the free and total space of the file system that contains `path`.
-pub(crate) fn space(path: &Path) -> Result<DiskSpace, EngineError> {
-    let stat = rustix::fs::statvfs(path).map_err(io::Error::from)?;
+pub(crate) fn space(path: &Path) -> io::Result<DiskSpace> {
+    let stat = rustix::fs::statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     Ok(DiskSpace { free_bytes: bytes(stat.f_bavail), total_bytes: bytes(stat.f_blocks) })
 }
@@ -93,22 +93,25 @@ pub(super) fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Runs the scan `page`, and writes the corruption marker if the scan fails on corrupt data. Such
-/// an error stops the node. Engines read little at startup, so without the marker the node would
-/// reopen the store and crash on the same page again.
+/// Runs the scan `page`, and [marks the store](mark_if_corrupt) if the scan fails on corrupt data.
 pub(super) fn list<T>(
     path: &Path,
     page: impl Fn() -> Result<T, EngineError>,
 ) -> Result<T, EngineError> {
     // Retry once: after a transient read error, the data on disk is still intact.
-    let page = page().or_else(|_| page());
-    if let Err(EngineError::Corrupt(what)) = &page
+    page().or_else(|_| page()).inspect_err(|error| mark_if_corrupt(path, error))
+}
+
+/// Writes the corruption marker if `error`, which stops the node, reports corrupt data. Engines
+/// read little at startup, so without the marker the node would reopen the store and crash on the
+/// same data again.
+pub(super) fn mark_if_corrupt(path: &Path, error: &EngineError) {
+    if let EngineError::Corrupt(what) = error
         && !path.join(CORRUPT_FILE).exists()
         && let Err(error) = durable::write(&path.join(CORRUPT_FILE), &format!("{what}\n"))
     {
         tracing::error!(%error, what, "failed to write the corruption marker");
     }
-    page
 }
 
 /// Refuses a store that is marked as corrupt or lacks one of the `needed` files. If such a file is

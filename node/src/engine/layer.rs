@@ -98,7 +98,7 @@ impl<L: Layer> Engine for L {
         self.below().overhead_bytes()
     }
 
-    fn reclaim(&self) {
-        self.below().reclaim();
+    fn set_short_of_space(&self, is_short: bool) {
+        self.below().set_short_of_space(is_short);
     }
 }

@@ -75,8 +75,8 @@ pub trait Engine: Send + Sync + 'static {
     /// Fails if the file system cannot be queried.
     fn size_bytes(&self) -> Result<u64, EngineError>;
 
-    /// Estimated size of the removed and shrunk values that wait to be returned to the file system,
-    /// in bytes. It survives a restart. It is 0 for an engine that only reuses such space.
+    /// Estimated upper bound on the [dead bytes](Batch::dead_bytes) that wait to be returned to the
+    /// file system. It survives a restart. It is 0 for an engine that only reuses such space.
     fn reclaimable_bytes(&self) -> u64 {
         0
     }
@@ -99,10 +99,9 @@ pub trait Engine: Send + Sync + 'static {
         u64::MAX
     }
 
-    /// Asks the engine to return its [reclaimable bytes](Engine::reclaimable_bytes) soon, even if
-    /// that takes much work for little space. It does not wait for the result. Without a request,
-    /// the engine returns them once that is worthwhile.
-    fn reclaim(&self) {}
+    /// Reports that a shortage of disk space has begun or ended. While it lasts, the engine returns
+    /// space to the file system even if that takes much work for little gain.
+    fn set_short_of_space(&self, _is_short: bool) {}
 }
 
 /// Storage engine of a node.
@@ -147,11 +146,13 @@ pub struct Options {
     /// what is lost without it, turn it off.
     #[doc(hidden)]
     pub fdatasync: bool,
+    /// Whether the store is a temporary copy, whose dead bytes are not worth reclaiming.
+    pub is_temporary: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { cache_bytes: 128 * 1024 * 1024, fdatasync: true }
+        Self { cache_bytes: 128 * 1024 * 1024, fdatasync: true, is_temporary: false }
     }
 }
 
@@ -199,6 +200,7 @@ pub struct Unreadable(pub String);
 pub struct Batch {
     writes: BTreeMap<Bytes, Option<Bytes>>,
     bytes: usize,
+    dead_bytes: u64,
 }
 
 impl Batch {
@@ -215,6 +217,18 @@ impl Batch {
         if let Some(replaced) = self.writes.insert(key, value) {
             self.bytes -= key_bytes + replaced.as_ref().map_or(0, Bytes::len);
         }
+    }
+
+    /// Adds to the [dead bytes](Self::dead_bytes).
+    pub fn add_dead_bytes(&mut self, bytes: u64) {
+        self.dead_bytes += bytes;
+    }
+
+    /// The *dead bytes*: by how much the writes shrink the stored keys and values. The writer
+    /// counts them, because the engine would have to look up every key during the commit.
+    #[must_use]
+    pub fn dead_bytes(&self) -> u64 {
+        self.dead_bytes
     }
 
     /// Whether the batch is empty.

@@ -18,7 +18,8 @@ pub(crate) fn open_copy(
     let is_fjall = kind == EngineKind::Fjall;
     let has_gap = is_fjall && fjall::remove_corrupt_batches(to)?;
     let gap = has_gap.then(|| "its journal has corrupt batches, which were skipped".to_owned());
-    let refusal = match open(kind, to, &Options::default()) {
+    let options = Options { is_temporary: true, ..Options::default() };
+    let refusal = match open(kind, to, &options) {
         Ok(engine) => return Ok((engine, gap)),
         Err(EngineError::CannotOpen { reason, .. } | EngineError::Corrupt(reason)) => reason,
         Err(error) => return Err(error),
@@ -27,5 +28,5 @@ pub(crate) fn open_copy(
     if is_fjall {
         fjall::accept_version_files(to)?;
     }
-    Ok((open(kind, to, &Options::default())?, gap.or(Some(refusal))))
+    Ok((open(kind, to, &options)?, gap.or(Some(refusal))))
 }

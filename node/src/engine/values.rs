@@ -1,6 +1,9 @@
 //! Value storage: small values are stored inline, large ones in [chunks](super::chunks).
 
-use std::sync::{Mutex, PoisonError, RwLock};
+use std::sync::{
+    Mutex, PoisonError, RwLock,
+    atomic::{AtomicBool, Ordering},
+};
 
 use bytes::Bytes;
 
@@ -30,7 +33,7 @@ pub(super) trait Tree {
     fn apply(&self, writes: Writes) -> Result<(), EngineError>;
 
     /// Applies `writes` atomically, and returns once they and all earlier writes are durable.
-    /// They leave `dead_bytes` behind, by removing keys or shrinking their values.
+    /// `dead_bytes` is [`Batch::dead_bytes`].
     fn apply_durably(&self, writes: Writes, dead_bytes: u64) -> Result<(), EngineError>;
 }
 
@@ -42,6 +45,8 @@ pub(super) struct Values {
     /// Read-locked while a chunked value is reassembled. A commit acquires the write lock once
     /// before deleting orphaned chunks, to wait for these readers.
     assembling: RwLock<()>,
+    /// Whether the tree may contain chunks. If not, commits skip the lookup of replaced chunks.
+    has_chunks: AtomicBool,
 }
 
 impl Values {
@@ -57,6 +62,9 @@ impl Values {
             }
             removed => removed?,
         }
+        // A read error also counts as a chunk, to be safe.
+        let has_chunks = keys_under(tree, vec![T::TAGS.chunks]).next().is_some();
+        self.has_chunks.store(has_chunks, Ordering::Relaxed);
         Ok(())
     }
 
@@ -100,20 +108,10 @@ impl Values {
         let _guard = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut writes = Writes::new();
         let mut orphans = Vec::new();
-        let mut dead_bytes = 0;
         for (key, value) in batch.iter() {
-            if key.len() > chunks::MAX_KEY_BYTES {
-                let length = key.len();
-                return Err(EngineError::Failed(format!("a key of {length} bytes is too long")));
-            }
-            let replaced = replaced_head(tree, key)?;
-            let before = replaced.as_ref().map_or(0, |head| key.len() + head.value_bytes());
-            let after = value.map_or(0, |value| key.len() + value.len());
-            dead_bytes += before.saturating_sub(after) as u64;
-            let index = replaced.and_then(Head::into_index);
-            orphans.extend(add(tree, &mut writes, key, value.map(AsRef::as_ref), index.as_ref())?);
+            orphans.extend(self.add(tree, &mut writes, key, value.map(AsRef::as_ref))?);
         }
-        tree.apply_durably(writes, dead_bytes)?;
+        tree.apply_durably(writes, batch.dead_bytes())?;
         if !orphans.is_empty() {
             // Wait for readers that are still reassembling a replaced value.
             drop(self.assembling.write().unwrap_or_else(PoisonError::into_inner));
@@ -139,47 +137,56 @@ impl Values {
             Head::Chunked(index) => index.assemble(key, |chunk| tree.get(chunk)).map(Some),
         }
     }
-}
 
-/// Appends the new head of `key` to `writes`, and writes any chunks immediately. Returns the chunks
-/// that applying `writes` will orphan, of those in `before`.
-fn add<T: Tree>(
-    tree: &T,
-    writes: &mut Writes,
-    key: &[u8],
-    value: Option<&[u8]>,
-    before: Option<&ChunkIndex>,
-) -> Result<Option<Orphans>, EngineError> {
-    let (head, after) = match value {
-        Some(value) if T::TAGS.must_chunk(value) => {
-            let index = write_chunks(tree, key, value, before)?;
-            (Some(index.head()), Some(index))
+    /// Appends the new head of `key` to `writes`, and writes any chunks immediately. Returns the
+    /// chunks that applying `writes` will orphan.
+    fn add<T: Tree>(
+        &self,
+        tree: &T,
+        writes: &mut Writes,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<Option<Orphans>, EngineError> {
+        if key.len() > chunks::MAX_KEY_BYTES {
+            return Err(EngineError::Failed(format!("a key of {} bytes is too long", key.len())));
         }
-        value => (value.map(|value| [T::TAGS.inline, value].concat()), None),
-    };
-    writes.push((chunks::head_key(key), head));
-    if before.is_none() && after.is_none() {
-        return Ok(None);
+        let has_chunks = self.has_chunks.load(Ordering::Relaxed);
+        let before = if has_chunks { replaced_index(tree, key)? } else { None };
+        let (head, after) = match value {
+            Some(value) if T::TAGS.must_chunk(value) => {
+                self.has_chunks.store(true, Ordering::Relaxed);
+                let index = write_chunks(tree, key, value, before.as_ref())?;
+                (Some(index.head()), Some(index))
+            }
+            value => (value.map(|value| [T::TAGS.inline, value].concat()), None),
+        };
+        writes.push((chunks::head_key(key), head));
+        if before.is_none() && after.is_none() {
+            return Ok(None);
+        }
+        writes.push((chunks::orphan_marker_key(key), Some(Vec::new())));
+        let old =
+            before.iter().flat_map(|index| (0..index.count()).map(|n| index.chunk_key(key, n)));
+        let is_orphan =
+            |chunk: &Vec<u8>| !after.as_ref().is_some_and(|index| index.references(key, chunk));
+        Ok(Some(Orphans { key: key.to_vec(), chunks: old.filter(is_orphan).collect() }))
     }
-    writes.push((chunks::orphan_marker_key(key), Some(Vec::new())));
-    let old = before.iter().flat_map(|index| (0..index.count()).map(|n| index.chunk_key(key, n)));
-    let is_orphan =
-        |chunk: &Vec<u8>| !after.as_ref().is_some_and(|index| index.references(key, chunk));
-    Ok(Some(Orphans { key: key.to_vec(), chunks: old.filter(is_orphan).collect() }))
 }
 
-/// Reads the head of `key`; `None` if it is absent or malformed.
-fn stored_head<T: Tree>(tree: &T, key: &[u8]) -> Result<Option<Head>, EngineError> {
-    Ok(tree.get(&chunks::head_key(key))?.and_then(|head| Head::parse(T::TAGS, head).ok()))
+/// Reads the chunk index of `key`; `None` if its head is absent, inline or malformed.
+fn stored_index<T: Tree>(tree: &T, key: &[u8]) -> Result<Option<ChunkIndex>, EngineError> {
+    match tree.get(&chunks::head_key(key))?.map(|head| Head::parse(T::TAGS, head)) {
+        Some(Ok(Head::Chunked(index))) => Ok(Some(index)),
+        Some(Ok(Head::Inline(_)) | Err(_)) | None => Ok(None),
+    }
 }
 
-/// Reads the head that a write of `key` replaces. The writer has usually just read it, so it is
-/// cached. A head that is still corrupt after one retry is treated as absent, so that a repair can
-/// overwrite it.
-fn replaced_head(tree: &impl Tree, key: &[u8]) -> Result<Option<Head>, EngineError> {
-    match stored_head(tree, key).or_else(|_| stored_head(tree, key)) {
+/// Reads the chunk index that a write of `key` replaces. A head that is still corrupt after one
+/// retry is treated as absent, so that a repair can overwrite it.
+fn replaced_index(tree: &impl Tree, key: &[u8]) -> Result<Option<ChunkIndex>, EngineError> {
+    match stored_index(tree, key).or_else(|_| stored_index(tree, key)) {
         Err(EngineError::Corrupt(_)) => Ok(None),
-        head => head,
+        index => index,
     }
 }
 
@@ -229,7 +236,7 @@ struct Orphans {
 impl Orphans {
     /// Finds the chunks of `key` that a crash has orphaned.
     fn find<T: Tree>(tree: &T, key: &[u8]) -> Result<Self, EngineError> {
-        let index = stored_head(tree, key)?.and_then(Head::into_index);
+        let index = stored_index(tree, key)?;
         let mut found = Vec::new();
         for chunk in keys_under(tree, T::TAGS.chunks_of(key)) {
             let chunk = chunk?.to_vec();

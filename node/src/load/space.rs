@@ -166,9 +166,7 @@ impl Space {
             FreeSpace::Ample
         };
         *state = State { level, free_bytes, reserve_bytes, failed: false, ..*state };
-        if level != FreeSpace::Ample {
-            self.engine.reclaim();
-        }
+        self.engine.set_short_of_space(level != FreeSpace::Ample);
         if level == before {
             return;
         }

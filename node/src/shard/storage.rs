@@ -10,6 +10,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
+    mem,
 };
 
 use bytes::Bytes;
@@ -43,6 +44,10 @@ pub(crate) struct ShardStorage {
     has_written: bool,
     /// Size of the last record that the latest step read past the cache, which has no large ones.
     read_bytes: Cell<usize>,
+    /// The engine key and the [size](entry_bytes) of the last record read since the last write.
+    last_read: Cell<Option<(Bytes, usize)>>,
+    /// The [dead bytes](crate::engine::Batch::dead_bytes) of the current step.
+    dead_bytes: u64,
     /// Length of the largest version vector written so far. It is monitored because only reap
     /// rounds prune entries (rule V6).
     clock_entries: usize,
@@ -67,6 +72,8 @@ impl ShardStorage {
             shards,
             has_written: false,
             read_bytes: Cell::new(0),
+            last_read: Cell::new(None),
+            dead_bytes: 0,
             clock_entries: 0,
             corrupt,
             logged,
@@ -113,7 +120,7 @@ impl ShardStorage {
     /// Ends the current step and returns its writes for the committer.
     pub(crate) fn end_step(&mut self) -> Commit {
         self.has_written = false;
-        self.overlay.end_step()
+        Commit { dead_bytes: mem::take(&mut self.dead_bytes), ..self.overlay.end_step() }
     }
 
     /// Drops the writes of steps up to `durable` from the overlay, since the engine now has them.
@@ -131,6 +138,20 @@ impl ShardStorage {
         let next = partition.0 + 1;
         let ahead = (u32::from(self.shard.0) + shards - next % shards) % shards;
         Partition(next + ahead)
+    }
+
+    /// Returns the size of the entry that a write of `key` replaces. A step nearly always writes
+    /// the record that it has just read; a purge, which scans, is the exception.
+    fn replaced_bytes(&self, key: &Bytes) -> usize {
+        match self.last_read.take() {
+            Some((read, bytes)) if read == *key => bytes,
+            Some(_) | None => match self.overlay.read(key) {
+                Ok(sealed) => entry_bytes(key, sealed.as_deref()),
+                // The size is unknown, and the write must still be able to repair the record.
+                Err(EngineError::Corrupt(_)) => 0,
+                Err(error) => fail_stop(&error),
+            },
+        }
     }
 
     fn open(&self, key: &[u8], sealed: &[u8]) -> Stored {
@@ -197,16 +218,24 @@ impl Storage for ShardStorage {
         debug_assert!(self.is_own(key.partition), "{key} is another shard's");
         let bytes = engine_key(key);
         if let Some(sealed) = self.cache.borrow().get(&bytes) {
-            return self.open(&bytes, sealed);
+            let stored = self.open(&bytes, sealed);
+            let size = entry_bytes(&bytes, Some(sealed));
+            self.last_read.set(Some((bytes, size)));
+            return stored;
         }
         match self.overlay.read(&bytes) {
-            Ok(None) => Stored::Absent,
+            Ok(None) => {
+                self.last_read.set(Some((bytes, 0)));
+                Stored::Absent
+            }
             Ok(Some(sealed)) => {
                 self.read_bytes.set(sealed.len());
                 let stored = self.open(&bytes, &sealed);
                 if stored != Stored::Corrupt {
                     self.cache.borrow_mut().set(&bytes, Some(&sealed));
                 }
+                let size = entry_bytes(&bytes, Some(&sealed));
+                self.last_read.set(Some((bytes, size)));
                 stored
             }
             Err(EngineError::Corrupt(reason)) => {
@@ -230,6 +259,8 @@ impl Storage for ShardStorage {
         self.clock_entries = self.clock_entries.max(clock);
         let sealed =
             record.map(|record| checksum::seal_owned(&bytes, format::encode_record(&record)));
+        let size = entry_bytes(&bytes, sealed.as_deref());
+        self.dead_bytes += self.replaced_bytes(&bytes).saturating_sub(size) as u64;
         self.has_written = true;
         self.cache.get_mut().set(&bytes, sealed.as_deref());
         self.overlay.write(bytes, sealed);
@@ -259,6 +290,11 @@ impl Storage for ShardStorage {
         }
         found
     }
+}
+
+/// Returns the size of a key and its value, or 0 if it has none.
+fn entry_bytes(key: &[u8], sealed: Option<&[u8]>) -> usize {
+    sealed.map_or(0, |sealed| key.len() + sealed.len())
 }
 
 /// Panics. The shard pool catches the panic and halts the node.
@@ -322,6 +358,31 @@ mod tests {
         assert_eq!(storage.read(&key(1, "k")), Stored::Found(record(5)));
         storage.write(key(1, "k"), None);
         assert_eq!(storage.read(&key(1, "k")), Stored::Absent);
+    }
+
+    #[test]
+    fn shrunk_and_removed_records_count_as_dead_bytes_whatever_was_read_before() {
+        let size = |record: &Record| {
+            let value = format::encode_record(record).len() + checksum::SEAL_BYTES;
+            (engine_key(&key(1, "k")).len() + value) as u64
+        };
+        let large = record(5);
+        let small = Record::default();
+        assert!(size(&large) > size(&small));
+        for (cache_bytes, read) in [(0, "k"), (1 << 20, "k"), (0, "other")] {
+            let mut storage = storage(&Arc::new(MemoryEngine::new()), 1).with_cache(cache_bytes);
+            for (written, dead_bytes) in [
+                (Some(&large), 0),
+                (Some(&large), 0),
+                (Some(&small), size(&large) - size(&small)),
+                (None, size(&small)),
+                (None, 0),
+            ] {
+                storage.read(&key(1, read));
+                storage.write(key(1, "k"), written.cloned());
+                assert_eq!(storage.end_step().dead_bytes, dead_bytes, "{read}, {written:?}");
+            }
+        }
     }
 
     #[test]

@@ -131,7 +131,8 @@ async fn open_store(
     let data = config.data.clone();
     let cache_mib = config.cache_mib() - config.record_cache_mib();
     let fdatasync = !config.skips_fsync();
-    let options = crate::engine::Options { cache_bytes: cache_mib << 20, fdatasync };
+    let options =
+        crate::engine::Options { cache_bytes: cache_mib << 20, fdatasync, is_temporary: false };
     let open = move || Ok(open_checked(&data, engine, &options)?);
     match on_disk_thread(open.clone()).await {
         Err(NodeError::Store(StoreError::Unusable { why, .. })) if can_auto_replace(config) => {

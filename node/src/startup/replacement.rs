@@ -98,7 +98,7 @@ fn disposal(config: &NodeConfig) -> Result<Disposal, NodeError> {
     let path = config.data.clone();
     let size = allocated_bytes(&path).map_err(StoreError::io(&path))?;
     let needed = size.saturating_add(config.reserve_bytes().unwrap_or(0).max(size / 2));
-    let free = disk_space(&path)?.free_bytes;
+    let free = disk_space(&path).map_err(StoreError::io(&path))?.free_bytes;
     if free >= needed {
         Ok(Disposal::SetAside)
     } else if config.discard_unusable_store {

@@ -53,7 +53,7 @@ impl Engine for Disk {
 fn step(shard: u16, step: u8) -> Commit {
     let key = Bytes::from(vec![b'k', shard as u8]);
     let writes = vec![(key, Some(Bytes::from(vec![step])))];
-    Commit { shard: ShardId(shard), step: u64::from(step), writes }
+    Commit { shard: ShardId(shard), step: u64::from(step), writes, dead_bytes: 0 }
 }
 
 /// The interface shared by the real watermarks and the broken single-shard variants.

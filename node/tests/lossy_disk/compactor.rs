@@ -152,7 +152,8 @@ fn power_loss_during_a_reclaim_loses_and_resurrects_nothing() {
     let mut store = Store::create(&disks);
     store.write(0..KEYS);
     store.commit(0..REMOVED, None);
-    let mut query = store.next_query(|store| store.engine.reclaim());
+    store.engine.set_short_of_space(true);
+    let mut query = store.next_query(|_| {});
     let reclaimed_size = store.engine.size_bytes().unwrap() - REMOVED * VALUE_BYTES * 3 / 4;
 
     disks.record_power_losses(DISK);
@@ -164,7 +165,6 @@ fn power_loss_during_a_reclaim_loses_and_resurrects_nothing() {
     }
     store.abort(query);
     while store.engine.size_bytes().unwrap() > reclaimed_size {
-        store.engine.reclaim();
         drop(store.poll("the second attempt has reclaimed the space"));
     }
     store.assert_recovers_from_every_power_loss();

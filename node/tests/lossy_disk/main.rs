@@ -106,7 +106,7 @@ fn fifty_power_losses_keep_everything_acknowledged() {
 #[test]
 fn data_is_lost_without_fsync() {
     on_each_engine(|disks, kind| {
-        let options = Options { cache_bytes: 2 << 20, fdatasync: false };
+        let options = Options { cache_bytes: 2 << 20, fdatasync: false, ..Options::default() };
         let mut lives = Lives::begin(disks, kind, options);
         let lost = (0..POWER_LOSSES).any(|seed| lives.live_until_power_loss(seed).is_err());
         assert!(

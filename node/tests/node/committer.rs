@@ -108,7 +108,7 @@ impl Stage {
 
 fn commit(shard: u16, step: u64, keys: &[&'static str]) -> Commit {
     let write = |key: &&'static str| (Bytes::from(*key), Some(Bytes::from(step.to_string())));
-    Commit { shard: ShardId(shard), step, writes: keys.iter().map(write).collect() }
+    Commit { shard: ShardId(shard), step, writes: keys.iter().map(write).collect(), dead_bytes: 0 }
 }
 
 #[test]

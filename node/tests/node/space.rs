@@ -1,12 +1,18 @@
 //! Disk space: full disks, and the return of the space that removed data took.
 
-use std::{fs, io::Write, path::Path, time::Instant};
+use std::{
+    fs,
+    io::Write,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    time::Instant,
+};
 
 use bytes::Bytes;
 use cartwheel_client::service::Status;
 use cartwheel_node::{
     EngineKind,
-    engine::{Batch, Engine, FjallEngine, Options},
+    engine::{Batch, Engine, EngineError, FjallEngine, Options},
 };
 use cartwheel_protocol::request::{Refusal, Request, Response};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
@@ -214,6 +220,9 @@ fn write(engine: &FjallEngine, numbers: impl Iterator<Item = u64>, is_removal: b
         let mut batch = Batch::new();
         for number in some {
             batch.write(key(*number), (!is_removal).then(|| value(*number)));
+            if is_removal {
+                batch.add_dead_bytes((1 << 20) / PER_MIB);
+            }
         }
         engine.commit(batch).expect("the engine survives");
     }
@@ -262,10 +271,8 @@ fn removed_keys_are_reclaimed_without_space_for_a_full_copy() {
     let engine = open_fjall(&disk);
     let is_removed = |number: &u64| number.is_multiple_of(5);
     write(&engine, (0..count).filter(is_removed), true);
-    wait_until("8 MiB are freed", || {
-        engine.reclaim();
-        disk.free_mib() >= 40
-    });
+    engine.set_short_of_space(true);
+    wait_until("8 MiB are freed", || disk.free_mib() >= 40);
     drop(engine);
     let engine = open_fjall(&disk);
     for number in 0..count {
@@ -274,43 +281,89 @@ fn removed_keys_are_reclaimed_without_space_for_a_full_copy() {
     }
 }
 
+/// Opens a store whose memtable is sealed after a third of a MiB of [values](value).
+fn open_with_small_memtable(dir: &Path) -> Result<FjallEngine, EngineError> {
+    FjallEngine::open(&dir.join("store"), &Options { cache_bytes: 5 << 20, ..Options::default() })
+}
+
+/// Returns the paths and sizes of a store's tables.
+fn tables(dir: &Path) -> Vec<(PathBuf, u64)> {
+    let entries = fs::read_dir(dir.join("store/keyspaces/1/tables")).expect("a directory");
+    let paths = entries.map(|entry| entry.expect("an entry").path());
+    // A table may have been deleted since it was listed.
+    paths.filter_map(|path| path.metadata().ok().map(|file| (path, file.len()))).collect()
+}
+
+fn table_bytes(dir: &Path) -> u64 {
+    tables(dir).iter().map(|(_, bytes)| bytes).sum()
+}
+
 #[test]
-fn store_shrinks_by_itself_after_few_large_values_are_deleted_even_across_a_restart() {
+fn tables_shrink_by_themselves_after_few_large_values_are_removed_even_across_a_restart() {
     const SMALL_VALUES: u64 = 10_000;
     const LARGE_VALUES: u64 = 14 * PER_MIB;
-    const TOMBSTONE: Bytes = Bytes::from_static(b"deleted");
     let dir = tempfile::tempdir().expect("a directory");
-    let open = || FjallEngine::open(&dir.path().join("store"), &Options::default());
-    let engine = open().expect("a new store");
+    let open = || open_with_small_memtable(dir.path()).expect("a store");
+    let engine = open();
+    let mut small = Batch::new();
+    for number in LARGE_VALUES..LARGE_VALUES + SMALL_VALUES {
+        small.write(key(number), Some(Bytes::from_static(b"small")));
+    }
+    engine.commit(small).expect("it commits");
     write(&engine, 0..LARGE_VALUES, false);
-    let overwrite = |numbers: Vec<u64>| {
-        let mut batch = Batch::new();
-        numbers.into_iter().for_each(|number| batch.write(key(number), Some(TOMBSTONE)));
-        engine.commit(batch).expect("it commits");
-    };
-    overwrite((LARGE_VALUES..LARGE_VALUES + SMALL_VALUES).collect());
-    let before = engine.size_bytes().expect("a size");
-
-    // A seventh of the bytes goes, as when a seventh node joins. That is less than the memtable.
-    write(&engine, (0..LARGE_VALUES).step_by(14), true);
-    overwrite((1..LARGE_VALUES).step_by(14).collect());
-    let dead_bytes = engine.reclaimable_bytes();
-    assert!(dead_bytes.abs_diff(2 << 20) < 1_000, "{dead_bytes} bytes are reclaimable");
+    // A seventh of the bytes goes, as when a seventh node joins.
+    write(&engine, (0..LARGE_VALUES).step_by(7), true);
+    assert_eq!(engine.reclaimable_bytes(), 2 << 20);
     drop(engine);
+    assert!(table_bytes(dir.path()) > 13 << 20);
 
-    let engine = open().expect("an intact store");
-    wait_until("the store is down to its live data", || {
-        engine.reclaimable_bytes() == 0 && engine.size_bytes().expect("a size") < 13 << 20
+    let engine = open();
+    // Like a node's first commit, this flushes what recovery has replayed from the journal.
+    engine.commit(Batch::new()).expect("it commits");
+    wait_until("the tables are down to the live data", || {
+        engine.reclaimable_bytes() == 0 && table_bytes(dir.path()) < 13 << 20
     });
-    assert!(before > 14 << 20, "the store had only {before} bytes");
+    engine.commit(Batch::new()).expect("it commits");
     drop(engine);
-    let engine = open().expect("an intact store");
+    let engine = open();
+    assert_eq!(engine.reclaimable_bytes(), 0);
     for number in 0..LARGE_VALUES {
-        let expected = match number % 14 {
-            0 => None,
-            1 => Some(TOMBSTONE),
-            _ => Some(value(number)),
-        };
+        let expected = (!number.is_multiple_of(7)).then(|| value(number));
         assert_eq!(engine.read(&key(number)).expect("it is read"), expected);
     }
+}
+
+#[test]
+fn each_shortage_of_space_frees_overwritten_values() {
+    const LIVE_BYTES: u64 = 1 << 19;
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = open_with_small_memtable(dir.path()).expect("a store");
+    for _ in 0..2 {
+        // These are too few tables for an ordinary compaction.
+        for _ in 0..4 {
+            write(&engine, 0..PER_MIB / 2, false);
+        }
+        wait_until("old versions are flushed", || table_bytes(dir.path()) > 2 * LIVE_BYTES);
+        assert_eq!(engine.reclaimable_bytes(), 0);
+        engine.set_short_of_space(true);
+        wait_until("they are freed", || table_bytes(dir.path()) < LIVE_BYTES * 3 / 2);
+        engine.set_short_of_space(false);
+    }
+}
+
+#[test]
+fn compaction_that_meets_a_corrupt_block_marks_the_store() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let open = || open_with_small_memtable(dir.path());
+    write(&open().expect("a new store"), 0..2 * PER_MIB, false);
+    let engine = open().expect("an intact store");
+    for (path, bytes) in tables(dir.path()) {
+        let table = fs::File::options().write(true).open(path).expect("a table");
+        table.write_all_at(b"corrupt", bytes / 2).expect("it is written");
+    }
+    engine.set_short_of_space(true);
+    wait_until("the store is marked", || dir.path().join("store/damaged").exists());
+    wait_until("commits fail", || engine.commit(Batch::new()).is_err());
+    drop(engine);
+    assert!(matches!(open(), Err(EngineError::CannotOpen { .. })));
 }

@@ -12,6 +12,9 @@
 //!   the [`Schedule`] says so, a *reclaim* therefore pushes all tables down there, a few at a time.
 //!
 //! The engine takes no snapshots, so only the newest version of a key is ever needed.
+//!
+//! **Invariant:** this thread never commits. While level 0 is too large, fjall blocks commits until
+//! this thread has compacted it.
 
 use std::{
     collections::HashSet,
@@ -26,22 +29,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fjall::{AbstractTree, Keyspace, LsmError, PersistMode, SeqNo, compaction::Leveled};
+use fjall::{AbstractTree, Keyspace, LsmError, SeqNo, compaction::Leveled};
 use lsm_tree::compaction::{CompactionStrategy, MoveDown};
 
 use super::{
-    FjallEngine, JOURNAL_BYTES,
-    incremental_sync::IncrementalSync,
-    journal,
-    memtables::POLL_INTERVAL,
-    schedule::{MIN_DEAD_BYTES, Schedule},
+    FjallEngine, incremental_sync::IncrementalSync, memtables::POLL_INTERVAL, schedule::Schedule,
     space_guard::SpaceGuard,
-    writer::Writer,
 };
-use crate::engine::{
-    EngineError, dir,
-    values::{Tree, Writes},
-};
+use crate::engine::{EngineError, dir, values::Tree};
 
 /// The lowest and the highest key. fjall merges a table into the next level only if that level's
 /// keys enclose it, so every store has these two.
@@ -62,18 +57,9 @@ const CUTS: usize = 256;
 const FENCE_BYTES: RangeInclusive<usize> = 4 << 10..=32 << 10;
 /// The minimum number of last-level tables between two fence keys.
 const FENCE_EVERY: usize = 4;
-/// Key prefix of the tombstones that fill a journal. No value is ever stored under it.
-const FILLER: u8 = 4;
-/// The length of a filler key, in bytes.
-const FILLER_KEY_BYTES: usize = 2 << 10;
-/// The number of filler keys in a batch. A commit waits for at most one batch.
-const FILLER_KEYS: u8 = 128;
-/// The free space beyond a compaction's needs without which no journal is filled, in bytes. The
-/// filler then stays well clear of the node's default reserve.
-const FILLER_ROOM_BYTES: u64 = 8 * JOURNAL_BYTES;
 /// The interval at which the schedule is checked, and the shortest pause before a retry.
 const TICK: Duration = Duration::from_secs(1);
-/// The pause after a reclaim, an aborted compaction or a filler batch, as a multiple of its duration.
+/// The pause after a reclaim or an aborted compaction, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 4;
 
 /// Returns whether an entry is one of the [sentinels](SENTINEL_KEYS).
@@ -105,15 +91,20 @@ pub(super) struct Compactor {
 struct Shared {
     store: PathBuf,
     records: Keyspace,
-    writer: Arc<Writer>,
     table_bytes: u64,
     guard: SpaceGuard,
     incremental_sync: IncrementalSync,
     /// The free space that the next compaction may need, in bytes.
     needed_bytes: AtomicU64,
+    /// The dead bytes of the commits since the last complete reclaim began. Ordinary compactions do
+    /// not lower this count: they also drop overwritten versions, which it does not include.
+    dead_bytes: AtomicU64,
     /// The size of the tables when the unfinished reclaim began, in bytes; 0 if there is none.
     reclaim_began_bytes: AtomicU64,
-    is_reclaim_requested: AtomicBool,
+    is_short_of_space: AtomicBool,
+    /// Whether the current shortage has yet to see a complete reclaim. Each gets one whatever the
+    /// dead bytes, to free overwritten versions.
+    is_reclaim_forced: AtomicBool,
 }
 
 /// The result of one attempt to compact.
@@ -131,19 +122,20 @@ impl Compactor {
     /// Starts the thread for the keyspace of the store in the directory `store`.
     pub(super) fn spawn(
         store: &Path,
-        writer: Arc<Writer>,
+        records: Keyspace,
         table_bytes: u64,
         guard: SpaceGuard,
+        dead_bytes: u64,
     ) -> io::Result<Self> {
-        let records = writer.records.clone();
         let shared = Arc::new(Shared {
             store: store.to_owned(),
             incremental_sync: IncrementalSync::spawn(store, tables(&records))?,
             needed_bytes: AtomicU64::new(0),
             reclaim_began_bytes: AtomicU64::new(0),
-            is_reclaim_requested: AtomicBool::new(false),
+            dead_bytes: AtomicU64::new(dead_bytes),
+            is_short_of_space: AtomicBool::new(false),
+            is_reclaim_forced: AtomicBool::new(false),
             records,
-            writer,
             table_bytes,
             guard,
         });
@@ -173,16 +165,32 @@ impl Compactor {
         }
     }
 
-    /// Returns the dead bytes, less what an unfinished reclaim has already freed.
-    pub(super) fn reclaimable_bytes(&self) -> u64 {
-        let Shared { records, writer, reclaim_began_bytes, .. } = &*self.shared;
-        let freed = reclaim_began_bytes.load(Relaxed).saturating_sub(records.disk_space());
-        writer.dead_bytes().saturating_sub(freed)
+    /// Returns the count of dead bytes, which each commit saves. A crash before the next commit
+    /// forgets that a reclaim has lowered it, which only costs another reclaim.
+    pub(super) fn dead_bytes(&self) -> u64 {
+        self.shared.dead_bytes.load(Relaxed)
     }
 
-    /// Makes the schedule's next check urgent.
-    pub(super) fn request_reclaim(&self) {
-        self.shared.is_reclaim_requested.store(true, Relaxed);
+    /// Counts the dead bytes of a commit that has been applied.
+    pub(super) fn add_dead_bytes(&self, bytes: u64) {
+        self.shared.dead_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    /// Returns the dead bytes, less what an unfinished reclaim has already freed, and at most the
+    /// size of all entries.
+    pub(super) fn reclaimable_bytes(&self) -> u64 {
+        let Shared { records, reclaim_began_bytes, .. } = &*self.shared;
+        let table_bytes = records.disk_space();
+        let freed = reclaim_began_bytes.load(Relaxed).saturating_sub(table_bytes);
+        let stored = table_bytes + records.tree.active_memtable().size();
+        self.dead_bytes().saturating_sub(freed).min(stored)
+    }
+
+    /// See [`Engine::set_short_of_space`](crate::engine::Engine::set_short_of_space).
+    pub(super) fn set_short_of_space(&self, is_short: bool) {
+        if self.shared.is_short_of_space.swap(is_short, Relaxed) != is_short {
+            self.shared.is_reclaim_forced.store(is_short, Relaxed);
+        }
     }
 
     /// Returns the free space that the next compaction may need, in bytes.
@@ -238,18 +246,16 @@ impl Shared {
                 was_aborted = step == Step::Aborted;
             }
             if began >= next_reclaim {
-                let dead_bytes = self.writer.dead_bytes();
-                let is_urgent = self.is_reclaim_requested.swap(false, Relaxed);
+                let dead_bytes = self.dead_bytes.load(Relaxed);
+                let table_bytes = self.records.disk_space();
+                let memtable_bytes = self.records.tree.active_memtable().size();
+                let is_short = self.is_short_of_space.load(Relaxed);
                 let is_due =
-                    schedule.is_due(began, dead_bytes, self.records.disk_space(), is_urgent);
+                    schedule.is_due(began, dead_bytes, table_bytes, memtable_bytes, is_short)
+                        || (is_short && self.is_reclaim_forced.load(Relaxed));
                 next_reclaim = began + TICK;
                 // A reclaim adds to level 0, and fjall halts writes if that is never compacted.
                 if is_due && self.records.l0_table_count() < usize::from(L0_THRESHOLD) {
-                    // The filler paces itself, and a retry does not repeat it.
-                    if was_complete {
-                        self.maybe_fill_journal()?;
-                    }
-                    let began = Instant::now();
                     let is_complete = self.reclaim(dead_bytes)?;
                     if !is_complete && was_complete && !self.guard.is_closed() {
                         tracing::info!("not all space of removed records is reclaimed yet");
@@ -289,54 +295,17 @@ impl Shared {
     /// for lack of space or because new writes need their compaction.
     fn reclaim(&self, dead_bytes: u64) -> Result<bool, EngineError> {
         let began = Instant::now();
+        // Cleared first, so that a shortage that begins during this reclaim gets one of its own.
+        let was_forced = self.is_reclaim_forced.swap(false, Relaxed);
         self.reclaim_began_bytes.fetch_max(self.records.disk_space(), Relaxed);
         if !(self.drain_middle_levels()? && self.cut_level_0()? && self.drain_middle_levels()?) {
+            self.is_reclaim_forced.fetch_or(was_forced, Relaxed);
             return Ok(false);
         }
-        self.write(Writes::new(), -(dead_bytes as i64), PersistMode::Buffer)?;
+        self.dead_bytes.fetch_sub(dead_bytes, Relaxed);
         self.reclaim_began_bytes.store(0, Relaxed);
         tracing::info!(dead_bytes, took = ?began.elapsed(), "disk space was reclaimed");
         Ok(true)
-    }
-
-    /// Fills the journal to its limit, so that fjall deletes it after the next flush. A reclaim
-    /// copies the memtable into tables, so a small store that kept its journal would grow.
-    ///
-    /// fjall has no call that starts a new journal. The filler is tombstones of keys that never
-    /// exist, and is written only while the disk has plenty of space.
-    fn maybe_fill_journal(&self) -> Result<(), EngineError> {
-        let journal_bytes = journal::size_bytes(&self.store)?;
-        let needed_bytes = self.needed_bytes.load(Relaxed) + FILLER_ROOM_BYTES;
-        if journal_bytes < MIN_DEAD_BYTES || dir::space(&self.store)?.free_bytes < needed_bytes {
-            return Ok(());
-        }
-        let key = |number| [&[FILLER, number][..], &[0; FILLER_KEY_BYTES - 2]].concat();
-        let filler: Writes = (0..FILLER_KEYS).map(|number| (key(number), None)).collect();
-        for _ in (journal_bytes..JOURNAL_BYTES).step_by(filler.len() * FILLER_KEY_BYTES) {
-            let has_backlog = self.records.l0_table_count() >= usize::from(L0_THRESHOLD);
-            if !self.wait_for_flush()
-                || (has_backlog && self.compact()? != Step::Progress)
-                || self.is_reclaim_requested.load(Relaxed)
-                || journal::size_bytes(&self.store)? < journal_bytes
-            {
-                break;
-            }
-            let began = Instant::now();
-            // Each batch is synced, or one commit would have to sync many of them.
-            self.write(filler.clone(), 0, self.writer.durable)?;
-            thread::sleep(TICK.min(began.elapsed() * PAUSE_FACTOR));
-        }
-        Ok(())
-    }
-
-    fn write(
-        &self,
-        writes: Writes,
-        dead_change: i64,
-        durability: PersistMode,
-    ) -> Result<(), EngineError> {
-        let on_seal = || self.incremental_sync.expect_flush(Vec::new());
-        self.writer.write(writes, dead_change, durability, on_seal).map(drop)
     }
 
     /// Rewrites the memtable and level 0 as small tables, each of which overlaps few of the last
@@ -418,8 +387,19 @@ impl Shared {
         Ok(Step::Idle)
     }
 
-    /// Runs at most one compaction, and deletes the tables that become obsolete.
+    /// Runs at most one compaction, and marks the store as corrupt if its input is.
     fn step(&self, strategy: impl CompactionStrategy + 'static) -> Result<Step, EngineError> {
+        let strategy = Arc::new(strategy);
+        let mut step = self.attempt(strategy.clone());
+        // Retry once: after a transient read error, the data on disk is still intact.
+        if matches!(step, Err(EngineError::Corrupt(_))) {
+            step = self.attempt(strategy);
+        }
+        step.inspect_err(|error| dir::mark_if_corrupt(&self.store, error))
+    }
+
+    /// Runs at most one compaction, and deletes the tables that become obsolete.
+    fn attempt(&self, strategy: Arc<dyn CompactionStrategy>) -> Result<Step, EngineError> {
         if self.guard.is_closed() {
             return Ok(Step::Aborted);
         }
@@ -427,7 +407,7 @@ impl Shared {
         // Pin the input tables, so that they are not deleted under a lock that reads need.
         let before = tree.current_version();
         let first_output = tree.next_table_id();
-        match tree.compact(Arc::new(strategy), SeqNo::MAX) {
+        match tree.compact(strategy, SeqNo::MAX) {
             Ok(()) => {}
             Err(LsmError::Io(error)) if error.kind() == io::ErrorKind::StorageFull => {
                 self.delete_output(first_output)?;

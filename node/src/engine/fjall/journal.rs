@@ -10,7 +10,7 @@ use std::{
     fs::{self, File},
     io::{self, Write},
     ops::Range,
-    os::unix::fs::{FileExt, MetadataExt},
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
 };
 
@@ -20,7 +20,7 @@ use rustix::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::writer::number_of;
+use super::number_of;
 use crate::engine::{EngineError, chunks, ledger::Ledger};
 
 /// Tag and size of a batch's start: the tag, the number of items, the sequence number.
@@ -50,13 +50,6 @@ pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
     files.retain(|path| path.extension().is_some_and(|extension| extension == "jnl"));
     files.sort_by_key(|path| (path.as_os_str().len(), path.clone()));
     Ok(files)
-}
-
-/// Returns the disk space that the journals of a store take, in bytes.
-pub(super) fn size_bytes(store: &Path) -> io::Result<u64> {
-    // A journal is a sparse file, and may have been removed since it was listed.
-    let files = journals(store)?.into_iter().filter_map(|path| path.metadata().ok());
-    Ok(files.map(|file| file.blocks() * 512).sum())
 }
 
 /// Refuses a store in which a durable batch follows corrupt bytes. It runs before fjall opens the

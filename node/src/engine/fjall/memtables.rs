@@ -9,6 +9,7 @@ use std::{sync::Arc, thread, time::Duration};
 
 use fjall::{AbstractTree, Database, Keyspace, PersistMode};
 
+use super::compactor::Compactor;
 use crate::engine::EngineError;
 
 /// Maximum memtable size, in bytes. Larger ones reduce write amplification but slow down lookups.
@@ -43,13 +44,12 @@ impl Memtables {
         3 * self.bytes
     }
 
-    /// Seals the active memtable if it is full and the previous one has been flushed, and then
-    /// calls `on_seal`.
+    /// Seals the active memtable if it is full and the previous one has been flushed.
     pub(super) fn make_room(
         &mut self,
         db: &Database,
         keyspace: &Keyspace,
-        on_seal: impl FnOnce(),
+        compactor: &Compactor,
     ) -> Result<(), EngineError> {
         let active = keyspace.tree.active_memtable();
         let has_large_values = active.size() > LARGE_BYTES * active.len() as u64;
@@ -62,7 +62,7 @@ impl Memtables {
             return wait_for_flush(db, keyspace);
         }
         keyspace.rotate_memtable()?;
-        on_seal();
+        compactor.wake();
         let garbage = self.sealed.replace(active);
         // If the spawn fails, the memtable is freed on this thread.
         let _ = thread::Builder::new().name("garbage".into()).spawn(move || drop(garbage));

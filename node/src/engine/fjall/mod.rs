@@ -3,8 +3,8 @@
 //! This module works around the following behaviour of fjall 3.1:
 //! * Recovery may silently stop at corruption in the middle of a journal. The
 //!   [`ledger`](super::ledger) detects that.
-//! * With several journals, commits can also be missing before the last one. Each commit replaces
-//!   the previous commit's *mark* (see [`writer`]), so a gap leaves an extra one.
+//! * With several journals, commits can also be missing before the last one. Each commit writes a
+//!   numbered *mark* and removes the previous mark, so a gap leaves an extra one.
 //! * fjall creates a new store if its version file is missing, and removes a keyspace that lacks
 //!   its marker file. We check for these files first.
 //! * The checksum of a keyspace's list of tables is never compared: see [`version_file`].
@@ -23,12 +23,12 @@ mod memtables;
 mod schedule;
 mod space_guard;
 mod version_file;
-mod writer;
 
 use std::{
     io,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use bytes::Bytes;
@@ -39,9 +39,9 @@ use fjall::{
 
 use self::{
     compactor::{Compactor, SENTINEL, SENTINEL_KEYS, is_sentinel},
+    journal::journals,
     memtables::Memtables,
     space_guard::SpaceGuard,
-    writer::{MARK, Writer, mark, number_of},
 };
 pub(super) use self::{
     journal::remove_corrupt_batches, version_file::accept as accept_version_files,
@@ -55,6 +55,9 @@ use super::{
 };
 use crate::system::descriptors::Descriptors;
 
+/// Key prefix of commit marks. Mark 0 is written when the store is created and is never removed.
+/// The value of a mark is the store's count of dead bytes, which thus survives a restart.
+const MARK: u8 = 1;
 /// The size of a table's blocks, in bytes. A cache miss reads and verifies a whole block.
 const BLOCK_BYTES: u32 = 4 << 10;
 /// The number of entries per restart point in a block. A read scans at most this many.
@@ -68,9 +71,14 @@ const NEEDED_FILES: [&str; 3] = ["version", "keyspaces/0/current", "keyspaces/1/
 /// An [`Engine`] on one fjall keyspace.
 pub struct FjallEngine {
     compactor: Compactor,
-    writer: Arc<Writer>,
+    records: Keyspace,
+    db: Database,
     path: PathBuf,
+    durability: PersistMode,
+    /// Number of the last commit. The lock is held during a commit.
+    commits: Mutex<u64>,
     ledger: Ledger,
+    memtables: Mutex<Memtables>,
     values: Values,
 }
 
@@ -104,12 +112,17 @@ impl FjallEngine {
             let reason = format!("commits are missing: the marks {marks:?} are left");
             return Err(EngineError::CannotOpen { path: path.to_owned(), reason });
         }
-        let durable = if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
-        let memtables = Memtables::within(options.cache_bytes).at_most(table_bytes);
-        let writer = Arc::new(Writer::new(db, records, durable, commits, memtables)?);
-        let compactor = Compactor::spawn(path, writer.clone(), table_bytes, guard)?;
+        let durability =
+            if options.fdatasync { PersistMode::SyncData } else { PersistMode::Buffer };
+        let count = records.get(mark(commits))?.filter(|_| !options.is_temporary);
+        let dead_bytes = count.map_or(0, |count| number_of(&count));
+        let compactor = Compactor::spawn(path, records.clone(), table_bytes, guard, dead_bytes)?;
+        let path = path.to_owned();
+        let commits = commits.into();
         let values = Values::default();
-        let engine = Self { compactor, writer, path: path.to_owned(), ledger, values };
+        let memtables = Memtables::within(options.cache_bytes).at_most(table_bytes).into();
+        let engine =
+            Self { compactor, records, db, path, durability, commits, ledger, memtables, values };
         engine.values.recover(&engine)?;
         Ok(engine)
     }
@@ -122,8 +135,25 @@ impl FjallEngine {
         dead_bytes: u64,
         durability: PersistMode,
     ) -> Result<u64, EngineError> {
+        let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
         self.compactor.check()?;
-        self.writer.write(writes, dead_bytes as i64, durability, || self.compactor.wake())
+        memtables.make_room(&self.db, &self.records, &self.compactor)?;
+        let mut entries = self.db.batch().durability(Some(durability));
+        for (key, value) in writes {
+            match value {
+                Some(value) => entries.insert(&self.records, key, value),
+                None => entries.remove(&self.records, key),
+            }
+        }
+        entries.remove(&self.records, mark(*commits));
+        let count = self.compactor.dead_bytes() + dead_bytes;
+        entries.insert(&self.records, mark(*commits + 1), count.to_be_bytes());
+        entries.commit()?;
+        // A reclaim must not take credit for writes that it cannot see yet.
+        self.compactor.add_dead_bytes(dead_bytes);
+        *commits += 1;
+        Ok(*commits)
     }
 }
 
@@ -174,6 +204,15 @@ fn open_database(
     })
 }
 
+fn mark(commit: u64) -> Vec<u8> {
+    [&[MARK][..], &commit.to_be_bytes()].concat()
+}
+
+/// Reads the number in the key or the value of a mark. An empty value stands for 0.
+pub(super) fn number_of(bytes: &[u8]) -> u64 {
+    bytes.last_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
 impl Engine for FjallEngine {
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.values.read(self, key)
@@ -193,7 +232,9 @@ impl Engine for FjallEngine {
     }
 
     fn size_bytes(&self) -> Result<u64, EngineError> {
-        Ok(self.writer.records.disk_space() + journal::size_bytes(&self.path)?)
+        // A journal is a sparse file, and may have been removed since it was listed.
+        let journals = journals(&self.path)?.into_iter().filter_map(|path| path.metadata().ok());
+        Ok(self.records.disk_space() + journals.map(|file| file.blocks() * 512).sum::<u64>())
     }
 
     fn reclaimable_bytes(&self) -> u64 {
@@ -201,7 +242,7 @@ impl Engine for FjallEngine {
     }
 
     fn space(&self) -> Result<DiskSpace, EngineError> {
-        dir::space(&self.path)
+        Ok(dir::space(&self.path)?)
     }
 
     fn compaction_bytes(&self) -> u64 {
@@ -212,8 +253,8 @@ impl Engine for FjallEngine {
         JOURNAL_BYTES + self.compactor.max_needed_bytes().saturating_sub(self.compaction_bytes())
     }
 
-    fn reclaim(&self) {
-        self.compactor.request_reclaim();
+    fn set_short_of_space(&self, is_short: bool) {
+        self.compactor.set_short_of_space(is_short);
     }
 }
 
@@ -222,8 +263,7 @@ impl Tree for FjallEngine {
     const TAGS: Tags = Tags { chunks: 2, inline: &[], chunked: b"\xffin pieces" };
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let value = self.writer.records.get(key)?;
-        Ok(value.filter(|value| !is_sentinel(key, value)).map(Bytes::from_owner))
+        Ok(self.records.get(key)?.filter(|value| !is_sentinel(key, value)).map(Bytes::from_owner))
     }
 
     fn range(
@@ -231,7 +271,7 @@ impl Tree for FjallEngine {
         from: Vec<u8>,
         until: Vec<u8>,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
-        let entries = self.writer.records.range(from..until).map(|entry| {
+        let entries = self.records.range(from..until).map(|entry| {
             let (key, value) = entry.into_inner()?;
             Ok((Bytes::from_owner(key), Bytes::from_owner(value)))
         });
@@ -243,7 +283,7 @@ impl Tree for FjallEngine {
     }
 
     fn apply_durably(&self, writes: Writes, dead_bytes: u64) -> Result<(), EngineError> {
-        Ok(self.ledger.record(self.write(writes, dead_bytes, self.writer.durable)?)?)
+        Ok(self.ledger.record(self.write(writes, dead_bytes, self.durability)?)?)
     }
 }
 
@@ -268,6 +308,7 @@ impl From<fjall::Error> for EngineError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::{EngineKind, open_copy};
 
     fn commit(engine: &FjallEngine, value: Option<&[u8]>) {
         let mut batch = Batch::new();
@@ -276,7 +317,7 @@ mod tests {
     }
 
     fn chunks(engine: &FjallEngine) -> usize {
-        engine.writer.records.prefix([FjallEngine::TAGS.chunks]).count()
+        engine.records.prefix([FjallEngine::TAGS.chunks]).count()
     }
 
     #[test]
@@ -299,22 +340,19 @@ mod tests {
     }
 
     #[test]
-    fn removed_and_shrunk_values_count_as_dead_bytes_across_restarts() {
+    fn dead_bytes_survive_a_restart_but_a_salvage_copy_has_none() {
         let dir = tempfile::tempdir().expect("a directory");
-        let open = || FjallEngine::open(&dir.path().join("store"), &Options::default());
-        for (length, dead_bytes) in [
-            (Some(1_000), 0),
-            (Some(1_000), 0),
-            (Some(100), 900),
-            (Some(200_000), 900),
-            (Some(150_000), 50_900),
-            (None, 200_901),
-            (None, 200_901),
-        ] {
-            let engine = open().expect("a store");
-            commit(&engine, length.map(|length| vec![1; length]).as_deref());
-            assert_eq!(engine.writer.dead_bytes(), dead_bytes, "after writing {length:?}");
+        let store = dir.path().join("store");
+        let open = || FjallEngine::open(&store, &Options::default()).expect("a store");
+        commit(&open(), Some(&[1; 1_000]));
+        for _ in 0..2 {
+            let mut batch = Batch::new();
+            batch.add_dead_bytes(400);
+            open().commit(batch).expect("it commits");
         }
+        assert_eq!(open().reclaimable_bytes(), 800);
+        let copy = open_copy(EngineKind::Fjall, &store, &dir.path().join("copy"));
+        assert_eq!(copy.expect("a copy").0.reclaimable_bytes(), 0);
     }
 
     #[test]
@@ -328,7 +366,7 @@ mod tests {
         let engine = open(1 << 20);
         for number in 0..=u8::MAX {
             commit(&engine, Some(&[number; 8_000]));
-            assert!(engine.writer.db.write_buffer_size() < 1 << 20, "after commit {number}");
+            assert!(engine.db.write_buffer_size() < 1 << 20, "after commit {number}");
         }
         drop(engine);
         let read = open(1 << 20).read(b"k").expect("it is read");
@@ -351,8 +389,8 @@ mod tests {
         let open = || FjallEngine::open(&dir.path().join("store"), &Options::default());
         open().expect("a new store").commit(Batch::new()).expect("it commits");
         let engine = open().expect("an intact store");
-        // Commit 3 is lost, so the mark of commit 2 is never removed.
-        engine.writer.records.insert(mark(4), []).expect("it is written");
+        *engine.commits.lock().expect("the lock is not poisoned") += 1;
+        engine.commit(Batch::new()).expect("it commits");
         drop(engine);
         assert!(open().is_err_and(|error| error.to_string().contains("commits are missing")));
     }

@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 /// The least amount that is reclaimed while the disk has space, in bytes.
-pub(super) const MIN_DEAD_BYTES: u64 = 1 << 20;
+const MIN_DEAD_BYTES: u64 = 1 << 20;
 /// A reclaim is worthwhile if it frees one byte in this many, which bounds its write amplification.
 const BYTES_PER_DEAD_BYTE: u64 = 32;
 /// The same ratio while the disk is short of space.
@@ -34,13 +34,15 @@ impl Schedule {
         Self { grew_at: now, dead_bytes: 0 }
     }
 
-    /// Returns whether a store with `table_bytes` in its tables should reclaim now. If `is_urgent`,
-    /// the dead bytes only need to have settled since the previous call.
+    /// Returns whether a store with `table_bytes` in its tables and `memtable_bytes` in its
+    /// memtable should reclaim now. If `is_urgent`, the dead bytes only need to have settled since
+    /// the previous call.
     pub(super) fn is_due(
         &mut self,
         now: Instant,
         dead_bytes: u64,
         table_bytes: u64,
+        memtable_bytes: u64,
         is_urgent: bool,
     ) -> bool {
         self.dead_bytes = self.dead_bytes.min(dead_bytes);
@@ -52,7 +54,9 @@ impl Schedule {
             return dead_bytes > table_bytes / URGENT_BYTES_PER_DEAD_BYTE;
         }
         let settling_time = MIN_SETTLING_TIME + Duration::from_secs(table_bytes / BYTES_PER_SECOND);
-        dead_bytes >= MIN_DEAD_BYTES.max(table_bytes / BYTES_PER_DEAD_BYTE)
+        // A reclaim flushes the memtable, whose data also stays in the journal. If that is more
+        // than the dead bytes, the store would grow.
+        dead_bytes >= MIN_DEAD_BYTES.max(table_bytes / BYTES_PER_DEAD_BYTE).max(memtable_bytes)
             && now >= self.grew_at + settling_time
     }
 }
@@ -73,7 +77,8 @@ mod tests {
         let mut reclaims = Vec::new();
         for second in 0..3_600 {
             dead_bytes += removed_bytes(second);
-            if schedule.is_due(began + Duration::from_secs(second), dead_bytes, STORE, is_urgent) {
+            let now = began + Duration::from_secs(second);
+            if schedule.is_due(now, dead_bytes, STORE, 0, is_urgent) {
                 reclaims.push(second);
                 dead_bytes = 0;
             }
@@ -93,6 +98,17 @@ mod tests {
     fn endless_removals_are_reclaimed_but_rarely() {
         let count = reclaims(false, |_| MIB).len();
         assert!((8..=12).contains(&count), "{count} reclaims");
+    }
+
+    #[test]
+    fn reclaim_that_would_grow_the_store_is_skipped_unless_space_is_short() {
+        let began = Instant::now();
+        let mut schedule = Schedule::new(began);
+        assert!(!schedule.is_due(began, 2 * MIB, 0, MIB, false), "not settled");
+        let later = began + MIN_SETTLING_TIME;
+        assert!(schedule.is_due(later, 2 * MIB, 0, MIB, false));
+        assert!(!schedule.is_due(later, 2 * MIB, 0, 3 * MIB, false));
+        assert!(schedule.is_due(later, 2 * MIB, 0, 3 * MIB, true));
     }
 
     #[test]

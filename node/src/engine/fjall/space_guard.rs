@@ -13,7 +13,7 @@ use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
 
-use crate::engine::{EngineError, dir};
+use crate::engine::dir;
 
 /// Number of bytes that a compaction writes between two checks of the free space.
 const MEASURE_EVERY_BYTES: usize = 256 << 10;
@@ -44,7 +44,7 @@ impl SpaceGuard {
     }
 
     /// Returns whether a compaction may go on writing.
-    pub(super) fn has_room(&self) -> Result<bool, EngineError> {
+    pub(super) fn has_room(&self) -> io::Result<bool> {
         Ok(!self.is_closed() && dir::space(&self.store)?.free_bytes >= self.min_free_bytes)
     }
 
@@ -72,7 +72,7 @@ impl Factory for SpaceGuard {
 impl CompactionFilter for SpaceGuard {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> CompactionFilterResult {
         if self.allowance == 0 {
-            if !self.has_room().map_err(io::Error::other)? {
+            if !self.has_room()? {
                 return Err(io::Error::from(io::ErrorKind::StorageFull).into());
             }
             self.allowance = MEASURE_EVERY_BYTES;

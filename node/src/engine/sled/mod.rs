@@ -112,7 +112,7 @@ impl Engine for SledEngine {
     }
 
     fn space(&self) -> Result<DiskSpace, EngineError> {
-        dir::space(&self.path)
+        Ok(dir::space(&self.path)?)
     }
 
     /// One segment, to which sled moves the live pages of a fragmented one. sled has no call that
