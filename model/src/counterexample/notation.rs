@@ -115,7 +115,7 @@ mod tests {
             ("aa4cb8000000000000000000021, a36ee8000000000000000000000", "c2.1, 1h"),
             ("PutOk r1@i11 for n2", "PutOk for n2"),
             ("Handoff b/k #27247b35, and a12.", "Handoff b/k, and c1.2."),
-            ("SyncPage p0 n=1 for i22, all", "SyncPage p0 n=1 for n2', all"),
+            ("SyncPage q0 n=1 for i22, all", "SyncPage q0 n=1 for n2', all"),
             ("{seen []} damaged, found in v1.1", "{} [], marked as corrupt in v1.1"),
             ("if a node (add) does not own it.", "if a node (add) does not own it."),
         ] {
