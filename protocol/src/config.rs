@@ -48,7 +48,7 @@ pub struct Config {
     /// correctness must not depend on the choice.
     pub first_source: usize,
     /// Initial timeout of catch-up's pages, of offers and of a barrier's batch, in milliseconds.
-    pub catch_up_retry_ms: u32,
+    pub transfer_timeout_ms: u32,
     /// Rate limit for each of catch-up and hinted handoff, in bytes per second.
     pub move_bytes_per_s: u32,
     /// Pause between batches of anti-entropy exchanges, and between the pages of one exchange, in
@@ -151,7 +151,7 @@ impl Config {
             page_bytes: 256 << 10,
             catch_up_parallel: 8,
             first_source: 0,
-            catch_up_retry_ms: 500,
+            transfer_timeout_ms: 500,
             move_bytes_per_s: 64 << 20,
             anti_entropy_every_ms: 5,
             anti_entropy_batch: 64,

@@ -265,7 +265,7 @@ impl Window {
             self.pending.values_mut().for_each(|version| version.is_timed = true);
         }
         let measured = env.latency(peer, Access::Write) * TIMEOUT_ROUND_TRIPS;
-        let timeout = measured.max(Duration::from_millis(env.config.catch_up_retry_ms.into()));
+        let timeout = measured.max(Duration::from_millis(env.config.transfer_timeout_ms.into()));
         env.set_timer(Timer::Transfer(peer), self.backoff.stretch(timeout.as_millis() as u32));
     }
 }

@@ -142,7 +142,7 @@ fn nearest_source_is_kept_after_one_timeout_and_replaced_after_two() {
         run.make_n2_nearest();
         run.cluster.set_silent(NodeId(2), true);
         run.begin_join();
-        assert_eq!(run.run_for(u64::from(config().catch_up_retry_ms) / 2), None);
+        assert_eq!(run.run_for(u64::from(config().transfer_timeout_ms) / 2), None);
         if timeouts == 1 {
             run.cluster.set_silent(NodeId(2), false);
             run.step(NodeId(2), Input::View(run.cluster.view.clone()));
@@ -178,7 +178,7 @@ fn dead_source_costs_only_one_timeout() {
     let mut run = Run::new(config(), 1_000, 10);
     run.cluster.set_silent(NodeId(2), true);
     let took_ms = run.join();
-    let retry_ms = u64::from(config().catch_up_retry_ms);
+    let retry_ms = u64::from(config().transfer_timeout_ms);
     let max_ms = all_alive_ms + 3 * retry_ms / 2;
     assert!(took_ms <= max_ms, "{took_ms} ms, and {all_alive_ms} ms with all sources");
     assert!(run.requested(2) <= PARTITIONS as usize, "{:?}", run.requested);

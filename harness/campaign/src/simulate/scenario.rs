@@ -271,7 +271,7 @@ impl Scenario {
         core.tree_depth =
             cluster.tree_depth.map_or(core.tree_depth, |depth| depth.min(MAX_TREE_DEPTH));
         if let Some(ms) = cluster.retry_ms {
-            (core.repair_retry_ms, core.catch_up_retry_ms, core.reap_retry_ms) = (ms, ms, ms);
+            (core.repair_retry_ms, core.transfer_timeout_ms, core.reap_retry_ms) = (ms, ms, ms);
         }
         if cluster.abandons_reaps {
             (core.reap_waits, core.reap_retry_ms) = (0, 1);

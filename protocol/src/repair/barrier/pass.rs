@@ -117,7 +117,7 @@ impl Pass {
         }
         if !self.awaited.is_empty() {
             let factor = 1 << self.timeouts.min(env.config.retransmit_doublings);
-            env.set_timer(Timer::Barrier, env.config.catch_up_retry_ms.saturating_mul(factor));
+            env.set_timer(Timer::Barrier, env.config.transfer_timeout_ms.saturating_mul(factor));
         }
         self.maybe_end_batch(env);
     }
