@@ -51,11 +51,9 @@ pub enum MemberInput {
     },
     /// Stages a change, which then spreads by gossip.
     Stage(Staged),
-    /// Sets [`MemberConfig::joins`], for a driver that first checks whether the node may join.
-    /// A `Replace` is not remembered: it is staged now if the old member is dead, and otherwise
-    /// ignored.
-    ///
-    /// [`MemberConfig::joins`]: crate::membership::MemberConfig::joins
+    /// Lets this node join, once the driver has checked the disks (I8). The node stages a `Join`
+    /// whenever its view does not list it. A `Replace` is not remembered: it is staged now if the
+    /// old member is dead, and otherwise ignored.
     Join(Command),
     /// This node id was found at a seed address.
     Seed(NodeId),

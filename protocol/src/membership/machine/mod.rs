@@ -41,7 +41,7 @@ use crate::{
     rules::{Mutant, Rules},
 };
 
-/// The settings of a node's membership. Only `joins` may change while the node runs.
+/// The settings of a node's membership. They do not change while the node runs.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct MemberConfig {
     /// The number of shards of the node.
@@ -58,9 +58,6 @@ pub struct MemberConfig {
     pub address: Arc<str>,
     /// The incarnation of this process.
     pub run: Run,
-    /// The command that makes the node a member. The node stages it automatically when it receives
-    /// a view that does not list it.
-    pub joins: Option<Command>,
     /// The wire versions that the node supports (U1).
     pub formats: Formats,
     /// The protocol rules in force; a mutant disables one.
@@ -105,6 +102,9 @@ pub struct Membership {
     has_bumped: bool,
     /// Whether any view that the node adopted has listed it. If so, its id must not join again.
     was_member: bool,
+    /// The command that makes the node a member. The node stages it automatically when it receives
+    /// a view that does not list it.
+    joins: Option<Command>,
     clocks: Clocks,
 }
 
@@ -132,7 +132,6 @@ impl MemberConfig {
             name: name.into(),
             address: address.into(),
             run: Run::UNKNOWN,
-            joins: None,
             formats: Formats::SUPPORTED,
             rules: Rules::sound(),
         }
@@ -169,6 +168,7 @@ impl Membership {
             bump_requested_for: None,
             has_bumped: false,
             was_member: false,
+            joins: None,
             clocks: Clocks::default(),
         }
     }
@@ -197,7 +197,7 @@ impl Membership {
             }
             MemberInput::Join(Command::Replace { old, new }) => self.replace_if_dead(old, new),
             MemberInput::Join(command) => {
-                Arc::make_mut(&mut self.config).joins = Some(command);
+                self.joins = Some(command);
                 self.stage_own_join();
             }
             MemberInput::Seed(node) => self.add_seed(node, effects),

@@ -50,12 +50,12 @@ impl Membership {
         self.staged = staged;
     }
 
-    /// Stages this node's join, if it is configured to join and has never been a member.
+    /// Stages this node's join, if it is to join and has never been a member.
     ///
     /// An existing member with the same name is assumed to have lost its disk.
     pub(super) fn stage_own_join(&mut self) {
         let Some(view) = self.view.clone().filter(|_| !self.was_member) else { return };
-        let Some(command) = self.config.joins.clone() else { return };
+        let Some(command) = self.joins.clone() else { return };
         let Command::Join(new) = &command else {
             return self.stage_own(command, &view);
         };
