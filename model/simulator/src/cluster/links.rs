@@ -178,6 +178,7 @@ impl Cluster {
             wire.queued_until_us = wire.queued_until_us.max(now) + transfer_us;
             wire.last_arrival_us = wire.last_arrival_us.max(wire.queued_until_us + delay_us);
             delay_us = wire.last_arrival_us - now;
+            self.transfers.longest_queue_us = self.transfers.longest_queue_us.max(delay_us);
         }
         delay_us += jammed_us;
         if rng.below(1_000_000) < network.late_ppm {

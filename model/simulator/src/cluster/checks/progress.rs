@@ -34,7 +34,7 @@ const BACKLOG_GROWTH: usize = 3;
 const PATIENCE_US: u64 = 200_000_000;
 /// The smallest backlog of hints whose disk reads are checked.
 const MIN_WAITING_HINTS: usize = 50;
-/// The time in which the live nodes count their hints, and notice that an owner is silent.
+/// The time in which the live nodes count their hints, after their offers have timed out.
 const SETTLE_US: u64 = 3_000_000;
 /// The number of handoff intervals for which disk reads are counted.
 const IDLE_INTERVALS: u64 = 4;
@@ -125,7 +125,9 @@ impl Cluster {
             return Ok(());
         }
         let interval_us = u64::from(self.settings.core.handoff_every_ms) * 1_000;
-        self.run_without_clients(self.now_us + SETTLE_US);
+        let core = &self.settings.core;
+        let timeout_us = (u64::from(core.transfer_timeout_ms) * 1_000) << core.retransmit_doublings;
+        self.run_without_clients(self.now_us + timeout_us + SETTLE_US);
         self.transfers.handoff_reads = 0;
         self.run_without_clients(self.now_us + IDLE_INTERVALS * interval_us);
         if let Some(violation) = self.violation.take() {

@@ -28,6 +28,9 @@ const FIRST_ID: u128 = 1 << 126;
 const VALUE_BYTES: usize = 1 << 10;
 /// The age from which a value's copies count. Until then, they may race with its replication.
 const COLD_AFTER_US: u64 = 1_000_000;
+/// On a congested network, that age grows by the longest queueing delay of this many hops: the
+/// forwarded request, its replication, a digest and the copy.
+const RACING_HOPS: u64 = 4;
 /// The copies that may be delivered per needed one. With so few partitions, a hint holder and
 /// anti-entropy often send the same page at once; `tests/transfers.rs` has tighter limits.
 const MAX_COPIES: u64 = 2;
@@ -50,11 +53,21 @@ pub(crate) struct Transfers {
     view: Option<ViewId>,
     /// The views, crashes, pauses, slow fsyncs and link faults. Other faults are in `Counts`.
     pub(crate) faults: u64,
+    /// The longest time that a message has waited for a link's bandwidth.
+    pub(crate) longest_queue_us: u64,
     /// The disk reads on the timers of hinted handoff.
     pub(crate) handoff_reads: u64,
 }
 
 impl Transfers {
+    /// Returns the id of the object's value, if that is a cold value and old enough to count.
+    fn cold_id(&self, object: &Object, now_us: u64) -> Option<PutId> {
+        let [(_, Entry::Value(value))] = object.entries() else { return None };
+        let written_us = (value.put_id.0 ^ FIRST_ID) >> 64;
+        let min_age_us = COLD_AFTER_US + RACING_HOPS * self.longest_queue_us;
+        (written_us + u128::from(min_age_us) <= now_us.into()).then_some(value.put_id)
+    }
+
     pub(crate) fn note_view(&mut self, view: ViewId) {
         if self.view < Some(view) {
             self.faults += u64::from(self.view.replace(view).is_some());
@@ -100,7 +113,8 @@ impl Cluster {
         }
         let transfers = &mut self.transfers;
         let before = transfers.delivered;
-        for id in objects.into_iter().filter_map(|object| cold_id(object, self.now_us)) {
+        for object in objects {
+            let Some(id) = transfers.cold_id(object, self.now_us) else { continue };
             transfers.delivered += 1;
             if path == ReplicationPath::HandedOff && !transfers.handed_off.insert((from, to, id)) {
                 transfers.repeated += 1;
@@ -112,7 +126,8 @@ impl Cluster {
     /// Counts the cold values that were new to a host in its last step.
     pub(crate) fn count_needed_copies(&mut self, host: usize) {
         let new = self.hosts[host].disk.written().filter(|(_, old, _)| object_of(old).is_none());
-        let needed = new.filter_map(|(_, _, stored)| cold_id(object_of(stored)?, self.now_us));
+        let needed = new
+            .filter_map(|(_, _, stored)| self.transfers.cold_id(object_of(stored)?, self.now_us));
         self.transfers.needed += needed.count() as u64;
     }
 
@@ -134,11 +149,4 @@ impl Cluster {
         let why = format!("{what}; {needed} were needed, and {faults} faults excuse {excused}");
         Err(Violation { property: Property::TransfersAreLean, about: None, why })
     }
-}
-
-/// Returns the id of the object's value, if that is a cold value and old enough to count.
-fn cold_id(object: &Object, now_us: u64) -> Option<PutId> {
-    let [(_, Entry::Value(value))] = object.entries() else { return None };
-    let written_us = (value.put_id.0 ^ FIRST_ID) >> 64;
-    (written_us + u128::from(COLD_AFTER_US) <= now_us.into()).then_some(value.put_id)
 }
