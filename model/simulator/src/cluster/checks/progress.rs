@@ -127,15 +127,19 @@ impl Cluster {
         let interval_us = u64::from(self.settings.core.handoff_every_ms) * 1_000;
         let core = &self.settings.core;
         let timeout_us = (u64::from(core.transfer_timeout_ms) * 1_000) << core.retransmit_doublings;
-        self.run_without_clients(self.now_us + timeout_us + SETTLE_US);
+        self.run_without_clients(self.now_us + timeout_us);
+        self.transfers.writing_steps = 0;
+        self.run_without_clients(self.now_us + SETTLE_US);
         self.transfers.handoff_reads = 0;
         self.run_without_clients(self.now_us + IDLE_INTERVALS * interval_us);
         if let Some(violation) = self.violation.take() {
             return Err(violation);
         }
         let reads = self.transfers.handoff_reads;
-        // A new view changes the targets of all hints.
-        if reads < hints as u64 || self.newest_view().is_none_or(|new| new.id() != view.id()) {
+        // A new view changes the targets of all hints, and a write that was still queued on a slow
+        // link may be a hint for a live owner.
+        let is_new_view = self.newest_view().is_none_or(|new| new.id() != view.id());
+        if reads < hints as u64 || is_new_view || self.transfers.writing_steps > 0 {
             return Ok(());
         }
         let why = format!("{hints} hints cost {reads} reads in {IDLE_INTERVALS} handoff intervals");

@@ -57,6 +57,8 @@ pub(crate) struct Transfers {
     pub(crate) longest_queue_us: u64,
     /// The disk reads on the timers of hinted handoff.
     pub(crate) handoff_reads: u64,
+    /// The steps that wrote a record.
+    pub(crate) writing_steps: u64,
 }
 
 impl Transfers {
