@@ -144,13 +144,17 @@ fn row_seen(
     // Compare epochs, because a view bump does not require catching up again.
     let caught_up = row.caught_up.map(ViewId::epoch);
     let has_caught_up = view.is_some_and(|view| caught_up >= Some(view.id().epoch()));
+    // The gossiped status only advances, so it outlasts a leave that was withdrawn.
+    let stays =
+        view.is_some_and(|view| view.next().unwrap_or(view.layout()).member(row.node).is_some());
+    let status = if stays && row.status == Status::Leaving { Status::Up } else { row.status };
     MemberStatus {
         node: row.node.0,
         name: row.label.name.to_string(),
         address: row.label.address.to_string(),
         zone: listed.map(|member| member.zone.to_string()),
         weight: listed.map(|member| member.weight),
-        status: row.status.to_string(),
+        status: status.to_string(),
         view: row.view.map(|view| view.to_string()),
         must_catch_up,
         has_caught_up: must_catch_up && has_caught_up,
@@ -237,6 +241,19 @@ mod tests {
             row.view = Some(theirs.id());
             assert_eq!(is_behind(Some(&view), [&row].into_iter()), expected, "{}", theirs.id());
         }
+    }
+
+    #[test]
+    fn member_whose_leave_was_withdrawn_is_up() {
+        let partitions = Partitions::new(8).expect("a power of two");
+        let layout = Layout::form((1..=4).map(member), partitions, Bucket::built_in());
+        let view = View::new(Arc::new(layout.expect("a layout")));
+        let left = view.layout().step(&[Command::Leave(NodeId(4))], false).expect("it may leave");
+        let joint = view.joint(1, Arc::new(left), Change::default(), Reaped::default());
+        let mut row = Row::new(NodeId(4), "n".into(), "127.0.0.1:1".into());
+        row.status = Status::Leaving;
+        assert_eq!(row_seen(&row, Some(&joint), &[], &[]).status, "leaving");
+        assert_eq!(row_seen(&row, Some(&view), &[], &[]).status, "up");
     }
 
     #[test]
