@@ -196,7 +196,9 @@ fn stage(
 /// Whether no change is in progress, and the layout reflects `command` or lacks its member.
 fn is_fulfilled(view: &View, command: &Command) -> bool {
     let layout = view.layout();
-    view.next().is_none()
+    // The next change may be under way, and the one after it may remove the new member again.
+    let is_join = matches!(command, Command::Join(_));
+    (view.next().is_none() || is_join)
         && match command {
             Command::Join(member) => layout.member(member.id).is_some(),
             Command::Leave(node) | Command::Remove(node) => layout.member(*node).is_none(),
