@@ -308,7 +308,7 @@ mutants! {
     UnfencedSync = "unfenced-sync" of "L3",
     /// Catch-up pages omit tombstones.
     PageSkipsTombstones = "page-skips-tombstones" of "L3",
-    /// A catch-up page counts although it omits objects that were lost in a crash since its request.
+    /// A catch-up page counts although it omits objects that a crash lost after its request.
     PageOutlivesRestart = "page-outlives-restart" of "L3",
     /// A source treats the end of the requester's digests as the end of the partition.
     PageEndsWithDigests = "page-ends-with-digests" of "L3",

@@ -86,8 +86,8 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
 ];
 
 /// The constants that no size is compared with, by prefix: lengths in encodings, the effort of the
-/// layout search, read-ahead, sampling, a bound that only a faulty peer exceeds, and a priority that
-/// only real nodes heed.
+/// layout search, read-ahead, sampling, a bound that only a faulty peer exceeds, and a priority
+/// that only real nodes heed.
 const NO_THRESHOLDS: [&str; 13] = [
     "size::FIXED",
     "context::CHECKSUM_BYTES",

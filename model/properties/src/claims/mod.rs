@@ -64,7 +64,7 @@ pub fn handoff_targets(
 }
 
 /// Checks a shard's count of its hints against its storage, unless it is still counting (rule H2).
-/// If a record `may_be_corrupted`, the count may be too high, because that record's targets are lost.
+/// If a record `may_be_corrupted`, the count may be too high, because its targets are lost.
 ///
 /// # Errors
 /// Returns a violation if the count is wrong.

@@ -71,8 +71,8 @@ impl Pass {
     }
 
     /// Handles the timer: runs the next batch, beginning with the tasks that got no response. A
-    /// pending offer is retransmitted by its window. Replacing it by a newer version could keep a hot
-    /// key from ever arriving.
+    /// pending offer is retransmitted by its window. Replacing it by a newer version could keep a
+    /// hot key from ever arriving.
     pub(crate) fn run_batch<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
@@ -166,7 +166,7 @@ impl Pass {
         self.maybe_end_batch(env);
     }
 
-    /// Handles the acknowledgement of an offer. It counts even if the record has been written since.
+    /// Handles an offer's acknowledgement. It counts even if the record has been written since.
     pub(crate) fn acknowledged<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
@@ -217,7 +217,7 @@ impl Pass {
         }
     }
 
-    /// Returns the version to offer, unless the record has been handed off or reaped since the scan.
+    /// Returns the version to offer, unless the record was handed off or reaped after the scan.
     fn push<S: Storage>(
         &mut self,
         env: &mut Env<'_, S>,
