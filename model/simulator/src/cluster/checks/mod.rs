@@ -96,6 +96,10 @@ impl Cluster {
     /// Records that the cluster is quiet, which resets the count of lost disks, and checks
     /// convergence and its cost.
     pub fn note_quiet(&mut self) {
+        // The final reads must not wait behind the redundant pages that a slow link still queues.
+        if !self.may_adversary_resume {
+            self.set_network(crate::Network { bytes_per_s: None, ..self.settings.network });
+        }
         // Ignore the disks of nodes that have left.
         let disks = Disks { hosts: &self.hosts, must_run: true };
         let checked = self.ledger.quiet(&disks);
