@@ -1,8 +1,13 @@
 //! Serde helpers for single fields, for use in `#[serde(with)]` and `#[serde(deserialize_with)]`.
 
-use alloc::{sync::Arc, vec::Vec};
+use alloc::sync::Arc;
+use core::{fmt, marker::PhantomData};
 
-use serde::{Deserialize, Deserializer, de::Error};
+use serde::{
+    Deserialize, Deserializer,
+    de::{Error, SeqAccess, Visitor},
+};
+use smallvec::SmallVec;
 
 /// Fixed-width little-endian integers, for random ids and hashes: their varints would be longer.
 pub(crate) use postcard::fixint::le as fixed;
@@ -20,6 +25,45 @@ pub(crate) mod bytes {
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<[u8]>, D::Error> {
         <&[u8]>::deserialize(from).map(Arc::from)
     }
+}
+
+/// Sorted, distinct add_ids as one byte string, 16 little-endian bytes each. A cart has thousands.
+pub(crate) mod add_ids {
+    use alloc::{sync::Arc, vec::Vec};
+
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    use crate::id::AddId;
+
+    pub(crate) fn serialize<S: Serializer>(
+        ids: &[AddId],
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let bytes: Vec<[u8; 16]> = ids.iter().map(|id| id.0.to_le_bytes()).collect();
+        serializer.serialize_bytes(bytes.as_flattened())
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Arc<[AddId]>, D::Error> {
+        let (ids, []) = <&[u8]>::deserialize(from)?.as_chunks() else {
+            return Err(Error::custom("the cancelled add_ids are not 16 bytes each"));
+        };
+        let ids = super::shared(ids.iter().map(|id| AddId(u128::from_le_bytes(*id))));
+        super::check_ascending(ids, "the cancelled add_ids", |id| id)
+    }
+}
+
+/// Moves items into a shared slice with one allocation, or with none if there are no items.
+pub(crate) fn shared<T>(
+    items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>,
+) -> Arc<[T]> {
+    let mut items = items.into_iter();
+    if items.len() == 0 {
+        return Arc::default();
+    }
+    // `Arc` collects without an intermediate vector only from the standard library's iterators.
+    (0..items.len()).map(|_| items.next().expect("the length is exact")).collect()
 }
 
 /// Deserializes a string with one allocation. Serde's default for `Arc<str>` makes two.
@@ -41,10 +85,37 @@ pub(crate) fn ascending_by<'de, D: Deserializer<'de>, T: Deserialize<'de>, K: Or
     what: &str,
     key: impl Fn(&T) -> &K,
 ) -> Result<Arc<[T]>, D::Error> {
-    let items = Vec::<T>::deserialize(from)?;
+    check_ascending(from.deserialize_seq(SharedSlice(PhantomData))?, what, key)
+}
+
+fn check_ascending<T, K: Ord, E: Error>(
+    items: Arc<[T]>,
+    what: &str,
+    key: impl Fn(&T) -> &K,
+) -> Result<Arc<[T]>, E> {
     if items.is_sorted_by(|a, b| key(a) < key(b)) {
-        Ok(items.into())
+        Ok(items)
     } else {
         Err(Error::custom(format_args!("{what} are not in ascending order")))
+    }
+}
+
+/// Deserializes a short list with one allocation. Serde's default for `Arc<[T]>` makes two.
+struct SharedSlice<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for SharedSlice<T> {
+    type Value = Arc<[T]>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Arc<[T]>, A::Error> {
+        // The length is untrusted.
+        let mut items = SmallVec::<[T; 4]>::with_capacity(list.size_hint().unwrap_or(0).min(1024));
+        while let Some(item) = list.next_element()? {
+            items.push(item);
+        }
+        Ok(shared(items))
     }
 }

@@ -6,9 +6,10 @@
 
 use alloc::{sync::Arc, vec::Vec};
 
-pub use crate::layout::view_id::{Epoch, ViewBump, ViewId};
 use serde::{Deserialize, Deserializer, Serialize};
+use smallvec::SmallVec;
 
+pub use crate::layout::view_id::{Epoch, ViewBump, ViewId};
 use crate::{
     bucket::{Bucket, BucketName},
     format::Formats,
@@ -300,7 +301,7 @@ impl View {
 
     /// The number of distinct zones that the nodes span.
     pub fn zones(&self, nodes: impl Iterator<Item = NodeId>) -> usize {
-        let mut zones: Vec<&Zone> = nodes.filter_map(|node| self.zone(node)).collect();
+        let mut zones: SmallVec<[&Zone; 8]> = nodes.filter_map(|node| self.zone(node)).collect();
         zones.sort_unstable();
         zones.dedup();
         zones.len()

@@ -29,9 +29,10 @@ pub struct CorruptContext;
 impl Binding {
     /// Computes the binding for a key in a cluster.
     pub fn new(cluster: ClusterId, key: &Key) -> Self {
-        let cluster = cluster.0.to_le_bytes();
-        let hash = key.hash128().to_le_bytes();
-        Self(xxh3_64(&[&cluster[..], &hash].concat()))
+        let mut bytes = [0; 24];
+        bytes[..8].copy_from_slice(&cluster.0.to_le_bytes());
+        bytes[8..].copy_from_slice(&key.hash128().to_le_bytes());
+        Self(xxh3_64(&bytes))
     }
 }
 

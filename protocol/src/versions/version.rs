@@ -4,6 +4,7 @@ use alloc::{sync::Arc, vec::Vec};
 use core::{cmp::Ordering, fmt};
 
 use serde::{Deserialize, Deserializer, Serialize, de::Error};
+use smallvec::SmallVec;
 
 use crate::{id::Incarnation, serde_fields::ascending_by};
 
@@ -79,10 +80,10 @@ impl VersionVector {
         if self.includes(other) {
             return self.clone();
         }
-        if self.is_empty() {
+        if other.includes(self) {
             return other.clone();
         }
-        let mut joined = Vec::with_capacity(self.len() + other.len());
+        let mut joined: SmallVec<[Dot; 8]> = SmallVec::with_capacity(self.len() + other.len());
         let mut left = &self.0[..];
         let mut right = &other.0[..];
         while let ([a, left_rest @ ..], [b, right_rest @ ..]) = (left, right) {
@@ -97,27 +98,18 @@ impl VersionVector {
         }
         joined.extend_from_slice(left);
         joined.extend_from_slice(right);
-        Self(joined.into())
+        Self(joined[..].into())
     }
 
     /// Returns a copy that also covers `dot`.
     #[must_use]
     pub fn with(&self, dot: Dot) -> Self {
-        match self.0.binary_search_by_key(&dot.actor, |covered| covered.actor) {
-            Ok(at) if self.0[at].counter >= dot.counter => self.clone(),
-            Ok(at) => {
-                let mut dots = self.0.to_vec();
-                dots[at] = dot;
-                Self(dots.into())
-            }
-            Err(at) => {
-                let mut dots = Vec::with_capacity(self.len() + 1);
-                dots.extend_from_slice(&self.0[..at]);
-                dots.push(dot);
-                dots.extend_from_slice(&self.0[at..]);
-                Self(dots.into())
-            }
-        }
+        let (at, after) = match self.0.binary_search_by_key(&dot.actor, |covered| covered.actor) {
+            Ok(at) if self.0[at].counter >= dot.counter => return self.clone(),
+            Ok(at) => (at, at + 1),
+            Err(at) => (at, at),
+        };
+        Self(self.0[..at].iter().chain([&dot]).chain(&self.0[after..]).copied().collect())
     }
 }
 
