@@ -109,7 +109,7 @@ pub struct Config {
     /// the response. Above half the budget, requests that have already replied are ended early,
     /// oldest first. At the full budget, new requests are refused as overloaded.
     pub max_object_bytes: usize,
-    /// Size in bytes from which an object is *large* and is replicated as a delta.
+    /// Size in bytes from which an object is *large*: reads, and writes of a register, use deltas.
     pub large_object_bytes: usize,
     /// Minimum expected throughput for reading, sending and storing objects, in bytes per second.
     /// It extends `fallback_after_ms` in proportion to the object's size.

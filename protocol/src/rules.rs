@@ -379,6 +379,15 @@ mutants! {
     OldIdsAccepted = "old-ids-accepted" of "E1",
     /// A put keeps the receiving node's wall clock as its timestamp, however wrong it is.
     OwnClockStamps = "own-clock-stamps" of "E1",
+    /// A replica merges a cart's change although its vector clock does not include the base.
+    ChangeIgnoresGaps = "change-ignores-gaps" of "V3",
+    /// The base of a change with several additions omits other actors, and so an addition that the
+    /// coordinator already had.
+    ChangeOmitsKnownAddition = "change-omits-known-addition" of "V3",
+    /// A cart's change omits the add_ids that its request cancels.
+    ChangeOmitsCancellations = "change-omits-cancellations" of "V3",
+    /// A removal takes no dot, so later changes are merged by a replica that has missed it.
+    RemovalTakesNoDot = "removal-takes-no-dot" of "V3",
     /// A command of a newer wire version is proposed although a node is not known to support it.
     UpgradeSkipsCheck = "upgrade-skips-check" of "U1",
     /// A peer's wire version outlives its connection, although the peer may have been rolled back.

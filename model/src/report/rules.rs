@@ -25,7 +25,7 @@ pub const RULES: &[Rule] = &[
     rule("P2", "a key's placement depends only on the view"),
     rule("V1", "a dot is never reused"),
     rule("V2", "a vector clock has no gaps"),
-    rule("V3", "the whole merged object is replicated"),
+    rule("V3", "a write is merged only with everything that its coordinator had seen"),
     rule("V4", "an operation removes only what it names or its context covers"),
     rule("V5", "remote data enters a replica only by merging"),
     rule("V6", "vector-clock entries are pruned only in a reap round"),

@@ -86,6 +86,9 @@ fn delta_size_hint(body: &DeltaBody) -> usize {
         DeltaBody::Put { key, delta, .. } | DeltaBody::Repair { key, delta } => {
             key.name.len() + of(delta)
         }
+        DeltaBody::Change { key, change, .. } => {
+            key.name.len() + 20 * change.base.len() + change.written.size_hint()
+        }
         DeltaBody::PutLacks { .. } => 0,
     }
 }

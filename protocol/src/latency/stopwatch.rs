@@ -6,7 +6,7 @@ use core::time::Duration;
 use super::{Access, Latency, Samples};
 use crate::{
     id::{NodeId, RequestId},
-    message::{Body, Message},
+    message::{Body, DeltaBody, Message},
     step::Input,
 };
 
@@ -17,7 +17,7 @@ const LOST_AFTER: Duration = Duration::from_secs(1);
 ///
 /// A driver keeps one next to each replica, and passes times since any fixed instant. A response
 /// counts even if its request has timed out or ended, or else a timer that is too short would never
-/// grow. Deltas are not timed, because timers allow for the size of large objects separately.
+/// grow. The deltas of large objects are not timed, because timers allow for size separately.
 #[derive(Clone, Debug, Default)]
 pub struct Stopwatch {
     peers: BTreeMap<NodeId, Peer>,
@@ -46,7 +46,12 @@ impl Stopwatch {
 
     /// Observes a message that the replica sends.
     pub fn sent(&mut self, to: NodeId, message: &Message, now: Duration) {
-        let (Body::Get { request, .. } | Body::Put { request, .. }) = message.body else { return };
+        let (Body::Get { request, .. }
+        | Body::Put { request, .. }
+        | Body::Delta(DeltaBody::Change { request, .. })) = message.body
+        else {
+            return;
+        };
         let Some(peer) = self.peers.get_mut(&to) else { return };
         let timed = &mut peer.timed[access(message) as usize];
         if timed.is_none_or(|(_, sent)| now >= sent + LOST_AFTER) {
@@ -57,14 +62,18 @@ impl Stopwatch {
     /// Observes a message for the replica, and returns the input to pass first if an estimate has
     /// changed.
     pub fn received(&mut self, from: NodeId, message: &Message, now: Duration) -> Option<Input> {
-        let (Body::GetOk { request, .. } | Body::PutOk { request, .. }) = message.body else {
+        let (Body::GetOk { request, .. }
+        | Body::PutOk { request, .. }
+        | Body::Delta(DeltaBody::PutLacks { request, .. })) = message.body
+        else {
             return None;
         };
         let peer = self.peers.get_mut(&from)?;
         let access = access(message) as usize;
         let (_, sent) = peer.timed[access].take_if(|(timed, _)| *timed == request)?;
         let took = now.saturating_sub(sent);
-        if took < LOST_AFTER {
+        // A request for the whole object has waited for no fsync. That object is timed instead.
+        if took < LOST_AFTER && !matches!(message.body, Body::Delta(_)) {
             peer.samples[access].record(took);
             // Reads avoid a peer that seems distant, so let its writes correct that.
             peer.samples[Access::Read as usize].record_if_shorter(took);

@@ -8,7 +8,7 @@ use crate::{
     versions::{
         delta::Delta,
         object::{Digest, Object},
-        version::Dot,
+        version::{Dot, VersionVector},
     },
 };
 
@@ -19,6 +19,9 @@ pub struct Carried<'a> {
     pub object: &'a Object,
     /// The sorted dots of the live entries that a delta omits because the receiver has seen them.
     pub omitted: &'a [Dot],
+    /// The base of a cart's change. Then `object` has only the write's last dot, its new entries
+    /// and the request's cancellations, and says nothing about the entries that the base covers.
+    pub base: Option<&'a VersionVector>,
 }
 
 /// What a message requests or claims about the records of its partition.
@@ -77,6 +80,10 @@ impl Message {
             Body::Delta(DeltaBody::Put { request, slot, key, delta, .. }) => {
                 Content::Write { request: *request, slot: *slot, key, carried: delta.into() }
             }
+            Body::Delta(DeltaBody::Change { request, slot, key, change }) => {
+                let carried = Carried { base: Some(&change.base), ..(&change.written).into() };
+                Content::Write { request: *request, slot: *slot, key, carried }
+            }
             Body::PutOk { request, slot, .. } => {
                 Content::WriteHeld { request: *request, slot: *slot }
             }
@@ -117,12 +124,12 @@ impl Message {
 
 impl<'a> From<&'a Object> for Carried<'a> {
     fn from(object: &'a Object) -> Self {
-        Self { object, omitted: &[] }
+        Self { object, omitted: &[], base: None }
     }
 }
 
 impl<'a> From<&'a Delta> for Carried<'a> {
     fn from(delta: &'a Delta) -> Self {
-        Self { object: &delta.object, omitted: &delta.known }
+        Self { object: &delta.object, omitted: &delta.known, base: None }
     }
 }

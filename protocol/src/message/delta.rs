@@ -1,5 +1,5 @@
-//! Delta messages for large objects, which carry only the entries that the receiver has not seen.
-//! Traces print them as `GetUnseen`, `PutUnseen` and so on.
+//! Delta messages, which carry only part of an object: a cart's change (`PutChange`), or the entries
+//! of a large object that the receiver has not seen (`GetUnseen`, `PutUnseen` and so on).
 
 use core::fmt;
 
@@ -9,29 +9,33 @@ use super::{Body, Priority};
 use crate::{
     id::{NodeId, RequestId},
     key::Key,
-    versions::{delta::Delta, version::VersionVector},
+    versions::{change::Change, delta::Delta, version::VersionVector},
 };
 
-/// The bodies of messages about large objects. Each has a counterpart in [`Body`] that carries the
-/// whole object.
+/// The bodies of delta messages. Each has a counterpart in [`Body`] that carries the whole object.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) enum DeltaBody {
     /// Requests the entries of `key` that `seen` does not cover.
     Get { request: RequestId, key: Key, seen: VersionVector },
     /// The replica's object, as a delta against the request's version vector.
     GetOk { request: RequestId, delta: Delta },
-    /// Replicates a write as a delta, to fill the slot of the owner `slot`.
+    /// Replicates a write of a large register as a delta, to fill the slot of the owner `slot`.
     Put { request: RequestId, slot: NodeId, key: Key, delta: Delta },
-    /// Requests the whole object, because the sender lacks the delta's base.
+    /// Requests the whole object, because the sender lacks the base of a delta or change.
     PutLacks { request: RequestId, slot: NodeId },
     /// Read repair with a delta against the stale replica's version vector. There is no response.
     Repair { key: Key, delta: Delta },
+    /// Replicates a write of a cart as its change, to fill the slot of the owner `slot`.
+    Change { request: RequestId, slot: NodeId, key: Key, change: Change },
 }
 
 impl DeltaBody {
     pub(super) fn key(&self) -> Option<&Key> {
         match self {
-            Self::Get { key, .. } | Self::Put { key, .. } | Self::Repair { key, .. } => Some(key),
+            Self::Get { key, .. }
+            | Self::Put { key, .. }
+            | Self::Change { key, .. }
+            | Self::Repair { key, .. } => Some(key),
             Self::GetOk { .. } | Self::PutLacks { .. } => None,
         }
     }
@@ -39,22 +43,28 @@ impl DeltaBody {
     pub(super) fn is_response(&self) -> bool {
         match self {
             Self::GetOk { .. } | Self::PutLacks { .. } => true,
-            Self::Get { .. } | Self::Put { .. } | Self::Repair { .. } => false,
+            Self::Get { .. } | Self::Put { .. } | Self::Change { .. } | Self::Repair { .. } => {
+                false
+            }
         }
     }
 
     pub(super) fn carries_object(&self) -> bool {
         match self {
-            Self::GetOk { .. } | Self::Put { .. } | Self::Repair { .. } => true,
+            Self::GetOk { .. } | Self::Put { .. } | Self::Change { .. } | Self::Repair { .. } => {
+                true
+            }
             Self::Get { .. } | Self::PutLacks { .. } => false,
         }
     }
 
     pub(super) fn priority(&self) -> Priority {
         match self {
-            Self::Get { .. } | Self::GetOk { .. } | Self::Put { .. } | Self::PutLacks { .. } => {
-                Priority::Request
-            }
+            Self::Get { .. }
+            | Self::GetOk { .. }
+            | Self::Put { .. }
+            | Self::Change { .. }
+            | Self::PutLacks { .. } => Priority::Request,
             Self::Repair { .. } => Priority::Background,
         }
     }
@@ -78,6 +88,9 @@ impl fmt::Display for DeltaBody {
             }
             Self::PutLacks { request, slot } => write!(f, "PutLacks {request} for {slot}"),
             Self::Repair { key, delta } => write!(f, "RepairUnseen {key} {delta}"),
+            Self::Change { request, slot, key, change } => {
+                write!(f, "PutChange {key} {request} for {slot} {change}")
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use super::{Body, DeltaBody, Message};
 use crate::format::BASE_VERSION;
 
 /// The names of all message kinds, as printed in traces.
-pub const MESSAGE_KINDS: [&str; 26] = [
+pub const MESSAGE_KINDS: [&str; 27] = [
     "Put",
     "PutOk",
     "Get",
@@ -32,6 +32,7 @@ pub const MESSAGE_KINDS: [&str; 26] = [
     "PutUnseen",
     "PutLacks",
     "RepairUnseen",
+    "PutChange",
 ];
 
 impl Message {
@@ -64,6 +65,7 @@ impl Message {
             Body::Delta(DeltaBody::Put { .. }) => 23,
             Body::Delta(DeltaBody::PutLacks { .. }) => 24,
             Body::Delta(DeltaBody::Repair { .. }) => 25,
+            Body::Delta(DeltaBody::Change { .. }) => 26,
         }
     }
 }
@@ -98,7 +100,8 @@ impl Body {
             | Self::Delta(DeltaBody::GetOk { .. })
             | Self::Delta(DeltaBody::Put { .. })
             | Self::Delta(DeltaBody::PutLacks { .. })
-            | Self::Delta(DeltaBody::Repair { .. }) => BASE_VERSION,
+            | Self::Delta(DeltaBody::Repair { .. })
+            | Self::Delta(DeltaBody::Change { .. }) => BASE_VERSION,
         }
     }
 }

@@ -130,7 +130,7 @@ pub(crate) enum Body {
     /// Rejects an object that was sent in a view from before a reap round, or a message about a
     /// deleted bucket. The receiver must adopt the newer view before it retransmits.
     Outdated,
-    /// A message about a large object, which carries only the entries that the receiver lacks.
+    /// A message that carries only the part of an object that the receiver lacks.
     Delta(DeltaBody),
 }
 
@@ -305,27 +305,33 @@ impl Message {
         self.body.key()
     }
 
-    /// Returns the client request that the message belongs to, or `None` for background and delta
-    /// messages.
+    /// Returns the client request that the message belongs to, or `None` for background work and
+    /// the deltas of large objects.
     pub fn request(&self) -> Option<RequestId> {
         let (Body::Put { request, .. }
         | Body::PutOk { request, .. }
         | Body::Get { request, .. }
         | Body::GetOk { request, .. }
         | Body::Forward { request, .. }
-        | Body::ForwardOk { request, .. }) = self.body
+        | Body::ForwardOk { request, .. }
+        | Body::Delta(DeltaBody::Change { request, .. } | DeltaBody::PutLacks { request, .. })) =
+            self.body
         else {
             return None;
         };
         Some(request)
     }
 
-    /// Returns the whole objects that the message replicates to the node `to`, and the mechanism.
-    /// Deltas and read responses are excluded.
+    /// Returns the objects that the message replicates to the node `to`, and the mechanism. A cart's
+    /// change counts as an object with only what it wrote. The deltas of large objects and read
+    /// responses are excluded.
     pub fn copies(&self, to: NodeId) -> Option<(ReplicationPath, Vec<&Object>)> {
         match &self.body {
             Body::Put { slot, object, .. } if *slot == to => {
                 Some((ReplicationPath::Replicated, vec![object]))
+            }
+            Body::Delta(DeltaBody::Change { change, .. }) => {
+                Some((ReplicationPath::Replicated, vec![&change.written]))
             }
             Body::Put { object, .. } => Some((ReplicationPath::Hinted, vec![object])),
             Body::Handoff { offers } => {

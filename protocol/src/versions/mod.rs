@@ -5,6 +5,7 @@
 //! its merge is commutative, associative and idempotent. A [`context`] is the version vector that a
 //! client receives from a read and passes to its next write.
 
+pub(crate) mod change;
 pub mod context;
 pub(crate) mod delta;
 pub mod object;

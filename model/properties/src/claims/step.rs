@@ -286,7 +286,7 @@ impl<S: Storage> Step<'_, S> {
     ) -> Result<(), Violation> {
         let stored = self.storage.read(key);
         let object = object_of(&stored);
-        let is_true = copy.map_or(object.is_new(), |Carried { object: sent, omitted }| {
+        let is_true = copy.map_or(object.is_new(), |Carried { object: sent, omitted, .. }| {
             let (known, new): (Vec<_>, Vec<_>) =
                 object.entries().iter().partition(|(dot, _)| omitted.binary_search(dot).is_ok());
             sent.seen() == object.seen()
@@ -488,13 +488,15 @@ pub fn includes(object: &Object, other: &Object, bucket: &Bucket) -> bool {
 /// vector, its cancellations, its removals, and the new entries, unless they are cancelled or lose
 /// to a later value under last-write-wins.
 fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bucket) -> bool {
-    let Carried { object, omitted } = carried;
+    let Carried { object, omitted, base } = carried;
     let is_full = after.cancelled().len() >= bucket.cancelled_bound as usize;
     let is_remembered = |add_id: &AddId| {
         is_cancelled(after, *add_id) || (is_full && after.cancelled().first() > Some(add_id))
     };
     let is_removed = |dot: Dot| {
-        has_seen(object, dot) && !is_live(object, dot) && omitted.binary_search(&dot).is_err()
+        let is_omitted =
+            omitted.binary_search(&dot).is_ok() || base.is_some_and(|base| base.covers(dot));
+        has_seen(object, dot) && !is_live(object, dot) && !is_omitted
     };
     let has_lost = |value: &Value| {
         let stamp = |value: &Value| (value.time_us, value.put_id);

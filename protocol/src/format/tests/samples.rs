@@ -15,6 +15,7 @@ use crate::{
     record::{HintTargets, Record},
     requests::request::{Operation, Refusal, Request, Response},
     versions::{
+        change::Change,
         context::{Binding, Context},
         delta::Delta,
         object::{Addition, Digest, Entry, Object, Value},
@@ -266,12 +267,14 @@ fn deltas() -> Vec<(&'static str, Body)> {
     let key = key("default", "k");
     let seen = VersionVector::from_dots([dot(1, 1, 3)]);
     let delta = Delta::new(&siblings(), &seen);
+    let change = Change { base: seen.clone(), written: cart() };
     let deltas = [
         ("get unseen", DeltaBody::Get { request, key: key.clone(), seen }),
         ("get unseen ok", DeltaBody::GetOk { request, delta: delta.clone() }),
         ("put unseen", DeltaBody::Put { request, slot, key: key.clone(), delta: delta.clone() }),
         ("put lacks", DeltaBody::PutLacks { request, slot }),
-        ("repair unseen", DeltaBody::Repair { key, delta }),
+        ("repair unseen", DeltaBody::Repair { key: key.clone(), delta }),
+        ("put change", DeltaBody::Change { request, slot, key, change }),
     ];
     deltas.map(|(name, body)| (name, body.into())).into()
 }

@@ -22,6 +22,7 @@ use crate::{
     record::{HintTargets, Record},
     requests::request::{Operation, Request, Response},
     versions::{
+        change::Change,
         context::{Binding, Context},
         delta::Delta,
         object::{Addition, Digest, Entry, Object, Value},
@@ -284,13 +285,17 @@ pub(super) fn any_delta() -> impl Strategy<Value = Body> {
     let request =
         RequestId { coordinator: Incarnation(1), caller: Incarnation(u64::MAX), number: 5 };
     let slot = NodeId(u64::MAX);
-    (any_key(), any_object(), any_seen(), 0..5).prop_map(move |(key, object, seen, kind)| {
+    (any_key(), any_object(), any_seen(), 0..6).prop_map(move |(key, object, seen, kind)| {
         let delta = Delta::new(&object, &seen);
         let body = match kind {
             0 => DeltaBody::Get { request, key, seen },
             1 => DeltaBody::GetOk { request, delta },
             2 => DeltaBody::Put { request, slot, key, delta },
             3 => DeltaBody::PutLacks { request, slot },
+            4 => {
+                let change = Change { base: seen, written: object };
+                DeltaBody::Change { request, slot, key, change }
+            }
             _ => DeltaBody::Repair { key, delta },
         };
         body.into()

@@ -3,6 +3,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use smallvec::SmallVec;
+
 use crate::{
     bucket::Bucket,
     env::Env,
@@ -11,7 +13,10 @@ use crate::{
     message::{Body, DeltaBody},
     record::Storage,
     records,
-    requests::{get::Get, put::Put},
+    requests::{
+        get::Get,
+        put::{Put, WriteDelta},
+    },
     rules::Mutant,
     step::Timer,
     versions::delta::Delta,
@@ -74,7 +79,8 @@ pub(super) fn back_off<S>(
 
 /// Sends the write to the owners that still need it.
 pub(super) fn send_to_missing<S: Storage>(env: &mut Env<'_, S>, id: RequestId, put: &Put) {
-    for node in put.missing().filter(|node| *node != env.me).collect::<Vec<_>>() {
+    let me = env.me;
+    for node in put.missing().filter(|node| *node != me) {
         send_put(env, node, node, id, put);
     }
 }
@@ -134,8 +140,8 @@ pub(super) fn ask_missing_owners<S: Storage>(
     env: &mut Env<'_, S>,
     id: RequestId,
     get: &Get,
-) -> Vec<NodeId> {
-    let silent: Vec<NodeId> = get.missing_owners().filter(|owner| *owner != env.me).collect();
+) -> SmallVec<[NodeId; 4]> {
+    let silent: SmallVec<_> = get.missing_owners().filter(|owner| *owner != env.me).collect();
     for owner in &silent {
         send_get(env, *owner, id, get);
     }
@@ -162,8 +168,8 @@ pub(super) fn send_get<S: Storage>(env: &mut Env<'_, S>, to: NodeId, id: Request
     env.send(to, get.key.partition, body);
 }
 
-/// Sends a write to one replica. For a large object, an owner gets a delta, because it usually has
-/// the base. A fallback always gets the whole object.
+/// Sends a write to one replica. An owner gets the write's delta if it has one, because it usually
+/// has the base. A fallback always gets the whole object.
 pub(super) fn send_put<S: Storage>(
     env: &mut Env<'_, S>,
     to: NodeId,
@@ -171,24 +177,17 @@ pub(super) fn send_put<S: Storage>(
     request: RequestId,
     put: &Put,
 ) {
-    let Some(delta) = put.delta().filter(|_| to == slot) else {
-        return send_whole(env, to, slot, request, put);
+    let key = put.key.key.clone();
+    let body = match put.delta.as_ref().filter(|_| to == slot) {
+        Some(WriteDelta::Change(change)) => {
+            DeltaBody::Change { request, slot, key, change: change.clone() }.into()
+        }
+        Some(WriteDelta::Unseen(seen)) => {
+            DeltaBody::Put { request, slot, key, delta: Delta::new(&put.object, seen) }.into()
+        }
+        None => Body::Put { request, slot, key, object: put.object.clone() },
     };
-    let key = put.key.key.clone();
-    env.send(to, put.key.partition, DeltaBody::Put { request, slot, key, delta }.into());
-}
-
-/// Sends the whole object of a put.
-pub(super) fn send_whole<S: Storage>(
-    env: &mut Env<'_, S>,
-    to: NodeId,
-    slot: NodeId,
-    request: RequestId,
-    put: &Put,
-) {
-    let key = put.key.key.clone();
-    let object = put.object.clone();
-    env.send(to, put.key.partition, Body::Put { request, slot, key, object });
+    env.send(to, put.key.partition, body);
 }
 
 /// Read repair: updates the stale owners, including this node, with the merge of all responses.
