@@ -11,6 +11,7 @@ use std::{
 };
 
 use cartwheel_client::{Addition, Cart, Client, Error, new_add_id};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::{task::JoinSet, time::sleep_until};
 
 /// The number of items in each cart.
@@ -19,6 +20,8 @@ const ITEMS: usize = 200;
 const REMOVALS: usize = 2_000;
 /// The maximum number of additions in flight, which bounds the generator's memory.
 const MAX_IN_FLIGHT: usize = 50_000;
+/// The number of carts that are filled at a time.
+const FILL_CONCURRENCY: usize = 8;
 /// How late the generator may send an addition. Catching up further would prolong a burst.
 const MAX_LAG: Duration = Duration::from_millis(250);
 
@@ -37,24 +40,34 @@ pub(crate) struct Sent {
     pub(crate) result: Result<(), Error>,
 }
 
+/// Returns new additions of `count` different items.
+pub(crate) fn items(count: usize) -> Vec<Addition> {
+    (0..count)
+        .map(|number| Addition::new(new_add_id(), format!("article-{number:06}"), 1))
+        .collect()
+}
+
+/// Adds the items to each cart, and makes it remember `removals` removals.
+pub(crate) async fn fill(
+    carts: impl Iterator<Item = Cart>,
+    items: &[Addition],
+    removals: usize,
+) -> Result<(), Error> {
+    let removed = &(0..removals).map(|_| new_add_id()).collect::<Vec<_>>();
+    let change = |cart: Cart| async move { cart.change(removed, items).await.map(drop) };
+    stream::iter(carts).map(Ok).try_for_each_concurrent(FILL_CONCURRENCY, change).await
+}
+
 impl Crowd {
     /// Chooses `carts` unused carts. No request is made.
     pub(crate) fn new(client: &Client, carts: usize) -> Self {
         let cart = |_| client.cart(format!("crowd-{:x}", new_add_id().0));
-        let item = |number| {
-            let sku = format!("article-{number:06}");
-            Addition::new(new_add_id(), sku, 1)
-        };
-        Self { carts: (0..carts).map(cart).collect(), items: (0..ITEMS).map(item).collect() }
+        Self { carts: (0..carts).map(cart).collect(), items: items(ITEMS).into() }
     }
 
     /// Brings the carts to their full size.
     pub(crate) async fn fill(&self) -> Result<(), Error> {
-        let removed: Vec<_> = (0..REMOVALS).map(|_| new_add_id()).collect();
-        for cart in self.carts.iter() {
-            cart.change(&removed, &self.items).await?;
-        }
-        Ok(())
+        fill(self.carts.iter().cloned(), &self.items, REMOVALS).await
     }
 
     /// Makes the addition with this number. Consecutive ones go to different carts.

@@ -59,6 +59,12 @@ fn http_api_is_compared_with_the_client_library() {
 }
 
 #[test]
+fn carts_get_a_size_only_for_additions() {
+    let (code, output) = cartwheel(&["bench", "--operation", "get", "--items", "5"]);
+    assert!(code == 254 && output.contains("need --operation cart-add"), "{code}: {output}");
+}
+
+#[test]
 fn ctrl_c_leaves_nothing_behind() {
     let dir = tempfile::tempdir().expect("a directory");
     let entries = || std::fs::read_dir(dir.path()).expect("a directory").count();

@@ -7,12 +7,16 @@ use clap::{Args, ValueEnum};
 
 use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
 
+/// The modes that bring their own data.
+const COMPARISONS: [&str; 4] = ["against_peers", "gateway", "during", "overload"];
+
 /// Arguments of `cartwheel bench`.
 #[derive(Args, Clone, Debug)]
 #[command(after_long_help = "Examples:
   cartwheel bench                                # puts with 64 clients and with one, then gets
   cartwheel bench --operation get --clients 64 --time-limit 30s
   cartwheel bench --operation put --rate 2000    # open loop, free of coordinated omission
+  cartwheel bench --operation cart-add --keys 2000 --items 50 --removals 50
   cartwheel bench --against-peers --gateway      # compare with Redis and the HTTP API
   cartwheel bench --during kill                  # latency and write gap around a fault
   cartwheel bench --against 127.0.0.1:7400 --json")]
@@ -53,6 +57,14 @@ pub struct BenchArgs {
     #[arg(long, default_value = "100B", value_name = "SIZE", value_parser = size_in("1B", "1MiB"),
         help_heading = "Workload")]
     pub value_size: u64,
+    /// Number of items that each cart has before cart-add is measured
+    #[arg(long, default_value_t = 0, value_name = "N", conflicts_with_all = COMPARISONS,
+        value_parser = clap::value_parser!(u16).range(..=900), help_heading = "Workload")]
+    pub items: u16,
+    /// Number of removals that each cart remembers before cart-add is measured
+    #[arg(long, default_value_t = 0, value_name = "N", conflicts_with_all = COMPARISONS,
+        value_parser = clap::value_parser!(u16).range(..=2_048), help_heading = "Workload")]
+    pub removals: u16,
     /// Bucket. Blind puts accumulate in a bucket that keeps siblings, so use update there
     #[arg(long, default_value = LWW_BUCKET, value_name = "NAME", help_heading = "Workload")]
     pub bucket: String,
@@ -80,7 +92,7 @@ pub struct BenchArgs {
         help_heading = "Cluster"
     )]
     pub against: Vec<String>,
-    /// Do not write the keys before measuring gets, because an earlier run has written them
+    /// Do not write the keys or carts first, because an earlier run has written them
     #[arg(long, requires = "against", help_heading = "Cluster")]
     pub skip_fill: bool,
     /// Also measure Redis, which must be on the PATH, and print ratios
@@ -104,8 +116,13 @@ impl BenchArgs {
     /// Checks the combinations of arguments that clap cannot.
     ///
     /// # Errors
-    /// The fault of `--during` is impossible on this cluster.
+    /// The fault of `--during` is impossible on this cluster, or carts are given a size for another
+    /// operation.
     pub fn check(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.items + self.removals == 0 || self.operation == Some(Operation::CartAdd),
+            "--items and --removals need --operation cart-add"
+        );
         self.during.map_or(Ok(()), |nemesis| during::draw(self, nemesis).map(drop))
     }
 

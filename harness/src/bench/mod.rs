@@ -157,6 +157,10 @@ impl Target {
         if operation == Operation::Get && !args.skip_fill {
             requests.fill().await?;
         }
+        if args.items + args.removals > 0 && !args.skip_fill {
+            args.progress(&format!("filling {} carts …", args.keys));
+            requests.fill_carts().await?;
+        }
         let pids = self.pids().await;
         let time = args.time_limit;
         let load = Load::new(args, time.min(WARM_UP), time);

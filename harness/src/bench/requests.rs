@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, time::Duration};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use cartwheel_checker::cart::Item;
 use futures::stream::{self, StreamExt};
 use uuid::Uuid;
@@ -10,6 +10,7 @@ use uuid::Uuid;
 use crate::{
     bench::{BenchArgs, Operation},
     cluster::{Action, Call, CallResponse, process::SharedClient},
+    crowd,
     rng::Rng,
     workload::CART_BUCKET,
 };
@@ -48,7 +49,7 @@ pub(super) struct Requests<'a> {
 impl Requests<'_> {
     /// Performs one operation on a key. The value is derived from `number`.
     pub(super) async fn operate(&self, key: u64, number: u64) -> Result<(), String> {
-        let key = format!("key-{key}");
+        let key = name(key);
         match self.operation {
             Operation::Put => self.put(key, None, number).await,
             Operation::Get => self.call(key, Action::Read).await.map(|_| ()),
@@ -98,7 +99,7 @@ impl Requests<'_> {
 
     /// Writes every key once, so that gets find something.
     pub(super) async fn fill(&self) -> anyhow::Result<()> {
-        let puts = (0..self.args.keys).map(|key| self.put(format!("key-{key}"), None, key));
+        let puts = (0..self.args.keys).map(|key| self.put(name(key), None, key));
         let failed = stream::iter(puts)
             .buffer_unordered(FILL_CONCURRENCY)
             .filter_map(|put| std::future::ready(put.err()))
@@ -109,6 +110,18 @@ impl Requests<'_> {
             None => Ok(()),
         }
     }
+
+    /// Gives every cart the size of `--items` and `--removals`.
+    pub(super) async fn fill_carts(&self) -> anyhow::Result<()> {
+        let client = self.client.connect().await?;
+        let carts = (0..self.args.keys).map(|key| client.cart(name(key)));
+        let items = crowd::items(self.args.items.into());
+        crowd::fill(carts, &items, self.args.removals.into()).await.context("cannot fill the carts")
+    }
+}
+
+fn name(key: u64) -> String {
+    format!("key-{key}")
 }
 
 /// Derives a value of `--value-size` from a number.
