@@ -7,9 +7,10 @@
 //! could reuse a restored actor for the next write to the key. The restored version vector would
 //! already cover the new dot, and the next merge would drop an acknowledged write.
 //!
-//! Each live entry therefore gets its own actor, with an incarnation that no node ever had. The
-//! version vector covers nothing else, so it replaces no entry that the key already has. For the
-//! same reason, a large object can be split into chunks that each fit into a request.
+//! The live entries therefore get new dots, with an incarnation that no node ever had. The version
+//! vector covers nothing else, so it replaces no entry that the key already has. A large object is
+//! split into chunks that each fit into a request. Each chunk has one actor: chunks may arrive in
+//! any order (V2), and every later change of a cart carries its version vector (V3).
 //!
 //! The incarnation follows from the restore's id, which the layout stores. A resumed restore thus
 //! produces the same dots, and an abort can tell which dots to remove. A restore that begins after
@@ -55,8 +56,9 @@ pub(crate) fn chunks(object: &Object, incarnation: Incarnation) -> Vec<Object> {
     let mut cancelled = object.cancelled().to_vec();
     let mut entries = Vec::new();
     let mut bytes = 0;
-    for (n, (_, entry)) in (1..).zip(object.entries()) {
-        entries.push((Dot { actor: Actor { incarnation, n }, counter: 1 }, entry.clone()));
+    for (_, entry) in object.entries() {
+        let actor = Actor { incarnation, n: chunks.len() as u64 + 1 };
+        entries.push((Dot { actor, counter: entries.len() as u64 + 1 }, entry.clone()));
         bytes += size_of(entry);
         if bytes >= CHUNK_BYTES {
             chunks.push(chunk(std::mem::take(&mut entries), std::mem::take(&mut cancelled)));
