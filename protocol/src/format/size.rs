@@ -89,7 +89,7 @@ fn delta_size_hint(body: &DeltaBody) -> usize {
         DeltaBody::Change { key, change, .. } => {
             key.name.len() + 20 * change.base.len() + change.written.size_hint()
         }
-        DeltaBody::PutLacks { .. } => 0,
+        DeltaBody::PutLacks { key, .. } => key.name.len(),
     }
 }
 

@@ -22,7 +22,7 @@ pub(crate) enum DeltaBody {
     /// Replicates a write of a large register as a delta, to fill the slot of the owner `slot`.
     Put { request: RequestId, slot: NodeId, key: Key, delta: Delta },
     /// Requests the whole object, because the sender lacks the base of a delta or change.
-    PutLacks { request: RequestId, slot: NodeId },
+    PutLacks { request: RequestId, slot: NodeId, key: Key },
     /// Read repair with a delta against the stale replica's version vector. There is no response.
     Repair { key: Key, delta: Delta },
     /// Replicates a write of a cart as its change, to fill the slot of the owner `slot`.
@@ -35,8 +35,9 @@ impl DeltaBody {
             Self::Get { key, .. }
             | Self::Put { key, .. }
             | Self::Change { key, .. }
+            | Self::PutLacks { key, .. }
             | Self::Repair { key, .. } => Some(key),
-            Self::GetOk { .. } | Self::PutLacks { .. } => None,
+            Self::GetOk { .. } => None,
         }
     }
 
@@ -86,7 +87,9 @@ impl fmt::Display for DeltaBody {
             Self::Put { request, slot, key, delta } => {
                 write!(f, "PutUnseen {key} {request} for {slot} {delta}")
             }
-            Self::PutLacks { request, slot } => write!(f, "PutLacks {request} for {slot}"),
+            Self::PutLacks { request, slot, key } => {
+                write!(f, "PutLacks {key} {request} for {slot}")
+            }
             Self::Repair { key, delta } => write!(f, "RepairUnseen {key} {delta}"),
             Self::Change { request, slot, key, change } => {
                 write!(f, "PutChange {key} {request} for {slot} {change}")

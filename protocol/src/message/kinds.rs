@@ -112,8 +112,9 @@ mod tests {
 
     use super::*;
     use crate::{
+        bucket::BucketName,
         id::{Incarnation, NodeId, RequestId},
-        key::Partition,
+        key::{Key, Partition},
         layout::view::ViewId,
     };
 
@@ -121,13 +122,14 @@ mod tests {
     fn kind_name_matches_display_prefix() {
         let incarnation = Incarnation(1);
         let request = RequestId { coordinator: incarnation, caller: incarnation, number: 1 };
+        let key = Key::new(BucketName::new("carts").expect("a valid name"), *b"k");
         let last = MESSAGE_KINDS.len() - 1;
         for body in [
             Body::PutOk { request, slot: NodeId(1) },
             Body::HandoffOk { receipts: [].into() },
             Body::Judge,
             Body::Outdated,
-            Body::Delta(DeltaBody::PutLacks { request, slot: NodeId(1) }),
+            Body::Delta(DeltaBody::PutLacks { request, slot: NodeId(1), key }),
         ] {
             let message = Message { view: ViewId::of_layout(1), partition: Partition(0), body };
             let text = message.to_string();

@@ -272,7 +272,7 @@ fn deltas() -> Vec<(&'static str, Body)> {
         ("get unseen", DeltaBody::Get { request, key: key.clone(), seen }),
         ("get unseen ok", DeltaBody::GetOk { request, delta: delta.clone() }),
         ("put unseen", DeltaBody::Put { request, slot, key: key.clone(), delta: delta.clone() }),
-        ("put lacks", DeltaBody::PutLacks { request, slot }),
+        ("put lacks", DeltaBody::PutLacks { request, slot, key: key.clone() }),
         ("repair unseen", DeltaBody::Repair { key: key.clone(), delta }),
         ("put change", DeltaBody::Change { request, slot, key, change }),
     ];

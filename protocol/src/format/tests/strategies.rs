@@ -291,7 +291,7 @@ pub(super) fn any_delta() -> impl Strategy<Value = Body> {
             0 => DeltaBody::Get { request, key, seen },
             1 => DeltaBody::GetOk { request, delta },
             2 => DeltaBody::Put { request, slot, key, delta },
-            3 => DeltaBody::PutLacks { request, slot },
+            3 => DeltaBody::PutLacks { request, slot, key },
             4 => {
                 let change = Change { base: seen, written: object };
                 DeltaBody::Change { request, slot, key, change }
