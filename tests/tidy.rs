@@ -42,9 +42,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("verify", &["args", "campaign", "model", "protocol"]),
 ];
 
-/// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client, and
-/// the core in the simulator's scripted clusters.
-const TEST_ARROWS: &[(&str, &str)] = &[("node", "client"), ("protocol", "simulator")];
+/// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client and
+/// timed with the binary's allocator, and the core runs in the simulator's scripted clusters.
+const TEST_ARROWS: &[(&str, &str)] =
+    &[("node", "allocator"), ("node", "client"), ("protocol", "simulator")];
 
 /// The tables in which a manifest names dependencies.
 const KINDS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];

@@ -16,6 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use cartwheel_allocator as _;
 use cartwheel_node::{
     EngineKind,
     committer::{Commit, CommitSender, Committer, Config, ShardId, Watermarks},

@@ -15,6 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use cartwheel_allocator as _;
 use cartwheel_client::{AddId, Addition, Cart, Client, Options, new_add_id};
 use cartwheel_node::{EngineKind, NodeConfig};
 use cartwheel_protocol::bucket::{Bucket, BucketName, Conflict, Kind};

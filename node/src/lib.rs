@@ -49,5 +49,7 @@ pub use engine::EngineKind;
 pub use error::NodeError;
 pub use node::{EXIT_FAIL_STOP, ExitReason, Expire, Node, OnFailure, Options, run};
 pub use server::http::{Routes, Site};
+#[doc(hidden)]
+pub use shard::SteppedShard;
 pub use store::{Records, Salvage, StoreError, StoreId, format_store, set_aside_stores, store_id};
 pub use system::log;

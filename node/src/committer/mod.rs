@@ -201,6 +201,13 @@ pub struct CommitSender {
 pub struct Stopped;
 
 impl CommitSender {
+    /// Creates a sender whose steps the caller passes to [`commit_round`], without a byte limit.
+    pub(crate) fn without_committer() -> (Self, Receiver<Commit>) {
+        let (sender, receiver) = mpsc::sync_channel(Config::default().queue);
+        let backlog = Arc::new(Backlog::new(Arc::new(Gate::new(usize::MAX))));
+        (Self { sender, backlog }, receiver)
+    }
+
     /// Queues a step. Blocks while the queue is at its limit of steps or bytes.
     ///
     /// # Errors

@@ -19,12 +19,6 @@ use tokio::sync::watch;
 
 use crate::{config::NodeConfig, engine::Engine, sync::Gate};
 
-/// The allocator is declared here because the binary's own crate is not optimized, which would slow
-/// down every allocation.
-#[cfg(feature = "mimalloc")]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// The maximum number of in-memory copies of queued or in-flight data.
 const COPIES: usize = 4;
 /// The size from which a response counts. A smaller one takes no more than its request's state.

@@ -9,8 +9,9 @@ use crate::load::memory::{Memory, Reservation};
 
 /// A response with its memory reservation, which is held until the response has been sent.
 #[derive(Debug)]
-pub(crate) struct Reply {
-    pub(crate) response: Response,
+pub struct Reply {
+    /// The response.
+    pub response: Response,
     pub(crate) memory: Option<Reservation>,
 }
 
