@@ -1,11 +1,11 @@
 //! Record encoding and decoding, by cart size, number of siblings and value size.
 
-use std::hint::black_box;
+use std::{fmt::Display, hint::black_box};
 
 use cartwheel_protocol::{format, object::Object, record::Record};
 use criterion::{BenchmarkGroup, BenchmarkId, Criterion, Throughput, measurement::WallTime};
 
-use crate::inputs::{VALUES, cart, dot, register};
+use crate::inputs::{CARTS, VALUES, cart, dot, register};
 
 fn record(object: Object) -> Record {
     Record { object, own: Some(dot(0, 1)), ..Record::default() }
@@ -13,7 +13,7 @@ fn record(object: Object) -> Record {
 
 fn bench_codec(
     group: &mut BenchmarkGroup<'_, WallTime>,
-    parameter: u64,
+    parameter: impl Copy + Display,
     object: impl Fn() -> Object,
 ) {
     group.bench_function(BenchmarkId::new("encode", parameter), |b| {
@@ -27,10 +27,9 @@ fn bench_codec(
 }
 
 pub(crate) fn benches(criterion: &mut Criterion) {
-    let mut group = criterion.benchmark_group("format/cart_entries");
-    for entries in [1, 10, 100, 1_000] {
-        group.throughput(Throughput::Elements(entries));
-        bench_codec(&mut group, entries, || cart(entries, 1));
+    let mut group = criterion.benchmark_group("format/cart");
+    for size in CARTS {
+        bench_codec(&mut group, size.name, || cart(size, 1));
     }
     group.finish();
     let mut group = criterion.benchmark_group("format/siblings");
@@ -42,7 +41,7 @@ pub(crate) fn benches(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("format/value_bytes");
     for bytes in VALUES {
         group.throughput(Throughput::Bytes(bytes as u64));
-        bench_codec(&mut group, bytes as u64, || register(1, bytes, 1));
+        bench_codec(&mut group, bytes, || register(1, bytes, 1));
     }
     group.finish();
 }

@@ -12,7 +12,7 @@ use criterion::{Criterion, criterion_group, criterion_main};
 
 criterion_group! {
     name = benches;
-    // With criterion's defaults, these 118 benchmarks would take 20 minutes.
+    // With criterion's defaults, these benchmarks would take 20 minutes.
     config = Criterion::default()
         .sample_size(20)
         .nresamples(10_000)

@@ -10,10 +10,8 @@ use cartwheel_protocol::{
 };
 use criterion::{BenchmarkId, Criterion, Throughput};
 
-use crate::inputs::{Seeded, VALUES, cart, dot, register};
+use crate::inputs::{CARTS, Seeded, VALUES, cart, dot, register};
 
-/// The cart sizes to measure, in live entries.
-const ENTRIES: [u64; 5] = [1, 10, 100, 1_000, 10_000];
 /// The sibling counts to measure.
 const SIBLINGS: [u64; 4] = [1, 4, 16, 64];
 
@@ -26,23 +24,22 @@ fn policy(kind: Kind) -> MergePolicy {
 fn merge_carts(c: &mut Criterion) {
     let policy = policy(Kind::Cart);
     let mut group = c.benchmark_group("merge/cart");
-    for entries in ENTRIES {
-        group.throughput(Throughput::Elements(entries));
-        group.bench_function(BenchmarkId::new("one-more", entries), |b| {
-            let stored = cart(entries, 1);
+    for size in CARTS {
+        group.bench_function(BenchmarkId::new("one-more", size.name), |b| {
+            let stored = cart(size, 1);
             let newer =
-                stored.change(policy, &[], Some((dot(entries, 1), Seeded::new(7).addition())));
+                stored.change(policy, &[], Some((dot(size.items, 1), Seeded::new(7).addition())));
             b.iter(|| black_box(&stored).merge(black_box(&newer), policy));
         });
-        group.bench_function(BenchmarkId::new("nothing-new", entries), |b| {
-            let stored = cart(entries, 1);
+        group.bench_function(BenchmarkId::new("nothing-new", size.name), |b| {
+            let stored = cart(size, 1);
             let newer =
-                stored.change(policy, &[], Some((dot(entries, 1), Seeded::new(7).addition())));
+                stored.change(policy, &[], Some((dot(size.items, 1), Seeded::new(7).addition())));
             b.iter(|| black_box(&newer).merge(black_box(&stored), policy));
         });
-        group.bench_function(BenchmarkId::new("apart", entries), |b| {
-            let stored = cart(entries, 1);
-            let concurrent = cart(entries, 2);
+        group.bench_function(BenchmarkId::new("apart", size.name), |b| {
+            let stored = cart(size, 1);
+            let concurrent = cart(size, 2);
             b.iter(|| black_box(&stored).merge(black_box(&concurrent), policy));
         });
     }
@@ -52,23 +49,22 @@ fn merge_carts(c: &mut Criterion) {
 fn change_carts(c: &mut Criterion) {
     let policy = policy(Kind::Cart);
     let mut group = c.benchmark_group("change/cart");
-    for entries in ENTRIES {
-        group.throughput(Throughput::Elements(1));
-        group.bench_function(BenchmarkId::new("add", entries), |b| {
-            let stored = cart(entries, 1);
+    for size in CARTS {
+        group.bench_function(BenchmarkId::new("add", size.name), |b| {
+            let stored = cart(size, 1);
             let added = Seeded::new(7).addition();
             b.iter(|| {
-                let add = Some((dot(entries, 1), added.clone()));
+                let add = Some((dot(size.items, 1), added.clone()));
                 black_box(&stored).change(policy, &[], add)
             });
         });
-        group.bench_function(BenchmarkId::new("cancel", entries), |b| {
-            let stored = cart(entries, 1);
-            let add_id = stored.additions()[entries as usize / 2].add_id;
+        group.bench_function(BenchmarkId::new("cancel", size.name), |b| {
+            let stored = cart(size, 1);
+            let add_id = stored.additions()[size.items as usize / 2].add_id;
             b.iter(|| black_box(&stored).change(policy, black_box(&[add_id]), None));
         });
-        group.bench_function(BenchmarkId::new("show", entries), |b| {
-            let stored = cart(entries, 1);
+        group.bench_function(BenchmarkId::new("show", size.name), |b| {
+            let stored = cart(size, 1);
             b.iter(|| black_box(&stored).additions().len());
         });
     }

@@ -15,10 +15,8 @@ use cartwheel_protocol::{
 };
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput};
 
-use crate::inputs::{Seeded, VALUES};
+use crate::inputs::{CARTS, CartSize, Seeded, VALUES};
 
-/// The cart sizes to measure. The largest leaves room for exactly one more addition.
-const ENTRIES: [u64; 4] = [1, 10, 100, 999];
 /// The number of records from which Merkle trees are built. It exceeds one page of the scan.
 const RECORDS: u64 = 1_000;
 
@@ -74,10 +72,12 @@ fn request(number: u64, key: Key, operation: Operation) -> Input {
     Input::Request { number, request }
 }
 
-fn add(number: u64) -> Input {
-    let add = [Seeded::new(number).addition()].into();
-    let operation = Operation::Change { cancel: [].into(), add, context: None };
-    request(number, key("carts"), operation)
+/// Returns a change with this many additions and removals, generated from `number`.
+fn change(number: u64, items: u64, removals: u64) -> Input {
+    let mut seeded = Seeded::new(number);
+    let add = (0..items).map(|_| seeded.addition()).collect();
+    let cancel = seeded.removals(removals).into();
+    request(number, key("carts"), Operation::Change { cancel, add, context: None })
 }
 
 fn put(number: u64, bytes: usize) -> Input {
@@ -119,28 +119,26 @@ fn bench_step(
     });
 }
 
-/// Returns n1 and n2, which both store a cart with this many entries.
-fn with_cart(entries: u64) -> [Node; 2] {
+/// Returns n1 and n2, which both store a cart of this size.
+fn with_cart(size: CartSize) -> [Node; 2] {
     let mut n1 = Node::new(1);
     let mut n2 = Node::new(2);
-    for number in 1..=entries {
-        n2.step(sent(n1.step(add(number))));
-    }
-    // Restart the replica to discard the pending requests that built the cart.
+    n2.step(sent(n1.step(change(1, size.items, size.removals))));
+    // Restart the replica to discard the pending request that built the cart.
     [Node { memory: n1.memory, ..Node::new(1) }, n2]
 }
 
 fn carts(c: &mut Criterion) {
     let mut group = c.benchmark_group("step/cart");
     group.throughput(Throughput::Elements(1));
-    for entries in ENTRIES {
-        let nodes = LazyCell::new(|| with_cart(entries));
+    for size in CARTS {
+        let nodes = LazyCell::new(|| with_cart(size));
         let coordinate = |request| (nodes[0].clone(), request);
         let receive = |request| (nodes[1].clone(), sent(nodes[0].clone().step(request)));
         let get = || request(1, key("carts"), Operation::Get);
-        let id = |name| BenchmarkId::new(name, entries);
-        bench_step(&mut group, id("coordinate-add"), || coordinate(add(entries + 1)));
-        bench_step(&mut group, id("receive-put"), || receive(add(entries + 1)));
+        let id = |name| BenchmarkId::new(name, size.name);
+        bench_step(&mut group, id("coordinate-add"), || coordinate(change(2, 1, 0)));
+        bench_step(&mut group, id("receive-put"), || receive(change(2, 1, 0)));
         bench_step(&mut group, id("coordinate-get"), || coordinate(get()));
         bench_step(&mut group, id("answer-get"), || receive(get()));
     }
