@@ -204,6 +204,7 @@ pub const SIMULATED: &[Mutant] = &[
     Mutant::TimeoutResendsObjects,
     Mutant::CatchUpOmitsDigests,
     Mutant::HintsRescanned,
+    Mutant::BusyTreesWaitForEver,
     Mutant::ExpirySkipsBarrier,
     Mutant::CutoffAfterBarrier,
     Mutant::CutoffFromOneClock,

@@ -58,6 +58,9 @@ pub struct Config {
     pub anti_entropy_batch: usize,
     /// Pause between two rotations over all trees and partners, in milliseconds.
     pub anti_entropy_rest_ms: u32,
+    /// Period in which a tree that is being written is compared only once, in milliseconds. The
+    /// default leaves half of a minute for the rotation. With 0, every rotation compares it.
+    pub anti_entropy_busy_ms: u32,
     /// Whether equal trees are remembered, and skipped until they change. Most exhaustive presets
     /// disable this, because it adds states, and a rotation would recheck their only tree anyway.
     pub anti_entropy_skips_equal: bool,
@@ -156,6 +159,7 @@ impl Config {
             anti_entropy_every_ms: 5,
             anti_entropy_batch: 64,
             anti_entropy_rest_ms: 2_000,
+            anti_entropy_busy_ms: 30_000,
             anti_entropy_skips_equal: true,
             anti_entropy_timeout_ms: 1_000,
             page_doublings: 6,

@@ -74,6 +74,8 @@ mutants! {
     DigestWithoutValues = "digest-without-values" of "V5",
     /// An anti-entropy exchange never times out.
     ExchangeWaitsForEver = "exchange-waits-for-ever" of "V5",
+    /// A Merkle tree is not compared again for as long as it is being written.
+    BusyTreesWaitForEver = "busy-trees-wait-for-ever" of "V5",
     /// Version vectors are truncated, lowest actors first, much as the paper drops the oldest
     /// entries.
     TruncateOldest = "truncate-oldest" of "V6",

@@ -211,6 +211,8 @@ pub enum Timer {
     Trees,
     /// The next anti-entropy exchange is due, or the current one has timed out.
     AntiEntropy,
+    /// The trees that are being written are due for anti-entropy again.
+    BusyTrees,
     /// The next corruption scan or repair attempt is due.
     Recover,
     /// The next page of a purge or reap run is due, or something that the run awaits is overdue.
@@ -402,6 +404,7 @@ impl fmt::Display for Timer {
             Self::CatchUp => f.write_str("catch-up"),
             Self::Trees => f.write_str("trees"),
             Self::AntiEntropy => f.write_str("anti-entropy"),
+            Self::BusyTrees => f.write_str("busy-trees"),
             Self::Barrier => f.write_str("barrier"),
             Self::Recover => f.write_str("recover"),
             Self::Reap => f.write_str("reap"),

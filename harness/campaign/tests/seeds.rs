@@ -52,6 +52,20 @@ fn seeds_with_noisy_neighbours_catch_mutants_of_the_request_queue() {
     }
 }
 
+/// The mutant delays repair only under continuous writes, so this shows that seeds check that.
+#[test]
+fn seeds_catch_anti_entropy_that_never_compares_busy_trees() {
+    if !HAS_MUTANTS {
+        return;
+    }
+    let rules = Rules::with_mutant(Some(Mutant::BusyTreesWaitForEver)).expect("there are mutants");
+    let defers = |of: &Scenario| of.cluster.anti_entropy_busy_ms.is_some();
+    let failure =
+        (0..20).map(Scenario::draw).filter(defers).find_map(|of| play(&of, rules).failure);
+    let kind = failure.map(|failure| failure.kind);
+    assert_eq!(kind, Some(Kind::Violation(Property::BusyTreesAreRepaired)));
+}
+
 /// The check of a removal would pass in a run that removes nothing.
 #[test]
 fn seeds_with_expiry_remove_keys() {

@@ -194,7 +194,8 @@ pub struct Settings {
     /// The number of values of 1 KiB per second that are written once, outside the workload, to
     /// check the cost of moving them.
     pub cold_values_per_s: u64,
-    /// Whether clones of the cluster must make progress while a minority stays down.
+    /// Whether clones of the cluster must make progress while a minority stays down, and repair
+    /// under continuous writes.
     pub tries_outages: bool,
     /// Whether barriers run all the time, and are checked against the disks.
     pub runs_barriers: bool,

@@ -344,7 +344,7 @@ pub(crate) fn budget_of(host: &Host, timer: Timer) -> Option<Budget> {
         // Catch-up and a barrier have finitely many pauses, but may time out any number of times.
         Timer::CatchUp | Timer::Barrier if host.pauses.contains(&timer) => None,
         Timer::CatchUp => Some(Budget::CatchUp),
-        Timer::AntiEntropy => Some(Budget::AntiEntropy),
+        Timer::AntiEntropy | Timer::BusyTrees => Some(Budget::AntiEntropy),
         // This timer is set only until the trees are complete.
         Timer::Trees => None,
         Timer::Barrier => Some(Budget::Silence),

@@ -1,9 +1,9 @@
-//! Anti-entropy skips trees that are known to be equal, and still repairs in the next rotation.
+//! Anti-entropy skips trees that are known to be equal or are being written, and still repairs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use cartwheel_protocol::{
-    Compared, Config, Effect, Effects, Input, Replica, Report, Timer, TreeId,
+    Compared, Config, Effect, Effects, FreeSpace, Input, Replica, Report, Timer, TreeId,
     id::{ClusterId, Incarnation, NodeId},
     key::RecordKey,
     record::Record,
@@ -22,12 +22,13 @@ const PAIRS: usize = 2 * PARTITIONS as usize;
 struct Owner {
     replica: Replica,
     records: BTreeMap<RecordKey, Record>,
+    writes: u64,
 }
 
 impl Owner {
     fn new(id: u64) -> Self {
         let replica = Replica::new(NodeId(id), Incarnation(id), Config::new(ClusterId(7)));
-        let mut owner = Self { replica, records: BTreeMap::new() };
+        let mut owner = Self { replica, records: BTreeMap::new(), writes: 0 };
         owner.step(Input::View(view(NODES, PARTITIONS)));
         owner.scan_all();
         owner
@@ -47,8 +48,9 @@ impl Owner {
 
     /// Coordinates a write whose messages are lost.
     fn write_alone(&mut self) {
-        let request = sloppy(key("default", "k"), put(1, *b"v"));
-        self.step(Input::Request { number: 1, request });
+        self.writes += 1;
+        let request = sloppy(key("default", "k"), put(self.writes.into(), *b"v"));
+        self.step(Input::Request { number: self.writes, request });
     }
 }
 
@@ -136,4 +138,33 @@ fn new_view_compares_every_pair_again() {
         assert_eq!(owner.replica.equal_exchanges(), 0);
     }
     assert_eq!(rotate(&mut owners, 0).len(), PAIRS);
+}
+
+#[test]
+fn busy_tree_is_skipped_until_its_period_ends_or_a_write_may_have_been_missed() {
+    let node = NodeId(2);
+    let view = view(NODES, PARTITIONS).bumped(NodeId(1)).into();
+    let cases: [(Vec<Input>, &[u64]); 6] = [
+        (vec![], &[]),
+        (vec![Input::Timeout(Timer::BusyTrees)], &[2, 3]),
+        (vec![Input::View(view)], &[2, 3]),
+        ([FreeSpace::Critical, FreeSpace::Ample].map(Input::Space).into(), &[2, 3]),
+        ([true, false].map(|suspected| Input::Suspect { node, suspected }).into(), &[2]),
+        ([false, true].map(|is_open| Input::Connection { node, is_open }).into(), &[2]),
+    ];
+    for (inputs, repaired) in cases {
+        let mut owners = converged();
+        owners[0].write_alone();
+        // The second write arrives while the shard watches for one.
+        owners[0].step(Input::Timeout(Timer::AntiEntropy));
+        owners[0].write_alone();
+        for input in &inputs {
+            owners[0].step(input.clone());
+        }
+        rotate(&mut owners, 0);
+        let has_key = |id: &u64| !owners[*id as usize - 1].records.is_empty();
+        assert_eq!([2, 3].into_iter().filter(has_key).collect::<Vec<_>>(), repaired, "{inputs:?}");
+        rotate(&mut owners, 0);
+        assert!(owners.iter().all(|owner| owner.records.len() == 1), "the writes have ended");
+    }
 }

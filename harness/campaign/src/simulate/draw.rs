@@ -122,7 +122,16 @@ impl Scenario {
         scenario.maybe_add_hot_keys(&mut Rng::of(seed, STREAM + 40));
         scenario.draw_lines(&mut Rng::of(seed, STREAM + 41));
         scenario.draw_transfers(&mut Rng::of(seed, STREAM + 42));
+        scenario.maybe_defer_busy_trees(&mut Rng::of(seed, STREAM + 43));
         scenario
+    }
+
+    /// In half of the scenarios, compares busy trees only once in several rotations. The others
+    /// have more exchanges that race with writes.
+    fn maybe_defer_busy_trees(&mut self, rng: &mut Rng) {
+        // As by default, the period is much longer than a rotation and its pause.
+        let period_ms = self.cluster.anti_entropy_rest_ms.max(500) * rng.between(4, 8) as u32;
+        self.cluster.anti_entropy_busy_ms = rng.chance(0.5).then_some(period_ms);
     }
 
     /// Varies when hints are offered by digest. Limits the bandwidth of some scenarios, and adds
@@ -367,6 +376,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         retransmit_doublings: Config::new(ClusterId(0)).retransmit_doublings,
         handoff_every_ms: rng.between(20, 1_000) as u32,
         anti_entropy_rest_ms: rng.between(50, 2_000) as u32,
+        anti_entropy_busy_ms: None,
         anti_entropy_skips_equal: true,
         reaping: rng.chance(0.5).then(|| Reaping {
             every_ms: rng.between(100, 1_000),

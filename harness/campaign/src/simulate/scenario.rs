@@ -76,7 +76,8 @@ pub struct ClusterPlan {
     pub shards_vary: bool,
     /// Whether messages are encoded and decoded.
     pub encodes: bool,
-    /// Whether clones of the cluster must make progress while a minority stays down.
+    /// Whether clones of the cluster must make progress while a minority stays down, and repair
+    /// under continuous writes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tries_outages: bool,
     /// Whether barriers run all the time, and are checked against the disks.
@@ -105,6 +106,10 @@ pub struct ClusterPlan {
     pub handoff_every_ms: u32,
     /// The pause between full anti-entropy passes, in milliseconds.
     pub anti_entropy_rest_ms: u32,
+    /// The period in which a tree that is being written is compared once, in milliseconds; `None`
+    /// compares it in every pass.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anti_entropy_busy_ms: Option<u32>,
     /// Whether anti-entropy skips trees that are known to be equal, as real nodes do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub anti_entropy_skips_equal: bool,
@@ -267,6 +272,7 @@ impl Scenario {
         core.retransmit_doublings = cluster.retransmit_doublings;
         core.handoff_every_ms = cluster.handoff_every_ms;
         core.anti_entropy_rest_ms = cluster.anti_entropy_rest_ms;
+        core.anti_entropy_busy_ms = cluster.anti_entropy_busy_ms.unwrap_or(0);
         core.anti_entropy_skips_equal = cluster.anti_entropy_skips_equal;
         core.tree_depth =
             cluster.tree_depth.map_or(core.tree_depth, |depth| depth.min(MAX_TREE_DEPTH));

@@ -79,7 +79,7 @@ impl Cluster {
 }
 
 /// Returns the first of 65,536 ids that belong to a request. Their order is not that of requests.
-fn unique_id(number: u64) -> u128 {
+pub(super) fn unique_id(number: u64) -> u128 {
     FIRST_ID + (u128::from(number.reverse_bits()) << 16)
 }
 

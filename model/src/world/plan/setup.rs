@@ -95,6 +95,7 @@ impl Setup {
         // The model has no time: these intervals only switch anti-entropy on or off and disable
         // scheduled partition scans.
         config.anti_entropy_every_ms = u32::from(plan.trees);
+        config.anti_entropy_busy_ms = 0;
         config.anti_entropy_batch = 1;
         config.anti_entropy_skips_equal = plan.skips_equal;
         config.page_doublings = 0;

@@ -7,13 +7,15 @@
 //! that it lacks and the keys that the partner lacks. Both sides merge (V5), so an exchange is safe
 //! between any two views. Only owners take part, because a fallback's copies are hints.
 //!
-//! A rotation skips the pairs that are known to be equal ([`equal`]).
+//! A rotation skips the pairs that are known to be equal ([`equal`]), and most rotations skip the
+//! trees that are being written ([`busy`]).
 //!
 //! The partner keeps no state for an exchange. If two trees differ but no key does, one of them is
 //! wrong: the initiator rebuilds its own, and the partner does the same when it initiates. A reply
 //! echoes the sums that it refers to, and a tree that was written to during the exchange is not
 //! reported as equal. The check that a cluster has converged relies on that.
 
+mod busy;
 mod equal;
 mod exchange;
 mod leaves;
@@ -69,6 +71,9 @@ pub(crate) struct AntiEntropy {
 
 /// The maximum number of hashes compared per message. A correct peer never sends more.
 const MAX_SUMS: usize = 1 << 8;
+/// A shard with busy trees watches for further writes for the pause between rotations divided by
+/// this.
+const WATCHES_PER_REST: u32 = 8;
 
 impl AntiEntropy {
     /// Aborts all exchanges in a new view, because the partners may have changed. A view bump keeps
@@ -84,6 +89,7 @@ impl AntiEntropy {
         let resume = self.resume.take().filter(|_| is_bump);
         *self = Self { last: self.last, open, resume, ..Self::default() };
         env.trees.equal = EqualPairs::default();
+        env.trees.busy.end_period();
         let every_ms = env.config.anti_entropy_every_ms;
         if every_ms > 0 && !(is_bump && is_idle) {
             env.pause(Timer::AntiEntropy, every_ms);
@@ -109,6 +115,10 @@ impl AntiEntropy {
         expired.for_each(|pair| self.report(env, pair, Compared::Missed));
         match self.next_differing(env) {
             Some(pair) => self.send_root(env, pair),
+            None if self.last.is_none() && !env.trees.busy.maybe_begin_rotation() => {
+                let watch_ms = env.config.anti_entropy_rest_ms / WATCHES_PER_REST;
+                return env.set_timer(Timer::AntiEntropy, watch_ms);
+            }
             None => self.send_roots(env),
         }
         self.pause(env, 0);
@@ -145,7 +155,20 @@ impl AntiEntropy {
         if outcome == Compared::Equal && env.config.anti_entropy_skips_equal {
             env.trees.equal.insert(pair);
         }
+        if outcome != Compared::Missed {
+            defer_while_busy(env, pair);
+        }
         self.compared.report(env, pair.tree, pair.partner, outcome);
+    }
+
+    /// Reports a pair whose partner's root matched `sent`. If the local tree has changed since, the
+    /// trees are not known to be equal, although no earlier write is missing.
+    fn report_match<S>(&mut self, env: &mut Env<'_, S>, pair: Pair, sent: Sum) {
+        if root_of(env, pair.tree) == Some(sent) {
+            return self.report(env, pair, Compared::Equal);
+        }
+        defer_while_busy(env, pair);
+        self.report(env, pair, Compared::Missed);
     }
 
     fn send_root<S: Storage>(&mut self, env: &mut Env<'_, S>, pair: Pair) {
@@ -166,7 +189,9 @@ impl AntiEntropy {
             let partners = tree_scan::owners(env).partners(tree);
             partners.into_iter().map(move |partner| Pair { tree, partner })
         });
-        pairs.find(|pair| Some(*pair) > self.last && env.trees.equal.is_due(*pair))
+        pairs.find(|pair| {
+            Some(*pair) > self.last && env.trees.equal.is_due(*pair) && !env.trees.busy.skips(*pair)
+        })
     }
 
     /// Sets the timer, either as a response timeout or as the pause before the next page, exchange
@@ -232,10 +257,7 @@ impl AntiEntropy {
         env.trees.equal.forget(pair);
         match differing {
             None => self.report(env, pair, Compared::Missed),
-            Some([]) => {
-                let outcome = equal_unless_written(env, pair.tree, root);
-                self.report(env, pair, outcome);
-            }
+            Some([]) => self.report_match(env, pair, root),
             Some(_) if self.open.is_some() => drop(self.differing.insert(pair)),
             Some(_) => {
                 let stage = Stage::Descending { depth: 0, sent: root, leaves: Vec::new() };
@@ -286,16 +308,17 @@ impl AntiEntropy {
         else {
             return;
         };
-        let tree = pair.tree;
+        let pair = *pair;
         let initial_root = *root;
         let found = *found;
         let sent = *sent;
         if differing.is_some_and(<[_]>::is_empty) {
-            let outcome = equal_unless_written(env, tree, sent);
-            return self.end(env, outcome, 0);
+            self.open = None;
+            self.report_match(env, pair, sent);
+            return self.pause(env, 0);
         }
-        if root_of(env, tree) == Some(initial_root) {
-            env.rebuild_trees(tree.partition);
+        if root_of(env, pair.tree) == Some(initial_root) {
+            env.rebuild_trees(pair.tree.partition);
         }
         self.end(env, Compared::Differed(found), 0);
     }
@@ -403,10 +426,16 @@ fn root_of<S>(env: &Env<'_, S>, tree: TreeId) -> Option<Sum> {
     env.trees.tree(tree).map(|tree| tree.sum(Branch::ROOT, env.config.tree_depth))
 }
 
-/// Returns the outcome after the partner's root matched `sent`. The comparison is inconclusive if
-/// the local tree has changed since.
-fn equal_unless_written<S>(env: &Env<'_, S>, tree: TreeId, sent: Sum) -> Compared {
-    if root_of(env, tree) == Some(sent) { Compared::Equal } else { Compared::Missed }
+/// Lets rotations skip a pair for the rest of the period while its tree is busy. Nothing is
+/// deferred while a node drains, because it waits for a conclusive exchange of every pair (H3).
+fn defer_while_busy<S>(env: &mut Env<'_, S>, pair: Pair) {
+    let period_ms = env.config.anti_entropy_busy_ms;
+    if period_ms == 0 || !env.view.layout().draining().is_empty() {
+        return;
+    }
+    if env.trees.busy.insert(pair) && !env.mutant(Mutant::BusyTreesWaitForEver) {
+        env.set_timer(Timer::BusyTrees, period_ms);
+    }
 }
 
 fn send_sums<S>(env: &mut Env<'_, S>, pair: Pair, sums: Arc<[(Branch, Sum)]>) {

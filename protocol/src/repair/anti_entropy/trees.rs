@@ -20,7 +20,7 @@ use crate::{
     key::{Key, Partition, RecordKey, Shard},
     layout::view::View,
     merkle::{Branch, KeptTrees, Sum, Tree, TreeId},
-    repair::anti_entropy::equal::EqualPairs,
+    repair::anti_entropy::{busy::BusyTrees, equal::EqualPairs},
     rules::{Mutant, Rules},
     versions::object::Object,
 };
@@ -36,6 +36,8 @@ pub(crate) struct Trees {
     rescanned: Option<Partition>,
     /// Every change of a complete tree removes its pairs from here.
     pub(super) equal: EqualPairs,
+    /// Every write to a tree is noted here.
+    pub(crate) busy: BusyTrees,
 }
 
 /// A scan of one partition, which builds its trees.
@@ -156,6 +158,7 @@ impl Trees {
             tree.replace(leaf, before, after);
         }
         self.equal.forget_tree(id);
+        self.busy.note_write(id);
     }
 
     /// Returns the number of pairs of a tree and a partner that are known to be equal.

@@ -2,10 +2,11 @@
 //!
 //! This file checks durability, and replica convergence once the cluster is quiet. The submodules
 //! check the claims that nodes make, their identity, write availability, refusals, reap rounds,
-//! membership changes, agreement on views, barriers, progress during an outage, and the cost of
-//! transfers.
+//! membership changes, agreement on views, barriers, progress during an outage, repair under
+//! continuous writes, and the cost of transfers.
 
 mod barriers;
+mod busy_trees;
 mod changes;
 mod claims;
 mod identity;
@@ -94,7 +95,7 @@ impl Cluster {
     }
 
     /// Records that the cluster is quiet, which resets the count of lost disks, and checks
-    /// convergence and its cost.
+    /// convergence, its cost, and repair under further writes.
     pub fn note_quiet(&mut self) {
         // The final reads must not wait behind the redundant pages that a slow link still queues.
         if !self.may_adversary_resume {
@@ -104,7 +105,9 @@ impl Cluster {
         let disks = Disks { hosts: &self.hosts, must_run: true };
         let checked = self.ledger.quiet(&disks);
         let checked = checked.and_then(|()| self.check_owners()).and_then(|()| self.check_trees());
-        self.record_violation(checked.and_then(|()| self.check_transfers()));
+        let checked = checked.and_then(|()| self.check_transfers());
+        let checked = checked.and_then(|()| self.check_busy_trees());
+        self.record_violation(checked);
     }
 
     /// Checks that all owners store the same objects, as their equal Merkle trees imply.

@@ -31,7 +31,7 @@ const FIRST_OUTAGE_US: u64 = 3_000_000;
 /// A node's backlog of hints must grow by this factor to be worth another outage.
 const BACKLOG_GROWTH: usize = 3;
 /// The time that the live nodes get. Anti-entropy may wait a minute for a dead partner.
-const PATIENCE_US: u64 = 200_000_000;
+pub(super) const PATIENCE_US: u64 = 200_000_000;
 /// The smallest backlog of hints whose disk reads are checked.
 const MIN_WAITING_HINTS: usize = 50;
 /// The time in which the live nodes count their hints, after their offers have timed out.
@@ -108,7 +108,7 @@ impl Cluster {
         Err(Violation { property: violation.property, about: None, why })
     }
 
-    fn run_without_clients(&mut self, until_us: u64) {
+    pub(super) fn run_without_clients(&mut self, until_us: u64) {
         while self.now_us < until_us && self.violation.is_none() {
             self.outcomes.clear();
             self.run_until(until_us);
@@ -147,7 +147,7 @@ impl Cluster {
     }
 
     /// Ends all faults, except that stopped nodes stay down, as do those with a hung disk.
-    fn end_faults(&mut self) {
+    pub(super) fn end_faults(&mut self) {
         let settings = Arc::make_mut(&mut self.settings);
         settings.tries_outages = false;
         settings.runs_barriers = false;

@@ -37,6 +37,7 @@ impl Default for Setup {
             handoff_page: 64,
             anti_entropy_every_ms: 0,
             anti_entropy_batch: 1,
+            anti_entropy_busy_ms: 0,
             ..Config::new(ClusterId(7))
         };
         Self {
