@@ -126,7 +126,7 @@ pub struct Config {
     /// Maximum number of requests of one kind and quorum that wait for one key.
     pub max_waiting: usize,
     /// Size of the window in which large carts take turns: the total size of the carts in running
-    /// changes, in bytes.
+    /// changes, in bytes. It grows in proportion to round trips above 10 ms.
     pub window_bytes: usize,
     /// The protocol rules in force: all of them, unless a mutant is enabled.
     pub rules: Rules,

@@ -8,7 +8,9 @@ use cartwheel_protocol::{
     object::{Addition, Object},
     request::{Operation, Refusal, Request, Response},
 };
-use cartwheel_simulator::{Cluster, DiskSpeed, Network, RequestOutcome, Settings, Span};
+use cartwheel_simulator::{
+    Cluster, DiskSpeed, Network, RequestOutcome, Settings, Span, ZoneLatency,
+};
 
 const SECOND: u64 = 1_000_000;
 
@@ -183,4 +185,51 @@ fn member_with_a_hung_disk_is_removed_during_a_change_that_waits_for_it() {
         let view = cluster.newest_view().expect("there is a view");
         assert!(view.next().is_none() && !view.is_member(hung), "stuck in {}", view.id());
     }
+}
+
+/// Sends `per_s` additions per second, spread over 256 carts, for some seconds. `id` maps an
+/// addition's number to its id. Returns the number that were acknowledged in that time.
+fn load(cluster: &mut Cluster, per_s: u64, seconds: u64, id: impl Fn(u64) -> u128) -> u64 {
+    let mut acknowledged = 0;
+    for number in 0..per_s * seconds {
+        cluster.request(0, add(cart(&format!("cart-{}", number % 256)), id(number)));
+        let until_us = cluster.now_us() + SECOND / per_s;
+        while cluster.now_us() < until_us {
+            cluster.run_until(until_us);
+            assert_eq!(cluster.violation(), None);
+            for (_, outcome) in cluster.take_outcomes() {
+                let is_ok = matches!(outcome, RequestOutcome::Response(Response::Written { .. }));
+                acknowledged += u64::from(is_ok);
+            }
+        }
+    }
+    acknowledged
+}
+
+#[test]
+fn distance_does_not_limit_additions_to_large_carts() {
+    for round_trip_ms in [0, 80, 150] {
+        let zone_latency = ZoneLatency(vec![round_trip_ms]);
+        let mut settings = Settings { zones: vec![0, 1, 2], zone_latency, ..Settings::new(1, 3) };
+        // Every cart is large, and about ten fit into the window.
+        settings.core.max_running_bytes = 1 << 10;
+        settings.core.window_bytes = 1 << 10;
+        let mut cluster = Cluster::new(settings).expect("the layout forms");
+        cluster.run_until(SECOND);
+        load(&mut cluster, 256, 3, |_| 1);
+        let acknowledged = load(&mut cluster, 500, 2, |_| 1);
+        assert!(acknowledged > 900, "{acknowledged} of 1000 at {round_trip_ms} ms");
+    }
+}
+
+/// Each of the 16 trees gets 3.5 writes per second. Comparing them in every rotation would add 1.8
+/// messages to the four of a write.
+#[test]
+fn anti_entropy_adds_few_messages_to_continuous_writes() {
+    let mut cluster = Cluster::new(Settings::new(1, 3)).expect("the layout forms");
+    cluster.run_until(5 * SECOND);
+    let before = cluster.counts().sent;
+    let writes = load(&mut cluster, 56, 64, |number| u128::from(number) + 1);
+    let per_write = (cluster.counts().sent - before) as f64 / writes as f64;
+    assert!(per_write < 4.5, "{per_write:.2} messages per write");
 }

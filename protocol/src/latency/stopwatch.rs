@@ -21,6 +21,8 @@ const LOST_AFTER: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub struct Stopwatch {
     peers: BTreeMap<NodeId, Peer>,
+    /// The longest of the peers' `round_trip`s.
+    max_round_trip: Duration,
 }
 
 /// The measurements of one peer. The arrays are indexed by [`Access`].
@@ -30,6 +32,10 @@ struct Peer {
     /// The request that is being timed, and when it was first sent.
     timed: [Option<(RequestId, Duration)>; 2],
     reported: Option<Latency>,
+    /// The round trip of the current connection's handshake.
+    handshake: Duration,
+    /// The shortest time of that handshake and all responses since, once there is a response.
+    round_trip: Option<Duration>,
 }
 
 impl Stopwatch {
@@ -38,6 +44,8 @@ impl Stopwatch {
     pub fn connected(&mut self, node: NodeId, round_trip: Duration) -> Option<Input> {
         let peer = self.peers.entry(node).or_default();
         peer.timed = [None; 2];
+        peer.handshake = round_trip;
+        peer.round_trip = None;
         for samples in &mut peer.samples {
             samples.record_if_shorter(round_trip);
         }
@@ -78,7 +86,19 @@ impl Stopwatch {
             // Reads avoid a peer that seems distant, so let its writes correct that.
             peer.samples[Access::Read as usize].record_if_shorter(took);
         }
-        peer.report(from)
+        let report = peer.report(from);
+        let round_trip = took.min(peer.round_trip.unwrap_or(peer.handshake));
+        if peer.round_trip.replace(round_trip) != Some(round_trip) {
+            let all = self.peers.values().filter_map(|peer| peer.round_trip);
+            self.max_round_trip = all.max().unwrap_or_default();
+        }
+        report
+    }
+
+    /// Returns the round trip to the most distant peer that has answered a request. Unlike the
+    /// estimates, it does not grow with the load.
+    pub fn max_round_trip(&self) -> Duration {
+        self.max_round_trip
     }
 }
 

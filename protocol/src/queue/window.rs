@@ -4,6 +4,11 @@
 //! that work if many large carts are busy, and it would queue at the replicas, which can neither
 //! share nor shed it. Such carts therefore take turns. Other keys never wait for the window.
 //!
+//! A change also holds its room while its messages travel, which costs no replica anything. The
+//! window therefore grows with the round trip, like TCP's with the bandwidth-delay product. A
+//! change's time counts only up to the round trip to the most distant peer, or else an overload
+//! would widen the window that is meant to contain it.
+//!
 //! The sloppy changes of one bucket and quorum form a *group*. Any nodes will do for any key, so
 //! either all of them can reach their quorum or none can. A group that has had no success for a
 //! [`LEASE`] is *stalled*, and takes turns by itself, so that it cannot hold up the others. Strict
@@ -23,6 +28,10 @@ use crate::{bucket::BucketName, config::Config, request::OperationKind, rules::M
 pub(super) const MIN_CHANGES: usize = 4;
 /// How long a change counts at most. After that it is probably waiting for a failed node.
 pub(super) const LEASE: Duration = Duration::from_millis(500);
+/// The round trip up to which the window has its configured size, in milliseconds.
+const BASE_ROUND_TRIP_MS: u64 = 10;
+/// The window grows to at most the memory for in-flight objects divided by this.
+pub(super) const MEMORY_PER_WINDOW: usize = 4;
 /// The number of large carts that are remembered at least.
 pub(super) const MAX_CARTS: usize = 4_096;
 
@@ -34,6 +43,8 @@ pub(super) struct Window {
     /// first replaces the second when it has [`MAX_CARTS`] entries.
     large: [BTreeSet<u128>; 2],
     groups: Vec<Group>,
+    /// The smoothed round trip of successful changes (RFC 6298).
+    round_trip: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -52,7 +63,7 @@ struct Group {
 
 impl Window {
     pub(super) fn new(config: Arc<Config>) -> Self {
-        Self { config, large: Default::default(), groups: Vec::new() }
+        Self { config, large: Default::default(), groups: Vec::new(), round_trip: Duration::ZERO }
     }
 
     /// Counts a request with a large object, if it is a sloppy change.
@@ -64,17 +75,31 @@ impl Window {
             self.large[1] = mem::take(&mut self.large[0]);
         }
         self.large[0].insert(lane.key.hash128());
-        let bytes = bytes.min(self.config.window_bytes.div_ceil(MIN_CHANGES));
         let group = self.group_mut(lane);
         group.running.insert(number, (now + LEASE, bytes));
         group.stalls_at.get_or_insert(now + LEASE);
     }
 
+    /// Records that a request has succeeded, before it leaves.
+    pub(super) fn record_success(
+        &mut self,
+        number: u64,
+        lane: &LaneId,
+        now: Duration,
+        max_round_trip: Duration,
+    ) {
+        let Some(group) = self.groups.iter_mut().find(|group| group.has(lane)) else { return };
+        group.stalls_at = None;
+        if let Some((end, _)) = group.running.get(&number) {
+            let took = (now + LEASE).saturating_sub(*end);
+            self.round_trip = (self.round_trip * 7 + took.min(max_round_trip)) / 8;
+        }
+    }
+
     /// Records that a request has ended.
-    pub(super) fn leave(&mut self, number: u64, lane: &LaneId, has_succeeded: bool) {
+    pub(super) fn leave(&mut self, number: u64, lane: &LaneId) {
         if let Some(group) = self.groups.iter_mut().find(|group| group.has(lane)) {
             group.running.remove(&number);
-            group.stalls_at.take_if(|_| has_succeeded);
         }
     }
 
@@ -107,9 +132,10 @@ impl Window {
     pub(super) fn must_park(&self, lane: &LaneId, now: Duration) -> bool {
         let group = self.group(lane);
         is_sloppy_change(lane)
+            && !self.groups.is_empty()
+            && self.is_large(lane)
             && (self.rivals(group, now).any(|group| !group.parked.is_empty())
                 || self.full_until(group, now).is_some())
-            && self.is_large(lane)
     }
 
     /// Returns the next time at which a parked lane may have room, which may be `now`.
@@ -149,8 +175,7 @@ impl Window {
     /// Returns the groups that take turns with `own`, including itself. `None` is a new group.
     fn rivals(&self, own: Option<&Group>, now: Duration) -> impl Iterator<Item = &Group> {
         let is_stalled = move |group: &Group| {
-            group.stalls_at.is_some_and(|at| at <= now)
-                && !self.config.rules.mutant(Mutant::QuorumsShareWindow)
+            group.is_stalled(now) && !self.config.rules.mutant(Mutant::QuorumsShareWindow)
         };
         self.groups.iter().filter(move |other| match own {
             Some(own) if is_stalled(own) => ptr::eq(own, *other),
@@ -158,19 +183,36 @@ impl Window {
         })
     }
 
+    /// Returns the size of the window for a group, in bytes. A stalled group's window does not grow,
+    /// because its changes hold their memory until they time out.
+    fn bytes(&self, own: Option<&Group>, now: Duration) -> usize {
+        let base = self.config.window_bytes;
+        if own.is_some_and(|group| group.is_stalled(now)) {
+            return base;
+        }
+        let scaled = base as u64 * self.round_trip.as_millis() as u64 / BASE_ROUND_TRIP_MS;
+        (scaled as usize).min(self.config.max_object_bytes / MEMORY_PER_WINDOW).max(base)
+    }
+
     /// If the window is full for a group, returns when the next lease ends.
     fn full_until(&self, own: Option<&Group>, now: Duration) -> Option<Duration> {
+        let window_bytes = self.bytes(own, now);
+        let max_bytes = window_bytes.div_ceil(MIN_CHANGES);
         let leased = self
             .rivals(own, now)
             .flat_map(|group| group.running.values().rev().take_while(move |(end, _)| *end > now));
         let (first_end, total) = leased.fold((Duration::MAX, 0), |(first, total), (end, bytes)| {
-            (first.min(*end), total + bytes)
+            (first.min(*end), total + max_bytes.min(*bytes))
         });
-        (total > 0 && total >= self.config.window_bytes).then_some(first_end)
+        (total > 0 && total >= window_bytes).then_some(first_end)
     }
 }
 
 impl Group {
+    fn is_stalled(&self, now: Duration) -> bool {
+        self.stalls_at.is_some_and(|at| at <= now)
+    }
+
     fn has(&self, lane: &LaneId) -> bool {
         is_sloppy_change(lane) && self.quorum == lane.quorum && self.bucket == lane.key.bucket
     }

@@ -266,3 +266,13 @@ fn hedge_delay_stays_well_below_the_timeout() {
         assert_eq!(hedge_delay(ms(expected), ms(100), ms(timeout)), ms(delay));
     }
 }
+
+#[test]
+fn round_trip_is_the_shortest_response_of_the_most_distant_peer() {
+    let mut node = Node::new(0, [0, 1, 70]);
+    assert_eq!(node.stopwatch.max_round_trip(), Duration::ZERO, "no peer has answered");
+    for (took_ms, round_trip_ms) in [(300, 70), (20, 20), (300, 20)] {
+        node.write(1, took_ms);
+        assert_eq!(node.stopwatch.max_round_trip(), ms(round_trip_ms));
+    }
+}

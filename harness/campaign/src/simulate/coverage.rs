@@ -81,6 +81,7 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("shares::RUNNING_PER_FREE", Test("src/queue/tests.rs")),
     ("shedder::MIN_BACKLOG", Test("src/queue/tests.rs")),
     ("window::MIN_CHANGES", Test("src/queue/tests.rs")),
+    ("window::MEMORY_PER_WINDOW", Test("src/queue/tests.rs")),
     ("window::MAX_CARTS", Test("src/queue/tests.rs")),
     ("layout::MAX_MEMBERS", Test("tests/protocol/limits.rs")),
 ];

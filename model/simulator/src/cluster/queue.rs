@@ -16,7 +16,7 @@ use cartwheel_protocol::{
 use super::{Cluster, FollowUp, scripted::Part};
 use crate::{
     event::{Event, RequestOutcome},
-    host::Write,
+    host::{Shard, Write},
 };
 
 /// The load of a simulated node whose memory suffices.
@@ -126,9 +126,10 @@ impl Cluster {
         }
         let is_written = matches!(response, Response::Written { .. });
         let write = process.writes.remove(&number).filter(|write| write.is_strict && is_written);
-        let queue = &mut process.shards[usize::from(shard)].queue;
+        let Shard { queue, stopwatch, .. } = &mut process.shards[usize::from(shard)];
         let shared_before = queue.shared_additions();
-        let answers = queue.finish(number, response);
+        let now = Duration::from_micros(self.now_us);
+        let answers = queue.finish(number, response, now, stopwatch.max_round_trip());
         self.counts.shared_additions += queue.shared_additions() - shared_before;
         answers.for_each(|(call, response)| self.answer(host, &call, response));
         if let Some(write) = write {
