@@ -8,7 +8,7 @@ use std::{
 
 use cartwheel_checker::{
     Event, EventType, Value, Verdict, cas_register,
-    writable::{self, ErrorKind},
+    writable::{self, ErrorKind, STALL, Stall},
 };
 use cartwheel_simulator::{
     Behaviour, Cluster as Simulation, Counts, EntryEvent, Property, Settings, Subject,
@@ -171,9 +171,13 @@ pub(super) fn play_with(
         Ok(None) => violation(&cluster),
         Ok(Some(run)) => {
             faults = run.faults.into_iter().collect();
-            let judge = if plan.workload.is_cas() { judge_registers } else { judge_carts };
-            judge(scenario, &history, &run.final_phase.missing)
-                .or_else(|| unexpected_error(&cluster))
+            let missing = &run.final_phase.missing;
+            let failure = if plan.workload.is_cas() {
+                judge_registers(scenario, &history, missing)
+            } else {
+                judge_carts(scenario, &history, &slow_view_changes(scenario, &cluster), missing)
+            };
+            failure.or_else(|| unexpected_error(&cluster))
         }
     };
     let simulation = cluster.simulation();
@@ -255,7 +259,28 @@ fn describe(violation: &cas_register::Violation) -> String {
     format!("{request} {outcome} at {seconds:.3} s, but register {key} could only hold {values}")
 }
 
-fn judge_carts(scenario: &Scenario, history: &History, missing: &[String]) -> Option<Failure> {
+/// Returns a stall event for each moment at which a node with a slow disk adopted other layouts,
+/// which excuses the writes that were in flight. Their timeout allows for their own slow fsyncs,
+/// but not for those of a new view too, after which they count again (rules L1, L2).
+///
+/// Guarantees: "or because of a slow disk, counts as unreachable"
+fn slow_view_changes(scenario: &Scenario, cluster: &SimulatedCluster) -> Vec<Event> {
+    if scenario.cluster.disk.is_none() {
+        return Vec::new();
+    }
+    let stall = |at_us: &u64| {
+        let at_ns = *at_us as i64 * 1_000;
+        Event::nemesis(STALL, Stall { from: at_ns, to: at_ns, cause: "view-change".to_owned() })
+    };
+    cluster.simulation().layout_changes_us().iter().map(stall).collect()
+}
+
+fn judge_carts(
+    scenario: &Scenario,
+    history: &History,
+    stalls: &[Event],
+    missing: &[String],
+) -> Option<Failure> {
     let check = history.check();
     let diverged: Vec<String> = check.diverged.iter().map(|cart| cart.cart.clone()).collect();
     let found = [
@@ -297,7 +322,7 @@ fn judge_carts(scenario: &Scenario, history: &History, missing: &[String]) -> Op
     let is_in_time =
         reaps.is_none_or(|reaps| u128::from(reaps.older_than_ms) >= plan.timeout.as_millis());
     if let Some(quorums) = scenario.quorums() {
-        let found = writable::check(history.outline(), &quorums);
+        let found = writable::check(history.outline().chain(stalls), &quorums);
         let is_wrong = |refused: &&writable::Refused| is_in_time || !may_be_too_old(refused);
         if let Some(first) = found.refused.iter().find(is_wrong) {
             let why = first.error.as_ref().map(ToString::to_string).unwrap_or_default();

@@ -370,14 +370,6 @@ impl Scenario {
             }
             quorums.sloppy = None;
         }
-        // The timeout allows for a write's own slow fsyncs, but not for those of a new view too,
-        // after which it counts again (rules L1, L2).
-        // Guarantees: "or because of a slow disk, counts as unreachable"
-        let changes_view =
-            schedule.faults.iter().any(|planned| planned.fault.cost().moves_copies());
-        if cluster.disk.is_some() && changes_view {
-            return None;
-        }
         self.must_be_writable().then_some(quorums)
     }
 

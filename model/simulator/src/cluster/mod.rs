@@ -114,6 +114,8 @@ pub struct Cluster {
     expiries: Expiries,
     /// The newest view that a shard of each node has ever adopted.
     pub(crate) adopted: BTreeMap<NodeId, ViewId>,
+    /// The times at which a running shard adopted other layouts, in microseconds.
+    pub(crate) layout_changes_us: Vec<u64>,
     pub(crate) violation: Option<Violation>,
 }
 
@@ -293,6 +295,7 @@ impl Cluster {
             transfers: Transfers::default(),
             expiries: Expiries::default(),
             adopted: BTreeMap::new(),
+            layout_changes_us: Vec::new(),
             violation: None,
         })
     }
@@ -325,6 +328,11 @@ impl Cluster {
     /// Returns the event and fault counters.
     pub fn counts(&self) -> Counts {
         self.counts
+    }
+
+    /// Returns the times at which a running shard adopted other layouts, in microseconds.
+    pub fn layout_changes_us(&self) -> &[u64] {
+        &self.layout_changes_us
     }
 
     /// Returns the unexpected errors so far: node exits and disagreements about the layout.

@@ -93,7 +93,10 @@ impl Cluster {
         if shard == 0 && before.as_ref().is_some_and(|of| of.id().layout != view.id().layout) {
             self.plan_probes(host, view);
         }
-        before.is_none_or(|before| before.id().epoch() != view.id().epoch())
+        let Some(before) = before else { return true };
+        let has_other_layouts = before.id().epoch() != view.id().epoch();
+        self.layout_changes_us.extend(has_other_layouts.then_some(self.now_us));
+        has_other_layouts
     }
 
     /// Checks strict reads after a shard has adopted a view.
