@@ -78,7 +78,7 @@ fn start(kind: EngineKind, dir: &Path, count: u16, bytes: usize) -> (Committer, 
         // The writer may have exited already.
         let _ended = waker.send(step);
     };
-    let watermarks = Arc::new(Watermarks::new(&vec![0; usize::from(count)], Box::new(wake)));
+    let watermarks = Arc::new(Watermarks::new(count.into(), Box::new(wake)));
     let fail = Box::new(|error| panic!("the disk of the bench failed: {error}"));
     let committer =
         Committer::spawn(engine, watermarks.clone(), Config::default(), fail).expect("a thread");

@@ -1,6 +1,6 @@
 //! Backlog: bounds the bytes queued for the disk, and blocks shards that would exceed the bound.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use crate::sync::Gate;
 
@@ -8,32 +8,45 @@ use crate::sync::Gate;
 #[derive(Debug)]
 pub(super) struct Backlog {
     bytes: Arc<Gate>,
-    has_closed: Mutex<bool>,
+    state: Mutex<State>,
     changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    has_closed: bool,
+    /// Whether a shard may be blocked. Notifying costs a syscall even if none is.
+    is_awaited: bool,
 }
 
 impl Backlog {
     pub(super) fn new(bytes: Arc<Gate>) -> Self {
-        Self { bytes, has_closed: Mutex::new(false), changed: Condvar::new() }
+        Self { bytes, state: Mutex::default(), changed: Condvar::new() }
     }
 
-    /// Adds the bytes of a step, blocking until they fit or the backlog is closed.
+    /// Adds the bytes of a commit, blocking until they fit or the backlog is closed.
     pub(super) fn enter(&self, bytes: usize) {
         if self.bytes.enter(bytes) {
             return;
         }
-        let mut has_closed = self.has_closed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.lock();
         // `leave` frees the bytes before it takes the lock, so no wakeup is lost.
-        while !*has_closed && !self.bytes.enter(bytes) {
-            has_closed = self.changed.wait(has_closed).unwrap_or_else(PoisonError::into_inner);
+        while !state.has_closed && !self.bytes.enter(bytes) {
+            state.is_awaited = true;
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
     }
 
-    /// Releases the bytes of steps that have become durable, and wakes the blocked shards.
+    /// Releases the bytes of commits that have become durable, and wakes the blocked shards.
     pub(super) fn leave(&self, bytes: usize) {
         self.bytes.leave(bytes);
-        drop(self.has_closed.lock().unwrap_or_else(PoisonError::into_inner));
-        self.changed.notify_all();
+        if std::mem::take(&mut self.lock().is_awaited) {
+            self.changed.notify_all();
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -42,7 +55,7 @@ pub(super) struct CloseOnDrop(pub(super) Arc<Backlog>);
 
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
-        *self.0.has_closed.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        self.0.lock().has_closed = true;
         self.0.changed.notify_all();
     }
 }

@@ -1,10 +1,9 @@
 //! Group commit: one thread makes the writes of all shards durable.
 //!
-//! A shard keeps its uncommitted writes in an [`Overlay`] and sends each step's writes as a
+//! A shard keeps its uncommitted writes in an [`Overlay`] and sends the steps of each turn as one
 //! [`Commit`]. In each *round* the committer merges all queued commits into one engine batch, adds
-//! each shard's latest step number (so that a restart knows which steps survived), and commits.
-//! Only then does it advance the [`Watermarks`] and wake the shards. With 64 puts in flight this
-//! gives five times the throughput of one commit per step.
+//! the store's commit count, and commits. Only then does it advance the [`Watermarks`] and wake the
+//! shards. With 64 puts in flight this gives five times the throughput of one fsync per step.
 //!
 //! Much of a round's CPU cost is fixed, so after a round with several steps the committer
 //! [lingers](Config::linger) to let the next round grow.
@@ -18,7 +17,6 @@ mod overlay;
 mod watermark;
 
 use std::{
-    collections::BTreeMap,
     io,
     panic::{self, AssertUnwindSafe},
     sync::{
@@ -29,7 +27,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 
 use self::backlog::{Backlog, CloseOnDrop};
 pub use self::{
@@ -41,12 +39,9 @@ use crate::{
     sync::Gate,
 };
 
-/// First byte of the committer's keys in the engine. All other keys begin with a greater byte.
-pub const STEP_PREFIX: u8 = 0;
-
-/// Key of the store's commit count. Every commit increments it, so that a rollback of the store can
-/// be detected (rule I3).
-const COMMITS: &[u8] = &[STEP_PREFIX];
+/// Key of the store's commit count, which sorts before all other keys. Every commit increments it,
+/// so that a rollback of the store can be detected (rule I3).
+pub(crate) const COMMITS: &[u8] = &[0];
 
 /// Maximum number of times that the committer yields after lingering. On an idle CPU, a yield
 /// returns immediately.
@@ -64,14 +59,14 @@ impl std::fmt::Display for ShardId {
     }
 }
 
-/// Writes of one step of a shard.
+/// Writes of one or more consecutive steps of a shard, which become durable atomically.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Commit {
-    /// The shard that ran the step.
+    /// The shard that ran the steps.
     pub shard: ShardId,
-    /// Number of the step. A shard's step numbers strictly increase.
+    /// Number of the last step. A shard numbers its steps from 1 in each incarnation.
     pub step: u64,
-    /// The writes, in order. A step without writes only waits for the fsync of earlier steps.
+    /// The writes, in order. A commit without writes only waits for the fsync of earlier steps.
     pub writes: Vec<(Bytes, Option<Bytes>)>,
     /// The [dead bytes](Batch::dead_bytes) of the writes.
     pub dead_bytes: u64,
@@ -90,13 +85,13 @@ impl Commit {
 /// Limits of the committer.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Maximum number of queued steps. Shards block while the queue is full.
+    /// Maximum number of queued commits. Shards block while the queue is full.
     pub queue: usize,
-    /// Limit on the bytes of the queued steps and the running round. A shard that would exceed it
-    /// blocks, except that an empty queue admits a step of any size.
+    /// Limit on the bytes of the queued commits and the running round. A shard that would exceed it
+    /// blocks, except that an empty queue admits a commit of any size.
     pub queued_bytes: Arc<Gate>,
-    /// Size in bytes at which a round is full. A step is never split, so a round may exceed this by
-    /// one step.
+    /// Size in bytes at which a round is full. A commit is never split, so a round may exceed this
+    /// by one commit.
     pub round_bytes: usize,
     /// Maximum linger time. After a round of several steps the committer lingers for twice the
     /// round's duration, up to this limit. A fast disk is thus barely delayed, a slow disk batches
@@ -106,7 +101,7 @@ pub struct Config {
 
 impl Config {
     /// Returns how long to linger after a round with the given size and duration.
-    fn linger_after(&self, steps: usize, bytes: usize, took: Duration) -> Duration {
+    fn linger_after(&self, steps: u64, bytes: usize, took: Duration) -> Duration {
         // After a full round there is enough queued for the next one.
         let lingers = steps > 1 && bytes < self.round_bytes;
         if lingers { (2 * took).min(self.linger) } else { Duration::ZERO }
@@ -208,14 +203,23 @@ impl CommitSender {
         (Self { sender, backlog }, receiver)
     }
 
-    /// Queues a step. Blocks while the queue is at its limit of steps or bytes.
+    /// Queues a commit. Blocks while the queue is at its limit of commits or bytes.
     ///
     /// # Errors
-    /// Returns [`Stopped`] if the committer has exited. The step will never be durable.
+    /// Returns [`Stopped`] if the committer has exited. The steps will never be durable.
     pub fn send(&self, commit: Commit) -> Result<(), Stopped> {
         self.backlog.enter(commit.bytes());
         self.sender.send(commit).map_err(|_| Stopped)
     }
+}
+
+/// What a round has made durable.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Round {
+    steps: u64,
+    /// Size of the engine's batch; 0 if the round needed none.
+    bytes: usize,
 }
 
 /// Runs one round: makes all of `commits` durable, then advances the watermarks.
@@ -226,56 +230,31 @@ impl CommitSender {
 pub fn commit_round(
     engine: &(impl Engine + ?Sized),
     watermarks: &Watermarks,
-    commits: Vec<Commit>,
-) -> Result<(), EngineError> {
+    mut commits: Vec<Commit>,
+) -> Result<Round, EngineError> {
     let mut batch = Batch::new();
-    let mut steps: Vec<(ShardId, u64)> = Vec::with_capacity(commits.len());
-    let mut wrote_last = BTreeMap::new();
-    for Commit { shard, step, writes, dead_bytes } in commits {
-        if !writes.is_empty() {
-            wrote_last.insert(shard, step);
-        }
-        for (key, value) in writes {
+    for commit in &mut commits {
+        for (key, value) in commit.writes.drain(..) {
             batch.write(key, value);
         }
-        batch.add_dead_bytes(dead_bytes);
-        steps.push((shard, step));
+        batch.add_dead_bytes(commit.dead_bytes);
     }
-    for (shard, step) in wrote_last {
-        let key = step_key(shard);
-        let value = checksum::seal(&key, &step.to_be_bytes());
-        batch.write(key, Some(value));
-    }
+    let mut round = Round { steps: 0, bytes: 0 };
     // An empty batch needs no fsync, because all earlier rounds are already durable.
     if !batch.is_empty() {
         let count = watermarks.commits() + 1;
         let key = Bytes::from_static(COMMITS);
         batch.write(key, Some(checksum::seal(COMMITS, &count.to_be_bytes())));
-        let bytes = batch.bytes();
-        let began = Instant::now();
+        round.bytes = batch.bytes();
         engine.commit(batch)?;
         watermarks.set_commits(count);
-        metrics::histogram!("cartwheel_commit_seconds").record(began.elapsed());
-        metrics::counter!("cartwheel_commit_bytes_total").increment(bytes as u64);
     }
-    metrics::counter!("cartwheel_commit_steps_total").increment(steps.len() as u64);
     // Advance each shard's watermark once, to its highest step.
-    steps.sort_unstable();
-    for pair in steps.chunk_by(|a, b| a.0 == b.0) {
-        if let Some(&(shard, step)) = pair.last() {
-            watermarks.advance(shard, step);
-        }
+    commits.sort_unstable_by_key(|commit| (commit.shard, commit.step));
+    for last in commits.chunk_by(|a, b| a.shard == b.shard).filter_map(<[Commit]>::last) {
+        round.steps += watermarks.advance(last.shard, last.step);
     }
-    Ok(())
-}
-
-/// Reads the newest durable step of `shard`, or 0 if it never wrote. The shard continues its
-/// numbering from there.
-///
-/// # Errors
-/// Fails if the read fails or the stored number is corrupt.
-pub fn durable_step(engine: &dyn Engine, shard: ShardId) -> Result<u64, EngineError> {
-    read_number(engine, &step_key(shard), || format!("the step number of {shard}"))
+    Ok(round)
 }
 
 /// Reads the store's commit count, which spans all incarnations.
@@ -283,34 +262,10 @@ pub fn durable_step(engine: &dyn Engine, shard: ShardId) -> Result<u64, EngineEr
 /// # Errors
 /// Fails if the read fails or the stored number is corrupt.
 pub(crate) fn durable_commits(engine: &dyn Engine) -> Result<u64, EngineError> {
-    read_number(engine, COMMITS, || "the number of commits".to_owned())
-}
-
-/// Reads a checksummed number, or 0 if the key is absent. `what` describes it in errors.
-fn read_number(
-    engine: &dyn Engine,
-    key: &[u8],
-    what: impl Fn() -> String,
-) -> Result<u64, EngineError> {
-    let Some(sealed) = engine.read(key)? else { return Ok(0) };
-    let corrupt = || EngineError::Corrupt(what());
-    let number = checksum::open(key, &sealed).map_err(|_| corrupt())?;
-    Ok(u64::from_be_bytes(number.as_ref().try_into().map_err(|_| corrupt())?))
-}
-
-/// Checks that the number of commits and the step numbers of all shards can be read.
-///
-/// # Errors
-/// Fails if a read fails or a stored number is corrupt.
-pub(crate) fn check_steps(engine: &dyn Engine) -> Result<(), EngineError> {
-    durable_commits(engine)?;
-    let all = usize::from(u16::MAX) + 2;
-    for (key, _) in engine.scan(&[STEP_PREFIX], Some(&[STEP_PREFIX + 1]), all)? {
-        if let [_, high, low] = key[..] {
-            durable_step(engine, ShardId(u16::from_be_bytes([high, low])))?;
-        }
-    }
-    Ok(())
+    let Some(sealed) = engine.read(COMMITS)? else { return Ok(0) };
+    let number = checksum::verify(COMMITS, &sealed).ok().and_then(|bytes| bytes.try_into().ok());
+    let corrupt = || EngineError::Corrupt("the number of commits".to_owned());
+    number.map(u64::from_be_bytes).ok_or_else(corrupt)
 }
 
 fn run(
@@ -320,6 +275,9 @@ fn run(
     backlog: &Backlog,
     config: &Config,
 ) -> Result<(), EngineError> {
+    let durations = metrics::histogram!("cartwheel_commit_seconds");
+    let total_bytes = metrics::counter!("cartwheel_commit_bytes_total");
+    let total_steps = metrics::counter!("cartwheel_commit_steps_total");
     let mut linger_until = None;
     while let Ok(first) = receiver.recv() {
         if let Some(until) = linger_until {
@@ -333,11 +291,15 @@ fn run(
             bytes += next.bytes();
             commits.push(next);
         }
-        let steps = commits.len();
-        commit_round(engine, watermarks, commits)?;
+        let round = commit_round(engine, watermarks, commits)?;
         backlog.leave(bytes);
         let ended = Instant::now();
-        let linger = config.linger_after(steps, bytes, ended - began);
+        if round.bytes > 0 {
+            durations.record(ended - began);
+            total_bytes.increment(round.bytes as u64);
+        }
+        total_steps.increment(round.steps);
+        let linger = config.linger_after(round.steps, bytes, ended - began);
         linger_until = (!linger.is_zero()).then(|| ended + linger);
     }
     Ok(())
@@ -346,18 +308,11 @@ fn run(
 /// Lets steps accumulate: sleeps until `linger_until`, then yields to other runnable threads. A
 /// longer sleep would leave the CPU idle once all clients are waiting for this round.
 fn gather(linger_until: Instant) {
-    // Sleep instead of waiting on the queue, which would wake this thread for every step.
+    // Sleep instead of waiting on the queue, which would wake this thread for every commit.
     std::thread::sleep(linger_until.saturating_duration_since(Instant::now()));
     for _ in (0..MAX_YIELDS).take_while(|_| linger_until.elapsed() < YIELD_TIMEOUT) {
         std::thread::yield_now();
     }
-}
-
-fn step_key(shard: ShardId) -> Bytes {
-    let mut key = BytesMut::with_capacity(3);
-    key.put_u8(STEP_PREFIX);
-    key.put_u16(shard.0);
-    key.freeze()
 }
 
 #[cfg(test)]

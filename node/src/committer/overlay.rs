@@ -4,7 +4,7 @@
 //! applied them to the engine. The overlay belongs to one shard's thread and is lost in a crash.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, VecDeque, btree_map},
     ops::Bound,
     sync::Arc,
 };
@@ -20,22 +20,25 @@ pub struct Overlay {
     shard: ShardId,
     /// Number of the current step.
     step: u64,
+    /// Number of the last step that is part of a commit.
+    taken: u64,
     /// Newest uncommitted write of each key, with its step.
     newest: BTreeMap<Bytes, (u64, Option<Bytes>)>,
-    /// Writes of the current step, in order.
+    /// Writes since the last commit was taken, in order.
     writes: Vec<(Bytes, Option<Bytes>)>,
-    /// Keys of each step whose writes may not be durable, oldest first.
+    /// Last step and keys of each commit that may not be durable, oldest first.
     untrimmed: VecDeque<(u64, Vec<Bytes>)>,
 }
 
 impl Overlay {
-    /// Creates an empty overlay for a shard whose last durable step is `durable` (0 if none).
+    /// Creates an empty overlay for a shard that has not run a step.
     #[must_use]
-    pub fn new(engine: Arc<dyn Engine>, shard: ShardId, durable: u64) -> Self {
+    pub fn new(engine: Arc<dyn Engine>, shard: ShardId) -> Self {
         Self {
             engine,
             shard,
-            step: durable + 1,
+            step: 1,
+            taken: 0,
             newest: BTreeMap::new(),
             writes: Vec::new(),
             untrimmed: VecDeque::new(),
@@ -104,25 +107,33 @@ impl Overlay {
         self.writes.push((key, value));
     }
 
-    /// Ends the current step and returns its commit. Commits must be sent to the committer in step
-    /// order. If the step requested an fsync, its commit must be sent even if it is empty.
-    #[must_use = "the overlay keeps the writes until they are committed"]
-    pub fn end_step(&mut self) -> Commit {
-        let step = self.step;
+    /// Ends the current step. A step that requests an fsync must be ended even if it has not
+    /// written.
+    pub fn end_step(&mut self) {
         self.step += 1;
-        let writes = std::mem::take(&mut self.writes);
-        if !writes.is_empty() {
-            self.untrimmed.push_back((step, writes.iter().map(|(key, _)| key.clone()).collect()));
+    }
+
+    /// Returns the commit of the steps that have ended since the last call, if there are any. Call
+    /// it between steps, and send the commits to the committer in order.
+    #[must_use = "the overlay keeps the writes until they are committed"]
+    pub fn take_commit(&mut self) -> Option<Commit> {
+        let step = self.step - 1;
+        if std::mem::replace(&mut self.taken, step) == step {
+            return None;
         }
-        Commit { shard: self.shard, step, writes, dead_bytes: 0 }
+        let writes: Vec<_> = self.writes.drain(..).collect();
+        self.untrimmed.push_back((step, writes.iter().map(|(key, _)| key.clone()).collect()));
+        Some(Commit { shard: self.shard, step, writes, dead_bytes: 0 })
     }
 
     /// Drops the writes of the steps up to and including `durable`, which the engine now stores.
     pub fn trim(&mut self, durable: u64) {
         while self.untrimmed.front().is_some_and(|(step, _)| *step <= durable) {
             for key in self.untrimmed.pop_front().map(|(_, keys)| keys).unwrap_or_default() {
-                if self.newest.get(&key).is_some_and(|(step, _)| *step <= durable) {
-                    self.newest.remove(&key);
+                if let btree_map::Entry::Occupied(newest) = self.newest.entry(key)
+                    && newest.get().0 <= durable
+                {
+                    newest.remove();
                 }
             }
         }
@@ -163,12 +174,13 @@ mod tests {
 
     fn overlay() -> (Arc<MemoryEngine>, Overlay) {
         let engine = Arc::new(MemoryEngine::new());
-        (engine.clone(), Overlay::new(engine, ShardId(3), 10))
+        (engine.clone(), Overlay::new(engine, ShardId(3)))
     }
 
-    fn make_durable(engine: &MemoryEngine, commit: Commit) {
+    fn make_durable(engine: &MemoryEngine, overlay: &mut Overlay) {
+        overlay.end_step();
         let mut batch = Batch::new();
-        for (key, value) in commit.writes {
+        for (key, value) in overlay.take_commit().expect("a step has ended").writes {
             batch.write(key, value);
         }
         engine.commit(batch).expect("a memory commit cannot fail");
@@ -179,9 +191,10 @@ mod tests {
     }
 
     #[test]
-    fn step_reads_its_own_writes_and_commits_them_in_order() {
+    fn steps_read_their_own_writes_and_share_a_commit_in_order() {
         let (_, mut overlay) = overlay();
         overlay.write(bytes("k"), Some(bytes("1")));
+        overlay.end_step();
         overlay.write(bytes("k"), None);
         overlay.write(bytes("l"), Some(bytes("2")));
         assert_eq!(read(&overlay, "k"), None);
@@ -191,14 +204,12 @@ mod tests {
             (bytes("k"), None),
             (bytes("l"), Some(bytes("2"))),
         ];
-        assert_eq!(
-            overlay.end_step(),
-            Commit { shard: ShardId(3), step: 11, writes, dead_bytes: 0 }
-        );
-        assert_eq!(
-            overlay.end_step(),
-            Commit { shard: ShardId(3), step: 12, writes: vec![], dead_bytes: 0 }
-        );
+        let commit = |step, writes| Some(Commit { shard: ShardId(3), step, writes, dead_bytes: 0 });
+        overlay.end_step();
+        assert_eq!(overlay.take_commit(), commit(2, writes));
+        assert_eq!(overlay.take_commit(), None);
+        overlay.end_step();
+        assert_eq!(overlay.take_commit(), commit(3, vec![]));
         assert_eq!(read(&overlay, "l"), Some(bytes("2")), "until it is trimmed");
     }
 
@@ -207,14 +218,15 @@ mod tests {
         let (engine, mut overlay) = overlay();
         overlay.write(bytes("k"), Some(bytes("old")));
         overlay.write(bytes("l"), Some(bytes("old")));
-        make_durable(&engine, overlay.end_step());
+        make_durable(&engine, &mut overlay);
         overlay.write(bytes("k"), None);
-        let _waits = overlay.end_step();
-        overlay.trim(11);
+        overlay.end_step();
+        let _waits = overlay.take_commit();
+        overlay.trim(1);
         assert_eq!(overlay.len(), 1);
         assert_eq!(read(&overlay, "k"), None, "the engine's value is older");
         assert_eq!(read(&overlay, "l"), Some(bytes("old")));
-        overlay.trim(12);
+        overlay.trim(2);
         assert!(overlay.is_empty());
         assert_eq!(read(&overlay, "k"), Some(bytes("old")), "trimmed before it was committed");
     }
@@ -225,8 +237,8 @@ mod tests {
         for key in ["b", "c", "d", "f", "h"] {
             overlay.write(bytes(key), Some(bytes("engine")));
         }
-        make_durable(&engine, overlay.end_step());
-        overlay.trim(11);
+        make_durable(&engine, &mut overlay);
+        overlay.trim(1);
         for key in ["a", "c", "e", "i"] {
             overlay.write(bytes(key), Some(bytes("overlay")));
         }

@@ -31,12 +31,11 @@ struct Mark {
 }
 
 impl Watermarks {
-    /// Creates the watermarks from `durable`, which lists the newest durable step of each shard.
+    /// Creates the watermarks of `shards` shards, none of which has run a step.
     #[must_use]
-    pub fn new(durable: &[u64], wake: Wake) -> Self {
-        let mark =
-            |step: &u64| Mark { durable: AtomicU64::new(*step), notified: AtomicBool::new(false) };
-        let marks = durable.iter().map(mark).collect();
+    pub fn new(shards: usize, wake: Wake) -> Self {
+        let mark = |_| Mark { durable: AtomicU64::new(0), notified: AtomicBool::new(false) };
+        let marks = (0..shards).map(mark).collect();
         Self { marks, commits: AtomicU64::new(0), wake }
     }
 
@@ -57,11 +56,12 @@ impl Watermarks {
         self.commits.store(commits, Ordering::Release);
     }
 
-    /// Marks the steps of `shard` up to `step` as durable. Only the committer calls this.
+    /// Marks the steps of `shard` up to `step` as durable, and returns how many were not. Only the
+    /// committer calls this.
     ///
     /// # Panics
     /// Panics if the shard does not exist, or if it sent its steps out of order.
-    pub fn advance(&self, shard: ShardId, step: u64) {
+    pub(super) fn advance(&self, shard: ShardId, step: u64) -> u64 {
         let mark = self.mark(shard);
         // A relaxed load suffices, because the committer is the only writer.
         let before = mark.durable.load(Ordering::Relaxed);
@@ -70,6 +70,7 @@ impl Watermarks {
         if !mark.notified.swap(true, Ordering::AcqRel) {
             (self.wake)(shard, step);
         }
+        step - before
     }
 
     /// Returns the newest durable step of `shard` and re-arms its wakeup. A woken shard calls this.

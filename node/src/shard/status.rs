@@ -16,7 +16,7 @@ pub(crate) struct ShardStatus {
     pub(crate) shared_additions: AtomicU64,
     /// Number of requested fsyncs that have not completed.
     pub(crate) unsynced: AtomicUsize,
-    /// Sequence number of the last step sent to the committer.
+    /// Number of steps sent to the committer since startup.
     pub(crate) step: AtomicU64,
     /// Number of partitions that are still catching up.
     pub(crate) catching_up: AtomicUsize,

@@ -57,7 +57,7 @@ impl SteppedShard {
         let woken = inbox.clone();
         let wake = move |_, _| woken.notify(ShardEvent::Durable).expect("the shard is running");
         let (sender, commits) = CommitSender::without_committer();
-        let overlay = Overlay::new(engine.clone(), ShardId(0), 0);
+        let overlay = Overlay::new(engine.clone(), ShardId(0));
         let mut shard = Shard::new(Parts {
             id: ShardId(0),
             shards: 1,
@@ -65,7 +65,7 @@ impl SteppedShard {
             storage: ShardStorage::new(overlay, ShardId(0), 1, Counter::noop())
                 .with_cache(config.record_cache_mib() << 20),
             receiver,
-            watermarks: Arc::new(Watermarks::new(&[0], Box::new(wake))),
+            watermarks: Arc::new(Watermarks::new(1, Box::new(wake))),
             commits: sender,
             outbound: Outbox::default(),
             throttle: Arc::new(Throttle::from_config(&config)),

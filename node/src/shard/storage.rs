@@ -46,7 +46,9 @@ pub(crate) struct ShardStorage {
     read_bytes: Cell<usize>,
     /// The engine key and the [size](entry_bytes) of the last record read since the last write.
     last_read: Cell<Option<(Bytes, usize)>>,
-    /// The [dead bytes](crate::engine::Batch::dead_bytes) of the current step.
+    /// Size of the keys and values written since the last commit was taken.
+    written_bytes: usize,
+    /// The [dead bytes](crate::engine::Batch::dead_bytes) of those writes.
     dead_bytes: u64,
     /// Length of the largest version vector written so far. It is monitored because only reap
     /// rounds prune entries (rule V6).
@@ -73,6 +75,7 @@ impl ShardStorage {
             has_written: false,
             read_bytes: Cell::new(0),
             last_read: Cell::new(None),
+            written_bytes: 0,
             dead_bytes: 0,
             clock_entries: 0,
             corrupt,
@@ -117,10 +120,22 @@ impl ShardStorage {
         self.clock_entries
     }
 
-    /// Ends the current step and returns its writes for the committer.
-    pub(crate) fn end_step(&mut self) -> Commit {
+    /// Returns the size of the writes that the next commit will have.
+    pub(crate) fn written_bytes(&self) -> usize {
+        self.written_bytes
+    }
+
+    /// Ends the current step, which makes it part of the next commit.
+    pub(crate) fn end_step(&mut self) {
         self.has_written = false;
-        Commit { dead_bytes: mem::take(&mut self.dead_bytes), ..self.overlay.end_step() }
+        self.overlay.end_step();
+    }
+
+    /// Returns the commit of the steps that have ended since the last call, if there are any.
+    pub(crate) fn take_commit(&mut self) -> Option<Commit> {
+        let commit = self.overlay.take_commit()?;
+        self.written_bytes = 0;
+        Some(Commit { dead_bytes: mem::take(&mut self.dead_bytes), ..commit })
     }
 
     /// Drops the writes of steps up to `durable` from the overlay, since the engine now has them.
@@ -261,6 +276,7 @@ impl Storage for ShardStorage {
             record.map(|record| checksum::seal_owned(&bytes, format::encode_record(&record)));
         let size = entry_bytes(&bytes, sealed.as_deref());
         self.dead_bytes += self.replaced_bytes(&bytes).saturating_sub(size) as u64;
+        self.written_bytes += size.max(bytes.len());
         self.has_written = true;
         self.cache.get_mut().set(&bytes, sealed.as_deref());
         self.overlay.write(bytes, sealed);
@@ -332,13 +348,14 @@ mod tests {
     }
 
     fn storage<E: Engine>(engine: &Arc<E>, shard: u16) -> ShardStorage {
-        let overlay = Overlay::new(engine.clone(), ShardId(shard), 0);
+        let overlay = Overlay::new(engine.clone(), ShardId(shard));
         ShardStorage::new(overlay, ShardId(shard), SHARDS, Counter::noop())
     }
 
     /// Commits the writes of the step to the engine.
     fn commit(engine: &MemoryEngine, storage: &mut ShardStorage) {
-        let commit = storage.end_step();
+        storage.end_step();
+        let commit = storage.take_commit().expect("a step has ended");
         let mut batch = Batch::new();
         commit.writes.into_iter().for_each(|(key, value)| batch.write(key, value));
         engine.commit(batch).expect("commit succeeds");
@@ -380,7 +397,9 @@ mod tests {
             ] {
                 storage.read(&key(1, read));
                 storage.write(key(1, "k"), written.cloned());
-                assert_eq!(storage.end_step().dead_bytes, dead_bytes, "{read}, {written:?}");
+                storage.end_step();
+                let commit = storage.take_commit().expect("a step has ended");
+                assert_eq!(commit.dead_bytes, dead_bytes, "{read}, {written:?}");
             }
         }
     }

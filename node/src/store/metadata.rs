@@ -10,11 +10,11 @@ use cartwheel_protocol::{
 };
 
 use crate::{
-    committer::STEP_PREFIX,
+    committer::COMMITS,
     engine::{Batch, Engine, EngineError, checksum},
 };
 
-/// Key of the membership state. It sorts after the committer's keys and before the records.
+/// Key of the membership state. It sorts after the commit count and before the records.
 const KEY: &[u8] = &[1];
 /// Key of this store's incarnations.
 const OWN_INCARNATIONS: &[u8] = &[2];
@@ -25,7 +25,7 @@ const REAP_DUE: &[u8] = &[3, 0];
 /// Key of the time of the last complete reap run.
 const REAP_COMPLETED: &[u8] = &[3, 1];
 
-const _: () = assert!(KEY[0] > STEP_PREFIX, "metadata must sort after the committer's keys");
+const _: () = assert!(KEY[0] > COMMITS[0], "metadata must sort after the commit count");
 
 /// Reads the persistent membership state; `None` if the store never had a view.
 ///

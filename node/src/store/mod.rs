@@ -14,7 +14,7 @@
 //!
 //! The node id is chosen at random when the directory is formatted and never changes, so a wiped
 //! disk is a new node (rule W1). In the engine, the first byte of a key gives its kind: the
-//! committer's step numbers, the node's [`metadata`], or [`RECORDS`].
+//! commit count, the node's [`metadata`], or [`RECORDS`].
 
 pub(crate) mod identity;
 pub(crate) mod live_bytes;
@@ -44,7 +44,7 @@ use self::identity::{FORMAT, IDENTITY, read_identity, write_identity};
 pub use self::quarantine::set_aside_stores;
 pub use self::salvage::{Records, Salvage};
 use crate::{
-    committer::STEP_PREFIX,
+    committer::COMMITS,
     engine::{self, Engine, EngineError, EngineKind, Options},
     system::durable,
 };
@@ -64,7 +64,7 @@ pub(crate) const SALVAGE_ADVICE: &str = "If a majority of the stores is unusable
     directories and salvage them with `cartwheel backup --from-stores`; see \"A majority of the \
     disks is lost\" in docs/how-to/recovery.md";
 
-const _: () = assert!(RECORDS > STEP_PREFIX, "records must sort after the committer's keys");
+const _: () = assert!(RECORDS > COMMITS[0], "records must sort after the commit count");
 
 /// Identity of a formatted store.
 #[derive(Clone, Debug, Eq, PartialEq)]

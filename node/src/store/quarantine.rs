@@ -26,7 +26,7 @@ use super::{
     store_id,
 };
 use crate::{
-    committer::check_steps,
+    committer::durable_commits,
     engine::{Engine, EngineError, EngineKind, Options, unfinished_dir},
     system::durable,
 };
@@ -222,10 +222,10 @@ pub(crate) fn allocated_bytes(data: &Path) -> io::Result<u64> {
     store_entries(data)?.iter().map(of).sum()
 }
 
-/// Checks that the node's metadata is readable. Without its view or its shards' step numbers, the
-/// node cannot start even if all records are intact.
+/// Checks that the node's metadata is readable. Without its view or its commit count, the node
+/// cannot start even if all records are intact.
 fn check_metadata(engine: &dyn Engine) -> Result<(), EngineError> {
-    check_steps(engine)?;
+    durable_commits(engine)?;
     read_membership(engine).map(drop)
 }
 
@@ -259,7 +259,7 @@ mod tests {
     use cartwheel_protocol::id::ClusterId;
 
     use super::*;
-    use crate::{committer::STEP_PREFIX, store::format_store};
+    use crate::{committer::COMMITS, store::format_store};
 
     const CLUSTER: ClusterId = ClusterId(7);
     const ENGINE: EngineKind = EngineKind::Sled;
@@ -402,7 +402,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let data = dir.path().join("data");
         let mut last = format_store(&data, "n1").expect("a store").id;
-        for key in [vec![STEP_PREFIX, 0, 0], vec![STEP_PREFIX + 1]] {
+        for key in [COMMITS.to_vec(), vec![COMMITS[0] + 1]] {
             let store = Store::open(&data, ENGINE, &Options::default()).expect("it opens");
             store.begin(CLUSTER).expect("it serves");
             let mut batch = Batch::new();
@@ -442,7 +442,7 @@ mod tests {
 
         fs::remove_dir_all(&data).expect("the new store");
         let (_, store) = begun();
-        let key = &[STEP_PREFIX + 1][..];
+        let key = &[COMMITS[0] + 1][..];
         let format = [u8::MAX];
         let mut batch = Batch::new();
         batch.write(Bytes::copy_from_slice(key), Some(checksum::seal(key, &format)));

@@ -65,7 +65,7 @@ trait Marks: Send + Sync + 'static {
 
 impl Marks for Watermarks {
     fn new(shards: usize, wake: Wake) -> Self {
-        Self::new(&vec![0; shards], wake)
+        Self::new(shards, wake)
     }
 
     fn round(&self, disk: &Disk, commits: Vec<Commit>) {
@@ -140,7 +140,7 @@ fn explore<M: Marks>(shards: usize, rounds: fn() -> Vec<Vec<Commit>>) {
 }
 
 fn three_rounds() -> Vec<Vec<Commit>> {
-    vec![vec![step(0, 1)], vec![step(0, 2), step(0, 3)], vec![step(0, 4)]]
+    vec![vec![step(0, 1)], vec![step(0, 2), step(0, 5)], vec![step(0, 7)]]
 }
 
 #[test]

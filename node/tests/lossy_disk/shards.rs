@@ -11,10 +11,10 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use cartwheel_node::{
     EngineKind,
-    committer::{CommitSender, Committer, Config, Overlay, ShardId, Watermarks, durable_step},
+    committer::{CommitSender, Committer, Config, Overlay, ShardId, Watermarks},
     engine::{self, Engine, Options, Unreadable, checksum},
 };
 
@@ -35,10 +35,9 @@ type Step = (u64, Vec<(Bytes, Option<Bytes>)>);
 /// Expected state of one shard.
 #[derive(Default)]
 struct Known {
-    /// Content of the store after step `durable`.
+    /// Content of the store at the start of this life.
     contents: Contents,
-    durable: u64,
-    /// The steps sent after step `durable`.
+    /// The steps sent in this life.
     sent: Mutex<VecDeque<Step>>,
 }
 
@@ -61,7 +60,7 @@ impl<'a> Lives<'a> {
     /// Opens the store, writes until the power fails, and verifies the recovered data.
     pub(crate) fn live_until_power_loss(&mut self, seed: u64) -> Result<(), String> {
         let engine = self.open()?;
-        let (woken, watermarks) = watermarks(&self.durable());
+        let (woken, watermarks) = watermarks();
         let stopping = AtomicBool::new(false);
         let committer = Committer::spawn(
             engine.clone(),
@@ -74,9 +73,10 @@ impl<'a> Lives<'a> {
         let acknowledged: Vec<u64> = thread::scope(|scope| {
             for (number, known) in self.shards.iter().enumerate() {
                 let shard = ShardId(number as u16);
-                let overlay = Overlay::new(engine.clone(), shard, known.durable);
+                let overlay = Overlay::new(engine.clone(), shard);
                 let writer = Writer {
                     shard,
+                    step_key: step_key(shard, self.life),
                     known,
                     overlay,
                     sender: committer.sender(),
@@ -84,13 +84,10 @@ impl<'a> Lives<'a> {
                 };
                 scope.spawn(|| writer.run(&watermarks, &woken, &stopping));
             }
-            let since = self.durable();
             let so_far = || -> Vec<u64> {
                 (0..SHARDS).map(|shard| watermarks.durable(ShardId(shard))).collect()
             };
-            woken.wait_until(|| {
-                so_far().iter().zip(&since).map(|(a, b)| a - b).sum::<u64>() >= goal
-            });
+            woken.wait_until(|| so_far().iter().sum::<u64>() >= goal);
             // Sample the watermarks before the power loss, while the shards keep writing.
             let acknowledged = so_far();
             self.dir = self.disks.power_loss(
@@ -105,17 +102,14 @@ impl<'a> Lives<'a> {
         committer.join();
         drop(engine);
         self.disks.discard(&format!("life {}", self.life));
+        let checked = self.check(&acknowledged);
         self.life += 1;
-        self.check(&acknowledged)
+        checked
     }
 
     fn open(&self) -> Result<Arc<dyn Engine>, String> {
         engine::open(self.kind, &self.dir.join("store"), &self.options)
             .map_err(|error| error.to_string())
-    }
-
-    fn durable(&self) -> Vec<u64> {
-        self.shards.iter().map(|known| known.durable).collect()
     }
 
     /// Checks that the store holds exactly a prefix of each shard's steps, with all acknowledged
@@ -124,10 +118,9 @@ impl<'a> Lives<'a> {
         let engine = self.open()?;
         for (number, known) in self.shards.iter_mut().enumerate() {
             let shard = ShardId(number as u16);
-            let found = durable_step(engine.as_ref(), shard).map_err(|error| error.to_string())?;
-            if found < known.durable {
-                return Err(format!("{shard} was found at {} and now at {found}", known.durable));
-            }
+            let found = engine.read(&step_key(shard, self.life));
+            let found = found.map_err(|error| format!("{shard}: {error}"))?;
+            let found = found.map_or(0, |mut step| step.get_u64());
             let steps = std::mem::take(&mut known.sent).into_inner().unwrap();
             for (step, writes) in steps {
                 // An empty step is never written to disk, so it cannot be lost.
@@ -141,7 +134,6 @@ impl<'a> Lives<'a> {
                     };
                 }
             }
-            known.durable = found;
             let from = [1, number as u8];
             let until = [1, number as u8 + 1];
             let pairs = engine
@@ -159,6 +151,11 @@ impl<'a> Lives<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the key under which a shard stores the number of its last step that wrote in a life.
+fn step_key(shard: ShardId, life: u64) -> Bytes {
+    [&[1, shard.0 as u8, u8::MAX][..], &life.to_be_bytes()].concat().into()
 }
 
 /// Wakes threads that wait for a watermark.
@@ -181,15 +178,16 @@ impl Woken {
     }
 }
 
-fn watermarks(durable: &[u64]) -> (Arc<Woken>, Arc<Watermarks>) {
+fn watermarks() -> (Arc<Woken>, Arc<Watermarks>) {
     let woken = Arc::new(Woken::default());
     let wake = woken.clone();
-    (woken, Arc::new(Watermarks::new(durable, Box::new(move |_, _| wake.wake()))))
+    (woken, Arc::new(Watermarks::new(SHARDS.into(), Box::new(move |_, _| wake.wake()))))
 }
 
 /// Thread of a shard.
 struct Writer<'a> {
     shard: ShardId,
+    step_key: Bytes,
     known: &'a Known,
     overlay: Overlay,
     sender: CommitSender,
@@ -199,11 +197,13 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn run(mut self, watermarks: &Watermarks, woken: &Woken, stopping: &AtomicBool) {
         while !stopping.load(Ordering::Acquire) {
+            let step = self.overlay.step();
             for _ in 0..self.random.below(6) {
                 self.write();
+                self.overlay.write(self.step_key.clone(), Some(step.to_be_bytes().to_vec().into()));
             }
-            let commit = self.overlay.end_step();
-            let step = commit.step;
+            self.overlay.end_step();
+            let commit = self.overlay.take_commit().unwrap();
             self.known.sent.lock().unwrap().push_back((step, commit.writes.clone()));
             self.sender.send(commit).unwrap();
             woken.wait_until(|| {

@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_node::{
-    committer::{Commit, Committer, Config, ShardId, Stopped, Watermarks, durable_step},
+    committer::{Commit, Committer, Config, ShardId, Stopped, Watermarks},
     engine::{Batch, Engine, EngineError, Layer, MemoryEngine},
 };
 
@@ -71,7 +71,7 @@ impl Stage {
         });
         let wake = Mutex::new(wake);
         let wake = move |shard, step| wake.lock().unwrap().send((shard, step)).unwrap();
-        let watermarks = Arc::new(Watermarks::new(&[0, 0], Box::new(wake)));
+        let watermarks = Arc::new(Watermarks::new(2, Box::new(wake)));
         let fail_stop = move |error: EngineError| fail.send(error.to_string()).unwrap();
         let committer =
             Committer::spawn(engine.clone(), watermarks, config, Box::new(fail_stop)).unwrap();
@@ -115,7 +115,7 @@ fn commit(shard: u16, step: u64, keys: &[&'static str]) -> Commit {
 fn queued_steps_are_merged_and_acknowledged_after_the_commit() {
     let stage = Stage::new(Config::default());
     stage.send(0, 1, &["a"]);
-    assert_eq!(stage.begun(), 3, "the key, the step number and the commit count");
+    assert_eq!(stage.begun(), 2, "the key and the commit count");
     for step in 2..10 {
         stage.send(0, step, &["a", "b"]);
     }
@@ -123,7 +123,7 @@ fn queued_steps_are_merged_and_acknowledged_after_the_commit() {
     assert_eq!((stage.durable(0), stage.durable(1)), (0, 0));
     stage.orders.send(Order::Go).unwrap();
     assert_eq!(stage.woken(), (0, 1));
-    assert_eq!(stage.begun(), 6, "three keys, two step numbers and the commit count");
+    assert_eq!(stage.begun(), 4, "three keys and the commit count");
     assert_eq!((stage.durable(0), stage.durable(1)), (1, 0));
     stage.orders.send(Order::Go).unwrap();
     assert_eq!([stage.woken(), stage.woken()], [(0, 9), (1, 1)]);
@@ -132,8 +132,6 @@ fn queued_steps_are_merged_and_acknowledged_after_the_commit() {
         Some(b"9".as_ref()),
         "the last wins"
     );
-    assert_eq!(durable_step(stage.engine.as_ref(), ShardId(0)).unwrap(), 9);
-    assert_eq!(durable_step(stage.engine.as_ref(), ShardId(1)).unwrap(), 1);
     stage.committer.join();
     assert_eq!(stage.failed.recv().ok(), None);
 }
@@ -150,7 +148,6 @@ fn empty_step_waits_for_earlier_steps_and_needs_no_commit() {
     assert_eq!((stage.durable(0), stage.durable(1)), (1, 0));
     stage.orders.send(Order::Go).unwrap();
     stage.woken_until([3, 1]);
-    assert_eq!(durable_step(stage.engine.as_ref(), ShardId(0)).unwrap(), 2);
     stage.committer.join();
     assert_eq!(stage.began.try_iter().count(), 0);
 }
@@ -165,7 +162,7 @@ fn a_round_is_bounded_in_bytes() {
     }
     stage.orders.send(Order::Go).unwrap();
     for _ in 0..2 {
-        assert_eq!(stage.begun(), 4, "two keys of two bytes with their values, and two numbers");
+        assert_eq!(stage.begun(), 3, "two keys of two bytes with their values, and the count");
         stage.orders.send(Order::Go).unwrap();
     }
     stage.committer.join();
@@ -190,14 +187,4 @@ fn after_a_failed_commit_nothing_is_acknowledged() {
         assert_eq!([0, 1].map(|shard| watermarks.durable(ShardId(shard))), [0, 0]);
         assert_eq!(stage.woken.try_iter().count(), 0);
     }
-}
-
-#[test]
-fn corrupt_step_number_is_an_error() {
-    let engine = MemoryEngine::new();
-    assert_eq!(durable_step(&engine, ShardId(7)).unwrap(), 0);
-    let mut batch = Batch::new();
-    batch.write(Bytes::from_static(&[0, 0, 7]), Some(Bytes::from_static(&[9; 16])));
-    engine.commit(batch).unwrap();
-    assert!(matches!(durable_step(&engine, ShardId(7)), Err(EngineError::Corrupt(_))));
 }

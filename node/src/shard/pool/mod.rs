@@ -18,9 +18,7 @@ use super::{
     ShardStorage, inbox, key_trace::KeyTrace,
 };
 use crate::{
-    committer::{
-        self, CommitSender, Committer, Overlay, ShardId, Watermarks, durable_commits, durable_step,
-    },
+    committer::{self, CommitSender, Committer, Overlay, ShardId, Watermarks, durable_commits},
     config::NodeConfig,
     engine::Engine,
     error::NodeError,
@@ -73,7 +71,7 @@ pub(crate) struct Shards {
 pub(crate) struct Writer {
     /// The pseudo-shard id, one above that of the last real shard.
     pub(crate) shard: ShardId,
-    /// The number of the last submitted step; initially that of the last durable one.
+    /// The number of the last submitted step.
     pub(crate) step: u64,
     pub(crate) commits: CommitSender,
     pub(crate) watermarks: Arc<Watermarks>,
@@ -113,12 +111,8 @@ impl Inboxes {
         outbound: impl Fn(ShardId) -> O,
         wake_control: impl Fn() + Send + Sync + 'static,
     ) -> Result<Shards, NodeError> {
-        let ids: Vec<ShardId> = (0..config.shards).map(ShardId).collect();
         let control = ShardId(config.shards);
         let engine = &common.engine;
-        let writers = ids.iter().chain([&control]);
-        let durable: Vec<u64> =
-            writers.map(|id| durable_step(engine.as_ref(), *id)).collect::<Result<_, _>>()?;
         let inboxes = self.inboxes.clone();
         let wake = move |shard: ShardId, _| match inboxes.get(usize::from(shard.0)) {
             None => wake_control(),
@@ -128,7 +122,8 @@ impl Inboxes {
             }
         };
         let commits = durable_commits(engine.as_ref())?;
-        let watermarks = Watermarks::new(&durable, Box::new(wake)).counting_from(commits);
+        let writers = usize::from(config.shards) + 1;
+        let watermarks = Watermarks::new(writers, Box::new(wake)).counting_from(commits);
         let watermarks = Arc::new(watermarks);
         let queued_bytes = self.memory.part(Part::Commits).clone();
         let limits = committer::Config { queued_bytes, ..Default::default() };
@@ -141,7 +136,7 @@ impl Inboxes {
         let commits = committer.sender();
         let own = Writer {
             shard: control,
-            step: durable[usize::from(control.0)],
+            step: 0,
             commits: commits.clone(),
             watermarks: watermarks.clone(),
         };
@@ -151,8 +146,8 @@ impl Inboxes {
         let statuses = Vec::new();
         // If a later spawn fails, dropping `shards` stops the threads already started.
         let mut shards = Shards { inboxes, threads, committer, statuses, writer: Some(own) };
-        for ((id, receiver), durable) in ids.into_iter().zip(self.receivers).zip(durable) {
-            let overlay = Overlay::new(engine.clone(), id, durable);
+        for (id, receiver) in (0..).map(ShardId).zip(self.receivers) {
+            let overlay = Overlay::new(engine.clone(), id);
             let corrupt = counter!("cartwheel_damaged_records_total");
             let trace = config.key_trace.as_ref().map(|dir| KeyTrace::open(dir, id)).transpose();
             let what = "cannot open the key trace";

@@ -169,7 +169,7 @@ async fn writes_succeed_with_one_replica_down_and_report_it() {
 }
 
 #[tokio::test]
-async fn restart_keeps_acknowledged_writes_and_step_numbers() {
+async fn restart_keeps_acknowledged_writes() {
     let view = view(1);
     let engine: Arc<dyn Engine> = Arc::new(MemoryEngine::new());
     let one_copy = |request: Request| Request { quorum: Some(1), ..request };
