@@ -164,7 +164,7 @@ impl NodeConfig {
 
     /// Memory for the shards' record caches, in MiB. The storage engine gets the remaining cache.
     pub(crate) fn record_cache_mib(&self) -> u64 {
-        self.cache_mib() / 4
+        self.cache_mib() / 3
     }
 
     /// Returns the node's transfer rate limit divided by the number of shards.

@@ -1,97 +1,197 @@
-//! Record cache: a shard's most used records, in their stored encoding.
+//! Record cache: a shard's most used records, decoded.
 //!
 //! Every write first reads its record on each replica, and an engine lookup is slow even when the
-//! block is cached. Only this shard writes its records and the cache is write-through, so entries
-//! are never stale. Scans bypass the cache, so that they detect corruption on disk.
+//! block is cached. Clones of a record share their memory, so a hit neither decodes nor allocates.
+//! Only this shard writes its records and the cache is write-through, so entries are never stale.
+//! Scans bypass the cache, so that they detect corruption on disk.
 
+use cartwheel_protocol::{key::RecordKey, object::Entry, record::Record};
 use quick_cache::{Weighter, unsync::Cache};
 
-/// Size of the largest cached record, in bytes. For larger records the engine lookup is only a
-/// small part of the cost.
-const MAX_BYTES: usize = 4 << 10;
-/// Memory overhead per entry: hash table slots and allocator padding.
-const ENTRY_BYTES: u64 = 160;
+/// A record is cached only if this many of its size fit, so that it cannot displace all others.
+const MIN_ENTRIES: u64 = 64;
+/// The assumed mean size of an entry, from which the cache decides how many evicted keys to track.
+const MEAN_ENTRY_BYTES: u64 = 4 << 10;
+/// The cache's memory per entry besides key and value: list links, counters and hash table slots.
+const SLOT_BYTES: usize = 40;
 /// A full cache admits one in this many new records. Hot records still get in quickly, while a
 /// uniform workload does not pay for an eviction on every read.
 const ADMIT_ONE_IN: u32 = 17;
 
-/// Encoded, checksummed records, indexed by engine key.
+/// The current state of some of a shard's keys.
 pub(super) struct RecordCache {
-    entries: Cache<Box<[u8]>, Box<[u8]>, Size>,
+    entries: Cache<RecordKey, Cached, Size>,
+    /// The last state that was not admitted. A step nearly always writes the key that it has just
+    /// read, and may read it twice.
+    latest: Option<(RecordKey, Cached)>,
     /// Number of admission attempts, modulo [`ADMIT_ONE_IN`].
     turn: u32,
+}
+
+/// The state of a key.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct Cached {
+    /// The record, or `None` if the key is absent.
+    pub(super) record: Option<Record>,
+    /// Size of the key and the value in the engine; 0 if the key is absent.
+    pub(super) stored_bytes: usize,
+    /// Memory of the entry, which takes a pass over the record to compute.
+    weight: u64,
 }
 
 /// Weighs an entry in bytes.
 #[derive(Clone)]
 struct Size;
 
-impl Weighter<Box<[u8]>, Box<[u8]>> for Size {
-    fn weight(&self, key: &Box<[u8]>, sealed: &Box<[u8]>) -> u64 {
-        (key.len() + sealed.len()) as u64 + ENTRY_BYTES
+impl Weighter<RecordKey, Cached> for Size {
+    fn weight(&self, _: &RecordKey, cached: &Cached) -> u64 {
+        cached.weight
+    }
+}
+
+impl Cached {
+    pub(super) fn new(key: &RecordKey, record: Option<Record>, stored_bytes: usize) -> Self {
+        let names = allocated(key.key.bucket.as_str()) + allocated(&*key.key.name);
+        let slot = size_of::<(RecordKey, Self)>() + SLOT_BYTES;
+        let weight = (slot + names + record.as_ref().map_or(0, heap_bytes)) as u64;
+        Self { record, stored_bytes, weight }
     }
 }
 
 impl RecordCache {
     /// Creates a cache that uses at most about `bytes` of memory.
     pub(super) fn with_capacity(bytes: u64) -> Self {
-        Self {
-            entries: Cache::with_weighter((bytes / MAX_BYTES as u64) as usize, bytes, Size),
-            turn: 0,
+        let entries = Cache::with_weighter((bytes / MEAN_ENTRY_BYTES) as usize, bytes, Size);
+        Self { entries, latest: None, turn: 0 }
+    }
+
+    pub(super) fn get(&self, key: &RecordKey) -> Option<&Cached> {
+        match &self.latest {
+            Some((latest, cached)) if latest == key => Some(cached),
+            Some(_) | None => self.entries.get(key),
         }
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
-        self.entries.get(key).map(AsRef::as_ref)
-    }
-
-    /// Updates the cache with the current value of `key`; `None` means that it was deleted.
-    pub(super) fn set(&mut self, key: &[u8], sealed: Option<&[u8]>) {
-        match sealed.filter(|sealed| sealed.len() <= MAX_BYTES) {
-            Some(sealed) if self.admits() || self.entries.contains_key(key) => {
-                self.entries.insert(key.into(), sealed.into());
-            }
-            Some(_) => {}
-            None => drop(self.entries.remove(key)),
+    /// Adds the state of a key that is not cached. An absent key is admitted only if `is_costly`,
+    /// which says that reading it again would cost more than an eviction.
+    pub(super) fn insert(&mut self, key: RecordKey, cached: Cached, is_costly: bool) {
+        if self.fits(&cached) && (is_costly || cached.record.is_some() && self.admits(&cached)) {
+            self.entries.insert(key, cached);
+        } else {
+            self.latest = Some((key, cached));
         }
     }
 
-    fn admits(&mut self) -> bool {
+    /// Records a write, and returns the [size](Cached::stored_bytes) that it replaces, if known.
+    pub(super) fn write(&mut self, key: RecordKey, cached: Cached) -> Option<usize> {
+        let latest = self.latest.take_if(|(latest, _)| *latest == key);
+        let replaced = self.entries.peek(&key).map(|replaced| replaced.stored_bytes);
+        if replaced.is_none() {
+            self.insert(key, cached, false);
+        } else if cached.record.is_some() && self.fits(&cached) {
+            self.entries.insert(key, cached);
+        } else {
+            self.entries.remove(&key);
+        }
+        replaced.or(latest.map(|(_, replaced)| replaced.stored_bytes))
+    }
+
+    /// Drops the state that was not admitted, which may be large and does not count against the
+    /// capacity.
+    pub(super) fn forget_latest(&mut self) {
+        self.latest = None;
+    }
+
+    fn fits(&self, cached: &Cached) -> bool {
+        cached.weight <= self.entries.capacity() / MIN_ENTRIES
+    }
+
+    fn admits(&mut self, cached: &Cached) -> bool {
         self.turn = (self.turn + 1) % ADMIT_ONE_IN;
-        self.turn == 0 || self.entries.weight() + 2 * MAX_BYTES as u64 <= self.entries.capacity()
+        self.turn == 0 || self.entries.weight() + cached.weight <= self.entries.capacity()
     }
+}
+
+/// Returns the memory of all allocations of a record, including those that it shares.
+fn heap_bytes(Record { object, hint_targets, .. }: &Record) -> usize {
+    let contents = object.entries().iter().map(|(_, entry)| match entry {
+        Entry::Value(value) => allocated(&*value.bytes),
+        Entry::Addition(added) => {
+            allocated(&*added.sku) + added.attributes.as_deref().map_or(0, allocated)
+        }
+    });
+    contents.sum::<usize>()
+        + allocated(object.seen().dots())
+        + allocated(object.entries())
+        + allocated(object.cancelled())
+        + hint_targets.as_ref().map_or(0, |targets| allocated(&*targets.owners))
+}
+
+/// Returns the memory of a value in an `Arc`. The allocator has four sizes per power of two.
+fn allocated<T: ?Sized>(value: &T) -> usize {
+    let bytes = 2 * size_of::<usize>() + size_of_val(value);
+    let rounding = (bytes.next_power_of_two() / 8).max(16) - 1;
+    (bytes + rounding) & !rounding
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
+    use cartwheel_protocol::{
+        bucket::BucketName,
+        id::AddId,
+        key::{Key, Partition},
+        object::Object,
+        version::VersionVector,
+    };
+
     use super::*;
+
+    fn key(number: u32) -> RecordKey {
+        let bucket = BucketName::new("carts").expect("a name");
+        RecordKey { partition: Partition(0), key: Key::new(bucket, number.to_be_bytes()) }
+    }
+
+    fn cart(removals: usize) -> Option<Record> {
+        let cancelled = (0..removals as u128).map(AddId).collect();
+        let object = Object::from_parts(VersionVector::default(), Vec::new(), cancelled);
+        Some(Record { object, ..Record::default() })
+    }
 
     #[test]
     fn cache_is_never_stale_and_stays_within_its_size() {
-        for bytes in [0, 1_000, 20_000] {
+        for bytes in [0, 50_000, 200_000] {
             let mut cache = RecordCache::with_capacity(bytes);
-            let mut stored = BTreeMap::new();
-            for turn in 0..3_000_usize {
-                let key = [(turn * turn % 41) as u8];
-                let sealed = (turn % 5 > 0).then(|| vec![turn as u8; turn * 613 % 5_000]);
-                cache.set(&key, sealed.as_deref());
-                stored.insert(key, sealed);
-                for (key, sealed) in &stored {
-                    assert!(cache.get(key).is_none_or(|kept| Some(kept) == sealed.as_deref()));
+            let mut stored = BTreeMap::<RecordKey, Cached>::new();
+            for turn in 1..2_000_usize {
+                let key = key((turn * turn % 251) as u32);
+                if turn % 3 > 0 {
+                    let cached = Cached::new(&key, cart(turn % 199).filter(|_| turn % 5 > 0), turn);
+                    let replaced = cache.write(key.clone(), cached.clone());
+                    let before = stored.insert(key, cached).map(|before| before.stored_bytes);
+                    assert!(replaced.is_none() || replaced == before, "turn {turn}");
+                } else if let (None, Some(cached)) = (cache.get(&key), stored.get(&key)) {
+                    cache.insert(key, cached.clone(), turn % 2 == 0);
                 }
-                assert!(cache.entries.weight() <= bytes, "more than {bytes} bytes");
+                for (key, cached) in &stored {
+                    let is_current = |kept: &Cached| kept.stored_bytes == cached.stored_bytes;
+                    assert!(cache.get(key).is_none_or(is_current), "turn {turn}");
+                }
+                let records = cache.entries.iter().filter_map(|(_, cached)| cached.record.as_ref());
+                let held: usize = records.map(heap_bytes).sum();
+                assert!(held as u64 <= bytes, "{held} of {bytes} bytes in turn {turn}");
             }
         }
     }
 
     #[test]
     fn full_cache_admits_hot_records_and_few_cold_ones() {
-        let mut cache = RecordCache::with_capacity(100_000);
-        let mut is_admitted = |key: u32| {
-            cache.set(&key.to_be_bytes(), Some(&[7; 100]));
-            cache.get(&key.to_be_bytes()).is_some()
+        let mut cache = RecordCache::with_capacity(200_000);
+        let mut is_admitted = |number: u32| {
+            cache.write(key(number), Cached::new(&key(number), cart(5), 100));
+            cache.forget_latest();
+            cache.get(&key(number)).is_some()
         };
         assert!((0..300).all(&mut is_admitted), "there is room");
         let admitted = (300..10_000).filter(|key| is_admitted(*key)).count();

@@ -21,7 +21,10 @@ use cartwheel_protocol::{
 };
 use metrics::Counter;
 
-use super::{cache::RecordCache, key_trace::KeyTrace};
+use super::{
+    cache::{Cached, RecordCache},
+    key_trace::KeyTrace,
+};
 use crate::{
     committer::{Commit, Overlay, ShardId},
     engine::{EngineError, Entry, Unreadable, checksum},
@@ -42,10 +45,8 @@ pub(crate) struct ShardStorage {
     shards: u16,
     /// Whether the current step has written.
     has_written: bool,
-    /// Size of the last record that the latest step read past the cache, which has no large ones.
+    /// Stored size of the last record that the latest step has read.
     read_bytes: Cell<usize>,
-    /// The engine key and the [size](entry_bytes) of the last record read since the last write.
-    last_read: Cell<Option<(Bytes, usize)>>,
     /// Size of the keys and values written since the last commit was taken.
     written_bytes: usize,
     /// The [dead bytes](crate::engine::Batch::dead_bytes) of those writes.
@@ -74,7 +75,6 @@ impl ShardStorage {
             shards,
             has_written: false,
             read_bytes: Cell::new(0),
-            last_read: Cell::new(None),
             written_bytes: 0,
             dead_bytes: 0,
             clock_entries: 0,
@@ -105,7 +105,7 @@ impl ShardStorage {
         self.overlay.step()
     }
 
-    /// Returns the size of the record that the latest step has read. It may be 0 for a small one.
+    /// Returns the stored size of the last record that the latest step has read.
     pub(crate) fn read_bytes(&self) -> usize {
         self.read_bytes.get()
     }
@@ -133,6 +133,7 @@ impl ShardStorage {
 
     /// Returns the commit of the steps that have ended since the last call, if there are any.
     pub(crate) fn take_commit(&mut self) -> Option<Commit> {
+        self.cache.get_mut().forget_latest();
         let commit = self.overlay.take_commit()?;
         self.written_bytes = 0;
         Some(Commit { dead_bytes: mem::take(&mut self.dead_bytes), ..commit })
@@ -155,30 +156,43 @@ impl ShardStorage {
         Partition(next + ahead)
     }
 
-    /// Returns the size of the entry that a write of `key` replaces. A step nearly always writes
-    /// the record that it has just read; a purge, which scans, is the exception.
-    fn replaced_bytes(&self, key: &Bytes) -> usize {
-        match self.last_read.take() {
-            Some((read, bytes)) if read == *key => bytes,
-            Some(_) | None => match self.overlay.read(key) {
-                Ok(sealed) => entry_bytes(key, sealed.as_deref()),
-                // The size is unknown, and the write must still be able to repair the record.
-                Err(EngineError::Corrupt(_)) => 0,
-                Err(error) => fail_stop(&error),
-            },
+    /// Reads the size of the entry that a write of `key` replaces. Only a write that follows a
+    /// scan, as in a purge, does not find it in the cache.
+    fn replaced_bytes(&self, key: &[u8]) -> usize {
+        match self.overlay.read(key) {
+            Ok(sealed) => entry_bytes(key, sealed.as_deref()),
+            // The size is unknown, and the write must still be able to repair the record.
+            Err(EngineError::Corrupt(_)) => 0,
+            Err(error) => fail_stop(&error),
         }
     }
 
-    fn open(&self, key: &[u8], sealed: &[u8]) -> Stored {
+    /// Decodes the value that the engine has under `bytes`. Returns `None` if it is corrupt.
+    fn decode(&self, key: &RecordKey, bytes: &[u8], sealed: Option<&[u8]>) -> Option<Cached> {
+        let record = match sealed {
+            Some(sealed) => Some(self.open(bytes, sealed)?),
+            None => None,
+        };
+        Some(Cached::new(key, record, entry_bytes(bytes, sealed)))
+    }
+
+    /// Returns the result of a read, and records its size.
+    fn found(&self, cached: &Cached) -> Stored {
+        self.read_bytes.set(cached.stored_bytes);
+        cached.record.clone().map_or(Stored::Absent, Stored::Found)
+    }
+
+    /// Verifies and decodes a record. Returns `None` if it is corrupt.
+    fn open(&self, key: &[u8], sealed: &[u8]) -> Option<Record> {
         let reason = match checksum::verify(key, sealed) {
             Ok(record) => match format::decode_record(record) {
-                Ok(record) => return Stored::Found(record),
+                Ok(record) => return Some(record),
                 Err(error) => error.to_string(),
             },
             Err(error) => error.to_string(),
         };
         self.note_corruption(key, &reason);
-        Stored::Corrupt
+        None
     }
 
     fn note_corruption(&self, key: &[u8], reason: &str) {
@@ -216,7 +230,7 @@ impl ShardStorage {
                 return Some(engine_key(&RecordKey::start_of(self.next_own(key.partition))));
             }
             let stored = match value {
-                Ok(sealed) => self.open(&bytes, &sealed),
+                Ok(sealed) => self.open(&bytes, &sealed).map_or(Stored::Corrupt, Stored::Found),
                 Err(Unreadable(reason)) => {
                     self.note_corruption(&bytes, &reason);
                     Stored::Corrupt
@@ -231,26 +245,17 @@ impl ShardStorage {
 impl Storage for ShardStorage {
     fn read(&self, key: &RecordKey) -> Stored {
         debug_assert!(self.is_own(key.partition), "{key} is another shard's");
-        let bytes = engine_key(key);
-        if let Some(sealed) = self.cache.borrow().get(&bytes) {
-            let stored = self.open(&bytes, sealed);
-            let size = entry_bytes(&bytes, Some(sealed));
-            self.last_read.set(Some((bytes, size)));
-            return stored;
+        if let Some(cached) = self.cache.borrow().get(key) {
+            return self.found(cached);
         }
+        let bytes = engine_key(key);
         match self.overlay.read(&bytes) {
-            Ok(None) => {
-                self.last_read.set(Some((bytes, 0)));
-                Stored::Absent
-            }
-            Ok(Some(sealed)) => {
-                self.read_bytes.set(sealed.len());
-                let stored = self.open(&bytes, &sealed);
-                if stored != Stored::Corrupt {
-                    self.cache.borrow_mut().set(&bytes, Some(&sealed));
-                }
-                let size = entry_bytes(&bytes, Some(&sealed));
-                self.last_read.set(Some((bytes, size)));
+            Ok(sealed) => {
+                let Some(cached) = self.decode(key, &bytes, sealed.as_deref()) else {
+                    return Stored::Corrupt;
+                };
+                let stored = self.found(&cached);
+                self.cache.borrow_mut().insert(key.clone(), cached, false);
                 stored
             }
             Err(EngineError::Corrupt(reason)) => {
@@ -272,13 +277,16 @@ impl Storage for ShardStorage {
         let bytes = engine_key(&key);
         let clock = record.as_ref().map_or(0, |record| record.object.seen().len());
         self.clock_entries = self.clock_entries.max(clock);
-        let sealed =
-            record.map(|record| checksum::seal_owned(&bytes, format::encode_record(&record)));
+        let sealed = record
+            .as_ref()
+            .map(|record| checksum::seal_owned(&bytes, format::encode_record(record)));
         let size = entry_bytes(&bytes, sealed.as_deref());
-        self.dead_bytes += self.replaced_bytes(&bytes).saturating_sub(size) as u64;
+        let cached = Cached::new(&key, record, size);
+        let replaced = self.cache.get_mut().write(key, cached);
+        let replaced = replaced.unwrap_or_else(|| self.replaced_bytes(&bytes));
+        self.dead_bytes += replaced.saturating_sub(size) as u64;
         self.written_bytes += size.max(bytes.len());
         self.has_written = true;
-        self.cache.get_mut().set(&bytes, sealed.as_deref());
         self.overlay.write(bytes, sealed);
     }
 
@@ -401,6 +409,18 @@ mod tests {
                 let commit = storage.take_commit().expect("a step has ended");
                 assert_eq!(commit.dead_bytes, dead_bytes, "{read}, {written:?}");
             }
+        }
+    }
+
+    #[test]
+    fn read_reports_the_same_size_with_and_without_the_cache() {
+        for cache_bytes in [0, 1 << 20] {
+            let mut storage = storage(&Arc::new(MemoryEngine::new()), 1).with_cache(cache_bytes);
+            storage.write(key(1, "k"), Some(record(5)));
+            storage.end_step();
+            let commit = storage.take_commit().expect("a step has ended");
+            storage.read(&key(1, "k"));
+            assert_eq!(storage.read_bytes(), commit.bytes(), "{cache_bytes}");
         }
     }
 
