@@ -81,6 +81,11 @@ impl Tags {
             || (self.inline.is_empty() && value.starts_with(self.chunked))
     }
 
+    /// Returns the head that stores `value` inline.
+    pub(super) fn inline_head(self, value: &Bytes) -> Bytes {
+        if self.inline.is_empty() { value.clone() } else { [self.inline, value].concat().into() }
+    }
+
     /// Prefix of the entry keys of all chunks of `key`, which is at most [`MAX_KEY_BYTES`] long.
     pub(super) fn chunks_of(self, key: &[u8]) -> Vec<u8> {
         let length = u16::try_from(key.len()).expect("the engine refuses longer keys");

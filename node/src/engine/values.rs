@@ -13,7 +13,7 @@ use super::{
 };
 
 /// Writes to a tree: for each entry key new bytes, or `None` to remove the entry.
-pub(super) type Writes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+pub(super) type Writes = Vec<(Vec<u8>, Option<Bytes>)>;
 
 /// An ordered map whose entries must stay small.
 pub(super) trait Tree {
@@ -106,10 +106,10 @@ impl Values {
     /// See [`Engine::commit`](super::Engine::commit).
     pub(super) fn commit(&self, tree: &impl Tree, batch: &Batch) -> Result<(), EngineError> {
         let _guard = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut writes = Writes::new();
+        let mut writes = Writes::with_capacity(batch.iter().len());
         let mut orphans = Vec::new();
         for (key, value) in batch.iter() {
-            orphans.extend(self.add(tree, &mut writes, key, value.map(AsRef::as_ref))?);
+            orphans.extend(self.add(tree, &mut writes, key, value)?);
         }
         tree.apply_durably(writes, batch.dead_bytes())?;
         if !orphans.is_empty() {
@@ -145,7 +145,7 @@ impl Values {
         tree: &T,
         writes: &mut Writes,
         key: &[u8],
-        value: Option<&[u8]>,
+        value: Option<&Bytes>,
     ) -> Result<Option<Orphans>, EngineError> {
         if key.len() > chunks::MAX_KEY_BYTES {
             return Err(EngineError::Failed(format!("a key of {} bytes is too long", key.len())));
@@ -156,15 +156,15 @@ impl Values {
             Some(value) if T::TAGS.must_chunk(value) => {
                 self.has_chunks.store(true, Ordering::Relaxed);
                 let index = write_chunks(tree, key, value, before.as_ref())?;
-                (Some(index.head()), Some(index))
+                (Some(index.head().into()), Some(index))
             }
-            value => (value.map(|value| [T::TAGS.inline, value].concat()), None),
+            value => (value.map(|value| T::TAGS.inline_head(value)), None),
         };
         writes.push((chunks::head_key(key), head));
         if before.is_none() && after.is_none() {
             return Ok(None);
         }
-        writes.push((chunks::orphan_marker_key(key), Some(Vec::new())));
+        writes.push((chunks::orphan_marker_key(key), Some(Bytes::new())));
         let old =
             before.iter().flat_map(|index| (0..index.count()).map(|n| index.chunk_key(key, n)));
         let is_orphan =
@@ -195,11 +195,11 @@ fn replaced_index(tree: &impl Tree, key: &[u8]) -> Result<Option<ChunkIndex>, En
 fn write_chunks<T: Tree>(
     tree: &T,
     key: &[u8],
-    value: &[u8],
+    value: &Bytes,
     before: Option<&ChunkIndex>,
 ) -> Result<ChunkIndex, EngineError> {
     let mut index = ChunkIndex::new(T::TAGS, value.len(), before);
-    let mut writes = vec![(chunks::orphan_marker_key(key), Some(Vec::new()))];
+    let mut writes = vec![(chunks::orphan_marker_key(key), Some(Bytes::new()))];
     for (number, chunk) in (0..).zip(chunks::split(value)) {
         if before.is_some_and(|before| number < before.count()) {
             // An unreadable chunk is rewritten.
@@ -209,7 +209,7 @@ fn write_chunks<T: Tree>(
             }
             index.flip_side(number);
         }
-        writes.push((index.chunk_key(key, number), Some(chunk.to_vec())));
+        writes.push((index.chunk_key(key, number), Some(value.slice_ref(chunk))));
         if writes.len() == BATCH_CHUNKS {
             tree.apply(std::mem::take(&mut writes))?;
         }
@@ -295,7 +295,7 @@ mod tests {
         fn apply(&self, writes: Writes) -> Result<(), EngineError> {
             for (key, value) in writes {
                 match value {
-                    Some(value) => self.entries.borrow_mut().insert(key, value),
+                    Some(value) => self.entries.borrow_mut().insert(key, value.into()),
                     None => self.entries.borrow_mut().remove(&key),
                 };
             }

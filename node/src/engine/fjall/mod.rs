@@ -33,7 +33,7 @@ use std::{
 
 use bytes::Bytes;
 use fjall::{
-    Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode,
+    Database, Keyspace, KeyspaceCreateOptions, LsmError, OwnedWriteBatch, PersistMode,
     config::{BlockSizePolicy, PinningPolicy, RestartIntervalPolicy},
 };
 
@@ -139,10 +139,11 @@ impl FjallEngine {
         let mut memtables = self.memtables.lock().unwrap_or_else(PoisonError::into_inner);
         self.compactor.check()?;
         memtables.make_room(&self.db, &self.records, &self.compactor)?;
-        let mut entries = self.db.batch().durability(Some(durability));
+        let entries = OwnedWriteBatch::with_capacity(self.db.clone(), writes.len() + 2);
+        let mut entries = entries.durability(Some(durability));
         for (key, value) in writes {
             match value {
-                Some(value) => entries.insert(&self.records, key, value),
+                Some(value) => entries.insert(&self.records, key, &*value),
                 None => entries.remove(&self.records, key),
             }
         }
@@ -204,8 +205,10 @@ fn open_database(
     })
 }
 
-fn mark(commit: u64) -> Vec<u8> {
-    [&[MARK][..], &commit.to_be_bytes()].concat()
+fn mark(commit: u64) -> [u8; 9] {
+    let mut key = [MARK; 9];
+    key[1..].copy_from_slice(&commit.to_be_bytes());
+    key
 }
 
 /// Reads the number in the key or the value of a mark. An empty value stands for 0.
@@ -329,7 +332,9 @@ mod tests {
         commit(&engine, Some(&value));
         // Simulate a crash while the next value is written: an orphan marker and one chunk.
         let orphans = [&b"\x03k"[..], b"\x02\0\x01k\0\0\0\0\x01"];
-        engine.apply(orphans.map(|key| (key.to_vec(), Some(vec![]))).into()).expect("written");
+        engine
+            .apply(orphans.map(|key| (key.to_vec(), Some(Bytes::new()))).into())
+            .expect("written");
         assert_eq!(chunks(&engine), 11);
         drop(engine);
         let engine = open().expect("an intact store");

@@ -144,7 +144,7 @@ impl Tree for SledEngine {
         let mut batch = sled::Batch::default();
         for (key, value) in writes {
             match value {
-                Some(value) => batch.insert(key, value),
+                Some(value) => batch.insert(key, &*value),
                 None => batch.remove(key),
             }
         }
@@ -154,7 +154,7 @@ impl Tree for SledEngine {
     /// Dead bytes are not counted: sled reuses their space, and cannot be asked to return it.
     fn apply_durably(&self, mut writes: Writes, _: u64) -> Result<(), EngineError> {
         let number = self.commits.load(Ordering::Relaxed) + 1;
-        writes.push((COMMITS.to_vec(), Some(number.to_be_bytes().to_vec())));
+        writes.push((COMMITS.to_vec(), Some(number.to_be_bytes().to_vec().into())));
         self.apply(writes)?;
         self.db.flush()?;
         if self.fdatasync {
