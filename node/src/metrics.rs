@@ -63,6 +63,7 @@ const COUNTERS: &[(&str, &str)] = &[
     ("cartwheel_degraded_reads_total", "Sloppy reads answered with too few owners or zones"),
     ("cartwheel_shared_additions_total", "Cart additions acknowledged in a change with others"),
     ("cartwheel_steps_total", "Inputs processed by the protocol state machines"),
+    ("cartwheel_prefetches_total", "Records read on other threads because the disk was slow"),
     ("cartwheel_commit_steps_total", "Protocol steps made durable by group commit"),
     ("cartwheel_commit_bytes_total", "Bytes made durable by group commit"),
     ("cartwheel_messages_sent_total", "Replication messages sent to peers"),
@@ -264,6 +265,7 @@ pub(crate) struct ShardMetrics {
     /// Anti-entropy exchanges by outcome: equal, different or abandoned.
     exchanges: [Counter; 3],
     repaired: Counter,
+    dropped_messages: Counter,
     dropped_pages: Counter,
     /// Records, cancelled add_ids, clock entries and bytes that reap rounds have freed.
     reaped: [Counter; 4],
@@ -277,10 +279,20 @@ impl ShardMetrics {
             .map(|outcome| counter!("cartwheel_exchanges_total", "outcome" => outcome));
         let repaired = counter!("cartwheel_repaired_keys_total");
         let requests = RequestMetrics::new();
+        let dropped_messages = dropped("messages");
         let dropped_pages = dropped("pages");
         let reaped = ["records", "cancelled", "clock-entries", "bytes"]
             .map(|kind| counter!("cartwheel_reaped_total", "kind" => kind));
-        Self { requests, steps, turns, exchanges, repaired, dropped_pages, reaped }
+        Self {
+            requests,
+            steps,
+            turns,
+            exchanges,
+            repaired,
+            dropped_messages,
+            dropped_pages,
+            reaped,
+        }
     }
 
     /// Adds the data freed by a reap round to the counters.
@@ -303,6 +315,11 @@ impl ShardMetrics {
 
     pub(crate) fn record_response(&self, kind: OperationKind, response: &Response, took: Duration) {
         self.requests.record_response(kind, response, took);
+    }
+
+    /// Counts a message that was dropped because too many inputs wait for the disk.
+    pub(crate) fn dropped_message(&self) {
+        self.dropped_messages.increment(1);
     }
 
     /// Counts a page request that was dropped because the queue was full.

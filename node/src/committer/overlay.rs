@@ -139,6 +139,12 @@ impl Overlay {
         }
     }
 
+    /// Returns whether `key` has a write that may not be in the engine yet.
+    #[must_use]
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.newest.contains_key(key)
+    }
+
     /// Returns the number of the current step.
     #[must_use]
     pub fn step(&self) -> u64 {

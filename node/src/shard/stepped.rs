@@ -64,6 +64,7 @@ impl SteppedShard {
             replica: Replica::new(id, Incarnation(id.0), core),
             storage: ShardStorage::new(overlay, ShardId(0), 1, Counter::noop())
                 .with_cache(config.record_cache_mib() << 20),
+            prefetcher: None,
             receiver,
             watermarks: Arc::new(Watermarks::new(1, Box::new(wake))),
             commits: sender,

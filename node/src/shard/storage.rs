@@ -9,8 +9,9 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeSet,
+    collections::{BTreeSet, HashSet},
     mem,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -24,6 +25,7 @@ use metrics::Counter;
 use super::{
     cache::{Cached, RecordCache},
     key_trace::KeyTrace,
+    prefetch::RecentReads,
 };
 use crate::{
     committer::{Commit, Overlay, ShardId},
@@ -40,6 +42,9 @@ const MAX_LOGGED: usize = 1_024;
 pub(crate) struct ShardStorage {
     overlay: Overlay,
     cache: RefCell<RecordCache>,
+    recent_reads: Cell<RecentReads>,
+    /// The keys that are being prefetched and have not been written since that began.
+    prefetching: HashSet<RecordKey>,
     shard: ShardId,
     /// Number of shards of the node.
     shards: u16,
@@ -71,6 +76,8 @@ impl ShardStorage {
         Self {
             overlay,
             cache,
+            recent_reads: Cell::default(),
+            prefetching: HashSet::new(),
             shard,
             shards,
             has_written: false,
@@ -142,6 +149,44 @@ impl ShardStorage {
     /// Drops the writes of steps up to `durable` from the overlay, since the engine now has them.
     pub(crate) fn trim(&mut self, durable: u64) {
         self.overlay.trim(durable);
+    }
+
+    /// Returns whether `key` can be read without the engine.
+    pub(super) fn is_in_memory(&self, key: &RecordKey) -> bool {
+        self.cache.borrow().get(key).is_some() || self.overlay.contains(&engine_key(key))
+    }
+
+    /// Announces a read of `key` on another thread. The key must not be [in
+    /// memory](Self::is_in_memory), so that the engine has its current value, nor be prefetched
+    /// already.
+    pub(super) fn begin_prefetch(&mut self, key: RecordKey) {
+        self.prefetching.insert(key);
+    }
+
+    /// Caches the value that a prefetch has `read`, unless the key has been written meanwhile or
+    /// the value is corrupt.
+    pub(super) fn finish_prefetch(
+        &mut self,
+        key: RecordKey,
+        read: Option<(Option<Bytes>, Duration)>,
+    ) {
+        let is_current = self.prefetching.remove(&key);
+        let Some((sealed, took)) = read else { return };
+        self.note_read(took, sealed.as_deref());
+        if is_current && let Some(cached) = self.decode(&key, &engine_key(&key), sealed.as_deref())
+        {
+            self.cache.get_mut().insert(key, cached, true);
+        }
+    }
+
+    /// Returns the duration and size of the recent reads past the cache.
+    pub(super) fn recent_reads(&self) -> RecentReads {
+        self.recent_reads.get()
+    }
+
+    /// Records a read past the cache.
+    pub(super) fn note_read(&self, took: Duration, sealed: Option<&[u8]>) {
+        self.recent_reads.set(self.recent_reads.get().with(took, sealed.map_or(0, <[u8]>::len)));
     }
 
     fn is_own(&self, partition: Partition) -> bool {
@@ -249,8 +294,10 @@ impl Storage for ShardStorage {
             return self.found(cached);
         }
         let bytes = engine_key(key);
+        let began = Instant::now();
         match self.overlay.read(&bytes) {
             Ok(sealed) => {
+                self.note_read(began.elapsed(), sealed.as_deref());
                 let Some(cached) = self.decode(key, &bytes, sealed.as_deref()) else {
                     return Stored::Corrupt;
                 };
@@ -281,6 +328,9 @@ impl Storage for ShardStorage {
             .as_ref()
             .map(|record| checksum::seal_owned(&bytes, format::encode_record(record)));
         let size = entry_bytes(&bytes, sealed.as_deref());
+        if !self.prefetching.is_empty() {
+            self.prefetching.remove(&key);
+        }
         let cached = Cached::new(&key, record, size);
         let replaced = self.cache.get_mut().write(key, cached);
         let replaced = replaced.unwrap_or_else(|| self.replaced_bytes(&bytes));

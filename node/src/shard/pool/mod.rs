@@ -15,7 +15,9 @@ use metrics::counter;
 
 use super::{
     Inbox, InboxReceiver, Outbound, Parts, Refused, Router, Shard, ShardEvent, ShardStatus,
-    ShardStorage, inbox, key_trace::KeyTrace,
+    ShardStorage, inbox,
+    key_trace::KeyTrace,
+    prefetch::{Prefetcher, Readers},
 };
 use crate::{
     committer::{self, CommitSender, Committer, Overlay, ShardId, Watermarks, durable_commits},
@@ -154,6 +156,9 @@ impl Inboxes {
             let trace = trace.map_err(|source| NodeError::System { what, source })?;
             let status = Arc::new(ShardStatus::default());
             shards.statuses.push(status.clone());
+            let readers = Readers::new(engine.clone(), shards.inboxes[usize::from(id.0)].clone());
+            let prefetcher =
+                Prefetcher::new(common.id, config.shards, readers, self.memory.clone());
             let parts = Parts {
                 id,
                 shards: config.shards,
@@ -163,6 +168,7 @@ impl Inboxes {
                 storage: ShardStorage::new(overlay, id, config.shards, corrupt)
                     .with_cache((config.record_cache_mib() << 20) / u64::from(config.shards))
                     .with_key_trace(trace),
+                prefetcher: Some(prefetcher),
                 receiver,
                 watermarks: watermarks.clone(),
                 commits: commits.clone(),

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
 use cartwheel_protocol::{
     Message,
     bucket::{Bucket, BucketName},
@@ -15,7 +16,7 @@ use cartwheel_protocol::{
     request::{Operation, Refusal, Request, Response},
     view::View,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use super::*;
 use crate::{
@@ -217,6 +218,52 @@ async fn request_without_responses_ends_at_its_deadline() {
     let response = host.router.request(asked).await.response;
     assert!(matches!(response, Response::Refused(_)), "{response}");
     assert!(began.elapsed() >= Duration::from_millis(40));
+    stop(host);
+}
+
+/// A disk that takes at least 3 ms for a read, and reports each read that the test blocks.
+struct SlowDisk {
+    memory: MemoryEngine,
+    lock: tokio::sync::RwLock<()>,
+    blocked: Notify,
+}
+
+impl Layer for SlowDisk {
+    fn below(&self) -> &dyn Engine {
+        &self.memory
+    }
+
+    fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        std::thread::sleep(Duration::from_millis(3));
+        if self.lock.try_read().is_err() {
+            self.blocked.notify_one();
+            drop(self.lock.blocking_read());
+        }
+        self.memory.read(key)
+    }
+}
+
+#[tokio::test]
+async fn cached_key_does_not_wait_for_a_slow_read_of_its_shard() {
+    let memory = MemoryEngine::new();
+    let disk = Arc::new(SlowDisk { memory, lock: ().into(), blocked: Notify::new() });
+    let view = view(1);
+    let host = start(1, &view, disk.clone());
+    let one_copy = |request: Request| Request { quorum: Some(1), timeout_ms: 60_000, ..request };
+    let partition = |name: &String| view.place(request(name, Operation::Get).key).partition;
+    let names = (0..).map(|number| format!("k{number}"));
+    let names = Vec::from_iter(names.filter(|name| partition(name).0 == 0).take(9));
+    for name in &names[1..] {
+        written(&host, one_copy(put(name, b"v"))).await;
+    }
+    let guard = disk.lock.write().await;
+    let cached = async {
+        disk.blocked.notified().await;
+        written(&host, one_copy(put(&names[1], b"w"))).await;
+        drop(guard);
+    };
+    let both = async { tokio::join!(written(&host, one_copy(put(&names[0], b"v"))), cached) };
+    tokio::time::timeout(Duration::from_secs(20), both).await.expect("the shard is not blocked");
     stop(host);
 }
 
