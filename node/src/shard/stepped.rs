@@ -50,7 +50,8 @@ pub(super) struct Outbox {
 impl SteppedShard {
     /// Creates the shard of node `id` over an empty engine, and lets it adopt `view`.
     pub fn new(id: NodeId, engine: Arc<dyn Engine>, view: &Arc<View>) -> Self {
-        let config = NodeConfig::default();
+        // The defaults of these two depend on the machine.
+        let config = NodeConfig { shards: 1, memory_mib: 1 << 10, ..NodeConfig::default() };
         let core = config.core(ClusterId(1)).expect("the defaults are valid");
         let memory = Arc::new(Memory::from_config(&config));
         let (inbox, receiver) = inbox(config.message_queue, config.message_queue, &memory);
