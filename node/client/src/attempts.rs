@@ -2,12 +2,13 @@
 //! how each attempt ended. Dropping an attempt cancels it.
 
 use std::{
+    cell::Cell,
     future::{Future, poll_fn},
     ops::DerefMut,
     pin::{Pin, pin},
     sync::Arc,
     task::Poll,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{
@@ -19,9 +20,9 @@ use cartwheel_protocol::{
 };
 
 use crate::{
-    connection::Attempt,
+    connection::{Attempt, Connection},
     error::Error,
-    route::Routes,
+    route::{Route, Routes},
     service::{LocalNode, RequestError},
     values::Target,
 };
@@ -36,7 +37,7 @@ pub(crate) async fn execute(
     target: Target,
     policy: Policy,
 ) -> OperationResult {
-    let routing = Targeted { routes, target };
+    let routing = Targeted { routes, target, is_first: Cell::new(true) };
     let mut attempts = Attempts::new(request, policy, routes.now());
     let mut running = Running(Vec::new());
     loop {
@@ -80,44 +81,46 @@ impl<T> Running<'_, T> {
     }
 }
 
-/// The client's routes, for an operation with this target. Nodes are identified by address.
+/// The client's routes, for an operation with this target.
 struct Targeted<'a> {
     routes: &'a Arc<Routes>,
     target: Target,
+    /// Whether no attempt has been made. The first needs no budget, so it goes to the best node.
+    is_first: Cell<bool>,
 }
 
 impl Routing for Targeted<'_> {
-    type Node = String;
+    type Node = Route;
 
-    fn candidates(&self, key: &Key) -> Vec<Candidate<String>> {
-        self.routes.candidates(key, self.target)
+    fn candidates(&self, key: &Key) -> Vec<Candidate<Route>> {
+        self.routes.candidates(key, self.target, self.is_first.take(), Instant::now())
     }
 
-    fn expected(&self, address: &String, operation: &Operation) -> Expected {
-        self.routes.expected(address, operation)
+    fn expected(&self, route: &Route, operation: &Operation) -> Expected {
+        self.routes.expected(route, operation)
     }
 
-    fn generation(&self, address: &String) -> u64 {
-        self.routes.generation(address)
+    fn generation(&self, route: &Route) -> u64 {
+        route.generation()
     }
 
-    fn received(&self, address: &String) -> usize {
-        self.routes.received(address)
+    fn received(&self, route: &Route) -> usize {
+        route.received()
     }
 
-    fn mark_failed(&self, address: &String, why: &str) {
-        self.routes.mark_failed(address, why);
+    fn mark_failed(&self, route: &Route, why: &str) {
+        route.mark_failed(why);
     }
 
-    fn mark_ok(&self, address: &String) {
-        self.routes.mark_ok(address);
+    fn mark_ok(&self, route: &Route) {
+        route.mark_ok();
     }
 
     fn maybe_refresh(&self, max_age: Duration) {
         self.routes.maybe_refresh(max_age);
     }
 
-    fn budget(&self) -> impl DerefMut<Target = RetryBudget<String>> {
+    fn budget(&self) -> impl DerefMut<Target = RetryBudget<Route>> {
         self.routes.budget()
     }
 }
@@ -126,24 +129,21 @@ impl Routing for Targeted<'_> {
 /// there is a connection nothing is sent, so giving up on that is definite, whatever the operation.
 async fn send(
     routes: &Arc<Routes>,
-    attempt: retry::Attempt<String>,
+    attempt: retry::Attempt<Route>,
 ) -> (AttemptId, Result<Reply, Error>) {
-    let retry::Attempt { id, node: address, request, expected, connect_timeout, timeout } = attempt;
-    let attempt = match routes.local_at(&address) {
+    let retry::Attempt { id, node: route, request, expected, connect_timeout, timeout } = attempt;
+    let attempt = match routes.local_at(&route) {
         Some(local) => {
             let response = pin!(request_local(local, request, timeout));
-            tracked(routes, &address, expected, response).await
+            tracked(routes, route, expected, response).await
         }
-        None => {
-            match tokio::time::timeout(connect_timeout, routes.member_connection(&address)).await {
-                Ok(Ok(connection)) => {
-                    let response = pin!(connection.request(&request, timeout));
-                    tracked(routes, &address, expected, response).await
-                }
-                Ok(Err(why)) => Attempt::NotSent(why),
-                Err(_) => Attempt::NotSent(format!("no connection within {connect_timeout:?}")),
+        None => match connect(routes, &route, connect_timeout).await {
+            Ok(connection) => {
+                let response = pin!(connection.request(&request, timeout));
+                tracked(routes, route, expected, response).await
             }
-        }
+            Err(why) => Attempt::NotSent(why),
+        },
     };
     let reply = match attempt {
         Attempt::Answered(response) => Ok(Reply::Answered(response)),
@@ -152,6 +152,20 @@ async fn send(
         Attempt::Silent(why) => Ok(Reply::Silent(why)),
     };
     (id, reply)
+}
+
+/// Returns the connection to a route's member, and dials it if necessary.
+async fn connect(
+    routes: &Routes,
+    route: &Route,
+    timeout: Duration,
+) -> Result<Arc<Connection>, String> {
+    if let Some(connection) = routes.open_connection(route) {
+        return Ok(connection);
+    }
+    // Boxed, so that it does not enlarge the future of every attempt.
+    let dial = Box::pin(tokio::time::timeout(timeout, routes.member_connection(route.address())));
+    dial.await.unwrap_or_else(|_| Err(format!("no connection within {timeout:?}")))
 }
 
 /// Converts a rejection into a refusal after which another node may be tried, or into the error
@@ -169,11 +183,11 @@ fn refusal(rejected: RequestError) -> Result<Refusal, Error> {
 /// Counts an attempt as in flight. Without an answer it counts as given up.
 async fn tracked(
     routes: &Arc<Routes>,
-    address: &str,
+    route: Route,
     expected: Duration,
     attempt: impl Future<Output = Attempt>,
 ) -> Attempt {
-    let in_flight = routes.track(address, expected);
+    let in_flight = routes.track(route, expected);
     let attempt = attempt.await;
     if let Attempt::Answered(response) = &attempt {
         routes.record_response(response, &in_flight);

@@ -323,11 +323,10 @@ impl Client {
     pub(crate) async fn peek(&self, key: &[u8], options: &Options) -> Option<Object> {
         let mut request = request(key, Operation::GetLocal, None, options).ok()?;
         request.strict = false;
-        let candidates = self.routes.candidates(&request.key, options.target);
+        let now = Instant::now().into_std();
+        let candidates = self.routes.candidates(&request.key, options.target, true, now);
         let first = candidates.into_iter().min_by_key(Candidate::rank)?.node;
-        let directory = self.directory()?;
-        let member = directory.members.iter().find(|member| *member.address == first)?;
-        let options = options.clone().at(Target::Only(member.id));
+        let options = options.clone().at(Target::Only(first.member?));
         match self.execute(request, &options).await.ok()? {
             Response::Held { object, .. } => Some(object),
             Response::Found { .. } | Response::Written { .. } | Response::Refused(_) => None,

@@ -6,19 +6,18 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    id::NodeId,
     latency::Access,
     request::{Operation, Response},
     requests::retry::Expected,
 };
 
-use super::{InFlight, Routes, lock};
+use super::{InFlight, Route, Routes, lock};
 use crate::{members::Member, service::Directory};
 
 impl Routes {
-    /// Returns the expected timing of an operation at `address`; zero if no member is there.
-    pub(crate) fn expected(&self, address: &str, operation: &Operation) -> Expected {
-        let Some(node) = self.member_at(address) else { return Expected::default() };
+    /// Returns the expected timing of an operation at a node; zero for a seed.
+    pub(crate) fn expected(&self, route: &Route, operation: &Operation) -> Expected {
+        let Some(node) = route.member else { return Expected::default() };
         let latencies = lock(&self.latencies);
         Expected {
             round_trip: latencies.round_trip(node),
@@ -28,15 +27,10 @@ impl Routes {
 
     /// Records the response time of a request.
     pub(crate) fn record_response(&self, response: &Response, request: &InFlight) {
-        if let Some(node) = self.member_at(&request.address) {
+        if let Some(node) = request.route.member {
             let sent = request.sent - self.started;
             lock(&self.latencies).responded(node, response, sent, self.now());
         }
-    }
-
-    fn member_at(&self, address: &str) -> Option<NodeId> {
-        let directory = self.directory()?;
-        directory.members.iter().find(|member| *member.address == *address).map(|member| member.id)
     }
 
     /// Starts to measure the members of a directory that was fetched from `source`. The handshake

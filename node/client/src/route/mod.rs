@@ -10,6 +10,7 @@
 mod latency;
 
 use std::{
+    cmp,
     collections::{BTreeMap, HashSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, Weak,
@@ -59,9 +60,17 @@ pub(crate) struct Routes {
     /// The time at which the newest of all requests with a result was sent.
     newest_ended: Mutex<Option<Instant>>,
     latencies: Mutex<Coordinators>,
-    budget: Mutex<RetryBudget<String>>,
+    budget: Mutex<RetryBudget<Route>>,
     /// The origin of the times in `latencies` and `budget`.
     started: Instant,
+}
+
+/// A node that an operation may ask. Routes are compared by address alone.
+#[derive(Clone)]
+pub(crate) struct Route {
+    endpoint: Arc<Endpoint>,
+    /// The member that the layout lists at the address; `None` for a seed.
+    pub(crate) member: Option<NodeId>,
 }
 
 /// The opening of a connection.
@@ -70,6 +79,7 @@ type Dial = BoxFuture<'static, Result<Arc<Connection>, String>>;
 /// One address: its connection, its last failure, its requests in flight.
 #[derive(Default)]
 struct Endpoint {
+    address: String,
     /// Whether a request to this node was abandoned. The node is tried last until it answers a
     /// probe, so that no application write is risked on it.
     is_suspected: AtomicBool,
@@ -102,8 +112,7 @@ impl Unanswered {
 /// application with a timeout of its own tells nobody.
 pub(crate) struct InFlight {
     routes: Weak<Routes>,
-    address: String,
-    endpoint: Arc<Endpoint>,
+    route: Route,
     sent: Instant,
     has_ended: bool,
 }
@@ -128,10 +137,10 @@ impl Routes {
         Self { local, ..self }
     }
 
-    /// The node in this process, if the layout lists it under this address.
-    pub(crate) fn local_at(&self, address: &str) -> Option<&dyn LocalNode> {
+    /// Returns the node in this process, if `route` leads to it.
+    pub(crate) fn local_at(&self, route: &Route) -> Option<&dyn LocalNode> {
         let local = self.local.as_deref()?;
-        (*self.directory()?.member(local.id()?)?.address == *address).then_some(local)
+        (local.id()? == route.member?).then_some(local)
     }
 
     pub(crate) fn directory(&self) -> Option<Arc<Directory>> {
@@ -143,38 +152,33 @@ impl Routes {
         self.started.elapsed()
     }
 
-    pub(crate) fn budget(&self) -> MutexGuard<'_, RetryBudget<String>> {
+    pub(crate) fn budget(&self) -> MutexGuard<'_, RetryBudget<Route>> {
         lock(&self.budget)
     }
 
-    /// Returns the addresses that can be asked: the owners and then the other members, each from
-    /// near to far, or the seeds if nothing else is known.
+    /// Returns the nodes that can be asked: the owners and then the other members, each from near
+    /// to far, or the seeds if nothing else is known.
+    ///
+    /// With `only_best`, the caller needs only the candidate of the best rank. The other members
+    /// are then left out if an owner outranks them, so the cost does not grow with the cluster.
     pub(crate) fn candidates(
         self: &Arc<Self>,
         key: &Key,
         target: Target,
-    ) -> Vec<Candidate<String>> {
-        self.candidates_at(key, target, Instant::now())
-    }
-
-    fn candidates_at(
-        self: &Arc<Self>,
-        key: &Key,
-        target: Target,
+        only_best: bool,
         now: Instant,
-    ) -> Vec<Candidate<String>> {
+    ) -> Vec<Candidate<Route>> {
         let local = self.local.as_ref().and_then(|local| local.id());
         let newest_ended = *lock(&self.newest_ended);
-        let candidate = |address: &str, node: Option<NodeId>, is_owner| {
-            let endpoints = lock(&self.endpoints);
-            let endpoint = endpoints.get(address);
+        let candidate = |address: &str, member: Option<NodeId>, is_owner| {
+            let endpoint = self.endpoint(address);
             Candidate {
-                node: address.to_owned(),
-                is_preferred: node.map(Target::First) == Some(target),
-                is_avoided: endpoint.is_some_and(|endpoint| endpoint.is_avoided(now)),
+                is_preferred: member.map(Target::First) == Some(target),
+                is_avoided: endpoint.is_avoided(now),
                 is_owner,
-                is_overdue: endpoint.is_some_and(|endpoint| endpoint.is_silent(now, newest_ended)),
-                is_local: node.is_some() && node == local,
+                is_overdue: endpoint.is_silent(now, newest_ended),
+                is_local: member.is_some() && member == local,
+                node: Route { endpoint, member },
             }
         };
         let directory = self.directory();
@@ -186,17 +190,18 @@ impl Routes {
             return self.seeds.iter().map(|seed| candidate(seed, None, true)).collect();
         };
         let mut owners = directory.owners(key);
-        let mut members: Vec<_> = directory.members.iter().collect();
         self.sort_by_distance(&mut owners);
-        self.sort_by_distance(&mut members);
         self.maybe_ping(&owners, now);
-        let mut candidates: Vec<Candidate<String>> = Vec::new();
-        let owners = owners.into_iter().map(|member| (member, true));
-        for (member, is_owner) in owners.chain(members.into_iter().map(|member| (member, false))) {
-            if candidates.iter().all(|listed| *listed.node != *member.address) {
-                candidates.push(candidate(&member.address, Some(member.id), is_owner));
-            }
+        let mut candidates: Vec<_> =
+            owners.iter().map(|it| candidate(&it.address, Some(it.id), true)).collect();
+        if only_best && target == Target::Owners && candidates.iter().any(|it| !it.is_avoided) {
+            return candidates;
         }
+        let mut members: Vec<_> = directory.members.iter().collect();
+        self.sort_by_distance(&mut members);
+        candidates.extend(members.iter().map(|it| candidate(&it.address, Some(it.id), false)));
+        let mut listed = HashSet::new();
+        candidates.retain(|it| listed.insert(Arc::as_ptr(&it.node.endpoint)));
         candidates
     }
 
@@ -205,6 +210,16 @@ impl Routes {
     fn cluster(&self) -> Option<ClusterId> {
         let of_directory = || self.directory().map(|directory| ClusterId(directory.cluster));
         self.connecting.cluster.or_else(of_directory)
+    }
+
+    /// Returns the connection to a route's member without waiting, if it is open.
+    pub(crate) fn open_connection(&self, route: &Route) -> Option<Arc<Connection>> {
+        let connection = route.endpoint.open_connection()?;
+        if route.member? != connection.node() || self.cluster()? != connection.cluster() {
+            return None;
+        }
+        lock(&self.latencies).connected(connection.node(), connection.round_trip);
+        Some(connection)
     }
 
     /// Returns the connection for requests to a member's address. An address proves nothing: if
@@ -242,7 +257,7 @@ impl Routes {
             return Err(why.clone());
         }
         let connecting = ConnectOptions { cluster, ..self.connecting.clone() };
-        let connection = endpoint.dial(address, connecting).await?;
+        let connection = endpoint.dial(connecting).await?;
         // The dial may have begun before the cluster was known.
         Some(connection)
             .filter(is_ours)
@@ -251,23 +266,20 @@ impl Routes {
 
     /// Records a failure: for a while the other nodes are tried first.
     pub(crate) fn mark_failed(&self, address: &str, why: &str) {
-        *lock(&self.endpoint(address).failed) = Some((Instant::now(), why.to_owned()));
+        self.endpoint(address).mark_failed(why);
     }
 
     /// Counts a request in flight until the guard is dropped.
-    pub(crate) fn track(self: &Arc<Self>, address: &str, expected: Duration) -> InFlight {
-        let endpoint = self.endpoint(address);
+    pub(crate) fn track(self: &Arc<Self>, route: Route, expected: Duration) -> InFlight {
         let sent = Instant::now();
-        let mut unanswered = lock(&endpoint.unanswered);
+        let mut unanswered = lock(&route.endpoint.unanswered);
         if unanswered.count == 0 {
             unanswered.since = Some(sent);
         }
         unanswered.expected = expected;
         unanswered.count += 1;
         drop(unanswered);
-        let routes = Arc::downgrade(self);
-        let address = address.to_owned();
-        InFlight { routes, address, endpoint, sent, has_ended: false }
+        InFlight { routes: Arc::downgrade(self), route, sent, has_ended: false }
     }
 
     /// Moves a node to the end of the order, and probes it in the background until it responds.
@@ -277,28 +289,6 @@ impl Routes {
         if !endpoint.is_suspected.swap(true, Ordering::Relaxed) {
             runtime.spawn(probe_until_reachable(Arc::downgrade(self), address.to_owned()));
         }
-    }
-
-    /// Returns a number that changes whenever the connection to `address` is discarded as dead.
-    pub(crate) fn generation(&self, address: &str) -> u64 {
-        self.endpoint(address).generation.load(Ordering::Relaxed)
-    }
-
-    /// The number of bytes that have arrived of an answer that is not complete yet; 0 where it is
-    /// not certain for which request it is.
-    pub(crate) fn received(&self, address: &str) -> usize {
-        let endpoint = self.endpoint(address);
-        let is_only_one = lock(&endpoint.unanswered).count == 1;
-        let connection = endpoint.open_connection().filter(|_| is_only_one);
-        connection.map_or(0, |connection| connection.received())
-    }
-
-    /// Records an answer.
-    pub(crate) fn mark_ok(&self, address: &str) {
-        let endpoint = self.endpoint(address);
-        *lock(&endpoint.failed) = None;
-        endpoint.is_suspected.store(false, Ordering::Relaxed);
-        lock(&endpoint.unanswered).since = Some(Instant::now());
     }
 
     /// Fetches the directory from the first node that answers, and keeps it if it is not older than
@@ -414,19 +404,74 @@ impl Routes {
     fn endpoint(&self, address: &str) -> Arc<Endpoint> {
         let mut endpoints = lock(&self.endpoints);
         let known = endpoints.get(address).cloned();
-        known.unwrap_or_else(|| endpoints.entry(address.to_owned()).or_default().clone())
+        known.unwrap_or_else(|| {
+            let new = Arc::new(Endpoint { address: address.to_owned(), ..Endpoint::default() });
+            endpoints.insert(address.to_owned(), new.clone());
+            new
+        })
     }
 }
+
+impl Route {
+    pub(crate) fn address(&self) -> &str {
+        &self.endpoint.address
+    }
+
+    /// Returns a number that changes whenever the connection is discarded as dead.
+    pub(crate) fn generation(&self) -> u64 {
+        self.endpoint.generation.load(Ordering::Relaxed)
+    }
+
+    /// The number of bytes that have arrived of an answer that is not complete yet; 0 where it is
+    /// not certain for which request it is.
+    pub(crate) fn received(&self) -> usize {
+        let is_only_one = lock(&self.endpoint.unanswered).count == 1;
+        let connection = self.endpoint.open_connection().filter(|_| is_only_one);
+        connection.map_or(0, |connection| connection.received())
+    }
+
+    /// Records a failure: for a while the other nodes are tried first.
+    pub(crate) fn mark_failed(&self, why: &str) {
+        self.endpoint.mark_failed(why);
+    }
+
+    /// Records an answer.
+    pub(crate) fn mark_ok(&self) {
+        *lock(&self.endpoint.failed) = None;
+        self.endpoint.is_suspected.store(false, Ordering::Relaxed);
+        lock(&self.endpoint.unanswered).since = Some(Instant::now());
+    }
+}
+
+impl Ord for Route {
+    fn cmp(&self, other: &Self) -> cmp::Ordering {
+        self.address().cmp(other.address())
+    }
+}
+
+impl PartialOrd for Route {
+    fn partial_cmp(&self, other: &Self) -> Option<cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Route {
+    fn eq(&self, other: &Self) -> bool {
+        self.address() == other.address()
+    }
+}
+
+impl Eq for Route {}
 
 impl Endpoint {
     /// Returns the dial in progress, or starts one. It runs in a task of its own, so a dial that
     /// takes longer than one request waits still yields a connection for the next.
-    fn dial(self: &Arc<Self>, address: &str, connecting: ConnectOptions) -> Shared<Dial> {
+    fn dial(self: &Arc<Self>, connecting: ConnectOptions) -> Shared<Dial> {
         let mut dialling = lock(&self.dialling);
         if let Some(dial) = dialling.as_ref().and_then(WeakShared::upgrade) {
             return dial;
         }
-        let dial = self.clone().open(address.to_owned(), connecting).boxed().shared();
+        let dial = self.clone().open(connecting).boxed().shared();
         *dialling = dial.downgrade();
         drop(dialling);
         tokio::spawn(dial.clone());
@@ -441,23 +486,23 @@ impl Endpoint {
         }
     }
 
-    async fn open(
-        self: Arc<Self>,
-        address: String,
-        connecting: ConnectOptions,
-    ) -> Result<Arc<Connection>, String> {
+    async fn open(self: Arc<Self>, connecting: ConnectOptions) -> Result<Arc<Connection>, String> {
         // Another dial may have ended since the caller looked.
         let fits =
             |open: &Arc<Connection>| connecting.cluster.is_none_or(|id| id == open.cluster());
         let opened = match self.open_connection().filter(fits) {
             Some(connection) => Ok(connection),
-            None => Connection::open(&address, &connecting).await.map(Arc::new),
+            None => Connection::open(&self.address, &connecting).await.map(Arc::new),
         };
         let opened = opened.map_err(|closed| closed.to_string());
         *lock(&self.connection) = opened.clone().ok();
         *lock(&self.failed) = opened.clone().err().map(|why| (Instant::now(), why));
         *lock(&self.dialling) = None;
         opened
+    }
+
+    fn mark_failed(&self, why: &str) {
+        *lock(&self.failed) = Some((Instant::now(), why.to_owned()));
     }
 
     fn is_avoided(&self, now: Instant) -> bool {
@@ -511,13 +556,13 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        let mut unanswered = lock(&self.endpoint.unanswered);
-        let was_silent =
-            unanswered.since.is_some_and(|at| at.elapsed() >= unanswered.silent_after());
+        let mut unanswered = lock(&self.route.endpoint.unanswered);
+        let is_abandoned = !self.has_ended
+            && unanswered.since.is_some_and(|at| at.elapsed() >= unanswered.silent_after());
         unanswered.count -= 1;
         drop(unanswered);
-        if let (false, true, Some(routes)) = (self.has_ended, was_silent, self.routes.upgrade()) {
-            routes.suspect(&self.address);
+        if is_abandoned && let Some(routes) = self.routes.upgrade() {
+            routes.suspect(self.route.address());
         }
     }
 }

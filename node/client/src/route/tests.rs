@@ -29,19 +29,38 @@ fn routes() -> Arc<Routes> {
     Arc::new(routes)
 }
 
-fn candidates_at(routes: &Arc<Routes>, now: Instant) -> Vec<String> {
-    let bucket = BucketName::new("default").expect("a name");
-    let mut candidates = routes.candidates_at(&Key::new(bucket, *b"k"), Target::Owners, now);
+fn route(routes: &Routes, address: &str) -> Route {
+    Route { endpoint: routes.endpoint(address), member: None }
+}
+
+fn ranked(routes: &Arc<Routes>, only_best: bool, now: Instant) -> Vec<String> {
+    let key = Key::new(BucketName::new("default").expect("a name"), *b"k");
+    let mut candidates = routes.candidates(&key, Target::Owners, only_best, now);
     candidates.sort_by_key(Candidate::rank);
-    candidates.into_iter().map(|candidate| candidate.node).collect()
+    candidates.iter().map(|candidate| candidate.node.address().to_owned()).collect()
+}
+
+fn candidates_at(routes: &Arc<Routes>, now: Instant) -> Vec<String> {
+    ranked(routes, false, now)
+}
+
+#[test]
+fn first_attempt_considers_other_members_only_if_all_owners_are_avoided() {
+    let routes = routes();
+    let now = Instant::now();
+    routes.mark_failed("n1", "a failure");
+    routes.mark_failed("n2", "a failure");
+    assert_eq!(ranked(&routes, true, now), ["n3", "n1", "n2"]);
+    routes.mark_failed("n3", "a failure");
+    assert_eq!(ranked(&routes, true, now), ["n4", "n1", "n2", "n3"]);
 }
 
 #[test]
 fn an_owner_that_leaves_its_requests_unanswered_is_tried_after_the_other_owners() {
     let routes = routes();
     let began = Instant::now();
-    let first = routes.track("n1", Duration::ZERO);
-    let second = routes.track("n1", Duration::ZERO);
+    let first = routes.track(route(&routes, "n1"), Duration::ZERO);
+    let second = routes.track(route(&routes, "n1"), Duration::ZERO);
     assert_eq!(candidates_at(&routes, began), ["n1", "n2", "n3", "n4"], "it has just got them");
     let later = Instant::now() + SILENT_AFTER;
     assert_eq!(candidates_at(&routes, later), ["n2", "n3", "n1", "n4"]);
@@ -54,9 +73,9 @@ fn an_owner_that_leaves_its_requests_unanswered_is_tried_after_the_other_owners(
 #[test]
 fn an_answer_ends_the_silence_and_a_failure_is_worse_than_it() {
     let routes = routes();
-    let _in_flight = routes.track("n1", Duration::ZERO);
+    let _in_flight = routes.track(route(&routes, "n1"), Duration::ZERO);
     let later = Instant::now() + SILENT_AFTER;
-    routes.mark_ok("n1");
+    route(&routes, "n1").mark_ok();
     assert_eq!(candidates_at(&routes, later - SILENT_AFTER), ["n1", "n2", "n3", "n4"]);
     let silent = Instant::now() + SILENT_AFTER;
     routes.mark_failed("n2", "a failure");
@@ -66,15 +85,15 @@ fn an_answer_ends_the_silence_and_a_failure_is_worse_than_it() {
 #[tokio::test]
 async fn node_with_an_abandoned_request_is_tried_last_until_it_answers() {
     let routes = routes();
-    let given_up = routes.track("n1", Duration::ZERO);
-    lock(&given_up.endpoint.unanswered).since = Some(Instant::now() - SILENT_AFTER);
+    let given_up = routes.track(route(&routes, "n1"), Duration::ZERO);
+    lock(&given_up.route.endpoint.unanswered).since = Some(Instant::now() - SILENT_AFTER);
     drop(given_up);
     let much_later = Instant::now() + 10 * FAILURE_PENALTY;
     assert_eq!(candidates_at(&routes, much_later), ["n2", "n3", "n4", "n1"]);
-    routes.mark_ok("n1");
+    route(&routes, "n1").mark_ok();
     assert_eq!(candidates_at(&routes, much_later), ["n1", "n2", "n3", "n4"]);
-    let ended = routes.track("n1", Duration::ZERO);
-    lock(&ended.endpoint.unanswered).since = Some(Instant::now() - SILENT_AFTER);
+    let ended = routes.track(route(&routes, "n1"), Duration::ZERO);
+    lock(&ended.route.endpoint.unanswered).since = Some(Instant::now() - SILENT_AFTER);
     ended.end();
     assert_eq!(candidates_at(&routes, much_later), ["n1", "n2", "n3", "n4"], "it has answered");
 }
@@ -82,7 +101,8 @@ async fn node_with_an_abandoned_request_is_tried_last_until_it_answers() {
 #[test]
 fn if_all_owners_are_silent_they_are_tried_in_their_order() {
     let routes = routes();
-    let _in_flight = ["n1", "n2", "n3"].map(|address| routes.track(address, Duration::ZERO));
+    let _in_flight =
+        ["n1", "n2", "n3"].map(|address| routes.track(route(&routes, address), Duration::ZERO));
     let later = Instant::now() + SILENT_AFTER;
     assert_eq!(candidates_at(&routes, later), ["n1", "n2", "n3", "n4"]);
 }
@@ -93,12 +113,13 @@ fn if_all_owners_are_silent_they_are_tried_in_their_order() {
 fn an_owner_with_many_requests_is_silent_as_soon_as_a_later_one_is_answered_elsewhere() {
     let routes = routes();
     let began = Instant::now();
-    let earlier = routes.track("n2", Duration::ZERO);
-    let mut waiting: Vec<_> =
-        (0..OVERTAKEN_THRESHOLD).map(|_| routes.track("n1", Duration::ZERO)).collect();
+    let earlier = routes.track(route(&routes, "n2"), Duration::ZERO);
+    let mut waiting: Vec<_> = (0..OVERTAKEN_THRESHOLD)
+        .map(|_| routes.track(route(&routes, "n1"), Duration::ZERO))
+        .collect();
     earlier.end();
     assert_eq!(candidates_at(&routes, began), ["n1", "n2", "n3", "n4"], "it was sent before");
-    let mut later = routes.track("n2", Duration::ZERO);
+    let mut later = routes.track(route(&routes, "n2"), Duration::ZERO);
     later.sent += Duration::from_nanos(1);
     later.end();
     assert_eq!(candidates_at(&routes, began), ["n2", "n3", "n1", "n4"]);
@@ -120,7 +141,7 @@ fn nearest_owner_is_tried_first_until_its_response_is_overdue() {
         latencies.start_ping(node, Duration::from_secs(3_600));
     }
     drop(latencies);
-    let waiting = routes.track("n3", ms(70));
+    let waiting = routes.track(route(&routes, "n3"), ms(70));
     assert_eq!(candidates_at(&routes, waiting.sent + ms(139)), ["n3", "n2", "n1", "n4"]);
     assert_eq!(candidates_at(&routes, waiting.sent + ms(140)), ["n2", "n1", "n3", "n4"]);
 }
