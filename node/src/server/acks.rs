@@ -3,93 +3,82 @@
 //! An acknowledgement only confirms that a batch was queued, and no request waits for it. Sent one
 //! by one, acknowledgements made up half of all socket reads and writes between peers.
 
-use std::{
-    pin::Pin,
-    task::{Context, Poll, ready},
-    time::Duration,
-};
+use std::{pin::Pin, time::Duration};
 
 use cartwheel_rpc::{
-    codec::{FrameError, Transport},
+    codec::{FrameError, Frames, Transport},
     service::{Chunk, PeerRequest, PeerResponse},
+    stream::Stream,
 };
-use futures::{Sink, Stream};
-use tarpc::{ClientMessage, Response};
+use futures::{SinkExt, TryStreamExt};
+use tarpc::{ClientMessage, Request, Response};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// Number of buffered acknowledgements that triggers a flush; well below a peer's send window.
-const MAX_BUFFERED: usize = 8;
+const MAX_BUFFERED: usize = 16;
 /// Number of unacknowledged bytes that triggers a flush; well below a peer's send window.
 const MAX_BYTES: usize = 64 << 10;
 /// Maximum delay of an acknowledgement.
 const MAX_DELAY: Duration = Duration::from_millis(20);
 
-type Frames = Transport<ClientMessage<PeerRequest>, Response<PeerResponse>>;
-
 /// The transport of a peer connection, which coalesces acknowledgements.
 pub(super) struct Acks {
-    frames: Frames,
+    frames: Transport<ClientMessage<PeerRequest>, Response<PeerResponse>>,
     /// Number of acknowledgements in the write buffer.
     buffered: usize,
     /// Bytes received in batches since the last flush.
     bytes: usize,
-    /// Whether the buffer contains an error or a gossip response, which must not be delayed.
-    is_urgent: bool,
     due: Pin<Box<Sleep>>,
 }
 
 impl Acks {
-    pub(super) fn over(frames: Frames) -> Self {
-        Self { frames, buffered: 0, bytes: 0, is_urgent: false, due: Box::pin(sleep(MAX_DELAY)) }
+    pub(super) fn over(stream: Stream, format: u8) -> Self {
+        let frames = Frames::of_acceptor(format).over(stream);
+        Self { frames, buffered: 0, bytes: 0, due: Box::pin(sleep(MAX_DELAY)) }
     }
-}
 
-impl Stream for Acks {
-    type Item = Result<ClientMessage<PeerRequest>, FrameError>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let next = ready!(Pin::new(&mut self.frames).poll_next(cx));
-        if let Some(Ok(ClientMessage::Request(request))) = &next
-            && let PeerRequest::Deliver { batch } = &request.message
-        {
-            self.bytes += batch.iter().map(Chunk::bytes).sum::<usize>();
+    /// Waits for the next call, and sends the acknowledgements that become due meanwhile. Returns
+    /// `None` at the end of the connection.
+    pub(super) async fn next_call(&mut self) -> Result<Option<Request<PeerRequest>>, FrameError> {
+        loop {
+            tokio::select! {
+                biased;
+                next = self.frames.try_next() => match next? {
+                    Some(ClientMessage::Request(call)) => {
+                        if let PeerRequest::Deliver { batch } = &call.message {
+                            self.bytes += batch.iter().map(Chunk::bytes).sum::<usize>();
+                        }
+                        return Ok(Some(call));
+                    }
+                    // A cancellation comes too late: every earlier call has been handled.
+                    Some(_) => {}
+                    None => return Ok(None),
+                },
+                () = &mut self.due, if self.buffered > 0 => self.flush().await?,
+            }
         }
-        Poll::Ready(next)
-    }
-}
-
-impl Sink<Response<PeerResponse>> for Acks {
-    type Error = FrameError;
-
-    fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
-        Pin::new(&mut self.frames).poll_ready(cx)
     }
 
-    fn start_send(
-        mut self: Pin<&mut Self>,
+    /// Buffers an acknowledgement. An error or a response to gossip is sent at once.
+    pub(super) async fn respond(
+        &mut self,
         response: Response<PeerResponse>,
     ) -> Result<(), FrameError> {
-        if self.buffered == 0 {
+        let is_urgent = !matches!(response.message, Ok(PeerResponse::Deliver(Ok(()))));
+        self.frames.feed(response).await?;
+        self.buffered += 1;
+        if is_urgent || self.buffered >= MAX_BUFFERED || self.bytes >= MAX_BYTES {
+            return self.flush().await;
+        }
+        if self.buffered == 1 {
             self.due.as_mut().reset(Instant::now() + MAX_DELAY);
         }
-        self.buffered += 1;
-        self.is_urgent |= !matches!(response.message, Ok(PeerResponse::Deliver(Ok(()))));
-        Pin::new(&mut self.frames).start_send(response)
+        Ok(())
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
-        if self.buffered == 0 {
-            return Poll::Ready(Ok(()));
-        }
-        if !self.is_urgent && self.buffered < MAX_BUFFERED && self.bytes < MAX_BYTES {
-            ready!(self.due.as_mut().poll(cx));
-        }
-        ready!(Pin::new(&mut self.frames).poll_flush(cx))?;
-        (self.buffered, self.bytes, self.is_urgent) = (0, 0, false);
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
-        Pin::new(&mut self.frames).poll_close(cx)
+    async fn flush(&mut self) -> Result<(), FrameError> {
+        self.buffered = 0;
+        self.bytes = 0;
+        self.frames.flush().await
     }
 }

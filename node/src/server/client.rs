@@ -1,6 +1,6 @@
 //! Client connections: serves concurrent data requests and administrative calls.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::VecDeque, future::poll_fn, pin::pin, sync::Arc, task::Poll};
 
 use cartwheel_protocol::{
     BarrierStatus, PassScope,
@@ -10,7 +10,7 @@ use cartwheel_protocol::{
     request::{Operation, Request},
 };
 use cartwheel_rpc::{
-    codec::{Bytes, EncodedResponse, Keeper},
+    codec::{Bytes, EncodedResponse, FrameError, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
     members::{ChangePreview, DiskError, DiskReport, Members, NewChange, StageError},
@@ -19,16 +19,16 @@ use cartwheel_rpc::{
     stream::Stream,
     tls::Role,
 };
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{FutureExt, SinkExt, StreamExt, future::Abortable, stream::FuturesUnordered};
 use tarpc::{
-    ServerError,
+    ChannelError, Response,
     context::Context,
-    server::{BaseChannel, Channel, Serve},
+    server::{BaseChannel, Serve, TrackedRequest},
 };
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::{
-    Common, NodeService, Stage, blame_stalled_disk, clamped,
+    Common, NodeService, Stage, blame_stalled_disk,
     refusals::Sender,
     responses::{Counted, Responses},
     slow_readers,
@@ -46,20 +46,15 @@ pub(super) async fn serve<S: NodeService>(
 ) {
     let (stream, watchdog) = slow_readers::watch(stream);
     let transport = Responses::over(stream, welcome.format);
-    let channel = BaseChannel::with_defaults(transport.map_ok(clamped(MAX_WAIT)));
-    let from = caller.from;
     let link = ClientLink { caller, common, stages, service };
     let memory = link.service.memory();
-    let serving = channel
-        .requests()
-        .map(|next| link.common.valid_request(from, next).ok_or(()))
-        .try_for_each_concurrent(MAX_IN_FLIGHT, |request| {
-            request.execute(Counting(link.clone())).map(Ok)
-        });
     tokio::select! {
         biased;
-        // `valid_request` has reported the error.
-        _ = serving => {}
+        served = link.serve_calls(transport) => match served {
+            Ok(()) => {}
+            Err(ChannelError::Read(error)) => link.common.note_broken(caller.from, &error),
+            Err(error) => tracing::debug!(%error, "a connection broke"),
+        },
         () = watchdog.evicted(|| Some(memory)) => {
             tracing::debug!("a client reads its responses too slowly and is disconnected");
         }
@@ -69,10 +64,6 @@ pub(super) async fn serve<S: NodeService>(
 /// Maximum calls in flight per connection, including those whose responses the client has not read.
 /// At the limit the server stops reading requests.
 const MAX_IN_FLIGHT: usize = 1_024;
-
-/// Upper bound on a call's deadline; the client's own is normally earlier. It is generous because
-/// large responses may queue for a long time, and dropping one would leave the client waiting.
-const MAX_WAIT: Duration = Duration::from_secs(3_600);
 
 /// The address and role of a connected client.
 #[derive(Clone, Copy)]
@@ -110,6 +101,46 @@ struct ClientLink<S> {
 }
 
 impl<S: NodeService> ClientLink<S> {
+    /// Reads calls, runs them concurrently and writes their responses. Responses that are ready
+    /// together share one write.
+    async fn serve_calls(&self, transport: Responses) -> Result<(), ChannelError<FrameError>> {
+        let mut channel = pin!(BaseChannel::with_defaults(transport));
+        let mut running = FuturesUnordered::new();
+        let mut unsent = VecDeque::new();
+        poll_fn(|cx| {
+            loop {
+                while let Poll::Ready(Some(response)) = running.poll_next_unpin(cx) {
+                    // A call that was cancelled or has missed its deadline has no response.
+                    unsent.extend(Result::ok(response));
+                }
+                while !unsent.is_empty()
+                    && channel.poll_ready_unpin(cx)?.is_ready()
+                    && let Some(response) = unsent.pop_front()
+                {
+                    channel.start_send_unpin(response)?;
+                }
+                if running.len() + unsent.len() >= MAX_IN_FLIGHT {
+                    break;
+                }
+                let Poll::Ready(next) = channel.poll_next_unpin(cx)? else { break };
+                let Some(TrackedRequest { request, abort_registration, .. }) = next else {
+                    return Poll::Ready(Ok(()));
+                };
+                running.push(Abortable::new(self.execute(request), abort_registration));
+            }
+            let _: Poll<()> = channel.poll_flush_unpin(cx)?;
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Runs a call, and counts its response against the memory budget.
+    async fn execute(&self, call: tarpc::Request<ClientApiRequest>) -> Response<Counted> {
+        let served = ClientApi::serve(self).serve(call.context, call.message).await;
+        let message = served.map(|response| Counted::new(response, self.service.memory()));
+        Response { request_id: call.id, message }
+    }
+
     /// Decodes a request, and counts it as in flight until the permit is dropped.
     fn admit(&self, bytes: &[u8]) -> Result<(Request, OwnedSemaphorePermit), RequestError> {
         if *self.stages.borrow() != Stage::Open {
@@ -135,7 +166,8 @@ impl<S: NodeService> ClientLink<S> {
     }
 }
 
-impl<S: NodeService> ClientApi for ClientLink<S> {
+/// Administrative calls are boxed, because the future of every call is as large as the largest.
+impl<S: NodeService> ClientApi for &ClientLink<S> {
     async fn request(self, _: Context, request: Bytes) -> Result<EncodedResponse, RequestError> {
         // This future is dropped if the client cancels, for example because another node was
         // faster.
@@ -155,7 +187,7 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
     }
 
     async fn members(self, _: Context) -> Members {
-        self.service.members().await
+        self.service.members().boxed().await
     }
 
     async fn stage(
@@ -168,33 +200,33 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
         if !only_plan && !self.caller.is_operator() {
             return Err(StageError::Forbidden);
         }
-        self.service.stage(changes, only_plan).await
+        self.service.stage(changes, only_plan).boxed().await
     }
 
     async fn reap(self, _: Context, up_to: Option<u128>) -> Result<(), ReapError> {
         if !self.caller.is_operator() {
             return Err(ReapError::Forbidden);
         }
-        self.service.reap(up_to.map(AddId)).await
+        self.service.reap(up_to.map(AddId)).boxed().await
     }
 
     async fn reaping(self, _: Context) -> ReapSeen {
-        self.service.reaping().await
+        self.service.reaping().boxed().await
     }
 
     async fn copies(self, _: Context, query: CopyQuery) -> Result<CopyPage, CopyError> {
         if !self.caller.is_operator() {
             return Err(CopyError::Forbidden);
         }
-        self.service.copies(query).await
+        self.service.copies(query).boxed().await
     }
 
     async fn barrier(self, _: Context, request: Option<PassScope>) -> Vec<BarrierStatus> {
-        self.service.barrier(request).await
+        self.service.barrier(request).boxed().await
     }
 
     async fn disk(self, _: Context) -> Result<DiskReport, DiskError> {
-        self.service.disk().await
+        self.service.disk().boxed().await
     }
 
     async fn clock(self, _: Context) -> Clocks {
@@ -202,32 +234,7 @@ impl<S: NodeService> ClientApi for ClientLink<S> {
     }
 }
 
-/// A handler whose responses count against the memory budget.
-struct Counting<S>(ClientLink<S>);
-
-impl<S: NodeService> Serve for Counting<S> {
-    type Req = ClientApiRequest;
-    type Resp = Counted;
-
-    async fn serve(self, context: Context, request: Self::Req) -> Result<Counted, ServerError> {
-        let service = self.0.service.clone();
-        let response = self.0.serve().serve(context, request).await?;
-        Ok(Counted::new(response, service.memory()))
-    }
-}
-
 fn encode_reply(Reply { response, memory }: Reply) -> EncodedResponse {
     let keeper = memory.map(|held| Box::new(held) as Keeper);
     EncodedResponse { bytes: format::encode_response(&response), keeper }
-}
-
-impl<S> Clone for ClientLink<S> {
-    fn clone(&self) -> Self {
-        Self {
-            caller: self.caller,
-            common: self.common.clone(),
-            stages: self.stages.clone(),
-            service: self.service.clone(),
-        }
-    }
 }

@@ -32,7 +32,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use cartwheel_protocol::{
@@ -53,7 +53,6 @@ use cartwheel_rpc::{
     tls::{self, Role},
 };
 use futures::FutureExt;
-use tarpc::{ChannelError, ClientMessage};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore, watch},
@@ -351,7 +350,7 @@ async fn serve<S: NodeService>(
                 let _open = OpenPeer::new(common.clone());
                 let peer = LastSeenIncarnation { node, run: past.last(), address: address.into() };
                 service.greeted(peer.clone());
-                peer::serve(stream, peer, welcome, common, service).await;
+                peer::serve(stream, peer, welcome, &common, &*service).await;
             }
             Kind::IdentityQuery { .. } | Kind::Probe { .. } => {}
             Kind::Client { .. } => {
@@ -363,14 +362,12 @@ async fn serve<S: NodeService>(
             Kind::Bootstrap { .. } => {}
         }
     };
-    tokio::pin!(serving);
-    // Flush completed responses before closing: one poll buffers them, and the next writes them.
+    // Write completed responses before closing.
     tokio::select! {
         biased;
-        () = &mut serving => return,
+        () = serving => {}
         _ = stages.wait_for(|stage| *stage == Stage::Closed) => {}
     }
-    let _: std::task::Poll<()> = futures::poll!(serving);
 }
 
 impl Common {
@@ -428,35 +425,13 @@ impl Common {
         Ok(Welcome { cluster, node, format, run: incarnations.history().last() })
     }
 
-    /// Unwraps the next request, or returns `None` to close the connection. Counts malformed
-    /// frames.
-    fn valid_request<T>(
-        &self,
-        from: Sender,
-        next: Result<T, ChannelError<FrameError>>,
-    ) -> Option<T> {
-        match next {
-            Ok(request) => Some(request),
-            Err(ChannelError::Read(error)) if !matches!(*error, FrameError::Io(_)) => {
-                self.refusals.note_undecodable(from, &error);
-                None
-            }
-            Err(error) => {
-                tracing::debug!(%error, "a connection broke");
-                None
-            }
+    /// Reports the error that has closed a connection, and counts malformed frames.
+    fn note_broken(&self, from: Sender, error: &FrameError) {
+        if matches!(error, FrameError::Io(_)) {
+            tracing::debug!(%error, "a connection broke");
+        } else {
+            self.refusals.note_undecodable(from, error);
         }
-    }
-}
-
-/// Clamps a request's deadline to `max` from now, because tarpc's timers have a limited range.
-fn clamped<T>(max: Duration) -> impl Fn(ClientMessage<T>) -> ClientMessage<T> {
-    move |mut message| {
-        if let ClientMessage::Request(request) = &mut message {
-            let context = &mut request.context;
-            context.deadline = context.deadline.min(Instant::now() + max);
-        }
-        message
     }
 }
 

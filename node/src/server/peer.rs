@@ -1,6 +1,6 @@
 //! Peer connections: receives batches of messages and delivers them in order.
 
-use std::sync::{Arc, Mutex, PoisonError, atomic::Ordering};
+use std::sync::atomic::Ordering;
 
 use cartwheel_protocol::{
     Message, format,
@@ -8,19 +8,15 @@ use cartwheel_protocol::{
     membership::{LastSeenIncarnation, Run, Stamped},
 };
 use cartwheel_rpc::{
-    codec::Frames,
+    codec::FrameError,
     handshake::Welcome,
     service::{Chunk, DeliverError, Peer},
     stream::Stream,
 };
-use futures::{StreamExt, TryStreamExt, future::ready};
-use tarpc::{
-    context::Context,
-    server::{BaseChannel, Channel},
-};
-use tokio::sync::Notify;
+use futures::FutureExt;
+use tarpc::{Request, Response, context::Context, server::Serve};
 
-use super::{Common, NodeService, Overloaded, acks::Acks, clamped, refusals::Sender};
+use super::{Common, NodeService, Overloaded, acks::Acks, refusals::Sender};
 use crate::transport::Assembler;
 
 /// Serves a peer until its connection ends, or it sends bytes that cannot be decoded.
@@ -28,44 +24,50 @@ pub(super) async fn serve<S: NodeService>(
     stream: Stream,
     peer: LastSeenIncarnation,
     welcome: Welcome,
-    common: Arc<Common>,
-    service: Arc<S>,
+    common: &Common,
+    service: &S,
 ) {
-    let broken = Arc::new(Notify::new());
-    let assemblers = Arc::default();
-    let transport = Acks::over(Frames::of_acceptor(welcome.format).over(stream));
-    let channel = BaseChannel::with_defaults(transport.map_ok(clamped(common.limits.request)));
     let LastSeenIncarnation { node: from, run, .. } = peer;
     let format = welcome.format;
-    let link = PeerLink { from, run, format, common, service, assemblers, broken: broken.clone() };
-    let serve = link.clone().serve();
-    // Handle calls sequentially, so that batches and the chunks of a message stay in order.
-    let serving = channel
-        .requests()
-        .scan((), |(), next| ready(link.common.valid_request(Sender::Peer(from), next)))
-        .for_each(|request| request.execute(serve.clone()));
-    tokio::select! {
-        () = serving => tracing::debug!(peer = %from, "a peer's connection ended"),
-        () = broken.notified() => {}
+    let assemblers = Default::default();
+    let link = PeerLink { from, run, format, common, service, assemblers, is_broken: false };
+    match link.serve_calls(Acks::over(stream, format)).await {
+        Ok(()) => tracing::debug!(peer = %from, "a peer's connection ended"),
+        Err(error) => common.note_broken(Sender::Peer(from), &error),
     }
 }
 
 /// The RPC handler for one peer connection.
-struct PeerLink<S> {
+struct PeerLink<'a, S> {
     from: NodeId,
     run: Run,
     /// The connection's wire version.
     format: u8,
-    common: Arc<Common>,
-    service: Arc<S>,
+    common: &'a Common,
+    service: &'a S,
     /// Reassembly buffers: one for replication messages and one for membership messages.
-    assemblers: Arc<[Mutex<Assembler>; 2]>,
-    broken: Arc<Notify>,
+    assemblers: [Assembler; 2],
+    /// Whether the connection is closed after the current call.
+    is_broken: bool,
 }
 
-impl<S: NodeService> PeerLink<S> {
-    fn decode_batch(&self, batch: Vec<Chunk>) -> Result<Vec<Message>, String> {
-        let mut assembler = self.assemblers[0].lock().unwrap_or_else(PoisonError::into_inner);
+impl<S: NodeService> PeerLink<'_, S> {
+    /// Handles calls one after the other, so that batches and the chunks of a message stay in
+    /// order. No handler waits, so there are no deadlines or cancellations for a tarpc channel to
+    /// track.
+    async fn serve_calls(mut self, mut acks: Acks) -> Result<(), FrameError> {
+        while !self.is_broken
+            && let Some(Request { context, id, message }) = acks.next_call().await?
+        {
+            let served = Peer::serve(&mut self).serve(context, message).now_or_never();
+            let message = served.expect("the handlers of a peer do not wait");
+            acks.respond(Response { request_id: id, message }).await?;
+        }
+        Ok(())
+    }
+
+    fn decode_batch(&mut self, batch: Vec<Chunk>) -> Result<Vec<Message>, String> {
+        let assembler = &mut self.assemblers[0];
         let mut messages = Vec::with_capacity(batch.len());
         for chunk in batch {
             if let Some(bytes) = assembler.add(chunk).map_err(|error| error.to_string())? {
@@ -75,8 +77,8 @@ impl<S: NodeService> PeerLink<S> {
         Ok(messages)
     }
 
-    fn decode_gossip(&self, chunk: Chunk) -> Result<Option<Stamped>, String> {
-        let mut assembler = self.assemblers[1].lock().unwrap_or_else(PoisonError::into_inner);
+    fn decode_gossip(&mut self, chunk: Chunk) -> Result<Option<Stamped>, String> {
+        let assembler = &mut self.assemblers[1];
         let Some(bytes) = assembler.add(chunk).map_err(|error| error.to_string())? else {
             return Ok(None);
         };
@@ -84,20 +86,20 @@ impl<S: NodeService> PeerLink<S> {
     }
 
     /// Closes the connection after undecodable data, and returns the error for the peer.
-    fn broken(&self, why: String) -> DeliverError {
+    fn broken(&mut self, why: String) -> DeliverError {
         self.common.refusals.note_undecodable(Sender::Peer(self.from), &why);
-        self.broken.notify_one();
+        self.is_broken = true;
         DeliverError::Undecodable(why)
     }
 
     /// Closes the connection if a newer incarnation of the peer is known, which fences off an old
     /// process that was presumed dead (rule I3), or if the peer's binary is now too old (rule U1).
-    fn check_peer(&self) -> Result<(), DeliverError> {
+    fn check_peer(&mut self) -> Result<(), DeliverError> {
         let identity = &self.common.identity;
         if identity.incarnations.is_outdated(self.from, &self.run)
             || identity.is_too_old(self.format)
         {
-            self.broken.notify_one();
+            self.is_broken = true;
             return Err(DeliverError::Overloaded);
         }
         Ok(())
@@ -109,7 +111,7 @@ impl<S: NodeService> PeerLink<S> {
     }
 }
 
-impl<S: NodeService> Peer for PeerLink<S> {
+impl<S: NodeService> Peer for &mut PeerLink<'_, S> {
     async fn deliver(self, _: Context, batch: Vec<Chunk>) -> Result<(), DeliverError> {
         self.check_peer()?;
         let messages = self.decode_batch(batch).map_err(|why| self.broken(why))?;
@@ -126,20 +128,6 @@ impl<S: NodeService> Peer for PeerLink<S> {
             Some(message) => {
                 self.service.gossip(self.from, message).map_err(|Overloaded| self.overloaded())
             }
-        }
-    }
-}
-
-impl<S> Clone for PeerLink<S> {
-    fn clone(&self) -> Self {
-        Self {
-            from: self.from,
-            run: self.run,
-            format: self.format,
-            common: self.common.clone(),
-            service: self.service.clone(),
-            assemblers: self.assemblers.clone(),
-            broken: self.broken.clone(),
         }
     }
 }

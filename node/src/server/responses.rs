@@ -1,10 +1,11 @@
 //! Response buffering on a client connection. A response counts against the memory budget until it
-//! is written to the socket, and responses that are ready together share one write.
+//! is written to the socket.
 
 use std::{
     io,
     pin::Pin,
     task::{Context, Poll, ready},
+    time::{Duration, Instant},
 };
 
 use bytes::BytesMut;
@@ -25,6 +26,9 @@ use crate::load::memory::Memory;
 
 /// A write buffer that has held more than this is freed once it is empty.
 const MAX_KEPT_BYTES: usize = 32 << 10;
+/// Upper bound on a call's deadline, because tarpc's timers have a limited range. It is generous:
+/// large responses may queue for a long time, and dropping one would leave the client waiting.
+const MAX_WAIT: Duration = Duration::from_secs(3_600);
 
 type Frames =
     Framed<Watched<Socket>, codec::Frames<ClientMessage<ClientApiRequest>, Response<Counted>>>;
@@ -60,9 +64,6 @@ pub(super) struct Responses {
     frames: Frames,
     /// Memory reservations of the responses in the write buffer.
     unwritten: Vec<Keeper>,
-    /// Whether a response was added since the last `poll_flush`. tarpc flushes after every
-    /// response.
-    has_grown: bool,
     /// Whether the write buffer has exceeded [`MAX_KEPT_BYTES`].
     is_enlarged: bool,
 }
@@ -70,7 +71,7 @@ pub(super) struct Responses {
 impl Responses {
     pub(super) fn over(stream: Watched<Socket>, format: u8) -> Self {
         let frames = Framed::new(stream, codec::Frames::of_acceptor(format));
-        Self { frames, unwritten: Vec::new(), has_grown: false, is_enlarged: false }
+        Self { frames, unwritten: Vec::new(), is_enlarged: false }
     }
 
     /// Frees the memory reservations and the enlarged write buffer once the buffer is flushed.
@@ -91,7 +92,11 @@ impl Stream for Responses {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         // After a plain end of the stream, tarpc would finish calls for which nobody waits.
         let closed = || Err(io::Error::from(io::ErrorKind::ConnectionAborted).into());
-        Pin::new(&mut self.frames).poll_next(cx).map(|next| Some(next.unwrap_or_else(closed)))
+        let mut next = ready!(Pin::new(&mut self.frames).poll_next(cx)).unwrap_or_else(closed);
+        if let Ok(ClientMessage::Request(call)) = &mut next {
+            call.context.deadline = call.context.deadline.min(Instant::now() + MAX_WAIT);
+        }
+        Poll::Ready(Some(next))
     }
 }
 
@@ -111,19 +116,12 @@ impl Sink<Response<Counted>> for Responses {
         if let Ok(counted) = &mut response.message {
             self.unwritten.extend(counted.keeper.take());
         }
-        self.has_grown = true;
         Pin::new(&mut self.frames).start_send(response)?;
         self.is_enlarged |= self.frames.write_buffer().len() > MAX_KEPT_BYTES;
         Ok(())
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
-        // Yield once to coalesce responses. `poll_ready` flushes a full buffer, which bounds the
-        // delay.
-        if std::mem::take(&mut self.has_grown) {
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
         ready!(Pin::new(&mut self.frames).poll_flush(cx))?;
         self.release();
         Poll::Ready(Ok(()))
@@ -139,7 +137,7 @@ mod tests {
     use std::sync::Arc;
 
     use cartwheel_rpc::codec::EncodedResponse;
-    use futures::{SinkExt, poll};
+    use futures::SinkExt;
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
@@ -177,18 +175,5 @@ mod tests {
         assert!(memory.part(Part::Responses).in_use() > 100_000);
         let refused = Counted::new(large(), &memory).response;
         assert!(matches!(refused, ClientApiResponse::Copies(Err(CopyError::Busy))));
-    }
-
-    #[tokio::test]
-    async fn responses_are_flushed_when_no_more_arrive() {
-        let memory = Memory::new(1 << 20, 0);
-        let (mut responses, _listener) = connect().await;
-        for request_id in 0..3 {
-            let message = Ok(Counted::new(ClientApiResponse::Directory(None), &memory));
-            responses.feed(Response { request_id, message }).await.expect("buffered");
-            assert!(poll!(responses.flush()).is_pending());
-        }
-        responses.flush().await.expect("they are written");
-        assert!(responses.frames.write_buffer().is_empty());
     }
 }

@@ -56,7 +56,7 @@ impl Default for Limits {
             queued_messages: 65_536,
             queued_bytes: 64 << 20,
             batch_bytes: 256 << 10,
-            batches_in_flight: 24,
+            batches_in_flight: 48,
             bytes_in_flight: 4 << 20,
             chunk_bytes: 1 << 20,
             connections: 4_096,

@@ -80,7 +80,7 @@ mod tests {
     fn window_grows_with_the_round_trip() {
         let limits = Limits::default();
         let now = Instant::now();
-        for (round_trip_ms, batches) in [(1, 24), (70, 192), (900, MAX_BATCHES)] {
+        for (round_trip_ms, batches) in [(1, 48), (70, 384), (900, MAX_BATCHES)] {
             let mut window = SendWindow::new(&limits, Duration::from_millis(round_trip_ms), now);
             while window.may_send() {
                 window.sent(100, now);
