@@ -11,11 +11,15 @@ use crate::{
     committer::ShardId,
     metrics::{dropped, unconnected},
     shard::{Outbound, Reply},
+    sync::lend,
     transport::{Dropped, PeerTransport},
 };
 
 /// Buffered message bytes that trigger a flush before the end of the turn.
 const WAITING_BYTES: usize = 256 << 10;
+/// The most bytes that a shard writes to the sockets itself. Framing and encrypting more would
+/// delay its next turn.
+const MAX_OWN_BYTES: usize = 64 << 10;
 
 /// Buffers one shard's outgoing messages and replies.
 pub(crate) struct ShardOutbound {
@@ -75,7 +79,8 @@ impl Outbound for ShardOutbound {
         if self.waiting.is_empty() && self.replies.is_empty() {
             return;
         }
-        self.bytes = 0;
+        let replies = self.replies.iter().map(|(_, it)| format::response_size_hint(&it.response));
+        let bytes = std::mem::take(&mut self.bytes) + replies.sum::<usize>();
         let mut peers = Vec::new();
         // The protocol treats a dropped message as network loss.
         for (to, message) in self.waiting.drain(..) {
@@ -88,15 +93,20 @@ impl Outbound for ShardOutbound {
                 Err(Dropped::NotConnected | Dropped::UnknownPeer) => self.unconnected.increment(1),
             }
         }
-        // Wake the network thread only once. If it were woken per message, it would preempt this
-        // thread and issue one socket write per message.
         let transport = self.transport.clone();
         let replies = std::mem::take(&mut self.replies);
-        self.network.spawn(async move {
+        let wake = move || {
             peers.into_iter().for_each(|peer| transport.flush(peer));
             // A client may have disconnected.
             replies.into_iter().for_each(|(to, reply)| drop(to.send(reply)));
-        });
+        };
+        if bytes <= MAX_OWN_BYTES {
+            lend::borrow(&self.network, wake);
+        } else {
+            // Wake the network thread only once. If it were woken per message, it would preempt
+            // this thread and issue one socket write per message.
+            self.network.spawn(async move { wake() });
+        }
     }
 
     fn report(&mut self, report: Report) {

@@ -4,8 +4,9 @@
 //! handshake, [`peer`] or [`client`] serves it and calls the [`NodeService`], which [`NodeHandle`]
 //! implements. Admission control bounds [`connections`] and requests in flight.
 //!
-//! tarpc drops a handler at its deadline and when the client disconnects. A write that has started
-//! then continues in a separate task.
+//! A client's handler is dropped at its deadline, on cancellation and when the client disconnects.
+//! A write that has started then continues in its shard. Client and HTTP connections are
+//! [lent](crate::sync::lend), so a shard usually writes its replies to the socket itself.
 
 mod acks;
 pub(crate) mod certificate;
@@ -69,6 +70,7 @@ use self::{
 use crate::{
     load::memory::Memory,
     shard::Reply,
+    sync::lend::lend,
     transport::{Identity, Limits},
 };
 
@@ -356,7 +358,7 @@ async fn serve<S: NodeService>(
             Kind::Client { .. } => {
                 let from = Sender::At(from.ip());
                 let caller = Caller { from, role };
-                client::serve(stream, caller, welcome, common, closed, service).await;
+                lend(client::serve(stream, caller, welcome, common, closed, service)).await;
             }
             // The handshake has already refused bootstrap requests.
             Kind::Bootstrap { .. } => {}

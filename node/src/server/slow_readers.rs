@@ -19,7 +19,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::load::memory::Memory;
+use crate::{load::memory::Memory, sync::lend};
 
 /// The time in which a client with a full socket must read [`MIN_BYTES`], or all its responses.
 const GRACE: Duration = Duration::from_secs(2);
@@ -32,6 +32,8 @@ pub(super) struct Watched<S> {
     /// The bytes that the client has yet to read in this grace period; zero outside of one.
     due_bytes: usize,
     is_blocked: watch::Sender<bool>,
+    /// Whether the last read is pending, so that new bytes will wake the connection's task.
+    is_read_pending: bool,
 }
 
 /// Decides when a connection is evicted. It is separate from the stream, which a connection at its
@@ -44,7 +46,7 @@ pub(super) struct Watchdog {
 /// Starts to watch the writes to a client.
 pub(super) fn watch<S>(stream: S) -> (Watched<S>, Watchdog) {
     let (sender, receiver) = watch::channel(false);
-    let watched = Watched { stream, due_bytes: 0, is_blocked: sender };
+    let watched = Watched { stream, due_bytes: 0, is_blocked: sender, is_read_pending: false };
     (watched, Watchdog { is_blocked: receiver, grace: GRACE })
 }
 
@@ -95,7 +97,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+        // A shard only writes responses. If it read requests too, a client could keep it busy.
+        if lend::is_borrower() {
+            if !self.is_read_pending {
+                cx.waker().wake_by_ref();
+            }
+            return Poll::Pending;
+        }
+        let polled = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        self.is_read_pending = polled.is_pending();
+        polled
     }
 }
 
@@ -142,7 +153,11 @@ mod tests {
     use std::pin::pin;
 
     use futures::poll;
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt, duplex},
+        runtime::Handle,
+        sync::oneshot,
+    };
 
     use super::*;
 
@@ -167,6 +182,21 @@ mod tests {
         assert!(is_still_due_after_reading(MIN_BYTES - 1, 3 * MIN_BYTES).await);
         assert!(!is_still_due_after_reading(MIN_BYTES, 3 * MIN_BYTES).await);
         assert!(!is_still_due_after_reading(1, MIN_BYTES + 1).await);
+    }
+
+    #[tokio::test]
+    async fn borrower_leaves_requests_to_the_owner() {
+        let (server, mut client) = duplex(1);
+        let (mut server, _) = watch(server);
+        client.write_all(b"a").await.expect("it is buffered");
+        let (start, started) = oneshot::channel::<()>();
+        let owner = tokio::spawn(lend::lend(async move {
+            started.await.expect("it is sent");
+            (server.read_u8().await.ok(), lend::is_borrower())
+        }));
+        tokio::spawn(async {}).await.expect("the owner has been polled before");
+        lend::borrow(&Handle::current(), || start.send(()).expect("it is awaited"));
+        assert_eq!(owner.await.expect("it does not panic"), (Some(b'a'), false));
     }
 
     #[tokio::test]

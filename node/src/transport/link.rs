@@ -14,7 +14,8 @@ use std::{
 };
 
 use cartwheel_rpc::service::Chunk;
-use tokio::sync::{Notify, watch};
+use futures::task::AtomicWaker;
+use tokio::sync::watch;
 
 use super::{
     Dropped, Limits, PeerCounts,
@@ -30,8 +31,8 @@ pub(super) struct Link {
     queue: Mutex<Queue>,
     /// Total bytes queued for all peers.
     memory: Arc<Gate>,
-    filled: Notify,
-    gossip_filled: Notify,
+    /// The task that sends the queued messages.
+    pub(super) sender: AtomicWaker,
     /// Reason why the last attempt to connect failed; `None` while there is a connection.
     pub(super) connect_error: Mutex<Option<String>>,
     pub(super) outage: Mutex<Outage>,
@@ -84,8 +85,7 @@ impl Link {
             address,
             memory,
             queue: Mutex::default(),
-            filled: Notify::new(),
-            gossip_filled: Notify::new(),
+            sender: AtomicWaker::new(),
             connect_error: Mutex::default(),
             outage: Mutex::new(Outage::new(Instant::now())),
             stop: watch::Sender::new(false),
@@ -125,11 +125,6 @@ impl Link {
         Ok(())
     }
 
-    /// Wakes the sending task.
-    pub(super) fn flush(&self) {
-        self.filled.notify_one();
-    }
-
     /// Queues a membership message, if there is a connection of at least wire version `needed`.
     pub(super) fn push_gossip(
         &self,
@@ -149,19 +144,13 @@ impl Link {
         }
         queue.gossip.extend(chunks);
         drop(queue);
-        self.gossip_filled.notify_one();
+        self.sender.wake();
         Ok(())
     }
 
-    /// Waits for the next gossip chunk.
-    pub(super) async fn next_gossip(&self) -> Chunk {
-        loop {
-            let next = lock(&self.queue).gossip.pop_front();
-            if let Some(chunk) = next {
-                return chunk;
-            }
-            self.gossip_filled.notified().await;
-        }
+    /// Removes the next gossip chunk from the queue.
+    pub(super) fn take_gossip(&self) -> Option<Chunk> {
+        lock(&self.queue).gossip.pop_front()
     }
 
     pub(super) fn wire_version(&self) -> Option<u8> {
@@ -187,19 +176,9 @@ impl Link {
         self.overloaded.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Waits for the next non-empty batch. It starts with the next chunk of the message in
-    /// progress, if any.
-    pub(super) async fn batch(&self, limits: &Limits) -> Vec<Chunk> {
-        loop {
-            let batch = self.take_batch(limits);
-            if !batch.is_empty() {
-                return batch;
-            }
-            self.filled.notified().await;
-        }
-    }
-
-    fn take_batch(&self, limits: &Limits) -> Vec<Chunk> {
+    /// Removes the next batch from the queue; it is empty if the queue is. It starts with the next
+    /// chunk of the message in progress, if any.
+    pub(super) fn take_batch(&self, limits: &Limits) -> Vec<Chunk> {
         let mut batch = Vec::new();
         let mut bytes = 0;
         let mut queue = lock(&self.queue);

@@ -5,8 +5,11 @@
 //! message loss. A lost connection is reported immediately, so a killed peer is detected without
 //! waiting for a timeout. An idle connection is probed with empty batches, so a link that silently
 //! drops packets is detected too.
+//!
+//! A connection is [lent](crate::sync::lend), so a shard usually writes its batches itself.
 
 mod chunks;
+mod feed;
 mod identity;
 mod limits;
 mod link;
@@ -24,23 +27,16 @@ use std::{
 
 use cartwheel_protocol::{Message, format, id::NodeId, membership::Stamped};
 use cartwheel_rpc::{
-    codec::Frames,
     connect::{ConnectionError, timed_dial},
     handshake::{HandshakeError, Refused, Welcome},
-    service::{Chunk, DeliverError, PeerClient},
     stream::Stream,
 };
-use futures::{
-    FutureExt,
-    future::Either,
-    stream::{FuturesOrdered, StreamExt},
-};
+use futures::FutureExt;
 use metrics::counter;
-use tarpc::{client, context};
 use tokio::{
     sync::watch,
     task::{JoinError, JoinSet},
-    time::{self, sleep_until},
+    time,
 };
 
 pub(crate) use self::{
@@ -48,8 +44,8 @@ pub(crate) use self::{
     identity::{Identity, Incarnations},
     limits::Limits,
 };
-use self::{link::Link, window::SendWindow};
-use crate::sync::Gate;
+use self::{feed::feed, link::Link};
+use crate::sync::{Gate, lend::lend};
 
 /// How long an outage or a suspicion must last before the node's status reports it. It allows for
 /// several attempts to reconnect.
@@ -246,7 +242,7 @@ fn note_panic(ended: Result<(), JoinError>) {
 impl PeerTransport for TcpPeers {
     fn flush(&self, to: NodeId) {
         if let Some(link) = self.routes.borrow().get(&to) {
-            link.flush();
+            link.sender.wake();
         }
     }
 
@@ -263,6 +259,7 @@ impl fmt::Debug for TcpPeers {
 }
 
 /// The task that keeps one peer connected.
+#[derive(Clone)]
 struct Dialer {
     node: NodeId,
     identity: Identity,
@@ -297,7 +294,8 @@ impl Dialer {
                     tracing::debug!(peer = %self.node, "connected");
                     self.events.on_opened(self.node, round_trip);
                     min_round_trip = min_round_trip.min(round_trip);
-                    let closed = self.feed(stream, welcome, min_round_trip).await;
+                    let closed =
+                        lend(feed(self.clone(), stream, welcome.format, min_round_trip)).await;
                     self.link.close();
                     let has_timed_out = matches!(closed, ConnectionError::Silent(_));
                     lock(&self.link.outage).closed(has_timed_out, Instant::now());
@@ -345,85 +343,11 @@ impl Dialer {
         }
         Ok((stream, welcome, round_trip))
     }
-
-    /// Sends queued messages until the connection closes, and returns the cause.
-    async fn feed(
-        &self,
-        stream: Stream,
-        welcome: Welcome,
-        round_trip: Duration,
-    ) -> ConnectionError {
-        let transport = Frames::of_dialler(welcome.format).over(stream);
-        let mut config = client::Config::default();
-        // Calls that had to wait for this buffer could overtake each other.
-        config.pending_request_buffer = window::MAX_BATCHES;
-        let client::NewClient { client, dispatch } = PeerClient::new(config, transport);
-        tokio::pin!(dispatch);
-        let mut in_flight = FuturesOrdered::new();
-        let mut window = SendWindow::new(&self.limits, round_trip, time::Instant::now());
-        let deliver = |batch| {
-            let client = client.clone();
-            let context = distant_deadline();
-            Either::Right(async move { client.deliver(context, batch).await })
-        };
-        loop {
-            if self.identity.is_too_old(welcome.format) {
-                return ConnectionError::Ended;
-            }
-            let may_send = window.may_send();
-            tokio::select! {
-                ended = &mut dispatch => {
-                    if let Err(error) = ended {
-                        tracing::debug!(peer = %self.node, %error, "the connection broke");
-                    }
-                    return ConnectionError::Ended;
-                }
-                () = sleep_until(window.deadline()) => {
-                    if window.has_unacknowledged() {
-                        return ConnectionError::Silent(window.timeout());
-                    }
-                    window.sent(0, time::Instant::now());
-                    in_flight.push_back(deliver(Vec::new()));
-                }
-                Some(response) = in_flight.next() => {
-                    match response {
-                        Ok(Ok(())) => {}
-                        Ok(Err(DeliverError::Overloaded)) => self.link.note_overloaded(),
-                        Ok(Err(DeliverError::Undecodable(why))) => {
-                            return ConnectionError::Undecodable(why);
-                        }
-                        Err(_) => return ConnectionError::Ended,
-                    }
-                    let now = time::Instant::now();
-                    window.acknowledged(now);
-                    lock(&self.link.outage).acknowledged(now.into_std());
-                }
-                chunk = self.link.next_gossip(), if may_send => {
-                    window.sent(chunk.bytes(), time::Instant::now());
-                    let client = client.clone();
-                    let context = distant_deadline();
-                    let call = async move { client.gossip(context, chunk).await };
-                    in_flight.push_back(Either::Left(call));
-                }
-                batch = self.link.batch(&self.limits), if may_send => {
-                    window.sent(batch.iter().map(Chunk::bytes).sum(), time::Instant::now());
-                    in_flight.push_back(deliver(batch));
-                }
-            }
-        }
-    }
 }
 
 /// Returns whether the peer refused this node because this node's store is stale.
 fn is_behind(closed: &ConnectionError) -> bool {
     matches!(closed, ConnectionError::Handshake(HandshakeError::Refused(Refused::Behind(_))))
-}
-
-/// Returns a tarpc context with a distant deadline, since the send window enforces the timeout.
-fn distant_deadline() -> context::Context {
-    let mut context = context::current();
-    context.deadline = Instant::now() + Duration::from_secs(3_600);
-    context
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -50,6 +50,7 @@ use crate::{
         throttle::Foreground,
     },
     metrics::recorder,
+    sync::lend::lend,
     system::{descriptors::Descriptors, log},
 };
 
@@ -153,12 +154,12 @@ pub(crate) async fn serve(
     let serve = |stream, from: SocketAddr, connection| {
         let tls = tls.clone();
         let pages = pages.clone();
-        async move {
+        lend(async move {
             if let Err(error) = serve_connection(stream, tls, &pages, &connection, max_pause).await
             {
                 tracing::debug!(%from, %error, "an HTTP connection ended");
             }
-        }
+        })
     };
     match Connections::new("http", limit, spare).accept(&listener, serve).await {}
 }
