@@ -25,9 +25,10 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
 use axum::{
     Router,
+    body::Body,
     extract::{RawQuery, Request, State},
     http::header::CONTENT_TYPE,
-    middleware::{Next, from_fn, from_fn_with_state},
+    middleware::from_fn,
     response::{IntoResponse, Response},
     routing::{delete, get, post},
 };
@@ -36,6 +37,7 @@ use cartwheel_client::{
     service::{LocalNode, TokenReport},
 };
 use tokio::sync::{OnceCell, watch};
+use tower_service::Service;
 
 pub use self::carts::ShownCart;
 use self::{
@@ -117,15 +119,14 @@ fn routes(api: Arc<Api>, pages: Router) -> Router {
         .with_state(api.clone())
         .merge(of_cluster);
     // A layer on `routes` itself would not see the `Allow` header, which axum adds last.
-    Router::new().fallback_service(routes).layer(from_fn_with_state(api, admit))
+    Router::new().fallback(admit).with_state((api, routes))
 }
 
-/// Middleware that authenticates a request, reads its body, and counts the memory of its response
-/// (rule O4).
+/// Authenticates a request, reads its body, routes it, and counts the memory of its response (rule
+/// O4).
 async fn admit(
-    State(api): State<Arc<Api>>,
+    State((api, mut routes)): State<(Arc<Api>, Router)>,
     request: Request,
-    next: Next,
 ) -> Result<Response, Failure> {
     let (mut head, body) = request.into_parts();
     let authenticate = || api.access.authenticate(&head.headers, api.now().as_secs());
@@ -135,7 +136,7 @@ async fn admit(
     // A slow body must not carry a request past the revocation or expiry of its token.
     let grant = authenticate()?;
     head.extensions.insert(grant);
-    let response = next.run(Request::from_parts(head, bytes.into())).await;
+    let Ok(response) = routes.call(Request::from_parts(head, Body::from(bytes))).await;
     drop(reservation);
     api.bodies.respond(response::with_error_code(response).await).await
 }

@@ -231,22 +231,25 @@ impl Table {
         if !self.tasks.contains_key(&id) {
             return false;
         }
-        self.unindex(id);
         if is_established {
-            self.established.insert(id, Activity { is_busy: false, used_at: Instant::now() });
+            let activity = Activity { is_busy: false, used_at: Instant::now() };
+            if self.established.insert(id, activity).is_none() {
+                self.remove_anonymous(id);
+            }
         } else {
+            self.established.remove(&id);
             self.anonymous.entry(id.source()).or_default().insert(id);
         }
         true
     }
 
     fn remove(&mut self, id: Id) -> Option<JoinHandle<()>> {
-        self.unindex(id);
+        self.established.remove(&id);
+        self.remove_anonymous(id);
         self.tasks.remove(&id)?
     }
 
-    fn unindex(&mut self, id: Id) {
-        self.established.remove(&id);
+    fn remove_anonymous(&mut self, id: Id) {
         if let Some(ids) = self.anonymous.get_mut(&id.source())
             && ids.remove(&id)
             && ids.is_empty()

@@ -32,8 +32,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{counter, gauge};
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{Notify, watch},
-    time::timeout,
+    sync::watch,
+    time::{Instant, sleep_until, timeout},
 };
 use tower_service::Service as _;
 
@@ -180,12 +180,18 @@ async fn serve_connection(
     };
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_BYTES);
-    let request_began = Notify::new();
+    let request_began = Mutex::new(Instant::now());
+    let began = || request_began.lock().unwrap_or_else(PoisonError::into_inner);
     let service = service_fn(|request| {
-        request_began.notify_one();
+        *began() = Instant::now();
         route(pages, connection, request)
     });
-    let stalled = async { while timeout(max_pause, request_began.notified()).await.is_ok() {} };
+    let deadline = || *began() + max_pause;
+    let stalled = async {
+        while Instant::now() < deadline() {
+            sleep_until(deadline()).await;
+        }
+    };
     let (stream, watchdog) = slow_readers::watch(stream);
     let memory = || pages.serving().map(|(node, _)| node.memory());
     tokio::select! {
