@@ -33,10 +33,7 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
             "src/repair/transfer.rs",
         ],
     ),
-    (
-        &["large-objects"],
-        &["src/message/delta.rs", "src/versions/delta.rs", "src/versions/change.rs"],
-    ),
+    (&["deltas"], &["src/message/delta.rs", "src/versions/delta.rs", "src/versions/change.rs"]),
     (&["membership"], &["src/membership", "src/membership/machine"]),
     (&["membership", SIMULATOR], &["src/membership/machine/upgrade.rs"]),
     (&["merkle-trees"], &["src/merkle.rs", "src/repair/anti_entropy"]),

@@ -152,11 +152,16 @@ fn packet(world: &World, index: u16, verb: &str) -> String {
     format!("{to} {verb} {} from {from}", message(world, packet.to, &packet.message))
 }
 
-/// `Put {c1.1} [n1:1]`
+/// `Put {c1.1} [n1:1]`, or `PutChange {c1.2} [n1:2] after [n1:1]`
 pub(super) fn message(world: &World, to: NodeId, message: &Message) -> String {
     let mut text = kind(message);
     for copy in message.copies(to).into_iter().flat_map(|(_, copies)| copies) {
         text += &format!(" {}", object(world, copy));
+    }
+    if let Some(Content::Write { carried, .. }) = message.content()
+        && let Some(base) = carried.base
+    {
+        text += &format!(" after {}", readable(world, base));
     }
     text
 }
@@ -259,7 +264,7 @@ fn effect(world: &World, action: Action, node: NodeId, effect: &Effect) -> Optio
     match effect {
         Effect::Reply { number, response } => Some(answered(world, action, at, *number, response)),
         Effect::Send { to, message: sent } => {
-            let is_shown = matches!(MESSAGE_KINDS[sent.kind()], "PutOk" | "HandoffOk")
+            let is_shown = matches!(MESSAGE_KINDS[sent.kind()], "PutOk" | "PutLacks" | "HandoffOk")
                 || matches!(action, Action::Fire(..));
             let receiver = node_name(world.setup.index(*to));
             is_shown.then(|| format!("{node} sends {} to {receiver}", kind(sent)))

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use cartwheel_properties::PropertySet;
-use cartwheel_protocol::{Content, Effect, Input, SyncToken, Timer};
+use cartwheel_protocol::{Content, Effect, Input, MESSAGE_KINDS, SyncToken, Timer};
 
 /// A coverage event, which shows that an exploration exercises a particular behaviour.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -28,6 +28,12 @@ pub enum Witness {
     OfferRepeated,
     /// A new owner listed a digest in its request for a page.
     DigestListed,
+    /// An owner merged a cart's change, and so needed no whole object.
+    ChangeMerged,
+    /// An owner asked for the whole object, because it lacked the base of a cart's change.
+    BaseLacked,
+    /// An owner refused a cart's change from before a reap round.
+    ChangeFenced,
     /// A node stored one key as an owner and another as a fallback.
     OwnerAndFallback,
     /// A crash lost an unsynced write.
@@ -152,7 +158,7 @@ pub enum Witness {
 
 impl Witness {
     /// All witnesses, in reporting order.
-    pub const ALL: [Self; 70] = [
+    pub const ALL: [Self; 73] = [
         Self::Acknowledged,
         Self::FallbackCounted,
         Self::Siblings,
@@ -163,6 +169,9 @@ impl Witness {
         Self::DigestHeld,
         Self::OfferRepeated,
         Self::DigestListed,
+        Self::ChangeMerged,
+        Self::BaseLacked,
+        Self::ChangeFenced,
         Self::OwnerAndFallback,
         Self::CrashLost,
         Self::CrashKept,
@@ -238,6 +247,9 @@ impl Witness {
             Self::DigestHeld => "a digest alone is acknowledged",
             Self::OfferRepeated => "an offer is retransmitted",
             Self::DigestListed => "a new owner lists a digest",
+            Self::ChangeMerged => "an owner merges a cart's change",
+            Self::BaseLacked => "an owner lacks the base of a cart's change",
+            Self::ChangeFenced => "a reap round fences a cart's change",
             Self::OwnerAndFallback => "a node is both owner and fallback",
             Self::CrashLost => "a crash loses a batch",
             Self::CrashKept => "a crash keeps a batch",
@@ -310,17 +322,26 @@ impl Witness {
         Self::ALL.into_iter().find(|witness| witness.name() == name)
     }
 
-    /// Returns the step of a transfer (rule H4) that an effect of an input is, if any.
-    pub(crate) fn of_transfer(input: Option<&Input>, effect: &Effect) -> Option<Self> {
+    /// Returns the step of a transfer (rule H4) or the response to a cart's change (rule V3) that
+    /// an effect of an input is, if any.
+    pub(crate) fn of_effect(input: Option<&Input>, effect: &Effect) -> Option<Self> {
         let input = input?;
         let received =
             || if let Input::Message { message, .. } = input { message.content() } else { None };
-        if let Effect::Sync(SyncToken::Acknowledge { .. }) = effect
-            && let Some(Content::Offers(offers)) = received()
-        {
+        let is_change =
+            || matches!(received(), Some(Content::Write { carried, .. }) if carried.base.is_some());
+        if let Effect::Sync(SyncToken::Acknowledge { .. }) = effect {
+            let Some(Content::Offers(offers)) = received() else {
+                return is_change().then_some(Self::ChangeMerged);
+            };
             return offers.iter().all(|offer| offer.object.is_none()).then_some(Self::DigestHeld);
         }
         let Effect::Send { message, .. } = effect else { return None };
+        match MESSAGE_KINDS[message.kind()] {
+            "PutLacks" => return is_change().then_some(Self::BaseLacked),
+            "Outdated" => return is_change().then_some(Self::ChangeFenced),
+            _ => {}
+        }
         match (message.content()?, input) {
             (Content::Offers(_), Input::Message { .. }) => Some(Self::ObjectWanted),
             (Content::Offers(_), Input::Timeout(Timer::Transfer(_))) => Some(Self::OfferRepeated),

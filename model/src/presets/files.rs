@@ -117,6 +117,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "last-write"
         "last-write-times"
         "delete-elsewhere"
+        "delete-late-ack"
         "delete-then-put"
     ]
     "hinted-handoff": "Fallbacks store hints and deliver them to the owners" [
@@ -173,9 +174,19 @@ const SUBJECTS: &[Subject] = subjects! {
         "session-reap"
         "session-bound"
     ]
-    "large-objects": "Delta replication" [
+    "deltas": "Changes of carts, and deltas of large objects" [
+        "delta-gap"
+        "delta-late-lack"
+        "delta-coordinators"
+        "delta-batch"
+        "delta-retry"
+        "delta-early-cancel"
+        "delta-bound"
+        "delta-reap"
+        "delta-damage"
+        "delta-replace"
+        "delta-hint"
         "large-object"
-        "large-cart"
         "large-object-change"
         "large-object-raise"
         "large-object-reap"

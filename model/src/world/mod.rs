@@ -417,6 +417,11 @@ impl World {
         let id = self.setup.nodes[at];
         let turn = self.turn(at, cause);
         let mut last_input = None;
+        if let Cause::Message(packet) = cause
+            && self.cancels_here_alone(at, &packet.message, &turn)
+        {
+            self.mark_dirty();
+        }
         self.hosts[at] = turn.host.clone();
         self.record_reaped(at, &turn);
         for act in &turn.acts {
@@ -427,7 +432,7 @@ impl World {
                 }
                 Act::Effect(effect) => {
                     observer.effect(id, effect);
-                    if let Some(witness) = Witness::of_transfer(last_input, effect) {
+                    if let Some(witness) = Witness::of_effect(last_input, effect) {
                         observer.note(witness);
                     }
                     match effect {

@@ -2,14 +2,14 @@
 //! have converged.
 
 use cartwheel_protocol::{
-    Sum, Timer, TreeId,
+    Carried, Content, Message, Sum, Timer, TreeId,
     id::AddId,
     key::RecordKey,
     object::{Entry, Object},
     version::Dot,
 };
 
-use crate::world::{World, client::Op, ghost::id_of, host::Host, reap::ReapedEntries};
+use crate::world::{World, client::Op, ghost::id_of, host::Host, reap::ReapedEntries, turn::Turn};
 
 impl World {
     /// Whether an operation has finished, with whatever outcome.
@@ -37,7 +37,7 @@ impl World {
         let are_equal = if self.setup.plan.trees {
             self.setup.keys.iter().all(|key| self.trees_agree(key))
         } else {
-            !self.ghost.dirty && !self.setup.plan.may_leave_rest_unsent()
+            !self.ghost.dirty
         };
         are_equal
             && newest.next().is_none()
@@ -45,6 +45,22 @@ impl World {
             && self.is_at_rest()
             && self.hosts().all(is_intact)
             && !self.has_hints()
+    }
+
+    /// Whether a cart's change removes an entry that its coordinator has not seen, by an id that is
+    /// too old for a full list. The coordinator keeps that entry until repair (rules V3, C1).
+    pub(super) fn cancels_here_alone(&self, at: usize, message: &Message, turn: &Turn) -> bool {
+        let Some(Content::Write { key, carried, .. }) = message.content() else { return false };
+        let Carried { object: written, base: Some(base), .. } = carried else { return false };
+        let key = RecordKey { partition: message.partition(), key: key.clone() };
+        let records = [&self.hosts[at], &turn.host].map(|host| host.disk.cell(&key)?.record());
+        let [Some(before), Some(after)] = records else { return false };
+        before.object.entries().iter().any(|(dot, entry)| {
+            let add_id = AddId(id_of(entry));
+            !base.covers(*dot)
+                && written.cancelled().contains(&add_id)
+                && !after.object.knows(add_id)
+        })
     }
 
     /// Whether any node holds a hint.

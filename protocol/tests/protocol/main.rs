@@ -4,6 +4,7 @@
 mod availability;
 mod backoff;
 mod barriers;
+mod cart_changes;
 mod catching_up;
 mod exchange_reads;
 mod handoff;

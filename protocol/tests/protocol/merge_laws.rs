@@ -15,6 +15,7 @@ use cartwheel_protocol::{
     version::{Actor, Dot, VersionVector},
 };
 use proptest::{
+    collection::vec,
     prelude::*,
     test_runner::{TestCaseError, TestCaseResult, TestRunner},
 };
@@ -330,6 +331,21 @@ fn replicas_of_every_bucket_type_converge() {
 #[test]
 fn last_write_wins_converges_to_the_latest() {
     holds(ends_with_the_latest, Shape::Latest, false);
+}
+
+proptest! {
+    /// Histories have too few ids for long runs that only one side has.
+    #[test]
+    fn cancelled_ids_merge_as_sets(lists in [0..64_u128, 0..64].map(|ids| vec(ids, 0..48))) {
+        let policy = World::after(Shape::Cart(WIDE), Rules::sound(), &[]).policy;
+        let [a, b] = lists.map(|ids| {
+            let cancelled = ids.into_iter().map(AddId).collect();
+            Object::from_parts(VersionVector::default(), Vec::new(), cancelled)
+        });
+        let union: BTreeSet<_> = a.cancelled().iter().chain(b.cancelled()).copied().collect();
+        let merged = a.merge(&b, policy);
+        prop_assert_eq!(merged.cancelled(), Vec::from_iter(union));
+    }
 }
 
 /// Negative controls: the laws must reject mutants of the core.

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use cartwheel_protocol::{
     context::{Binding, Context, CorruptContext},
-    id::{ClusterId, Incarnation},
+    id::{AddId, ClusterId, Incarnation, PutId},
     key::Key,
+    object::{Entry, Object, Value},
     rules::Rules,
     version::{Actor, Dot, VersionVector},
 };
 use proptest::{collection::vec, prelude::*};
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::support::{
     history::{Shape, World},
@@ -163,6 +165,27 @@ proptest! {
                 }
             }
         }
+    }
+}
+
+/// The digest's input is buffered. These sizes move every later field across the buffer's end.
+#[test]
+fn digest_is_the_hash_of_all_fields_at_any_size() {
+    let key = key("default", "k");
+    let dot = Dot { actor: Actor { incarnation: Incarnation(1), n: 2 }, counter: 3 };
+    let one_dot = [1, 1, 2, 3].map(u64::to_le_bytes).concat();
+    for size in (0..2_100).chain([5_000]) {
+        let bytes: Vec<u8> = (0..size).map(|at| at as u8).collect();
+        let cancelled: Vec<AddId> = (0..size % 3 * 150).map(|id| AddId(id.into())).collect();
+        let mut input = [&key.hash128().to_le_bytes()[..], &one_dot, &one_dot].concat();
+        input.extend(4_u128.to_le_bytes());
+        input.extend([5, size].map(u64::to_le_bytes).concat());
+        input.extend(&bytes);
+        input.extend(cancelled.iter().flat_map(|add_id| add_id.0.to_le_bytes()));
+        let value = Entry::Value(Value { put_id: PutId(4), time_us: 5, bytes: bytes.into() });
+        let seen = VersionVector::from_dots([dot]);
+        let object = Object::from_parts(seen, vec![(dot, value)], cancelled);
+        assert_eq!(object.digest(&key).0, xxh3_128(&input), "a value of {size} bytes");
     }
 }
 

@@ -32,8 +32,7 @@ fn fallback_is_in_the_zone_of_the_suspected_owner() {
 }
 
 /// Rule T1: a reap round makes a write continue with the coordinator's stored copy. If that was
-/// corrupted and then repaired from owners that missed the write, the write is gone. A removal has
-/// no dot, so the vector clocks do not show this.
+/// corrupted and then repaired from owners that missed the write, the write is gone.
 #[test]
 fn write_that_a_repair_undid_is_not_acknowledged_after_a_reap_round() {
     let coordinator = NodeId(1);

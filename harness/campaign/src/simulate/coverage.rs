@@ -15,8 +15,8 @@ use std::{
 use cartwheel_simulator::{
     Observed,
     protocol::{
-        Input, cart::MAX_TOKEN_BYTES, format::encode_record, membership::MemberInput,
-        record::Stored, rules::Rules,
+        Effect, Input, MESSAGE_KINDS, Message, cart::MAX_TOKEN_BYTES, format::encode_record,
+        membership::MemberInput, record::Stored, rules::Rules,
     },
 };
 
@@ -29,6 +29,8 @@ const FIRST_SEEDS: &[u64] = &[172, 141, 114, 76, 53, 50, 45, 36, 16, 14, 10];
 /// The types whose variants must occur, with those of all types nested in them. A response or a
 /// report counts when a shard emits it, because only some of them are passed on as inputs.
 const ROOTS: [&str; 3] = ["Input", "MemberInput", "Stored"];
+/// A measure that no constant names: a cart's change that arrives after a reap round (T1).
+const FENCED_CHANGES: &str = "fenced changes";
 /// The model's generator of presets.
 const FLAT: &str = "model/src/presets/drawn/flat.rs";
 /// The variants that are left to that generator, each with the word that produces it.
@@ -112,7 +114,7 @@ fn seeds_produce_every_variant_and_cross_every_threshold() {
     let core = Core::read();
     let mut variants = core.variants();
     variants.retain(|variant| IN_THE_MODEL.iter().all(|(name, _)| name != variant));
-    let mut sizes = BTreeMap::new();
+    let mut sizes = BTreeMap::from([(FENCED_CHANGES, 1)]);
     for (name, crossed) in THRESHOLDS {
         if let Measure(measure) = crossed {
             sizes.insert(*measure, evaluate(&core.constants[*name]));
@@ -199,10 +201,21 @@ struct Seen {
     /// The type and the `Debug` form of one value of each new shape.
     samples: Vec<(&'static str, String)>,
     largest: BTreeMap<&'static str, usize>,
+    /// The kind of the message that the current step handles.
+    received: Option<&'static str>,
 }
 
 impl Seen {
     fn add(&mut self, value: Observed<'_>) {
+        let kind = |message: &Message| MESSAGE_KINDS[message.kind()];
+        if let Observed::Input(input) = value {
+            self.received =
+                if let Input::Message { message, .. } = input { Some(kind(message)) } else { None };
+        } else if let Observed::Effect(Effect::Send { message, .. }) = value
+            && (self.received, kind(message)) == (Some("PutChange"), "Outdated")
+        {
+            self.measure(FENCED_CHANGES, 1);
+        }
         if let Observed::Input(Input::View(view)) = value {
             if view.next().is_some() {
                 // A measure reaches the threshold if the size exceeds it.

@@ -1,7 +1,7 @@
 //! Targeted scenarios: small clusters in which the adversary attacks one part of the protocol.
 //!
-//! Their carts are short-lived. Every write replicates the whole cart, so a later write would
-//! repair a lost copy before the loss is detected.
+//! Their carts are short-lived. An owner that lacks a write asks for the whole cart at the next
+//! one, which would repair a lost copy before the loss is detected.
 
 use std::num::NonZeroU64;
 

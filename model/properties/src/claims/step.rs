@@ -8,7 +8,7 @@ use cartwheel_protocol::{
     object::{Entry, Object, Value},
     record::{Storage, Stored},
     request::Response,
-    version::Dot,
+    version::{Dot, VersionVector},
     view::{View, ViewId},
 };
 
@@ -486,7 +486,8 @@ pub fn includes(object: &Object, other: &Object, bucket: &Bucket) -> bool {
 
 /// Whether `after` has everything that merging `carried` into `before` must bring: its version
 /// vector, its cancellations, its removals, and the new entries, unless they are cancelled or lose
-/// to a later value under last-write-wins.
+/// to a later value under last-write-wins. A cart's change brings nothing that its base covers, so
+/// `before` must have seen that (rule V3).
 fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bucket) -> bool {
     let Carried { object, omitted, base } = carried;
     let is_full = after.cancelled().len() >= bucket.cancelled_bound as usize;
@@ -509,10 +510,18 @@ fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bu
                 Entry::Value(value) => {
                     bucket.conflict == Conflict::LastWriteWins && has_lost(value)
                 }
-                Entry::Addition(added) => is_cancelled(before, added.add_id),
+                Entry::Addition(added) => {
+                    is_cancelled(before, added.add_id) || is_cancelled(object, added.add_id)
+                }
             }
     };
-    object.seen().dots().iter().all(|dot| has_seen(after, *dot))
+    // A full list need not remember the request's cancellations, but they must have taken effect.
+    let is_change_applied = |base: &VersionVector| {
+        base.dots().iter().all(|dot| has_seen(before, *dot) && has_seen(after, *dot))
+            && !after.additions().iter().any(|added| is_cancelled(object, added.add_id))
+    };
+    base.is_none_or(is_change_applied)
+        && object.seen().dots().iter().all(|dot| has_seen(after, *dot))
         && object.cancelled().iter().all(is_remembered)
         && object.entries().iter().all(is_kept)
         && !after.entries().iter().any(|(dot, _)| is_removed(*dot))

@@ -246,16 +246,6 @@ impl WorldPlan {
         !Property::OPT_IN.contains(&property) || self.required.contains(&property)
     }
 
-    /// Whether a request may finish before an owner has asked for the rest of a large object.
-    /// Anti-entropy or a later read then repairs that owner.
-    pub(crate) fn may_leave_rest_unsent(&self) -> bool {
-        let has_limit = |name| self.limits.iter().any(|(limit, _)| limit == name);
-        let may_end = [Budget::Copy, Budget::Crash, Budget::Deadline];
-        let ends_early = has_limit("max-replied") || has_limit("max-object-bytes");
-        has_limit("large-object-bytes")
-            && (ends_early || may_end.iter().any(|kind| self.budgets.left(*kind) > 0))
-    }
-
     /// The task of an operation, if its client has one.
     pub(crate) fn task(&self, op: Op) -> Option<&Task> {
         self.clients.get(usize::from(op.client))?.tasks.get(usize::from(op.step))
