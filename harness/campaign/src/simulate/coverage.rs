@@ -15,8 +15,8 @@ use std::{
 use cartwheel_simulator::{
     Observed,
     protocol::{
-        Effect, Input, MESSAGE_KINDS, Message, cart::MAX_TOKEN_BYTES, format::encode_record,
-        membership::MemberInput, record::Stored, rules::Rules,
+        Effect, Input, MESSAGE_KINDS, Message, cart::MAX_TOKEN_BYTES, membership::MemberInput,
+        rules::Rules,
     },
 };
 
@@ -63,7 +63,6 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("limits::MAX_ADDITIONS", Variant("Refusal::TooManyAdditions")),
     ("limits::MAX_SIBLINGS", Variant("Refusal::TooManySiblings")),
     ("bucket::MAX_CART_ENTRIES", Variant("Refusal::CartFull")),
-    ("object::MAX_HASHED_AT_ONCE", Measure("bytes of a record")),
     ("progress::SMALL_CLUSTER", Measure("peers during a change")),
     ("selection::MAX_COMMANDS", Measure("commands of a change")),
     ("reaping::MAX_PARTITIONS", Measure("partitions while reaping")),
@@ -231,9 +230,6 @@ impl Seen {
         value.hash(&mut shape);
         if !self.shapes.insert(shape.finish()) {
             return;
-        }
-        if let Observed::Stored(Stored::Found(record)) = value {
-            self.measure("bytes of a record", encode_record(record).len());
         }
         self.samples.push(match value {
             Observed::Input(input) => ("Input", format!("{input:?}")),
