@@ -71,7 +71,7 @@ const COUNTERS: &[(&str, &str)] = &[
     ("cartwheel_gossip_sent_total", "Gossip and other membership messages sent"),
     (
         "cartwheel_dropped_total",
-        "Requests, messages and pages dropped because a queue was full, by queue",
+        "Requests, messages and pages dropped because a queue was full or late, by queue",
     ),
     (
         "cartwheel_unconnected_total",

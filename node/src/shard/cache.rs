@@ -3,7 +3,7 @@
 //! Every write first reads its record on each replica, and an engine lookup is slow even when the
 //! block is cached. Clones of a record share their memory, so a hit neither decodes nor allocates.
 //! Only this shard writes its records and the cache is write-through, so entries are never stale.
-//! Scans bypass the cache, so that they detect corruption on disk.
+//! Scans bypass the cache, so that they detect corruption on disk, and evict a corrupt record.
 
 use cartwheel_protocol::{key::RecordKey, object::Entry, record::Record};
 use quick_cache::{Weighter, unsync::Cache};
@@ -94,6 +94,12 @@ impl RecordCache {
             self.entries.remove(&key);
         }
         replaced.or(latest.map(|(_, replaced)| replaced.stored_bytes))
+    }
+
+    /// Forgets a key, so that its next read goes to the engine.
+    pub(super) fn remove(&mut self, key: &RecordKey) {
+        self.latest.take_if(|(latest, _)| latest == key);
+        self.entries.remove(key);
     }
 
     /// Drops the state that was not admitted, which may be large and does not count against the

@@ -281,6 +281,10 @@ impl ShardStorage {
                     Stored::Corrupt
                 }
             };
+            if stored == Stored::Corrupt {
+                // The cached copy would let this replica acknowledge what its disk has lost.
+                self.cache.borrow_mut().remove(&key);
+            }
             found.push((key, stored));
         }
         after
@@ -488,6 +492,7 @@ mod tests {
         engine.commit(batch).expect("memory");
         assert_eq!(storage.read(&key(1, "k")), Stored::Found(record(7)));
         assert_eq!(storage.scan(&key(1, "k"), None, 1), [(key(1, "k"), Stored::Corrupt)]);
+        assert_eq!(storage.read(&key(1, "k")), Stored::Corrupt, "the scan has evicted it");
     }
 
     #[test]

@@ -305,6 +305,12 @@ impl Message {
         self.body.key()
     }
 
+    /// Returns whether the message asks for a record on behalf of a client's read.
+    pub fn is_read(&self) -> bool {
+        matches!(&self.body, Body::Get { .. } | Body::Delta(DeltaBody::Get { .. }))
+            || matches!(&self.body, Body::Forward { asked, .. } if asked.operation.is_read())
+    }
+
     /// Returns the client request that the message belongs to, or `None` for background work and
     /// the deltas of large objects.
     pub fn request(&self) -> Option<RequestId> {

@@ -37,10 +37,10 @@ use alloc::{
 };
 use core::{iter, mem, time::Duration};
 
+pub use self::shedder::Shedder;
 use self::{
     lane::{Lane, LaneId, MAX_RUNNING, shareable},
     shares::Shares,
-    shedder::Shedder,
     window::Window,
 };
 use crate::{

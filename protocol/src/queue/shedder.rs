@@ -17,7 +17,7 @@ pub(super) const MIN_BACKLOG: usize = 64;
 
 /// Watches the delay of one queue.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shedder {
+pub struct Shedder {
     /// When the first late request left the queue since it was last empty.
     late_since: Option<Duration>,
 }
@@ -25,17 +25,28 @@ pub(super) struct Shedder {
 impl Shedder {
     /// Returns whether to refuse a call that leaves the queue with `backlog` others behind it.
     pub(super) fn sheds<C>(&mut self, call: &Call<C>, backlog: usize, now: Duration) -> bool {
-        let delay = now.saturating_sub(call.arrived);
+        self.sheds_after(now.saturating_sub(call.arrived), call.timeout(), backlog, now)
+    }
+
+    /// Returns whether to shed work with this `timeout` that leaves the queue after `delay`, with
+    /// `backlog` others behind it. `now` is the time since any fixed instant.
+    pub fn sheds_after(
+        &mut self,
+        delay: Duration,
+        timeout: Duration,
+        backlog: usize,
+        now: Duration,
+    ) -> bool {
         if delay <= TARGET_DELAY {
             return false;
         }
         let is_standing = now >= *self.late_since.get_or_insert(now) + INTERVAL;
         // Even a short queue of expensive requests would start each one just before its deadline.
-        is_standing && (backlog >= MIN_BACKLOG || delay > call.timeout() / 2)
+        is_standing && (backlog >= MIN_BACKLOG || delay > timeout / 2)
     }
 
     /// Records that the queue is empty.
-    pub(super) fn reset(&mut self) {
+    pub fn reset(&mut self) {
         self.late_since = None;
     }
 }

@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// Maximum number of client requests queued for one shard; more are refused as overloaded.
-const MAX_QUEUED_REQUESTS: usize = 4_096;
+pub(super) const MAX_QUEUED_REQUESTS: usize = 4_096;
 
 /// A callback that halts the node, with a reason, after a storage failure or a panic. Pending
 /// writes are never acknowledged.
@@ -157,8 +157,7 @@ impl Inboxes {
             let status = Arc::new(ShardStatus::default());
             shards.statuses.push(status.clone());
             let readers = Readers::new(engine.clone(), shards.inboxes[usize::from(id.0)].clone());
-            let prefetcher =
-                Prefetcher::new(common.id, config.shards, readers, self.memory.clone());
+            let prefetcher = Prefetcher::new(common.id, config, readers, self.memory.clone());
             let parts = Parts {
                 id,
                 shards: config.shards,

@@ -11,7 +11,8 @@
 //! the step. A request has not started while it waits, and its deadline counts from its arrival.
 //!
 //! **Limits.** A waiting input counts against the memory budget as if it were still in the inbox.
-//! Requests are shed if the disk does not keep up, and messages if too many inputs wait.
+//! As many inputs may wait as the inbox holds. When a key's turn comes, rule O1 applies to its
+//! requests and to peers' reads, and the key is not read if that sheds all of its inputs.
 //!
 //! Background work, which scans or names many keys, still reads on the shard's thread. It does so
 //! one page at a time, and the throttle lengthens its pauses when requests become slow.
@@ -24,20 +25,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_protocol::{Message, format, id::NodeId, key::RecordKey, view::View};
+use cartwheel_protocol::{Message, format, id::NodeId, key::RecordKey, queue::Shedder, view::View};
 
 pub(crate) use self::readers::{Fetched, Readers};
-use super::{Call, ShardStorage};
-use crate::load::memory::{Memory, Part, Reservation};
+use super::{Call, ShardStorage, pool::MAX_QUEUED_REQUESTS};
+use crate::{
+    config::NodeConfig,
+    load::memory::{Memory, Part, Reservation},
+};
 
 /// Maximum number of concurrent reads per shard.
 const MAX_READS: usize = 32;
-/// Maximum number of waiting inputs per shard.
-const MAX_WAITING: usize = 4_096;
-/// Requests that need another read are shed while this many keys wait for a thread, and the first
-/// has waited for [`MAX_DELAY`]. The request queue uses the same figures for the inbox.
-const MIN_BACKLOG: usize = 64;
-const MAX_DELAY: Duration = Duration::from_millis(100);
 /// The mean duration of a read at which prefetching starts. It stops at half of that. Handing a
 /// read to another thread costs the shard about a tenth of it.
 const SLOW_READ: Duration = Duration::from_micros(100);
@@ -61,7 +59,7 @@ pub(super) enum Arrival {
 pub(super) enum Offered {
     /// Process it now.
     Ready(Arrival),
-    /// Nothing: [`Prefetcher::finish`] returns it later.
+    /// Nothing: [`Prefetcher::start_reads`] or [`Prefetcher::finish`] returns it later.
     Waiting,
     /// Refuse or drop it.
     Shed(Arrival),
@@ -88,8 +86,13 @@ pub(crate) struct Prefetcher {
     waiting: HashMap<RecordKey, Vec<(Arrival, Reservation)>>,
     /// The number of inputs in `waiting`.
     count: usize,
-    /// The keys that wait for a thread, and since when.
-    queue: VecDeque<(RecordKey, Instant)>,
+    /// The limit on `count`.
+    capacity: usize,
+    /// The keys that wait for a thread.
+    queue: VecDeque<RecordKey>,
+    shedder: Shedder,
+    /// The origin of the shedder's times.
+    started: Instant,
 }
 
 impl RecentReads {
@@ -104,17 +107,25 @@ impl RecentReads {
 }
 
 impl Prefetcher {
-    /// Creates the prefetcher of one of the `shards` shards of the node `me`.
-    pub(crate) fn new(me: NodeId, shards: u16, readers: Readers, memory: Arc<Memory>) -> Self {
+    /// Creates the prefetcher of one of the shards of the node `me`.
+    pub(crate) fn new(
+        me: NodeId,
+        config: &NodeConfig,
+        readers: Readers,
+        memory: Arc<Memory>,
+    ) -> Self {
         Self {
             me,
             view: None,
             readers,
-            max_read_bytes: memory.waiting_limit() / 4 / usize::from(shards),
+            max_read_bytes: memory.waiting_limit() / 4 / usize::from(config.shards),
             memory,
             waiting: HashMap::new(),
             count: 0,
+            capacity: MAX_QUEUED_REQUESTS + config.message_queue,
             queue: VecDeque::new(),
+            shedder: Shedder::default(),
+            started: Instant::now(),
         }
     }
 
@@ -123,13 +134,8 @@ impl Prefetcher {
         self.view = Some(view.clone());
     }
 
-    /// Decides whether an input must wait for its record, and if so starts to read it.
-    pub(super) fn offer(
-        &mut self,
-        arrival: Arrival,
-        storage: &mut ShardStorage,
-        now: Instant,
-    ) -> Offered {
+    /// Decides whether an input must wait for its record, and if so queues the key.
+    pub(super) fn offer(&mut self, arrival: Arrival, storage: &mut ShardStorage) -> Offered {
         let is_slow = storage.recent_reads().is_slow;
         if !is_slow && self.waiting.is_empty() {
             self.readers.stop();
@@ -140,14 +146,12 @@ impl Prefetcher {
         if is_new && (!is_slow || storage.is_in_memory(&key)) {
             return Offered::Ready(arrival);
         }
-        let is_request = matches!(arrival, Arrival::Request(_));
-        if self.count >= MAX_WAITING || is_new && is_request && self.is_behind(now) {
+        if self.count >= self.capacity {
             return Offered::Shed(arrival);
         }
         if is_new {
             storage.begin_prefetch(key.clone());
-            self.queue.push_back((key.clone(), now));
-            self.start_reads(storage);
+            self.queue.push_back(key.clone());
         }
         let memory = match &arrival {
             Arrival::Request(call) => {
@@ -173,7 +177,6 @@ impl Prefetcher {
         let waiting = self.waiting.remove(&fetched.key).expect("a read has waiting inputs");
         self.count -= waiting.len();
         storage.finish_prefetch(fetched.key, fetched.read);
-        self.start_reads(storage);
         waiting.into_iter().map(|(arrival, _)| arrival)
     }
 
@@ -191,21 +194,45 @@ impl Prefetcher {
         }
     }
 
-    /// Returns whether keys are queued faster than the disk reads them.
-    fn is_behind(&self, now: Instant) -> bool {
-        let is_late = |(_, since): &(RecordKey, Instant)| now > *since + MAX_DELAY;
-        self.queue.len() >= MIN_BACKLOG && self.queue.front().is_some_and(is_late)
+    /// Hands queued keys to the threads, and returns the inputs that are shed instead. A read
+    /// counts until the shard has taken its result, so that results do not pile up in the inbox of
+    /// a blocked shard.
+    pub(super) fn start_reads(&mut self, storage: &mut ShardStorage, now: Instant) -> Vec<Arrival> {
+        let affordable = self.max_read_bytes / storage.recent_reads().max_bytes.max(1);
+        let mut shed = Vec::new();
+        while self.readers.running() < affordable.clamp(1, MAX_READS)
+            && let Some(key) = self.queue.pop_front()
+        {
+            let mut waiting = self.waiting.remove(&key).expect("a queued key has waiting inputs");
+            let late = waiting.extract_if(.., |(arrival, _)| self.sheds(arrival, now));
+            shed.extend(late.map(|(arrival, _)| arrival));
+            if waiting.is_empty() {
+                storage.finish_prefetch(key, None);
+            } else {
+                self.waiting.insert(key.clone(), waiting);
+                self.readers.read(key);
+            }
+        }
+        if self.queue.is_empty() {
+            self.shedder.reset();
+        }
+        self.count -= shed.len();
+        shed
     }
 
-    /// Hands queued keys to the threads. A read counts until the shard has taken its result, so
-    /// that results do not pile up in the inbox of a blocked shard.
-    fn start_reads(&mut self, storage: &ShardStorage) {
-        let affordable = self.max_read_bytes / storage.recent_reads().max_bytes.max(1);
-        while self.readers.running() < affordable.clamp(1, MAX_READS)
-            && let Some((key, _)) = self.queue.pop_front()
-        {
-            self.readers.read(key);
-        }
+    /// Returns whether to shed an input whose key leaves the queue. A peer's write is kept, because
+    /// its coordinator has performed it already.
+    fn sheds(&mut self, arrival: &Arrival, now: Instant) -> bool {
+        let (delay, timeout) = match arrival {
+            Arrival::Request(call) if call.reply.is_closed() => return true,
+            Arrival::Request(call) => {
+                (now - call.arrived, Duration::from_millis(call.request.timeout_ms.into()))
+            }
+            Arrival::Message { message, at, .. } if message.is_read() => (now - *at, Duration::MAX),
+            Arrival::Message { .. } => return false,
+        };
+        self.shedder.sheds_after(delay, timeout, self.queue.len(), now - self.started)
+            || delay >= timeout
     }
 }
 

@@ -108,7 +108,10 @@ impl Readers {
 
 impl Drop for Readers {
     fn drop(&mut self) {
-        self.stop();
+        // A shard that panics must halt the node, even if a read hangs.
+        if !std::thread::panicking() {
+            self.stop();
+        }
     }
 }
 

@@ -1,11 +1,13 @@
 //! Tests of the prefetcher, on an engine whose reads the test blocks.
 
-use std::sync::RwLock;
+use std::sync::{RwLock, mpsc};
 
 use bytes::Bytes;
 use cartwheel_protocol::{
     bucket::BucketName,
+    id::AddId,
     key::Key,
+    object::Addition,
     record::{Record, Storage, Stored},
     request::{Operation, Request},
     view::ViewId,
@@ -16,10 +18,14 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::{
     committer::{Overlay, ShardId, Watermarks, commit_round},
-    config::NodeConfig,
     engine::{Engine, EngineError, Layer, MemoryEngine},
-    shard::{InboxReceiver, ShardEvent, inbox, tests::view},
+    shard::{
+        InboxReceiver, Reply, ShardEvent, inbox,
+        tests::{messages_of, view},
+    },
 };
+
+const TIMEOUT_MS: u32 = 5_000;
 
 /// An engine whose reads block while the test holds the lock.
 #[derive(Default)]
@@ -42,6 +48,7 @@ struct Fixture {
     prefetcher: Prefetcher,
     storage: ShardStorage,
     receiver: InboxReceiver,
+    clients: Vec<oneshot::Receiver<Reply>>,
     now: Instant,
 }
 
@@ -51,24 +58,47 @@ fn key(name: usize) -> RecordKey {
 
 impl Fixture {
     fn new(engine: &Arc<Blocking>) -> Self {
-        let memory = Arc::new(Memory::from_config(&NodeConfig::default()));
+        let config = NodeConfig { message_queue: 1_000, ..NodeConfig::default() };
+        let memory = Arc::new(Memory::from_config(&config));
         let (inbox, receiver) = inbox(1, 1, &memory);
         let readers = Readers::new(engine.clone(), inbox);
-        let mut prefetcher = Prefetcher::new(NodeId(1), 1, readers, memory);
+        let mut prefetcher = Prefetcher::new(NodeId(1), &config, readers, memory);
         prefetcher.adopt(&view(1));
         let overlay = Overlay::new(engine.clone(), ShardId(0));
         let storage = ShardStorage::new(overlay, ShardId(0), 1, Counter::noop());
         (0..AVERAGED_READS).for_each(|_| storage.note_read(MAX_SAMPLE, None));
-        Self { prefetcher, storage: storage.with_cache(1 << 20), receiver, now: Instant::now() }
+        let storage = storage.with_cache(1 << 20);
+        Self { prefetcher, storage, receiver, clients: Vec::new(), now: Instant::now() }
     }
 
-    /// Offers a get, whose timeout serves as its `label`.
-    fn offer(&mut self, key: &RecordKey, label: u32) -> Offered {
+    /// Offers a get.
+    fn offer(&mut self, key: &RecordKey, timeout_ms: u32) -> Offered {
         let key = key.key.clone();
         let operation = Operation::Get;
-        let request = Request { key, operation, quorum: None, strict: false, timeout_ms: label };
-        let call = Call { request, reply: oneshot::channel().0, arrived: self.now };
-        self.prefetcher.offer(Arrival::Request(call), &mut self.storage, self.now)
+        let request = Request { key, operation, quorum: None, strict: false, timeout_ms };
+        let (reply, client) = oneshot::channel();
+        self.clients.push(client);
+        let call = Call { request, reply, arrived: self.now };
+        self.prefetcher.offer(Arrival::Request(call), &mut self.storage)
+    }
+
+    /// Offers gets for the keys `0..keys`, and starts to read them.
+    fn fill(&mut self, keys: usize, timeout_ms: u32) {
+        assert!(
+            (0..keys).all(|name| matches!(self.offer(&key(name), timeout_ms), Offered::Waiting))
+        );
+        assert!(self.start_reads().is_empty());
+    }
+
+    fn start_reads(&mut self) -> Vec<Arrival> {
+        self.prefetcher.start_reads(&mut self.storage, self.now)
+    }
+
+    /// Ends one read after `ms`, starts the next, and returns the inputs that this sheds.
+    fn shed_after(&mut self, ms: u64) -> Vec<Arrival> {
+        self.now += Duration::from_millis(ms);
+        assert_ne!(self.prefetcher.finish(self.fetched(), &mut self.storage).len(), 0);
+        self.start_reads()
     }
 
     fn fetched(&self) -> Fetched {
@@ -84,7 +114,7 @@ impl Fixture {
 fn inputs_for_one_key_keep_their_order_and_a_late_read_does_not_undo_a_write() {
     let engine = Arc::new(Blocking::default());
     let mut shard = Fixture::new(&engine);
-    assert!(matches!(shard.offer(&key(0), 1), Offered::Waiting));
+    shard.fill(1, 1);
     let stale = shard.fetched();
     let record = Record { corrupt: Some(ViewId::of_layout(1)), ..Record::default() };
     shard.storage.write(key(0), Some(record.clone()));
@@ -104,26 +134,78 @@ fn inputs_for_one_key_keep_their_order_and_a_late_read_does_not_undo_a_write() {
 }
 
 #[test]
-fn backlog_of_a_blocked_disk_is_bounded_and_counts_as_memory() {
+fn backlog_of_a_blocked_disk_is_bounded_like_the_inbox_and_counts_as_memory() {
     let engine = Arc::new(Blocking::default());
     let mut shard = Fixture::new(&engine);
     let blocked = engine.1.write();
-    let keys = MAX_READS + MIN_BACKLOG;
-    assert!((0..keys).all(|name| matches!(shard.offer(&key(name), 1), Offered::Waiting)));
+    let keys = 2 * MAX_READS;
+    shard.fill(keys, TIMEOUT_MS);
     assert_eq!(shard.prefetcher.readers.running(), MAX_READS);
-    shard.now += 2 * MAX_DELAY;
-    assert!(matches!(shard.offer(&key(keys), 1), Offered::Shed(_)));
     let first = key(0);
-    let more = (0..2 * MAX_WAITING).filter(|_| matches!(shard.offer(&first, 1), Offered::Waiting));
-    assert_eq!(keys + more.count(), MAX_WAITING);
+    let capacity = MAX_QUEUED_REQUESTS + 1_000;
+    let more = (0..capacity).filter(|_| matches!(shard.offer(&first, 1), Offered::Waiting));
+    assert_eq!(keys + more.count(), capacity);
     let requests = shard.prefetcher.memory.part(Part::Requests).clone();
-    assert!(requests.in_use() > 100 * MAX_WAITING);
+    assert!(requests.in_use() > 100 * capacity);
     drop(blocked);
-    let released =
-        (0..keys).map(|_| shard.prefetcher.finish(shard.fetched(), &mut shard.storage).count());
-    assert_eq!(released.sum::<usize>(), MAX_WAITING);
-    assert_eq!(requests.in_use(), 0);
+    assert!((0..keys).all(|_| shard.shed_after(0).is_empty()));
+    assert_eq!((shard.prefetcher.count, requests.in_use()), (0, 0));
     assert!(matches!(shard.offer(&first, 1), Offered::Ready(_)), "its absence is cached");
+}
+
+#[test]
+fn only_a_standing_queue_sheds_and_a_short_one_after_half_the_timeout() {
+    let mut shard = Fixture::new(&Arc::default());
+    shard.fill(MAX_READS + 100, TIMEOUT_MS);
+    assert_eq!(shard.shed_after(400).len(), 0, "a stall");
+    assert_eq!(shard.shed_after(499).len(), 0);
+    assert_eq!(shard.shed_after(1).len(), 98 - 64);
+    assert_eq!(shard.shed_after(1_600).len(), 0);
+    assert_eq!(shard.shed_after(1).len(), 62);
+}
+
+#[test]
+fn standing_queue_sheds_the_reads_of_peers_but_not_their_writes() {
+    let mut shard = Fixture::new(&Arc::default());
+    shard.fill(MAX_READS + 1, TIMEOUT_MS);
+    let add = [Addition::new(AddId(1), "milk", 1)].into();
+    let change = Operation::Change { cancel: [].into(), add, context: None };
+    for (name, operation) in [("read", Operation::Get), ("written", change)] {
+        let message = messages_of(name, operation).remove(0);
+        let arrival = Arrival::Message { from: NodeId(2), message, at: shard.now };
+        assert!(matches!(shard.prefetcher.offer(arrival, &mut shard.storage), Offered::Waiting));
+    }
+    (100..200).for_each(|name| drop(shard.offer(&key(name), TIMEOUT_MS)));
+    assert_eq!(shard.shed_after(101).len(), 0);
+    let shed = shard.shed_after(500);
+    let [Arrival::Message { message, .. }] = &shed[..] else { panic!("{} are shed", shed.len()) };
+    assert_eq!(message.key().map(|key| &*key.name), Some(&b"read"[..]));
+}
+
+#[test]
+fn key_is_not_read_for_expired_and_abandoned_requests() {
+    let mut shard = Fixture::new(&Arc::default());
+    shard.offer(&key(0), TIMEOUT_MS);
+    shard.clients.clear();
+    shard.offer(&key(0), 1);
+    shard.now += Duration::from_millis(1);
+    assert_eq!(shard.start_reads().len(), 2);
+    assert_eq!((shard.prefetcher.count, shard.prefetcher.readers.running()), (0, 0));
+}
+
+#[test]
+fn panic_does_not_wait_for_a_hung_read() {
+    let engine = Arc::new(Blocking::default());
+    let mut shard = Fixture::new(&engine);
+    let _blocked = engine.1.write();
+    shard.fill(1, TIMEOUT_MS);
+    let (unwinding, unwound) = mpsc::channel::<()>();
+    std::thread::spawn(move || {
+        let _dropped_in_order = (shard, unwinding);
+        panic!("the store cannot be read");
+    });
+    let ended = unwound.recv_timeout(Duration::from_secs(20));
+    assert_eq!(ended, Err(mpsc::RecvTimeoutError::Disconnected), "the shard still waits");
 }
 
 #[test]
