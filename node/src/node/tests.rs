@@ -7,6 +7,7 @@
 
 use std::{
     cell::RefCell,
+    iter::repeat,
     sync::{
         Mutex,
         atomic::{AtomicUsize, Ordering},
@@ -155,10 +156,11 @@ impl Threads {
     }
 
     /// Queues an addition with W = 1, and returns its future response.
-    fn add(&self, number: usize) -> Shared<BoxFuture<'_, Response>> {
+    fn add(&self, key: Key, number: usize) -> Shared<BoxFuture<'_, Response>> {
         let add_id = AddId(number as u128 + 1);
         let add = [Addition::new(add_id, "milk", 1)].into();
         let change = request(Operation::Change { cancel: [].into(), add, context: None });
+        let change = Request { key, ..change };
         let response = self.router.request(change).map(|reply| reply.response).boxed().shared();
         // The first poll queues the request.
         assert_eq!(response.clone().now_or_never(), None);
@@ -171,13 +173,14 @@ impl Threads {
         assert!(!matches!(response, Response::Refused(_)), "{response}");
     }
 
-    /// Returns the distinct messages of one kind that the shard has sent to `peer`, after a
+    /// Returns the distinct messages of these kinds that the shard has sent to `peer`, after a
     /// barrier.
-    async fn sent(&self, peer: NodeId, kind: &str) -> Vec<Message> {
+    async fn sent(&self, peer: NodeId, kinds: &[&str]) -> Vec<Message> {
         self.shard_barrier().await;
         let mut sent = Vec::new();
         for (to, message) in self.recorder.0.lock().unwrap().iter() {
-            let is_of_kind = message.to_string().split(' ').next() == Some(kind);
+            let is_of_kind =
+                message.to_string().split(' ').next().is_some_and(|it| kinds.contains(&it));
             if *to == peer && is_of_kind && !sent.contains(message) {
                 sent.push(message.clone());
             }
@@ -237,11 +240,19 @@ fn preference_list(view: &View) -> Vec<NodeId> {
     view.all_owners(partition, 3).chain(view.fallbacks(partition, 3)).collect()
 }
 
-/// Returns the messages with which `coordinator` replicates [`WRITES`] additions to `owner`.
-async fn puts(view: &Arc<View>, coordinator: NodeId, owner: NodeId) -> Vec<Message> {
+/// Returns distinct carts that have the preference list of [`cart`].
+fn neighbours(view: &View) -> impl Iterator<Item = Key> {
+    let carts = (0..).map(|number: u32| Key::new(cart().bucket, &number.to_be_bytes()[..]));
+    carts.filter(|key| view.partitions().of(key) == view.partitions().of(&cart()))
+}
+
+/// Returns the messages with which the first owner replicates [`WRITES`] additions to the second,
+/// one for each of `carts`. A cart's first write is sent whole, and later ones as changes.
+async fn puts(view: &Arc<View>, carts: impl Iterator<Item = Key>) -> Vec<Message> {
+    let [coordinator, owner, _, _] = preference_list(view).try_into().unwrap();
     let node = Threads::start(coordinator, view);
-    let _responses: Vec<_> = (0..WRITES).map(|number| node.add(number)).collect();
-    node.sent(owner, "Put").await
+    let _responses: Vec<_> = carts.zip(0..WRITES).map(|(key, at)| node.add(key, at)).collect();
+    node.sent(owner, &["Put", "PutChange"]).await
 }
 
 /// Starts a node that is connected to the first of some mock peers.
@@ -278,7 +289,7 @@ async fn coordinator_replies_only_after_its_commit() {
     let view = view(UNREACHABLE);
     let node = Threads::start(preference_list(&view)[0], &view);
     let responses = RefCell::new(Vec::new());
-    let submit = |number| responses.borrow_mut().push(node.add(number));
+    let submit = |number| responses.borrow_mut().push(node.add(cart(), number));
     let count_written = async || {
         node.shard_barrier().await;
         let arrived = responses.borrow().clone().into_iter().filter_map(FutureExt::now_or_never);
@@ -291,11 +302,13 @@ async fn coordinator_replies_only_after_its_commit() {
 async fn owner_and_fallback_acknowledge_only_after_their_commit() {
     let view = view(UNREACHABLE);
     let [coordinator, owner, _, fallback] = preference_list(&view).try_into().unwrap();
-    let puts = puts(&view, coordinator, owner).await;
-    for replica in [owner, fallback] {
+    let changes = puts(&view, repeat(cart())).await;
+    // A fallback is never sent a change.
+    let whole = puts(&view, neighbours(&view)).await;
+    for (replica, puts) in [(owner, &changes), (owner, &whole), (fallback, &whole)] {
         let node = Threads::start(replica, &view);
         let submit = |at: usize| assert!(node.router.deliver(coordinator, vec![puts[at].clone()]));
-        let count_acknowledged = async || node.sent(coordinator, "PutOk").await.len();
+        let count_acknowledged = async || node.sent(coordinator, &["PutOk"]).await.len();
         assert_waits_for_each_commit(&node, submit, count_acknowledged).await;
     }
 }
@@ -304,11 +317,13 @@ async fn owner_and_fallback_acknowledge_only_after_their_commit() {
 async fn retransmission_that_changes_nothing_waits_for_the_first_commit() {
     let view = view(UNREACHABLE);
     let [coordinator, owner, _, _] = preference_list(&view).try_into().unwrap();
-    let puts = puts(&view, coordinator, owner).await;
-    let node = Threads::start(owner, &view);
-    let submit = |at: usize| assert!(node.router.deliver(coordinator, vec![puts[at].clone(); 2]));
-    let count_acknowledged = async || node.sent(coordinator, "PutOk").await.len();
-    assert_waits_for_each_commit(&node, submit, count_acknowledged).await;
+    for puts in [puts(&view, repeat(cart())).await, puts(&view, neighbours(&view)).await] {
+        let node = Threads::start(owner, &view);
+        let submit =
+            |at: usize| assert!(node.router.deliver(coordinator, vec![puts[at].clone(); 2]));
+        let count_acknowledged = async || node.sent(coordinator, &["PutOk"]).await.len();
+        assert_waits_for_each_commit(&node, submit, count_acknowledged).await;
+    }
 }
 
 #[tokio::test]
