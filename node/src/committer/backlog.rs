@@ -24,14 +24,19 @@ impl Backlog {
         Self { bytes, state: Mutex::default(), changed: Condvar::new() }
     }
 
+    /// Adds the bytes of a commit if they fit, and returns whether they did.
+    pub(super) fn try_enter(&self, bytes: usize) -> bool {
+        self.bytes.enter(bytes)
+    }
+
     /// Adds the bytes of a commit, blocking until they fit or the backlog is closed.
     pub(super) fn enter(&self, bytes: usize) {
-        if self.bytes.enter(bytes) {
+        if self.try_enter(bytes) {
             return;
         }
         let mut state = self.lock();
         // `leave` frees the bytes before it takes the lock, so no wakeup is lost.
-        while !state.has_closed && !self.bytes.enter(bytes) {
+        while !state.has_closed && !self.try_enter(bytes) {
             state.is_awaited = true;
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }

@@ -21,7 +21,7 @@ use std::{
     panic::{self, AssertUnwindSafe},
     sync::{
         Arc,
-        mpsc::{self, Receiver, SyncSender},
+        mpsc::{self, Receiver, SyncSender, TrySendError},
     },
     thread::JoinHandle,
     time::{Duration, Instant},
@@ -210,6 +210,18 @@ impl CommitSender {
     pub fn send(&self, commit: Commit) -> Result<(), Stopped> {
         self.backlog.enter(commit.bytes());
         self.sender.send(commit).map_err(|_| Stopped)
+    }
+
+    /// Queues a commit, or returns it if [`Self::send`] would block or fail.
+    pub(crate) fn try_send(&self, commit: Commit) -> Option<Commit> {
+        let bytes = commit.bytes();
+        if !self.backlog.try_enter(bytes) {
+            return Some(commit);
+        }
+        let (TrySendError::Full(commit) | TrySendError::Disconnected(commit)) =
+            self.sender.try_send(commit).err()?;
+        self.backlog.leave(bytes);
+        Some(commit)
     }
 }
 
