@@ -17,9 +17,6 @@ use crate::{
 
 /// Buffered message bytes that trigger a flush before the end of the turn.
 const WAITING_BYTES: usize = 256 << 10;
-/// The most bytes that a shard writes to the sockets itself. Framing and encrypting more would
-/// delay its next turn.
-const MAX_OWN_BYTES: usize = 64 << 10;
 
 /// Buffers one shard's outgoing messages and replies.
 pub(crate) struct ShardOutbound {
@@ -100,7 +97,7 @@ impl Outbound for ShardOutbound {
             // A client may have disconnected.
             replies.into_iter().for_each(|(to, reply)| drop(to.send(reply)));
         };
-        if bytes <= MAX_OWN_BYTES {
+        if bytes <= lend::MAX_BYTES {
             lend::borrow(&self.network, wake);
         } else {
             // Wake the network thread only once. If it were woken per message, it would preempt

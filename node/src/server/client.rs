@@ -33,7 +33,7 @@ use super::{
     responses::{Counted, Responses},
     slow_readers,
 };
-use crate::shard::Reply;
+use crate::{shard::Reply, sync::lend};
 
 /// Serves a client until its connection ends, which abandons its calls.
 pub(super) async fn serve<S: NodeService>(
@@ -63,7 +63,7 @@ pub(super) async fn serve<S: NodeService>(
 
 /// Maximum calls in flight per connection, including those whose responses the client has not read.
 /// At the limit the server stops reading requests.
-const MAX_IN_FLIGHT: usize = 1_024;
+pub(super) const MAX_IN_FLIGHT: usize = 1_024;
 
 /// The address and role of a connected client.
 #[derive(Clone, Copy)]
@@ -136,6 +136,8 @@ impl<S: NodeService> ClientLink<S> {
 
     /// Runs a call, and counts its response against the memory budget.
     async fn execute(&self, call: tarpc::Request<ClientApiRequest>) -> Response<Counted> {
+        // A shard that writes a response may find the next call buffered, and handlers may block.
+        poll_fn(lend::poll_as_owner).await;
         let served = ClientApi::serve(self).serve(call.context, call.message).await;
         let message = served.map(|response| Counted::new(response, self.service.memory()));
         Response { request_id: call.id, message }

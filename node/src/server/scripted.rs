@@ -28,6 +28,7 @@ use super::{NodeService, Overloaded, Server};
 use crate::{
     load::memory::Memory,
     shard::Reply,
+    sync::lend,
     transport::{Identity, Limits},
 };
 
@@ -70,6 +71,7 @@ impl Node {
 
 impl NodeService for Node {
     async fn handle(&self, request: Request) -> Reply {
+        assert!(!lend::is_borrower(), "a handler starts on a shard's thread");
         self.requests.lock().unwrap().push(request);
         let act = self.acts.lock().unwrap().pop_front();
         match act.expect("the test says what to do with each request") {

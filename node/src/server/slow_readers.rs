@@ -97,7 +97,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // A shard only writes responses. If it read requests too, a client could keep it busy.
+        // If a shard read requests, a client could keep it busy.
         if lend::is_borrower() {
             if !self.is_read_pending {
                 cx.waker().wake_by_ref();

@@ -23,20 +23,23 @@ use cartwheel_rpc::{
     },
     tls::{Role, Tls},
 };
+use futures::SinkExt;
 use tarpc::{client, context};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
+    runtime::Handle,
     sync::Notify,
 };
 
 use super::{
     Server,
+    client::MAX_IN_FLIGHT,
     connections::bind,
     scripted::{Act, CLUSTER, Cluster, Node, WRITTEN, identity, node_id, until},
 };
 use crate::{
-    sync::Gate,
+    sync::{Gate, lend},
     transport::{
         Identity, Limits, TcpPeers,
         tests::{DIALER, Events, get, greet, peer, quick},
@@ -237,8 +240,6 @@ async fn a_batch_that_cannot_be_decoded_is_refused_and_the_connection_ends() {
 
 #[tokio::test]
 async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
-    use futures::SinkExt;
-
     use super::NodeService;
 
     let cluster = Cluster::start(&Limits::default()).await;
@@ -256,6 +257,31 @@ async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
     until("the memory is free again", || memory.has_room()).await;
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
     until("the connection is closed", || counts().connections == 0).await;
+}
+
+#[tokio::test]
+async fn borrower_leaves_a_buffered_call_to_the_owner() {
+    let cluster = Cluster::start(&Limits::default()).await;
+    let node = &cluster.nodes[0];
+    let respond = Arc::new(Notify::new());
+    node.will([Act::When(respond.clone(), WRITTEN)]);
+    node.will((0..MAX_IN_FLIGHT).map(|_| Act::Silence));
+    let stream = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
+    let mut wire = Frames::<(), _>::of_dialler(format::BASE_VERSION).over(stream);
+    // The last two calls share a write, so the server has buffered the one above its limit.
+    for ids in [0..MAX_IN_FLIGHT - 1, MAX_IN_FLIGHT - 1..MAX_IN_FLIGHT + 1] {
+        for id in ids.clone() {
+            let request = Bytes(format::encode_request(&get(5_000)));
+            let message = ClientApiRequest::Request { request };
+            let request = tarpc::Request { context: context::current(), id: id as u64, message };
+            wire.feed(tarpc::ClientMessage::Request(request)).await.unwrap();
+        }
+        wire.flush().await.unwrap();
+        until("the calls start", || node.requests().len() == ids.end.min(MAX_IN_FLIGHT)).await;
+    }
+    // The mock node panics if a borrower calls it.
+    lend::borrow(&Handle::current(), || respond.notify_one());
+    until("the last call starts", || node.requests().len() > MAX_IN_FLIGHT).await;
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use std::{
     collections::VecDeque,
     future::poll_fn,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::Context,
+    task::{Context, Poll},
 };
 
 use futures::{
@@ -20,6 +20,9 @@ use futures::{
 };
 use tokio::runtime::Handle;
 
+/// The most bytes that a borrower writes to a connection. Framing and encrypting more would delay a
+/// shard's next turn.
+pub(crate) const MAX_BYTES: usize = 64 << 10;
 /// The most futures that a borrower polls. Each costs a syscall, so with more it leaves all of them
 /// to the network threads, which run in parallel with it.
 const MAX_FUTURES: usize = 8;
@@ -90,6 +93,15 @@ pub(crate) fn is_borrower() -> bool {
     IS_BORROWER.get()
 }
 
+/// Is ready unless a borrower polls it, in which case the owner will poll the lent future again.
+pub(crate) fn poll_as_owner(cx: &mut Context<'_>) -> Poll<()> {
+    if !is_borrower() {
+        return Poll::Ready(());
+    }
+    cx.waker().wake_by_ref();
+    Poll::Pending
+}
+
 impl Lent {
     /// Polls the future. If another thread is polling it, the owner will poll it again afterwards.
     fn poll(self: &Arc<Self>) {
@@ -147,7 +159,6 @@ mod tests {
             Barrier,
             atomic::{AtomicUsize, Ordering},
         },
-        task::Poll,
         thread,
     };
 

@@ -29,6 +29,7 @@ use super::{
     Dialer, lock,
     window::{MAX_BATCHES, SendWindow},
 };
+use crate::sync::lend;
 
 /// The timeout of a tarpc call. It is distant, because the send window enforces the real one.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -68,7 +69,11 @@ pub(super) async fn feed(
     };
     let mut timer = pin!(sleep_until(calls.window.deadline()));
     let closed = poll_fn(|cx| {
-        dialer.link.sender.register(cx.waker());
+        dialer.link.register_sender(cx.waker());
+        // The queue is shared, so it may hold much more than a borrower's own messages.
+        if dialer.link.queued_bytes() > lend::MAX_BYTES {
+            ready!(lend::poll_as_owner(cx));
+        }
         loop {
             if dialer.identity.is_too_old(format) {
                 return Poll::Ready(Err(ConnectionError::Ended));

@@ -10,11 +10,11 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
+    task::Waker,
     time::Instant,
 };
 
 use cartwheel_rpc::service::Chunk;
-use futures::task::AtomicWaker;
 use tokio::sync::watch;
 
 use super::{
@@ -31,8 +31,6 @@ pub(super) struct Link {
     queue: Mutex<Queue>,
     /// Total bytes queued for all peers.
     memory: Arc<Gate>,
-    /// The task that sends the queued messages.
-    pub(super) sender: AtomicWaker,
     /// Reason why the last attempt to connect failed; `None` while there is a connection.
     pub(super) connect_error: Mutex<Option<String>>,
     pub(super) outage: Mutex<Outage>,
@@ -55,12 +53,21 @@ struct Queue {
     chunker: Option<Chunker>,
     /// Chunks of membership messages, which bypass the main queue.
     gossip: VecDeque<Chunk>,
+    /// Wakes the connection's future. A wakeup does not consume it: the shard that has woken the
+    /// future may be preempted before it polls, and other threads must not wait for that shard.
+    sender: Option<Waker>,
 }
 
 /// Maximum queued gossip chunks per peer.
 const QUEUED_GOSSIP: usize = 256;
 
 impl Queue {
+    /// Returns the bytes that count against the memory budget.
+    fn message_bytes(&self) -> usize {
+        let chunked_bytes = self.chunker.as_ref().map_or(0, |chunker| chunker.message().len());
+        self.bytes.iter().sum::<usize>() + chunked_bytes
+    }
+
     /// Returns whether an identical message is queued or being sent.
     fn contains(&self, message: &[u8]) -> bool {
         self.chunker.as_ref().is_some_and(|chunker| chunker.message() == message)
@@ -85,7 +92,6 @@ impl Link {
             address,
             memory,
             queue: Mutex::default(),
-            sender: AtomicWaker::new(),
             connect_error: Mutex::default(),
             outage: Mutex::new(Outage::new(Instant::now())),
             stop: watch::Sender::new(false),
@@ -144,8 +150,26 @@ impl Link {
         }
         queue.gossip.extend(chunks);
         drop(queue);
-        self.sender.wake();
+        self.wake_sender();
         Ok(())
+    }
+
+    /// Sets the waker that [`Self::wake_sender`] uses until the connection closes.
+    pub(super) fn register_sender(&self, waker: &Waker) {
+        lock(&self.queue).sender = Some(waker.clone());
+    }
+
+    pub(super) fn wake_sender(&self) {
+        let sender = lock(&self.queue).sender.clone();
+        if let Some(sender) = sender {
+            sender.wake();
+        }
+    }
+
+    /// Returns the bytes of all queued messages, including gossip and the message in progress.
+    pub(super) fn queued_bytes(&self) -> usize {
+        let queue = lock(&self.queue);
+        queue.message_bytes() + queue.gossip.iter().map(Chunk::bytes).sum::<usize>()
     }
 
     /// Removes the next gossip chunk from the queue.
@@ -165,8 +189,7 @@ impl Link {
 
     pub(super) fn close(&self) {
         let lost = std::mem::take(&mut *lock(&self.queue));
-        let chunked_bytes = lost.chunker.as_ref().map_or(0, |chunker| chunker.message().len());
-        self.memory.leave(lost.bytes.iter().sum::<usize>() + chunked_bytes);
+        self.memory.leave(lost.message_bytes());
         let lost = lost.messages.len() + lost.gossip.len();
         self.unconnected.fetch_add(lost as u64, Ordering::Relaxed);
     }

@@ -242,7 +242,7 @@ fn note_panic(ended: Result<(), JoinError>) {
 impl PeerTransport for TcpPeers {
     fn flush(&self, to: NodeId) {
         if let Some(link) = self.routes.borrow().get(&to) {
-            link.sender.wake();
+            link.wake_sender();
         }
     }
 

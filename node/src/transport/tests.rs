@@ -30,6 +30,7 @@ use cartwheel_rpc::{
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
+    runtime::Handle,
     task::JoinHandle,
 };
 
@@ -42,7 +43,7 @@ use crate::{
         Server,
         scripted::{CLUSTER, Cluster, Node, identity, node_id, until},
     },
-    sync::Gate,
+    sync::{Gate, lend},
 };
 
 pub(crate) const DIALER: NodeId = NodeId(0xd1);
@@ -133,6 +134,23 @@ async fn messages_arrive_in_order_whole_or_in_parts() {
         assert_eq!((counts.sent, counts.full, counts.unconnected), (arrived.len() as u64, 0, 0));
         peers.shutdown().await;
     }
+}
+
+#[tokio::test]
+async fn borrower_sends_a_short_queue_and_leaves_a_long_one_to_the_owner() {
+    let cluster = Cluster::start(&Limits::default()).await;
+    let peers = transport(quick(), &Arc::default());
+    peers.set_peers([(node_id(0), cluster.addresses[0].as_str().into())]);
+    until("the peer is connected", || peers.connected() == [node_id(0)]).await;
+    let message = messages().remove(0);
+    let fitting = lend::MAX_BYTES / format::encode_message(&message).len();
+    let sent = || peers.counts()[0].1.sent as usize;
+    for queued in [fitting, fitting + 1] {
+        (0..queued).for_each(|_| peers.queue(node_id(0), &message).unwrap());
+        lend::borrow(&Handle::current(), || peers.flush(node_id(0)));
+        assert_eq!(sent(), fitting);
+    }
+    until("the owner sends the rest", || sent() == 2 * fitting + 1).await;
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ pub(crate) mod local;
 
 use std::{
     convert::Infallible,
+    future::poll_fn,
     net::SocketAddr,
     path::PathBuf,
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
@@ -50,7 +51,7 @@ use crate::{
         throttle::Foreground,
     },
     metrics::recorder,
-    sync::lend::lend,
+    sync::lend::{lend, poll_as_owner},
     system::{descriptors::Descriptors, log},
 };
 
@@ -209,6 +210,8 @@ async fn route(
     request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
     connection.begin_request();
+    // A shard that writes a response may find a pipelined request buffered, and handlers may block.
+    poll_fn(poll_as_owner).await;
     let probe = match request.uri().path() {
         "/health" => Some(health_page(pages)),
         "/ready" => Some(ready_page(pages)),
@@ -350,9 +353,37 @@ fn unhealthy_reason(is_shutting_down: bool, commit_age: Duration) -> Option<&'st
 
 #[cfg(test)]
 mod tests {
-    use tokio::sync::mpsc;
+    use tokio::{
+        io::AsyncWriteExt,
+        runtime::Handle,
+        sync::{mpsc, oneshot},
+    };
 
     use super::*;
+    use crate::sync::lend::{borrow, is_borrower};
+
+    #[tokio::test]
+    async fn borrower_leaves_a_pipelined_request_to_the_owner() -> Result<(), BoxError> {
+        let (sender, mut started) = mpsc::unbounded_channel();
+        let handler = move || {
+            let (reply, replied) = oneshot::channel::<()>();
+            sender.send((is_borrower(), reply)).expect("the test listens");
+            async { replied.await.expect("it is sent") }
+        };
+        let pages = Arc::new(Pages::default());
+        pages.add(Router::new().route("/", get(handler)));
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let mut client = TcpStream::connect(listener.local_addr()?).await?;
+        tokio::spawn(serve(listener, None, pages, 1));
+        client.write_all(&b"GET / HTTP/1.1\r\n\r\n".repeat(2)).await?;
+        for _ in 0..2 {
+            let (is_borrowed, reply) =
+                timeout(HEADER_TIMEOUT, started.recv()).await?.ok_or("closed")?;
+            assert!(!is_borrowed, "a handler starts on a shard's thread");
+            borrow(&Handle::current(), || reply.send(()).expect("it is awaited"));
+        }
+        Ok(())
+    }
 
     #[tokio::test]
     async fn established_connection_that_makes_no_progress_is_closed() -> Result<(), BoxError> {
