@@ -16,7 +16,8 @@ pub trait Routing {
     /// Identifies a node.
     type Node: Clone + Ord;
 
-    /// Returns the nodes that can be asked for `key`, each once and from near to far.
+    /// Returns the nodes that can be asked for `key`, each once and from near to far. For the first
+    /// attempt, it may leave out the nodes that an owner outranks.
     fn candidates(&self, key: &Key) -> Vec<Candidate<Self::Node>>;
 
     /// Returns the expected timing of an operation at `node`.
