@@ -139,6 +139,8 @@ fn purging_a_deleted_bucket_leaves_other_buckets_intact() {
                     .then_some(100 + id),
             );
         }
+        // Replication continues after the last reply, and a late message may still leave a hint.
+        cluster.run_until(cluster.now_us() + 3 * SECOND);
         settle(&mut cluster);
         let refused = RequestOutcome::Response(Response::Refused(Refusal::UnknownBucket));
         assert_eq!(call(&mut cluster, 1, add(old(0), 99)), refused, "seed {seed}");
