@@ -1,8 +1,8 @@
 //! Repair under continuous writes (rule V5).
 //!
 //! A workload's later writes repair the keys that they touch, and its end lets anti-entropy repair
-//! the rest. This check therefore clones a quiet cluster and keeps writing new keys of one Merkle
-//! tree. One write reaches only its coordinator, without any node noticing a fault.
+//! the rest. This check therefore clones a quiet cluster and keeps writing new keys of many Merkle
+//! trees. One write reaches only its coordinator, without any node noticing a fault.
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
@@ -18,9 +18,10 @@ use crate::{
     cluster::{Cluster, requests::unique_id},
 };
 
-/// The partition that is written.
+/// The partition of the missed write.
 const PARTITION: Partition = Partition(0);
-/// The number of writes per pause between two rotations, which leaves no gap that a shard notices.
+/// The number of writes to that partition per pause between two rotations, which leaves no gap that
+/// a shard notices. As many other partitions get one write each.
 const WRITES_PER_REST: u64 = 16;
 
 impl Cluster {
@@ -54,9 +55,12 @@ impl Cluster {
         }
         let write_for = |cluster: &mut Self, us: u64| {
             let gap_us = rest_us / WRITES_PER_REST;
-            for _ in 0..us.div_ceil(gap_us) {
-                let request = cluster.put_to_new_key(&bucket.name);
-                cluster.request(coordinator, request);
+            for number in 0..us.div_ceil(gap_us) {
+                let other = (1 + number % WRITES_PER_REST) as u32 % view.partitions().count();
+                for partition in [PARTITION, Partition(other)] {
+                    let request = cluster.put_to_new_key(&bucket.name, partition);
+                    cluster.request(coordinator, request);
+                }
                 cluster.run_without_clients(cluster.now_us + gap_us);
             }
         };
@@ -93,7 +97,7 @@ impl Cluster {
     /// Has a host coordinate a write whose messages are lost, and which times out before it would
     /// suspect anybody. Returns its key.
     fn write_alone(&mut self, host: usize, bucket: &BucketName) -> RecordKey {
-        let request = Request { timeout_ms: 1, ..self.put_to_new_key(bucket) };
+        let request = Request { timeout_ms: 1, ..self.put_to_new_key(bucket, PARTITION) };
         let key = RecordKey { partition: PARTITION, key: request.key.clone() };
         let set_links = |cluster: &mut Self, cut| {
             for to in 0..cluster.hosts.len() {
@@ -108,11 +112,11 @@ impl Cluster {
         key
     }
 
-    /// Returns a put to a key of [`PARTITION`] that is named after the latest request.
-    fn put_to_new_key(&self, bucket: &BucketName) -> Request {
+    /// Returns a put to a key of the partition that is named after the latest request.
+    fn put_to_new_key(&self, bucket: &BucketName, partition: Partition) -> Request {
         let name = |attempt| format!("busy-{}-{attempt}", self.requests);
         let mut keys = (0..u32::MAX).map(|at| Key::new(bucket.clone(), name(at).as_bytes()));
-        let key = keys.find(|key| self.settings.partitions.of(key) == PARTITION);
+        let key = keys.find(|key| self.settings.partitions.of(key) == partition);
         let key = key.expect("every partition has keys");
         let put_id = PutId(unique_id(self.requests + 1));
         let operation = Operation::Put { context: None, put_id, time_us: 0, value: [].into() };
