@@ -208,20 +208,32 @@ fn load(cluster: &mut Cluster, per_s: u64, seconds: u64, id: impl Fn(u64) -> u12
     acknowledged
 }
 
+/// Returns how many of 1,000 additions to large carts are acknowledged within their two seconds.
+fn additions_to_large_carts(zones: [usize; 3], round_trip_ms: u32, disk: DiskSpeed) -> u64 {
+    let zone_latency = ZoneLatency(vec![round_trip_ms]);
+    let mut settings = Settings { zones: zones.into(), zone_latency, disk, ..Settings::new(1, 3) };
+    // Every cart is large, and about eight fit into the window.
+    settings.core.max_running_bytes = 1 << 10;
+    settings.core.window_bytes = 1 << 10;
+    let mut cluster = Cluster::new(settings).expect("the layout forms");
+    cluster.run_until(SECOND);
+    load(&mut cluster, 256, 3, |_| 1);
+    load(&mut cluster, 500, 2, |_| 1)
+}
+
 #[test]
 fn distance_does_not_limit_additions_to_large_carts() {
     for round_trip_ms in [0, 80, 150] {
-        let zone_latency = ZoneLatency(vec![round_trip_ms]);
-        let mut settings = Settings { zones: vec![0, 1, 2], zone_latency, ..Settings::new(1, 3) };
-        // Every cart is large, and about ten fit into the window.
-        settings.core.max_running_bytes = 1 << 10;
-        settings.core.window_bytes = 1 << 10;
-        let mut cluster = Cluster::new(settings).expect("the layout forms");
-        cluster.run_until(SECOND);
-        load(&mut cluster, 256, 3, |_| 1);
-        let acknowledged = load(&mut cluster, 500, 2, |_| 1);
+        let acknowledged = additions_to_large_carts([0, 1, 2], round_trip_ms, DiskSpeed::SOUND);
         assert!(acknowledged > 900, "{acknowledged} of 1000 at {round_trip_ms} ms");
     }
+}
+
+#[test]
+fn distant_owner_does_not_widen_the_window_of_a_slow_local_quorum() {
+    let slow = DiskSpeed { sync_us: Span::new(30_000, 40_000), ..DiskSpeed::SOUND };
+    let acknowledged = additions_to_large_carts([0, 0, 1], 150, slow);
+    assert!((100..500).contains(&acknowledged), "{acknowledged} of 1000");
 }
 
 /// Each of the 16 trees gets 3.5 writes per second. Comparing them in every rotation would add 1.8

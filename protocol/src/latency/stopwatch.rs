@@ -21,8 +21,6 @@ const LOST_AFTER: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub struct Stopwatch {
     peers: BTreeMap<NodeId, Peer>,
-    /// The longest of the peers' `round_trip`s.
-    max_round_trip: Duration,
 }
 
 /// The measurements of one peer. The arrays are indexed by [`Access`].
@@ -32,9 +30,7 @@ struct Peer {
     /// The request that is being timed, and when it was first sent.
     timed: [Option<(RequestId, Duration)>; 2],
     reported: Option<Latency>,
-    /// The round trip of the current connection's handshake.
-    handshake: Duration,
-    /// The shortest time of that handshake and all responses since, once there is a response.
+    /// The shortest time of all handshakes and responses.
     round_trip: Option<Duration>,
 }
 
@@ -44,8 +40,7 @@ impl Stopwatch {
     pub fn connected(&mut self, node: NodeId, round_trip: Duration) -> Option<Input> {
         let peer = self.peers.entry(node).or_default();
         peer.timed = [None; 2];
-        peer.handshake = round_trip;
-        peer.round_trip = None;
+        peer.record_round_trip(round_trip);
         for samples in &mut peer.samples {
             samples.record_if_shorter(round_trip);
         }
@@ -86,23 +81,23 @@ impl Stopwatch {
             // Reads avoid a peer that seems distant, so let its writes correct that.
             peer.samples[Access::Read as usize].record_if_shorter(took);
         }
-        let report = peer.report(from);
-        let round_trip = took.min(peer.round_trip.unwrap_or(peer.handshake));
-        if peer.round_trip.replace(round_trip) != Some(round_trip) {
-            let all = self.peers.values().filter_map(|peer| peer.round_trip);
-            self.max_round_trip = all.max().unwrap_or_default();
-        }
-        report
+        peer.record_round_trip(took);
+        peer.report(from)
     }
 
-    /// Returns the round trip to the most distant peer that has answered a request. Unlike the
-    /// estimates, it does not grow with the load.
-    pub fn max_round_trip(&self) -> Duration {
-        self.max_round_trip
+    /// Returns the shortest round trip to the sender of an input, or zero if it is no message.
+    /// Unlike the estimates, this does not grow with the load.
+    pub fn round_trip_of(&self, input: &Input) -> Duration {
+        let Input::Message { from, .. } = input else { return Duration::ZERO };
+        self.peers.get(from).and_then(|peer| peer.round_trip).unwrap_or_default()
     }
 }
 
 impl Peer {
+    fn record_round_trip(&mut self, took: Duration) {
+        self.round_trip = Some(self.round_trip.map_or(took, |shortest| shortest.min(took)));
+    }
+
     fn report(&mut self, node: NodeId) -> Option<Input> {
         let [read_ms, write_ms] = self.samples.each_ref().map(|of| of.estimate.as_millis() as u32);
         let latency = Latency { read_ms, write_ms };

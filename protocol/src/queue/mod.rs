@@ -230,7 +230,8 @@ impl<C> RequestQueue<C> {
     /// A shared change may be refused because of one addition, or because they do not all fit. It
     /// has then had no effect, and its calls start again in halves until each has its own result.
     ///
-    /// `max_round_trip` comes from the shard's [`Stopwatch`](crate::latency::Stopwatch).
+    /// `round_trip` is what the shard's [`Stopwatch`](crate::latency::Stopwatch) returns for the
+    /// input that caused the response.
     ///
     /// # Panics
     /// If the request is not running.
@@ -238,8 +239,7 @@ impl<C> RequestQueue<C> {
         &mut self,
         number: u64,
         response: Response,
-        now: Duration,
-        max_round_trip: Duration,
+        round_trip: Duration,
     ) -> impl Iterator<Item = (Call<C>, Response)> + use<C> {
         let Some(running) = self.running.remove(&number) else {
             unreachable!("the replica replied to request {number}, which is not in flight");
@@ -253,10 +253,8 @@ impl<C> RequestQueue<C> {
         let Running { lane: id, first, others, is_overtaken, .. } = running;
         let count = 1 + others.len();
         let mut calls = iter::once(first).chain(others);
-        if !matches!(response, Response::Refused(_)) {
-            self.window.record_success(number, &id, now, max_round_trip);
-        }
-        self.window.leave(number, &id);
+        let has_succeeded = !matches!(response, Response::Refused(_));
+        self.window.leave(number, &id, has_succeeded.then_some(round_trip));
         self.shares.leave(&id);
         let Entry::Occupied(mut entry) = self.lanes.entry(id) else {
             unreachable!("a lane with running requests is kept");

@@ -80,7 +80,7 @@ impl Fixture {
 
     /// Ends a request, and returns the number of calls that are answered.
     fn finish(&mut self, number: u64, response: Response) -> usize {
-        self.queue.finish(number, response, self.now, Duration::ZERO).count()
+        self.queue.finish(number, response, Duration::ZERO).count()
     }
 
     /// Ends the turn, and returns the number of calls that were shed.
@@ -222,26 +222,22 @@ fn large_carts_take_turns_and_small_ones_do_not_wait() {
 }
 
 #[test]
-fn window_grows_with_distance_but_not_with_load_or_beyond_its_memory() {
+fn window_grows_with_distance_within_its_memory() {
     let ms = Duration::from_millis;
     let base = Config::new(ClusterId(1));
     let little_memory = 2 * base.window_bytes * MEMORY_PER_WINDOW;
     let cart_bytes = base.window_bytes / 4;
-    for (took, max_round_trip, max_object_bytes, changes) in [
-        (ms(80), ms(80), base.max_object_bytes, 32),
-        (ms(400), ms(80), base.max_object_bytes, 32),
-        (ms(400), ms(1), base.max_object_bytes, 4),
-        (ms(1), ms(80), base.max_object_bytes, 4),
-        (ms(80), ms(80), little_memory, 8),
+    for (round_trip, max_object_bytes, changes) in [
+        (ms(1), base.max_object_bytes, 4),
+        (ms(80), base.max_object_bytes, 32),
+        (ms(80), little_memory, 8),
     ] {
         let mut window = Window::new(Arc::new(Config { max_object_bytes, ..base.clone() }));
         let lane = LaneId::of(&add([1]), Rules::sound());
-        let mut now = Duration::ZERO;
+        let now = Duration::ZERO;
         for number in 0..64 {
             window.enter(number, &lane, cart_bytes, now);
-            now += took;
-            window.record_success(number, &lane, now, max_round_trip);
-            window.leave(number, &lane);
+            window.leave(number, &lane, Some(round_trip));
         }
         let mut number = 64;
         let mut fill = |now| {
@@ -252,7 +248,7 @@ fn window_grows_with_distance_but_not_with_load_or_beyond_its_memory() {
             }
             number - first
         };
-        assert_eq!(fill(now), changes, "{took:?} with a round trip of {max_round_trip:?}");
+        assert_eq!(fill(now), changes, "a round trip of {round_trip:?}");
         assert_eq!(fill(now + LEASE), 4, "the group has stalled");
     }
 }
@@ -264,7 +260,7 @@ fn quorums_and_buckets_take_turns_together_unless_one_is_stalled() {
     for other in [Request { quorum: Some(2), ..large.clone() }, Request { key, ..large }] {
         let mut node = Fixture::with_large_carts(30);
         node.queue.window.enter(0, &LaneId::of(&other, Rules::sound()), 0, node.now);
-        node.queue.window.leave(0, &LaneId::of(&other, Rules::sound()));
+        node.queue.window.leave(0, &LaneId::of(&other, Rules::sound()), Some(Duration::ZERO));
         assert!(node.admit(other.clone()).is_none(), "the full window is shared");
         assert!(node.start_due().is_none());
         // No change succeeds, so the first group stalls, and fills a window again.

@@ -5,9 +5,9 @@
 //! share nor shed it. Such carts therefore take turns. Other keys never wait for the window.
 //!
 //! A change also holds its room while its messages travel, which costs no replica anything. The
-//! window therefore grows with the round trip, like TCP's with the bandwidth-delay product. A
-//! change's time counts only up to the round trip to the most distant peer, or else an overload
-//! would widen the window that is meant to contain it.
+//! window therefore grows with the round trip to the peers that complete the quorums, like TCP's
+//! with the bandwidth-delay product. It ignores how long changes take, or else an overload would
+//! widen the window that is meant to contain it.
 //!
 //! The sloppy changes of one bucket and quorum form a *group*. Any nodes will do for any key, so
 //! either all of them can reach their quorum or none can. A group that has had no success for a
@@ -80,26 +80,15 @@ impl Window {
         group.stalls_at.get_or_insert(now + LEASE);
     }
 
-    /// Records that a request has succeeded, before it leaves.
-    pub(super) fn record_success(
-        &mut self,
-        number: u64,
-        lane: &LaneId,
-        now: Duration,
-        max_round_trip: Duration,
-    ) {
+    /// Records that a request has ended. If it has succeeded, `round_trip` is that to the node
+    /// which completed its quorum.
+    pub(super) fn leave(&mut self, number: u64, lane: &LaneId, round_trip: Option<Duration>) {
         let Some(group) = self.groups.iter_mut().find(|group| group.has(lane)) else { return };
+        let was_running = group.running.remove(&number).is_some();
+        let Some(round_trip) = round_trip else { return };
         group.stalls_at = None;
-        if let Some((end, _)) = group.running.get(&number) {
-            let took = (now + LEASE).saturating_sub(*end);
-            self.round_trip = (self.round_trip * 7 + took.min(max_round_trip)) / 8;
-        }
-    }
-
-    /// Records that a request has ended.
-    pub(super) fn leave(&mut self, number: u64, lane: &LaneId) {
-        if let Some(group) = self.groups.iter_mut().find(|group| group.has(lane)) {
-            group.running.remove(&number);
+        if was_running {
+            self.round_trip = (self.round_trip * 7 + round_trip.min(LEASE)) / 8;
         }
     }
 
@@ -183,8 +172,8 @@ impl Window {
         })
     }
 
-    /// Returns the size of the window for a group, in bytes. A stalled group's window does not grow,
-    /// because its changes hold their memory until they time out.
+    /// Returns the size of the window for a group, in bytes. A stalled group's window does not
+    /// grow, because its changes hold their memory until they time out.
     fn bytes(&self, own: Option<&Group>, now: Duration) -> usize {
         let base = self.config.window_bytes;
         if own.is_some_and(|group| group.is_stalled(now)) {

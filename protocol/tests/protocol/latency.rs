@@ -268,11 +268,13 @@ fn hedge_delay_stays_well_below_the_timeout() {
 }
 
 #[test]
-fn round_trip_is_the_shortest_response_of_the_most_distant_peer() {
-    let mut node = Node::new(0, [0, 1, 70]);
-    assert_eq!(node.stopwatch.max_round_trip(), Duration::ZERO, "no peer has answered");
+fn round_trip_is_raised_by_neither_slow_responses_nor_a_slow_reconnection() {
+    let mut node = Node::new(0, [0, 70, 70]);
+    let (from, message) = node.start(Operation::Get).sent.remove(0);
+    let input = Input::Message { from, message };
     for (took_ms, round_trip_ms) in [(300, 70), (20, 20), (300, 20)] {
         node.write(1, took_ms);
-        assert_eq!(node.stopwatch.max_round_trip(), ms(round_trip_ms));
+        node.stopwatch.connected(from, ms(900));
+        assert_eq!(node.stopwatch.round_trip_of(&input), ms(round_trip_ms));
     }
 }

@@ -16,7 +16,7 @@ use cartwheel_protocol::{
 use super::{Cluster, FollowUp, scripted::Part};
 use crate::{
     event::{Event, RequestOutcome},
-    host::{Shard, Write},
+    host::Write,
 };
 
 /// The load of a simulated node whose memory suffices.
@@ -116,7 +116,14 @@ impl Cluster {
     }
 
     /// Checks a replica's reply, and answers the calls that it ends.
-    pub(super) fn reply(&mut self, host: usize, shard: u16, number: u64, response: Response) {
+    pub(super) fn reply(
+        &mut self,
+        host: usize,
+        shard: u16,
+        number: u64,
+        response: Response,
+        round_trip: Duration,
+    ) {
         self.note_reply(host, number, &response);
         let Some(process) = &mut self.hosts[host].process else { return };
         // Scripts address the replica directly, with their own request numbers.
@@ -126,10 +133,9 @@ impl Cluster {
         }
         let is_written = matches!(response, Response::Written { .. });
         let write = process.writes.remove(&number).filter(|write| write.is_strict && is_written);
-        let Shard { queue, stopwatch, .. } = &mut process.shards[usize::from(shard)];
+        let queue = &mut process.shards[usize::from(shard)].queue;
         let shared_before = queue.shared_additions();
-        let now = Duration::from_micros(self.now_us);
-        let answers = queue.finish(number, response, now, stopwatch.max_round_trip());
+        let answers = queue.finish(number, response, round_trip);
         self.counts.shared_additions += queue.shared_additions() - shared_before;
         answers.for_each(|(call, response)| self.answer(host, &call, response));
         if let Some(write) = write {
