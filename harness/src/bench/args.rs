@@ -57,11 +57,11 @@ pub struct BenchArgs {
     #[arg(long, default_value = "100B", value_name = "SIZE", value_parser = size_in("1B", "1MiB"),
         help_heading = "Workload")]
     pub value_size: u64,
-    /// Number of items that each cart has before cart-add is measured
+    /// Number of items that each cart starts with
     #[arg(long, default_value_t = 0, value_name = "N", conflicts_with_all = COMPARISONS,
         value_parser = clap::value_parser!(u16).range(..=900), help_heading = "Workload")]
     pub items: u16,
-    /// Number of removals that each cart remembers before cart-add is measured
+    /// Number of removals that each cart starts with
     #[arg(long, default_value_t = 0, value_name = "N", conflicts_with_all = COMPARISONS,
         value_parser = clap::value_parser!(u16).range(..=2_048), help_heading = "Workload")]
     pub removals: u16,

@@ -377,22 +377,6 @@ fn the_loss_of_the_last_copy_is_detected_on_request() {
     }
 }
 
-/// The mutant's shortest trace ends at a false acknowledgement. This one goes on to the harm.
-#[cfg(feature = "mutants")]
-#[test]
-fn a_change_that_is_merged_across_a_gap_loses_an_acknowledged_addition() {
-    use cartwheel_protocol::rules::Mutant;
-    use stateright::{Checker, Model};
-
-    let plan = Preset::named("delta-gap").expect("a preset").world().clone().may(Budget::Drop, 0);
-    let model = crate::model::WorldModel::new(&plan, Rules::without(Mutant::ChangeIgnoresGaps));
-    model
-        .checker()
-        .spawn_bfs()
-        .join()
-        .assert_any_discovery(Property::NoAcknowledgedWriteIsLost.name());
-}
-
 #[test]
 fn a_stale_sloppy_read_is_detected_on_request() {
     for (required, expected) in

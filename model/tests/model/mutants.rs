@@ -10,10 +10,13 @@ use cartwheel_model::{
     budget::Budget,
     counterexample::replay::{self, Scenario},
     explore::{Limits, Report, Verdict, exhaust, shortest},
+    model::WorldModel,
     mutants::Caught,
-    presets::Plan,
+    presets::{Plan, Preset},
+    property::Property,
 };
 use cartwheel_protocol::rules::{Mutant, Rules};
+use stateright::{Checker, Model};
 
 fn limits() -> Limits {
     // The command's own limits of time and memory: the speed of a machine is not tested here.
@@ -84,4 +87,13 @@ fn a_message_that_is_never_resent_is_missed_only_if_messages_are_lost() {
         let verdict = nearest(&plan, Rules::without(mutant)).verdict;
         assert!(matches!(verdict, Verdict::Complete), "{mutant}: {verdict:?}");
     }
+}
+
+/// The mutant's shortest trace ends at a false acknowledgement. This one goes on to the harm.
+#[test]
+fn a_change_that_is_merged_across_a_gap_loses_an_acknowledged_addition() {
+    let plan = Preset::named("delta-gap").expect("a preset").world().clone().may(Budget::Drop, 0);
+    let model = WorldModel::new(&plan, Rules::without(Mutant::ChangeIgnoresGaps));
+    let checker = model.checker().spawn_bfs().join();
+    checker.assert_any_discovery(Property::NoAcknowledgedWriteIsLost.name());
 }
