@@ -58,7 +58,7 @@ proptest! {
             }
         }
         let cost = key.cost();
-        // An incarnation that only cancelled additions has created no dot.
+        // An incarnation whose requests changed nothing has created no dot.
         prop_assert!(cost.clock_entries <= writers, "{cost:?} after {writers} writers");
         if workload == Workload::Register {
             prop_assert_eq!(cost.clock_entries, writers);
