@@ -83,8 +83,9 @@ pub(crate) enum Body {
         next: Option<Key>,
     },
     /// Anti-entropy: requests a comparison of `sums` with the receiver's Merkle tree for
-    /// replication factor `n`.
-    Compare { n: u8, sums: Arc<[(Branch, Sum)]> },
+    /// replication factor `n`. A barrier sends a nonce in place of a sum, to learn a branch's
+    /// children; that difference says nothing about the trees.
+    Compare { n: u8, sums: Arc<[(Branch, Sum)]>, is_nonce: bool },
     /// The branches that differ, or `None` if the sender's tree is incomplete. `of` identifies the
     /// request by the total of its sums.
     CompareOk { n: u8, of: Sum, differing: Option<Arc<[Differing]>> },
@@ -484,7 +485,7 @@ impl fmt::Display for Message {
                 objects.iter().try_for_each(|(key, object)| write!(f, " {key} {object}"))?;
                 f.write_str(if next.is_none() { ", all" } else { "" })
             }
-            Body::Compare { n, sums } => {
+            Body::Compare { n, sums, .. } => {
                 write!(f, "Compare {} n={n}", self.partition)?;
                 sums.iter().try_for_each(|(branch, sum)| write!(f, " {branch} {sum}"))
             }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use cartwheel_protocol::{
-    Compared, Config, Effect, Effects, FreeSpace, Input, Replica, Report, Timer, TreeId,
+    Compared, Config, Effect, Effects, FreeSpace, Input, PassScope, Replica, Report, Timer, TreeId,
     id::{ClusterId, Incarnation, NodeId},
     key::RecordKey,
     record::Record,
@@ -128,6 +128,23 @@ fn loss_that_a_rescan_finds_is_repaired_in_the_next_rotation() {
     rotate(&mut owners, 1);
     assert_eq!(owners[1].records.len(), 1);
     assert_eq!(owners[0].replica.equal_exchanges(), PAIRS - 1, "n1 has seen a differing root");
+}
+
+#[test]
+fn barrier_leaves_equal_trees_known_to_be_equal() {
+    let mut owners = converged();
+    owners[0].step(Input::Timeout(Timer::Recover));
+    let mut effects = owners[0].step(Input::Barrier(PassScope::Everything));
+    effects.extend(owners[0].step(Input::Timeout(Timer::Barrier)));
+    let mut responses = 0;
+    for effect in effects {
+        if let Effect::Send { to, message } = effect {
+            let owner = &mut owners[to.0 as usize - 1];
+            responses += owner.step(Input::Message { from: NodeId(1), message }).len();
+            assert_eq!(owner.replica.equal_exchanges(), PAIRS);
+        }
+    }
+    assert!(responses > 0, "the pass compares trees");
 }
 
 #[test]

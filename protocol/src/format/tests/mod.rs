@@ -264,7 +264,8 @@ fn invalid_message_is_rejected() {
     };
     for branch in [Branch { depth: MAX_DEPTH + 1, digits: 0 }, Branch { depth: 1, digits: 16 }] {
         let sums = [(branch, Sum(1))].into();
-        assert!(rejected(Body::Compare { n: 3, sums }).contains("no such branch"));
+        let compare = Body::Compare { n: 3, sums, is_nonce: false };
+        assert!(rejected(compare).contains("no such branch"));
     }
 
     let items = reapable().iter().rev().cloned().collect();

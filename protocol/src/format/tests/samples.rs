@@ -245,7 +245,14 @@ fn exchange() -> Vec<(&'static str, Body)> {
     let objects = Arc::from([(bob.clone(), cart())]);
     let wanted = Arc::from([bob.clone()]);
     vec![
-        ("compare", Body::Compare { n: 3, sums: [(branch(1, 9), Sum(u128::MAX / 7))].into() }),
+        (
+            "compare",
+            Body::Compare {
+                n: 3,
+                sums: [(branch(1, 9), Sum(u128::MAX / 7))].into(),
+                is_nonce: false,
+            },
+        ),
         ("compare ok no tree", Body::CompareOk { n: 3, of: Sum(u128::MAX / 9), differing: None }),
         (
             "compare ok equal",

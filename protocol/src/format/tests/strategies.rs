@@ -71,7 +71,11 @@ fn any_exchange() -> impl Strategy<Value = Body> {
     let objects = vec_of((any_key(), any_object()), 0..3);
     let reply = (key(), key(), objects, vec_of(any_key(), 0..3));
     prop_oneof![
-        (any::<u8>(), sums).prop_map(|(n, sums)| Body::Compare { n, sums: sums.into() }),
+        (any::<u8>(), sums, any::<bool>()).prop_map(|(n, sums, is_nonce)| Body::Compare {
+            n,
+            sums: sums.into(),
+            is_nonce
+        }),
         (any::<u8>(), sum(), differing).prop_map(|(n, of, differing)| {
             Body::CompareOk { n, of, differing: differing.map(Arc::from) }
         }),

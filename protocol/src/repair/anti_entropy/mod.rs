@@ -439,7 +439,11 @@ fn defer_while_busy<S>(env: &mut Env<'_, S>, pair: Pair) {
 }
 
 fn send_sums<S>(env: &mut Env<'_, S>, pair: Pair, sums: Arc<[(Branch, Sum)]>) {
-    env.send(pair.partner, pair.tree.partition, Body::Compare { n: pair.tree.n, sums });
+    env.send(
+        pair.partner,
+        pair.tree.partition,
+        Body::Compare { n: pair.tree.n, sums, is_nonce: false },
+    );
 }
 
 /// The children of a branch whose sums differ from the partner's.
@@ -472,6 +476,7 @@ pub(crate) fn compare<S: Storage>(
     from: NodeId,
     id: TreeId,
     sums: &[(Branch, Sum)],
+    is_nonce: bool,
 ) {
     let depth = env.config.tree_depth;
     let differing: Option<Arc<[Differing]>> = env.trees.tree(id).map(|tree| {
@@ -481,7 +486,7 @@ pub(crate) fn compare<S: Storage>(
         let differing = sums.iter().take(MAX_SUMS).filter(differs);
         differing.map(|(branch, _)| (*branch, tree.children(*branch, depth).into())).collect()
     });
-    if differing.as_ref().is_some_and(|differing| !differing.is_empty()) {
+    if !is_nonce && differing.as_ref().is_some_and(|differing| !differing.is_empty()) {
         // This tree may be the wrong one, which only an exchange that this node initiates rebuilds.
         env.trees.equal.forget(Pair { tree: id, partner: from });
     }

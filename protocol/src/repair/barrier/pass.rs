@@ -93,7 +93,7 @@ impl Pass {
             match task {
                 Task::Compare { to, tree, branch } => {
                     let sums = [(branch, self.nonce(env))].into();
-                    env.send(to, tree.partition, Body::Compare { n: tree.n, sums });
+                    env.send(to, tree.partition, Body::Compare { n: tree.n, sums, is_nonce: true });
                     self.awaited.insert(task, None);
                 }
                 Task::Scan { to, tree, branch, after } => {
