@@ -1,9 +1,9 @@
 //! A crowd: open-loop additions to large carts, for the nemesis `overload` and `bench --overload`.
 //!
-//! An addition to a large cart costs the nodes far more than its sender, so a generator on the
-//! nodes' machine can exceed their capacity. The additions repeat one id, which keeps the carts at
-//! one size and out of the nodes' count of additions in shared changes. A repeated addition is
-//! still synced and replicated (rule C1).
+//! A write to a large cart costs the nodes far more than its sender, so a generator on the nodes'
+//! machine can exceed their capacity. The additions repeat one id, which keeps the carts at one
+//! size and out of the nodes' count of additions in shared changes. A repeated addition is synced
+//! and replicated (rule C1), but stores nothing, so some of them also cancel an unused id.
 
 use std::{
     sync::Arc,
@@ -18,6 +18,9 @@ use tokio::{task::JoinSet, time::sleep_until};
 const ITEMS: usize = 200;
 /// The number of removals that each cart remembers.
 const REMOVALS: usize = 2_000;
+/// One in this many additions to a cart also makes a removal. It cannot share a change, and every
+/// replica stores the whole cart again.
+const REMOVES_ONE_IN: usize = 8;
 /// The maximum number of additions in flight, which bounds the generator's memory.
 const MAX_IN_FLIGHT: usize = 50_000;
 /// The number of carts that are filled at a time.
@@ -73,7 +76,9 @@ impl Crowd {
     /// Makes the addition with this number. Consecutive ones go to different carts.
     pub(crate) async fn add(&self, number: usize) -> Result<(), Error> {
         let cart = &self.carts[number % self.carts.len()];
-        cart.change(&[], &self.items[..1]).await.map(drop)
+        let turn = number / self.carts.len() + number % self.carts.len();
+        let removed = turn.is_multiple_of(REMOVES_ONE_IN).then(new_add_id);
+        cart.change(removed.as_slice(), &self.items[..1]).await.map(drop)
     }
 
     /// Sends `per_s` additions per second from `start` on, and returns when all have ended. Those
