@@ -1,5 +1,5 @@
-//! Delta messages, which carry only part of an object: a cart's change (`PutChange`), or the entries
-//! of a large object that the receiver has not seen (`GetUnseen`, `PutUnseen` and so on).
+//! Delta messages, which carry only part of an object: a cart's change (`PutChange`), or the
+//! entries of a large object that the receiver has not seen (`GetUnseen`, `PutUnseen` and so on).
 
 use core::fmt;
 

@@ -329,9 +329,9 @@ impl Message {
         Some(request)
     }
 
-    /// Returns the objects that the message replicates to the node `to`, and the mechanism. A cart's
-    /// change counts as an object with only what it wrote. The deltas of large objects and read
-    /// responses are excluded.
+    /// Returns the objects that the message replicates to the node `to`, and the mechanism. A
+    /// cart's change counts as an object with only what it wrote. The deltas of large objects and
+    /// read responses are excluded.
     pub fn copies(&self, to: NodeId) -> Option<(ReplicationPath, Vec<&Object>)> {
         match &self.body {
             Body::Put { slot, object, .. } if *slot == to => {

@@ -32,7 +32,8 @@ enum Step {
 fn step() -> impl Strategy<Value = Step> {
     let ids = || vec(1..12_u8, 0..3);
     prop_oneof![
-        1 => (1..=3_u64, ids(), ids()).prop_map(|(at, cancel, add)| Step::Write { at, cancel, add }),
+        1 => (1..=3_u64, ids(), ids())
+            .prop_map(|(at, cancel, add)| Step::Write { at, cancel, add }),
         4 => (any::<Index>(), prop::bool::weighted(0.2))
             .prop_map(|(which, is_duplicated)| Step::Deliver { which, is_duplicated }),
     ]
