@@ -2,29 +2,38 @@
 
 # to_script MARK PAGE
 # Prints the blocks fenced as "sh MARK" as a script with the page's line numbers. Each opening fence
-# records its line in $PROGRESS, and each closing fence checks the status of the last command.
+# records its line in $PROGRESS, and each closing fence checks the status of the last command. In a
+# block fenced as "sh MARK exit=N", that status must be N, and other commands may exit with N too.
 to_script() {
     awk -v mark="$1" '
         !fence && match($0, /^ *```+/) {
             fence = substr($0, 1, RLENGTH)
             indent = index($0, "`") - 1
             info = substr($0, RLENGTH + 1)
+            code = match(info, / exit=[0-9]+$/) ? substr(info, RSTART + 6) : ""
+            if (code) info = substr(info, 1, RSTART - 1)
+            check = "[ $? = " code " ] || exit 1"
             if (info ~ /^sh ./ && info !~ /^sh (test|nightly|recipe [a-z-]+)$/) {
                 print FILENAME ":" FNR ": mark it `test`, `nightly` or `recipe NAME`" >"/dev/stderr"
                 exit 1
             }
             marked = info == "sh " mark
+            if (marked && code) printf "set +e; trap \047%s\047 ERR; ", check
             print marked ? "echo " FNR " >\"$PROGRESS\"" : ""
             next
         }
-        $0 == fence && fence { print marked ? "(exit $?)" : ""; fence = marked = ""; next }
+        $0 == fence && fence {
+            print !marked ? "" : code ? check "; trap - ERR; set -e" : "(exit $?)"
+            fence = marked = ""
+            next
+        }
         { print marked ? substr($0, indent + 1) : "" }
         END { print "echo end >\"$PROGRESS\"" }
     ' "$2"
 }
 
 # Succeeds if this output of to_script contains a block.
-has_blocks() { grep -q '^echo [0-9]* >"$PROGRESS"$' "$1"; }
+has_blocks() { grep -q 'echo [0-9]* >"$PROGRESS"$' "$1"; }
 
 # The live processes of the script that is running, which has a Unix session of its own.
 processes() { ps -o pid=,stat= -s "$session" | awk '$2 !~ /^Z/ { print $1 }'; }

@@ -195,7 +195,7 @@ fn only_marked_blocks_run_and_they_share_a_shell() {
         return;
     }
     let page = "```sh test\nx=1\n```\n```sh nightly\nfalse\n```\n```sh\nfalse\n```\n\
-        ```sh test\n[ $x = 1 ]\ncartwheel --version\n```\n";
+        ```sh test exit=1\nfalse\ntrue\nfalse\n```\n```sh test\n[ $x = 1 ]\ncartwheel --version\n```\n";
     let output = run_blocks(page, "1m");
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stdout).contains(env!("CARGO_PKG_VERSION")));
@@ -206,13 +206,15 @@ fn failing_block_is_named_and_its_processes_are_stopped() {
     if !can_run_blocks() {
         return;
     }
-    for (command, timeout, error) in [
-        ("false; true", "1m", "page.md:4: this block exited with 1"),
-        ("false && true", "1m", "page.md:4: this block exited with 1"),
-        ("wait", "2s", "this block timed out"),
+    for (block, timeout, error) in [
+        ("\nfalse; true", "1m", "page.md:4: this block exited with 1"),
+        ("\nfalse && true", "1m", "page.md:4: this block exited with 1"),
+        (" exit=1\ntrue", "1m", "page.md:4: this block exited with 1"),
+        (" exit=2\nfalse; (exit 2)", "1m", "page.md:4: this block exited with 1"),
+        ("\nwait", "2s", "this block timed out"),
     ] {
         let page =
-            format!("```sh test\n(sleep 30 && echo survived) &\n```\n```sh test\n{command}\n```\n");
+            format!("```sh test\n(sleep 30 && echo survived) &\n```\n```sh test{block}\n```\n");
         let output = run_blocks(&page, timeout);
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains(error), "{output:?}");
