@@ -1,14 +1,12 @@
 //! Output directories: `store/<workload>/<time>/` for each campaign, and the link `store/latest`.
 
 use std::{
-    fs::{self, File},
-    io::{self, BufWriter, Write},
+    fs, io,
     path::{Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use anyhow::Context;
-use cartwheel_checker::{read_history, write_edn};
 use serde::Serialize;
 
 /// The directory of one campaign.
@@ -69,17 +67,6 @@ impl RunDir {
     pub(crate) fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         let path = self.join(name);
         fs::write(&path, text).with_context(|| path.display().to_string())
-    }
-
-    /// Writes `history.edn` beside `history.jsonl`.
-    ///
-    /// # Errors
-    /// The history cannot be read, or the file not be written.
-    pub(crate) fn write_edn(&self) -> anyhow::Result<()> {
-        let events = read_history(self.join("history.jsonl"))?;
-        let mut file = BufWriter::new(File::create(self.join("history.edn"))?);
-        write_edn(&events, &mut file)?;
-        Ok(file.flush()?)
     }
 
     /// Replaces the link in one step, so that there is always one.

@@ -1,9 +1,13 @@
 //! `cartwheel check`: the verdict on a history file.
 
-use std::{io::ErrorKind, path::PathBuf};
+use std::{
+    fs::File,
+    io::{BufWriter, ErrorKind, Write as _},
+    path::{Path, PathBuf},
+};
 
 use cartwheel_campaign::driver::Required;
-use cartwheel_checker::Value;
+use cartwheel_checker::{ReadError, Value, read_events, write_edn};
 use cartwheel_harness::report::{Checker, check_file};
 
 use crate::{
@@ -17,6 +21,7 @@ use crate::{
   cartwheel check store/latest/history.jsonl
   cartwheel check store/latest/history.jsonl --require availability
   cartwheel check history.jsonl --checker cas-register --verbose
+  cartwheel check store/latest/history.jsonl --write-edn history.edn
   cartwheel check history.edn --checker set-full --json
 
 Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments.")]
@@ -34,6 +39,9 @@ pub(crate) struct Args {
     /// [default: null]
     #[arg(long, value_name = "VALUE", value_parser = parse_scalar, allow_negative_numbers = true)]
     initial: Option<Value>,
+    /// Also convert the history to a new EDN file, for Jepsen's tools
+    #[arg(long, value_name = "FILE")]
+    write_edn: Option<PathBuf>,
     /// Print the checker's whole result as JSON
     #[arg(long)]
     json: bool,
@@ -73,6 +81,13 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     if metadata.is_dir() {
         return Err(Failure::unreadable(&args.file, &ErrorKind::IsADirectory.into()));
     }
+    if let Some(path) = &args.write_edn {
+        let name = path.display();
+        let file = File::create_new(path)
+            .map_err(|error| Failure::arguments(format!("cannot create {name}: {error}")))?;
+        convert(&args.file, file)
+            .map_err(|error| Failure::crashed(format!("{name} is incomplete: {error}")))?;
+    }
     let checked = check_file(&args.file, checker, args.require).map_err(Failure::crashed)?;
     if args.json {
         output::json(&checked.results)?;
@@ -80,4 +95,13 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         checked.summary.print(args.verbose);
     }
     Ok(Exit::of_code(checked.summary.verdict().exit_code()))
+}
+
+/// Writes a history of any format to `file` as EDN, one event at a time.
+fn convert(history: &Path, file: File) -> Result<(), ReadError> {
+    let mut edn = BufWriter::new(file);
+    for event in read_events(history)? {
+        write_edn([&event?], &mut edn)?;
+    }
+    Ok(edn.flush()?)
 }

@@ -50,15 +50,18 @@ fn short_campaign_with_faults_is_valid_and_writes_all_its_files() {
     for key in ["stale", "availability", "command", "workload", "attempt-count"] {
         assert!(!results[key].is_null(), "{key} is missing: {results}");
     }
-    for file in ["history.jsonl", "history.edn", "results.json", "schedule.json", "summary.md"] {
+    for file in ["history.jsonl", "results.json", "schedule.json", "summary.md"] {
         assert!(store.path().join("latest").join(file).exists(), "{file} is missing");
     }
-    let judged = Command::new(env!("CARGO_BIN_EXE_cartwheel"))
-        .arg("check")
-        .arg(store.path().join("latest/history.edn"))
-        .output()
-        .expect("it runs");
-    assert_eq!(judged.status.code(), Some(0), "the EDN history is judged the same");
+    let check = |arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
+        command.current_dir(store.path().join("latest")).arg("check").args(arguments);
+        command.output().expect("it runs").status.code()
+    };
+    assert_eq!(check(&["history.jsonl", "--write-edn", "history.edn"]), Some(0));
+    assert_eq!(check(&["history.edn"]), Some(0), "the EDN history is judged the same");
+    let onto_itself = check(&["history.edn", "--write-edn", "history.edn"]);
+    assert_eq!(onto_itself, Some(254), "no file is overwritten");
 }
 
 #[test]

@@ -91,7 +91,6 @@ fn publish<C: Explained>(
     let results = Results { against, target, mutant: args.mutant(), ..results };
     let flags = args.flags_beside_schedule();
     let summary = report::write(dir, &results, args.on, flags, &seen.faults)?;
-    dir.write_edn()?;
     say("");
     summary.print(args.verbose);
     Ok(results.judged.totals())

@@ -159,7 +159,7 @@ fn settings(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<Settings
 mod tests {
     use std::fs;
 
-    use cartwheel_checker::writable;
+    use cartwheel_checker::{read_history, writable, write_edn};
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
@@ -218,6 +218,9 @@ mod tests {
             assert_eq!(verdict, expected, "{flags}");
             let results = fs::read(dir.join("results.json")).expect("results");
             let results: serde_json::Value = serde_json::from_slice(&results).expect("JSON");
+            let events = read_history(dir.join("history.jsonl")).expect("a history");
+            let mut edn = fs::File::create(dir.join("history.edn")).expect("a file");
+            write_edn(&events, &mut edn).expect("EDN");
             for file in ["history.jsonl", "history.edn"] {
                 let checked = check_file(&dir.join(file), None, None).expect("results");
                 assert_eq!(checked.summary.verdict(), verdict, "{flags}");

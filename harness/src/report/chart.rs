@@ -10,9 +10,8 @@ use cartwheel_campaign::{
     fault::{Fault, NodeNumber},
     history::FaultInterval,
 };
-use cartwheel_checker::EventType;
 
-use super::history::{History, quantile};
+use super::{aggregates::Column, history::History};
 use crate::words::{escape, thousands};
 
 const WIDTH: f64 = 1_136.0;
@@ -25,12 +24,10 @@ const HEIGHT: f64 = 112.0;
 const ROW: f64 = 20.0;
 /// The approximate width of one character of a label.
 const CHARACTER: f64 = 6.2;
-/// The maximum number of columns into which the time axis is divided.
-const MAX_COLUMNS: usize = 120;
 /// The width of an anomaly's mark.
 const MARK: f64 = 3.0;
-/// The minimum average number of operations in a column.
-const MIN_PER_COLUMN: usize = 10;
+/// The maximum number of faults in a lane that has labels.
+const MAX_LABELLED: usize = 24;
 
 /// The operations and anomalies of a campaign, by time.
 pub(super) struct Timeline {
@@ -40,41 +37,12 @@ pub(super) struct Timeline {
     anomalies_ns: Vec<i64>,
 }
 
-/// The operations that completed within one column.
-#[derive(Clone, Debug, Default)]
-struct Column {
-    ok: u32,
-    failed: u32,
-    unknown: u32,
-    /// The sorted latencies of the successful operations.
-    latencies_ms: Vec<f64>,
-}
-
 impl Timeline {
-    /// Sorts the operations into columns, without the final reads. An anomaly that is later than
-    /// all of them is drawn at the end of the axis.
+    /// Takes the operations without the final reads. An anomaly that is later than all of them is
+    /// drawn at the end of the axis.
     pub(super) fn new(history: &History, anomalies_ns: Vec<i64>) -> Self {
-        let operations = || history.operations.iter().filter(|operation| !operation.is_final);
-        let last = operations().map(|operation| operation.completed.time_ns).max();
-        let seconds = (last.unwrap_or(0) as f64 / 1e9).max(1.0);
-        let count = (operations().count() / MIN_PER_COLUMN).clamp(10, MAX_COLUMNS);
-        let mut columns = vec![Column::default(); count];
-        let at = |ns: i64| ((ns as f64 / 1e9 / seconds * count as f64) as usize).min(count - 1);
-        for operation in operations() {
-            let column = &mut columns[at(operation.completed.time_ns)];
-            match operation.outcome {
-                EventType::Ok => {
-                    column.ok += 1;
-                    column.latencies_ms.extend(operation.latency_ms());
-                }
-                EventType::Fail => column.failed += 1,
-                EventType::Info | EventType::Invoke => column.unknown += 1,
-            }
-        }
-        for column in &mut columns {
-            column.latencies_ms.sort_by(f64::total_cmp);
-        }
-        Self { seconds, columns, anomalies_ns }
+        let columns = history.columns.smoothed();
+        Self { seconds: columns.seconds(), columns: columns.all, anomalies_ns }
     }
 
     /// Draws a lane for each node, one for the network, and one for anomalies if there are any.
@@ -113,7 +81,8 @@ impl Timeline {
         self.figure("Faults", &keys, top, &svg)
     }
 
-    /// Draws one lane with labelled bars and unlabelled shading, and returns its height.
+    /// Draws one lane with labelled bars and unlabelled shading, and returns its height. A crowded
+    /// lane has one row without labels.
     fn lane(
         &self,
         svg: &mut String,
@@ -124,7 +93,11 @@ impl Timeline {
     ) -> f64 {
         let mut bars = String::new();
         let mut row_ends: Vec<f64> = Vec::new();
-        for interval in faults {
+        let is_crowded = faults.len() > MAX_LABELLED;
+        if is_crowded {
+            bars = self.unlabelled(faults, "", top + 2.0, ROW - 4.0);
+        }
+        for interval in faults.iter().filter(|_| !is_crowded) {
             let (left, right) = self.span(interval);
             let label = bar_label(&interval.fault);
             let length = label.chars().count() as f64 * CHARACTER + 8.0;
@@ -157,24 +130,38 @@ impl Timeline {
         }
         let height = row_ends.len().max(1) as f64 * ROW;
         *svg += &lane_frame(name, top, height);
-        for interval in shaded {
+        *svg += &self.unlabelled(shaded, " shade", top, height);
+        *svg += &bars;
+        height
+    }
+
+    /// Draws faults as plain bars. It leaves out those that end within [`MARK`] of the previous bar
+    /// of their style, so that the page does not grow with the number of faults.
+    fn unlabelled(&self, faults: &[&FaultInterval], class: &str, y: f64, height: f64) -> String {
+        let mut bars = String::new();
+        let mut ends = BTreeMap::new();
+        for interval in faults {
             let (left, right) = self.span(interval);
+            let style = style(&interval.fault);
+            if ends.get(style).is_some_and(|end| right < end + MARK) {
+                continue;
+            }
+            ends.insert(style, right);
             let _ = write!(
-                svg,
-                r#"<rect class="network shade" x="{left:.1}" y="{top}" width="{:.1}"
+                bars,
+                r#"<rect class="{style}{class}" x="{left:.1}" y="{y}" width="{:.1}"
  height="{height}"><title>{}</title></rect>"#,
                 right - left,
                 self.tooltip(interval),
             );
         }
-        *svg += &bars;
-        height
+        bars
     }
 
     /// Draws operations per second, stacked by outcome.
     pub(super) fn throughput(&self) -> String {
         let per_second = self.columns.len() as f64 / self.seconds;
-        let totals = self.columns.iter().map(|c| f64::from(c.ok + c.failed + c.unknown));
+        let totals = self.columns.iter().map(|c| f64::from(c.total()));
         let peak = totals.fold(0.0, f64::max) * per_second;
         let step = round_step(peak / 4.0);
         let max = (peak * 1.1).max(step);
@@ -198,7 +185,7 @@ impl Timeline {
 
     /// Draws the latency of successful operations on a logarithmic scale.
     pub(super) fn latency(&self) -> String {
-        let of = |share| self.columns.iter().map(move |c| quantile(&c.latencies_ms, share));
+        let of = |share| self.columns.iter().map(move |c| c.latencies.quantile_ms(share));
         let low = of(0.5).flatten().fold(10.0, f64::min).max(0.1).log10().floor();
         let high = of(0.99).flatten().fold(10.0, f64::max).log10().ceil().max(low + 1.0);
         let y = |ms: f64| HEIGHT * (1.0 - (ms.log10().max(low) - low) / (high - low));
@@ -351,5 +338,30 @@ fn style(fault: &Fault) -> &'static str {
         _ if is_network(fault) => "network",
         name @ ("kill" | "pause") => name,
         _ => "other",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use cartwheel_campaign::fault::Kill;
+
+    use super::*;
+
+    #[test]
+    fn a_lane_with_the_faults_of_a_night_is_one_row_of_bounded_size() {
+        let kill = |second| FaultInterval {
+            fault: Kill { node: NodeNumber(0) }.into(),
+            from: Duration::from_secs(second),
+            to: Some(Duration::from_secs(second + 1)),
+        };
+        let faults: Vec<_> = (0..36_000).step_by(3).map(kill).collect();
+        let timeline = Timeline { seconds: 36_000.0, columns: vec![], anomalies_ns: vec![] };
+        let mut svg = String::new();
+        let height = timeline.lane(&mut svg, "n1", 0.0, &faults.iter().collect::<Vec<_>>(), &[]);
+        assert_eq!(height, ROW);
+        let bars = svg.matches(r#"<rect class="kill""#).count();
+        assert!((300..=360).contains(&bars), "{bars} bars");
     }
 }

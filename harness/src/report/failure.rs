@@ -40,7 +40,7 @@ impl Failure {
         let properties = summary.properties.iter().filter(|of| of.status == Status::Violated);
         let violated = invariant.chain(properties.map(|of| of.claim)).map(str::to_owned).collect();
 
-        let began_ns = history.operations.first().map_or(0, |first| first.invoked.time_ns);
+        let began_ns = history.began_ns.unwrap_or(0);
         let writable = results.judged.always_writable.clone().unwrap_or_default();
         let mut anomalies_by_second = BTreeMap::new();
         for time_ns in results.judged.check.times_ns(history, &writable) {

@@ -12,6 +12,11 @@ use cartwheel_checker::{
     writable::{self, ClientKind},
 };
 
+use super::{
+    aggregates::{Columns, Latencies},
+    staleness::Staleness,
+};
+
 /// Nemesis events that are not faults.
 const NOT_FAULTS: [&str; 6] =
     ["heal", "quiet", "waits-for", START_WAIT, STOP_WAIT, writable::STALL];
@@ -27,8 +32,16 @@ pub(crate) struct History {
     pub(super) removals: u64,
     strict_writes: u64,
     strict_reads: u64,
-    /// The sorted latencies of successful operations, without the final reads.
-    latencies_ms: Vec<f64>,
+    /// The time of the first invocation.
+    pub(super) began_ns: Option<i64>,
+    /// The latencies of successful operations without the final reads: of all, of cart reads and
+    /// of cart writes.
+    pub(super) latencies: Latencies,
+    pub(super) read_latencies: Latencies,
+    pub(super) write_latencies: Latencies,
+    /// The operations before the final reads, by time.
+    pub(super) columns: Columns,
+    pub(super) staleness: Staleness,
     /// The completed cart writes before the final phase, by kind of client.
     pub(super) writes: BTreeMap<ClientKind, Writes>,
     /// The completed operations of clients that use the HTTP API.
@@ -97,16 +110,17 @@ impl History {
                 continue;
             };
             if event.event_type == EventType::Invoke {
+                history.began_ns.get_or_insert(event.time);
                 open.insert(client, Operation::invoke(client, event));
             } else if let Some(mut operation) = open.remove(&client) {
                 operation.complete(event);
                 history.count(&operation);
+                history.staleness.observe(&operation, open.values());
                 history.operations.extend(Some(operation).filter(&keep));
             }
         }
         history.operations.extend(open.into_values().filter(keep));
         history.operations.sort_by_key(|operation| operation.invoked.index);
-        history.latencies_ms.sort_by(f64::total_cmp);
         history
     }
 
@@ -118,11 +132,11 @@ impl History {
         }
         self.over_http.attempted += u64::from(operation.is_http);
         self.over_http.ok += u64::from(operation.is_http && operation.is_ok());
+        if !operation.is_final {
+            self.time(operation);
+        }
         if !operation.is_ok() {
             return;
-        }
-        if !operation.is_final {
-            self.latencies_ms.extend(operation.latency_ms());
         }
         if !operation.is_read() {
             self.removals += u64::from(!operation.removed().is_empty());
@@ -131,6 +145,18 @@ impl History {
         }
         self.reads += 1;
         self.strict_reads += u64::from(operation.is_strict && !operation.is_final);
+    }
+
+    fn time(&mut self, operation: &Operation) {
+        let latency_ms = operation.latency_ms().filter(|_| operation.is_ok());
+        self.columns.record(operation.completed.time_ns, operation.outcome, latency_ms);
+        let Some(ms) = latency_ms else { return };
+        self.latencies.record(ms);
+        if operation.is_read() {
+            self.read_latencies.record(ms);
+        } else if operation.value.is_some() {
+            self.write_latencies.record(ms);
+        }
     }
 
     /// The strict reads under load that could have been stale. They only have to return strict
@@ -153,7 +179,7 @@ impl History {
 
     /// A quantile of the latency of successful operations.
     pub(super) fn latency_ms(&self, share: f64) -> Option<f64> {
-        quantile(&self.latencies_ms, share)
+        self.latencies.quantile_ms(share)
     }
 
     /// Counts the nemesis's operations, without those that only end a fault. As in Jepsen, each is
@@ -248,10 +274,4 @@ impl Operation {
         let Some(CartValue::Read { items: Some(items), .. }) = &self.value else { return &[] };
         items
     }
-}
-
-/// Returns a quantile of sorted values, by the nearest-rank method.
-pub(super) fn quantile(sorted: &[f64], share: f64) -> Option<f64> {
-    let rank = (sorted.len() as f64 * share).ceil() as usize;
-    sorted.get(rank.saturating_sub(1)).copied()
 }

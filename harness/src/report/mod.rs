@@ -4,6 +4,7 @@
 //! All of them show the same list of properties. The checkers decide the verdict; this module only
 //! explains it, from their results and from the history.
 
+mod aggregates;
 mod cart;
 mod cas_register;
 mod chart;
@@ -17,6 +18,7 @@ mod lanes;
 mod markdown;
 mod page;
 mod property;
+mod staleness;
 mod statistics;
 mod story;
 mod summary;

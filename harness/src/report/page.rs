@@ -15,8 +15,7 @@ use crate::words::{escape, millis, percent, thousands};
 
 const STYLE: &str = include_str!("style.css");
 /// The files that every campaign writes beside the page.
-const FILES: [&str; 5] =
-    ["history.jsonl", "history.edn", "results.json", "schedule.json", "junit.xml"];
+const FILES: [&str; 4] = ["history.jsonl", "results.json", "schedule.json", "junit.xml"];
 
 /// Renders the page. `logs` are the names of the log files in the directory `nodes`.
 pub(super) fn render(

@@ -1,15 +1,15 @@
 //! Statistics: the figures by which campaigns with different quorums or stores are compared.
 
-use std::collections::BTreeMap;
-
 use cartwheel_campaign::{driver::SlaResults, workload::VersionCounts};
-use cartwheel_checker::{EventType, Verdict, writable::ClientKind};
+use cartwheel_checker::{Verdict, writable::ClientKind};
 use serde::Serialize;
 
 use super::{
+    aggregates::Latencies,
     explained::{Explained, Row},
-    history::{History, Operation, quantile},
+    history::History,
     property::{Property, Status},
+    staleness::Reads,
 };
 use crate::words::{counted, millis, percent, thousands};
 
@@ -52,46 +52,11 @@ struct Percentiles {
     max: f64,
 }
 
-/// Counts of cart reads.
-#[derive(Debug, Default)]
-struct Reads {
-    attempted: u64,
-    ok: u64,
-    stale: u64,
-    /// `None` if no read says whether it was degraded.
-    degraded: Option<u64>,
-}
-
-/// The history indices of the first such events of one addition.
-#[derive(Debug, Default)]
-struct Addition {
-    acknowledged: Option<u64>,
-    /// The invocation of a removal that may have taken effect.
-    removal_invoked: Option<u64>,
-    removal_acknowledged: Option<u64>,
-}
-
-/// Additions by cart and add_id.
-type Additions<'a> = BTreeMap<&'a str, BTreeMap<&'a str, Addition>>;
-
 impl Statistics {
-    /// Computes the statistics of a history in which all operations were kept.
+    /// Computes the statistics of a history and its checker's results.
     pub(super) fn new(check: &impl Explained, history: &History) -> Self {
         let totals = check.totals();
-        let additions = additions(history);
-        let operations = || history.operations.iter().filter(|operation| !operation.is_final);
-        let mut reads = Reads::default();
-        for read in operations().filter(|operation| operation.is_read()) {
-            reads.attempted += 1;
-            reads.ok += u64::from(read.is_ok());
-            reads.stale += u64::from(read.is_ok() && is_stale(read, &additions));
-            if let Some(is_degraded) = read.is_degraded {
-                *reads.degraded.get_or_insert(0) += u64::from(is_degraded);
-            }
-        }
-        let all = additions.values().flat_map(BTreeMap::values);
-        let removed = all.filter(|addition| addition.removal_acknowledged.is_some());
-        let is_cart_write = |it: &&Operation| !it.is_read() && !it.cart().is_empty();
+        let reads = history.staleness.reads;
         let fraction = |part: u64, whole: u64| (whole > 0).then(|| part as f64 / whole as f64);
         let (writes, _) = history.headline_writes(&totals);
         let availability =
@@ -99,7 +64,7 @@ impl Statistics {
         Self {
             acknowledged_count: totals.acknowledged,
             lost_count: totals.lost,
-            removed_count: (!additions.is_empty()).then(|| removed.count() as u64),
+            removed_count: history.staleness.removed_count(),
             write_availability: fraction(writes.ok, writes.attempted),
             strict_write_availability: availability(ClientKind::Strict),
             pinned_write_availability: availability(ClientKind::Pinned),
@@ -107,9 +72,9 @@ impl Statistics {
             longest_write_gap_ms: check.longest_write_gap_ms(),
             stale_read_fraction: fraction(reads.stale, reads.ok),
             degraded_read_fraction: reads.degraded.and_then(|count| fraction(count, reads.ok)),
-            latency_ms: Percentiles::of(operations()),
-            read_latency_ms: Percentiles::of(operations().filter(|it| it.is_read())),
-            write_latency_ms: Percentiles::of(operations().filter(is_cart_write)),
+            latency_ms: Percentiles::of(&history.latencies),
+            read_latency_ms: Percentiles::of(&history.read_latencies),
+            write_latency_ms: Percentiles::of(&history.write_latencies),
             reads,
         }
     }
@@ -138,11 +103,8 @@ impl Statistics {
 }
 
 impl Percentiles {
-    fn of<'a>(operations: impl Iterator<Item = &'a Operation>) -> Option<Self> {
-        let successful = operations.filter(|operation| operation.is_ok());
-        let mut latencies: Vec<_> = successful.filter_map(Operation::latency_ms).collect();
-        latencies.sort_by(f64::total_cmp);
-        let at = |share| quantile(&latencies, share);
+    fn of(latencies: &Latencies) -> Option<Self> {
+        let at = |share| latencies.quantile_ms(share);
         Some(Self { p50: at(0.5)?, p99: at(0.99)?, p999: at(0.999)?, max: at(1.0)? })
     }
 
@@ -150,42 +112,6 @@ impl Percentiles {
         let [p50, p99, p999, max] = [self.p50, self.p99, self.p999, self.max].map(millis);
         format!("p50 {p50}, p99 {p99}, p99.9 {p999}, max {max}")
     }
-}
-
-fn additions(history: &History) -> Additions<'_> {
-    let lower = |first: &mut Option<u64>, index: u64| {
-        *first = Some(first.map_or(index, |first| first.min(index)));
-    };
-    let mut additions = Additions::new();
-    for operation in history.operations.iter().filter(|it| it.outcome != EventType::Fail) {
-        if let Some(item) = operation.added().filter(|_| operation.is_ok()) {
-            let cart = additions.entry(operation.cart()).or_default();
-            let addition = cart.entry(&item.add_id).or_default();
-            lower(&mut addition.acknowledged, operation.completed.index);
-        }
-        for add_id in operation.removed() {
-            let addition =
-                additions.entry(operation.cart()).or_default().entry(add_id).or_default();
-            lower(&mut addition.removal_invoked, operation.invoked.index);
-            if operation.is_ok() {
-                lower(&mut addition.removal_acknowledged, operation.completed.index);
-            }
-        }
-    }
-    additions
-}
-
-/// Whether a successful read missed an addition or a removal that was acknowledged before it began.
-fn is_stale(read: &Operation, additions: &Additions<'_>) -> bool {
-    let before = |event: Option<u64>, index: u64| event.is_some_and(|event| event < index);
-    additions.get(read.cart()).into_iter().flatten().any(|(add_id, addition)| {
-        if read.returned().iter().any(|item| item.add_id == *add_id) {
-            before(addition.removal_acknowledged, read.invoked.index)
-        } else {
-            before(addition.acknowledged, read.invoked.index)
-                && !before(addition.removal_invoked, read.completed.index)
-        }
-    })
 }
 
 /// The shares of reads by the number of versions that they returned; `None` without reads.
@@ -219,7 +145,7 @@ pub(super) fn sla(results: &SlaResults) -> Property {
 #[cfg(test)]
 mod tests {
     use cartwheel_checker::{
-        Event,
+        Event, EventType,
         cart::{self, CartValue, Item, Shown},
     };
 
