@@ -2,7 +2,7 @@
 //! history can be checked even if the campaign crashes.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs::File,
     io::{self, BufWriter},
     path::Path,
@@ -79,12 +79,15 @@ fn with_value(mut event: Event, value: Option<CartValue>) -> Event {
 }
 
 /// The additions of a cart, by add_id.
-#[derive(Debug, Default)]
-struct Additions {
-    /// Acknowledged additions, and whether one of the acknowledgements was strict.
-    acknowledged: BTreeMap<String, bool>,
-    /// Additions that a client has tried to cancel, whatever the outcome.
-    cancelled: BTreeSet<String>,
+type Additions = BTreeMap<Box<str>, Fate>;
+
+/// What has become of an addition. A later variant overrides an earlier one.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Fate {
+    Acknowledged,
+    AcknowledgedStrictly,
+    /// A client has tried to cancel it, whatever the outcome.
+    Cancelled,
 }
 
 /// The metadata shared by all events of one client operation.
@@ -180,7 +183,7 @@ impl Recorder {
             CartValue::Add { .. } | CartValue::Read { .. } => &[],
         };
         if let Some(additions) = log.carts.get_mut(value.cart()) {
-            additions.cancelled.extend(cancelled.iter().cloned());
+            additions.extend(cancelled.iter().map(|id| (id.as_str().into(), Fate::Cancelled)));
         }
         let event = invocation.event(EventType::Invoke, &value);
         log.append(now, event, Some(value));
@@ -193,8 +196,13 @@ impl Recorder {
             CartValue::Add { cart, item } | CartValue::Change { cart, add: Some(item), .. } => {
                 log.acknowledged += 1;
                 if let Some(additions) = log.carts.get_mut(cart) {
-                    *additions.acknowledged.entry(item.add_id.clone()).or_default() |=
-                        invocation.strict;
+                    let fate = if invocation.strict {
+                        Fate::AcknowledgedStrictly
+                    } else {
+                        Fate::Acknowledged
+                    };
+                    let known = additions.entry(item.add_id.as_str().into()).or_insert(fate);
+                    *known = fate.max(*known);
                 }
             }
             CartValue::Change { add: None, .. }
@@ -297,9 +305,12 @@ impl Recorder {
     pub fn kept(&self, cart: &str) -> Vec<LiveAddition> {
         let log = self.log();
         let Some(additions) = log.carts.get(cart) else { return Vec::new() };
-        let acknowledged = additions.acknowledged.iter();
-        let kept = acknowledged.filter(|(id, _)| !additions.cancelled.contains(*id));
-        kept.map(|(id, strict)| LiveAddition { add_id: id.clone(), strict: *strict }).collect()
+        let kept = additions.iter().filter(|(_, fate)| **fate != Fate::Cancelled);
+        kept.map(|(id, fate)| LiveAddition {
+            add_id: id.to_string(),
+            strict: *fate == Fate::AcknowledgedStrictly,
+        })
+        .collect()
     }
 
     /// The number of additions, or of writes to registers, that have been acknowledged so far.

@@ -10,13 +10,15 @@
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash},
     time::Duration,
 };
 
+use cartwheel_checker::cart::Item;
 use futures::stream::{self, StreamExt as _};
 
 use crate::{
-    cluster::Action,
+    cluster::{Action, LocalCopy},
     driver::{
         Campaign,
         final_phase::{CHECK_EVERY, FINAL_TRIES, MAX_NAMED},
@@ -36,10 +38,49 @@ pub(super) type Survey = BTreeMap<String, Copies>;
 pub(super) struct Copies {
     /// The nodes that should store the cart: all members of a black-box store.
     pub(super) owners: Vec<NodeNumber>,
-    /// The copies, with sorted items.
-    pub(super) answers: BTreeMap<NodeNumber, Stored>,
+    /// The copies of the members that answered.
+    pub(super) answers: BTreeMap<NodeNumber, Replica>,
     /// The errors of the other members.
     pub(super) failures: BTreeMap<NodeNumber, String>,
+}
+
+/// One member's copy of a cart.
+#[derive(Debug)]
+pub(super) struct Replica {
+    /// The items, in the order of their ids.
+    pub(super) items: Box<[ItemHash]>,
+    copy: Option<LocalCopy>,
+}
+
+/// The hashes of an item. A survey holds every copy of every item, and only compares them.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct ItemHash {
+    add_id: u64,
+    whole: u64,
+}
+
+impl Replica {
+    fn new(stored: Stored) -> Self {
+        let hashed = |item: &Item| ItemHash { add_id: hash(&item.add_id), whole: hash(item) };
+        Self { items: stored.items.iter().map(hashed).collect(), copy: stored.copy }
+    }
+
+    /// Whether the copy has this addition.
+    pub(super) fn has(&self, add_id: &str) -> bool {
+        let add_id = hash(add_id);
+        self.items.iter().any(|item| item.add_id == add_id)
+    }
+}
+
+impl ItemHash {
+    /// Whether the item is this addition.
+    pub(super) fn is(self, add_id: &str) -> bool {
+        self.add_id == hash(add_id)
+    }
+}
+
+fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 
 impl Copies {
@@ -80,7 +121,7 @@ impl Copies {
     }
 
     /// Returns the copies of the owners that answered.
-    pub(super) fn of_owners(&self) -> impl Iterator<Item = (&NodeNumber, &Stored)> {
+    pub(super) fn of_owners(&self) -> impl Iterator<Item = (&NodeNumber, &Replica)> {
         self.answers.iter().filter(|(node, _)| self.owners.contains(node))
     }
 
@@ -93,7 +134,7 @@ impl Copies {
     }
 }
 
-fn digest(shown: &Stored) -> Option<&str> {
+fn digest(shown: &Replica) -> Option<&str> {
     shown.copy.as_ref().map(|copy| copy.digest.as_str())
 }
 
@@ -221,7 +262,7 @@ impl Campaign<'_> {
             match copy {
                 Ok(shown) => {
                     errors.borrow_mut().remove(&node);
-                    copies.answers.insert(node, shown);
+                    copies.answers.insert(node, Replica::new(shown));
                 }
                 Err(error) => {
                     errors.borrow_mut().entry(node).or_default().push(error.clone());
@@ -232,7 +273,7 @@ impl Campaign<'_> {
         copies
     }
 
-    /// Reads one node's copy of a cart.
+    /// Reads one node's copy of a cart, with sorted items.
     pub(super) async fn copy(&self, cart: &str, node: NodeNumber) -> Result<Stored, String> {
         if self.cluster.down_since(node).is_some() {
             return Err("the node has exited".to_owned());

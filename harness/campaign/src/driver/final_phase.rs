@@ -151,23 +151,29 @@ impl Campaign<'_> {
         if !plan.workload.has_carts() || cluster.is_black_box() || self.moves_copies() {
             return None;
         }
-        let mut suspects: BTreeMap<_, _> =
-            recorder.carts().into_iter().map(|cart| (cart.clone(), recorder.kept(&cart))).collect();
+        // The first check has no suspects yet, and takes all additions of each cart in turn.
+        let mut carts = recorder.carts();
+        carts.retain(|cart| !recorder.kept(cart).is_empty());
+        let mut suspects = BTreeMap::new();
         for check in 0..REPLICATION_CHECKS {
-            suspects.retain(|_, additions| !additions.is_empty());
-            if check > 0 && !suspects.is_empty() {
+            if check > 0 && !carts.is_empty() {
                 cluster.sleep_until(cluster.now() + CHECK_EVERY).await;
             }
-            for (cart, copies) in self.survey(suspects.keys().cloned().collect()).await {
+            for (cart, copies) in self.survey(carts).await {
                 if !copies.failures.is_empty() {
                     return None;
                 }
-                suspects.entry(cart).or_default().retain(|addition| {
+                let mut additions = suspects.remove(&cart).unwrap_or_else(|| recorder.kept(&cart));
+                additions.retain(|addition| {
                     let needed = plan.w.filter(|_| !addition.strict).unwrap_or(majority(plan.n));
                     let holders = copies.answers.values().filter(|it| it.has(&addition.add_id));
                     holders.count() < usize::from(needed)
                 });
+                if !additions.is_empty() {
+                    suspects.insert(cart, additions);
+                }
             }
+            carts = suspects.keys().cloned().collect();
         }
         Some(suspects.values().map(|additions| additions.len() as u64).sum())
     }

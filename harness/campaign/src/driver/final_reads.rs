@@ -8,14 +8,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use cartwheel_checker::cart::{CartValue, Item};
+use cartwheel_checker::cart::CartValue;
 use futures::future::join_all;
 
 use crate::{
     cluster::{Action, Call},
     driver::{
         Campaign, FinalPhase,
-        convergence::{Copies, Survey},
+        convergence::{Copies, ItemHash, Survey},
         final_phase::MAX_NAMED,
         plan::majority,
     },
@@ -152,7 +152,7 @@ impl Campaign<'_> {
     /// copy then cannot pass for a resurrection.
     fn agree_on_removals(&self, cart: &str, copies: &Copies) -> bool {
         let kept = self.recorder.kept(cart);
-        let is_kept = |item: &Item| kept.iter().any(|addition| addition.add_id == item.add_id);
+        let is_kept = |item: &ItemHash| kept.iter().any(|addition| item.is(&addition.add_id));
         let all = || copies.answers.values().map(|shown| &shown.items);
         all().flatten().all(|item| is_kept(item) || all().all(|items| items.contains(item)))
     }

@@ -99,7 +99,7 @@ pub struct Run {
     pub final_phase: FinalPhase,
     /// The binaries that each node ran. Filled in by the harness, which starts the nodes.
     pub node_versions: Option<Versions>,
-    /// The timing of every request, if the plan has an SLA.
+    /// The latencies of the requests, if the plan has an SLA.
     pub samples: Samples,
     /// How many versions the reads of registers returned.
     pub versions: VersionCounts,
@@ -172,11 +172,8 @@ impl Campaign<'_> {
         let workers = workers.collect::<FuturesOrdered<_>>().collect::<Vec<_>>();
         let (processes, injected, ()) = join3(workers, injector.run(), bursts.run(begun)).await;
         let shared_additions = self.shared_additions().await;
-        let samples = Samples {
-            requests: shared.samples.take(),
-            is_partial: self.stop.is_requested(),
-            stalls: Vec::new(),
-        };
+        let mut samples = shared.samples.take();
+        samples.is_partial = self.stop.is_requested();
         let have_all_reads_failed = self.recorder.have_all_reads_failed();
         let mut final_phase = match injected.failed {
             Some(failed) => FinalPhase::unknown(vec![failed]),

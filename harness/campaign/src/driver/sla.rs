@@ -3,7 +3,7 @@
 //! Latency is measured from the time at which a request was due. A request that fails or times out
 //! misses the SLA, however early it ends.
 
-use std::{fmt, str::FromStr, time::Duration};
+use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 
 use cartwheel_args::{format_duration, parse_duration};
 use cartwheel_checker::{Verdict, writable::Stall};
@@ -49,11 +49,35 @@ impl Sample {
 /// The requests of a campaign with an SLA.
 #[derive(Debug, Default)]
 pub struct Samples {
-    pub(super) requests: Vec<Sample>,
+    /// The number of successful requests, by their latency in microseconds.
+    latencies_us: BTreeMap<u64, u64>,
+    /// The requests that were slow or failed.
+    misses: Vec<Sample>,
     /// Whether the clients stopped before the time limit.
     pub(super) is_partial: bool,
     /// The stalls of the machine that the harness measured.
     pub stalls: Vec<Stall>,
+}
+
+impl Samples {
+    /// Adds a request that is to be judged by `sla`.
+    pub(super) fn record(&mut self, sla: Sla, sample: Sample) {
+        if let Some(latency) = sample.latency() {
+            *self.latencies_us.entry(latency.as_micros() as u64).or_default() += 1;
+        }
+        if sample.latency().is_none_or(|latency| latency >= sla.bound) {
+            self.misses.push(sample);
+        }
+    }
+
+    /// Returns the latency of the successful request with this rank, from 1 for the fastest.
+    fn latency_us(&self, rank: u64) -> Option<u64> {
+        let mut ranked = 0;
+        self.latencies_us.iter().find_map(|(latency, count)| {
+            ranked += count;
+            (ranked >= rank).then_some(*latency)
+        })
+    }
 }
 
 /// Whether a campaign met its SLA.
@@ -93,20 +117,18 @@ impl Sla {
     /// the percentile (1,000 for p99.9), or if the SLA was missed only by requests that the
     /// harness sent late or that overlap a stall.
     pub fn judge(self, samples: &Samples) -> SlaResults {
-        let requests = &samples.requests;
-        let request_count = requests.len() as u64;
+        let misses = &samples.misses;
+        let failed_count = misses.iter().filter(|sample| !sample.is_ok).count() as u64;
+        let slow_count = misses.len() as u64 - failed_count;
+        let request_count = samples.latencies_us.values().sum::<u64>() + failed_count;
         let allowed_count = request_count * (ALL - self.percentile_ppm) / ALL;
-        let mut latencies: Vec<_> = requests.iter().filter_map(Sample::latency).collect();
-        latencies.sort_unstable();
-        let failed_count = request_count - latencies.len() as u64;
-        let slow_count = latencies.iter().filter(|latency| **latency >= self.bound).count() as u64;
         let is_met = slow_count + failed_count <= allowed_count;
 
         let is_clusters_miss = |sample: &&Sample| {
             let is_miss = !sample.is_ok || sample.ended >= sample.sent + self.bound;
             is_miss && !samples.stalls.iter().any(|stall| sample.overlaps(stall))
         };
-        let clusters_misses = requests.iter().filter(is_clusters_miss).count() as u64;
+        let clusters_misses = misses.iter().filter(is_clusters_miss).count() as u64;
         let min_requests = ALL.div_ceil(ALL - self.percentile_ppm);
         let error = if samples.is_partial {
             Some(format!("the SLA {self} was not measured until the time limit"))
@@ -128,8 +150,7 @@ impl Sla {
             (None, true) => Verdict::Valid,
             (None, false) => Verdict::Invalid,
         };
-        let at_percentile =
-            latencies.get((request_count - allowed_count).saturating_sub(1) as usize);
+        let at_percentile = samples.latency_us(request_count - allowed_count);
         SlaResults {
             valid,
             error,
@@ -138,7 +159,7 @@ impl Sla {
             slow_count,
             failed_count,
             allowed_count,
-            latency_ms: at_percentile.map(|latency| latency.as_micros() as f64 / 1e3),
+            latency_ms: at_percentile.map(|us| us as f64 / 1e3),
         }
     }
 }
@@ -181,7 +202,9 @@ mod tests {
     fn judge(fast: usize, others: &[Sample], is_partial: bool) -> SlaResults {
         let requests = [&vec![ok(0, 5); fast], others].concat();
         let sla: Sla = "p99.9<300ms".parse().expect("an SLA");
-        sla.judge(&Samples { requests, is_partial, stalls: Vec::new() })
+        let mut samples = Samples { is_partial, ..Samples::default() };
+        requests.into_iter().for_each(|request| samples.record(sla, request));
+        sla.judge(&samples)
     }
 
     #[test]
@@ -217,7 +240,9 @@ mod tests {
         for (from_ms, valid) in [(100, Verdict::Unknown), (500, Verdict::Invalid)] {
             let from = from_ms * 1_000_000;
             let stalls = vec![Stall { from, to: 2 * from, cause: "cpu-wait".to_owned() }];
-            let samples = Samples { requests: vec![ok(0, 400); 2], is_partial: false, stalls };
+            let mut samples = Samples { stalls, ..Samples::default() };
+            samples.record(sla, ok(0, 400));
+            samples.record(sla, ok(0, 400));
             assert_eq!(sla.judge(&samples).valid, valid);
         }
     }

@@ -48,6 +48,13 @@ impl Carts {
         self.name(slot, newest.saturating_sub(back))
     }
 
+    /// Whether a cart was retired so long ago that it will never be picked again.
+    pub fn is_forgotten(&self, cart: &str) -> bool {
+        let slots = self.begun.len() as u64;
+        let number = cart.strip_prefix("cart-").and_then(|number| number.parse::<u64>().ok());
+        number.is_some_and(|n| n / slots + READABLE_GENERATIONS < self.generation(n % slots))
+    }
+
     fn generation(&self, slot: u64) -> u64 {
         self.begun[slot as usize].load(Ordering::Relaxed).saturating_sub(1) / self.size
     }
@@ -77,7 +84,10 @@ mod tests {
         for _ in 0..300 {
             let read = carts.for_read(&mut rng);
             assert!(additions.contains_key(&read), "{read} was never added to");
+            assert!(!carts.is_forgotten(&read), "{read} is still read");
         }
+        let remembered = additions.keys().filter(|cart| !carts.is_forgotten(cart));
+        assert_eq!(remembered.count(), 3 * 4, "the active cart and three retired ones per slot");
     }
 
     #[test]

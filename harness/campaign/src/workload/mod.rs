@@ -114,11 +114,6 @@ impl Stored {
             }
         }
     }
-
-    /// Whether the cart has this addition.
-    pub(crate) fn has(&self, add_id: &str) -> bool {
-        self.items.iter().any(|item| item.add_id == add_id)
-    }
 }
 
 impl Workload {
