@@ -2,13 +2,20 @@
 
 use std::io;
 
-/// An error while reading a history. It results in an unknown verdict.
+/// An error while reading a history. The verdict cannot be valid then.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The file could not be opened or read.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// A line is not a valid event, or the file is truncated.
+    /// The file ends in the middle of an event. The events before it are judged, and a violation
+    /// that they prove makes the verdict invalid.
+    #[error("line {line}: the file ends in the middle of an event")]
+    Truncated {
+        /// The 1-based line number.
+        line: u64,
+    },
+    /// A line is not a valid event.
     #[error("line {line}: {reason}")]
     Malformed {
         /// The 1-based line number.

@@ -15,6 +15,8 @@ use std::{
     path::Path,
 };
 
+use serde::de::IgnoredAny;
+
 pub use self::{edn::write_edn, error::ReadError};
 use crate::history::Event;
 
@@ -119,13 +121,17 @@ impl<R: BufRead> Lines<R> {
     }
 
     /// Appends the next line to `text`; `None` at the end of the file.
-    pub(crate) fn read_line(&mut self, text: &mut Vec<u8>) -> io::Result<Option<Line>> {
+    pub(crate) fn read_line(&mut self, text: &mut Vec<u8>) -> Result<Option<Line>, ReadError> {
         let start = text.len();
         while self.reader.read_until(b'\n', text)? > 0 {
             self.lines += 1;
             if !text[start..].trim_ascii().is_empty() {
                 self.events += 1;
                 let number = self.lines;
+                let is_json = || serde_json::from_slice::<IgnoredAny>(&text[start..]).is_ok();
+                if !text.ends_with(b"\n") && !is_json() {
+                    return Err(ReadError::Truncated { line: number });
+                }
                 let position = self.events - 1;
                 return Ok(Some(Line { number, position, end: text.len() }));
             }

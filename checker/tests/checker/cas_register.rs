@@ -240,6 +240,18 @@ fn both_file_formats_give_the_same_results() {
     }
 }
 
+#[test]
+fn truncated_history_keeps_its_violation_and_is_never_valid() {
+    for (value, expected) in [(1, Unknown), (2, Invalid)] {
+        let mut json = HistoryWriter::new(Vec::new());
+        // The completion of the write is the event that gets cut.
+        let events = events(&[ok(write(1), 0, 3), ok(read(value), 1, 2)]);
+        events.iter().for_each(|event| json.append(event).expect("an event"));
+        let json = String::from_utf8(json.into_inner().expect("JSON lines")).expect("text");
+        assert_eq!(verdict_on_text(&json[..json.len() - 5], &Value::Nil), expected);
+    }
+}
+
 /// Returns the verdict on the text of a history file.
 fn verdict_on_text(text: &str, initial: &Value) -> Verdict {
     let file = tempfile::NamedTempFile::new().expect("a file");

@@ -153,6 +153,43 @@ fn inconclusive_histories_are_unknown_with_a_reason() {
     }
 }
 
+/// Checks the first `lines` lines of a history, followed by half a line.
+fn check_truncated(name: &str, lines: usize) -> Results {
+    let text = std::fs::read_to_string(data().join(format!("{name}.jsonl"))).expect("a history");
+    let whole: String = text.split_inclusive('\n').take(lines).collect();
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("history.jsonl");
+    std::fs::write(&path, whole + r#"{"index": 99, "ty"#).expect("written");
+    cart::check_file(&path)
+}
+
+#[test]
+fn truncation_adds_no_violation_and_is_never_valid() {
+    let good = INVALID.iter().map(|(name, ..)| format!("{name}-ok"));
+    for name in good.chain(["differing-reads-bad".to_owned()]) {
+        let events = read_history(data().join(format!("{name}.jsonl"))).expect("a history");
+        for lines in 0..=events.len() {
+            let results = check_truncated(&name, lines);
+            let found = (results.valid, faults(&results));
+            assert_eq!(found, (Verdict::Unknown, Vec::new()), "{name}, {lines} lines");
+            let reason = format!("line {}: the file ends in the middle of an event", lines + 1);
+            assert_eq!(results.error, Some(reason));
+        }
+    }
+}
+
+#[test]
+fn truncation_keeps_the_violations_of_the_whole_lines() {
+    // The next event could have been a final read of the same cart that explains these.
+    let undecided =
+        |name, class| matches!(class, "lost" | "resurrected") && name != "resurrected-strict";
+    for (name, class, what) in INVALID.into_iter().filter(|it| !undecided(it.0, it.1)) {
+        let results = check_truncated(&format!("{name}-bad"), usize::MAX);
+        let found = (results.valid, faults(&results));
+        assert_eq!(found, (Verdict::Invalid, vec![(class, what.to_owned())]), "{name}");
+    }
+}
+
 #[test]
 fn every_pair_in_the_directory_is_tested() {
     let tested: BTreeSet<String> = INVALID

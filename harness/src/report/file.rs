@@ -7,7 +7,7 @@ use cartwheel_campaign::{
     workload::Workload,
 };
 use cartwheel_checker::{
-    Event, Value, Verdict, cart, cas_register, duplicates, read_history, set, set_full,
+    Event, ReadError, Value, Verdict, cart, cas_register, duplicates, read_events, set, set_full,
 };
 
 use super::{
@@ -139,18 +139,31 @@ fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result
             (results.valid, serde_json::to_value(results))
         }
     };
-    let events = read_history(path);
-    let (verdict, results) = match &events {
-        Ok(events) => check(events),
-        Err(error) => {
-            let verdict = Verdict::Unknown;
-            (verdict, Ok(serde_json::json!({ "valid?": verdict, "error": error.to_string() })))
+    let mut events = Vec::new();
+    let read = read_events(path)
+        .and_then(|mut all| all.try_for_each(|event| event.map(|event| events.push(event))));
+    let (mut verdict, results) = match &read {
+        Ok(()) | Err(ReadError::Truncated { .. }) => check(&events),
+        Err(ReadError::Io(_) | ReadError::Malformed { .. }) => {
+            events.clear();
+            (Verdict::Unknown, Ok(serde_json::json!({})))
         }
     };
-    let results = results?;
+    let mut results = results?;
+    if let Err(error) = read {
+        // A later read may have returned what seems lost, which only linearizability forbids.
+        if !full.is_some_and(|options| options.linearizable) {
+            results["lost"].take();
+            results["lost-count"].take();
+            verdict = Verdict::from_bool(results["unexpected-count"].as_u64().unwrap_or(0) == 0);
+        }
+        verdict = verdict.and(Verdict::Unknown);
+        results["valid?"] = serde_json::to_value(verdict)?;
+        results["error"] = error.to_string().into();
+    }
     let mut summary = Summary::new(verdict, path.display().to_string(), results["error"].as_str());
     summary.properties = property::of_set(full, verdict, &results);
-    let duplicated = events.map_or(0, |events| duplicates::check(&events).duplicated_count);
+    let duplicated = duplicates::check(&events).duplicated_count;
     if duplicated > 0 {
         let elements = counted(duplicated as u64, "element");
         let text = format!("{elements} read twice (Jepsen's checker allows this)");

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use cartwheel_campaign::driver::Totals;
 use cartwheel_checker::{
-    Event, EventType, Process, Value,
+    Event, EventType, Process, ReadError, Value,
     cart::{CartValue, Item, START_WAIT, STOP_WAIT},
     cas_register::CONDITION_FAILED,
     read_events,
@@ -92,6 +92,8 @@ impl History {
         let mut failed = None;
         let events = read_events(path)?.map_while(|event| event.map_err(|e| failed = Some(e)).ok());
         let history = Self::new(events, keep);
+        // The checker has judged the whole events of a truncated history, and reports the rest.
+        let failed = failed.filter(|error| !matches!(error, ReadError::Truncated { .. }));
         failed.map_or(Ok(history), |error| Err(error.into()))
     }
 

@@ -299,6 +299,26 @@ fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
 }
 
 #[test]
+fn truncated_set_history_is_invalid_only_if_no_later_read_could_help() {
+    let verdicts = |read: &str| {
+        let events = [("invoke", "add", "1"), ("ok", "add", "1"), ("invoke", "read", "null")];
+        let lines = events.into_iter().chain([("ok", "read", read)]).map(|(kind, f, value)| {
+            format!(r#"{{"type":"{kind}","process":0,"f":"{f}","value":{value}}}"#) + "\n"
+        });
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, lines.collect::<String>() + r#"{"ty"#).expect("a history");
+        ["set", "set-full", "set-full-linearizable"].map(|name| {
+            let checker = Checker::ALL.into_iter().find(|(known, _)| *known == name);
+            let checked = check_file(file.path(), checker.map(|(_, checker)| checker), None);
+            checked.expect("results").summary.verdict()
+        })
+    };
+    assert_eq!(verdicts("[1]"), [Verdict::Unknown; 3]);
+    assert_eq!(verdicts("[]"), [Verdict::Unknown, Verdict::Unknown, Verdict::Invalid]);
+    assert_eq!(verdicts("[1,2]"), [Verdict::Invalid, Verdict::Unknown, Verdict::Unknown]);
+}
+
+#[test]
 fn a_missed_sla_is_shown_in_the_summary_the_page_and_junit() {
     let events = events(false);
     let mut results = results(&events, &[]);

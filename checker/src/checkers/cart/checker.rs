@@ -32,6 +32,8 @@ pub(crate) struct CartChecker {
     processes: Processes,
     sessions: Sessions,
     reads: u32,
+    /// The cart of the latest final read that has completed.
+    finally_read: Option<u32>,
 }
 
 /// The state of a client's process.
@@ -218,6 +220,7 @@ impl CartChecker {
         let node = event.node.map(|node| self.node(batch.text(node)));
         let local = pending.local || event.local;
         let strict = pending.strict || event.strict;
+        self.finally_read = Some(pending.cart);
         let failed = &mut self.carts.list[pending.cart as usize].failed_final_reads;
         failed.retain(|other| (other.node, other.local) != (node, local));
         if event.event_type != EventType::Ok {
@@ -265,6 +268,15 @@ impl CartChecker {
             copies.push(LocalReplica { node, returned, digest });
         }
         Ok(())
+    }
+
+    /// Notes that the rest of the history is missing. A cart's final reads follow each other without
+    /// a pause, so the next event may have begun to read the latest cart from another node.
+    pub(crate) fn truncate(&mut self) {
+        if let Some(cart) = self.finally_read {
+            let read = FinalRead { node: None, local: true, strict: false, down_since: None };
+            self.carts.list[cart as usize].failed_final_reads.push(read);
+        }
     }
 
     /// Ends the check: records the remaining misses, and counts open operations as unknown.

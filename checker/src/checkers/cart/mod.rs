@@ -82,15 +82,30 @@ pub fn check_typed<'a>(
 /// Checks a history file of either format. JSON lines are streamed.
 ///
 /// If the file is unreadable or malformed, the verdict is unknown and the result's `error` says
-/// why.
+/// why. If it is truncated, the verdict is invalid or unknown.
 pub fn check_file(path: impl AsRef<Path>) -> Results {
     let path = path.as_ref();
     let results =
         format::open(path).map_err(ReadError::Io).and_then(|(format, reader)| match format {
             Format::JsonLines => stream::check(reader),
-            Format::JsonArray | Format::Edn => Ok(check(&format::read_history(path)?)),
+            Format::JsonArray | Format::Edn => check_events(format::read_events(path)?),
         });
     results.unwrap_or_else(|error| Results::unreadable(error.to_string()))
+}
+
+fn check_events(events: format::Events) -> Result<Results, ReadError> {
+    let mut checker = CartChecker::default();
+    let mut batch = Batch::default();
+    for event in events {
+        let event = match event {
+            Ok(event) => event,
+            Err(error) => return report::report_until(checker, error),
+        };
+        if let Err(reason) = observe(&mut checker, &mut batch, &event, None) {
+            return Ok(Results::unreadable(format!("event {}: {reason}", event.index)));
+        }
+    }
+    Ok(report::report(checker))
 }
 
 fn observe(

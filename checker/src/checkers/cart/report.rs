@@ -10,7 +10,7 @@ use super::{
     state::Cart,
     timeline::Moment,
 };
-use crate::{history::cart::CartOperation, verdict::Verdict};
+use crate::{format::ReadError, history::cart::CartOperation, verdict::Verdict};
 
 /// The maximum number of anomalies per class that are described in detail. All are counted.
 const MAX_DESCRIBED: usize = 100;
@@ -46,6 +46,19 @@ pub(crate) fn report(mut checker: CartChecker) -> Results {
         }
     }
     fill(checker, &found, recovered)
+}
+
+/// Ends the check at a read error. Returns the results of a truncated history, which is never
+/// valid, and passes on any other error.
+pub(crate) fn report_until(
+    mut checker: CartChecker,
+    error: ReadError,
+) -> Result<Results, ReadError> {
+    let ReadError::Truncated { .. } = error else { return Err(error) };
+    checker.truncate();
+    let results = report(checker);
+    let valid = results.valid.and(Verdict::Unknown);
+    Ok(Results { valid, error: Some(error.to_string()), ..results })
 }
 
 /// Returns whether an addition was acknowledged, even if only by a write that is excused.

@@ -41,7 +41,9 @@ pub(super) fn check(reader: impl BufRead + Send) -> Result<Results, ReadError> {
             checker
                 .observe(&batch)
                 .map_err(|(line, reason)| ReadError::Malformed { line, reason })?;
-            end?;
+            if let Err(error) = end {
+                return report::report_until(checker, error);
+            }
         }
         Ok(report::report(checker))
     })
@@ -65,7 +67,7 @@ fn parse_all<R: BufRead>(
             break;
         }
         let mut batch = Batch::with_capacity(lines.len(), text.len());
-        let end = parse_batch(&text, &lines, &mut batch).and(read.map_err(ReadError::Io));
+        let end = parse_batch(&text, &lines, &mut batch).and(read);
         if parsed.send((batch, end)).is_err() {
             break;
         }
@@ -76,7 +78,7 @@ fn read_batch(
     file: &mut Lines<impl BufRead>,
     text: &mut Vec<u8>,
     lines: &mut Vec<Line>,
-) -> io::Result<()> {
+) -> Result<(), ReadError> {
     while text.len() < BATCH_BYTES {
         let Some(line) = file.read_line(text)? else { break };
         lines.push(line);
@@ -84,7 +86,7 @@ fn read_batch(
     // Offsets within a batch are 32-bit.
     if text.len() > u32::MAX as usize {
         lines.pop();
-        return Err(io::Error::other("a line is longer than 4 GiB"));
+        return Err(io::Error::other("a line is longer than 4 GiB").into());
     }
     Ok(())
 }

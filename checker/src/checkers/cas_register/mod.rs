@@ -26,6 +26,7 @@ pub use crate::history::cas_register::{CONDITION_FAILED, Request};
 use crate::{
     format::{ReadError, read_events},
     history::{Event, Value},
+    verdict::Verdict,
 };
 
 /// Checks the history of a `cas-register` workload whose keys are missing at first.
@@ -36,7 +37,8 @@ pub fn check(events: &[Event]) -> Results {
 }
 
 /// Checks a history file of any format, in which every register starts with the value `initial`.
-/// If the file cannot be read, the verdict is unknown.
+/// If the file cannot be read, the verdict is unknown. If it is truncated, the operations that
+/// are open at its end have an unknown outcome, and the verdict is invalid or unknown.
 pub fn check_file(path: impl AsRef<Path>, initial: &Value) -> Results {
     let results = read_events(path.as_ref()).map(|events| check_stream(events, initial));
     results.unwrap_or_else(|error| Results::unreadable(error.to_string()))
@@ -46,5 +48,17 @@ fn check_stream(
     events: impl Iterator<Item = Result<impl Borrow<Event>, ReadError>>,
     initial: &Value,
 ) -> Results {
-    operations::by_key(events).map_or_else(Results::unreadable, |keys| Results::new(&keys, initial))
+    let mut truncated = None;
+    let events = events.take_while(|event| {
+        if let Err(error @ ReadError::Truncated { .. }) = event {
+            truncated = Some(error.to_string());
+        }
+        truncated.is_none()
+    });
+    let keys = operations::by_key(events);
+    let results = keys.map_or_else(Results::unreadable, |keys| Results::new(&keys, initial));
+    match truncated {
+        None => results,
+        error => Results { valid: results.valid.and(Verdict::Unknown), error, ..results },
+    }
 }
