@@ -8,8 +8,11 @@ source "$(dirname "${BASH_SOURCE[0]}")/shoppers.sh"
 # Runs the guides' block that is fenced as "sh recipe NAME", in this shell.
 recipe() {
     echo "== recipe $1"
+    local on_error
+    on_error=$(trap -p ERR)
     # shellcheck source=/dev/null
     source "$RECIPES/$1"
+    eval "$on_error" # A block that expects an exit status replaces the trap.
 }
 
 # Runs the recipe that the drill is about, except in a control run.

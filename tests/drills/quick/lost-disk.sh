@@ -16,8 +16,8 @@ cartwheel wait
 lose_disks n1 n2
 stop n3
 excuse_since "$saved"
-cartwheel backup --to monday --from-stores data/n3 || [ $? = 2 ]
+cartwheel backup --to salvage --from-stores data/n3 || [ $? = 2 ]
 rm -r data
 recipe new-cluster
-recipe restore-cluster || [ $? = 2 ]   # like the backup, it reports the two missing stores
+recipe restore-salvage
 check_cluster

@@ -10,5 +10,7 @@ start n3
 fails cartwheel status
 fails cartwheel member remove n3 --wait 5s
 
-remedy salvage
+recipe salvage
+recipe new-cluster
+remedy restore-salvage
 check_cluster
