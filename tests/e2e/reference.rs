@@ -3,9 +3,19 @@
 
 use std::{env, fs, path::Path};
 
-use cartwheel_node::{METRICS, config::NodeOption};
+use cartwheel_node::{
+    METRICS,
+    config::{Allowed, NodeOption},
+};
 
 const REGENERATE: &str = "UPDATE_GOLDENFILES=1 cargo test --test e2e reference";
+
+const COLUMNS: usize = 100;
+
+/// A flag that this many commands have in common is described only once.
+const MIN_USES_OF_SHARED_FLAG: usize = 5;
+
+const CONNECTION_FLAGS: &str = "--node --cluster --tls --timeout";
 
 /// The help text of a command.
 pub(crate) struct Help {
@@ -48,51 +58,190 @@ fn check_page(name: &str, title: &str, body: &str) {
     assert!(is_current, "docs/reference/{name} is out of date; run `{REGENERATE}`");
 }
 
+/// Wraps the words of `text` after `prefix`, and indents further lines by `indent` columns.
+fn wrap(prefix: &str, indent: usize, text: &str) -> String {
+    let mut wrapped = String::new();
+    let mut line = prefix.to_owned();
+    for word in text.split_whitespace() {
+        if line.chars().count() + 1 + word.chars().count() > COLUMNS {
+            wrapped += &format!("{line}\n");
+            line = " ".repeat(indent - 1);
+        }
+        line += &format!(" {word}");
+    }
+    format!("{wrapped}{line}\n")
+}
+
+/// A flag or positional argument in a help text.
+#[derive(PartialEq)]
+struct Argument {
+    /// Such as `-r, --r <R>`.
+    syntax: String,
+    meaning: String,
+}
+
+impl Argument {
+    /// Parses the lines under a heading of a help text, in either of clap's two layouts.
+    fn parse_all(list: &str) -> Vec<Self> {
+        let mut arguments: Vec<Self> = Vec::new();
+        for line in list.lines().filter(|line| !line.trim().is_empty()) {
+            // Descriptions are indented further than the six columns of a long flag.
+            if let Some(continued) = line.strip_prefix("       ") {
+                let meaning = &mut arguments.last_mut().expect("an argument above").meaning;
+                *meaning = format!("{meaning} {}", continued.trim()).trim().to_owned();
+            } else {
+                let (syntax, meaning) = line.trim().split_once("  ").unwrap_or((line.trim(), ""));
+                let meaning = meaning.trim().to_owned();
+                arguments.push(Self { syntax: syntax.to_owned(), meaning });
+            }
+        }
+        arguments.retain(|argument| argument.syntax != "-h, --help");
+        arguments
+    }
+
+    fn name(&self) -> &str {
+        self.syntax.split(" <").next().expect("a first part")
+    }
+
+    fn row(&self) -> String {
+        wrap(&format!("  {:<26} ", self.syntax), 30, &self.meaning)
+    }
+}
+
+/// What the page of commands keeps of a help text.
+struct Summary {
+    path: Vec<String>,
+    about: String,
+    usage: String,
+    arguments: Vec<Argument>,
+    /// The paragraphs after the examples, such as the exit codes.
+    notes: Vec<String>,
+}
+
+impl Summary {
+    fn of(Help { path, text }: Help) -> Self {
+        // A block begins with an unindented line after an empty one.
+        let mut blocks: Vec<String> = Vec::new();
+        for paragraph in text.trim_end().split("\n\n") {
+            match blocks.last_mut() {
+                Some(block) if paragraph.starts_with(' ') => *block += &format!("\n{paragraph}"),
+                _ => blocks.push(paragraph.to_owned()),
+            }
+        }
+        let [about, usage, rest @ ..] = &blocks[..] else { panic!("{path:?} has no usage") };
+        let usage = usage.replace("Usage: ", "").replace("\n       ", "\n");
+        let mut arguments = Vec::new();
+        let mut notes = Vec::new();
+        for block in rest {
+            match block.split_once(":\n  ") {
+                Some((_, list)) if list.trim_start().starts_with(['-', '<', '[']) => {
+                    arguments.extend(Argument::parse_all(&format!("  {list}")));
+                }
+                // Examples, and lists of subcommands or nemeses.
+                Some(_) => {}
+                None => notes.push(block.clone()),
+            }
+        }
+        let usage = usage.replace(" [OPTIONS]", "");
+        Self { path, about: about.clone(), usage, arguments, notes }
+    }
+
+    fn section(&self, shared: &[&Argument]) -> String {
+        let Self { path, about, usage, arguments, notes } = self;
+        let level = "#".repeat(path.len() + 1);
+        let mut text = format!("\n{level} {}\n\n{about}.\n\n```text\n{usage}\n", path.join(" "));
+        // The page of options describes the flags of `serve` that are node options.
+        let is_node_option = |argument: &Argument| {
+            let name = argument.name().trim_start_matches('-').replace('-', "_");
+            path == &["serve"] && NodeOption::ALL.iter().any(|option| option.name == name)
+        };
+        let mut shared_names = Vec::new();
+        let mut option_names = Vec::new();
+        for argument in arguments {
+            if is_node_option(argument) {
+                option_names.push(argument.name());
+            } else if shared.contains(&argument) {
+                shared_names.push(argument.name());
+            } else {
+                text += &argument.row();
+            }
+        }
+        for (label, names) in [("Node options:", option_names), ("Shared:", shared_names)] {
+            if !names.is_empty() {
+                let names = names.join(" ").replace(CONNECTION_FLAGS, "CONNECTION");
+                text += &wrap(&format!("  {label:<26} "), 30, &names);
+            }
+        }
+        for note in notes {
+            text += &format!("\n{note}\n");
+        }
+        text + "```\n"
+    }
+}
+
 #[test]
 fn commands_page_is_current() {
-    let mut body = "\
-This page is the output of `cartwheel help` for every command. `--help` prints the same, and `-h`
-shortens it to one screen.
+    let mut body = format!(
+        "\
+Every command and flag. `cartwheel help COMMAND` adds examples. The flags of `serve` are described
+under [node options](options.md), and nemeses under [faults](faults.md).
 
 - Durations and sizes need a unit: `500ms`, `90s`, `2m`, `1h`, `7d`; `100B`, `64KiB`, `512MiB`.
-- Commands that connect to a cluster try the nodes in `--node A,B,C` or `CARTWHEEL_NODE`. The
-  default is the five nodes of `cartwheel dev`.
 - Exit codes follow Jepsen: 0 valid or done, 1 invalid or refused, 2 unknown, 254 bad arguments,
   255 crashed or unreachable. `serve` exits with 74 when it must halt, as after a store failure.
-- A closed pipe, as in `| head`, neither stops a command nor changes its exit code.
+
+## Shared flags
+
+Each command names those that it takes. `CONNECTION` stands for
+`{CONNECTION_FLAGS}`.
+
+```text
 "
-    .to_owned();
-    for Help { path, text } in all_help() {
-        if !path.is_empty() {
-            body += &format!("\n#{} cartwheel {}\n", "#".repeat(path.len()), path.join(" "));
+    );
+    let commands: Vec<Summary> = all_help().into_iter().skip(1).map(Summary::of).collect();
+    let all = || commands.iter().flat_map(|command| &command.arguments);
+    let mut shared: Vec<&Argument> = Vec::new();
+    for flag in all().filter(|argument| argument.syntax.starts_with('-')) {
+        let uses = all().filter(|other| *other == flag).count();
+        // Commands name a shared flag, so its name must have one meaning.
+        let is_listed = shared.iter().any(|listed| listed.name() == flag.name());
+        if uses >= MIN_USES_OF_SHARED_FLAG && !is_listed {
+            body += &flag.row();
+            shared.push(flag);
         }
-        let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
-        body += &format!("\n```text\n{}\n```\n", lines.join("\n"));
+    }
+    body += "```\n";
+    for command in &commands {
+        body += &command.section(&shared);
     }
     check_page("commands.md", "Commands", &body);
 }
 
 #[test]
 fn options_page_is_current() {
-    let mut body =
-        r#"Each option of `cartwheel serve` can be set in three ways. Flags override the file.
-
-- In the TOML file named by `--config`: `gossip_every = "500ms"`.
-- As a flag, with dashes for underscores: `--gossip-every 500ms`.
-- For all nodes of `dev`, `campaign` or `bench`: `--node-option gossip_every=500ms`.
+    let mut body = r#"Each option of `cartwheel serve` can be set in the TOML file of `--config`
+(`gossip_every = "500ms"`), or as a flag (`--gossip-every 500ms`), which overrides the file. `dev`,
+`campaign` and `bench` take `--node-option gossip_every=500ms`.
 
 Durations and sizes are strings with a unit. `cartwheel serve --list-options` prints the defaults
 for the machine that it runs on.
 "#
-        .to_owned();
+    .to_owned();
     for section in NodeOption::ALL.chunk_by(|a, b| a.section == b.section) {
         body += &format!("\n## {}\n\n", section[0].section);
-        body += "| Option | Default | Description | Values |\n| --- | --- | --- | --- |\n";
         for option in section {
             let NodeOption { name, meaning, allowed, .. } = option;
             let default = option.default_value().filter(|_| !option.default_depends_on_machine());
-            let default = default.map_or_else(|| "–".to_owned(), |value| format!("`{value}`"));
-            body += &format!("| `{name}` | {default} | {meaning} | {allowed} |\n");
+            let default = default.map(|value| format!(" (default `{value}`)")).unwrap_or_default();
+            let mut text = format!("`{name}`{default}: {meaning}");
+            if let Allowed::Number(..) | Allowed::Amount(..) = allowed {
+                // Keeps the range of "a duration from 0s to 10m, such as 500ms".
+                let allowed = allowed.to_string();
+                let range = allowed.split(", such as").next().expect("a first part");
+                let range = range.split_once("from ").map_or(range, |(_, range)| range);
+                text += &format!(" Range: {range}.");
+            }
+            body += &wrap("-", 2, &text);
         }
     }
     check_page("options.md", "Node options", &body);
@@ -118,9 +267,9 @@ restart from zero with the process, and some appear only after their first event
 "
     .to_owned();
     for group in METRICS {
-        body += &format!("\n## {}\n\n| Metric | Description |\n| --- | --- |\n", group.title);
+        body += &format!("\n## {}\n\n", group.title);
         for (name, help) in group.metrics {
-            body += &format!("| `{name}` | {help} |\n");
+            body += &wrap("-", 2, &format!("`{name}`: {help}"));
         }
     }
     check_page("metrics.md", "Metrics", &body);
