@@ -1,6 +1,9 @@
 //! Formatting of numbers, times, paths and paragraphs for people.
 
-use std::path::{Path, PathBuf};
+use std::{
+    borrow::Borrow,
+    path::{Path, PathBuf},
+};
 
 /// Formats a number with thousands separators: `8,206`.
 pub(crate) fn thousands(number: u64) -> String {
@@ -13,6 +16,16 @@ pub(crate) fn thousands(number: u64) -> String {
 /// Formats a number and a noun with a regular plural: `1 read`, `8,206 reads`.
 pub(crate) fn counted(number: u64, noun: &str) -> String {
     format!("{} {noun}{}", thousands(number), if number == 1 { "" } else { "s" })
+}
+
+/// Lists names in a sentence: `n1, n2 and n3`.
+pub(crate) fn listed(names: &[impl Borrow<str>], conjunction: &str) -> String {
+    match names {
+        [first @ .., last] if !first.is_empty() => {
+            format!("{} {conjunction} {}", first.join(", "), last.borrow())
+        }
+        _ => names.concat(),
+    }
 }
 
 /// Formats a latency in milliseconds: `0.8 ms`, `45 ms`, `1,204 ms`.

@@ -4,10 +4,10 @@ use cartwheel_campaign::driver::AdditionTraces;
 use cartwheel_checker::{cart, writable::Writable};
 
 use super::{
-    explained::{Explained, Row},
+    diagnosis,
+    explained::{Diagnosis, Explained, Row},
     history::History,
     property::{self, Property},
-    story::{self, Story},
 };
 use crate::words::{counted, millis, thousands};
 
@@ -21,17 +21,17 @@ impl Explained for cart::Results {
         properties
     }
 
-    fn stories(
+    fn diagnose(
         &self,
         history: &History,
         writable: &Writable,
         traces: &AdditionTraces,
-    ) -> Vec<Story> {
-        story::stories(self, &writable.refused, history, traces)
+    ) -> Diagnosis {
+        diagnosis::of_carts(self, &writable.refused, history, traces)
     }
 
-    fn times_ns(&self, history: &History, writable: &Writable) -> Vec<i64> {
-        story::times_ns(self, &writable.refused, history)
+    fn lost(&self) -> &[String] {
+        &self.lost
     }
 
     fn longest_write_gap_ms(&self) -> Option<f64> {
@@ -42,30 +42,31 @@ impl Explained for cart::Results {
         !self.fresh_reads
     }
 
-    fn details(&self, history: &History) -> Vec<Row> {
+    fn details(&self) -> Vec<Row> {
         let acknowledged = thousands(self.acknowledged_count);
         let attempted = thousands(self.attempt_count);
         let carts = counted(self.cart_count, "cart");
         let mut rows =
             vec![("additions", format!("{acknowledged} of {attempted} acknowledged, in {carts}"))];
-        let quantiles = [("p50", 0.5), ("p99", 0.99), ("p99.9", 0.999), ("max", 1.0)];
-        let latency =
-            |(name, share)| Some(format!("{name} {}", millis(history.latency_ms(share)?)));
-        let latencies: Option<Vec<_>> = quantiles.into_iter().map(latency).collect();
-        rows.extend(latencies.map(|all| ("latency", all.join(", ") + " (successful operations)")));
         let gap = self.availability.longest_gap_ms.map(millis);
         rows.extend(gap.map(|gap| ("longest gap", format!("{gap} without an acknowledged write"))));
 
-        let stale = counted(self.stale_count, "addition");
-        let worst = thousands(self.worst_stale_latency_ms);
-        rows.push((
-            "stale reads",
-            format!("{stale}, for at most {worst} ms (allowed in sloppy reads)"),
-        ));
+        if self.stale_count > 0 {
+            let stale = counted(self.stale_count, "item");
+            let worst = thousands(self.worst_stale_latency_ms);
+            let allowed = if self.fresh_reads { "" } else { " (allowed in sloppy reads)" };
+            rows.push((
+                "staleness",
+                format!("{stale} in stale reads, for up to {worst} ms{allowed}"),
+            ));
+        }
         let own = thousands(self.read_your_writes_count);
         let seen = thousands(self.monotonic_reads_count);
         let sessions = format!("{own} read-your-writes and {seen} monotonic-reads violations");
-        rows.push(("without token", sessions + " (allowed)"));
+        // Lost additions, and stale reads that are violations, would appear here as allowed.
+        if self.lost.is_empty() && !self.fresh_reads {
+            rows.push(("without token", sessions + " (allowed)"));
+        }
         let recovered = counted(self.recovered_count, "addition");
         rows.push((
             "recovered",

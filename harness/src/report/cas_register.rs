@@ -8,13 +8,14 @@ use cartwheel_checker::{
 };
 
 use super::{
-    explained::{Explained, Headline, Row},
+    explained::{Diagnosis, Explained, Headline, Row},
+    faults::Faults,
     history::History,
     lanes,
     property::{Evidence, Property},
-    story::{MAX_PER_CLASS, Role, Step, Story},
+    story::{self, MAX_PER_CLASS, Role, Step, Story},
 };
-use crate::words::{counted, seconds, thousands};
+use crate::words::{counted, listed, seconds, thousands};
 
 /// The maximum number of possible values that a story lists.
 const MAX_VALUES: usize = 6;
@@ -34,13 +35,14 @@ impl Explained for cas_register::Results {
         vec![Property::new("every key was linearizable", evidence, violation)]
     }
 
-    fn stories(&self, _: &History, _: &Writable, _: &AdditionTraces) -> Vec<Story> {
-        self.violations.iter().take(MAX_PER_CLASS).map(story).collect()
-    }
-
-    fn times_ns(&self, _: &History, _: &Writable) -> Vec<i64> {
+    fn diagnose(&self, history: &History, _: &Writable, _: &AdditionTraces) -> Diagnosis {
+        let examples = self.violations.iter().take(MAX_PER_CLASS);
         let completions = self.violations.iter().filter_map(|it| it.operation.completed);
-        completions.map(|completed| completed.time_ns).collect()
+        Diagnosis {
+            pattern: None,
+            stories: examples.map(|violation| explain(violation, &history.faults)).collect(),
+            times_ns: completions.map(|completed| completed.time_ns).collect(),
+        }
     }
 
     fn headline(&self) -> Headline {
@@ -55,7 +57,7 @@ impl Explained for cas_register::Results {
         self.ops.iter().filter(|(_, counts)| counts.ok_count == 0).map(|(f, _)| *f).collect()
     }
 
-    fn details(&self, _: &History) -> Vec<Row> {
+    fn details(&self) -> Vec<Row> {
         let labels = std::iter::once("requests").chain(std::iter::repeat(""));
         let requests = self.ops.iter().map(|(f, counts)| {
             let [ok, failed, unknown] =
@@ -73,7 +75,7 @@ impl Explained for cas_register::Results {
     }
 }
 
-fn story(violation: &Violation) -> Story {
+fn explain(violation: &Violation, faults: &Faults) -> Story {
     let Violation { key, operation, .. } = violation;
     let result = match (&operation.request, operation.outcome) {
         (Request::Read(value), _) => format!("read returned {value}"),
@@ -86,12 +88,17 @@ fn story(violation: &Violation) -> Story {
     let values = possible_values(violation);
     let register =
         if *key == Value::Nil { "the register".to_owned() } else { format!("key {key}") };
-    let text = format!(
+    let mut text = format!(
         "client {}'s {result}{node}{time}, but {register} could only hold {values}.",
         operation.process
     );
     let mut operations: Vec<_> = violation.context.iter().chain([operation]).collect();
     operations.sort_by_key(|operation| operation.invoked);
+    let to_ns = operation.completed.unwrap_or(operation.invoked).time_ns;
+    let faults: Vec<_> = faults.between(operations[0].invoked.time_ns, to_ns).collect();
+    if !faults.is_empty() {
+        text += &format!(" The operations that show this overlap {}.", story::named(&faults, true));
+    }
     let bars: Vec<_> = operations.iter().map(|other| bar(other, other == &operation)).collect();
     let step = |(operation, bar): (&&Operation, &lanes::Bar)| Step {
         from_ns: operation.invoked.time_ns,
@@ -136,6 +143,5 @@ fn possible_values(violation: &Violation) -> String {
         values.truncate(MAX_VALUES - 1);
         values.push(format!("{} other values", all.len() - values.len()));
     }
-    let last = values.pop().unwrap_or_default();
-    if values.is_empty() { last } else { format!("{} or {last}", values.join(", ")) }
+    listed(&values, "or")
 }

@@ -16,13 +16,13 @@ const WIDTH: f64 = 1_100.0;
 const LEFT: f64 = 170.0;
 const RIGHT: f64 = 720.0;
 const ROW: f64 = 24.0;
-/// The number of steps after which only writes and the proof are drawn.
+/// The number of steps after which only writes, faults and the proof are drawn.
 const MAX_STEPS: usize = 20;
 
 /// Draws the steps of a story.
 pub(super) fn render(all: &[Step]) -> String {
     let is_drawn = |(at, step): &(usize, &Step)| {
-        *at < MAX_STEPS || matches!(step.role, Role::Write | Role::Proof)
+        *at < MAX_STEPS || matches!(step.role, Role::Write | Role::Fault | Role::Proof)
     };
     let steps: Vec<_> = all.iter().enumerate().filter(is_drawn).map(|(_, step)| step).collect();
     let mut times: Vec<_> = steps.iter().map(|step| step.from_ns).collect();
@@ -54,7 +54,7 @@ pub(super) fn render(all: &[Step]) -> String {
             what = escape(&step.what),
         );
     }
-    let roles = [Role::Write, Role::Concurrent, Role::Copy, Role::Read, Role::Proof];
+    let roles = [Role::Write, Role::Fault, Role::Concurrent, Role::Copy, Role::Read, Role::Proof];
     let roles = roles.into_iter().filter(|role| steps.iter().any(|step| step.role == *role));
     let omitted = match all.len() - steps.len() {
         0 => String::new(),
@@ -72,6 +72,7 @@ pub(super) fn render(all: &[Step]) -> String {
 fn style(role: Role) -> (&'static str, &'static str) {
     match role {
         Role::Write => ("ok", "write of this item"),
+        Role::Fault => ("kill", "fault"),
         Role::Concurrent => ("pause", "concurrent write"),
         Role::Copy => ("network", "copy on a node"),
         Role::Read => ("read", "reads"),

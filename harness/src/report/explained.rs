@@ -26,16 +26,18 @@ pub(crate) trait Explained: Check {
     /// The properties that the checker verifies.
     fn properties(&self, history: &History, writable: &Writable) -> Vec<Property>;
 
-    /// The first anomalies of each class, the worst class first.
-    fn stories(
+    /// Explains the anomalies. If there are any, it may scan the history again.
+    fn diagnose(
         &self,
         history: &History,
         writable: &Writable,
         traces: &AdditionTraces,
-    ) -> Vec<Story>;
+    ) -> Diagnosis;
 
-    /// The places of the anomalies on the time axis.
-    fn times_ns(&self, history: &History, writable: &Writable) -> Vec<i64>;
+    /// The add_ids of the lost additions.
+    fn lost(&self) -> &[String] {
+        &[]
+    }
 
     /// The first two totals of the HTML report.
     fn headline(&self) -> Headline {
@@ -59,7 +61,18 @@ pub(crate) trait Explained: Check {
     }
 
     /// The statistics that `--verbose` prints.
-    fn details(&self, history: &History) -> Vec<Row>;
+    fn details(&self) -> Vec<Row>;
+}
+
+/// The explanation of a history's anomalies.
+#[derive(Debug, Default)]
+pub(crate) struct Diagnosis {
+    /// What the anomalies of the worst class have in common, if that is evidence.
+    pub(super) pattern: Option<String>,
+    /// Examples of each class, the worst class first.
+    pub(super) stories: Vec<Story>,
+    /// The places of the anomalies on the time axis.
+    pub(super) times_ns: Vec<i64>,
 }
 
 /// What a workload achieved, and its worst kind of failure.

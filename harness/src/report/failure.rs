@@ -41,9 +41,8 @@ impl Failure {
         let violated = invariant.chain(properties.map(|of| of.claim)).map(str::to_owned).collect();
 
         let began_ns = history.began_ns.unwrap_or(0);
-        let writable = results.judged.always_writable.clone().unwrap_or_default();
         let mut anomalies_by_second = BTreeMap::new();
-        for time_ns in results.judged.check.times_ns(history, &writable) {
+        for time_ns in &summary.diagnosis.times_ns {
             let second = time_ns.abs_diff(began_ns) / 1_000_000_000;
             *anomalies_by_second.entry(second).or_default() += 1;
         }

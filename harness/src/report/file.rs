@@ -1,6 +1,6 @@
 //! `cartwheel check`: selects a checker by name, and runs it on a history file.
 
-use std::{collections::BTreeSet, path::Path};
+use std::path::Path;
 
 use cartwheel_campaign::{
     driver::{AdditionTraces, Judged, Record, Required},
@@ -13,7 +13,7 @@ use cartwheel_checker::{
 use super::{
     explained::Explained,
     history::History,
-    property, story,
+    property,
     summary::{Summary, availability, list},
 };
 use crate::words::counted;
@@ -74,18 +74,15 @@ pub fn check_file(
     match checker.unwrap_or(default) {
         Checker::Cart => {
             let judged = Judged::new(cart::check_file(path), record);
-            let check = &judged.check;
-            let examples = story::examples(check).into_iter().map(|anomaly| &*anomaly.cart);
-            let carts = examples.chain(check.diverged.iter().map(|cart| &*cart.cart)).collect();
-            let mut checked = explain(path, &judged, &carts)?;
-            if check.cart_count == 0 {
+            let mut checked = explain(path, &judged)?;
+            if judged.check.cart_count == 0 {
                 checked.summary.clear_findings();
             }
             Ok(checked)
         }
         Checker::CasRegister { initial } => {
             let judged = Judged::new(cas_register::check_file(path, &initial), record);
-            explain(path, &judged, &BTreeSet::new())
+            explain(path, &judged)
         }
         Checker::Writable => check_availability(path, &record),
         Checker::Set => check_set(path, None),
@@ -93,21 +90,12 @@ pub fn check_file(
     }
 }
 
-/// Explains a verdict whose anomalies are in these carts.
-fn explain(
-    path: &Path,
-    judged: &Judged<impl Explained>,
-    carts: &BTreeSet<&str>,
-) -> serde_json::Result<Checked> {
+fn explain(path: &Path, judged: &Judged<impl Explained>) -> serde_json::Result<Checked> {
     // If the file cannot be read, the checker has already said so.
-    let history = History::read(path, |operation| {
-        let is_failed_write = !operation.is_ok() && !operation.is_read();
-        carts.contains(operation.cart()) || is_failed_write
-    });
-    let history = history.unwrap_or_default();
+    let history = History::read(path, judged.check.lost()).unwrap_or_default();
     let subject = path.display().to_string();
     let mut summary = Summary::of_judged(judged, subject, &history, &AdditionTraces::new());
-    summary.facts.push(("nemesis", list(&history.nemesis_operations())));
+    summary.facts.push(("faults", list(&history.faults.counts())));
     summary.facts.extend(availability(&judged.check, &history));
     Ok(Checked { summary, results: serde_json::to_value(judged)? })
 }

@@ -1,12 +1,15 @@
 //! The history as reports need it: invocations paired with their completions, and counts of the
 //! operations that each property was checked on.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 
 use cartwheel_campaign::driver::Totals;
 use cartwheel_checker::{
     Event, EventType, Process, ReadError, Value,
-    cart::{CartValue, Item, START_WAIT, STOP_WAIT},
+    cart::{CartValue, Item},
     cas_register::CONDITION_FAILED,
     read_events,
     writable::{self, ClientKind},
@@ -14,20 +17,17 @@ use cartwheel_checker::{
 
 use super::{
     aggregates::{Columns, Latencies},
+    faults::Faults,
     staleness::Staleness,
 };
-
-/// Nemesis events that are not faults.
-const NOT_FAULTS: [&str; 6] =
-    ["heal", "quiet", "waits-for", START_WAIT, STOP_WAIT, writable::STALL];
 
 /// What was read from a history file.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// The operations that were kept, in the order of their invocations.
-    pub(super) operations: Vec<Operation>,
-    /// Successful reads.
+    path: PathBuf,
+    /// Successful reads, and those of them that were final.
     pub(super) reads: u64,
+    pub(super) final_reads: u64,
     /// Acknowledged writes that removed something.
     pub(super) removals: u64,
     strict_writes: u64,
@@ -46,8 +46,7 @@ pub(crate) struct History {
     pub(super) writes: BTreeMap<ClientKind, Writes>,
     /// The completed operations of clients that use the HTTP API.
     pub(super) over_http: Writes,
-    /// The number of nemesis events, by name.
-    nemesis: BTreeMap<String, u64>,
+    pub(super) faults: Faults,
 }
 
 /// Counts of writes, or of all operations.
@@ -76,7 +75,13 @@ pub(super) struct Operation {
     pub(super) is_local: bool,
     /// Whether a read said that it was degraded; `None` if the history does not record that.
     pub(super) is_degraded: Option<bool>,
+    /// Whether it is a write that overlaps another write to its cart.
+    pub(super) is_concurrent: bool,
 }
+
+/// The operations in flight, by client.
+#[derive(Default)]
+struct Open(BTreeMap<u64, Operation>);
 
 /// The position of an event in the history.
 #[derive(Clone, Copy, Debug)]
@@ -87,43 +92,43 @@ pub(super) struct Moment {
 }
 
 impl History {
-    /// Reads a history. It counts all operations, and keeps only those that `keep` selects.
-    pub(super) fn read(path: &Path, keep: impl Fn(&Operation) -> bool) -> anyhow::Result<Self> {
+    /// Reads a history. Reads that miss only the `lost` additions do not count as stale.
+    pub(super) fn read(path: &Path, lost: &[String]) -> anyhow::Result<Self> {
         let mut failed = None;
         let events = read_events(path)?.map_while(|event| event.map_err(|e| failed = Some(e)).ok());
-        let history = Self::new(events, keep);
+        let history = Self { path: path.to_owned(), ..Self::new(events, lost) };
         // The checker has judged the whole events of a truncated history, and reports the rest.
         let failed = failed.filter(|error| !matches!(error, ReadError::Truncated { .. }));
         failed.map_or(Ok(history), |error| Err(error.into()))
     }
 
-    /// Does the same as [`History::read`] for events from any source.
-    pub(super) fn new(
-        events: impl IntoIterator<Item = Event>,
-        keep: impl Fn(&Operation) -> bool,
-    ) -> Self {
-        let mut history = Self::default();
-        let mut open = BTreeMap::new();
+    /// Does the same as [`History::read`] for events that cannot be scanned again.
+    pub(super) fn new(events: impl IntoIterator<Item = Event>, lost: &[String]) -> Self {
+        let mut history = Self { staleness: Staleness::new(lost), ..Self::default() };
+        let mut open = Open::default();
         for event in events {
-            let Process::Client(client) = event.process else {
-                if event.process != Process::harness() {
-                    *history.nemesis.entry(event.f).or_default() += 1;
-                }
+            if event.process == Process::nemesis() {
+                history.faults.observe(event);
                 continue;
-            };
+            }
             if event.event_type == EventType::Invoke {
                 history.began_ns.get_or_insert(event.time);
-                open.insert(client, Operation::invoke(client, event));
-            } else if let Some(mut operation) = open.remove(&client) {
-                operation.complete(event);
+            }
+            if let Some(operation) = open.observe(event) {
                 history.count(&operation);
-                history.staleness.observe(&operation, open.values());
-                history.operations.extend(Some(operation).filter(&keep));
+                history.staleness.observe(&operation, open.0.values());
             }
         }
-        history.operations.extend(open.into_values().filter(keep));
-        history.operations.sort_by_key(|operation| operation.invoked.index);
         history
+    }
+
+    /// Streams the operations again, in the order of their completions. Those that never completed
+    /// come last. It ends where the file cannot be read, which the checker has already reported.
+    pub(super) fn scan(&self, mut visit: impl FnMut(Operation)) {
+        let mut open = Open::default();
+        let events = read_events(&self.path).into_iter().flatten().map_while(Result::ok);
+        events.filter_map(|event| open.observe(event)).for_each(&mut visit);
+        open.0.into_values().for_each(visit);
     }
 
     fn count(&mut self, operation: &Operation) {
@@ -146,6 +151,7 @@ impl History {
             return;
         }
         self.reads += 1;
+        self.final_reads += u64::from(operation.is_final);
         self.strict_reads += u64::from(operation.is_strict && !operation.is_final);
     }
 
@@ -183,13 +189,28 @@ impl History {
     pub(super) fn latency_ms(&self, share: f64) -> Option<f64> {
         self.latencies.quantile_ms(share)
     }
+}
 
-    /// Counts the nemesis's operations, without those that only end a fault. As in Jepsen, each is
-    /// recorded twice: before and after it takes effect.
-    pub(super) fn nemesis_operations(&self) -> BTreeMap<&str, u64> {
-        let is_end = |f: &str| self.nemesis.keys().any(|begin| writable::is_known_fault(begin, f));
-        let operations = self.nemesis.iter().map(|(f, events)| (f.as_str(), events.div_ceil(2)));
-        operations.filter(|(f, _)| !NOT_FAULTS.contains(f) && !is_end(f)).collect()
+impl Open {
+    /// Takes the next event, and returns the operation that it completes.
+    fn observe(&mut self, event: Event) -> Option<Operation> {
+        let Process::Client(client) = event.process else { return None };
+        if event.event_type != EventType::Invoke {
+            let mut operation = self.0.remove(&client)?;
+            operation.complete(event);
+            return Some(operation);
+        }
+        let mut operation = Operation::invoke(client, event);
+        if !operation.is_read() {
+            for other in self.0.values_mut().filter(|other| !other.is_read()) {
+                if other.cart() == operation.cart() {
+                    other.is_concurrent = true;
+                    operation.is_concurrent = true;
+                }
+            }
+        }
+        self.0.insert(client, operation);
+        None
     }
 }
 
@@ -209,6 +230,7 @@ impl Operation {
             is_final: event.final_read,
             is_local: event.local,
             is_degraded: None,
+            is_concurrent: false,
         }
     }
 

@@ -7,20 +7,27 @@ use cartwheel_campaign::driver::{Check, Results};
 use cartwheel_checker::Verdict;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
-use super::property::{Property, Status};
+use super::{
+    property::{Property, Status},
+    summary::Summary,
+};
 
 /// Renders the results of one campaign.
-pub(super) fn render(
-    results: &Results<impl Check>,
-    properties: &[Property],
-) -> anyhow::Result<String> {
+pub(super) fn render(results: &Results<impl Check>, summary: &Summary) -> anyhow::Result<String> {
     let mut suite = TestSuite::new(format!("campaign {}", results.workload));
     suite.set_time(Duration::from_secs(results.time_limit_s));
     suite.add_property(("seed", results.seed.to_string().as_str()));
-    for Property { claim, status, sentence } in properties {
+    let explanations = summary.explanations().into_iter();
+    let explanation: String =
+        explanations.map(|(label, text)| format!("{label}: {text}\n")).collect();
+    for Property { claim, status, sentence } in &summary.properties {
         let mut status = match status {
             Status::Holds => TestCaseStatus::success(),
-            Status::Violated => TestCaseStatus::non_success(NonSuccessKind::Failure),
+            Status::Violated => {
+                let mut failure = TestCaseStatus::non_success(NonSuccessKind::Failure);
+                failure.set_description(explanation.as_str());
+                failure
+            }
             Status::Unknown | Status::NotExercised => TestCaseStatus::skipped(),
         };
         status.set_message(format!("{sentence}; reproduce: {}", results.command));

@@ -2,15 +2,14 @@
 
 use super::summary::Summary;
 
-/// Renders the verdict, the properties, the first anomaly and the facts.
+/// Renders the verdict, the properties, their explanations and the facts.
 pub(super) fn render(summary: &Summary) -> String {
     let verdict = summary.verdict.to_string().to_uppercase();
     let mut lines = vec![format!("### {verdict}: {}", escape(&summary.subject)), String::new()];
     for property in &summary.properties {
         lines.push(format!("- {} {}", escape(property.status.mark()), escape(&property.sentence)));
     }
-    let example = summary.stories.first().map(|story| ("for example", story.text.clone()));
-    for (label, text) in example.iter().chain(&summary.reasons).chain(&summary.facts) {
+    for (label, text) in summary.explanations().iter().chain(&summary.facts) {
         lines.push(format!("\n**{label}:** {}", escape(text)));
     }
     lines.join("\n") + "\n"

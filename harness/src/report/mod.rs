@@ -8,15 +8,18 @@ mod aggregates;
 mod cart;
 mod cas_register;
 mod chart;
+mod diagnosis;
 mod diagram;
 mod explained;
 mod failure;
+mod faults;
 mod file;
 mod history;
 mod junit;
 mod lanes;
 mod markdown;
 mod page;
+mod pattern;
 mod property;
 mod staleness;
 mod statistics;
@@ -58,14 +61,14 @@ pub(crate) fn write(
     flags: Vec<String>,
     faults: &[FaultInterval],
 ) -> anyhow::Result<Summary> {
-    let history = History::read(&dir.join("history.jsonl"), |_| true)?;
+    let history = History::read(&dir.join("history.jsonl"), results.judged.check.lost())?;
     let statistics = Statistics::new(&results.judged.check, &history);
     dir.write_json("results.json", &ResultsFile { results, statistics: &statistics })?;
     let campaign = Finished { results, backend, faults, history: &history };
     let page = dir.join("report.html");
     let summary = Summary::of_campaign(&campaign, &statistics, &relative(&page));
     dir.write("report.html", &page::render(&campaign, &summary, &logs(dir)))?;
-    dir.write("junit.xml", &junit::render(results, &summary.properties)?)?;
+    dir.write("junit.xml", &junit::render(results, &summary)?)?;
     dir.write("summary.md", &markdown::render(&summary))?;
     if summary.verdict == Verdict::Invalid {
         let failure = Failure::new(&campaign, &summary, flags);

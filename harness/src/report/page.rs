@@ -24,14 +24,13 @@ pub(super) fn render(
     logs: &[String],
 ) -> String {
     let Finished { results, faults, history, .. } = *campaign;
-    let writable = results.judged.always_writable.clone().unwrap_or_default();
-    let mut anomalies = results.judged.check.times_ns(history, &writable);
+    let mut anomalies = summary.diagnosis.times_ns.clone();
     // A simulation stops at the step that violates an invariant.
     anomalies.extend(results.judged.ending.violation.as_ref().map(|_| i64::MAX));
     let timeline = Timeline::new(history, anomalies);
     let mut reasons = String::new();
-    for (label, text) in &summary.reasons {
-        let _ = write!(reasons, r#"<p class="reason"><b>{label}</b> {}</p>"#, escape(text));
+    for (label, text) in summary.explanations() {
+        let _ = write!(reasons, r#"<tr><th>{label}</th><td>{}</td></tr>"#, escape(&text));
     }
     format!(
         r#"<!doctype html>
@@ -47,7 +46,7 @@ pub(super) fn render(
 <small>Cartwheel {version}</small></header>
 <dl class="totals">{totals}</dl>
 <ul class="properties">{properties}</ul>
-{reasons}
+<table class="reasons">{reasons}</table>
 {faults}
 {throughput}
 {latency}
@@ -66,7 +65,7 @@ pub(super) fn render(
         faults = timeline.faults(results.nodes, faults),
         throughput = timeline.throughput(),
         latency = timeline.latency(),
-        stories = stories(&summary.stories),
+        stories = stories(&summary.diagnosis.stories),
         details = details(campaign, summary, logs),
     )
 }
@@ -112,7 +111,7 @@ fn stories(stories: &[Story]) -> String {
     if stories.is_empty() {
         return String::new();
     }
-    let mut html = "<h2>Anomalies <small>the first of each kind; <a href=\"results.json\">\
+    let mut html = "<h2>Anomalies <small>examples of each kind; <a href=\"results.json\">\
         results.json</a> lists more</small></h2>"
         .to_owned();
     for (at, story) in stories.iter().enumerate() {

@@ -76,14 +76,20 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
     let invalid_items = [(check.duplicated_count, "duplicate item"), (invented, "phantom item")];
     let invalid_items = invalid_items.iter().filter(|(count, _)| *count > 0);
     let invalid_items: Vec<_> = invalid_items.map(|(count, noun)| counted(*count, noun)).collect();
-    let mut kept = not_lost(check.lost.len() as u64, check.due_count, is_conclusive);
+    let lost = check.lost.len() as u64;
+    let acknowledged = thousands(check.acknowledged_count);
+    let mut kept = not_lost(lost, check.due_count, check.acknowledged_count, is_conclusive);
     if check.unknown_count > 0 {
         let unknown = thousands(check.unknown_count);
-        kept.sentence += &if check.lost.is_empty() {
-            format!(" for {unknown} of {}", thousands(check.due_count))
+        kept.sentence += &if lost == 0 {
+            format!(" for {unknown} of {acknowledged}")
         } else {
             format!(", and possibly {unknown} more")
         };
+    } else if kept.status == Status::Holds && check.due_count < check.acknowledged_count {
+        let due = thousands(check.due_count);
+        kept.sentence =
+            format!("{}: {due} of {acknowledged} checked, the rest removed", kept.claim);
     }
     if let Some(excused) = check.excused {
         kept.sentence += &format!(
@@ -92,17 +98,35 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
         );
     }
     let removals = history.removals.saturating_sub(check.excused.unwrap_or_default().removal_count);
+    // Says how the reads that were checked differ from those of the row `reads`.
+    let with_final_reads = |mut property: Property| {
+        if property.status == Status::Holds && history.final_reads > 0 {
+            property.sentence += &format!(", {} of them final", thousands(history.final_reads));
+        }
+        property
+    };
     let fresh = if check.fresh_reads {
-        Property::new(
+        with_final_reads(Property::new(
             "no read was stale",
             evidence(check.stale_count, history.reads, "read"),
-            format!("reads were stale for {}", counted(check.stale_count, "item")),
-        )
+            format!("stale reads missed a change of {}", counted(check.stale_count, "item")),
+        ))
     } else {
+        let missed = counted(check.stale_strict_count, "addition");
+        let lost = check.stale_strict.iter().filter(|id| check.lost.binary_search(id).is_ok());
+        let violation = match lost.count() as u64 {
+            0 => format!("strict reads missed {missed}"),
+            lost if lost == check.stale_strict_count => {
+                "strict reads missed the lost additions, and no others".to_owned()
+            }
+            lost => {
+                format!("strict reads missed {missed}, including {} of the lost", thousands(lost))
+            }
+        };
         Property::new(
             "no strict read was stale",
             evidence(check.stale_strict_count, history.strict_reads(), "read"),
-            format!("strict reads missed {}", counted(check.stale_strict_count, "addition")),
+            violation,
         )
     };
     let diverged = check.diverged.len() as u64;
@@ -115,11 +139,11 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
             evidence(check.resurrected_count, removals, "removal"),
             format!("{} came back", counted(check.resurrected_count, "removed item")),
         ),
-        Property::new(
+        with_final_reads(Property::new(
             "no read had a duplicate or phantom item",
             evidence(check.duplicated_count + invented, history.reads, "read"),
             format!("reads returned {}", invalid_items.join(" and ")),
-        ),
+        )),
         fresh,
         Property::new(
             "all replicas converged",
@@ -159,12 +183,12 @@ fn own_changes(check: &cart::Results, is_conclusive: bool) -> Property {
     property
 }
 
-fn not_lost(lost: u64, checked: u64, is_conclusive: bool) -> Property {
+fn not_lost(lost: u64, checked: u64, all: u64, is_conclusive: bool) -> Property {
     let verb = if lost == 1 { "was" } else { "were" };
     Property::new(
         "no acknowledged addition was lost",
         Evidence { violations: lost, checked, noun: "addition", is_conclusive },
-        format!("{} of {} {verb} lost", thousands(lost), counted(checked, "acknowledged addition")),
+        format!("{} of {} {verb} lost", thousands(lost), counted(all, "acknowledged addition")),
     )
 }
 
@@ -216,8 +240,9 @@ pub(super) fn of_set(
     let lost = count("lost-count");
     let Some(options) = full else {
         let unexpected = count("unexpected-count");
+        let acknowledged = count("acknowledged-count");
         return vec![
-            not_lost(lost, count("acknowledged-count"), is_conclusive),
+            not_lost(lost, acknowledged, acknowledged, is_conclusive),
             Property::new(
                 "the final read had no phantom element",
                 evidence(unexpected, count("ok-count")),

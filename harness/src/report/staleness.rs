@@ -24,6 +24,8 @@ pub(super) struct Reads {
 pub(super) struct Staleness {
     pub(super) reads: Reads,
     carts: HashMap<String, Cart>,
+    /// The additions that were lost. As in the checker, missing one of them is not staleness.
+    lost: HashSet<u64>,
 }
 
 /// The additions of a cart. Their keys are hashes of the add_ids, because a collision could only
@@ -37,6 +39,10 @@ struct Cart {
 }
 
 impl Staleness {
+    pub(super) fn new(lost: &[String]) -> Self {
+        Self { lost: lost.iter().map(|add_id| hash(add_id)).collect(), ..Self::default() }
+    }
+
     /// Takes the next completed operation. `open` are those that are in flight.
     pub(super) fn observe<'a>(
         &mut self,
@@ -64,7 +70,7 @@ impl Staleness {
         if let Some((item, index)) = operation.added().zip(acknowledged) {
             let cart = self.carts.entry(operation.cart().to_owned()).or_default();
             let id = hash(&item.add_id);
-            if !cart.removed.contains_key(&id) {
+            if !cart.removed.contains_key(&id) && !self.lost.contains(&id) {
                 cart.live.entry(id).or_insert(index);
             }
         }

@@ -31,7 +31,8 @@ pub(super) struct Statistics {
     read_availability: Option<f64>,
     longest_write_gap_ms: Option<f64>,
     /// The fraction of successful cart reads in which the store missed an addition or a removal
-    /// that had been acknowledged before they began, whatever the session made of it.
+    /// that had been acknowledged before they began, whatever the session made of it. Lost
+    /// additions do not count.
     stale_read_fraction: Option<f64>,
     /// The fraction of successful cart reads that said they were degraded.
     degraded_read_fraction: Option<f64>,
@@ -119,8 +120,8 @@ pub(super) fn versions(counts: &VersionCounts) -> Option<Row> {
     let total = counts.reads().iter().sum();
     let [one, two, three, more] = counts.reads().map(|reads| percent(reads, total));
     let reads = counted(total, "read");
-    let text = format!("{one} of {reads} saw one, {two} two, {three} three, {more} more");
-    (total > 0).then_some(("versions", text))
+    let text = format!("{one} of {reads} saw one version, {two} two, {three} three, {more} more");
+    (total > 0).then_some(("siblings", text))
 }
 
 /// The SLA as a property.
@@ -176,7 +177,7 @@ mod tests {
         events.extend(read(EventType::Ok, &[]).map(Event::with_final));
         let timed = |(event, index): (Event, u64)| event.at(index, index as i64 * 1_000_000);
         let events: Vec<_> = events.into_iter().zip(0..).map(timed).collect();
-        let statistics = Statistics::new(&cart::check(&events), &History::new(events, |_| true));
+        let statistics = Statistics::new(&cart::check(&events), &History::new(events, &[]));
         assert_eq!(statistics.stale_read_fraction, Some(2.0 / 8.0));
         let row = "88.88% of 9 succeeded; 25.00% of them were stale, 50.00% degraded";
         assert_eq!(statistics.reads(), Some(("reads", row.to_owned())));

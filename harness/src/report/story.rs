@@ -1,24 +1,29 @@
 //! Stories: anomalies explained with the names of clients, products and nodes instead of ids.
 //!
 //! A story states only what the history and the nodes' key traces recorded. For example, it says
-//! that another write overlapped a lost addition, and not that this write caused the loss.
+//! that a kill came between a write and the reads that missed it, and not that it caused the loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cartwheel_campaign::driver::{AdditionTraces, TraceStep};
+use cartwheel_campaign::driver::TraceStep;
 use cartwheel_checker::{
     EventType, Value,
-    cart::{self, Anomaly, Class, Diverged},
+    cart::{Anomaly, Class, Diverged},
     writable::Refused,
 };
 
-use super::history::{History, Moment, Operation};
-use crate::words::{counted, seconds};
+use super::{
+    faults::{Fault, Faults},
+    history::{Moment, Operation},
+    pattern::Pattern,
+};
+use crate::words::{counted, listed, seconds};
 
 /// The maximum number of stories about one class of anomalies.
-pub(super) const MAX_PER_CLASS: usize = 5;
-/// The maximum number of concurrent writes in a story.
-const MAX_CONCURRENT: usize = 3;
+pub(super) const MAX_PER_CLASS: usize = 3;
+/// The maximum number of faults that a sentence names, and that a timeline shows.
+const MAX_NAMED: usize = 2;
+const MAX_DRAWN: usize = 8;
 
 /// One anomaly, explained.
 #[derive(Debug)]
@@ -34,11 +39,11 @@ pub(crate) struct Story {
     pub(super) picture: Option<String>,
 }
 
-/// An operation, a run of equal reads, or the time during which a node stored the addition.
+/// An operation, a run of equal reads, a fault, or the time during which a node stored the addition.
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) from_ns: i64,
-    /// `None` if a node never dropped the addition.
+    /// `None` if it never ended.
     pub(super) to_ns: Option<i64>,
     pub(super) who: String,
     pub(super) what: String,
@@ -50,7 +55,8 @@ pub(super) struct Step {
 pub(super) enum Role {
     /// A write that adds or removes the item.
     Write,
-    /// Another write to the same cart at the same time.
+    Fault,
+    /// A concurrent write that seems to have replaced this one.
     Concurrent,
     Read,
     /// A node's copy.
@@ -59,94 +65,227 @@ pub(super) enum Role {
     Proof,
 }
 
+/// What the stories of a history are made from.
+pub(super) struct Sources<'a> {
+    /// The operations on the carts that get a story, in the order of their invocations.
+    pub(super) operations: &'a [Operation],
+    pub(super) faults: &'a Faults,
+    pub(super) pattern: &'a Pattern,
+}
+
 /// One addition, and the operations on its cart.
 struct Addition<'a> {
+    sources: &'a Sources<'a>,
     cart: &'a str,
     add_id: &'a str,
     operations: Vec<&'a Operation>,
 }
 
-/// Selects the anomalies that get a story: the first of each class. Strict final reads miss every
-/// lost addition, so those are not told again as stale reads.
-pub(super) fn examples(check: &cart::Results) -> Vec<&Anomaly> {
-    let is_new = |anomaly: &&Anomaly| {
-        anomaly.class != Class::StaleStrict || check.lost.binary_search(&anomaly.add_id).is_err()
-    };
-    let classes = check.anomalies.chunk_by(|one, other| one.class == other.class);
-    classes.flat_map(|class| class.iter().filter(is_new).take(MAX_PER_CLASS)).collect()
+/// What happened between an acknowledged write and the reads that did not show it.
+#[derive(Default)]
+struct Interval<'a> {
+    /// The faults that were active at the acknowledgement.
+    during: Vec<&'a Fault>,
+    /// The later faults, the most suspect first.
+    later: Vec<&'a Fault>,
+    /// The number of those that no read cleared, by showing the write after they had ended.
+    suspects: usize,
+    /// The concurrent write that seems to have replaced this one.
+    rival: Option<&'a Operation>,
 }
 
-/// Explains the first anomalies of each class, the worst class first.
-pub(super) fn stories(
-    check: &cart::Results,
-    refused: &[Refused],
-    history: &History,
-    traces: &AdditionTraces,
-) -> Vec<Story> {
-    let of_additions = examples(check).into_iter().map(|anomaly| {
-        let trace = traces.get(&anomaly.add_id).map_or(&[][..], Vec::as_slice);
-        Addition::new(history, &anomaly.cart, &anomaly.add_id).story(anomaly, trace)
-    });
-    let diverged = check.diverged.iter().take(MAX_PER_CLASS).map(|cart| divergence(cart, history));
-    let refused = refused.iter().take(MAX_PER_CLASS).map(|write| refusal(write, history));
-    of_additions.chain(diverged).chain(refused).collect()
-}
-
-/// Places anomalies on the time axis. Most are only found by the final reads, so each stands at the
-/// write that it concerns, or else at the first read that returned the item.
-pub(super) fn times_ns(check: &cart::Results, refused: &[Refused], history: &History) -> Vec<i64> {
-    let added = [
-        &check.lost,
-        &check.stale_strict,
-        &check.duplicated,
-        &check.denied,
-        &check.unseen,
-        &check.misreported,
-    ];
-    let diverged = check.diverged.iter().flat_map(|cart| cart.differing.keys());
-    let mut added: BTreeSet<_> = added.into_iter().flatten().chain(diverged).collect();
-    added.extend(check.stale.iter().filter(|_| check.fresh_reads));
-    let mut removed: BTreeSet<_> = check.resurrected.iter().collect();
-    let mut returned: BTreeSet<_> = check.phantom.iter().collect();
-    let mut times = Vec::new();
-    for operation in &history.operations {
-        let mut count = operation.added().iter().filter(|item| added.remove(&item.add_id)).count();
-        count += operation.returned().iter().filter(|item| returned.remove(&item.add_id)).count();
-        count += refused.iter().filter(|write| write.index == operation.completed.index).count();
-        if operation.is_ok() {
-            count += operation.removed().iter().filter(|add_id| removed.remove(add_id)).count();
-        }
-        times.extend(std::iter::repeat_n(operation.completed.time_ns, count));
+impl Sources<'_> {
+    pub(super) fn anomaly(&self, anomaly: &Anomaly, trace: &[TraceStep]) -> Story {
+        Addition::new(self, &anomaly.cart, &anomaly.add_id).story(anomaly, trace)
     }
-    times
+
+    pub(super) fn divergence(&self, diverged: &Diverged) -> Story {
+        let Diverged { cart, nodes, differing, digests } = diverged;
+        let is_typical = |(add_id, _): &(&String, _)| self.pattern.typical.contains(*add_id);
+        let example = differing.iter().find(is_typical).or(differing.first_key_value());
+        let addition = Addition::new(self, cart, example.map_or("", |(add_id, _)| add_id));
+        let mut writes = addition.operations.iter().rev().filter(|it| it.is_ok() && !it.is_read());
+        let write = writes.find(|it| example.is_none() || addition.is_written_by(it));
+        let copies = || addition.operations.iter().filter(|it| it.is_final && it.is_local);
+        let interval = write.zip(copies().next());
+        let interval = interval.map(|(write, read)| addition.interval(write, read));
+        let interval = interval.unwrap_or_default();
+        let mut steps = interval.steps();
+        let mut text = if let Some((_, holders)) = example {
+            steps.extend(addition.writes());
+            steps.extend(addition.reads(|read| read.is_final && read.is_local));
+            let others: Vec<_> = nodes.iter().filter(|it| !holders.contains(it)).cloned().collect();
+            let [holders, others] = [listed(holders, "and"), listed(&others, "or")];
+            format!("{} in {cart} is on {holders}, but not on {others}.", addition.name())
+        } else {
+            steps.extend(write.map(|write| Step::of(write, describe_write(write), Role::Write)));
+            steps.extend(copies().filter_map(|read| {
+                let digest = digests.get(read.node.as_ref()?)?;
+                Some(Step::of(
+                    read,
+                    format!("final local read{}: {digest}", via(read)),
+                    Role::Proof,
+                ))
+            }));
+            let nodes = listed(nodes, "and");
+            format!("{nodes} have the same items in {cart}, but their digests differ.")
+        };
+        if let Some(write) = write {
+            let what = match example {
+                Some(_) if addition.is_added_by(write) => "It",
+                Some(_) => "Its removal",
+                None => "The last write",
+            };
+            text += &format!(" {what} was acknowledged{}.", interval.acknowledgement(write));
+        }
+        Story::new("diverged", text, example.map(|(add_id, _)| &**add_id), steps)
+    }
+
+    pub(super) fn refusal(&self, refused: &Refused) -> Option<Story> {
+        let write = self.operations.iter().find(|write| write.completed.index == refused.index)?;
+        let during = self.faults.between(write.invoked.time_ns, write.completed.time_ns).collect();
+        let interval = Interval { during, ..Interval::default() };
+        let error = match &refused.error {
+            Some(Value::Text(error)) => format!(" ({error})"),
+            Some(error) => format!(" ({error})"),
+            None => String::new(),
+        };
+        let text = format!(
+            "client {}'s write to {}{}{}{} was not acknowledged{error}, although a quorum was \
+             healthy.",
+            write.client,
+            write.cart(),
+            via(write),
+            at(write.invoked),
+            interval.during(),
+        );
+        let mut steps = interval.steps();
+        steps.push(Step::of(write, format!("write{}: not acknowledged", via(write)), Role::Write));
+        Some(Story::new("failed write", text, None, steps))
+    }
+}
+
+impl Story {
+    fn new(class: &'static str, text: String, add_id: Option<&str>, mut steps: Vec<Step>) -> Self {
+        steps.sort_by_key(|step| step.from_ns);
+        Self { class, text, add_id: add_id.map(str::to_owned), steps, picture: None }
+    }
+}
+
+impl Interval<'_> {
+    /// Returns ` via n1 at 1.234 s during the kill of n2`, as far as the history knows.
+    fn acknowledgement(&self, write: &Operation) -> String {
+        format!("{}{}{}", via(write), at(write.completed), self.during())
+    }
+
+    fn during(&self) -> String {
+        if self.during.is_empty() {
+            String::new()
+        } else {
+            format!(" during {}", named(&self.during, false))
+        }
+    }
+
+    fn steps(&self) -> Vec<Step> {
+        let faults = self.during.iter().chain(&self.later).take(MAX_DRAWN).map(|fault| Step {
+            from_ns: fault.from_ns,
+            to_ns: fault.to_ns,
+            who: "nemesis".to_owned(),
+            what: fault.to_string().trim_start_matches("the ").to_owned()
+                + &fault.to_ns.map(|to| format!(", until {}", seconds(to))).unwrap_or_default(),
+            role: Role::Fault,
+        });
+        let rival =
+            self.rival.map(|write| Step::of(write, describe_write(write), Role::Concurrent));
+        faults.chain(rival).collect()
+    }
 }
 
 impl<'a> Addition<'a> {
-    fn new(history: &'a History, cart: &'a str, add_id: &'a str) -> Self {
-        let operations = history.operations.iter();
+    fn new(sources: &'a Sources<'a>, cart: &'a str, add_id: &'a str) -> Self {
+        let operations = sources.operations.iter();
         let operations = operations.filter(|operation| operation.cart() == cart).collect();
-        Self { cart, add_id, operations }
+        Self { sources, cart, add_id, operations }
     }
 
     fn story(&self, anomaly: &Anomaly, trace: &[TraceStep]) -> Story {
         let promise = self.find(|operation| operation.has_event(anomaly.promised_index));
         let proof = self.find(|operation| operation.has_event(anomaly.read_index));
         let proof = proof.or_else(|| self.find(|operation| self.is_returned_by(operation)));
-        let concurrent = promise.map(|write| self.concurrent_with(write)).unwrap_or_default();
+        // The final reads only prove what an earlier read may have shown first.
+        let is_lasting = matches!(anomaly.class, Class::Lost | Class::Resurrected);
+        let onset = promise.zip(proof).filter(|_| is_lasting);
+        let onset = onset.map(|(write, proof)| self.onset(write, proof));
+        let interval = promise.zip(onset.or(proof)).map(|(write, read)| self.interval(write, read));
+        let interval = interval.unwrap_or_default();
+        let promised = promise.map(|write| interval.acknowledgement(write)).unwrap_or_default();
+        let is_removal = promise.is_some_and(|write| !self.is_added_by(write));
+        let (class, mut text) = self.sentence(anomaly.class, is_removal, &promised, proof);
+
+        let suspects = &interval.later[..interval.suspects];
+        let since = onset.map(|read| read.completed.time_ns).filter(|time_ns| *time_ns >= 0);
+        if let Some(since) = since.map(seconds) {
+            let verb = if is_removal { "returned" } else { "missed" };
+            text += &format!(" Reads {verb} it from {since} on");
+            if !suspects.is_empty() {
+                text += &format!(", after {}", named(suspects, true));
+            }
+            text += ".";
+        } else if !suspects.is_empty() {
+            text += &format!(" In between came {}.", named(suspects, true));
+        }
+        if let Some(rival) = interval.rival {
+            let write = describe_write(rival);
+            text += &format!(
+                " Client {} concurrently {write}, and no read shows both writes.",
+                rival.client
+            );
+        }
+        if let Some(last) = trace.last().filter(|last| last.copies == 0)
+            && anomaly.class == Class::Lost
+        {
+            let time = seconds(last.time_ns);
+            text += &format!(" {} dropped the last copy at {time} ({}).", last.node, last.cause);
+        }
+        let mut steps = self.writes();
+        steps.extend(interval.steps());
+        steps.extend(self.reads(|read| proof.is_some_and(|proof| std::ptr::eq(proof, read))));
+        steps.extend(copies(trace));
+        Story::new(class, text, Some(self.add_id), steps)
+    }
+
+    /// Returns the name of an anomaly's class, and the sentence that states the anomaly.
+    fn sentence(
+        &self,
+        class: Class,
+        is_removal: bool,
+        promised: &str,
+        proof: Option<&'a Operation>,
+    ) -> (&'static str, String) {
         let item = format!("{} in {}", self.name(), self.cart);
-        let promised = promise.map(|write| at(write.completed)).unwrap_or_default();
         let read = proof.map_or_else(
             || "a read".to_owned(),
-            |read| format!("client {}'s {}{}", read.client, read_kind(read), at(read.invoked)),
+            |read| {
+                format!(
+                    "client {}'s {}{}{}",
+                    read.client,
+                    read_kind(read),
+                    via(read),
+                    at(read.invoked)
+                )
+            },
         );
-        let (class, mut text) = match anomaly.class {
+        let broken = |whose| {
+            let (write, result) =
+                if is_removal { ("removed", "returned") } else { ("acknowledged", "missed") };
+            format!("{item} was {write}{promised}, but {read}{whose} {result} it.")
+        };
+        match class {
             Class::Lost => {
                 let fate = "and never removed, but no final read has it.";
                 ("lost", format!("{item} was acknowledged{promised} {fate}"))
             }
-            Class::Resurrected => {
-                ("came back", format!("{item} was removed{promised}, but {read} returned it."))
-            }
+            Class::Resurrected => ("came back", broken("")),
             Class::Phantom => {
                 let fate = "which no client had added with that id and quantity.";
                 (
@@ -158,40 +297,62 @@ impl<'a> Addition<'a> {
             Class::Denied => {
                 ("phantom", format!("{item} was reported as failed, but {read} returned it."))
             }
-            Class::Unseen if promise.is_some_and(|write| self.is_added_by(write)) => {
-                let fate = "in the same session did not show it.";
-                ("own change", format!("{item} was acknowledged{promised}, but {read} {fate}"))
-            }
-            Class::Unseen => {
-                let fate = "in the same session showed it.";
-                ("own change", format!("{item} was removed{promised}, but {read} {fate}"))
-            }
+            Class::Unseen => ("own change", broken(" in the same session")),
             Class::Misreported => {
                 let fate = "does not follow from the store's response and the session's changes.";
                 ("wrong line", format!("what {read} showed for the line of {item} {fate}"))
             }
-            Class::Stale if proof.is_some_and(|read| self.is_returned_by(read)) => {
-                ("stale read", format!("{item} was removed{promised}, but {read} returned it."))
-            }
             Class::StaleStrict | Class::Stale | Class::ReadYourWrites | Class::MonotonicReads => {
-                ("stale read", format!("{item} was acknowledged{promised}, but {read} missed it."))
+                ("stale read", broken(""))
             }
+        }
+    }
+
+    /// The successful reads that began after `write` was acknowledged.
+    fn reads_after(&self, write: &Operation) -> impl DoubleEndedIterator<Item = &'a Operation> {
+        let reads = self.operations.iter().copied().filter(|it| it.is_read() && it.is_ok());
+        reads.filter(|read| write.completed.index < read.invoked.index)
+    }
+
+    /// Whether `read` shows what `write` did to this addition.
+    fn is_shown(&self, write: &Operation, read: &Operation) -> bool {
+        self.is_returned_by(read) == self.is_added_by(write)
+    }
+
+    /// The first of the reads up to `proof` that all fail to show `write`.
+    fn onset(&self, write: &Operation, proof: &'a Operation) -> &'a Operation {
+        let reads = self.reads_after(write).filter(|it| it.invoked.index <= proof.invoked.index);
+        reads.rev().take_while(|read| !self.is_shown(write, read)).last().unwrap_or(proof)
+    }
+
+    /// Collects what happened between `write` and `miss`, a read that does not show it.
+    fn interval(&self, write: &Operation, miss: &Operation) -> Interval<'a> {
+        let Sources { faults, pattern, .. } = self.sources;
+        let sightings = || self.reads_after(write).filter(|read| self.is_shown(write, read));
+        let last_seen = sightings().rfind(|read| read.invoked.index < miss.invoked.index);
+        let last_seen_ns = last_seen.map_or(0, |read| read.invoked.time_ns);
+        let is_typical = |fault: &Fault| pattern.kind.as_ref() == Some(&fault.kind);
+        let is_cleared =
+            |fault: &Fault| !is_typical(fault) && fault.to_ns.is_some_and(|to| to < last_seen_ns);
+        let mut faults: Vec<_> =
+            faults.between(write.completed.time_ns, miss.completed.time_ns).collect();
+        faults.sort_by_key(|fault| (is_cleared(fault), !is_typical(fault)));
+
+        // Writes overlap all the time. It is evidence only if one appears in the other's place,
+        // and either no fault explains that or the overlaps are a pattern.
+        let is_rival = |other: &&Operation| {
+            other.invoked.index < write.completed.index
+                && write.invoked.index < other.completed.index
+                && !self.is_written_by(other)
+                && has_effect(other, miss)
+                && !sightings().any(|read| has_effect(other, read))
         };
-        if let Some(other) = concurrent.first() {
-            let write = describe_write(other);
-            text += &format!(" Client {} {write} at the same time.", other.client);
-        }
-        if let Some(last) = trace.last().filter(|last| last.copies == 0)
-            && anomaly.class == Class::Lost
-        {
-            let time = seconds(last.time_ns);
-            text += &format!(" {} dropped the last copy at {time} ({}).", last.node, last.cause);
-        }
-        let mut steps = self.writes(&concurrent);
-        steps.extend(self.reads(proof));
-        steps.extend(copies(trace));
-        steps.sort_by_key(|step| step.from_ns);
-        Story { class, text, add_id: Some(self.add_id.to_owned()), steps, picture: None }
+        let rival = self.operations.iter().copied().find(is_rival);
+        let rival = rival.filter(|_| faults.is_empty() || pattern.is_concurrent);
+        let (during, later): (Vec<_>, Vec<_>) =
+            faults.into_iter().partition(|fault| fault.from_ns <= write.completed.time_ns);
+        let suspects = later.iter().filter(|fault| !is_cleared(fault)).count();
+        Interval { during, later, suspects, rival }
     }
 
     fn find(&self, is_it: impl Fn(&Operation) -> bool) -> Option<&'a Operation> {
@@ -224,18 +385,7 @@ impl<'a> Addition<'a> {
         }
     }
 
-    /// The other acknowledged writes to the cart that overlap `write`.
-    fn concurrent_with(&self, write: &Operation) -> Vec<&'a Operation> {
-        let overlaps = |other: &&Operation| {
-            other.invoked.index < write.completed.index
-                && write.invoked.index < other.completed.index
-        };
-        let others = self.operations.iter().copied();
-        let others = others.filter(|o| o.is_ok() && !o.is_read() && !self.is_written_by(o));
-        others.filter(overlaps).take(MAX_CONCURRENT).collect()
-    }
-
-    fn writes(&self, concurrent: &[&Operation]) -> Vec<Step> {
+    fn writes(&self) -> Vec<Step> {
         let own = self.operations.iter().filter(|operation| self.is_written_by(operation));
         let own = own.map(|write| {
             let what = if self.is_added_by(write) {
@@ -250,15 +400,12 @@ impl<'a> Addition<'a> {
             };
             Step::of(write, format!("{what}{}: {outcome}", via(write)), Role::Write)
         });
-        let others = concurrent.iter().map(|write| {
-            Step::of(write, format!("{}{}", describe_write(write), via(write)), Role::Concurrent)
-        });
-        own.chain(others).collect()
+        own.collect()
     }
 
     /// The reads that returned the addition or began after it completed. Consecutive reads with the
     /// same result are one step.
-    fn reads(&self, proof: Option<&Operation>) -> Vec<Step> {
+    fn reads(&self, is_proof: impl Fn(&Operation) -> bool) -> Vec<Step> {
         let added = self.find(|operation| self.is_added_by(operation));
         let is_relevant = |read: &Operation| {
             self.is_returned_by(read)
@@ -266,12 +413,12 @@ impl<'a> Addition<'a> {
         };
         let reads = self.operations.iter().copied().filter(|o| o.is_read() && o.is_ok());
         let reads: Vec<_> = reads.filter(|read| is_relevant(read)).collect();
-        let is_proof = |read: &Operation| proof.is_some_and(|proof| std::ptr::eq(proof, read));
         // A write of the item ends a run, so that the steps show which reads came after it.
         let writes: Vec<_> = self.operations.iter().filter(|o| self.is_written_by(o)).collect();
         let key = |read: &Operation| {
             let after = writes.iter().filter(|write| write.completed.index < read.invoked.index);
-            (self.is_returned_by(read), read.is_final, is_proof(read), after.count())
+            let proof = is_proof(read).then_some(read.invoked.index);
+            (self.is_returned_by(read), read.is_final, proof, after.count())
         };
         let step = |run: &[&Operation]| {
             let first = run[0];
@@ -335,45 +482,39 @@ fn copies(trace: &[TraceStep]) -> Vec<Step> {
     steps
 }
 
-fn divergence(diverged: &Diverged, history: &History) -> Story {
-    let Diverged { cart, nodes, differing, .. } = diverged;
-    let first = differing.first_key_value();
-    let difference = match first {
-        Some((add_id, holders)) => {
-            let name = Addition::new(history, cart, add_id).name();
-            format!("{name} is only on {}", holders.join(", "))
+/// Names the first few faults: `the kill of n1 at 3.000 s and 2 other faults`.
+pub(super) fn named(faults: &[&Fault], with_times: bool) -> String {
+    let name = |fault: &&Fault| {
+        if with_times {
+            format!("{fault} at {}", seconds(fault.from_ns))
+        } else {
+            fault.to_string()
         }
-        None => "they return the same items, but their digests differ".to_owned(),
     };
-    let text = format!("the replicas of {cart} on {} diverged: {difference}.", nodes.join(", "));
-    let add_id = first.map(|(add_id, _)| add_id.clone());
-    Story { class: "diverged", text, add_id, steps: Vec::new(), picture: None }
+    let mut names: Vec<_> = faults.iter().take(MAX_NAMED).map(name).collect();
+    if faults.len() > MAX_NAMED {
+        names.push(counted((faults.len() - MAX_NAMED) as u64, "other fault"));
+    }
+    listed(&names, "and")
 }
 
-fn refusal(refused: &Refused, history: &History) -> Story {
-    let write = history.operations.iter().find(|write| write.completed.index == refused.index);
-    let name = write.map_or_else(
-        || "a write".to_owned(),
-        |write| {
-            let cart = write.cart();
-            format!("client {}'s write to {cart}{}{}", write.client, via(write), at(write.invoked))
-        },
-    );
-    let error = match &refused.error {
-        Some(Value::Text(error)) => format!(": {error}"),
-        Some(error) => format!(": {error}"),
-        None => String::new(),
-    };
-    let text = format!("{name} was not acknowledged, although a quorum was healthy{error}.");
-    Story { class: "failed write", text, add_id: None, steps: Vec::new(), picture: None }
+/// Whether `read` shows the effect of `write`. An empty cart is no sign of a removal.
+fn has_effect(write: &Operation, read: &Operation) -> bool {
+    let has = |add_id: &String| read.returned().iter().any(|item| item.add_id == *add_id);
+    match (write.added(), write.removed()) {
+        (Some(item), _) => has(&item.add_id),
+        (None, []) => false,
+        (None, removed) => !read.returned().is_empty() && !removed.iter().any(has),
+    }
 }
 
-/// Describes a write in the past tense: `added "milk"`.
+/// Describes a write in the past tense: `added "milk" via n2`.
 fn describe_write(write: &Operation) -> String {
-    match write.added() {
+    let what = match write.added() {
         Some(item) => format!("added \"{}\"", item.sku),
         None => format!("removed {}", counted(write.removed().len() as u64, "item")),
-    }
+    };
+    what + &via(write)
 }
 
 fn read_kind(read: &Operation) -> &'static str {

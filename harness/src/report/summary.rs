@@ -1,5 +1,5 @@
-//! The verdict as `campaign` and `check` print it: at most [`MAX_LINES`] lines, and the details
-//! under `--verbose`.
+//! The verdict as `campaign` and `check` print it: about one screen, and the details under
+//! `--verbose`.
 
 use std::{
     collections::BTreeMap,
@@ -14,7 +14,7 @@ use cartwheel_checker::{
 };
 
 use super::{
-    explained::{Explained, Finished, Row},
+    explained::{Diagnosis, Explained, Finished, Row},
     history::{History, Writes},
     property::{self, Property, Status},
     statistics::{self, Statistics},
@@ -26,8 +26,8 @@ use crate::{
     words::{counted, millis, percent, seconds, thousands, wrap},
 };
 
-/// The maximum number of lines without `--verbose`.
-pub(super) const MAX_LINES: usize = 18;
+/// The maximum number of lines of an explanation without `--verbose`.
+pub(super) const MAX_LINES: usize = 5;
 /// The width of the column of labels.
 const LABEL_WIDTH: usize = 14;
 /// The width at which explanations are wrapped, so that lines fit in 100 columns.
@@ -42,7 +42,7 @@ pub struct Summary {
     pub(super) properties: Vec<Property>,
     /// The violated invariant, and why the history is inconclusive.
     pub(super) reasons: Vec<Row>,
-    pub(super) stories: Vec<Story>,
+    pub(super) diagnosis: Diagnosis,
     /// Rows that are always printed, on one line each so that commands can be copied.
     pub(super) facts: Vec<Row>,
     /// Rows that only `--verbose` prints.
@@ -66,15 +66,18 @@ impl Summary {
         summary.reasons.extend(judged.undecided().map(|error| ("inconclusive", error)));
         if let Some(violation) = &ending.violation {
             summary.properties.push(property::invariants(true, totals.error.is_none()));
-            summary.reasons.insert(0, ("invariant", violation.clone()));
+            // A violation begins with the name of its invariant, which says the opposite.
+            let text =
+                violation.split_once(": ").map(|(name, how)| format!("\"{name}\" failed: {how}"));
+            summary.reasons.insert(0, ("invariant", text.unwrap_or_else(|| violation.clone())));
         }
-        summary.stories = check.stories(history, &writable, traces);
+        summary.diagnosis = check.diagnose(history, &writable, traces);
         summary.note_excuses(&writable);
         let untested = check.never_succeeded();
         if !untested.is_empty() {
             summary.reasons.push(("not tested", untested.join(", ")));
         }
-        summary.details = check.details(history);
+        summary.details = check.details();
         summary
     }
 
@@ -123,7 +126,7 @@ impl Summary {
             subject,
             properties: Vec::new(),
             reasons: error.iter().map(|error| ("inconclusive", (*error).to_owned())).collect(),
-            stories: Vec::new(),
+            diagnosis: Diagnosis::default(),
             facts: Vec::new(),
             details: Vec::new(),
         }
@@ -161,6 +164,14 @@ impl Summary {
         self.details.clear();
     }
 
+    /// What the anomalies have in common, the first of them, and the reasons.
+    pub(super) fn explanations(&self) -> Vec<Row> {
+        let Diagnosis { pattern, stories, .. } = &self.diagnosis;
+        let pattern = pattern.clone().map(|text| ("in common", text));
+        let example = stories.first().map(|story| ("for example", story.text.clone()));
+        pattern.into_iter().chain(example).chain(self.reasons.clone()).collect()
+    }
+
     /// The verdict.
     pub fn verdict(&self) -> Verdict {
         self.verdict
@@ -192,16 +203,11 @@ impl Summary {
         for Property { status, sentence, .. } in &self.properties {
             lines.push(format!("  {} {sentence}", paint(*status, status.mark())));
         }
-        // Earlier explanations get more lines, and an anomaly matters more than a caveat.
-        let example = self.stories.first().map(|story| ("for example", story.text.clone()));
-        let explanations: Vec<Row> = example.into_iter().chain(self.reasons.clone()).collect();
-        for (at, (label, text)) in explanations.iter().enumerate() {
-            let mut text = wrap(text, TEXT_WIDTH);
-            let reserved = lines.len() + self.facts.len() + (explanations.len() - at - 1);
-            let room = MAX_LINES.saturating_sub(reserved).max(1);
-            if !verbose && text.len() > room {
-                text.truncate(room);
-                text[room - 1].push_str(" …");
+        for (label, text) in self.explanations() {
+            let mut text = wrap(&text, TEXT_WIDTH);
+            if !verbose && text.len() > MAX_LINES {
+                text.truncate(MAX_LINES);
+                text[MAX_LINES - 1].push_str(" …");
             }
             lines.extend(paragraph(label, &text));
         }
@@ -209,7 +215,7 @@ impl Summary {
         if verbose {
             lines.push(String::new());
             lines.extend(self.details.iter().map(|(label, text)| row(label, text)));
-            lines.extend(self.stories.iter().flat_map(story_lines));
+            lines.extend(self.diagnosis.stories.iter().flat_map(story_lines));
         }
         lines
     }
@@ -257,7 +263,8 @@ fn lacking(results: &Results<impl Check>) -> Option<Row> {
         None => format!("{node} did not answer"),
     });
     let nodes: Vec<_> = nodes.collect();
-    (!nodes.is_empty()).then(|| ("additions", nodes.join(", ")))
+    (!nodes.is_empty())
+        .then(|| ("replicas", format!("of the acknowledged additions, {}", nodes.join(", "))))
 }
 
 /// Reports the operations that went through the HTTP API, if there were any.
@@ -304,10 +311,12 @@ pub(super) fn availability(check: &impl Check, history: &History) -> Option<Row>
 
 fn campaign_details(results: &Results<impl Check>) -> Vec<Row> {
     let mut rows = Vec::new();
+    // Lost additions are on too few nodes as well, but that is not allowed.
+    let is_intact = results.judged.check.totals().lost.is_none_or(|lost| lost == 0);
     if let Some(ms) = results.quiet_after_ms {
         rows.push(("convergence", format!("{} ms after the faults were healed", thousands(ms))));
     }
-    if let Some(count) = results.under_replicated_count {
+    if let Some(count) = results.under_replicated_count.filter(|_| is_intact) {
         let additions = counted(count, "addition");
         rows.push((
             "replication",
@@ -327,6 +336,6 @@ fn campaign_details(results: &Results<impl Check>) -> Vec<Row> {
         rows.extend(against.nodes.iter().map(|(name, node)| ("node", format!("{name} is {node}"))));
         rows.push(("key prefix", against.key_prefix.clone()));
     }
-    rows.push(("version", format!("Cartwheel {}", results.version)));
+    rows.push(("harness", format!("Cartwheel {}", results.version)));
     rows
 }

@@ -9,13 +9,15 @@ use cartwheel_campaign::{
     simulate::Scenario,
 };
 use cartwheel_checker::{
-    Event, EventType, Verdict,
+    Event, EventType, HistoryWriter, Verdict,
     cart::{self, CartValue, Item, Line, Shown},
     cas_register::{self, CONDITION_FAILED},
     writable::Writable,
 };
 
 use super::{property::Status, summary::MAX_LINES, *};
+
+mod causes;
 
 const ADD_ID: &str = "019b76da-ab93-7ea2-85e8-1eef41b81485";
 
@@ -64,13 +66,22 @@ fn results_with<C: Check>(check: C, record: Record) -> Results<C> {
     Results::new(&Scenario::draw(1).plan(), run, Judged::new(check, record), command)
 }
 
+fn write_history(events: &[Event]) -> tempfile::NamedTempFile {
+    let file = tempfile::NamedTempFile::with_suffix(".jsonl").expect("a file");
+    let mut writer = HistoryWriter::create(file.path()).expect("a file");
+    events.iter().for_each(|event| writer.append(event).expect("an event is written"));
+    writer.flush().expect("the file is written");
+    file
+}
+
 /// Returns the summary and the page of a campaign in which n2 was killed.
 fn report(
     events: &[Event],
     results: &Results<impl Explained>,
     backend: Backend,
 ) -> (Summary, String) {
-    let history = History::new(events.to_vec(), |_| true);
+    let file = write_history(events);
+    let history = History::read(file.path(), results.judged.check.lost()).expect("a history");
     let fault = Kill { node: NodeNumber(1) }.into();
     let faults = [FaultInterval { fault, from: Duration::from_millis(500), to: None }];
     let campaign = Finished { results, backend, faults: &faults, history: &history };
@@ -87,7 +98,7 @@ fn only_properties_that_were_exercised_get_a_tick() {
     let expected = [
         "  ✓ no acknowledged addition was lost: 2 checked",
         "  - no removed item came back: not exercised",
-        "  ✓ no read had a duplicate or phantom item: 13 checked",
+        "  ✓ no read had a duplicate or phantom item: 13 checked, 1 of them final",
         "  - no strict read was stale: not exercised",
         "  - all replicas converged: not exercised",
         "  faults        1 kill",
@@ -147,7 +158,7 @@ fn an_inconclusive_campaign_gets_no_tick_in_any_report() {
     let text = summary.lines(true, false).join("\n");
     assert!(text.starts_with("UNKNOWN") && text.contains("interrupted"), "{text}");
     assert!(!text.contains('✓') && !page.contains('✓'), "{text}");
-    let xml = junit::render(&results, &summary.properties).expect("it renders");
+    let xml = junit::render(&results, &summary).expect("it renders");
     assert_eq!(xml.matches("<skipped").count(), summary.properties.len(), "{xml}");
     assert_eq!(xml.matches("<error").count(), 1, "{xml}");
 }
@@ -181,7 +192,7 @@ fn availability_that_was_not_judged_is_in_every_headline_and_unknown_if_required
         assert!(lines[1].starts_with("  ✓") && lines[6].starts_with("  - no write"), "{lines:#?}");
         assert!(page.contains(&format!("{note}</p>")), "{page}");
         assert!(markdown::render(&summary).contains(&format!("{note}\n")));
-        let xml = junit::render(&results, &summary.properties).expect("XML");
+        let xml = junit::render(&results, &summary).expect("XML");
         assert!(xml.contains("not judged, because it snowed"), "{xml}");
         assert_eq!(xml.contains("<error"), require.is_some(), "{xml}");
         let json = serde_json::to_value(&results).expect("JSON");
@@ -204,10 +215,12 @@ fn markdown_has_the_verdict_and_escapes_what_it_quotes() {
 fn a_loss_is_explained_with_names_and_recorded_facts() {
     let events = events(true);
     let mut results = results(&events, &[]);
-    let story =
-        |results: &Results| report(&events, results, Backend::Processes).0.stories.remove(0);
+    let story = |results: &Results| {
+        report(&events, results, Backend::Processes).0.diagnosis.stories.remove(0)
+    };
     let from_history = "client 3's \"batteries\" in <c> was acknowledged at 2.000 s and never \
-        removed, but no final read has it. Client 4 added \"milk\" at the same time.";
+        removed, but no final read has it. Reads missed it from 5.000 s on. Client 4 concurrently \
+        added \"milk\", and no read shows both writes.";
     assert_eq!(story(&results).text, from_history);
 
     let dropped = TraceStep {
@@ -231,7 +244,9 @@ fn long_explanations_are_cut_unless_verbose() {
     results.judged.ending.violation = Some(long);
     let (summary, _) = report(&events, &results, Backend::Simulator);
     let lines = summary.lines(false, false);
-    assert_eq!(lines.len(), MAX_LINES, "{lines:#?}");
+    let start = lines.iter().position(|line| line.starts_with("  invariant")).expect("a reason");
+    assert!(lines[start + MAX_LINES - 1].ends_with('…'), "{lines:#?}");
+    assert!(lines[start + MAX_LINES].starts_with("  inconclusive"), "{lines:#?}");
     assert!(lines.iter().all(|line| line.chars().count() <= 100 && !line.contains(ADD_ID)));
     let verbose = summary.lines(true, false).join("\n");
     assert!(verbose.contains("end-of-reason") && verbose.contains(ADD_ID), "{verbose}");
@@ -243,7 +258,7 @@ fn the_page_shows_faults_anomalies_and_logs() {
     let (_, page) = report(&events, &results(&events, &[]), Backend::Processes);
     for part in [
         ">INVALID</h1>",
-        "kill n2, 0.5 to 27.0 s",
+        "kill n2, 0.5 to 28.0 s",
         r#"<rect class="anomaly""#,
         "<details open>",
         "12 reads: missing",
@@ -261,10 +276,11 @@ fn junit_names_the_violated_property() {
     let events = events(true);
     let results = results(&events, &[]);
     let (summary, _) = report(&events, &results, Backend::Processes);
-    let xml = junit::render(&results, &summary.properties).expect("it renders");
+    let xml = junit::render(&results, &summary).expect("it renders");
     assert!(xml.contains(r#"name="no acknowledged addition was lost""#), "{xml}");
     assert_eq!(xml.matches("<failure").count(), 1, "{xml}");
     assert!(xml.contains("cartwheel campaign --seed 1"), "{xml}");
+    assert!(xml.contains("for example: client 3"), "{xml}");
 }
 
 /// The checker's test histories with this extension in a subdirectory of its data.
@@ -291,9 +307,9 @@ fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
         let is_invalid = summary.verdict == Verdict::Invalid;
         assert_eq!(has(Status::Violated), is_invalid, "{lines:#?}");
         assert!(summary.verdict != Verdict::Unknown || !has(Status::Holds), "{lines:#?}");
-        assert!(lines.len() <= MAX_LINES, "{lines:#?}");
+        assert!(lines.len() <= 24, "{lines:#?}");
         if checker == Checker::Cart {
-            assert_eq!(!summary.stories.is_empty(), is_invalid, "{lines:#?}");
+            assert_eq!(!summary.diagnosis.stories.is_empty(), is_invalid, "{lines:#?}");
         }
     }
 }
@@ -336,7 +352,7 @@ fn a_missed_sla_is_shown_in_the_summary_the_page_and_junit() {
     let text = "300ms missed at 450 ms: 20 slow and 1 failed of 1,000 requests, 10 allowed";
     assert!(summary.lines(false, false).contains(&format!("  ✗ SLA p99<{text}")));
     assert!(page.contains(&format!("SLA p99&lt;{text}")));
-    let xml = junit::render(&results, &summary.properties).expect("XML");
+    let xml = junit::render(&results, &summary).expect("XML");
     assert!(xml.contains(&format!("<failure message=\"SLA p99&lt;{text}")), "{xml}");
 }
 
@@ -361,9 +377,9 @@ fn a_register_campaign_explains_and_draws_its_first_violation() {
     let lines = summary.lines(false, false);
     assert_eq!(lines[1..3], [format!("  ✗ {violation}"), format!("  for example   {example}")]);
     assert!(markdown::render(&summary).contains("could only hold 2 or 3."));
-    let xml = junit::render(&results, &summary.properties).expect("XML");
+    let xml = junit::render(&results, &summary).expect("XML");
     assert!(xml.contains(&format!("<failure message=\"{violation}")), "{xml}");
-    assert_eq!(page.matches(">client ").count(), 3, "one lane for each client");
+    assert_eq!(page.matches("\">client ").count(), 3, "one lane for each client");
     for text in [">cas 1→2<", ">unknown at &lt;n1&gt;<", ">could only hold 2 or 3<"] {
         assert!(page.contains(text), "{text}");
     }

@@ -1,0 +1,202 @@
+//! Tests that explanations point at the cause, on small histories with one client for each write.
+
+use cartwheel_checker::Value;
+
+use super::*;
+
+/// A history under construction. Times are in milliseconds.
+#[derive(Default)]
+struct Script(Vec<(i64, Event)>);
+
+impl Script {
+    fn operation(&mut self, span: [i64; 2], values: [CartValue; 2], mark: impl Fn(Event) -> Event) {
+        let client = self.0.len() as u64;
+        let [invoke, ok] = values;
+        self.0.push((span[0], mark(Event::cart(EventType::Invoke, client, invoke))));
+        self.0.push((span[1], mark(Event::cart(EventType::Ok, client, ok))));
+    }
+
+    /// Adds an item whose add_id is its product. It is acknowledged at `ms`, after 10 ms.
+    fn add(&mut self, ms: i64, node: &str, cart: &str, id: &str) {
+        let add = CartValue::Add { cart: cart.into(), item: Item::new(id, id, 1) };
+        self.operation([ms - 10, ms], [add.clone(), add], |event| event.with_node(node));
+    }
+
+    fn remove(&mut self, ms: i64, id: &str) {
+        let cancel = CartValue::Cancel { cart: "c".into(), add_ids: vec![id.into()] };
+        self.operation([ms - 10, ms], [cancel.clone(), cancel], |event| event);
+    }
+
+    fn read(&mut self, ms: i64, cart: &str, ids: &[&str], mark: impl Fn(Event) -> Event) {
+        let items = ids.iter().map(|id| Item::new(*id, *id, 1)).collect();
+        let read = |items| CartValue::Read { cart: cart.into(), items };
+        self.operation([ms - 1, ms], [read(None), read(Some(items))], mark);
+    }
+
+    /// Records a fault as the nemesis does, with each event twice.
+    fn fault(&mut self, span: [i64; 2], names: [&str; 2], value: &str) {
+        let value: Value = serde_json::from_str(value).expect("JSON");
+        for (ms, f) in span.into_iter().zip(names) {
+            self.0.extend(vec![(ms, Event::nemesis(f, value.clone())); 2]);
+        }
+    }
+
+    /// Adds an item to a cart of its own every 100 ms for 20 s, via three nodes in turn.
+    fn load(&mut self, is_lost: impl Fn(i64, &str) -> bool) {
+        for (ms, node) in (50..20_000).step_by(100).zip(["n1", "n2", "n3"].into_iter().cycle()) {
+            let id = format!("i{ms}");
+            self.add(ms, node, &id, &id);
+            let kept = Vec::from_iter((!is_lost(ms, node)).then_some(id.as_str()));
+            self.read(30_000, &id, &kept, Event::with_final);
+        }
+    }
+
+    fn events(mut self) -> Vec<Event> {
+        self.0.sort_by_key(|(ms, _)| *ms);
+        let events = self.0.into_iter().zip(0..);
+        events.map(|((ms, event), index)| event.at(index, ms * 1_000_000)).collect()
+    }
+
+    /// Returns the summary of `cartwheel check`.
+    fn check(self) -> Summary {
+        check_file(write_history(&self.events()).path(), None, None).expect("results").summary
+    }
+}
+
+const KILL: [&str; 2] = ["kill", "start"];
+const POWER: [&str; 2] = ["power-off", "power-on"];
+const PARTITION: [&str; 2] = ["start-partition", "stop-partition"];
+const ISOLATE_N1: &str = r#"["isolate", {"n1": ["n2", "n3"], "n2": ["n1"], "n3": ["n1"]}]"#;
+
+fn example(summary: &Summary) -> (&str, Vec<&str>) {
+    let story = &summary.diagnosis.stories[0];
+    (&story.text, story.steps.iter().map(|step| step.what.as_str()).collect())
+}
+
+#[test]
+fn a_loss_names_the_faults_up_to_the_first_miss_and_no_innocent_write() {
+    let mut script = Script::default();
+    script.fault([100, 200], KILL, r#""n3""#);
+    script.fault([900, 1_100], PARTITION, ISOLATE_N1);
+    script.add(1_000, "n1", "c", "milk");
+    script.add(1_005, "n2", "c", "eggs");
+    script.fault([1_200, 1_300], ["pause", "resume"], r#""n2""#);
+    script.read(1_500, "c", &["milk", "eggs"], |event| event);
+    script.fault([2_000, 2_500], POWER, r#"["n1", "n2"]"#);
+    script.read(3_000, "c", &["eggs"], |event| event);
+    script.fault([4_000, 4_500], KILL, r#""n3""#);
+    script.read(9_000, "c", &["eggs"], Event::with_final);
+    let summary = script.check();
+    let (text, steps) = example(&summary);
+    let expected = "\"milk\" in c was acknowledged via n1 at 1.000 s during the partition that \
+        isolated n1 and never removed, but no final read has it. Reads missed it from 3.000 s on, \
+        after the power loss on n1 and n2 at 2.000 s.";
+    assert!(text.ends_with(expected), "{text}");
+    let expected = [
+        "partition that isolated n1, until 1.100 s",
+        "adds \"milk\" via n1: acknowledged",
+        "pause of n2, until 1.300 s",
+        "read: present",
+        "power loss on n1 and n2, until 2.500 s",
+        "read: missing",
+        "final read: missing",
+    ];
+    assert_eq!(steps, expected);
+    assert_eq!(summary.diagnosis.pattern, None, "one loss is no pattern");
+    let faults = ("faults", "2 kill, 1 partition, 1 pause, 1 power loss".to_owned());
+    assert!(summary.facts.contains(&faults), "{:?}", summary.facts);
+}
+
+#[test]
+fn a_concurrent_write_is_named_only_if_it_took_the_place_of_the_lost_one() {
+    let is_named = |first_read: &[&str], is_killed| {
+        let mut script = Script::default();
+        script.add(1_000, "n1", "c", "milk");
+        script.add(1_005, "n2", "c", "eggs");
+        if is_killed {
+            script.fault([1_100, 1_200], KILL, r#""n1""#);
+        }
+        script.read(1_500, "c", first_read, |event| event);
+        script.read(9_000, "c", &["eggs"], Event::with_final);
+        example(&script.check()).0.contains("concurrently added \"eggs\"")
+    };
+    assert!(is_named(&["eggs"], false));
+    assert!(!is_named(&["eggs", "milk"], false), "a read had both");
+    assert!(!is_named(&[], false), "both were missing at first");
+    assert!(!is_named(&["eggs"], true), "the kill explains it as well");
+}
+
+#[test]
+fn a_pattern_is_reported_only_if_it_sets_the_losses_apart() {
+    let pattern = |is_lost: fn(i64, &str) -> bool| {
+        let mut script = Script::default();
+        script.fault([3_000, 3_010], POWER, r#"["n1"]"#);
+        script.fault([6_000, 6_010], POWER, r#"["n2"]"#);
+        script.fault([7_000, 19_000], PARTITION, ISOLATE_N1);
+        script.load(is_lost);
+        let summary = script.check();
+        let pattern = summary.diagnosis.pattern.clone().unwrap_or_default();
+        assert!(markdown::render(&summary).contains(&pattern));
+        pattern
+    };
+    assert_eq!(
+        pattern(|ms, _| matches!(ms, 2_500..3_000 | 5_500..6_000 | 9_050)),
+        "10 of 11 lost additions were acknowledged less than 1 s before a power loss, against 6% \
+         of those that survived."
+    );
+    assert_eq!(
+        pattern(|ms, node| node == "n1" && (7_000..19_000).contains(&ms)),
+        "all 40 lost additions were acknowledged via n1 during the partition that isolated n1, \
+         against none of those that survived."
+    );
+    assert!(pattern(|ms, _| ms < 6_000).contains("before the power loss on n2 at 6.000 s"));
+    // Most of these fall into the partition, but so do most survivors.
+    assert_eq!(pattern(|ms, _| ms % 700 == 50), "");
+}
+
+#[test]
+fn diverged_replicas_get_a_timeline() {
+    let mut script = Script::default();
+    script.fault([900, 1_100], KILL, r#""n2""#);
+    script.add(1_000, "n1", "c", "milk");
+    for (ms, node, items) in [(9_000, "n1", &["milk"][..]), (9_010, "n2", &[])] {
+        let local = |event: Event| Event { local: true, ..event.with_final().with_node(node) };
+        script.read(ms, "c", items, local);
+    }
+    let summary = script.check();
+    let (text, steps) = example(&summary);
+    let expected =
+        "is on n1, but not on n2. It was acknowledged via n1 at 1.000 s during the kill of n2.";
+    assert!(text.ends_with(expected), "{text}");
+    let expected = [
+        "kill of n2, until 1.100 s",
+        "adds \"milk\" via n1: acknowledged",
+        "final local read via n1: present",
+        "final local read via n2: missing",
+    ];
+    assert_eq!(steps, expected);
+}
+
+#[test]
+fn a_page_has_one_count_of_additions_and_one_meaning_of_stale() {
+    let mut script = Script::default();
+    for (ms, id) in [(100, "kept"), (200, "removed"), (300, "lost")] {
+        script.add(ms, "n1", "c", id);
+    }
+    script.remove(400, "removed");
+    script.read(500, "c", &["kept"], |event| event);
+    script.read(9_000, "c", &["kept"], Event::with_final);
+    let events = script.events();
+    let mut check = cart::check(&events);
+    check.require_fresh_reads();
+    let (summary, page) = report(&events, &results_of(check, &[]), Backend::Processes);
+    assert!(page.contains(">3</dt><dd>additions acknowledged"), "{page}");
+    let text = summary.lines(true, false).join("\n");
+    for part in [
+        "✗ 1 of 3 acknowledged additions was lost",
+        "✓ no read was stale: 2 checked, 1 of them final",
+        "100% of 1 succeeded; 0.00% of them were stale",
+    ] {
+        assert!(text.contains(part), "{part} is missing:\n{text}");
+    }
+}
