@@ -1,7 +1,7 @@
 //! Jepsen-style histories, and the checkers that give a verdict on them.
 //!
 //! A history is a list of [`Event`]s: client invocations, their completions, and the operations of
-//! the nemesis. It is stored as JSON or as Jepsen's EDN; [`read_history`] reads both. Each
+//! the nemesis. It is stored as JSON or as Jepsen's EDN; [`read_events`] streams both. Each
 //! checker returns a [`Verdict`] of valid, invalid or unknown:
 //!
 //! | checker | property |

@@ -3,7 +3,10 @@
 //! Jepsen's `set` and `set-full` do not detect this. It is a separate checker so that their results
 //! stay comparable with Jepsen's.
 
-use std::collections::{BTreeMap, HashMap};
+use std::{
+    borrow::Borrow,
+    collections::{BTreeMap, HashMap},
+};
 
 use serde::Serialize;
 
@@ -26,11 +29,13 @@ pub struct Results {
 }
 
 /// Looks for duplicates in all reads that succeeded.
-pub fn check<'a>(events: impl IntoIterator<Item = &'a Event>) -> Results {
+pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>) -> Results {
     let mut duplicated = BTreeMap::new();
     let mut read = false;
-    let reads = events.into_iter().filter(|e| e.f == "read" && e.event_type == EventType::Ok);
-    for elements in reads.filter_map(|event| event.value.elements()) {
+    for event in events {
+        let event: &Event = event.borrow();
+        let is_read = event.f == "read" && event.event_type == EventType::Ok;
+        let Some(elements) = event.value.elements().filter(|_| is_read) else { continue };
         read = true;
         let mut frequencies: HashMap<&Value, u64> = HashMap::with_capacity(elements.len());
         for element in elements {
@@ -57,14 +62,14 @@ mod tests {
 
     #[test]
     fn an_element_shown_twice_in_one_read_is_a_duplicate() {
-        let results = check(&[read(&[7, 8, 7]), read(&[7, 7, 7]), read(&[8])]);
+        let results = check([read(&[7, 8, 7]), read(&[7, 7, 7]), read(&[8])]);
         assert_eq!(results.valid, Verdict::Invalid);
         assert_eq!(results.duplicated, [("7".to_owned(), 3)].into());
     }
 
     #[test]
     fn the_same_element_in_two_reads_is_not_a_duplicate() {
-        assert_eq!(check(&[read(&[7]), read(&[7])]).valid, Verdict::Valid);
-        assert_eq!(check(&[]).valid, Verdict::Unknown);
+        assert_eq!(check([read(&[7]), read(&[7])]).valid, Verdict::Valid);
+        assert_eq!(check(Vec::<Event>::new()).valid, Verdict::Unknown);
     }
 }

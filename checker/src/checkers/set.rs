@@ -5,7 +5,7 @@
 //! failed addition that is found counts as recovered, and an element returned twice goes unnoticed
 //! (see [`crate::duplicates`]).
 
-use std::{collections::BTreeSet, fmt::Write as _};
+use std::{borrow::Borrow, collections::BTreeSet, fmt::Write as _};
 
 use serde::Serialize;
 
@@ -56,22 +56,24 @@ pub struct Counts {
 }
 
 /// Checks a set history.
-pub fn check<'a>(events: impl IntoIterator<Item = &'a Event>) -> Results {
+pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>) -> Results {
     let mut attempts = BTreeSet::new();
     let mut acknowledged = BTreeSet::new();
     let mut last_read = None;
-    for event in events {
+    for item in events {
+        let event: &Event = item.borrow();
         match (event.f.as_str(), event.event_type) {
             ("add", EventType::Invoke) => {
-                attempts.insert(&event.value);
+                attempts.insert(event.value.clone());
             }
             ("add", EventType::Ok) => {
-                acknowledged.insert(&event.value);
+                acknowledged.insert(event.value.clone());
             }
-            ("read", EventType::Ok) => last_read = Some(event),
+            ("read", EventType::Ok) => last_read = Some(item),
             (_, _) => {}
         }
     }
+    let last_read: Option<&Event> = last_read.as_ref().map(Borrow::borrow);
     let Some(read) = last_read.filter(|read| read.value != Value::Nil) else {
         return unknown("Set was never read".to_owned());
     };
@@ -79,7 +81,8 @@ pub fn check<'a>(events: impl IntoIterator<Item = &'a Event>) -> Results {
         return unknown(format!("event {}: {} is not a collection", read.index, read.value));
     };
     let returned: BTreeSet<&Value> = returned.into_iter().collect();
-    count(&attempts, &acknowledged, &returned).unwrap_or_else(unknown)
+    count(&attempts.iter().collect(), &acknowledged.iter().collect(), &returned)
+        .unwrap_or_else(unknown)
 }
 
 fn count(

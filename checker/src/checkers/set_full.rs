@@ -8,7 +8,10 @@
 //! Jepsen compares each read with every element. Here a missing element is set aside until a read
 //! returns it again, so the check is linear in the size of the history.
 
-use std::collections::{BTreeMap, HashMap};
+use std::{
+    borrow::Borrow,
+    collections::{BTreeMap, HashMap},
+};
 
 use serde::Serialize;
 
@@ -90,70 +93,80 @@ pub struct Stale {
 }
 
 /// Checks a set history. If it is malformed, the verdict is unknown and `error` says why.
-pub fn check(events: &[Event], options: Options) -> Results {
+///
+/// `events` streams the history. It is called a second time for the events of `worst_stale`.
+pub fn check<I>(events: impl Fn() -> I, options: Options) -> Results
+where
+    I: IntoIterator<Item: Borrow<Event>>,
+{
     let mut elements = Elements::default();
-    match elements.observe_all(events) {
-        Ok(()) => elements.results(events, options),
+    let mut numbered = events().into_iter().enumerate();
+    match numbered.try_for_each(|(position, event)| elements.observe(event.borrow(), position)) {
+        Ok(()) => elements.outcomes().results(events(), options),
         Err(error) => {
-            let mut results = Elements::default().results(events, options);
-            results.error = Some(error);
-            results
+            Results { error: Some(error), ..Outcomes::default().results(events(), options) }
         }
     }
 }
 
-/// An invocation's `index`, by which Jepsen orders events, and its position in the event list.
-type Invocation = (u64, usize);
+/// The place of an event. Jepsen orders events by their `index`.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+struct Place {
+    index: u64,
+    /// The 0-based position in the history.
+    position: usize,
+    time: i64,
+}
 
 /// The state of one element since it was last added.
 #[derive(Clone, Copy, Debug, Default)]
 struct Record {
-    /// The position of the first event that acknowledged or returned the element.
-    known: Option<usize>,
-    last_present: Option<Invocation>,
-    last_absent: Option<Invocation>,
+    /// The first event that acknowledged or returned the element.
+    known: Option<Place>,
+    /// The invocations of the last read that returned the element, and of the last that did not.
+    last_present: Option<Place>,
+    last_absent: Option<Place>,
     /// The number of the read since which the element has been continuously missing.
     absent_since: Option<u32>,
     returned_in: u32,
 }
 
 #[derive(Debug, Default)]
-struct Elements<'a> {
-    numbers: HashMap<&'a Value, u32>,
+struct Elements {
+    numbers: HashMap<Value, u32>,
     records: Vec<Record>,
     /// The elements that the last read returned, or that were added since.
     expected: Vec<u32>,
     reads: u32,
-    invocations: SuffixMax<Invocation>,
-    /// The invocation position of each in-flight read, by process.
-    reading: HashMap<u64, usize>,
+    invocations: SuffixMax<Place>,
+    /// The invocation of each in-flight read, by process.
+    reading: HashMap<u64, Place>,
 }
 
-impl<'a> Elements<'a> {
-    fn observe_all(&mut self, events: &'a [Event]) -> Result<(), String> {
-        for (position, event) in events.iter().enumerate() {
-            let Process::Client(process) = event.process else { continue };
-            match (event.f.as_str(), event.event_type) {
-                ("add", EventType::Invoke) => self.add(&event.value),
-                ("add", EventType::Ok) => self.acknowledge(&event.value, position),
-                ("read", EventType::Invoke) => {
-                    self.reading.insert(process, position);
-                }
-                ("read", EventType::Ok) => {
-                    let began = self.reading.remove(&process).ok_or_else(|| {
-                        format!("event {}: process {process} had not begun a read", event.index)
-                    })?;
-                    self.read(event, position, (events[began].index, began))?;
-                }
-                (_, _) => {}
+impl Elements {
+    fn observe(&mut self, event: &Event, position: usize) -> Result<(), String> {
+        let Process::Client(process) = event.process else { return Ok(()) };
+        let place = Place { index: event.index, position, time: event.time };
+        match (event.f.as_str(), event.event_type) {
+            ("add", EventType::Invoke) => self.add(&event.value),
+            ("add", EventType::Ok) => self.acknowledge(&event.value, place),
+            ("read", EventType::Invoke) => {
+                self.reading.insert(process, place);
             }
+            ("read", EventType::Ok) => {
+                let began = self.reading.remove(&process).ok_or_else(|| {
+                    format!("event {}: process {process} had not begun a read", event.index)
+                })?;
+                self.read(event, place, began)?;
+            }
+            (_, _) => {}
         }
         Ok(())
     }
 
-    fn add(&mut self, element: &'a Value) {
+    fn add(&mut self, element: &Value) {
         let next = self.records.len() as u32;
-        let number = *self.numbers.entry(element).or_insert(next);
+        let number = *self.numbers.entry(element.clone()).or_insert(next);
         if number == next {
             self.records.push(Record::default());
             self.expected.push(number);
@@ -165,13 +178,13 @@ impl<'a> Elements<'a> {
         }
     }
 
-    fn acknowledge(&mut self, element: &Value, position: usize) {
+    fn acknowledge(&mut self, element: &Value, place: Place) {
         if let Some(number) = self.numbers.get(element) {
-            self.records[*number as usize].known.get_or_insert(position);
+            self.records[*number as usize].known.get_or_insert(place);
         }
     }
 
-    fn read(&mut self, event: &Event, position: usize, began: Invocation) -> Result<(), String> {
+    fn read(&mut self, event: &Event, place: Place, began: Place) -> Result<(), String> {
         let odd = || format!("event {}: {} is not a collection", event.index, event.value);
         let returned = match event.value.elements() {
             Some(returned) => returned,
@@ -184,7 +197,7 @@ impl<'a> Elements<'a> {
             let Some(number) = self.numbers.get(element) else { continue };
             let record = &mut self.records[*number as usize];
             record.returned_in = read;
-            record.known.get_or_insert(position);
+            record.known.get_or_insert(place);
             record.last_present = record.last_present.max(Some(began));
             if let Some(since) = record.absent_since.take() {
                 record.last_absent = record.last_absent.max(self.invocations.since(since));
@@ -203,7 +216,7 @@ impl<'a> Elements<'a> {
         Ok(())
     }
 
-    fn results(mut self, events: &[Event], options: Options) -> Results {
+    fn outcomes(mut self) -> Outcomes {
         let mut outcomes = Outcomes::default();
         let mut elements: Vec<_> = self.numbers.into_iter().collect();
         elements.sort_unstable();
@@ -212,9 +225,9 @@ impl<'a> Elements<'a> {
             if let Some(since) = record.absent_since {
                 record.last_absent = record.last_absent.max(self.invocations.since(since));
             }
-            outcomes.push(element, record, events);
+            outcomes.push(element, record);
         }
-        outcomes.results(options)
+        outcomes
     }
 }
 
@@ -223,19 +236,19 @@ impl<'a> Elements<'a> {
 struct Outcomes {
     lost: Vec<Value>,
     never_read: Vec<Value>,
-    stale: Vec<Stale>,
+    /// The stale elements, each with its latency and its record.
+    stale: Vec<(Value, i64, Record)>,
     stable_latencies: Vec<i64>,
     lost_latencies: Vec<i64>,
 }
 
 impl Outcomes {
-    fn push(&mut self, element: &Value, record: &Record, events: &[Event]) {
-        let known_index = record.known.map(|position| events[position].index);
-        let present = record.last_present.map(|(index, _)| index);
-        let absent = record.last_absent.map(|(index, _)| index);
-        let since_known = |end: Option<Invocation>, known: usize| {
-            let end = end.map_or(0, |(_, position)| events[position].time.saturating_add(1));
-            end.saturating_sub(events[known].time).max(0) / 1_000_000
+    fn push(&mut self, element: Value, record: &Record) {
+        let present = record.last_present.map(|place| place.index);
+        let absent = record.last_absent.map(|place| place.index);
+        let since_known = |end: Option<Place>, known: Place| {
+            let end = end.map_or(0, |end| end.time.saturating_add(1));
+            end.saturating_sub(known.time).max(0) / 1_000_000
         };
         match record.known {
             // `None` (no such read) compares less than every index.
@@ -243,27 +256,47 @@ impl Outcomes {
                 let latency = since_known(record.last_absent, known);
                 self.stable_latencies.push(latency);
                 if latency > 0 {
-                    self.stale.push(Stale {
-                        element: element.clone(),
-                        outcome: "stable",
-                        stable_latency: latency,
-                        lost_latency: None,
-                        known: events[known].clone(),
-                        last_absent: record
-                            .last_absent
-                            .map(|(_, position)| events[position].clone()),
-                    });
+                    self.stale.push((element, latency, *record));
                 }
             }
-            Some(known) if present < absent && known_index < absent => {
-                self.lost.push(element.clone());
+            Some(known) if present < absent && Some(known.index) < absent => {
+                self.lost.push(element);
                 self.lost_latencies.push(since_known(record.last_present, known));
             }
-            Some(_) | None => self.never_read.push(element.clone()),
+            Some(_) | None => self.never_read.push(element),
         }
     }
 
-    fn results(self, options: Options) -> Results {
+    /// Describes the worst stale elements, with their events from the history.
+    fn worst_stale(&self, events: impl IntoIterator<Item = impl Borrow<Event>>) -> Vec<Stale> {
+        let mut worst: Vec<_> = self.stale.iter().collect();
+        worst.sort_by_key(|(_, latency, _)| *latency);
+        worst.reverse();
+        worst.truncate(WORST_STALE);
+        let places = worst.iter().flat_map(|(.., record)| [record.known, record.last_absent]);
+        let positions: Vec<_> = places.flatten().map(|place| place.position).collect();
+        let wanted =
+            events.into_iter().enumerate().take(positions.iter().max().map_or(0, |last| last + 1));
+        let found: BTreeMap<_, _> = wanted.filter(|(at, _)| positions.contains(at)).collect();
+        let event = |place: Option<Place>| Some(found.get(&place?.position)?.borrow().clone());
+        let describe = |(element, latency, record): &(Value, i64, Record)| {
+            Some(Stale {
+                element: element.clone(),
+                outcome: "stable",
+                stable_latency: *latency,
+                lost_latency: None,
+                known: event(record.known)?,
+                last_absent: event(record.last_absent),
+            })
+        };
+        worst.into_iter().filter_map(describe).collect()
+    }
+
+    fn results(
+        self,
+        events: impl IntoIterator<Item = impl Borrow<Event>>,
+        options: Options,
+    ) -> Results {
         let stable = self.stable_latencies.len();
         let valid = match (self.lost.len(), stable, self.stale.len()) {
             (1.., _, _) => Verdict::Invalid,
@@ -271,10 +304,7 @@ impl Outcomes {
             (0, 1.., 1..) if options.linearizable => Verdict::Invalid,
             (0, 1.., _) => Verdict::Valid,
         };
-        let mut worst = self.stale.clone();
-        worst.sort_by_key(|stale| stale.stable_latency);
-        worst.reverse();
-        worst.truncate(WORST_STALE);
+        let worst_stale = self.worst_stale(events);
         Results {
             valid,
             error: None,
@@ -285,8 +315,8 @@ impl Outcomes {
             never_read_count: self.never_read.len(),
             never_read: self.never_read,
             stale_count: self.stale.len(),
-            stale: self.stale.into_iter().map(|stale| stale.element).collect(),
-            worst_stale: worst,
+            stale: self.stale.into_iter().map(|(element, ..)| element).collect(),
+            worst_stale,
             duplicated_count: 0,
             duplicated: BTreeMap::new(),
             stable_latencies: percentiles(self.stable_latencies),

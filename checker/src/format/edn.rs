@@ -9,53 +9,107 @@
 
 use std::{
     fmt::{self, Write as _},
-    io,
+    io::{self, BufRead},
 };
 
 use clojure_reader::{
     edn::{self, Edn},
-    error::{Code, Error},
+    error::Error,
 };
 
 use crate::{
-    format::{draft::Draft, error::ReadError},
+    format::{draft::Draft, error::ReadError, source::Source},
     history::{Event, Process, Value},
 };
 
-/// Parses an EDN history: a sequence of event maps, or of vectors or lists of them.
-///
-/// # Errors
-/// Fails with the line number if the text is not EDN or a form is not a valid event.
-pub(crate) fn read(text: &str) -> Result<Vec<Event>, ReadError> {
-    let mut events = Vec::new();
-    let mut rest = text;
-    let mut line = 1;
-    loop {
-        let trimmed = rest.trim_start_matches(|c: char| c == ',' || c.is_whitespace());
-        line += newlines(&rest[..rest.len() - trimmed.len()]);
-        if trimmed.is_empty() {
-            return Ok(events);
+/// A streaming parser of an EDN history: a sequence of event maps, or of vectors or lists of them.
+/// `clojure-reader` needs a form's whole text, so this finds the end of each event first.
+#[derive(Debug)]
+pub(crate) struct Forms<R> {
+    source: Source<R>,
+    /// The bracket that closes the current vector or list of events, if there is one.
+    closer: Option<u8>,
+    /// The number of events so far.
+    position: u64,
+}
+
+impl<R: BufRead> Forms<R> {
+    pub(crate) fn new(reader: R) -> Self {
+        Self { source: Source::new(reader), closer: None, position: 0 }
+    }
+
+    /// Parses the next event; `None` at the end of the file.
+    pub(crate) fn maybe_next(&mut self) -> Result<Option<Event>, ReadError> {
+        loop {
+            let next = self.source.skip(|byte| byte == b',' || byte.is_ascii_whitespace())?;
+            self.closer = match (next, self.closer) {
+                (None, None) => return Ok(None),
+                (None, Some(_)) => return Err(ReadError::Truncated { line: self.source.line }),
+                (Some(b';'), _) => {
+                    self.source.skip(|byte| byte != b'\n')?;
+                    continue;
+                }
+                (Some(b'['), None) => Some(b']'),
+                (Some(b'('), None) => Some(b')'),
+                (next, closer) if next == closer => None,
+                (Some(_), _) => match self.maybe_event()? {
+                    None => continue,
+                    event => return Ok(event),
+                },
+            };
+            self.source.next_if(|_| true)?;
         }
-        let (form, after) = match edn::read(trimmed) {
-            Ok(read) => read,
-            // Only comments or discarded forms were left.
-            Err(error) if error.line.is_none() => return Ok(events),
+    }
+
+    /// Parses the next form; `None` if it is discarded with `#_`.
+    fn maybe_event(&mut self) -> Result<Option<Event>, ReadError> {
+        let line = self.source.line;
+        let malformed = |reason| ReadError::Malformed { line, reason };
+        let text = self.next_text()?.ok_or(ReadError::Truncated { line })?;
+        let text = String::from_utf8(text).map_err(|_| malformed("not UTF-8".to_owned()))?;
+        let form = match edn::read(&text) {
+            Ok((form, _)) => form,
+            Err(error) if error.line.is_none() => return Ok(None),
+            // The file ends in a tag, such as that of a record.
+            Err(_)
+                if text.starts_with('#')
+                    && !text.contains('{')
+                    && self.source.peek()?.is_none() =>
+            {
+                return Err(ReadError::Truncated { line });
+            }
             Err(error) => return Err(syntax_error(line, &error)),
         };
-        let fail = |reason| ReadError::Malformed { line, reason };
-        match &form {
-            Edn::Vector(maps) | Edn::List(maps) => {
-                for (number, map) in maps.iter().enumerate() {
-                    let event = to_event(map, events.len()).map_err(|reason| {
-                        fail(format!("element {number} of the vector that begins here: {reason}"))
-                    })?;
-                    events.push(event);
-                }
+        self.position += 1;
+        to_event(&form, self.position - 1).map(Some).map_err(malformed)
+    }
+
+    /// Consumes the text up to the end of the next collection, including any tag before it. Returns
+    /// `None` if the file ends inside the collection.
+    fn next_text(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let mut text = Vec::new();
+        let mut depth = 0_usize;
+        // The byte that ends the current string or comment.
+        let mut until = None;
+        let mut is_escaped = false;
+        loop {
+            let closer = self.closer.filter(|_| depth == 0 && until.is_none() && !is_escaped);
+            let Some(byte) = self.source.next_if(|byte| Some(byte) != closer)? else {
+                return Ok((depth == 0).then_some(text));
+            };
+            text.push(byte);
+            match (byte, until) {
+                _ if is_escaped => is_escaped = false,
+                (b'\\', None | Some(b'"')) => is_escaped = true,
+                (_, Some(end)) => until = until.filter(|_| byte != end),
+                (b'"', None) => until = Some(b'"'),
+                (b';', None) => until = Some(b'\n'),
+                (b'{' | b'[' | b'(', None) => depth += 1,
+                (b'}' | b']' | b')', None) if depth <= 1 => return Ok(Some(text)),
+                (b'}' | b']' | b')', None) => depth -= 1,
+                (_, None) => {}
             }
-            map => events.push(to_event(map, events.len()).map_err(fail)?),
         }
-        line += newlines(&trimmed[..trimmed.len() - after.len()]);
-        rest = after;
     }
 }
 
@@ -96,28 +150,21 @@ fn write_event(out: &mut String, event: &Event) -> fmt::Result {
     out.write_str("}\n")
 }
 
-fn newlines(text: &str) -> u64 {
-    text.bytes().map(|byte| u64::from(byte == b'\n')).sum()
-}
-
 fn syntax_error(line: u64, error: &Error) -> ReadError {
     let further = error.line.map_or(0, |line| line.saturating_sub(1) as u64);
     let column = error.column.map_or(String::new(), |column| format!(" at column {column}"));
-    let reason = match &error.code {
-        Code::UnexpectedEOF => format!("the file ends in the middle of a form{column}"),
-        code => format!("not EDN: {code:?}{column}"),
-    };
+    let reason = format!("not EDN: {:?}{column}", error.code);
     ReadError::Malformed { line: line + further, reason }
 }
 
-fn to_event(form: &Edn<'_>, position: usize) -> Result<Event, String> {
+fn to_event(form: &Edn<'_>, position: u64) -> Result<Event, String> {
     let map = match form {
         Edn::Map(map) => map,
         // A Clojure record, such as `#jepsen.history.Op{…}`.
         Edn::Tagged(_, inner) => return to_event(inner, position),
         _ => return Err("not an event: every event is a map".to_owned()),
     };
-    let mut event = Draft::new(position as u64);
+    let mut event = Draft::new(position);
     let mut event_value = Value::Nil;
     for (key, value) in map {
         let (Edn::Key(name) | Edn::Str(name) | Edn::Symbol(name)) = key else {

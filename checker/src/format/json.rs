@@ -3,15 +3,15 @@
 //! The caller chooses the type of the event's `value`, which is deserialized in the same pass as
 //! the other keys.
 
-use std::{borrow::Cow, fmt, io, marker::PhantomData};
+use std::{borrow::Cow, fmt, io::BufRead, marker::PhantomData};
 
 use serde::{
     Deserialize,
-    de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor},
+    de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor},
 };
 
 use crate::{
-    format::{draft::Draft, error::ReadError},
+    format::{draft::Draft, error::ReadError, source::Source},
     history::{Event, EventType, Value},
 };
 
@@ -73,36 +73,80 @@ fn read<'a, V: EventValue<'a>>(
     Ok(value)
 }
 
-/// Parses a history that is one array of events.
-///
-/// # Errors
-/// Fails with the line number if the text is not JSON or an element is not a valid event.
-pub(crate) fn read_array(reader: impl io::Read) -> Result<Vec<Event>, ReadError> {
-    let mut json = serde_json::Deserializer::from_reader(reader);
-    let events = json.deserialize_seq(ArrayVisitor).and_then(|events| json.end().map(|()| events));
-    events.map_err(|error| {
-        let line = error.line() as u64;
-        if error.is_io() {
-            ReadError::Io(error.into())
-        } else if error.is_eof() {
-            ReadError::Malformed { line, reason: "the file ends inside the array".to_owned() }
-        } else {
-            ReadError::Malformed { line, reason: reason(&error) }
-        }
-    })
+/// A streaming parser of a history that is one array of events.
+#[derive(Debug)]
+pub(crate) struct Array<R> {
+    source: Source<R>,
+    /// The number of events so far.
+    position: u64,
 }
 
-/// Formats a JSON error without serde's line number.
+impl<R: BufRead> Array<R> {
+    pub(crate) fn new(reader: R) -> Self {
+        Self { source: Source::new(reader), position: 0 }
+    }
+
+    /// Parses the next event; `None` after the closing bracket.
+    pub(crate) fn maybe_next(&mut self) -> Result<Option<Event>, ReadError> {
+        let is_separated = self.accept(if self.position == 0 { b'[' } else { b',' })?;
+        if (self.position == 0 || !is_separated) && self.accept(b']')? {
+            return match self.visible()? {
+                None => Ok(None),
+                Some(_) => Err(self.malformed("trailing characters".to_owned())),
+            };
+        }
+        if !is_separated && self.visible()?.is_some() {
+            return Err(self.malformed("expected `,` or `]`".to_owned()));
+        }
+        let mut event = Draft::new(self.position);
+        let visitor = EventVisitor { event: &mut event, keys: Keys::Any, value: PhantomData };
+        let value =
+            serde_json::Deserializer::from_reader(&mut self.source).deserialize_map(visitor);
+        let event = match value {
+            Ok(value) => event.into_event(value.unwrap_or_default()),
+            Err(error) if error.is_io() => return Err(ReadError::Io(error.into())),
+            Err(error) if error.is_eof() => {
+                return Err(ReadError::Truncated { line: self.source.line });
+            }
+            Err(error) => Err(message(&error)),
+        };
+        let position = self.position;
+        self.position += 1;
+        event
+            .map(Some)
+            .map_err(|why| self.malformed(format!("element {position} of the array: {why}")))
+    }
+
+    /// Skips whitespace, and returns the next byte without consuming it.
+    fn visible(&mut self) -> Result<Option<u8>, ReadError> {
+        Ok(self.source.skip(|byte| byte.is_ascii_whitespace())?)
+    }
+
+    /// Consumes the next visible byte if it is `wanted`.
+    fn accept(&mut self, wanted: u8) -> Result<bool, ReadError> {
+        self.visible()?;
+        Ok(self.source.next_if(|byte| byte == wanted)?.is_some())
+    }
+
+    fn malformed(&self, reason: String) -> ReadError {
+        ReadError::Malformed { line: self.source.line, reason }
+    }
+}
+
+/// Formats the error of a JSON line, with its column.
 fn reason(error: &serde_json::Error) -> String {
-    let message = error.to_string();
     let column = error.column();
     if error.is_eof() {
         return format!("the line ends in the middle of an event, at column {column}");
     }
-    match message.rfind(" at line ") {
-        Some(end) => format!("{} at column {column}", &message[..end]),
-        None => message,
-    }
+    format!("{} at column {column}", message(error))
+}
+
+/// Formats a JSON error without its position.
+fn message(error: &serde_json::Error) -> String {
+    let mut message = error.to_string();
+    message.truncate(message.rfind(" at line ").unwrap_or(message.len()));
+    message
 }
 
 /// A JSON string, borrowed from the input unless it contains escapes.
@@ -168,40 +212,5 @@ impl<'de, V: EventValue<'de>> DeserializeSeed<'de> for ValueSeed<'_, '_, V> {
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<V, D::Error> {
         V::read(self.0, json)
-    }
-}
-
-/// Reads an array of events.
-struct ArrayVisitor;
-
-impl<'de> Visitor<'de> for ArrayVisitor {
-    type Value = Vec<Event>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an array of events")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Vec<Event>, A::Error> {
-        let mut events = Vec::new();
-        while let Some(event) = array.next_element_seed(EventSeed(events.len() as u64))? {
-            events.push(event);
-        }
-        Ok(events)
-    }
-}
-
-/// Deserializes the event at this position of an array.
-struct EventSeed(u64);
-
-impl<'de> DeserializeSeed<'de> for EventSeed {
-    type Value = Event;
-
-    fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<Event, D::Error> {
-        let mut event = Draft::new(self.0);
-        let visitor = EventVisitor { event: &mut event, keys: Keys::Any, value: PhantomData };
-        let value: Option<Value> = json.deserialize_map(visitor)?;
-        event.into_event(value.unwrap_or_default()).map_err(|reason| {
-            D::Error::custom(format!("element {} of the array: {reason}", self.0))
-        })
     }
 }

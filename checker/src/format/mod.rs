@@ -1,17 +1,18 @@
 //! History file formats: JSON lines (Cartwheel's), a JSON array, and EDN (Jepsen's).
 //!
-//! The format is detected from the file extension or, failing that, from the first bytes. JSON
-//! lines are streamed; other files are read into memory. All parsers build events through a
+//! The format is detected from the file extension or, failing that, from the first bytes. All
+//! formats are streamed, one event at a time. All parsers build events through a
 //! [`Draft`](draft::Draft), so they accept the same keys and report the same errors.
 
 pub(crate) mod draft;
 mod edn;
 mod error;
 pub(crate) mod json;
+mod source;
 
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, BufWriter, Read, Write},
+    io::{self, BufRead, BufReader, BufWriter, Write},
     path::Path,
 };
 
@@ -61,22 +62,29 @@ pub fn read_history(path: impl AsRef<Path>) -> Result<Vec<Event>, ReadError> {
 /// The events of a history file.
 pub type Events = Box<dyn Iterator<Item = Result<Event, ReadError>>>;
 
-/// Iterates over a history file of any format. JSON lines are streamed.
+/// Streams a history file of any format. The iteration ends after its first error.
 ///
 /// # Errors
-/// Fails if the file cannot be read. A malformed event fails this call or the iteration.
+/// Fails if the file cannot be opened.
 pub fn read_events(path: &Path) -> Result<Events, ReadError> {
-    let (format, mut reader) = open(path)?;
-    let events = match format {
-        Format::JsonLines => return Ok(Box::new(JsonLines::new(reader))),
-        Format::JsonArray => json::read_array(reader)?,
-        Format::Edn => {
-            let mut bytes = Vec::new();
-            reader.read_to_end(&mut bytes)?;
-            edn::read(text(&bytes)?)?
-        }
-    };
-    Ok(Box::new(events.into_iter().map(Ok)))
+    let (format, reader) = open(path)?;
+    Ok(match format {
+        Format::JsonLines => until_error(JsonLines::new(reader), JsonLines::maybe_next),
+        Format::JsonArray => until_error(json::Array::new(reader), json::Array::maybe_next),
+        Format::Edn => until_error(edn::Forms::new(reader), edn::Forms::maybe_next),
+    })
+}
+
+fn until_error<P: 'static>(
+    parser: P,
+    next: fn(&mut P) -> Result<Option<Event>, ReadError>,
+) -> Events {
+    let mut parser = Some(parser);
+    Box::new(std::iter::from_fn(move || {
+        let event = next(parser.as_mut()?).transpose();
+        parser.take_if(|_| !matches!(event, Some(Ok(_))));
+        event
+    }))
 }
 
 /// Opens a history file and detects its format, without consuming any input.
@@ -84,15 +92,6 @@ pub(crate) fn open(path: &Path) -> io::Result<(Format, BufReader<File>)> {
     let mut reader = BufReader::with_capacity(1 << 16, File::open(path)?);
     let format = Format::of(path, reader.fill_buf()?);
     Ok((format, reader))
-}
-
-/// Decodes UTF-8. The error names the line of the first invalid byte.
-pub(crate) fn text(bytes: &[u8]) -> Result<&str, ReadError> {
-    std::str::from_utf8(bytes).map_err(|error| {
-        let before = &bytes[..error.valid_up_to()];
-        let line = 1 + before.iter().map(|byte| u64::from(*byte == b'\n')).sum::<u64>();
-        ReadError::Malformed { line, reason: "not UTF-8".to_owned() }
-    })
 }
 
 /// A line reader that skips blank lines.

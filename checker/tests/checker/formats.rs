@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use cartwheel_checker::{
-    Event, EventType, HistoryWriter, Process, Value,
+    Event, EventType, HistoryWriter, Process, ReadError, Value,
     cart::{CartValue, Item, Line, Shown},
-    read_history, write_edn,
+    read_events, read_history, write_edn,
 };
 use proptest::prelude::*;
 
@@ -213,13 +213,16 @@ fn parse_error_names_the_first_bad_line() {
             "{:type :ok\n:process 0, :f 7}".into(),
             "line 1: f is 7, not an operation's name",
         ),
-        ("h.edn", "\n[{:type :ok :process 0 :f :add} 7]".into(), "line 2: element 1 of the vector"),
+        ("h.edn", "\n[{:type :ok :process 0 :f :add} 7]".into(), "line 2: not an event"),
         (
             "h.edn",
             "{:type :ok :process 0 :f :add}\n}".into(),
             "line 2: not EDN: UnmatchedDelimiter",
         ),
-        ("h.json", format!("[{good},\n{good}"), "line 2: the file ends inside the array"),
+        ("h.json", format!("[{good},\n{good}"), "line 2: the file ends in the middle"),
+        ("h.json", format!("[{good}\n{good}]"), "line 2: expected `,` or `]`"),
+        ("h.json", format!("[{good},\n]"), "line 2: element 1 of the array: expected value"),
+        ("h.edn", "[{:type :ok :process 0 :f :add}\n)".into(), "line 2: not EDN: Unmatched"),
         ("h.json", format!("[{good},\n{{}}]"), "line 2: element 1 of the array: the event has no"),
         ("h.json", format!("[{good}]\n[{good}]"), "line 2: trailing characters"),
         ("h", "what is this".into(), "line 1: not an event"),
@@ -230,6 +233,36 @@ fn parse_error_names_the_first_bad_line() {
     }
     let error = read("h.edn", b"; fine\n\xff").expect_err("no text");
     assert_eq!(error, "line 2: not UTF-8");
+}
+
+#[test]
+fn brackets_in_edn_strings_characters_and_comments_do_not_end_an_event() {
+    let text = r#"; [
+        (#jepsen.history.Op{:type :ok :process 0 :f :add ; } "
+                            :value ["}\"]\\" \} \" #{1}]}
+         #_{:f :discarded} #_7)
+        [] {:type :ok :process 1 :f :add}"#;
+    let events = read("h.edn", text.as_bytes()).expect("EDN");
+    let values: Vec<_> = events.iter().map(|event| event.value.to_string()).collect();
+    assert_eq!(values, [r#"["}\"]\\" "}" "\"" #{1}]"#, "nil"]);
+}
+
+#[test]
+fn array_or_vector_that_is_cut_anywhere_yields_its_whole_events_and_then_says_so() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let json = r#"{"type":"ok","process":0,"f":"add","value":["é",1.5,null]}"#;
+    let edn = r#"#jepsen.history.Op{:type :ok :process 0 :f :add :value ["é" 1.5 nil]}"#;
+    for event in [json, edn] {
+        let text = format!("[{event},\n{event}]");
+        for length in 3..text.len() {
+            std::fs::write(&file, &text.as_bytes()[..length]).expect("written");
+            let mut events: Vec<_> = read_events(file.path()).expect("a file").collect();
+            let last = events.pop();
+            assert!(matches!(last, Some(Err(ReadError::Truncated { .. }))), "{length}: {last:?}");
+            let whole = usize::from(length > event.len()) + usize::from(length == text.len() - 1);
+            assert_eq!(events.len(), whole, "{length} bytes of {text}");
+        }
+    }
 }
 
 #[test]

@@ -17,7 +17,7 @@ fn expected(name: &str) -> Vec<Value> {
 /// Returns the results of the three set checkers on `file`.
 fn results(file: &Path) -> [Value; 3] {
     let events = read_history(file).expect("a history");
-    let full = |linearizable| set_full::check(&events, set_full::Options { linearizable });
+    let full = |linearizable| set_full::check(|| &events, set_full::Options { linearizable });
     [json!(set::check(&events)), json!(full(false)), json!(full(true))]
 }
 
@@ -50,7 +50,7 @@ fn edge_cases_match_in_every_key() {
 #[test]
 fn duplicates_that_jepsen_misses_are_reported() {
     let history = read_history(data("edge/ghost.edn")).expect("the history");
-    let full = set_full::check(&history, set_full::Options::default());
+    let full = set_full::check(|| &history, set_full::Options::default());
     assert_eq!((full.valid, full.duplicated_count), (Verdict::Valid, 0), "theirs");
     let ours = duplicates::check(&history);
     assert_eq!((ours.valid, ours.duplicated_count), (Verdict::Invalid, 1));

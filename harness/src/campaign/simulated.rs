@@ -33,6 +33,9 @@ use crate::{
 
 /// The time for which simulated clusters are tried with the flags of a campaign that failed.
 const TRY_FOR: Duration = Duration::from_secs(20);
+/// The longest campaign that is tried. An attempt cannot be cut short, and keeps its history in
+/// memory.
+const MAX_TRIED: Duration = Duration::from_secs(120);
 
 /// What became of a simulated campaign, beside its history.
 struct Played {
@@ -86,6 +89,10 @@ pub(super) fn also_fails(args: &CampaignArgs, seed: u64) -> String {
 }
 
 fn try_seeds(args: &CampaignArgs, seed: u64) -> String {
+    if args.time_limit > MAX_TRIED {
+        let seconds = MAX_TRIED.as_secs();
+        return format!("not tried beyond {seconds} s; --shrink looks for a shorter failure");
+    }
     let args = CampaignArgs { on: Backend::Simulator, ..args.clone() };
     let began = Instant::now();
     let mut tried = 0;

@@ -1,13 +1,13 @@
 //! `cartwheel check`: selects a checker by name, and runs it on a history file.
 
-use std::path::Path;
+use std::{cell::RefCell, path::Path};
 
 use cartwheel_campaign::{
     driver::{AdditionTraces, Judged, Record, Required},
     workload::Workload,
 };
 use cartwheel_checker::{
-    Event, ReadError, Value, Verdict, cart, cas_register, duplicates, read_events, set, set_full,
+    ReadError, Value, Verdict, cart, cas_register, duplicates, read_events, set, set_full,
 };
 
 use super::{
@@ -117,28 +117,28 @@ fn check_availability(path: &Path, record: &Record) -> serde_json::Result<Checke
 
 /// Runs `set-full` with these options, or else `set`.
 fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result<Checked> {
-    let check = |events: &[Event]| match full {
+    let unreadable = RefCell::new(None);
+    let events = || {
+        let note = |error| drop(unreadable.replace(Some(error)));
+        let events = read_events(path).map_err(note).into_iter().flatten();
+        events.map_while(move |event| event.map_err(note).ok())
+    };
+    let (mut verdict, mut results) = match full {
         Some(options) => {
             let results = set_full::check(events, options);
-            (results.valid, serde_json::to_value(results))
+            (results.valid, serde_json::to_value(results)?)
         }
         None => {
-            let results = set::check(events);
-            (results.valid, serde_json::to_value(results))
+            let results = set::check(events());
+            (results.valid, serde_json::to_value(results)?)
         }
     };
-    let mut events = Vec::new();
-    let read = read_events(path)
-        .and_then(|mut all| all.try_for_each(|event| event.map(|event| events.push(event))));
-    let (mut verdict, results) = match &read {
-        Ok(()) | Err(ReadError::Truncated { .. }) => check(&events),
-        Err(ReadError::Io(_) | ReadError::Malformed { .. }) => {
-            events.clear();
-            (Verdict::Unknown, Ok(serde_json::json!({})))
+    let duplicated = duplicates::check(events()).duplicated_count;
+    if let Some(error) = unreadable.take() {
+        if !matches!(error, ReadError::Truncated { .. }) {
+            verdict = Verdict::Unknown;
+            results = serde_json::json!({});
         }
-    };
-    let mut results = results?;
-    if let Err(error) = read {
         // A later read may have returned what seems lost, which only linearizability forbids.
         if !full.is_some_and(|options| options.linearizable) {
             results["lost"].take();
@@ -151,7 +151,6 @@ fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result
     }
     let mut summary = Summary::new(verdict, path.display().to_string(), results["error"].as_str());
     summary.properties = property::of_set(full, verdict, &results);
-    let duplicated = duplicates::check(&events).duplicated_count;
     if duplicated > 0 {
         let elements = counted(duplicated as u64, "element");
         let text = format!("{elements} read twice (Jepsen's checker allows this)");

@@ -79,7 +79,7 @@ pub fn check_typed<'a>(
     report::report(checker)
 }
 
-/// Checks a history file of either format. JSON lines are streamed.
+/// Checks a history file of any format, as a stream.
 ///
 /// If the file is unreadable or malformed, the verdict is unknown and the result's `error` says
 /// why. If it is truncated, the verdict is invalid or unknown.

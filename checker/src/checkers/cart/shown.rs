@@ -58,8 +58,8 @@ struct Session {
 #[derive(Debug)]
 struct Change {
     add: Option<u32>,
-    cancel: Vec<u32>,
-    bytes: usize,
+    cancel: Box<[u32]>,
+    bytes: u32,
     acknowledged: Moment,
 }
 
@@ -83,9 +83,9 @@ impl ShownChecker {
         }
         if let Some(added) = add {
             state.dropped.remove(&added);
-        }
-        for removed in cancel {
-            self.replacements.entry((cart, *removed)).or_default().extend(add);
+            for removed in cancel {
+                self.replacements.entry((cart, *removed)).or_default().push(added);
+            }
         }
         Ok(())
     }
@@ -98,9 +98,9 @@ impl ShownChecker {
     /// Records an acknowledged change of a session.
     pub(crate) fn acknowledge(&mut self, session: u64, cart: &Cart, write: &Write) {
         let added = write.add.map_or(0, |added| cart.additions[added as usize].content.bytes);
-        let bytes = MIN_CHANGE_BYTES.max(usize::from(added) + ID_BYTES * write.cancel.len());
+        let bytes = MIN_CHANGE_BYTES.max(usize::from(added) + ID_BYTES * write.cancel.len()) as u32;
         let Write { add, acknowledged, .. } = *write;
-        let change = Change { add, cancel: write.cancel.clone(), bytes, acknowledged };
+        let change = Change { add, cancel: write.cancel[..].into(), bytes, acknowledged };
         self.sessions.entry((session, write.cart)).or_default().changes.push(change);
     }
 
@@ -183,7 +183,7 @@ impl Session {
         let mut is_excused = false;
         let mut bytes = 0;
         for change in self.changes.iter().rev() {
-            bytes += change.bytes;
+            bytes += change.bytes as usize;
             // Guarantees: "it drops its oldest changes and says that it is truncated, and a read
             // may miss those"
             let is_dropped = read.spans.is_truncated && bytes > PROMISED_BYTES;

@@ -97,6 +97,12 @@ impl Cart {
             return number;
         }
         let number = additions.len() as u32;
+        // A long history has many small carts, in which doubling would leave a third unused.
+        if additions.len() == additions.capacity() {
+            let more = 4 + additions.len() / 8;
+            additions.reserve_exact(more);
+            names.reserve_exact(more * add_id.len());
+        }
         names.push_str(add_id);
         additions.push(Addition::new(hash, names.len()));
         table.insert_unique(hash.short(), number, |n| additions[*n as usize].hash.short());

@@ -15,31 +15,38 @@ impl Moment {
 /// The history index and the timestamp of each [`Moment`].
 #[derive(Debug, Default)]
 pub(crate) struct Timeline {
-    events: Vec<(u64, i64)>,
+    times: Vec<i64>,
+    /// The first moment and index of each run of consecutive indexes.
+    runs: Vec<(Moment, u64)>,
 }
 
 impl Timeline {
     /// Appends an event and returns its moment.
     pub(crate) fn push(&mut self, index: u64, time: i64) -> Moment {
-        let moment = Moment(self.events.len() as u32);
-        self.events.push((index, time));
+        let moment = Moment(self.times.len() as u32);
+        self.times.push(time);
+        if self.index(moment) != Some(index) {
+            self.runs.push((moment, index));
+        }
         moment
     }
 
     /// Returns the event's index in the history; `None` for [`Moment::NEVER`].
     pub(crate) fn index(&self, moment: Moment) -> Option<u64> {
-        self.events.get(moment.0 as usize).map(|(index, _)| *index)
+        self.times.get(moment.0 as usize)?;
+        let (first, index) = self.runs.iter().rfind(|(first, _)| *first <= moment)?;
+        index.checked_add(u64::from(moment.0 - first.0))
     }
 
     /// Returns whether the event is known to be later than `time`.
     pub(crate) fn is_after(&self, moment: Moment, time: i64) -> bool {
-        self.events.get(moment.0 as usize).is_some_and(|(_, at)| *at >= 0 && *at > time)
+        self.times.get(moment.0 as usize).is_some_and(|at| *at >= 0 && *at > time)
     }
 
     /// Returns the nanoseconds between two moments, if both have timestamps.
     pub(crate) fn between(&self, from: Moment, to: Moment) -> Option<u64> {
-        let (_, from) = self.events.get(from.0 as usize)?;
-        let (_, to) = self.events.get(to.0 as usize)?;
+        let from = self.times.get(from.0 as usize)?;
+        let to = self.times.get(to.0 as usize)?;
         (*from >= 0 && *to >= 0).then(|| to.saturating_sub(*from).max(0).unsigned_abs())
     }
 }

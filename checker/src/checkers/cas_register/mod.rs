@@ -11,7 +11,8 @@
 //! - Any other failed operation had no effect and observed nothing. Guarantees: "they refuse
 //!   requests without a quorum of owners"
 //!
-//! JSON lines are streamed, and the checker keeps a small record of each operation.
+//! The history is streamed twice. The first pass counts the operations on each key, so that the
+//! second can check a key as soon as its last operation completes, and then forget it.
 
 mod operations;
 mod results;
@@ -22,6 +23,7 @@ use std::{borrow::Borrow, path::Path};
 pub use operations::{Moment, Operation, Outcome};
 pub use results::{Results, Violation};
 
+use self::{operations::Counts, results::Findings};
 pub use crate::history::cas_register::{CONDITION_FAILED, Request};
 use crate::{
     format::{ReadError, read_events},
@@ -33,32 +35,33 @@ use crate::{
 ///
 /// If the history is malformed, the verdict is unknown and the result's `error` names the event.
 pub fn check(events: &[Event]) -> Results {
-    check_stream(events.iter().map(Ok), &Value::Nil)
+    check_stream(|| Ok(events.iter().map(Ok)), &Value::Nil).unwrap_or_else(Results::unreadable)
 }
 
 /// Checks a history file of any format, in which every register starts with the value `initial`.
 /// If the file cannot be read, the verdict is unknown. If it is truncated, the operations that
 /// are open at its end have an unknown outcome, and the verdict is invalid or unknown.
 pub fn check_file(path: impl AsRef<Path>, initial: &Value) -> Results {
-    let results = read_events(path.as_ref()).map(|events| check_stream(events, initial));
-    results.unwrap_or_else(|error| Results::unreadable(error.to_string()))
+    check_stream(|| read_events(path.as_ref()), initial).unwrap_or_else(Results::unreadable)
 }
 
-fn check_stream(
-    events: impl Iterator<Item = Result<impl Borrow<Event>, ReadError>>,
+fn check_stream<E: Borrow<Event>, I: Iterator<Item = Result<E, ReadError>>>(
+    events: impl Fn() -> Result<I, ReadError>,
     initial: &Value,
-) -> Results {
-    let mut truncated = None;
-    let events = events.take_while(|event| {
-        if let Err(error @ ReadError::Truncated { .. }) = event {
-            truncated = Some(error.to_string());
+) -> Result<Results, String> {
+    let events = || events().map_err(|error| error.to_string());
+    let counts = Counts::of(events()?);
+    let mut findings = Findings::new(initial);
+    // The file of a running campaign has grown in the meantime.
+    let counted = events()?.take(counts.events);
+    operations::by_key(counted, counts.by_key, |key, operations| findings.check(key, operations))?;
+    let results = findings.into_results();
+    match counts.error {
+        None => Ok(results),
+        Some(error @ ReadError::Truncated { .. }) => {
+            let valid = results.valid.and(Verdict::Unknown);
+            Ok(Results { valid, error: Some(error.to_string()), ..results })
         }
-        truncated.is_none()
-    });
-    let keys = operations::by_key(events);
-    let results = keys.map_or_else(Results::unreadable, |keys| Results::new(&keys, initial));
-    match truncated {
-        None => results,
-        error => Results { valid: results.valid.and(Verdict::Unknown), error, ..results },
+        Some(error @ (ReadError::Io(_) | ReadError::Malformed { .. })) => Err(error.to_string()),
     }
 }

@@ -10,8 +10,31 @@ use crate::{
     history::{Event, EventType, Process, Value},
 };
 
-/// The operations on each key, in the order of their invocations.
-pub(super) type Keys = BTreeMap<Value, Vec<Operation>>;
+/// The sizes of a history, up to its first read error.
+#[derive(Debug, Default)]
+pub(super) struct Counts {
+    pub(super) events: usize,
+    /// The number of operations on each key.
+    pub(super) by_key: BTreeMap<Value, usize>,
+    pub(super) error: Option<ReadError>,
+}
+
+impl Counts {
+    /// Counts the events and invocations. It skips malformed ones, which [`by_key`] reports.
+    pub(super) fn of(events: impl Iterator<Item = Result<impl Borrow<Event>, ReadError>>) -> Self {
+        let mut counts = Self::default();
+        for event in events.map_while(|event| event.map_err(|why| counts.error = Some(why)).ok()) {
+            let event: &Event = event.borrow();
+            counts.events += 1;
+            if let (Process::Client(_), EventType::Invoke) = (&event.process, event.event_type)
+                && let Ok((key, _)) = Request::from_event(event)
+            {
+                *counts.by_key.entry(key.clone()).or_default() += 1;
+            }
+        }
+        counts
+    }
+}
 
 /// One operation of a client on a register.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
@@ -56,11 +79,24 @@ pub struct Moment {
     pub time_ns: i64,
 }
 
-/// Pairs invocations with completions and groups them by key. Fails at the first malformed event.
+/// Pairs invocations with completions. As soon as a key has as many operations as `counts` says,
+/// passes them to `check` in the order of their invocations. Fails at the first malformed event.
 pub(super) fn by_key(
     events: impl Iterator<Item = Result<impl Borrow<Event>, ReadError>>,
-) -> Result<Keys, String> {
-    let mut keys = Keys::new();
+    mut counts: BTreeMap<Value, usize>,
+    mut check: impl FnMut(&Value, &[Operation]),
+) -> Result<(), String> {
+    let mut keys: BTreeMap<Value, Vec<Operation>> = BTreeMap::new();
+    let mut collect = |key: Value, operation| {
+        let operations = keys.entry(key.clone()).or_default();
+        operations.push(operation);
+        if counts.get(&key) == Some(&operations.len()) {
+            operations.sort_by_key(|operation| operation.invoked);
+            check(&key, operations);
+            keys.remove(&key);
+            counts.remove(&key);
+        }
+    };
     let mut open = BTreeMap::new();
     let mut has_keys = None;
     for (position, event) in events.enumerate() {
@@ -90,18 +126,16 @@ pub(super) fn by_key(
             }
         } else if let Some((key, mut operation)) = open.remove(&process) {
             operation.complete(&key, event, moment).map_err(malformed)?;
-            keys.entry(key).or_default().push(operation);
+            collect(key, operation);
         } else {
             return Err(malformed(format!("process {process} has no open operation")));
         }
     }
-    for (key, operation) in open.into_values() {
-        keys.entry(key).or_default().push(operation);
+    open.into_values().for_each(|(key, operation)| collect(key, operation));
+    if !keys.is_empty() || !counts.is_empty() {
+        return Err("the file changed while it was being checked".to_owned());
     }
-    for operations in keys.values_mut() {
-        operations.sort_by_key(|operation| operation.invoked);
-    }
-    Ok(keys)
+    Ok(())
 }
 
 impl Operation {

@@ -6,7 +6,6 @@ use serde::Serialize;
 
 use super::{
     Operation, Outcome,
-    operations::Keys,
     search::{self, Finding},
 };
 use crate::{checkers::cart::OpCounts, history::Value, verdict::Verdict};
@@ -65,34 +64,50 @@ pub struct Violation {
     pub context: Vec<Operation>,
 }
 
-impl Results {
-    /// Checks every key and computes the verdict.
-    pub(super) fn new(keys: &Keys, initial: &Value) -> Self {
-        let mut results = Self::empty();
-        let mut undecided = None;
-        for (key, operations) in keys {
-            results.key_count += 1;
-            operations.iter().for_each(|operation| results.count(operation));
-            match search::linearize(operations, initial) {
-                Finding::Linearizable => {}
-                Finding::Violation(index, values) => {
-                    results.invalid_key_count += 1;
-                    results.violations.push(Violation {
-                        key: key.clone(),
-                        operation: operations[index].clone(),
-                        context: context(operations, &operations[index], &values),
-                        possible_values: values.into_iter().collect(),
-                    });
-                }
-                Finding::Undecided(index) => {
-                    results.undecided_keys.push(key.clone());
-                    undecided.get_or_insert((key, operations[index].invoked.position));
-                }
+/// What the search has found on the keys so far.
+#[derive(Debug)]
+pub(super) struct Findings<'a> {
+    initial: &'a Value,
+    results: Results,
+    /// The keys on which the search reached its limit, with the position at which it did.
+    undecided: BTreeMap<Value, usize>,
+}
+
+impl<'a> Findings<'a> {
+    /// Starts a check in which every register first has the value `initial`.
+    pub(super) fn new(initial: &'a Value) -> Self {
+        Self { initial, results: Results::empty(), undecided: BTreeMap::new() }
+    }
+
+    /// Checks all operations on one key.
+    pub(super) fn check(&mut self, key: &Value, operations: &[Operation]) {
+        let results = &mut self.results;
+        results.key_count += 1;
+        operations.iter().for_each(|operation| results.count(operation));
+        match search::linearize(operations, self.initial) {
+            Finding::Linearizable => {}
+            Finding::Violation(index, values) => {
+                results.invalid_key_count += 1;
+                results.violations.push(Violation {
+                    key: key.clone(),
+                    operation: operations[index].clone(),
+                    context: context(operations, &operations[index], &values),
+                    possible_values: values.into_iter().collect(),
+                });
+                results.violations.sort_by_key(|violation| violation.operation.completed);
+                results.violations.truncate(MAX_LISTED);
+            }
+            Finding::Undecided(index) => {
+                self.undecided.insert(key.clone(), operations[index].invoked.position);
             }
         }
-        results.violations.sort_by_key(|violation| violation.operation.completed);
-        results.violations.truncate(MAX_LISTED);
-        results.error = if let Some((key, position)) = undecided {
+    }
+
+    /// Computes the verdict.
+    pub(super) fn into_results(self) -> Results {
+        let Self { mut results, undecided, .. } = self;
+        results.undecided_keys = undecided.keys().cloned().collect();
+        results.error = if let Some((key, position)) = undecided.first_key_value() {
             Some(format!(
                 "the search reached its limit on {} of {} keys, first on key {key} at event \
                  {position}: too many operations are concurrent or have an unknown outcome",
@@ -112,7 +127,9 @@ impl Results {
         results.valid = Verdict::from_bool(results.violations.is_empty()).and(doubt);
         results
     }
+}
 
+impl Results {
     /// Returns the results for an unreadable or malformed history.
     pub(super) fn unreadable(error: String) -> Self {
         Self { error: Some(error), ..Self::empty() }

@@ -33,12 +33,19 @@ pub(super) struct Write {
     pub(super) client: ClientKind,
     pub(super) is_http: bool,
     pub(super) contacted: Option<Node>,
-    /// The nodes that a register put can go through, if they are known.
-    pub(super) via: Option<BTreeSet<Node>>,
-    /// The key of a register put. Puts without one count as puts to the same register.
-    key: Option<Value>,
+    /// `None` for a write to a cart, which keeps those small.
+    put: Option<Box<Put>>,
     /// `None` if the write was acknowledged.
     pub(super) failure: Option<Box<Failure>>,
+}
+
+/// What only a register put has.
+#[derive(Debug)]
+struct Put {
+    /// The nodes that it can go through, if they are known.
+    via: Option<BTreeSet<Node>>,
+    /// Puts without a key count as puts to the same register.
+    key: Option<Value>,
 }
 
 /// How a write ended that was not acknowledged.
@@ -88,9 +95,9 @@ impl Log {
         log.stalls.sort_by_key(|stall| stall.from);
         let mut puts = BTreeMap::new();
         for put in log.writes.iter().filter(|_| quorums.has_registers) {
-            let count = puts.entry(&put.key).or_insert(0);
+            let count = puts.entry(put.key()).or_insert(0);
             if *count == MAX_SIBLINGS {
-                log.crowded_since.insert(put.key.clone(), put.invoked);
+                log.crowded_since.insert(put.key().clone(), put.invoked);
             }
             *count += 1;
         }
@@ -114,17 +121,28 @@ impl Write {
     /// Returns a write that has not completed.
     fn new(invocation: &Event, quorums: &Quorums) -> Self {
         let deadline = quorums.deadline(invocation.time);
-        let key = || Some((*invocation.value.elements()?.first()?).clone());
+        let put = || {
+            let key = invocation.value.elements().and_then(|pair| pair.first().copied().cloned());
+            Box::new(Put { via: invocation.extra(VIA).map(nodes), key })
+        };
         Self {
             invoked: invocation.time,
             deadline,
             client: ClientKind::of(invocation),
             is_http: is_http(invocation),
             contacted: invocation.node.as_deref().and_then(Node::parse),
-            via: invocation.extra(VIA).map(nodes),
-            key: quorums.has_registers.then(key).flatten(),
+            put: quorums.has_registers.then(put),
             failure: Some(Failure::new(invocation, deadline)),
         }
+    }
+
+    /// The nodes that a register put can go through, if they are known.
+    pub(super) fn via(&self) -> Option<&BTreeSet<Node>> {
+        self.put.as_ref()?.via.as_ref()
+    }
+
+    fn key(&self) -> &Option<Value> {
+        self.put.as_ref().map_or(&None, |put| &put.key)
     }
 }
 
@@ -164,7 +182,7 @@ impl<'a> Replay<'a> {
     pub(super) fn excuses(&mut self, write: &Write, until: i64) -> Vec<Excuse> {
         self.advance(until);
         let Some(during) = self.faults.since(write.invoked) else { return vec![Excuse::NoQuorum] };
-        let crowded_since = self.log.crowded_since.get(&write.key);
+        let crowded_since = self.log.crowded_since.get(write.key());
         let all = [
             (Excuse::NoQuorum, !self.quorums.is_available(write, &self.faults, &during)),
             (Excuse::Overload, during.has_overload),

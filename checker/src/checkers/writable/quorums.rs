@@ -69,7 +69,7 @@ impl Quorums {
         let can_coordinate =
             |node| sloppy.is_some_and(|quorum| quorum.can_coordinate(node, faults, during));
         if self.has_registers {
-            let Some(via) = write.via.as_ref().filter(|_| !during.may_change_view) else {
+            let Some(via) = write.via().filter(|_| !during.may_change_view) else {
                 // The put may have gone through any node.
                 return has_owners && during.named.is_empty();
             };
