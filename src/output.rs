@@ -53,9 +53,14 @@ pub(crate) fn colours_stderr() -> bool {
     stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none()
 }
 
+/// Prints a line on standard error.
+pub(crate) fn note(text: impl std::fmt::Display) {
+    let _ = writeln!(stderr(), "{text}");
+}
+
 /// Prints what does not end the command on standard error.
 pub(crate) fn warning(text: impl std::fmt::Display) {
-    let _ = writeln!(stderr(), "warning: {text}");
+    note(format!("warning: {text}"));
 }
 
 /// Prints a failure on standard error.

@@ -9,6 +9,9 @@ use std::{
 use anyhow::Context;
 use serde::Serialize;
 
+/// The name of a file while it is being written.
+const TEMP: &str = ".partial";
+
 /// The directory of one campaign.
 #[derive(Clone, Debug)]
 pub(crate) struct RunDir {
@@ -17,10 +20,10 @@ pub(crate) struct RunDir {
 }
 
 impl RunDir {
-    /// Makes a new directory under `store` and points `store/latest` at it.
+    /// Makes a new directory under `store`.
     ///
     /// # Errors
-    /// The directory or the link cannot be made.
+    /// The directory cannot be made.
     pub(crate) fn create(store: &Path, name: &str) -> anyhow::Result<Self> {
         let of_name = store.join(name);
         fs::create_dir_all(&of_name).with_context(|| of_name.display().to_string())?;
@@ -31,9 +34,7 @@ impl RunDir {
             match fs::create_dir(&path) {
                 Ok(()) => {
                     let path = path.canonicalize()?;
-                    let dir = Self { path, store: store.canonicalize()? };
-                    dir.link().context("store/latest")?;
-                    return Ok(dir);
+                    return Ok(Self { path, store: store.canonicalize()? });
                 }
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => return Err(error).context(path.display().to_string()),
@@ -60,26 +61,39 @@ impl RunDir {
         self.write(name, &(serde_json::to_string_pretty(value)? + "\n"))
     }
 
-    /// Writes a text file.
+    /// Writes a text file in one step: if that fails or is killed, the previous one remains.
     ///
     /// # Errors
     /// The file cannot be written.
     pub(crate) fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         let path = self.join(name);
-        fs::write(&path, text).with_context(|| path.display().to_string())
+        let temp = self.join(TEMP);
+        let written = fs::write(&temp, text).and_then(|()| fs::rename(&temp, &path));
+        written.with_context(|| path.display().to_string()).and(self.remove(TEMP))
     }
 
-    /// Replaces the link in one step, so that there is always one.
-    #[cfg(unix)]
-    fn link(&self) -> io::Result<()> {
-        let target = self.path.strip_prefix(&self.store).unwrap_or(&self.path);
-        let temp_dir = self.store.join(format!(".latest-{}", std::process::id()));
-        match fs::remove_file(&temp_dir) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => {}
+    /// Removes a file or a directory, if it exists.
+    ///
+    /// # Errors
+    /// It cannot be removed.
+    pub(crate) fn remove(&self, name: &str) -> anyhow::Result<()> {
+        let path = self.join(name);
+        match if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) } {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("cannot remove {}", path.display())),
         }
-        std::os::unix::fs::symlink(target, &temp_dir)?;
-        fs::rename(&temp_dir, self.store.join("latest"))
+    }
+
+    /// Points `store/latest` at this directory, in one step.
+    ///
+    /// # Errors
+    /// The link cannot be made.
+    pub(crate) fn make_latest(&self) -> anyhow::Result<()> {
+        let target = self.path.strip_prefix(&self.store).unwrap_or(&self.path);
+        let temp = self.join(TEMP);
+        let link = self.store.join("latest");
+        let linked = std::os::unix::fs::symlink(target, &temp);
+        linked.and_then(|()| fs::rename(&temp, &link)).with_context(|| link.display().to_string())
     }
 }
 
@@ -112,6 +126,7 @@ mod tests {
         let names: Vec<_> = (0..3)
             .map(|_| RunDir::create(store.path(), "cart").expect("a folder of its own"))
             .collect();
+        names.iter().for_each(|dir| dir.make_latest().expect("a link"));
         names[2].write_json("results.json", &[1]).expect("written");
         let latest = store.path().join("latest").join("results.json");
         assert_eq!(std::fs::read_to_string(latest).expect("through the link"), "[\n  1\n]\n");

@@ -6,7 +6,7 @@ use std::{
 };
 
 use cartwheel_campaign::driver::Stop;
-use futures::future::select_all;
+use futures::{FutureExt as _, future::select_all};
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     sync::Mutex,
@@ -20,6 +20,20 @@ use tokio::{
 pub fn new() -> std::io::Result<tokio::runtime::Runtime> {
     allow_open_files();
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()
+}
+
+/// Like [`new`], and from now on an interrupt requests `stop`, even while the caller blocks.
+///
+/// # Errors
+/// The system gives no threads.
+pub fn interruptible(stop: &Stop) -> std::io::Result<tokio::runtime::Runtime> {
+    let runtime = new()?;
+    let mut request = Box::pin(request_on_interrupt(stop.clone()));
+    // The first poll installs the signal handlers.
+    if runtime.block_on(async { (&mut request).now_or_never() }).is_none() {
+        runtime.spawn(request);
+    }
+    Ok(runtime)
 }
 
 /// Makes a runtime of the calling thread alone, for benchmarks. With more threads each request

@@ -2,7 +2,8 @@
 //!
 //! The evidence comes from the harness's own timer and from the kernel's scheduler, never from a
 //! node's answers. A node that hangs or drops requests sleeps or computes, which is not a stall.
-//! Without Linux's `/proc`, only the timer is measured.
+//! Without Linux's `/proc`, only the timer is measured. A nearly full disk counts as a stall too,
+//! because nodes then refuse writes. The `disk-full` nemesis fills only disks of the nodes' own.
 
 use std::{
     collections::BTreeMap,
@@ -12,8 +13,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_campaign::{cluster::Cluster, history::Recorder};
+use cartwheel_campaign::{cluster::Cluster, driver::LOW_DISK, history::Recorder};
 use cartwheel_checker::writable::Stall;
+use rustix::fs::statvfs;
 
 /// The time between two samples.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
@@ -21,6 +23,12 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(100);
 const MIN_STALL: Duration = Duration::from_millis(200);
 /// The factor by which stalls can extend a [`timeout`].
 const MAX_EXTENSION: u32 = 8;
+/// The free space below which a disk is nearly full, unless that is over a quarter of its size. It
+/// is twice the default reserve of a node, to which the node adds room for a compaction.
+const MIN_FREE_BYTES: u64 = 512 << 20;
+/// The interval at which a nearly full disk is recorded. It may stay so, and the final phase must
+/// know.
+const RECORD_LOW_DISK_EVERY: Duration = Duration::from_millis(500);
 
 /// The evidence for a stall.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -33,6 +41,8 @@ enum Cause {
     DiskWait,
     /// A signal that no nemesis sent has stopped a node.
     StoppedNode,
+    /// The disk with the nodes' data is nearly full.
+    LowDisk,
 }
 
 impl Cause {
@@ -42,14 +52,17 @@ impl Cause {
             Self::CpuWait => "cpu-wait",
             Self::DiskWait => "disk-wait",
             Self::StoppedNode => "stopped-node",
+            Self::LowDisk => LOW_DISK,
         }
     }
 }
 
-/// Runs `work`, and records in the history the stalls that occur meanwhile.
+/// Runs `work`, and records in the history the stalls that occur meanwhile. `disk` is a path on
+/// the disk that has the nodes' data.
 pub(crate) async fn record_during<T>(
     cluster: &dyn Cluster,
     recorder: &Recorder,
+    disk: Option<&Path>,
     work: impl Future<Output = T>,
 ) -> T {
     let mut work = pin!(work);
@@ -64,11 +77,14 @@ pub(crate) async fn record_during<T>(
             cause = &mut sample => (cause, None),
             output = &mut work => (sample.await, Some(output)),
         };
+        let is_low = disk.is_some_and(is_nearly_full);
+        let cause = if is_low { Some(Cause::LowDisk) } else { cause };
         let now = cluster.now();
         if let Some(cause) = cause {
             current.extend(now, cause);
         }
-        if cause.is_none() || output.is_some() {
+        let is_due = is_low && now - current.from >= RECORD_LOW_DISK_EVERY;
+        if cause.is_none() || is_due || output.is_some() {
             let ended = std::mem::replace(&mut current, OpenStall::after(now));
             if let Some(stall) = ended.finish() {
                 recorder.stall(now, stall);
@@ -78,6 +94,13 @@ pub(crate) async fn record_during<T>(
             return output;
         }
     }
+}
+
+/// Returns whether the disk of `path` is nearly full. A failed measurement is no evidence.
+fn is_nearly_full(path: &Path) -> bool {
+    statvfs(path).is_ok_and(|disk| {
+        disk.f_bavail * disk.f_frsize < MIN_FREE_BYTES.min(disk.f_blocks * disk.f_frsize / 4)
+    })
 }
 
 /// Waits for `work`, which depends on the process `pid`. Returns `None` after `limit`, not counting

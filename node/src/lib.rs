@@ -52,4 +52,4 @@ pub use server::http::{Routes, Site};
 #[doc(hidden)]
 pub use shard::SteppedShard;
 pub use store::{Records, Salvage, StoreError, StoreId, format_store, set_aside_stores, store_id};
-pub use system::log;
+pub use system::{log, process::memory_bytes};

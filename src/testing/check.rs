@@ -4,12 +4,17 @@ use std::{
     fs::File,
     io::{BufWriter, ErrorKind, Write as _},
     path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use cartwheel_campaign::driver::Required;
 use cartwheel_checker::{ReadError, Value, read_events, write_edn};
 use cartwheel_harness::report::{Checker, check_file};
 
+use super::guard;
 use crate::{
     exit::{Exit, Failure},
     output,
@@ -81,20 +86,31 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     if metadata.is_dir() {
         return Err(Failure::unreadable(&args.file, &ErrorKind::IsADirectory.into()));
     }
-    if let Some(path) = &args.write_edn {
-        let name = path.display();
-        let file = File::create_new(path)
-            .map_err(|error| Failure::arguments(format!("cannot create {name}: {error}")))?;
-        convert(&args.file, file)
-            .map_err(|error| Failure::crashed(format!("{name} is incomplete: {error}")))?;
-    }
-    let checked = check_file(&args.file, checker, args.require).map_err(Failure::crashed)?;
-    if args.json {
-        output::json(&checked.results)?;
-    } else {
-        checked.summary.print(args.verbose);
-    }
-    Ok(Exit::of_code(checked.summary.verdict().exit_code()))
+    let create = |path: &PathBuf| {
+        let refuse =
+            |error| Failure::arguments(format!("cannot create {}: {error}", path.display()));
+        File::create_new(path).map_err(refuse)
+    };
+    let edn = args.write_edn.as_ref().map(create).transpose()?;
+    let is_violated = Arc::new(AtomicBool::new(false));
+    guard::run(&is_violated, None, || {
+        let on_violation = |what: &str| {
+            is_violated.store(true, Ordering::SeqCst);
+            output::note(format!("violation found: {what}"));
+        };
+        let checked = check_file(&args.file, checker, args.require, on_violation);
+        let checked = checked.map_err(Failure::crashed)?;
+        let exit = Exit::of_code(checked.summary.verdict().exit_code());
+        is_violated.store(exit == Exit::Failed, Ordering::SeqCst);
+        if args.json {
+            output::json(&checked.results)?;
+        } else {
+            checked.summary.print(args.verbose);
+        }
+        let incomplete = |why| Failure::new(Exit::Unknown, format!("the EDN is incomplete: {why}"));
+        edn.map_or(Ok(()), |file| convert(&args.file, file)).map_err(incomplete)?;
+        Ok(exit)
+    })
 }
 
 /// Writes a history of any format to `file` as EDN, one event at a time.

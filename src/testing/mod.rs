@@ -3,5 +3,6 @@
 pub(crate) mod bench;
 pub(crate) mod campaign;
 pub(crate) mod check;
+mod guard;
 pub(crate) mod model;
 pub(crate) mod simulate;

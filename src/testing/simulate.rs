@@ -2,6 +2,7 @@
 
 use cartwheel_campaign::simulate::{self, SimulateArgs};
 
+use super::guard;
 use crate::{
     binary,
     exit::{Exit, Failure},
@@ -13,6 +14,8 @@ pub(crate) fn run(args: &SimulateArgs) -> Result<Exit, Failure> {
         path.metadata().map_err(|error| Failure::unreadable(path, &error))?;
     }
     binary::check_mutant(args.mutant.as_deref())?;
-    let code = simulate::run(args).map_err(|error| Failure::arguments(format!("{error:#}")))?;
-    Ok(Exit::of_code(code))
+    guard::run(&args.is_violated, Some(&args.stop), || {
+        let code = simulate::run(args).map_err(|error| Failure::arguments(format!("{error:#}")))?;
+        Ok(Exit::of_code(code))
+    })
 }

@@ -39,3 +39,4 @@ mod slots;
 mod status;
 mod targets;
 mod upgrades;
+mod verdicts;

@@ -7,12 +7,12 @@
 use std::{
     collections::BTreeSet,
     panic::{AssertUnwindSafe, resume_unwind},
-    path::{Path, PathBuf},
+    path::Path,
     time::Duration,
 };
 
 use anyhow::{Context as _, ensure};
-use cartwheel_campaign::driver::{Against, CampaignPlan, PROBE_CART, Setup, Stop, Totals};
+use cartwheel_campaign::driver::{Against, CampaignPlan, PROBE_CART, Setup, Totals};
 use cartwheel_checker::Verdict;
 use cartwheel_client::{Bucket, Spread, Tls};
 use cartwheel_simulator::ZoneLatency;
@@ -20,6 +20,7 @@ use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
     args::{BadArguments, CampaignArgs},
+    context::RunContext,
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
 };
@@ -30,7 +31,6 @@ use crate::{
     },
     progress::say,
     run_dir::RunDir,
-    runtime,
     schedule::{Planned, Schedule},
     words::{counted, relative},
     workload::{ATOMIC_BUCKET, Workload},
@@ -47,12 +47,12 @@ const HEAL_SCRIPT: &str = "heal.sh";
 pub(super) async fn run(
     args: &CampaignArgs,
     plan: &CampaignPlan,
-) -> anyhow::Result<(Totals, PathBuf)> {
+    context: &RunContext<'_>,
+) -> anyhow::Result<Totals> {
+    let RunContext { dir, stop, .. } = context;
     check_flags(args)?;
     let tls = args.running.tls.as_deref().map(read_tls).transpose()?;
     let file = args.running.faults.as_deref().map(read_faults).transpose()?.unwrap_or_default();
-    let stop = Stop::default();
-    tokio::spawn(runtime::request_on_interrupt(stop.clone()));
     let addresses = &args.running.against;
     let cluster = RunningCluster::connect(addresses.clone(), tls, plan.quiet_within, stop.clone());
     let cluster = stop.unless(cluster).await.context("interrupted")?;
@@ -77,18 +77,17 @@ pub(super) async fn run(
     let round_trip = cluster.round_trip().await.map_err(|why| connection_error(&why))?;
     let setup = setup(args, &plan, &cluster.zones(), round_trip);
 
-    let dir = RunDir::create(&args.store, args.workload.name())?;
     dir.write_json("schedule.json", &plan.schedule)?;
     let logs = dir.join("nodes");
     std::fs::create_dir(&logs).with_context(|| logs.display().to_string())?;
     let heal_script = std::path::absolute(args.store.join(HEAL_SCRIPT))?;
     let commands = Commands::new(file, logs.join("faults.log"), heal_script.clone());
     let cluster = cluster.with_commands(commands);
-    announce(&cluster, &plan, &bucket, &dir);
+    announce(&cluster, &plan, &bucket, dir);
 
-    let recorder = begin_history(&dir, &setup)?;
+    let recorder = begin_history(dir, &setup)?;
     let epoch = unix_time().saturating_sub(cluster.now());
-    let run = AssertUnwindSafe(drive(&cluster, &plan, &recorder, &stop, epoch));
+    let run = AssertUnwindSafe(drive(&cluster, &plan, &recorder, context, epoch));
     let run = run.catch_unwind().await;
     // The driver does not heal after a failed command or a panic.
     let unhealed = cluster.heal().await.err().map(|error| {
@@ -110,7 +109,7 @@ pub(super) async fn run(
         against: Some(against),
         ..Observations::default()
     };
-    let totals = check_history(args, &plan, &dir, recorder, run, &seen)?;
+    let totals = check_history(args, &plan, context, recorder, run, &seen)?;
     let has_carts = plan.workload.has_carts();
     let keys = if has_carts { counted(carts.len() as u64, "cart") } else { "registers".to_owned() };
     let place = format!("{keys} under {} in the bucket {name}", cluster.prefix());
@@ -125,7 +124,7 @@ pub(super) async fn run(
     } else {
         say(&format!("\nkept the {place}"));
     }
-    Ok((totals, dir.path().to_owned()))
+    Ok(totals)
 }
 
 fn bad(field: &'static str, value: impl ToString, allowed: impl Into<String>) -> BadArguments {

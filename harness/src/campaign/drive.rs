@@ -2,10 +2,15 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use cartwheel_campaign::driver::{Campaign, CampaignPlan, Gate, Run, Stop};
+use cartwheel_campaign::driver::{Campaign, CampaignPlan, Gate, LOW_DISK, Run};
 
+use super::context::RunContext;
 use crate::{
-    cluster::Cluster, history::Recorder, progress::Progress, stall, words::counted,
+    cluster::Cluster,
+    history::Recorder,
+    progress::Progress,
+    stall,
+    words::{counted, relative},
     workload::Workload,
 };
 
@@ -17,14 +22,16 @@ pub(super) async fn drive(
     cluster: &dyn Cluster,
     plan: &CampaignPlan,
     recorder: &Recorder,
-    stop: &Stop,
+    context: &RunContext<'_>,
     epoch: Duration,
 ) -> Run {
+    let stop = &context.stop;
+    let disk = context.nodes_disk();
     let mut progress = Progress::new(plan.time_limit);
     let began = cluster.now();
     let gate = Gate::default();
     let campaign = Campaign { cluster, plan, recorder, stop, gate: &gate, epoch };
-    let mut run = Box::pin(stall::record_during(cluster, recorder, campaign.drive()));
+    let mut run = Box::pin(stall::record_during(cluster, recorder, disk, campaign.drive()));
     let mut shows = tokio::time::interval(SHOW_EVERY);
     let mut is_final = false;
     let mut last_shown = began;
@@ -47,6 +54,12 @@ pub(super) async fn drive(
     };
     progress.finish();
     run.samples.stalls = recorder.stalls();
+    if let Some(disk) = disk
+        && run.samples.stalls.iter().any(|stall| stall.cause == LOW_DISK)
+    {
+        let why = format!("the machine's disk was nearly full at {}", relative(disk).display());
+        run.final_phase.missing.insert(0, why);
+    }
     run
 }
 

@@ -1,8 +1,9 @@
 //! `--hosts`: the flags that fit it, and the leases around a campaign.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use cartwheel_campaign::driver::Totals;
+use anyhow::Context as _;
+use cartwheel_campaign::driver::{Stop, Totals};
 use cartwheel_checker::Verdict;
 
 use super::args::{BadArguments, CampaignArgs};
@@ -25,16 +26,17 @@ impl CampaignArgs {
 pub(super) async fn with_leases(
     args: &CampaignArgs,
     own: &Path,
-    campaign: impl Future<Output = anyhow::Result<(Totals, PathBuf)>>,
-) -> anyhow::Result<(Totals, PathBuf)> {
+    stop: &Stop,
+    campaign: impl Future<Output = anyhow::Result<Totals>>,
+) -> anyhow::Result<Totals> {
     let Some(hosts) = &args.hosts else { return campaign.await };
     let count = counted(hosts.count().into(), "host");
     say(&format!("copying the binary to {count}"));
     let binary = args.binary.as_deref().unwrap_or(own);
-    let leases = Leases::acquire(hosts, binary).await;
+    let leases = stop.unless(Leases::acquire(hosts, binary)).await.context("interrupted")?;
     let leases = leases.map_err(|why| BadArguments::Unusable(format!("--hosts: {why:#}")))?;
     let outcome = campaign.await;
-    let is_valid = outcome.as_ref().is_ok_and(|(totals, _)| totals.verdict == Verdict::Valid);
+    let is_valid = outcome.as_ref().is_ok_and(|totals| totals.verdict == Verdict::Valid);
     match leases.release().await {
         Ok(()) => say(&format!("removed all nodes, rules and files from {count}")),
         Err(error) if is_valid => return Err(error),

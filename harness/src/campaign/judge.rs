@@ -2,23 +2,25 @@
 
 use anyhow::Context as _;
 use cartwheel_campaign::driver::{
-    Against, CampaignPlan, Ending, Judged, Record, Results, Run, Setup, Totals,
+    Against, CampaignPlan, Ending, Record, Results, Run, Setup, Totals,
 };
 use cartwheel_checker::{Value, Verdict, cart, cas_register};
 
 use super::{
     args::CampaignArgs,
+    context::RunContext,
     key_traces::{self, KeyTraces},
 };
 use crate::{
     history::{FaultInterval, Recorder},
     progress::say,
-    report::{self, Explained},
+    report::{self, Explained, Summary, brief},
     run_dir::RunDir,
     words::relative,
 };
 
-const HISTORY: &str = "history.jsonl";
+/// The name of the history file.
+pub(super) const HISTORY: &str = "history.jsonl";
 
 /// What is known beside the history.
 #[derive(Debug, Default)]
@@ -26,6 +28,7 @@ pub(super) struct Observations<'a> {
     pub(super) faults: Vec<FaultInterval>,
     pub(super) unexpected_errors: Vec<String>,
     pub(super) violation: Option<String>,
+    pub(super) lost_host: Option<String>,
     pub(super) key_traces: Option<KeyTraces<'a>>,
     pub(super) against: Option<Against>,
     /// The name of the store, if it is not Cartwheel.
@@ -42,30 +45,41 @@ pub(super) fn begin_history(dir: &RunDir, setup: &Setup) -> anyhow::Result<Recor
     Ok(recorder)
 }
 
-/// Ends the history, checks it on disk, writes the reports and prints the verdict.
+/// Ends the history, checks it on disk, prints the verdict and writes the reports.
 pub(super) fn check_history(
     args: &CampaignArgs,
     plan: &CampaignPlan,
-    dir: &RunDir,
+    context: &RunContext<'_>,
     recorder: Recorder,
     run: Run,
     seen: &Observations<'_>,
 ) -> anyhow::Result<Totals> {
+    let dir = &context.dir;
     let history = dir.join(HISTORY);
     let unexpected_errors = seen.unexpected_errors.clone();
     let violation = seen.violation.clone();
-    Ending { unexpected_errors, violation, ..Ending::new(plan, &run) }.record(&recorder);
-    recorder.finish().with_context(|| history.display().to_string())?;
+    let lost_host = seen.lost_host.clone();
+    let mut ending = Ending { unexpected_errors, violation, lost_host, ..Ending::new(plan, &run) };
+    ending.record(&recorder);
+    let written = recorder.finish();
+    context.release_reserve();
 
-    let record = Record::read(&history);
+    let mut record = Record::read(&history);
+    // The events that reached the disk may still prove a violation, and so may the lost last one.
+    if let Err(error) = written {
+        ending.missing.insert(0, format!("{HISTORY} was not written to the disk: {error}"));
+        record.ending = ending;
+    }
     // The file that was given may be another by then (through store/latest): name the copy of it.
     let schedule = args.schedule.as_ref().map(|_| relative(&dir.join("schedule.json")));
     let command = CampaignArgs { schedule, ..args.clone() }.command(plan.seed);
+    let on_violation = |totals, what: &str| context.report_violation(totals, what);
     if plan.workload.is_cas() {
-        let judged = Judged::new(cas_register::check_file(&history, &Value::Nil), record);
+        let check = cas_register::check_file(&history, &Value::Nil);
+        let judged = brief::judge(check, record, on_violation);
         return publish(args, dir, Results::new(plan, run, judged, command), seen);
     }
-    let judged = Judged::new(cart::check_file(&history), record);
+    let judged = brief::judge(cart::check_file(&history), record, on_violation);
     let mut results = Results::new(plan, run, judged, command);
     if let Some(traces) = &seen.key_traces {
         results.lives = key_traces::of_anomalies(&results.judged.check, traces);
@@ -79,7 +93,7 @@ pub(super) fn check_history(
     publish(args, dir, results, seen)
 }
 
-/// Writes the results and the reports, and prints the verdict.
+/// Prints the verdict, and writes the results and the reports.
 fn publish<C: Explained>(
     args: &CampaignArgs,
     dir: &RunDir,
@@ -90,8 +104,10 @@ fn publish<C: Explained>(
     let target = seen.target.clone();
     let results = Results { against, target, mutant: args.mutant(), ..results };
     let flags = args.flags_beside_schedule();
-    let summary = report::write(dir, &results, args.on, flags, &seen.faults)?;
-    say("");
-    summary.print(args.verbose);
+    let print = |summary: &Summary| {
+        say("");
+        summary.print(args.verbose);
+    };
+    report::write(dir, &results, args.on, flags, &seen.faults, print)?;
     Ok(results.judged.totals())
 }

@@ -3,11 +3,12 @@
 //!
 //! The seed is printed first, and the history is on disk before it is checked. On ctrl-c, a node
 //! that fails to restart or an error in the harness, the nodes are still stopped and the results so
-//! far are written.
+//! far are written. A violation is reported before it is explained, and no later error hides it.
 
 mod against;
 mod args;
 mod binaries;
+mod context;
 mod drive;
 mod hosts;
 mod judge;
@@ -21,22 +22,23 @@ mod target;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    path::{Path, PathBuf},
+    path::Path,
     time::Duration,
 };
 
-use anyhow::Context;
-use cartwheel_campaign::driver::{Binaries, CampaignPlan, FinalPhase, Run, Stop, Totals, Versions};
+use anyhow::anyhow;
+use cartwheel_campaign::driver::{Binaries, CampaignPlan, FinalPhase, Run, Totals, Versions};
 use cartwheel_checker::Verdict;
 
 pub use args::{BadArguments, CampaignArgs, Nemeses, against::AgainstArgs};
 pub use outcome::Outcome;
 
 use self::{
+    context::{OnViolation, RunContext},
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
     key_traces::KeyTraces,
-    outcome::{BAD_ARGUMENTS, CRASHED},
+    outcome::BAD_ARGUMENTS,
     target::Target,
 };
 use crate::{
@@ -46,7 +48,6 @@ use crate::{
         process::{ClusterSpec, DiskKind, NetworkKind, ProcessCluster, isolate},
     },
     progress::say,
-    run_dir::RunDir,
     runtime,
     words::counted,
     words::relative,
@@ -57,14 +58,16 @@ use crate::{
 pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
     let outcome = match (&args.shrink, &args.seeds) {
         (Some(dir), _) => shrink::run(args, dir, binary),
-        (None, Some(seeds)) => series::run(args, seeds, |args| run_one(args, binary)),
-        (None, None) => Ok(run_one(args, binary)),
+        (None, Some(seeds)) => {
+            series::run(args, seeds, |args, series| run_one(args, binary, Some(series)))
+        }
+        (None, None) => Ok(run_one(args, binary, None)),
     };
     outcome.unwrap_or_else(|error| Outcome::of_error(&error))
 }
 
 /// Runs one campaign, and prints its progress and verdict.
-fn run_one(args: &CampaignArgs, binary: &Path) -> Outcome {
+fn run_one(args: &CampaignArgs, binary: &Path, series: Option<OnViolation<'_>>) -> Outcome {
     let failed = Outcome::without_results;
     let args = &match args.with_schedule_applied() {
         Ok(args) => args.with_hosts_applied(),
@@ -98,45 +101,40 @@ fn run_one(args: &CampaignArgs, binary: &Path) -> Outcome {
         let flag = if target.is_some() { "--target" } else { "--network kernel" };
         return failed(BAD_ARGUMENTS, format!("{flag}: {why:#}"));
     }
+    let context = match RunContext::create(args, series) {
+        Ok(context) => context,
+        Err(error) => return Outcome::of_error(&error),
+    };
     let campaign = || {
-        if args.on == Backend::Simulator {
-            return simulated::run(args, &plan);
-        }
-        let runtime = runtime::new()?;
-        let outcome = if let Some(target) = &target {
-            runtime.block_on(target.run(&plan))
+        let context = &context;
+        context.dir.write_json("schedule.json", &plan.schedule)?;
+        let runtime = runtime::interruptible(&context.stop)?;
+        let ended = if args.on == Backend::Simulator {
+            simulated::run(args, &plan, context)
+        } else if let Some(target) = &target {
+            runtime.block_on(target.run(&plan, context))
         } else if args.running.against.is_empty() {
-            let campaign = Box::pin(run_on_processes(args, &plan, binary, binaries));
-            runtime.block_on(hosts::with_leases(args, binary, campaign))
+            let campaign = Box::pin(run_on_processes(args, &plan, context, binary, binaries));
+            runtime.block_on(hosts::with_leases(args, binary, &context.stop, campaign))
         } else {
-            runtime.block_on(against::run(args, &plan))
+            runtime.block_on(against::run(args, &plan, context))
         };
         // Nothing is left on the runtime that would have to end.
         runtime.shutdown_background();
-        outcome
+        ended
     };
-    match catch_unwind(AssertUnwindSafe(campaign)) {
-        Ok(Ok((totals, dir))) => Outcome {
-            exit_code: totals.verdict.exit_code(),
-            error: None,
-            totals: Some(totals),
-            dir: Some(dir),
-        },
-        Ok(Err(error)) => Outcome::of_error(&error),
-        Err(_) => failed(CRASHED, "the campaign panicked (see above)".to_owned()),
-    }
+    let ended = catch_unwind(AssertUnwindSafe(campaign));
+    context.conclude(ended.unwrap_or_else(|_| Err(anyhow!("the campaign panicked (see its log)"))))
 }
 
 async fn run_on_processes(
     args: &CampaignArgs,
     plan: &CampaignPlan,
+    context: &RunContext<'_>,
     binary: &Path,
     binaries: Option<Binaries>,
-) -> anyhow::Result<(Totals, PathBuf)> {
-    let stop = Stop::default();
-    tokio::spawn(runtime::request_on_interrupt(stop.clone()));
-    let dir = RunDir::create(&args.store, args.workload.name())?;
-    dir.write_json("schedule.json", &plan.schedule)?;
+) -> anyhow::Result<Totals> {
+    let RunContext { dir, stop, .. } = context;
     let disk = DiskKind::for_nemeses(&plan.schedule.nemeses());
     let spec = ClusterSpec {
         binary: binaries.as_ref().map_or(binary, |both| &both.old.path).to_owned(),
@@ -161,35 +159,36 @@ async fn run_on_processes(
         args.time_limit.as_secs(),
         relative(dir.path()).display()
     ));
-    let recorder = begin_history(&dir, &args.setup(plan))?;
+    let recorder = begin_history(dir, &args.setup(plan))?;
     let mut epoch = Duration::ZERO;
     let mut network_report = None;
     let mut names = Vec::new();
-    let (mut run, unexpected_errors) = match stop.unless(ProcessCluster::start(&spec)).await {
+    let mut lost_host = None;
+    let cluster = stop.unless(ProcessCluster::start(&spec)).await.transpose()?;
+    let (mut run, mut unexpected_errors) = match &cluster {
         None => {
             let why = "interrupted before the nodes answered".to_owned();
             (Run::nothing(FinalPhase::unknown(vec![why])), Vec::new())
         }
         Some(cluster) => {
-            let cluster = cluster?;
             epoch = unix_time().saturating_sub(cluster.now());
-            let mut run = drive(&cluster, plan, &recorder, &stop, epoch).await;
+            let mut run = drive(cluster, plan, &recorder, context, epoch).await;
+            if let Some(hosts) = &args.hosts {
+                lost_host = hosts.lost().await;
+            }
             run.node_versions =
                 binaries.map(|binaries| Versions { binaries, nodes: cluster.versions().clone() });
             cluster.stop().await;
             network_report = cluster.network_report();
             names = cluster.node_names();
-            let kept = cluster.keep_disks().await;
-            let mut unexpected_errors = cluster.unexpected_errors();
-            unexpected_errors
-                .extend(kept.err().map(|error| format!("a disk was not kept: {error:#}")));
-            (run, unexpected_errors)
+            (run, cluster.unexpected_errors())
         }
     };
     let mut faults = recorder.faults();
     if let Some(report) = &network_report {
         network::discount_idle_faults(report, &mut run, &mut faults);
-        dir.write_json("network.json", report)?;
+        let written = dir.write_json("network.json", report);
+        unexpected_errors.extend(written.err().map(|error| format!("{error:#}")));
         for line in network::describe(report) {
             say(&line);
         }
@@ -200,13 +199,19 @@ async fn run_on_processes(
     let seen = Observations {
         faults,
         unexpected_errors,
+        lost_host,
         key_traces,
         reproduce,
         ..Observations::default()
     };
-    let totals = check_history(args, plan, &dir, recorder, run, &seen)?;
-    if totals.verdict == Verdict::Valid && !args.keep_data {
-        std::fs::remove_dir_all(&spec.data).context("the nodes' stores cannot be removed")?;
+    let totals = check_history(args, plan, context, recorder, run, &seen)?;
+    if let Some(cluster) = cluster
+        && let Err(error) = cluster.keep_disks().await
+    {
+        say(&format!("a disk was not kept: {error:#}"));
     }
-    Ok((totals, dir.path().to_owned()))
+    if totals.verdict == Verdict::Valid && !args.keep_data {
+        dir.remove("data")?;
+    }
+    Ok(totals)
 }

@@ -1,110 +1,149 @@
 //! Series of campaigns: one for each seed in `--seeds`, with one summary and one JUnit file.
+//!
+//! Both files are rewritten after each seed and at each violation, so they are true whenever the
+//! harness is killed. Valid campaigns lose their histories and logs, which would fill the disk.
 
-use std::fs;
+use std::{fs, ops::Range};
 
 use anyhow::Context as _;
 use cartwheel_campaign::{driver::Totals, simulate::SeedRange};
-use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
+use cartwheel_checker::Verdict;
+use quick_junit::{Report, TestSuite};
 
 use super::{
     args::CampaignArgs,
-    outcome::{BAD_ARGUMENTS, CRASHED, Outcome},
+    context::OnViolation,
+    judge::HISTORY,
+    outcome::{BAD_ARGUMENTS, CRASHED, Outcome, UNKNOWN},
 };
 use crate::{
     progress::say,
+    report::brief,
     run_dir::RunDir,
     runtime,
     words::{counted, relative},
 };
 
-/// Exit code: the verdict is unknown.
-const UNKNOWN: u8 = 2;
+/// What the reports of a series say about one campaign.
+struct Entry {
+    is_valid: bool,
+    row: String,
+    suites: Vec<TestSuite>,
+    /// Its `summary.md`, unless it is valid.
+    summary: String,
+}
 
 /// Runs a campaign for each seed, and prints a table at the end. The outcome is the first of the
-/// worst. A series that is interrupted before its last seed is unknown at best.
+/// worst. A series that does not finish all its seeds, or its reports, is unknown at best.
 pub(super) fn run(
     args: &CampaignArgs,
-    seeds: &SeedRange,
-    run_one: impl Fn(&CampaignArgs) -> Outcome,
+    SeedRange(seeds): &SeedRange,
+    run_one: impl Fn(&CampaignArgs, OnViolation<'_>) -> Outcome,
 ) -> anyhow::Result<Outcome> {
+    let dir = RunDir::create(&args.store, "series")?;
+    let mut entries = Vec::new();
     let mut outcomes = Vec::new();
-    for seed in seeds.0.clone() {
-        if runtime::was_interrupted() {
-            let why = format!("interrupted before seed {seed}");
-            outcomes.push((seed, Outcome::without_results(UNKNOWN, why)));
-            break;
-        }
-        let args = CampaignArgs { seed: Some(seed), seeds: None, ..args.clone() };
-        let outcome = run_one(&args);
+    let mut left = seeds.clone();
+    write(&dir, &[], unfinished(args, &left))?;
+    dir.make_latest()?;
+    let mut written = Ok(());
+    for seed in seeds.clone().take_while(|_| !runtime::was_interrupted()) {
+        let later = seed + 1..seeds.end;
+        let on_violation = |outcome: &Outcome| {
+            let entry = Entry::new(seed, outcome);
+            let entries: Vec<_> = entries.iter().chain([&entry]).collect();
+            let written = write(&dir, &entries, unfinished(args, &later));
+            written.unwrap_or_else(|error| say(&format!("{error:#}")));
+        };
+        let one = CampaignArgs { seed: Some(seed), seeds: None, ..args.clone() };
+        let outcome = run_one(&one, &on_violation);
         let is_refused = outcome.exit_code == BAD_ARGUMENTS;
+        if !(outcome.exit_code == UNKNOWN && runtime::was_interrupted()) {
+            left = later;
+        }
+        entries.push(Entry::new(seed, &outcome));
+        written = write(&dir, &entries.iter().collect::<Vec<_>>(), unfinished(args, &left));
         if is_refused && outcomes.is_empty() {
             return Ok(outcome);
         }
-        outcomes.push((seed, outcome));
+        if let Some(run) =
+            outcome.dir.as_ref().filter(|_| outcome.exit_code == 0 && !args.keep_data)
+        {
+            let pruned = [HISTORY, "nodes"].into_iter().try_for_each(|name| run.remove(name));
+            pruned.unwrap_or_else(|error| say(&format!("{error:#}")));
+        }
+        outcomes.push(outcome);
         if is_refused {
             break;
         }
     }
-    say(&format!("\n{}", table(&outcomes)));
-    let dir = RunDir::create(&args.store, "series")?;
-    dir.write("junit.xml", &junit(&outcomes)?)?;
-    dir.write("summary.md", &summary(&outcomes)?)?;
+    say(&format!("\n{}", table(&entries.iter().collect::<Vec<_>>())));
     say(&format!("\nsummary.md and junit.xml are in {}", relative(dir.path()).display()));
-    let latest_first = outcomes.into_iter().rev().map(|(_, outcome)| outcome);
-    latest_first.max_by_key(severity).context("the range of seeds is empty")
+    let failed = written.err().map(|error| format!("the reports are out of date: {error:#}"));
+    for why in unfinished(args, &left).into_iter().chain(failed) {
+        say(&why);
+        outcomes.push(Outcome { exit_code: UNKNOWN, error: None, totals: None, dir: None });
+    }
+    outcomes.into_iter().rev().max_by_key(severity).context("the range of seeds is empty")
 }
 
-/// Joins the JUnit files of the campaigns into one, with a test suite for each seed.
-fn junit(outcomes: &[(u64, Outcome)]) -> anyhow::Result<String> {
+/// Says which seeds did not finish, if there are any, and how to run them.
+fn unfinished(args: &CampaignArgs, seeds: &Range<u64>) -> Option<String> {
+    let count = counted(seeds.end - seeds.start, "seed");
+    let command = args.series_command(seeds);
+    (!seeds.is_empty()).then(|| format!("unknown: {count} did not finish; to continue: {command}"))
+}
+
+/// Writes `junit.xml`, with a test suite for each seed, and `summary.md`, with the table and the
+/// summaries of the campaigns that are not valid.
+fn write(dir: &RunDir, entries: &[&Entry], unfinished: Option<String>) -> anyhow::Result<()> {
     let mut report = Report::new("cartwheel");
-    for (seed, outcome) in outcomes {
-        let mut suites = Vec::new();
-        if let Some(dir) = &outcome.dir {
-            let path = dir.join("junit.xml");
-            let xml = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-            suites = Report::deserialize_from_str(&xml)?.test_suites;
-        }
-        if let Some(error) = &outcome.error {
-            let mut status = TestCaseStatus::non_success(NonSuccessKind::Error);
-            status.set_message(error.as_str());
-            let mut suite = TestSuite::new("campaign");
-            suite.add_test_case(TestCase::new("the campaign reached a verdict", status));
-            suites.push(suite);
-        }
-        for mut suite in suites {
+    report.add_test_suites(entries.iter().flat_map(|entry| entry.suites.iter().cloned()));
+    report.add_test_suites(unfinished.iter().map(|why| brief::suite(Verdict::Unknown, why)));
+    dir.write("junit.xml", &report.to_string()?)?;
+
+    let valid = entries.iter().filter(|entry| entry.is_valid).count();
+    let seeds = counted(entries.len() as u64, "seed");
+    let mut table = table(entries);
+    table.extend(unfinished.map(|why| format!("\n{why}")));
+    let mut text = format!("## {valid} of {seeds} valid\n\n```text\n{table}\n```\n");
+    text.extend(entries.iter().map(|entry| entry.summary.as_str()));
+    dir.write("summary.md", &text)
+}
+
+impl Entry {
+    fn new(seed: u64, outcome: &Outcome) -> Self {
+        let is_valid = outcome.exit_code == 0;
+        let (mut suites, summary) = reports(outcome).unwrap_or_else(|error| {
+            let verdict = outcome.totals.as_ref().map_or(Verdict::Unknown, |it| it.verdict);
+            (vec![brief::suite(verdict, &format!("{error:#}"))], String::new())
+        });
+        for suite in &mut suites {
             suite.name = format!("{}, seed {seed}", suite.name.as_str()).into();
             // CI servers merge test cases that have the same class and name.
             for case in &mut suite.test_cases {
                 case.set_classname(suite.name.clone());
             }
-            report.add_test_suite(suite);
         }
+        let summary = if is_valid { String::new() } else { format!("\n{summary}") };
+        Self { is_valid, row: row(seed, outcome), suites, summary }
     }
-    Ok(report.to_string()?)
 }
 
-/// Returns the table in Markdown, followed by the summaries of the campaigns that are not valid.
-fn summary(outcomes: &[(u64, Outcome)]) -> anyhow::Result<String> {
-    let (valid, others): (Vec<_>, Vec<_>) =
-        outcomes.iter().map(|(_, outcome)| outcome).partition(|outcome| outcome.exit_code == 0);
-    let seeds = counted(outcomes.len() as u64, "seed");
-    let table = table(outcomes);
-    let mut text = format!("## {} of {seeds} valid\n\n```text\n{table}\n```\n", valid.len());
-    for dir in others.iter().filter_map(|outcome| outcome.dir.as_ref()) {
-        let path = dir.join("summary.md");
-        text.push('\n');
-        text += &fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-    }
-    Ok(text)
+/// Reads the test suites and the summary of a campaign.
+fn reports(outcome: &Outcome) -> anyhow::Result<(Vec<TestSuite>, String)> {
+    let dir = outcome.dir.as_ref().with_context(|| outcome.error.clone().unwrap_or_default())?;
+    let read = |name| fs::read_to_string(dir.join(name)).context(name);
+    Ok((Report::deserialize_from_str(&read("junit.xml")?)?.test_suites, read("summary.md")?))
 }
 
-fn table(outcomes: &[(u64, Outcome)]) -> String {
-    let rows: Vec<_> = outcomes.iter().map(|(seed, outcome)| row(*seed, outcome)).collect();
+fn table(entries: &[&Entry]) -> String {
+    let rows: Vec<_> = entries.iter().map(|entry| entry.row.as_str()).collect();
     format!("seed  verdict  acknowledged  lost  directory\n{}", rows.join("\n"))
 }
 
 fn row(seed: u64, outcome: &Outcome) -> String {
-    let dir = outcome.dir.as_deref().map(relative).unwrap_or_default();
+    let dir = outcome.dir.as_ref().map(|dir| relative(dir.path())).unwrap_or_default();
     let dir = dir.display();
     match &outcome.totals {
         Some(Totals { verdict, acknowledged, lost, not_judged, .. }) => {
@@ -131,28 +170,84 @@ fn severity(outcome: &Outcome) -> u8 {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use cartwheel_campaign::driver::Check as _;
+    use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
+    use crate::campaign::{context::RunContext, run_one};
+
+    fn parse(store: &Path, flags: &str) -> CampaignArgs {
+        let command = CampaignArgs::augment_args(Command::new("campaign")).no_binary_name(true);
+        let matches = command.get_matches_from(flags.split_whitespace());
+        let args = CampaignArgs::from_arg_matches(&matches).expect("valid flags");
+        CampaignArgs { store: store.to_owned(), ..args }
+    }
+
+    fn latest(store: &Path, name: &str) -> String {
+        fs::read_to_string(store.join("latest").join(name)).expect(name)
+    }
+
+    fn totals(verdict: Verdict) -> Totals {
+        Totals { verdict, ..cartwheel_checker::cart::check(&[]).totals() }
+    }
 
     #[test]
     fn seed_without_a_verdict_is_an_error_in_both_reports() {
-        let outcomes = [(7, Outcome::without_results(CRASHED, "no disk".to_owned()))];
-        let xml = junit(&outcomes).expect("XML");
+        let store = tempfile::tempdir().expect("a directory");
+        let outcome = run(&parse(store.path(), ""), &SeedRange(7..8), |_, _| {
+            Outcome::without_results(CRASHED, "no disk".to_owned())
+        });
+        assert_eq!(outcome.expect("an outcome").exit_code, CRASHED);
+        let xml = latest(store.path(), "junit.xml");
         assert!(xml.contains(r#"<error message="no disk""#), "{xml}");
-        let text = summary(&outcomes).expect("Markdown");
+        let text = latest(store.path(), "summary.md");
         assert!(text.contains("0 of 1 seed valid") && text.contains("no disk"), "{text}");
     }
 
     #[test]
+    fn reports_are_true_at_every_moment() {
+        let store = tempfile::tempdir().expect("a directory");
+        let failures = || latest(store.path(), "junit.xml").matches("<failure").count() as u64;
+        let outcome = run(&parse(store.path(), ""), &SeedRange(0..2), |args, series| {
+            let seed = args.seed();
+            let context = RunContext::create(args, Some(series)).expect("a directory");
+            let left = format!("did not finish; to continue: cartwheel campaign --seeds {seed}..2");
+            for name in ["junit.xml", "summary.md"] {
+                assert!(latest(store.path(), name).contains(&left), "{name}, seed {seed}");
+            }
+            assert_eq!(failures(), seed);
+            context.report_violation(totals(Verdict::Invalid), "milk was lost");
+            assert_eq!(failures(), seed + 1);
+            context.conclude(Ok(totals(Verdict::Invalid)))
+        });
+        assert_eq!(outcome.expect("an outcome").exit_code, 1);
+        assert!(!latest(store.path(), "summary.md").contains("did not finish"));
+    }
+
+    #[test]
+    fn only_valid_campaigns_are_pruned() {
+        for (flags, exit_code, is_kept) in
+            [("", 0, false), ("--keep-data", 0, true), ("--workload lww-cart", 1, true)]
+        {
+            let store = tempfile::tempdir().expect("a directory");
+            let flags = format!("--on simulator --nemesis none --time-limit 2s {flags}");
+            let outcome = run(&parse(store.path(), &flags), &SeedRange(7..8), |args, series| {
+                run_one(args, Path::new("unused"), Some(series))
+            });
+            let outcome = outcome.expect("an outcome");
+            let dir = outcome.dir.expect("a directory");
+            assert_eq!((outcome.exit_code, dir.join(HISTORY).exists()), (exit_code, is_kept));
+            assert!(dir.join("results.json").exists(), "{flags}");
+        }
+    }
+
+    #[test]
     fn valid_seed_says_if_availability_was_not_judged() {
-        let totals = Totals {
-            not_judged: Some("it snowed".to_owned()),
-            ..cartwheel_checker::cart::check(&[]).totals()
-        };
-        let outcome = Outcome { exit_code: 0, error: None, totals: Some(totals), dir: None };
-        let text = summary(&[(7, outcome)]).expect("Markdown");
-        assert!(text.contains("availability was not judged: it snowed"), "{text}");
+        let totals = Totals { not_judged: Some("it snowed".to_owned()), ..totals(Verdict::Valid) };
+        let row = row(7, &Outcome { exit_code: 0, error: None, totals: Some(totals), dir: None });
+        assert!(row.contains("availability was not judged: it snowed"), "{row}");
     }
 
     #[test]

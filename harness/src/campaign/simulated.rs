@@ -2,7 +2,6 @@
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    path::PathBuf,
     time::{Duration, Instant},
 };
 
@@ -24,10 +23,11 @@ use crate::{
     backend::Backend,
     campaign::{
         args::{CampaignArgs, N},
+        context::RunContext,
         judge::{Observations, begin_history, check_history},
     },
     history::Recorder,
-    run_dir::RunDir,
+    runtime,
     words::counted,
 };
 
@@ -45,25 +45,30 @@ struct Played {
 }
 
 /// Runs a campaign in virtual time, which takes seconds, and prints its verdict.
-pub(super) fn run(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<(Totals, PathBuf)> {
-    let dir = RunDir::create(&args.store, args.workload.name())?;
-    dir.write_json("schedule.json", &plan.schedule)?;
-    let recorder = begin_history(&dir, &args.setup(plan))?;
-    let Played { run, unexpected_errors, violation } = play(args, plan, &recorder)?;
+pub(super) fn run(
+    args: &CampaignArgs,
+    plan: &CampaignPlan,
+    context: &RunContext<'_>,
+) -> anyhow::Result<Totals> {
+    let recorder = begin_history(&context.dir, &args.setup(plan))?;
+    let Played { run, unexpected_errors, violation } = play(args, plan, &recorder, &context.stop)?;
     let faults = recorder.faults();
     let seen = Observations { faults, unexpected_errors, violation, ..Observations::default() };
-    let totals = check_history(args, plan, &dir, recorder, run, &seen)?;
-    Ok((totals, dir.path().to_owned()))
+    check_history(args, plan, context, recorder, run, &seen)
 }
 
-fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow::Result<Played> {
+fn play(
+    args: &CampaignArgs,
+    plan: &CampaignPlan,
+    recorder: &Recorder,
+    stop: &Stop,
+) -> anyhow::Result<Played> {
     let settings = settings(args, plan)?;
     let epoch = Duration::from_micros(settings.epoch_us);
     let mut cluster = SimulatedCluster::new(Simulation::new(settings).context("the layout")?);
     if plan.sla.is_some() {
         cluster.disable_probes();
     }
-    let stop = &Stop::default();
     let gate = &Gate::default();
     let campaign = Campaign { cluster: &cluster, plan, recorder, stop, gate, epoch };
     let run = cluster.run(campaign.drive());
@@ -82,7 +87,7 @@ fn play(args: &CampaignArgs, plan: &CampaignPlan, recorder: &Recorder) -> anyhow
 }
 
 /// Tries the flags of a campaign that failed on simulated clusters, from its seed on. Returns the
-/// command that fails there, or says that none did.
+/// command that fails there, or says that none did. It must be called within a runtime.
 pub(super) fn also_fails(args: &CampaignArgs, seed: u64) -> String {
     let tried = catch_unwind(AssertUnwindSafe(|| try_seeds(args, seed)));
     tried.unwrap_or_else(|_| "the simulator panicked (see above)".to_owned())
@@ -96,10 +101,14 @@ fn try_seeds(args: &CampaignArgs, seed: u64) -> String {
     let args = CampaignArgs { on: Backend::Simulator, ..args.clone() };
     let began = Instant::now();
     let mut tried = 0;
+    // The campaign's own signal is also set when its nemesis has failed.
+    let stop = Stop::default();
+    tokio::spawn(runtime::request_on_interrupt(stop.clone()));
     while began.elapsed() < TRY_FOR {
         let seed = seed.wrapping_add(tried);
-        match fails(&args, seed) {
+        match fails(&args, seed, &stop) {
             Ok(true) => return format!("fails too: {}", args.command(seed)),
+            Ok(false) if stop.is_requested() => return "was interrupted".to_owned(),
             Ok(false) => tried += 1,
             Err(why) => return format!("cannot run these flags: {why:#}"),
         }
@@ -107,11 +116,11 @@ fn try_seeds(args: &CampaignArgs, seed: u64) -> String {
     format!("did not reproduce the failure with {}", counted(tried, "seed"))
 }
 
-fn fails(args: &CampaignArgs, seed: u64) -> anyhow::Result<bool> {
+fn fails(args: &CampaignArgs, seed: u64, stop: &Stop) -> anyhow::Result<bool> {
     let plan = args.plan(seed)?;
     let recorder = Recorder::in_memory();
     args.setup(&plan).record(&recorder);
-    let Played { run, violation, .. } = play(args, &plan, &recorder)?;
+    let Played { run, violation, .. } = play(args, &plan, &recorder, stop)?;
     Ending { violation, ..Ending::new(&plan, &run) }.record(&recorder);
     let history = recorder.into_history();
     let record = Record::new(history.outline().map(Ok));
@@ -164,7 +173,7 @@ fn settings(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<Settings
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::{fs, path::PathBuf};
 
     use cartwheel_checker::{read_history, writable, write_edn};
     use clap::{Args as _, Command, FromArgMatches as _};
@@ -187,7 +196,10 @@ mod tests {
             ));
             let plan = args.plan(1).expect("a plan");
             let recorder = Recorder::in_memory();
-            assert_eq!(play(&args, &plan, &recorder).expect("a cluster").violation, None);
+            assert_eq!(
+                play(&args, &plan, &recorder, &Stop::default()).expect("a cluster").violation,
+                None
+            );
             let history = recorder.into_history();
             let quorums = args.setup(&plan).quorums;
             (history.check(), writable::check(history.outline(), &quorums.expect("quorums")))
@@ -203,8 +215,9 @@ mod tests {
     fn campaign(store: &tempfile::TempDir, flags: &str) -> (Verdict, PathBuf) {
         let args = parse(&format!("--on simulator --rate 100 {flags}"));
         let args = CampaignArgs { store: store.path().to_owned(), ..args };
-        let (totals, dir) = run(&args, &args.plan(1).expect("a plan")).expect("a verdict");
-        (totals.verdict, dir)
+        let context = RunContext::create(&args, None).expect("a directory");
+        let totals = run(&args, &args.plan(1).expect("a plan"), &context).expect("a verdict");
+        (totals.verdict, context.dir.path().to_owned())
     }
 
     #[test]
@@ -229,7 +242,7 @@ mod tests {
             let mut edn = fs::File::create(dir.join("history.edn")).expect("a file");
             write_edn(&events, &mut edn).expect("EDN");
             for file in ["history.jsonl", "history.edn"] {
-                let checked = check_file(&dir.join(file), None, None).expect("results");
+                let checked = check_file(&dir.join(file), None, None, |_| {}).expect("results");
                 assert_eq!(checked.summary.verdict(), verdict, "{flags}");
                 for key in ["valid?", "error", "always-writable", "missing", "sla"] {
                     assert_eq!(checked.results[key], results[key], "{key} with {flags}");
@@ -239,12 +252,28 @@ mod tests {
     }
 
     #[test]
+    fn violation_is_reported_before_a_large_file_fails() {
+        let store = tempfile::tempdir().expect("a directory");
+        let args = parse("--on simulator --workload lww-cart --nemesis none --time-limit 2s");
+        let args = CampaignArgs { store: store.path().to_owned(), ..args };
+        let context = RunContext::create(&args, None).expect("a directory");
+        fs::create_dir(context.dir.join("results.json")).expect("an obstacle");
+        let ended = run(&args, &args.plan(7).expect("a plan"), &context);
+        let outcome = context.conclude(ended);
+        assert_eq!(outcome.exit_code, 1);
+        assert!(outcome.error.is_some_and(|error| error.contains("results.json")));
+        let summary = fs::read_to_string(store.path().join("latest/summary.md")).expect("a file");
+        assert!(summary.contains("INVALID: lww-cart workload"), "{summary}");
+    }
+
+    #[test]
     fn stored_run_is_unknown_without_its_end_or_a_required_judgement() {
         let store = tempfile::tempdir().expect("a directory");
         let (_, dir) = campaign(&store, "--time-limit 4s --nemesis none --timeout 500ms");
         let path = dir.join("history.jsonl");
-        let verdict =
-            |checker, require| check_file(&path, checker, require).expect("JSON").summary.verdict();
+        let verdict = |checker, require| {
+            check_file(&path, checker, require, |_| {}).expect("JSON").summary.verdict()
+        };
         let required = parse("--require availability").require;
         assert_eq!(verdict(None, None), Verdict::Valid);
         assert_eq!(verdict(None, required), Verdict::Unknown);

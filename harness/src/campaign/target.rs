@@ -5,12 +5,13 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
-use cartwheel_campaign::driver::{CampaignPlan, FinalPhase, Run, Setup, Stop, Totals};
+use anyhow::bail;
+use cartwheel_campaign::driver::{CampaignPlan, FinalPhase, Run, Setup, Totals};
 use cartwheel_checker::Verdict;
 
 use super::{
     args::{BadArguments, CampaignArgs},
+    context::RunContext,
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
     network,
@@ -22,8 +23,6 @@ use crate::{
         third_party::{TargetCluster, TargetFile},
     },
     progress::say,
-    run_dir::RunDir,
-    runtime,
     words::{counted, relative},
     workload::Mix,
 };
@@ -71,16 +70,17 @@ impl Target {
     /// # Errors
     /// [`BadArguments`] if the store does not start or does not use its disks, or the adapter
     /// misbehaves. Any other error if the harness fails.
-    pub(super) async fn run(&self, plan: &CampaignPlan) -> anyhow::Result<(Totals, PathBuf)> {
+    pub(super) async fn run(
+        &self,
+        plan: &CampaignPlan,
+        context: &RunContext<'_>,
+    ) -> anyhow::Result<Totals> {
+        let RunContext { dir, stop, .. } = context;
         let Self { file, args, .. } = self;
         let nemeses = plan.schedule.nemeses();
         let mix = Mix { changes: 0.0, strict: 0.0, ..plan.mix.plain() };
         let repair_interval = Some(file.repair_interval);
         let plan = CampaignPlan { mix, repair_interval, ..plan.clone() };
-        let stop = Stop::default();
-        tokio::spawn(runtime::request_on_interrupt(stop.clone()));
-        let dir = RunDir::create(&args.store, args.workload.name())?;
-        dir.write_json("schedule.json", &plan.schedule)?;
         say(&format!(
             "{} of {}, {}, {} for {} s, in {}",
             counted(args.nodes.into(), "node"),
@@ -91,7 +91,7 @@ impl Target {
             relative(dir.path()).display()
         ));
         let setup = Setup { fresh_reads: file.fresh_reads, ..args.setup(&plan) };
-        let recorder = begin_history(&dir, &setup)?;
+        let recorder = begin_history(dir, &setup)?;
         let disk = DiskKind::for_nemeses(&nemeses);
         let nodes = args.nodes.into();
         let mut cluster =
@@ -104,7 +104,7 @@ impl Target {
             Some(Err(error)) => Err(error),
             Some(Ok(())) => {
                 cluster.reset_clock();
-                Ok(drive(&cluster, &plan, &recorder, &stop, unix_time()).await)
+                Ok(drive(&cluster, &plan, &recorder, context, unix_time()).await)
             }
         };
         cluster.stop().await;
@@ -113,25 +113,26 @@ impl Target {
         let mut faults = recorder.faults();
         let report = cluster.network_report();
         network::discount_idle_faults(&report, &mut run, &mut faults);
-        dir.write_json("network.json", &report)?;
+        let written = dir.write_json("network.json", &report);
         let lines = network::describe(&report).into_iter().chain(cluster.leader_summary());
         for line in lines.chain(cluster.adapter_restarts()) {
             say(&line);
         }
-        let unexpected_errors = cluster.unexpected_errors();
+        let mut unexpected_errors = cluster.unexpected_errors();
+        unexpected_errors.extend(written.err().map(|error| format!("{error:#}")));
         let target = Some(file.name.clone());
         let seen = Observations { faults, unexpected_errors, target, ..Observations::default() };
-        let totals = check_history(args, &plan, &dir, recorder, run, &seen)?;
+        let totals = check_history(args, &plan, context, recorder, run, &seen)?;
         let disks = cluster.into_disks();
         if totals.verdict == Verdict::Valid && !args.keep_data {
             drop(disks);
-            std::fs::remove_dir_all(dir.join("data")).context("cannot remove the nodes' data")?;
+            dir.remove("data")?;
         } else {
             for error in disks.into_iter().map(Disk::keep).filter_map(Result::err) {
                 say(&format!("a disk was not kept: {error:#}"));
             }
         }
-        Ok((totals, dir.path().to_owned()))
+        Ok(totals)
     }
 
     /// Starts the store, tries its adapter, and checks that the trial left data on the disks.

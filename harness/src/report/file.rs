@@ -11,6 +11,7 @@ use cartwheel_checker::{
 };
 
 use super::{
+    brief,
     explained::Explained,
     history::History,
     property,
@@ -58,7 +59,8 @@ impl Checker {
 }
 
 /// Checks a history file, by default with the checker of its campaign's workload. If the file
-/// cannot be read, the verdict is unknown and `error` in the results says why.
+/// cannot be read, the verdict is unknown and `error` in the results says why. Violations whose
+/// explanation needs another pass over the file are first listed to `on_violation`.
 ///
 /// # Errors
 /// Fails if the results cannot be serialized to JSON, which would be a bug in the checker.
@@ -66,6 +68,7 @@ pub fn check_file(
     path: &Path,
     checker: Option<Checker>,
     require: Option<Required>,
+    on_violation: impl FnOnce(&str),
 ) -> serde_json::Result<Checked> {
     let mut record = Record::read(path);
     record.setup.require = require.or(record.setup.require);
@@ -73,7 +76,7 @@ pub fn check_file(
     let default = if is_cas { Checker::CasRegister { initial: Value::Nil } } else { Checker::Cart };
     match checker.unwrap_or(default) {
         Checker::Cart => {
-            let judged = Judged::new(cart::check_file(path), record);
+            let judged = brief::judge(cart::check_file(path), record, |_, what| on_violation(what));
             let mut checked = explain(path, &judged)?;
             if judged.check.cart_count == 0 {
                 checked.summary.clear_findings();
@@ -81,7 +84,8 @@ pub fn check_file(
             Ok(checked)
         }
         Checker::CasRegister { initial } => {
-            let judged = Judged::new(cas_register::check_file(path, &initial), record);
+            let check = cas_register::check_file(path, &initial);
+            let judged = brief::judge(check, record, |_, what| on_violation(what));
             explain(path, &judged)
         }
         Checker::Writable => check_availability(path, &record),

@@ -5,6 +5,7 @@
 //! explains it, from their results and from the history.
 
 mod aggregates;
+pub(crate) mod brief;
 mod cart;
 mod cas_register;
 mod chart;
@@ -49,8 +50,8 @@ struct ResultsFile<'a, C> {
 }
 
 /// Writes `results.json`, `report.html`, `junit.xml` and `summary.md` into a campaign's directory,
-/// which contains its history, and `failure.json` if it is invalid. Returns the summary to print.
-/// `flags` are those that repeat the campaign with another schedule.
+/// which contains its history, and `failure.json` if it is invalid. The summary is printed first, and
+/// the large files come last. `flags` are those that repeat the campaign with another schedule.
 ///
 /// # Errors
 /// The history cannot be read, or a file cannot be written.
@@ -60,21 +61,22 @@ pub(crate) fn write(
     backend: Backend,
     flags: Vec<String>,
     faults: &[FaultInterval],
-) -> anyhow::Result<Summary> {
+    print: impl FnOnce(&Summary),
+) -> anyhow::Result<()> {
     let history = History::read(&dir.join("history.jsonl"), results.judged.check.lost())?;
     let statistics = Statistics::new(&results.judged.check, &history);
-    dir.write_json("results.json", &ResultsFile { results, statistics: &statistics })?;
     let campaign = Finished { results, backend, faults, history: &history };
     let page = dir.join("report.html");
     let summary = Summary::of_campaign(&campaign, &statistics, &relative(&page));
-    dir.write("report.html", &page::render(&campaign, &summary, &logs(dir)))?;
+    print(&summary);
     dir.write("junit.xml", &junit::render(results, &summary)?)?;
     dir.write("summary.md", &markdown::render(&summary))?;
     if summary.verdict == Verdict::Invalid {
         let failure = Failure::new(&campaign, &summary, flags);
         dir.write_json(Failure::FILE, &failure)?;
     }
-    Ok(summary)
+    dir.write_json("results.json", &ResultsFile { results, statistics: &statistics })?;
+    dir.write("report.html", &page::render(&campaign, &summary, &logs(dir)))
 }
 
 /// The names of the nodes' log files, in the order of the nodes. Simulated nodes have none.

@@ -301,7 +301,8 @@ fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
         histories("jepsen", "edn").into_iter().map(move |path| (checker.clone(), path))
     });
     for (checker, path) in carts.chain(sets) {
-        let summary = check_file(&path, Some(checker.clone()), None).expect("results").summary;
+        let summary =
+            check_file(&path, Some(checker.clone()), None, |_| {}).expect("results").summary;
         let lines = summary.lines(false, false);
         let has = |status| summary.properties.iter().any(|property| property.status == status);
         let is_invalid = summary.verdict == Verdict::Invalid;
@@ -322,10 +323,11 @@ fn truncated_set_history_is_invalid_only_if_no_later_read_could_help() {
             format!(r#"{{"type":"{kind}","process":0,"f":"{f}","value":{value}}}"#) + "\n"
         });
         let file = tempfile::NamedTempFile::new().expect("a file");
-        std::fs::write(&file, lines.collect::<String>() + r#"{"ty"#).expect("a history");
+        fs::write(&file, lines.collect::<String>() + r#"{"ty"#).expect("a history");
         ["set", "set-full", "set-full-linearizable"].map(|name| {
             let checker = Checker::ALL.into_iter().find(|(known, _)| *known == name);
-            let checked = check_file(file.path(), checker.map(|(_, checker)| checker), None);
+            let checked =
+                check_file(file.path(), checker.map(|(_, checker)| checker), None, |_| {});
             checked.expect("results").summary.verdict()
         })
     };

@@ -1,6 +1,12 @@
 //! `model atomic`: checks the presets of the atomic register.
 
-use std::io::{self, Write};
+use std::{
+    io::{self, Write},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use cartwheel_atomic::Mutant;
 use cartwheel_protocol::rules::NoMutants;
@@ -20,7 +26,7 @@ use crate::{
   cartwheel model atomic --mutant no-final-get    see what a broken rule leads to
 
 Exit codes: 0 every history is linearizable (with --mutant: the mutant is caught), 1 otherwise,
-254 bad arguments.")]
+2 interrupted, 254 bad arguments.")]
 pub struct AtomicArgs {
     /// Preset names, from `model list atomic` [default: all, or the one that catches --mutant]
     pub presets: Vec<String>,
@@ -30,6 +36,9 @@ pub struct AtomicArgs {
     /// Switch off a state-space reduction: `replaced-puts` is the only one of this model
     #[arg(long, value_name = "NAME")]
     pub no_reduction: Option<String>,
+    /// Is set as soon as the outcome is a violation.
+    #[arg(skip)]
+    pub is_violated: Arc<AtomicBool>,
 }
 
 pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Error> {
@@ -57,6 +66,7 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
             (Verdict::Violated(_), Some(_)) => ("caught", true),
             (Verdict::Holds | Verdict::Vacuous(_), Some(_)) => ("NOT CAUGHT", false),
         };
+        args.is_violated.fetch_or(!is_expected, Ordering::SeqCst);
         let seconds = report.elapsed.as_secs_f64();
         writeln!(out, "{:24} {:>9} states {seconds:>6.1} s  {result}", preset.name, report.states)?;
         match &report.verdict {

@@ -22,7 +22,7 @@ use crate::{
         Counterexample, legend,
         replay::{self, Scenario},
     },
-    explore::{Limits, Report, Verdict},
+    explore::{Limits, MEMORY_LIMIT, Report, STATE_LIMIT, TIME_LIMIT, Verdict},
     mutants::{Caught, SIMULATED},
     presets::{ErrorMessage, Plan, Preset, Subject},
     report::{
@@ -106,7 +106,8 @@ impl Check {
     }
 
     pub(super) fn limits(&self) -> Limits {
-        Limits { states: self.max_states, memory_bytes: self.max_memory, time: self.time_limit }
+        let memory_bytes = self.max_memory.unwrap_or(Limits::default().memory_bytes);
+        Limits { states: self.max_states, memory_bytes, time: self.time_limit }
     }
 }
 
@@ -154,6 +155,15 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
                 let name = &scenarios[at].preset.name;
                 writeln!(out, "  … {name}: {states} states, {elapsed:.0?}")?;
             }
+            RunEvent::Found { at, found } => {
+                let scenario = &scenarios[at];
+                writeln!(out, "  … `{}` is violated; looking for a shorter trace", found.property)?;
+                if let Some(dir) = &check.save
+                    && let Err(error) = save(dir, scenario, &found, &mut io::sink())
+                {
+                    writeln!(out, "cannot save the counterexample: {error}")?;
+                }
+            }
             RunEvent::Done { at, report } => {
                 let scenario = &scenarios[at];
                 explored += 1;
@@ -176,7 +186,7 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
     }
     if check.is_suite() && explored == scenarios.len() {
         writeln!(out)?;
-        let mut found = variants::explore(check, out)?;
+        let mut found = variants::explore(check, &mut worst, out)?;
         if found.is_none() {
             found = drawn::explore(check, Batch { seed, count: drawn::SUITE_COUNT }, None, out)?;
         }
@@ -244,7 +254,13 @@ pub(super) fn write_details(
             )
         }
         Verdict::Incomplete(limit) => {
-            writeln!(out, "  stopped by {limit}; no violation was found until then")
+            let advice = match *limit {
+                MEMORY_LIMIT => "; to finish, raise --max-memory",
+                TIME_LIMIT => "; to finish, raise --time-limit",
+                STATE_LIMIT => "; to finish, raise --max-states",
+                _ => "",
+            };
+            writeln!(out, "  stopped by {limit}; no violation was found until then{advice}")
         }
         Verdict::Violated(found) => {
             write_counterexample(scenario, found, check.verbose, out)?;

@@ -94,11 +94,14 @@ pub(super) fn explore(
         writeln!(out, "{elapsed:.1?}, no violation on the sampled paths")?;
         return Ok(None);
     };
-    writeln!(out, "{elapsed:.1?}, {} fails; shrunk to the lines that matter:\n", found.name)?;
+    check.is_violated.fetch_or(mutant.is_none(), Ordering::SeqCst);
+    writeln!(out, "{elapsed:.1?}, {} fails", found.name)?;
+    let file = save(check, &found)?.name;
+    writeln!(out, "saved {file}; shrinking it to the lines that matter:\n")?;
     out.flush()?;
     let (preset, report) = shrunk(found, rules, 0, STEPS, check.limits());
     write!(out, "{preset}")?;
-    let scenario = Scenario { preset: save(check, &preset, out)?, mutant };
+    let scenario = Scenario { preset: save(check, &preset)?, mutant };
     write_details(check, &scenario, &report, out)?;
     Ok(match &report.verdict {
         Verdict::Violated(found) => Some(found.summary(&scenario)),
@@ -166,11 +169,10 @@ pub fn shrunk(
 
 /// Saves a preset where the arguments say, or else in the directory of temporary files, and reads
 /// it from there, so that all that is said of it names the file.
-fn save(check: &Check, preset: &Preset, out: &mut dyn Write) -> io::Result<Preset> {
+fn save(check: &Check, preset: &Preset) -> io::Result<Preset> {
     let dir = check.save.clone().unwrap_or_else(env::temp_dir);
     fs::create_dir_all(&dir)?;
     let file = dir.join(format!("{}.preset", preset.name));
     fs::write(&file, preset.to_string())?;
-    writeln!(out, "\nsaved {}", file.display())?;
     Preset::find(&file.to_string_lossy(), &[]).map_err(io::Error::other)
 }

@@ -13,7 +13,7 @@ use std::{
 
 use super::Check;
 use crate::{
-    counterexample::replay::Scenario,
+    counterexample::{Counterexample, replay::Scenario},
     explore::{Report, Verdict, exhaust, random_walks, shortest},
     report::PROGRESS_INTERVAL,
 };
@@ -28,6 +28,13 @@ pub(super) enum RunEvent {
         states: u64,
         /// Time so far.
         elapsed: Duration,
+    },
+    /// The run has found a violation, and searches for a shorter trace.
+    Found {
+        /// The scenario.
+        at: usize,
+        /// The first counterexample.
+        found: Box<Counterexample>,
     },
     /// The run has ended.
     Done {
@@ -61,6 +68,9 @@ pub(super) fn explore_all(
                     let Some(scenario) = scenarios.get(at) else { return };
                     let report = explore(check, scenario, at, is_over, &sender);
                     let found = matches!(report.verdict, Verdict::Violated(_));
+                    check
+                        .is_violated
+                        .fetch_or(found && scenario.mutant.is_none(), Ordering::SeqCst);
                     if found && !check.mutants {
                         is_over.store(true, Ordering::Relaxed);
                     }
@@ -102,7 +112,9 @@ fn explore(
         return shortest(plan, rules, limits);
     }
     let mut report = exhaust(plan, rules, limits, check.threads, &mut on_progress);
-    if matches!(report.verdict, Verdict::Violated(_)) {
+    if let Verdict::Violated(found) = &report.verdict {
+        check.is_violated.store(true, Ordering::SeqCst);
+        drop(events.send(RunEvent::Found { at, found: found.clone() }));
         // A depth-first trace is long, so a shorter one is worth a second search.
         let nearest = shortest(plan, rules, limits);
         if matches!(nearest.verdict, Verdict::Violated(_)) {

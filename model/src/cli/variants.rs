@@ -7,11 +7,15 @@ use std::{
 };
 
 use super::{
-    Check,
+    Check, Outcome,
     check::write_details,
     pool::{RunEvent, explore_all},
 };
-use crate::{counterexample::replay::Scenario, explore::Verdict, presets::Preset};
+use crate::{
+    counterexample::replay::Scenario,
+    explore::{MEMORY_LIMIT, TIME_LIMIT, Verdict},
+    presets::Preset,
+};
 
 /// The largest number of states of presets that are varied.
 const MAX_VARIED_STATES: u64 = 5_000;
@@ -80,8 +84,13 @@ pub fn fast_variants() -> Vec<(Preset, u64)> {
     all.map(|scenario| (scenario.preset, MAX_STATES)).collect()
 }
 
-/// Explores the variants until one violates a property. A sentence says which.
-pub(super) fn explore(check: &Check, out: &mut dyn Write) -> io::Result<Option<String>> {
+/// Explores the variants until one violates a property. A sentence says which. `worst` becomes
+/// incomplete if the limit of memory or time cuts one short.
+pub(super) fn explore(
+    check: &Check,
+    worst: &mut Outcome,
+    out: &mut dyn Write,
+) -> io::Result<Option<String>> {
     let begun = Instant::now();
     let scenarios = variants(if check.fast { MAX_VARIED_STATES_FAST } else { MAX_VARIED_STATES });
     writeln!(out, "\nVariants of small presets, each with one line changed: {}", scenarios.len())?;
@@ -95,7 +104,13 @@ pub(super) fn explore(check: &Check, out: &mut dyn Write) -> io::Result<Option<S
         states += report.states;
         match &report.verdict {
             Verdict::Complete => {}
-            Verdict::Incomplete(_) => cut += 1,
+            Verdict::Incomplete(limit) => {
+                cut += 1;
+                if [MEMORY_LIMIT, TIME_LIMIT].contains(limit) && *worst == Outcome::Holds {
+                    *worst = Outcome::Incomplete;
+                    write_details(check, &scenarios[at], &report, out)?;
+                }
+            }
             Verdict::Violated(found) => {
                 write_details(check, &scenarios[at], &report, out)?;
                 violation.get_or_insert_with(|| found.summary(&scenarios[at]));

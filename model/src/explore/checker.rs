@@ -13,7 +13,7 @@ use std::{
 use cartwheel_protocol::rules::Rules;
 use stateright::{Checker, HasDiscoveries, Model};
 
-use super::{Limits, Report, Verdict};
+use super::{Limits, Report, STATE_LIMIT, Verdict};
 use crate::{
     counterexample::{Counterexample, Describe},
     decrees::Cluster,
@@ -27,7 +27,6 @@ use crate::{
 /// The interval at which the limits of time and memory are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-const STATE_LIMIT: &str = "the state limit";
 const CANCELLED: &str = "a violation in another preset";
 
 /// A callback that receives the number of states checked and the time elapsed, and cancels the run

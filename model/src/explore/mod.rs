@@ -26,6 +26,11 @@ use crate::{
     observer::{Witness, Witnesses},
 };
 
+// The reasons why an exploration is incomplete.
+pub(crate) const STATE_LIMIT: &str = "the state limit";
+pub(crate) const MEMORY_LIMIT: &str = "the memory limit";
+pub(crate) const TIME_LIMIT: &str = "the time limit";
+
 /// The limits at which an exploration gives up.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -75,9 +80,9 @@ impl Limits {
     /// Returns the limit of memory or time if one is reached.
     fn exceeded(&self, elapsed: Duration) -> Option<&'static str> {
         if resident_bytes().is_some_and(|bytes| bytes >= self.memory_bytes) {
-            Some("the memory limit")
+            Some(MEMORY_LIMIT)
         } else if elapsed >= self.time {
-            Some("the time limit")
+            Some(TIME_LIMIT)
         } else {
             None
         }

@@ -43,7 +43,7 @@ pub(crate) fn keep_files_private() {
 }
 
 /// Memory of the machine, or the limit of this process's cgroups where that is less.
-pub(crate) fn memory_bytes() -> u64 {
+pub fn memory_bytes() -> u64 {
     let mut system = System::new();
     system.refresh_memory();
     within_cgroups(system.total_memory(), |path| fs::read_to_string(path).ok())

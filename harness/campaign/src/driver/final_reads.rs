@@ -24,6 +24,10 @@ use crate::{
     workload::{CallOptions, Workload},
 };
 
+/// The cause of a stall in which the machine's disk was nearly full, so that nodes may have refused
+/// writes and repairs.
+pub const LOW_DISK: &str = "low-disk";
+
 /// The state of the cluster after healing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Health {
@@ -103,13 +107,15 @@ impl Campaign<'_> {
     async fn wait_for_repair(&self, survey: &mut Survey, health: Health) -> Waited {
         let Campaign { cluster, plan, recorder, .. } = *self;
         let outlasts_repair = plan.repair_interval.is_some_and(|it| plan.quiet_within > it);
+        let stalls = recorder.stalls().len();
         if health == Health::Settled {
             let is_stuck = self.watch(survey, |copies| copies.problem().is_some()).await;
-            let has_repair_ended = is_stuck && (cluster.reports_repair() || outlasts_repair);
+            let had_space = recorder.stalls()[stalls..].iter().all(|it| it.cause != LOW_DISK);
+            let has_repair_ended =
+                is_stuck && had_space && (cluster.reports_repair() || outlasts_repair);
             return Waited { is_settled: true, is_stuck, has_repair_ended };
         }
         // The cluster says that it is still working, so it takes more to show that it is not.
-        let stalls = recorder.stalls().len();
         let is_stuck = (health == Health::Unsettled || cluster.is_black_box())
             && outlasts_repair
             && !self.moves_copies()

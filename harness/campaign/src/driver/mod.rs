@@ -35,6 +35,7 @@ use futures::{
 };
 
 pub use final_phase::{FinalPhase, PROBE_CART};
+pub use final_reads::LOW_DISK;
 pub use gate::Gate;
 pub use operations::PlannedOperation;
 pub use plan::{CampaignPlan, DEFAULT_REPAIR_INTERVAL, majority};

@@ -60,6 +60,10 @@ pub struct Ending {
     pub unexpected_errors: Vec<String>,
     /// The property that a step of a simulated cluster has violated.
     pub violation: Option<String>,
+    /// Why the harness lost a remote host. That may have happened at any time, so neither
+    /// availability nor the SLA is judged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_host: Option<String>,
     /// Whether the SLA was met, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sla: Option<SlaResults>,
@@ -187,7 +191,12 @@ impl Record {
 
 impl<C: Check> Judged<C> {
     /// Combines the results of the workload's checker with the rest of the history.
-    pub fn new(mut check: C, record: Record) -> Self {
+    pub fn new(mut check: C, mut record: Record) -> Self {
+        if let Some(why) = &record.ending.lost_host {
+            record.writable = record.writable.map(|_| Writable::unjudged("a host was lost"));
+            record.ending.sla = None;
+            record.ending.missing.insert(0, why.clone());
+        }
         let always_writable = match record.setup.require {
             Some(Required::Availability) => Some(record.availability()),
             None => record.writable,

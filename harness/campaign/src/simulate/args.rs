@@ -5,6 +5,10 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
     str::FromStr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -19,7 +23,10 @@ use super::{
     Batch, Failure, Fork, Played, Scenario, Seed, Shrinking, Summary, bench::bench, explain,
     kill_all, play, play_batch,
 };
-use crate::progress::{Progress, say};
+use crate::{
+    driver::Stop,
+    progress::{Progress, say},
+};
 
 /// The time limit for shrinking.
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,7 +44,7 @@ pub struct SimulateArgs {
     /// Run the seeds in this range (TO is excluded) [default: random seeds]
     #[arg(long, value_name = "FROM..TO", conflicts_with_all = ["seed", "replay"])]
     pub seeds: Option<SeedRange>,
-    /// Start no more seeds after this time
+    /// Start no more seeds after this time; if some of --seeds are left, the exit code is 2
     #[arg(long, alias = "within", default_value = "60s", value_name = "DURATION",
         value_parser = cartwheel_args::parse_duration)]
     pub time_limit: Duration,
@@ -87,6 +94,12 @@ pub struct SimulateArgs {
     #[arg(long, default_value_t = 1_000, value_name = "N", requires = "mutants",
         help_heading = MUTANTS_HEADING)]
     pub max_seeds: u64,
+    /// The signal after which no more seeds are started.
+    #[arg(skip)]
+    pub stop: Stop,
+    /// Is set as soon as the exit code must be 1.
+    #[arg(skip)]
+    pub is_violated: Arc<AtomicBool>,
 }
 
 /// A range of seeds, written as `1..10000`.
@@ -121,10 +134,10 @@ fn parse_shard(text: &str) -> Result<(u64, u64), String> {
 }
 
 /// Runs the requested simulations and prints the results. Returns Jepsen's exit code: 0 if all
-/// passed, 1 if any failed, 2 if none ran.
+/// passed, 1 if any failed, 2 if none ran, some of `--seeds` were left out or it was stopped.
 ///
 /// # Errors
-/// Fails if the mutant is unknown or not compiled in, or a scenario cannot be loaded or saved.
+/// Fails if the mutant is unknown or not compiled in, or a scenario cannot be loaded.
 pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     let rules = args.rules()?;
     if args.bench {
@@ -139,22 +152,25 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
         let scenario: Scenario =
             serde_json::from_str(&text).with_context(|| path.display().to_string())?;
         scenario.validate().with_context(|| path.display().to_string())?;
-        return args.play_one(&scenario, rules);
+        return Ok(args.play_one(&scenario, rules));
     }
     if let Some(number) = args.seed {
-        return args.play_one(&Seed { number, future: args.future }.scenario(), rules);
+        return Ok(args.play_one(&Seed { number, future: args.future }.scenario(), rules));
     }
     let seeds = args.seeds.clone().map_or_else(fresh_seeds, |SeedRange(seeds)| seeds);
     let jobs = args.jobs.map_or_else(processors, usize::from);
     say(&format!("seeds from {}, {jobs} at a time", seeds.start));
     let shard = args.shard;
     let within = args.time_limit;
-    let batch = Batch { seeds, shard, jobs, within, rules };
+    let batch = Batch { seeds, shard, jobs, within, stop: args.stop.clone(), rules };
     let mut progress = Progress::new(args.time_limit);
     let mut reported = 0;
     let summary = play_batch(&batch, |summary| {
         for (seed, failure) in &summary.failures[reported..] {
             say(&format!("{}: {failure}", args.rerun_command(*seed)));
+            if !args.is_violated.swap(true, Ordering::SeqCst) {
+                args.save_failed(&seed.scenario());
+            }
         }
         reported = summary.failures.len();
         progress.at(summary.took, || {
@@ -163,13 +179,16 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     });
     progress.finish();
     say(&table(&summary, jobs));
+    let left = summary.left.as_ref().filter(|_| args.seeds.is_some());
+    left.inspect(|left| say(&args.continuation(left)));
     let uncovered = if args.must_cover { summary.uncovered() } else { Vec::new() };
     uncovered.iter().for_each(|cell| say(&format!("never seen: {cell}")));
-    match summary.failures.first() {
-        None if summary.clusters == 0 => Ok(2),
-        None => Ok(u8::from(!uncovered.is_empty())),
-        Some((seed, _)) => args.play_one(&seed.scenario(), rules),
+    if let Some((seed, _)) = summary.failures.first() {
+        args.play_one(&seed.scenario(), rules);
+        return Ok(1);
     }
+    let is_unfinished = left.is_some() || summary.clusters == 0 || args.stop.is_requested();
+    Ok(if is_unfinished { 2 } else { u8::from(!uncovered.is_empty()) })
 }
 
 /// Returns a seed range with a random start that is short enough to type.
@@ -200,15 +219,18 @@ impl SimulateArgs {
         let mutants = rules.broken().map_or_else(|| Mutant::ALL.to_vec(), |one| vec![one]);
         let jobs = self.jobs.map_or_else(processors, usize::from);
         say(TABLE_HEADER);
+        let is_unsaved = AtomicBool::new(false);
         let kills = kill_all(&mutants, self.max_seeds, jobs, |kill| {
             say(&kill.row());
+            self.is_violated.fetch_or(kill.seeds.is_none(), Ordering::SeqCst);
             if let Err(error) = kill.save(&self.save) {
+                is_unsaved.store(true, Ordering::SeqCst);
                 say(&format!("cannot save the scenario: {error:#}"));
             }
         });
         let detected = kills.iter().filter(|kill| kill.seeds.is_some()).count();
         say(&format!("{detected} of {} mutants noticed", kills.len()));
-        Ok(u8::from(detected < kills.len()))
+        Ok(if detected < kills.len() { 1 } else { 2 * u8::from(is_unsaved.into_inner()) })
     }
 
     /// Returns the command that reruns a seed.
@@ -220,8 +242,8 @@ impl SimulateArgs {
         self.mutant.as_ref().map(|name| format!(" --mutant {name}")).unwrap_or_default()
     }
 
-    /// Runs one scenario. If it fails, shrinks, explains and saves it.
-    fn play_one(&self, scenario: &Scenario, rules: Rules) -> anyhow::Result<u8> {
+    /// Runs one scenario. If it fails, saves, shrinks and explains it. Returns the exit code.
+    fn play_one(&self, scenario: &Scenario, rules: Rules) -> u8 {
         let played = play(scenario, rules);
         let number = scenario.seed;
         let future = scenario.future;
@@ -232,22 +254,49 @@ impl SimulateArgs {
             let trace = played.trace;
             let trace = format!("{events} events, trace {trace:016x}");
             say(&format!("seed {seed}: nothing failed in {lasted:.1} s and {trace}"));
-            return Ok(0);
+            return 0;
         };
-        say(&format!("{} fails after {lasted:.1} s", self.rerun_command(seed)));
+        self.is_violated.store(true, Ordering::SeqCst);
+        let command = self.rerun_command(seed);
+        say(&format!("{command} fails after {lasted:.1} s ({})", failure.kind.name()));
+        self.save_failed(scenario);
         let (smallest, failure) = shrink(scenario, &played, failure, rules);
+        let saved = self.save_failed(&smallest);
         say(explain(&smallest, &failure, rules).trim_end());
         if let Some(name) = &self.as_test {
-            let path = save_as(Path::new(REGRESSIONS), name, &smallest)?;
-            say(&format!("  test     cargo test --test seeds, which plays {}", path.display()));
+            say(&match save_as(Path::new(REGRESSIONS), name, &smallest) {
+                Ok(path) => {
+                    format!("  test     cargo test --test seeds, which plays {}", path.display())
+                }
+                Err(error) => format!("cannot save the test: {error:#}"),
+            });
         }
-        let path = save_as(&self.save, &format!("seed-{}", smallest.seed), &smallest)?;
-        say(&format!(
-            "  again    cartwheel simulate --replay {}{}",
-            path.display(),
-            self.with_mutant()
-        ));
-        Ok(1)
+        if let Some(path) = saved {
+            let mutant = self.with_mutant();
+            say(&format!("  again    cartwheel simulate --replay {}{mutant}", path.display()));
+        }
+        1
+    }
+
+    /// Saves a failing scenario under its seed and returns the path, or prints why it cannot.
+    fn save_failed(&self, scenario: &Scenario) -> Option<PathBuf> {
+        let saved = save_as(&self.save, &format!("seed-{}", scenario.seed), scenario);
+        saved.inspect_err(|error| say(&format!("cannot save the scenario: {error:#}"))).ok()
+    }
+
+    /// Says how many seeds were left out and why, and how to run them.
+    fn continuation(&self, left: &Range<u64>) -> String {
+        let (shard, shards) = self.shard;
+        let count = (left.end - left.start - shard).div_ceil(shards);
+        let why = if self.stop.is_requested() { "an interrupt" } else { "--time-limit" };
+        let time_limit = cartwheel_args::format_duration(self.time_limit);
+        let mut flags = format!("--seeds {left:?} --time-limit {time_limit}{}", self.with_mutant());
+        if shards > 1 {
+            flags += &format!(" --shard {}/{shards}", shard + 1);
+        }
+        format!(
+            "unknown: {why} left out {count} of the seeds; to continue: cartwheel simulate {flags}"
+        )
     }
 }
 
@@ -273,13 +322,16 @@ pub(super) fn save_as(dir: &Path, name: &str, scenario: &Scenario) -> anyhow::Re
     fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
     let path = dir.join(format!("{name}.json"));
     let text = serde_json::to_string_pretty(scenario)? + "\n";
-    fs::write(&path, text).with_context(|| path.display().to_string())?;
+    // The shrunk scenario replaces the original one, which must survive a failure.
+    let temp = path.with_extension("partial");
+    let written = fs::write(&temp, text).and_then(|()| fs::rename(&temp, &path));
+    written.with_context(|| path.display().to_string())?;
     Ok(path)
 }
 
 /// Formats the summary of a batch.
 fn table(summary: &Summary, jobs: usize) -> String {
-    let Summary { clusters, lasted, took, counts, faults, covered: _, failures } = summary;
+    let Summary { clusters, lasted, took, counts, faults, failures, .. } = summary;
     let hours = lasted.as_secs_f64() / 3_600.0;
     let took = took.as_secs_f64();
     let speed = summary.speed(jobs);

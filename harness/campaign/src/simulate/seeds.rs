@@ -23,6 +23,7 @@ use cartwheel_simulator::{
 
 use super::{Failure, Fork, Kind, Played, Scenario, play};
 use crate::{
+    driver::Stop,
     fault::{NEMESES, Need},
     simulate::cluster::{Covered, Moments},
 };
@@ -38,6 +39,8 @@ pub struct Batch {
     pub jobs: usize,
     /// The time after which no more seeds are started.
     pub within: Duration,
+    /// The signal after which no more seeds are started.
+    pub stop: Stop,
     /// The protocol rules, possibly with a mutant.
     pub rules: Rules,
 }
@@ -59,6 +62,8 @@ pub struct Summary {
     pub covered: Covered,
     /// The failing seeds, with their failures.
     pub failures: Vec<(Seed, Failure)>,
+    /// The range with which the same shard runs the seeds that were left out, if there are any.
+    pub left: Option<Range<u64>>,
 }
 
 /// Identifies one simulated run: a seed and an optional fork.
@@ -123,7 +128,7 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
             let next = &next;
             let seen = &seen;
             scope.spawn(move || {
-                while began.elapsed() < batch.within {
+                while began.elapsed() < batch.within && !batch.stop.is_requested() {
                     let seed = next.fetch_add(shards, Ordering::Relaxed);
                     if seed >= batch.seeds.end {
                         return;
@@ -151,6 +156,8 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
         }
     });
     summary.failures.sort_by_key(|(seed, _)| *seed);
+    let next = next.into_inner();
+    summary.left = (next < batch.seeds.end).then(|| next - shard..batch.seeds.end);
     summary
 }
 

@@ -5,6 +5,7 @@ use cartwheel_simulator::{Network, Span, protocol::rules::Rules};
 
 use super::*;
 use crate::{
+    driver::Stop,
     fault::{Connections, Fault},
     workload::Workload,
 };
@@ -23,6 +24,7 @@ fn the_first_seeds_pass() {
         shard: (0, 1),
         jobs: 2,
         within: Duration::from_secs(600),
+        stop: Stop::default(),
         rules: Rules::sound(),
     };
     let summary = play_batch(&batch, |_| {});
@@ -47,10 +49,25 @@ fn sharded_batches_run_each_seed_once() {
     let play = |shard| {
         let within = Duration::from_secs(600);
         let rules = Rules::sound();
-        let batch = Batch { seeds: 0..3, shard, jobs: 1, within, rules };
+        let batch = Batch { seeds: 0..3, shard, jobs: 1, within, stop: Stop::default(), rules };
         play_batch(&batch, |_| {}).clusters
     };
     assert_eq!([play((0, 2)), play((1, 2))], [2, 1]);
+}
+
+#[test]
+fn stopped_batch_says_where_its_shard_continues() {
+    let stop = Stop::default();
+    let batch = Batch {
+        seeds: 5..1_000_000,
+        shard: (2, 3),
+        jobs: 1,
+        within: Duration::from_secs(600),
+        stop: stop.clone(),
+        rules: Rules::sound(),
+    };
+    let summary = play_batch(&batch, |_| stop.request());
+    assert_eq!(summary.left, Some(5 + 3 * summary.clusters..1_000_000));
 }
 
 #[test]

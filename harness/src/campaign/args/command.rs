@@ -1,7 +1,7 @@
 //! The shortest command that reproduces a campaign: the seed, and the flags that differ from their
 //! defaults. The flags come from the parsed command line, so a new flag needs no code here.
 
-use std::{ffi::OsString, path::Path};
+use std::{ffi::OsString, ops::Range, path::Path};
 
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _, parser::ValueSource};
 
@@ -80,11 +80,20 @@ impl CampaignArgs {
 
     /// Returns the command that reproduces the campaign with this seed.
     pub fn command(&self, seed: u64) -> String {
+        self.command_with(&format!("--seed {seed}"))
+    }
+
+    /// Returns the command that runs the campaign with each of these seeds.
+    pub(crate) fn series_command(&self, seeds: &Range<u64>) -> String {
+        self.command_with(&format!("--seeds {seeds:?}"))
+    }
+
+    fn command_with(&self, seeds: &str) -> String {
         let mut command = match self.mutant() {
             Some(_) => "cargo run --release --features mutants --".to_owned(),
             None => quoted(self.typed.binary.as_deref().unwrap_or("cartwheel")),
         };
-        command += &format!(" campaign --seed {seed}");
+        command += &format!(" campaign {seeds}");
         if self.on == Backend::Simulator {
             command += " --on simulator";
         }

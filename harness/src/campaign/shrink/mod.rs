@@ -78,17 +78,17 @@ pub(super) fn run(args: &CampaignArgs, dir: &Path, binary: &Path) -> anyhow::Res
     say(&format!("a run fails if it violates \"{property}\""));
 
     let search_until = Instant::now() + args.shrink_for.mul_f64(SEARCH_FRACTION);
+    let stop = Stop::default();
     let mut reruns = Reruns {
         binary,
         flags: &failure.flags,
         property,
         store: dir.canonicalize()?.join("shrink"),
         deadline: Instant::now() + args.shrink_for,
-        runtime: runtime::new()?,
-        stop: Stop::default(),
+        runtime: runtime::interruptible(&stop)?,
+        stop,
         finished: Vec::new(),
     };
-    reruns.runtime.spawn(runtime::request_on_interrupt(reruns.stop.clone()));
     let mut last = Ok(false);
     let mut is_complete = true;
     let smallest = search::smallest(&original, &failure.anomalies_by_second, |candidate| {
@@ -100,14 +100,18 @@ pub(super) fn run(args: &CampaignArgs, dir: &Path, binary: &Path) -> anyhow::Res
         last = reruns.fails(candidate);
         matches!(last, Ok(true))
     });
-    last?;
     if !is_complete || reruns.must_end() {
         say("the search was cut short, so fewer faults may fail too; --shrink-for sets its limit");
     }
-    while reruns.of(&smallest).count() < RUNS_OF_SMALLEST && !reruns.must_end() {
-        reruns.fails(&smallest)?;
+    while last.is_ok() && reruns.of(&smallest).count() < RUNS_OF_SMALLEST && !reruns.must_end() {
+        last = reruns.fails(&smallest);
     }
-    Ok(reruns.conclude(&smallest))
+    let outcome = reruns.conclude(&smallest);
+    match last {
+        Err(error) if outcome.exit_code != Verdict::Invalid.exit_code() => Err(error),
+        Err(error) => Ok(Outcome { error: Some(format!("{error:#}")), ..outcome }),
+        Ok(_) => Ok(outcome),
+    }
 }
 
 impl Reruns<'_> {
@@ -208,7 +212,7 @@ impl Reruns<'_> {
         say(&format!("  report        {}", relative(&dir.join("report.html")).display()));
         say(&format!("  reproduce     {command}"));
         let exit_code = Verdict::Invalid.exit_code();
-        Outcome { exit_code, error: None, totals: None, dir: Some(dir.clone()) }
+        Outcome { exit_code, error: None, totals: None, dir: None }
     }
 }
 

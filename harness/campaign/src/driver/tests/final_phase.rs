@@ -1,6 +1,9 @@
 //! Verdicts on clusters that do not recover from their faults.
 
+use cartwheel_checker::writable::{Stall, Writable};
+
 use super::*;
+use crate::{cluster::Cluster as _, driver::LOW_DISK};
 
 const N2: NodeNumber = NodeNumber(1);
 /// Repair intervals below and above the plan's `quiet_within`.
@@ -44,6 +47,58 @@ async fn replicas_that_only_read_repair_would_fix_are_diverged() {
     );
     assert_eq!(results.lacking[&NodeNumber(0)], Some(0));
     assert_eq!(results.lacking[&N2], Some(results.judged.check.due_count));
+}
+
+#[tokio::test]
+async fn low_disk_excuses_divergence_and_never_a_loss() {
+    let run = async |flaws| {
+        let cluster = &FakeCluster::new(5, flaws);
+        let plan =
+            &CampaignPlan { mix: Mix { strict: 0.0, ..Mix::default() }, ..plan_of(&[], &[]) };
+        let recorder = recorder(plan, None);
+        let campaign = Campaign {
+            cluster,
+            plan,
+            recorder: &recorder,
+            stop: &Stop::default(),
+            gate: &Gate::default(),
+            epoch: Duration::from_secs(1_700_000_000),
+        };
+        let low_disk = async {
+            loop {
+                let stall = Stall { from: 0, to: 1, cause: LOW_DISK.to_owned() };
+                recorder.stall(cluster.now(), stall);
+                cluster.sleep_until(cluster.now() + Duration::from_millis(10)).await;
+            }
+        };
+        let run = tokio::select! {
+            run = campaign.drive() => run,
+            never = low_disk => never,
+        };
+        finish(plan, run, recorder, History::check)
+    };
+    assert_unknown(&run(Flaws { odd_copy: Some(N2), ..Flaws::default() }).await, "differ");
+    assert!(
+        run(Flaws { forgets_every: Some(2), odd_copy: Some(N2), ..Flaws::default() })
+            .await
+            .judged
+            .check
+            .lost_count
+            > Some(0)
+    );
+}
+
+#[tokio::test]
+async fn lost_host_excuses_failed_writes_and_never_a_loss() {
+    for (forgets_every, expected) in [(None, Verdict::Unknown), (Some(2), Verdict::Invalid)] {
+        let check = judge(Flaws { forgets_every, ..Flaws::default() }, None).await.judged.check;
+        let record = Record {
+            writable: Some(Writable { refused_count: 3, ..Writable::default() }),
+            ending: Ending { lost_host: Some("n1 is gone".to_owned()), ..Ending::default() },
+            ..Record::default()
+        };
+        assert_eq!(Judged::new(check, record).check.valid, expected);
+    }
 }
 
 #[tokio::test]

@@ -159,6 +159,17 @@ impl ClusterSpec {
     }
 }
 
+impl Hosts {
+    /// Returns why a host is lost, if one does not answer or its lease has expired.
+    pub(crate) async fn lost(&self) -> Option<String> {
+        let probes = self.iter().map(async |(node, host)| {
+            let error = host.run_script("true").await.err()?;
+            Some(format!("the harness lost the host of {node}: {error:#}"))
+        });
+        join_all(probes).await.into_iter().flatten().next()
+    }
+}
+
 impl ProcessCluster {
     /// Fetches the stores and key traces from remote hosts, after the nodes have stopped. A failure
     /// is a mishap.

@@ -1,0 +1,82 @@
+//! Verdicts survive interrupts, time limits and full disks.
+
+use std::{fs, io::Write as _, path::Path, process::Command};
+
+use crate::{command::cartwheel, running::Running};
+
+fn start(line: &str, dir: &Path) -> Running {
+    Running::start(&line.split_whitespace().collect::<Vec<_>>(), dir)
+}
+
+/// Runs a campaign whose `--store` is a tmpfs of `size` with `used_mib` of other files. Returns its
+/// exit code and output, followed by its `summary.md`, or `None` if nothing can be mounted.
+fn campaign_on_disk(size: &str, used_mib: u32, flags: &str) -> Option<(Option<i32>, String)> {
+    let store = tempfile::tempdir().expect("a directory");
+    let script = format!(
+        r#"mount -t tmpfs -o size={size} tmpfs "$1" || exit
+        echo mounted
+        head -c {used_mib}M /dev/zero >"$1/other"
+        "$0" campaign {flags} --store "$1" 2>&1
+        code=$?
+        cat "$1/latest/summary.md"
+        exit $code"#
+    );
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", &script, env!("CARGO_BIN_EXE_cartwheel")]);
+    let output = command.arg(store.path()).output().ok();
+    let Some(output) = output.filter(|output| output.stdout.starts_with(b"mounted")) else {
+        // libtest shows nothing that a passing test prints.
+        writeln!(std::io::stderr(), "skipped: a small disk needs root on Linux").expect("written");
+        return None;
+    };
+    Some((output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned()))
+}
+
+#[test]
+fn violation_is_reported_although_the_history_fills_the_disk() {
+    let flags = "--on simulator --workload lww-cart --nemesis none --seed 7 --time-limit 10s";
+    let Some((code, said)) = campaign_on_disk("2m", 0, flags) else { return };
+    assert_eq!(code, Some(1), "{said}");
+    assert!(
+        said.contains("history.jsonl was not written") && said.contains("### INVALID"),
+        "{said}"
+    );
+}
+
+#[test]
+#[ignore = "slow: runs a live campaign"]
+fn nearly_full_disk_makes_the_sound_store_unknown() {
+    let flags = "--nodes 3 --nemesis none --seed 1 --rate 100 --time-limit 3s --quiet-within 2s \
+        --node-option engine=sled --node-option free-space-reserve=60MiB";
+    let Some((code, said)) = campaign_on_disk("256m", 200, flags) else { return };
+    assert_eq!(code, Some(2), "{said}");
+    assert!(said.contains("disk was nearly full"), "{said}");
+}
+
+#[test]
+fn cancelled_series_keeps_the_violation_of_its_first_seed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let flags = "--on simulator --workload lww-cart --nodes 3 --nemesis none --time-limit 2s";
+    let series = start(&format!("campaign --seeds 7..100000 {flags}"), dir.path());
+    series.until("INVALID");
+    let (said, code) = series.interrupt();
+    assert_eq!(code, Some(1), "{said}");
+    assert!(said.contains("to continue: cartwheel campaign --seeds "), "{said}");
+    let junit = fs::read_to_string(dir.path().join("store/latest/junit.xml")).expect("a report");
+    assert!(junit.contains("<failure") && junit.contains("did not finish"), "{junit}");
+}
+
+#[test]
+fn simulation_that_leaves_out_seeds_is_unknown() {
+    let line = "simulate --seeds 1..100000 --jobs 1 --time-limit 100ms";
+    let (code, said) = cartwheel(&line.split(' ').collect::<Vec<_>>());
+    assert!(code == 2 && said.contains("..100000 --time-limit 100ms"), "{said}");
+}
+
+#[test]
+fn interrupted_model_check_is_unknown() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let check = start("model check default-cart-large", dir.path());
+    check.until("preset");
+    assert_eq!(check.interrupt().1, Some(2));
+}
