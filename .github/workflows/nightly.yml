@@ -35,7 +35,7 @@ jobs:
       - run: sudo chown -R "$USER" . ~/.cargo
         if: always()
       - uses: actions/upload-artifact@v4
-        if: failure()
+        if: failure() || cancelled()
         with:
           name: ${{ matrix.stage }}
           path: store

@@ -28,7 +28,7 @@ jobs:
           REFACTOR: ${{ contains(github.event.pull_request.labels.*.name, 'refactor') || '' }}
       - if: ${{ !cancelled() }}
         run: cat target/pull-request/summary.md >>"$GITHUB_STEP_SUMMARY"
-      - if: failure()
+      - if: failure() || cancelled()
         uses: actions/upload-artifact@v4
         with:
           name: failures
