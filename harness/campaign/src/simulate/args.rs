@@ -20,8 +20,8 @@ use cartwheel_simulator::{
 use uuid::Uuid;
 
 use super::{
-    Batch, Failure, Fork, Played, Scenario, Seed, Shrinking, Summary, bench::bench, explain,
-    kill_all, play, play_batch,
+    Batch, Failure, Fork, Played, Scenario, Seed, Shrinking, Summary, explain, kill_all, play,
+    play_batch,
 };
 use crate::{
     driver::Stop,
@@ -58,9 +58,6 @@ pub struct SimulateArgs {
     /// seeds)
     #[arg(long)]
     pub must_cover: bool,
-    /// Measure the simulator's speed relative to real time, with five nodes on one thread
-    #[arg(long, conflicts_with_all = ["seed", "replay", "seeds"])]
-    pub bench: bool,
     /// Run one seed; if it fails, shrink and explain the failure
     #[arg(long, conflicts_with = "replay", help_heading = "Reproducing failures")]
     pub seed: Option<u64>,
@@ -87,7 +84,7 @@ pub struct SimulateArgs {
     pub mutant: Option<String>,
     /// Print how many seeds it takes to catch each mutant (or just --mutant), and save the smallest
     /// scenario for each
-    #[arg(long, conflicts_with_all = ["seed", "replay", "seeds", "bench"],
+    #[arg(long, conflicts_with_all = ["seed", "replay", "seeds"],
         help_heading = MUTANTS_HEADING)]
     pub mutants: bool,
     /// Maximum number of seeds to try per mutant
@@ -140,10 +137,6 @@ fn parse_shard(text: &str) -> Result<(u64, u64), String> {
 /// Fails if the mutant is unknown or not compiled in, or a scenario cannot be loaded.
 pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     let rules = args.rules()?;
-    if args.bench {
-        say(&bench());
-        return Ok(0);
-    }
     if args.mutants {
         return args.kill(rules);
     }

@@ -6,7 +6,6 @@
 //! JSON. Every eighth seed runs the `cas-register` workload instead of carts.
 
 mod args;
-mod bench;
 mod cluster;
 mod draw;
 mod explain;
