@@ -7,7 +7,7 @@ use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use super::{Explained, Summary, history::History, markdown, property::Status, statistics};
 use crate::run_dir::RunDir;
 
-/// Returns the overall verdict. If it is invalid, passes a list of the violations to `on_violation`.
+/// Returns the overall verdict. If it is invalid, lists the violations to `on_violation`.
 pub(crate) fn judge<C: Explained>(
     check: C,
     record: Record,

@@ -50,8 +50,8 @@ struct ResultsFile<'a, C> {
 }
 
 /// Writes `results.json`, `report.html`, `junit.xml` and `summary.md` into a campaign's directory,
-/// which contains its history, and `failure.json` if it is invalid. The summary is printed first, and
-/// the large files come last. `flags` are those that repeat the campaign with another schedule.
+/// which contains its history, and `failure.json` if it is invalid. The summary is printed first,
+/// and the large files come last. `flags` are those that repeat the campaign with another schedule.
 ///
 /// # Errors
 /// The history cannot be read, or a file cannot be written.

@@ -280,8 +280,8 @@ pub struct CampaignArgs {
     /// Directory for histories, logs and reports
     #[arg(long, default_value = "store", value_name = "DIR", help_heading = "Output")]
     pub store: PathBuf,
-    /// Even if the verdict is valid, keep the nodes' data, the carts of --against, and the histories
-    /// and logs of --seeds
+    /// Even if the verdict is valid, keep the nodes' data, the carts of --against, and the
+    /// histories and logs of --seeds
     #[arg(long, help_heading = "Output")]
     pub keep_data: bool,
     /// Print all statistics and explain more anomalies

@@ -59,7 +59,9 @@ impl Script {
 
     /// Returns the summary of `cartwheel check`.
     fn check(self) -> Summary {
-        check_file(write_history(&self.events()).path(), None, None).expect("results").summary
+        check_file(write_history(&self.events()).path(), None, None, |_| {})
+            .expect("results")
+            .summary
     }
 }
 
