@@ -69,6 +69,7 @@ pub(crate) async fn record_during<T>(
     let mut sampler = Sampler::new();
     let mut current = OpenStall::after(cluster.now());
     let mut pids = Vec::new();
+    let is_nearly_full = disk.and_then(watch_disk);
     loop {
         pids = cluster.running_pids().unwrap_or(pids);
         // Reading `/proc` on another thread does not delay the clients.
@@ -77,7 +78,7 @@ pub(crate) async fn record_during<T>(
             cause = &mut sample => (cause, None),
             output = &mut work => (sample.await, Some(output)),
         };
-        let is_low = disk.is_some_and(is_nearly_full);
+        let is_low = is_nearly_full.as_ref().is_some_and(|check| check());
         let cause = if is_low { Some(Cause::LowDisk) } else { cause };
         let now = cluster.now();
         if let Some(cause) = cause {
@@ -96,11 +97,12 @@ pub(crate) async fn record_during<T>(
     }
 }
 
-/// Returns whether the disk of `path` is nearly full. A failed measurement is no evidence.
-fn is_nearly_full(path: &Path) -> bool {
-    statvfs(path).is_ok_and(|disk| {
-        disk.f_bavail * disk.f_frsize < MIN_FREE_BYTES.min(disk.f_blocks * disk.f_frsize / 4)
-    })
+/// Returns a function that says whether the disk of `path` is nearly full. The limit stays the same
+/// if the disk is resized, as the nodes' reserve does. A failed measurement is no evidence.
+fn watch_disk(path: &Path) -> Option<impl Fn() -> bool> {
+    let disk = statvfs(path).ok()?;
+    let min_free_bytes = MIN_FREE_BYTES.min(disk.f_blocks * disk.f_frsize / 4);
+    Some(move || statvfs(path).is_ok_and(|disk| disk.f_bavail * disk.f_frsize < min_free_bytes))
 }
 
 /// Waits for `work`, which depends on the process `pid`. Returns `None` after `limit`, not counting
