@@ -1,10 +1,11 @@
-//! `campaign --target` on a toy store, whose nodes share a directory with a file for each cart.
+//! `campaign --target` on toy stores, whose adapters keep a file for each cart or register.
 
 use std::{
     fs,
     io::Write as _,
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::Path,
+    process::Command,
 };
 
 use crate::command::cartwheel;
@@ -40,13 +41,105 @@ done
 '''
 "#;
 
-/// Runs a campaign with kills. Returns its exit code and output, or `None` without namespaces.
+/// A grow-only set that writes to the disks of `COPIES`, and reads those of all nodes. A wiped node
+/// copies the others' data at its second attempt. The fault `stop` ends a node's `start`.
+const SET: &str = r#"
+name = "toy"
+nodes = 3
+operations = ["add", "read"]
+may_lose_disks = 1
+start = 'echo $$ | tee pid >>$TARGET_DIR/pids; exec sleep 600'
+rejoin = """
+[ -f tried ] || { touch tried; exit 1; }
+for file in ../n[!$NODE_NUMBER]/cart-*; do grep "}$" $file >>${file##*/}; done
+"""
+ready = 'kill -0 $(cat pid)'
+quiet = 'test -f pid'
+adapter = """
+cd $NODE_DIR/..
+next=n$((NODE_NUMBER % 3 + 1))
+while read -r request; do
+    cart=${request#*'"cart":"'}
+    cart=${cart%%'"'*}
+    case $request in
+    *'"f":"add"'*)
+        item=${request#*'"item":'}
+        for node in COPIES; do echo "${item%%\\}*}}" >>$node/$cart; done
+        echo '{"type":"ok"}';;
+    *'"f":"read"'*)
+        echo '{"type":"ok","items":['"$(grep -h "}$" n?/$cart | sort -u | paste -sd, -)]}";;
+    *) exit 1;;
+    esac
+done
+"""
+
+[[fault]]
+name = "stop"
+begin = 'kill $(cat pid)'
+heal = 'touch $TARGET_DIR/healed-$NODE_NAME'
+"#;
+
+/// Wipes both disks that have n1's writes, with a quiet point in between.
+const TWO_WIPES: &str = r#"{"seed": 1, "nodes": 3, "time_limit_ms": 3500, "quiet_at_ms": [2000],
+"faults": [
+  {"at_ms": 200, "for_ms": 500, "fault": {"kind": "command", "name": "stop", "nodes": ["n3"]}},
+  {"at_ms": 1400, "for_ms": 500, "fault": {"kind": "wipe", "node": "n1", "way": "replace"}},
+  {"at_ms": 2200, "for_ms": 500, "fault": {"kind": "wipe", "node": "n2", "way": "replace"}}
+]}"#;
+
+/// Registers in a directory that all nodes share. The fault runs `BEGIN`.
+const REGISTERS: &str = r#"
+name = "toy"
+nodes = 3
+operations = ["get", "put"]
+start = 'echo $$ >>$TARGET_DIR/pids; exec sleep 600'
+ready = 'true'
+adapter = """
+cd $NODE_DIR/..
+while read -r request; do
+    key=${request#*'"key":"'}
+    key=${key%%'"'*}
+    case $request in
+    *'"f":"put"'*)
+        value=${request#*'"value":'}
+        echo ${value%%,*} >new-$$
+        mv new-$$ $key
+        echo '{"type":"ok"}';;
+    *'"f":"get"'*) echo '{"type":"ok","value":'"$(cat $key || echo null)}";;
+    *) exit 1;;
+    esac
+done
+"""
+
+[[fault]]
+name = "compact"
+begin = 'BEGIN'
+heal = 'touch $TARGET_DIR/healed'
+duration = "500ms"
+"#;
+
+const COMMANDS: &str = "--time-limit 4s --nemesis command --fault-every 1s";
+
+/// Runs a campaign with kills.
 fn campaign(dir: &Path, target: &str) -> Option<(i32, String)> {
+    let flags = "--time-limit 5s --nemesis kill --fault-every 1s --add-fraction 0.8";
+    campaign_with(dir, target, flags)
+}
+
+/// Runs [`TWO_WIPES`] on a [`SET`] that writes to these disks.
+fn campaign_with_wipes(dir: &Path, copies: &str) -> Option<(i32, String)> {
+    let schedule = dir.join("schedule.json");
+    fs::write(&schedule, TWO_WIPES).expect("a file");
+    let flags = format!("--schedule {} --add-fraction 0.8 --timeout 1s", schedule.display());
+    campaign_with(dir, &SET.replace("COPIES", copies), &flags)
+}
+
+/// Runs a campaign. Returns its exit code and output, or `None` without namespaces.
+fn campaign_with(dir: &Path, target: &str, flags: &str) -> Option<(i32, String)> {
     let file = dir.join("toy.toml").display().to_string();
     fs::write(&file, target).expect("a file");
     let store = dir.join("store").display().to_string();
-    let flags = "campaign --seed 1 --time-limit 5s --nemesis kill --fault-every 1s --rate 100 \
-                 --concurrency 3 --carts 3 --add-fraction 0.8";
+    let flags = format!("campaign --seed 1 --rate 100 --concurrency 3 --carts 3 {flags}");
     let mut arguments: Vec<_> = flags.split(' ').collect();
     arguments.extend(["--target", &file, "--store", &store]);
     let (code, said) = cartwheel(&arguments);
@@ -79,6 +172,72 @@ fn store_that_forgets_on_restart_is_invalid() {
     let target = TARGET.replace("RESTART", "rm -f ../carts/cart-? ../carts/cart-??");
     let Some((code, said)) = campaign(dir.path(), &target) else { return };
     assert!(code == 1 && said.contains("were lost"), "{said}");
+}
+
+#[test]
+fn set_on_two_disks_survives_wipes_and_claims_nothing_about_removals() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let Some((code, said)) = campaign_with_wipes(dir.path(), "$NODE_NAME $next") else { return };
+    assert!(code == 0 && said.contains("VALID: set workload"), "{said}");
+    assert!(said.contains("1 command, 2 wipe") && !said.contains("restarted"), "{said}");
+    assert!(!said.contains("✓ no removed item"), "{said}");
+    assert!(dir.path().join("healed-n3").exists());
+}
+
+#[test]
+fn set_that_acknowledges_from_one_disk_is_invalid() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let Some((code, said)) = campaign_with_wipes(dir.path(), "$NODE_NAME") else { return };
+    assert!(code == 1 && said.contains("were lost"), "{said}");
+}
+
+#[test]
+fn store_with_only_get_and_put_is_valid_as_a_register() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let target = REGISTERS.replace("BEGIN", "true");
+    let Some((code, said)) = campaign_with(dir.path(), &target, COMMANDS) else { return };
+    assert!(code == 0 && said.contains("VALID: register workload"), "{said}");
+    assert!(!said.contains("restarted"), "{said}");
+}
+
+#[test]
+fn register_that_a_command_makes_forget_is_invalid() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let target = REGISTERS.replace("BEGIN", "rm -f ../register-*");
+    let Some((code, said)) = campaign_with(dir.path(), &target, COMMANDS) else { return };
+    assert!(code == 1 && said.contains("not linearizable"), "{said}");
+}
+
+#[test]
+fn failed_command_is_healed_and_makes_the_verdict_unknown() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let target = REGISTERS.replace("BEGIN", "echo no-such-table; exit 3");
+    let Some((code, said)) = campaign_with(dir.path(), &target, COMMANDS) else { return };
+    assert!(code == 2 && said.contains("no-such-table"), "{said}");
+    assert!(dir.path().join("healed").exists());
+}
+
+#[test]
+fn error_without_user_namespaces_names_the_remedy() {
+    // A user without a mapping cannot create another user namespace.
+    let unmapped = |program| {
+        let mut command = Command::new("unshare");
+        command.args(["--user", program]);
+        command
+    };
+    if !unmapped("nft").arg("--version").output().is_ok_and(|output| output.status.success()) {
+        let reason = "this test needs Linux, nft and a user namespace";
+        writeln!(std::io::stderr(), "skipped: {reason}").expect("standard error is writable");
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("toy.toml"), REGISTERS).expect("a file");
+    let mut command = unmapped(env!("CARGO_BIN_EXE_cartwheel"));
+    command.args(["campaign", "--target", "toy.toml"]).current_dir(&dir);
+    let output = command.output().expect("it runs");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(254), "{said}");
+    assert!(said.contains("sysctl kernel.apparmor_restrict_unprivileged_userns=0"), "{said}");
 }
 
 #[test]

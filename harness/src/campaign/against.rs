@@ -81,7 +81,7 @@ pub(super) async fn run(
     let logs = dir.join("nodes");
     std::fs::create_dir(&logs).with_context(|| logs.display().to_string())?;
     let heal_script = std::path::absolute(args.store.join(HEAL_SCRIPT))?;
-    let commands = Commands::new(file, logs.join("faults.log"), heal_script.clone());
+    let commands = Commands::new(file, logs.join("faults.log"), Some(heal_script.clone()));
     let cluster = cluster.with_commands(commands);
     announce(&cluster, &plan, &bucket, dir);
 

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     cluster::{
         Cluster as _,
-        process::{Disk, DiskKind, NetworkKind},
+        process::{Disk, DiskKind},
         third_party::{TargetCluster, TargetFile},
     },
     progress::say,
@@ -39,7 +39,7 @@ impl Target {
     /// Reads the file of `--target`, if that is given.
     ///
     /// # Errors
-    /// The file cannot be used, or a flag's value does not work for another store.
+    /// The file cannot be used.
     pub(super) fn of(args: &CampaignArgs) -> Result<Option<Self>, BadArguments> {
         let Some(path) = args.target.clone() else { return Ok(None) };
         let file = TargetFile::read(&path).map_err(|why| BadArguments::Field {
@@ -47,21 +47,7 @@ impl Target {
             value: path.display().to_string(),
             allowed: format!("a usable target file: {why:#}"),
         })?;
-        if !file.workloads.contains(&args.workload) {
-            let names: Vec<_> = file.workloads.iter().map(|workload| workload.name()).collect();
-            let allowed = format!(
-                "{}, which {} lists as the `workloads` of its adapter",
-                names.join(" or "),
-                path.display()
-            );
-            let value = args.workload.to_string();
-            return Err(BadArguments::Field { field: "--workload", value, allowed });
-        }
-        let has_nodes = args.typed.contains("--nodes") || args.schedule.is_some();
-        let nodes = file.nodes.filter(|_| !has_nodes).unwrap_or(args.nodes);
-        // The plan needs a write quorum that fits the cluster, although no adapter sees it.
-        let w = (nodes == 1).then_some(1);
-        let args = CampaignArgs { nodes, w, network: NetworkKind::Kernel, ..args.clone() };
+        let args = args.with_target_applied(&file);
         Ok(Some(Self { path, file, args }))
     }
 
@@ -94,8 +80,15 @@ impl Target {
         let recorder = begin_history(dir, &setup)?;
         let disk = DiskKind::for_nemeses(&nemeses);
         let nodes = args.nodes.into();
-        let mut cluster =
-            TargetCluster::create(file.clone(), nodes, disk, dir.path(), plan.quiet_within).await?;
+        let mut cluster = TargetCluster::create(
+            file.clone(),
+            nodes,
+            disk,
+            dir.path(),
+            plan.quiet_within,
+            stop.clone(),
+        )
+        .await?;
         let run = match stop.unless(self.start(&cluster)).await {
             None => {
                 let why = "interrupted before the nodes answered".to_owned();
@@ -163,12 +156,19 @@ mod tests {
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-    use crate::cluster::third_party::NEMESES;
+    use crate::{fault::Nemesis, schedule::Act};
 
-    /// Parses flags, in which `FILE` is a target of three nodes.
+    const FAULT: &str = "[[fault]]\nname = 'f'\nbegin = 'b'\nheal = 'h'";
+
     fn resolve(flags: &str) -> anyhow::Result<CampaignArgs> {
+        resolve_with("", flags)
+    }
+
+    /// Parses flags, in which `FILE` is a target of three nodes with these further keys.
+    fn resolve_with(keys: &str, flags: &str) -> anyhow::Result<CampaignArgs> {
         let file = tempfile::NamedTempFile::new()?;
-        std::fs::write(&file, "name='toy'\nnodes=3\nstart='s'\nready='r'\nadapter='a'")?;
+        let text = format!("name='toy'\nnodes=3\nstart='s'\nready='r'\nadapter='a'\n{keys}");
+        std::fs::write(&file, text)?;
         let line = format!("cartwheel campaign {flags}");
         let line = line.replace("FILE", &file.path().to_string_lossy());
         let command = CampaignArgs::augment_args(Command::new("campaign"));
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn schedule_equals_that_of_the_kernel_network() {
         let schedule = |flags| {
-            let args = resolve(&format!("{flags} --nemesis {}", NEMESES.join(",")));
+            let args = resolve(&format!("{flags} --nemesis kill,pause,partition,loss,power"));
             let plan = args.expect("valid flags").plan(7).expect("a plan");
             serde_json::to_string(&plan.schedule).expect("JSON")
         };
@@ -194,14 +194,70 @@ mod tests {
     #[test]
     fn unsupported_flags_are_refused_by_name() {
         for (flags, name) in [
-            ("--nemesis kill,wipe", "'wipe'"),
+            ("--nemesis kill,corrupt", "'corrupt' needs --network proxy"),
+            ("--nemesis kill,wipe", "'wipe' needs `may_lose_disks`"),
+            ("--nemesis command", "'command' needs a [[fault]]"),
             ("--workload paper-cart", "--workload"),
-            ("--workload cas-register", "'cas-register' for --workload: expected cart, which"),
+            ("--workload cas-register", "expected cart or set, given the target's `operations`"),
             ("--w 1", "--w"),
             ("--against a:1", "--against"),
         ] {
             let error = resolve(&format!("--target FILE {flags}")).expect_err(flags).to_string();
             assert!(error.contains(name), "{error}");
         }
+        for flags in ["--workload set", "--workload register", "--nemesis command"] {
+            let error = resolve(flags).expect_err(flags).to_string();
+            assert!(error.contains("--target"), "{error}");
+        }
+    }
+
+    #[test]
+    fn default_workload_follows_from_the_operations() {
+        for (operations, expected) in [
+            ("'get', 'put', 'cas', 'add', 'read', 'cancel'", "cart"),
+            ("'add', 'read'", "set"),
+            ("'get', 'put', 'cas'", "cas-register"),
+            ("'get', 'put'", "register"),
+        ] {
+            let keys = format!("operations = [{operations}]");
+            let args = resolve_with(&keys, "--target FILE").expect(operations);
+            assert_eq!(args.workload.name(), expected);
+            let cart = resolve_with(&keys, "--target FILE --workload cart");
+            assert_eq!(cart.is_ok(), expected == "cart", "{operations}");
+        }
+    }
+
+    #[test]
+    fn wipes_between_quiet_points_reach_the_declared_number_and_never_exceed_it() {
+        for may_lose in [1, 2] {
+            let keys = format!("may_lose_disks = {may_lose}\nquiet = 'q'\n{FAULT}");
+            let flags = "--target FILE --nodes 5 --time-limit 2m --nemesis wipe,kill,command";
+            let args = resolve_with(&keys, flags).expect("valid flags");
+            for seed in 0..20 {
+                let schedule = args.plan(seed).expect("a plan").schedule;
+                let disks = |at: usize| schedule.faults[at].fault.cost().disks;
+                let is_wipe = |act| matches!(act, Act::Begin(at) if disks(at) > 0);
+                let acts = schedule.acts();
+                let spans = acts.split(|timed| timed.act == Act::Quiet);
+                let wipes = spans.map(|span| span.iter().filter(|it| is_wipe(it.act)).count());
+                assert_eq!(wipes.max(), Some(may_lose), "seed {seed}");
+                schedule.check(&args.schedule_params()).expect("it can be replayed");
+            }
+        }
+    }
+
+    #[test]
+    fn commands_run_by_default_and_overlap_no_other_fault() {
+        let schedule = |flags, seed| {
+            resolve_with(FAULT, flags).expect("valid flags").plan(seed).expect("a plan").schedule
+        };
+        for seed in 0..20 {
+            let faults = schedule("--target FILE", seed).faults;
+            let count = faults.partition_point(|it| it.fault.nemesis() == Nemesis::COMMAND);
+            let last = &faults[count - 1];
+            assert!(last.at_ms + last.for_ms < faults[count].at_ms, "seed {seed}");
+        }
+        let without = schedule("--target FILE --nemesis kill,pause,partition", 1);
+        assert_eq!(without.nemeses(), Nemesis::DEFAULT);
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     driver::{PlannedOperation, Sla},
     fault::{Nemesis, ZoneNumber},
     schedule::Schedule,
-    workload::{CallOptions, Mix, Workload},
+    workload::{CART_BUCKET, CallOptions, Mix, Workload},
 };
 
 /// The [`CampaignPlan::repair_interval`] of nodes with default options, and of other stores.
@@ -105,7 +105,10 @@ impl CampaignPlan {
 
     /// Returns the mix of one client. The strict clients come first.
     pub(super) fn mix_of(&self, thread: u64) -> Mix {
-        let mix = if self.workload == Workload::Cart { self.mix } else { self.mix.plain() };
+        let mut mix = if self.workload == Workload::Cart { self.mix } else { self.mix.plain() };
+        if self.workload == Workload::Set {
+            mix.removes = 0.0;
+        }
         let Some(count) = self.strict_clients() else { return mix };
         Mix { strict: if thread < count { 1.0 } else { 0.0 }, ..mix }
     }
@@ -158,7 +161,7 @@ impl CampaignPlan {
         // Timers may follow the standing latency. One that a fault has inflated is no excuse.
         let mut per_skip = hedge_delay(2 * round_trip, HEDGE_DELAY, self.timeout)
             + fallback_delay(round_trip, fallback_after);
-        let has_registers = self.workload != Workload::Cart;
+        let has_registers = self.workload.bucket() != CART_BUCKET;
         if has_registers {
             // A write is a get and a put, which share the timeout.
             size = size.max(self.r.unwrap_or(majority));

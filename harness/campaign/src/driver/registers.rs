@@ -44,8 +44,10 @@ impl<'a> Registers<'a> {
     pub(super) fn new(campaign: &'a Campaign<'a>) -> Self {
         let plan = campaign.plan;
         let rng = Rng::of(plan.seed, GENERATOR);
-        let generator = RefCell::new(CasGenerator::new(rng, plan.carts, plan.cart_size));
-        let successes = BTreeMap::from(["read", "write", "cas"].map(|f| (f, 0)));
+        let has_cas = plan.workload != Workload::Register;
+        let generator = RefCell::new(CasGenerator::new(rng, plan.carts, plan.cart_size, has_cas));
+        let mut successes = BTreeMap::from([("read", 0), ("write", 0)]);
+        successes.extend(has_cas.then_some(("cas", 0)));
         Self { campaign, generator, keys: RefCell::default(), successes: RefCell::new(successes) }
     }
 

@@ -1,10 +1,10 @@
-//! User-defined faults: shell commands that inject and heal faults in an existing cluster.
+//! User-defined faults: shell commands that inject and heal faults.
 //!
-//! The commands are in the file that `--faults` names, so this nemesis is not in the table of
-//! `--nemesis`, and its faults cannot be read back from a schedule.
+//! The commands are in a target file or the file of `--faults`, and their schedule is drawn from
+//! that file. This nemesis therefore has no generator and no row in the table.
 
 use cartwheel_checker::Value;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::fault::{
     Events, Nemesis, NodeNumber,
@@ -13,7 +13,7 @@ use crate::fault::{
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "command",
-    about: "run the commands of --faults",
+    about: "run the faults that a target file defines",
     needs: &[],
     costs_disks: false,
     restarts_nodes: false,
@@ -21,7 +21,8 @@ pub(super) static NEMESIS: Nemesis = Nemesis {
 };
 
 /// One run of a user-defined fault.
-#[derive(Clone, Debug, Eq, Hash, PartialEq, Serialize)]
+#[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
+#[serde(deny_unknown_fields)]
 pub struct CommandFault {
     /// The fault's name in the user's file.
     pub name: String,

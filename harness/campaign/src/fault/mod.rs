@@ -67,14 +67,21 @@ nemeses! {
 impl Nemesis {
     /// The nemeses that `--nemesis` has by default.
     pub const DEFAULT: [&'static Self; 3] = [Self::KILL, Self::PAUSE, Self::PARTITION];
+    /// The nemesis of [`CommandFault`].
+    pub const COMMAND: &'static Self = &command::NEMESIS;
+
+    /// Returns the nemeses that `--nemesis` can name: [`NEMESES`] and [`Self::COMMAND`].
+    pub fn all() -> impl Iterator<Item = &'static Self> {
+        NEMESES.iter().copied().chain([Self::COMMAND])
+    }
 }
 
 impl FromStr for &'static Nemesis {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        NEMESES.iter().copied().find(|nemesis| nemesis.name == name).ok_or_else(|| {
-            let names: Vec<_> = NEMESES.iter().map(|nemesis| nemesis.name).collect();
+        Nemesis::all().find(|nemesis| nemesis.name == name).ok_or_else(|| {
+            let names: Vec<_> = Nemesis::all().map(|nemesis| nemesis.name).collect();
             cartwheel_args::unknown_name("nemesis", name, &names)
         })
     }
@@ -114,6 +121,8 @@ impl Fault {
             Some(Kill { node }.into())
         } else if let Self::Pause(_) = self {
             Some(Pause { node }.into())
+        } else if let Self::Wipe(wipe) = self {
+            Some(Wipe { node, ..*wipe }.into())
         } else {
             None
         }

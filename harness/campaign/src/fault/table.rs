@@ -24,7 +24,6 @@ macro_rules! nemeses {
                 $Fault($Fault),
             )+)+
             /// See [`CommandFault`]. It has no row in the table.
-            #[serde(skip_deserializing)]
             Command(CommandFault),
         }
 

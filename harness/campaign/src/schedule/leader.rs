@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::schedule::Schedule;
 
 impl Schedule {
-    /// Aims every second kill, pause and partition at the leader, starting with the first of each.
-    /// Faults that begin together keep their nodes, which must be distinct.
+    /// Aims every second kill, pause, partition and wipe at the leader, starting with the first of
+    /// each. Faults that begin together keep their nodes, which must be distinct.
     #[must_use]
     pub fn with_faults_at_leader(mut self) -> Self {
         let mut counts = BTreeMap::<_, u64>::new();

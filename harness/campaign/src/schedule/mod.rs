@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Fault, NEMESES, Nemesis, NodeNumber, Wait};
+use crate::fault::{Fault, Nemesis, NodeNumber, Wait};
 
 /// The minimum cluster size that a schedule leaves: the default replication factor.
 pub const MIN_MEMBERS: usize = 3;
@@ -179,7 +179,7 @@ pub enum ScheduleError {
         left: usize,
     },
     /// A fault cannot be moved to the leader.
-    #[error("fault {number} has `at_leader`, which only kill, pause and partition support")]
+    #[error("fault {number} has `at_leader`, which only kill, pause, partition and wipe support")]
     CannotAim {
         /// The fault's number, from 1.
         number: usize,
@@ -270,6 +270,14 @@ impl Schedule {
         }
     }
 
+    /// Delays all faults and quiet points by `for_ms`, and puts `faults` into that time.
+    pub fn prepend(&mut self, faults: Vec<Planned>, for_ms: u64) {
+        let starts = self.faults.iter_mut().map(|planned| &mut planned.at_ms);
+        starts.chain(&mut self.quiet_at_ms).for_each(|at_ms| *at_ms += for_ms);
+        self.time_limit_ms += for_ms;
+        self.faults.splice(0..0, faults);
+    }
+
     /// Returns all nemesis actions in time order.
     pub fn acts(&self) -> Vec<TimedAct> {
         let faults = self.faults.iter().enumerate().flat_map(|(index, planned)| {
@@ -284,10 +292,10 @@ impl Schedule {
         acts
     }
 
-    /// Returns the nemeses that occur in the schedule, in the order of [`NEMESES`].
+    /// Returns the nemeses that occur in the schedule, in the order of [`Nemesis::all`].
     pub fn nemeses(&self) -> Vec<&'static Nemesis> {
         let counts = self.counts();
-        NEMESES.iter().copied().filter(|nemesis| counts.contains_key(nemesis.name)).collect()
+        Nemesis::all().filter(|nemesis| counts.contains_key(nemesis.name)).collect()
     }
 
     /// Returns the number of planned faults, by nemesis name.

@@ -28,6 +28,7 @@ pub(crate) struct CasGenerator {
     active: Vec<ActiveKey>,
     retired: Vec<i64>,
     max_operations: u64,
+    has_cas: bool,
 }
 
 #[derive(Debug, Default)]
@@ -42,10 +43,11 @@ struct ActiveKey {
 }
 
 impl CasGenerator {
-    /// Keeps `keys` keys active, each for at most `max_operations` operations.
-    pub(crate) fn new(rng: Rng, keys: usize, max_operations: u64) -> Self {
+    /// Keeps `keys` keys active, each for at most `max_operations` operations. Without
+    /// `has_cas`, it generates only reads and writes.
+    pub(crate) fn new(rng: Rng, keys: usize, max_operations: u64, has_cas: bool) -> Self {
         let active = (0..keys.max(1) as i64).map(|key| ActiveKey { key, ..ActiveKey::default() });
-        Self { rng, active: active.collect(), retired: Vec::new(), max_operations }
+        Self { rng, active: active.collect(), retired: Vec::new(), max_operations, has_cas }
     }
 
     /// The number of keys so far, active and retired.
@@ -73,6 +75,8 @@ impl CasGenerator {
         let action = match self.rng.below(5) {
             0 | 1 => return (active.key, AtomicAction::Read),
             2 => AtomicAction::Write(new),
+            3 if !self.has_cas => AtomicAction::Write(new),
+            _ if !self.has_cas => return (active.key, AtomicAction::Read),
             _ => {
                 let observed = active.observed.filter(|_| !self.rng.chance(EXPECTS_PROPOSED));
                 AtomicAction::Cas { old: observed.unwrap_or(proposed), new }
@@ -136,7 +140,7 @@ mod tests {
 
     #[test]
     fn keys_take_a_bounded_number_of_distinct_writes() {
-        let mut generator = CasGenerator::new(Rng::new(1), 2, 10);
+        let mut generator = CasGenerator::new(Rng::new(1), 2, 10, true);
         let mut written = BTreeMap::<i64, BTreeSet<i64>>::new();
         for thread in 0..1_000 {
             let (key, action) = generator.next(thread);
@@ -149,8 +153,16 @@ mod tests {
     }
 
     #[test]
+    fn read_write_register_gets_no_compare_and_set() {
+        let mut generator = CasGenerator::new(Rng::new(1), 2, 10, false);
+        let actions: Vec<_> = (0..200).map(|thread| generator.next(thread).1).collect();
+        assert!(actions.contains(&AtomicAction::Read) && actions.contains(&AtomicAction::Write(2)));
+        assert!(!actions.iter().any(|action| matches!(action, AtomicAction::Cas { .. })));
+    }
+
+    #[test]
     fn unknown_outcomes_retire_a_key_which_is_then_only_read() {
-        let mut generator = CasGenerator::new(Rng::new(1), 1, u64::MAX);
+        let mut generator = CasGenerator::new(Rng::new(1), 1, u64::MAX, true);
         for _ in 0..MAX_UNKNOWN {
             assert_eq!(generator.next(0).0, 0);
             generator.unknown(0);

@@ -3,7 +3,8 @@
 //! Three workloads modify shopping carts and are verified by the same checker. They differ in how a
 //! cart is stored: as the built-in cart type, or in a register whose siblings the client merges.
 //! The two cas workloads read, write and compare-and-set integers, and are checked for
-//! linearizability.
+//! linearizability. `set` and `register` are `cart` and `cas-register` for other stores that lack
+//! removals or compare-and-set.
 
 mod blob;
 mod carts;
@@ -51,6 +52,10 @@ pub enum Workload {
     CasRegister,
     /// The same operations as plain sloppy gets and puts: the control, which is not linearizable.
     CasSloppy,
+    /// A grow-only set: carts without removals.
+    Set,
+    /// A read/write register: `cas-register` without compare-and-set.
+    Register,
 }
 
 /// The options of a client's requests.
@@ -118,8 +123,15 @@ impl Stored {
 
 impl Workload {
     /// The workloads that `--workload` names.
-    pub const ALL: [Self; 5] =
-        [Self::Cart, Self::PaperCart, Self::LwwCart, Self::CasRegister, Self::CasSloppy];
+    pub const ALL: [Self; 7] = [
+        Self::Cart,
+        Self::PaperCart,
+        Self::LwwCart,
+        Self::CasRegister,
+        Self::CasSloppy,
+        Self::Set,
+        Self::Register,
+    ];
 
     /// The name in flags and results.
     pub fn name(self) -> &'static str {
@@ -129,6 +141,8 @@ impl Workload {
             Self::LwwCart => "lww-cart",
             Self::CasRegister => "cas-register",
             Self::CasSloppy => "cas-sloppy",
+            Self::Set => "set",
+            Self::Register => "register",
         }
     }
 
@@ -137,9 +151,9 @@ impl Workload {
         !self.is_cas()
     }
 
-    /// Whether the workload operates on compare-and-set registers.
+    /// Whether the workload operates on registers, which the `cas-register` checker judges.
     pub fn is_cas(self) -> bool {
-        matches!(self, Self::CasRegister | Self::CasSloppy)
+        matches!(self, Self::CasRegister | Self::CasSloppy | Self::Register)
     }
 
     /// Returns the noun for acknowledged operations in progress and error messages.
@@ -155,10 +169,10 @@ impl Workload {
     /// Returns the workload's bucket.
     pub fn bucket(self) -> &'static str {
         match self {
-            Self::Cart => CART_BUCKET,
+            Self::Cart | Self::Set => CART_BUCKET,
             Self::PaperCart | Self::CasSloppy => PAPER_BUCKET,
             Self::LwwCart => LWW_BUCKET,
-            Self::CasRegister => ATOMIC_BUCKET,
+            Self::CasRegister | Self::Register => ATOMIC_BUCKET,
         }
     }
 
@@ -170,7 +184,8 @@ impl Workload {
             is_atomic: name == ATOMIC_BUCKET,
             ..Bucket::new(BucketName::new(name).expect("a valid name"), kind, n)
         };
-        let with_siblings = if self == Self::CasRegister { ATOMIC_BUCKET } else { PAPER_BUCKET };
+        let with_siblings =
+            if self.bucket() == ATOMIC_BUCKET { ATOMIC_BUCKET } else { PAPER_BUCKET };
         vec![
             named(CART_BUCKET, Kind::Cart, Conflict::Siblings),
             named(LWW_BUCKET, Kind::Register, Conflict::LastWriteWins),
@@ -203,7 +218,7 @@ impl Workload {
             let stored = Stored::new(response)?;
             versions.record(stored.versions);
             *items = Some(stored.items);
-        } else if self != Self::Cart {
+        } else if self.bucket() != CART_BUCKET {
             blob::change(cluster, self.bucket(), operation, options, versions).await?;
         } else if let CallResponse::Changed { token } =
             cluster.call(call(cart_change(operation))).await?

@@ -13,6 +13,8 @@ const OUTPUT_FLAGS: [&str; 4] = ["store", "keep_data", "verbose", "skip_simulato
 const REPLACED_FLAGS: [&str; 4] = ["seed", "seeds", "on", "schedule"];
 /// Flags whose defaults come from the file of `--schedule`.
 const ADOPTED_FLAGS: [&str; 3] = ["nodes", "zones", "time_limit"];
+/// Flags whose defaults come from the file of `--target`.
+const TARGET_FLAGS: [&str; 3] = ["nodes", "workload", "nemesis"];
 
 /// The part of the command line that is repeated as it was typed.
 #[derive(Clone, Debug, Default)]
@@ -56,7 +58,7 @@ impl CampaignArgs {
             let words = words_of(flag, &matches);
             // Schedule and target files have their own defaults; --against refuses any --nemesis.
             let is_always_needed = (self.schedule.is_some() && ADOPTED_FLAGS.contains(&id))
-                || (self.target.is_some() && id == "nodes")
+                || (self.target.is_some() && TARGET_FLAGS.contains(&id))
                 || (!self.running.against.is_empty() && id == "nemesis");
             if words.is_empty() || (!is_always_needed && is_default(&words)) {
                 continue;

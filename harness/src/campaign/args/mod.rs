@@ -7,6 +7,7 @@ mod http;
 mod network;
 mod platform;
 mod replay;
+mod target;
 mod zones;
 
 use std::{path::PathBuf, time::Duration};
@@ -22,7 +23,10 @@ use uuid::Uuid;
 
 use crate::{
     backend::Backend,
-    cluster::process::{Hosts, NetworkKind, RESERVE_MIB},
+    cluster::{
+        process::{Hosts, NetworkKind, RESERVE_MIB},
+        third_party::TargetFile,
+    },
     fault::{NEMESES, Need, Nemesis, Wait},
     schedule::{Schedule, ScheduleParams},
     workload::{Mix, Workload},
@@ -46,11 +50,12 @@ const MAX_AWAITED_ADDITIONS: u64 = 500;
 const CARTS: u64 = 20;
 /// The default number of clients that contend for one register.
 const CLIENTS_PER_REGISTER: u64 = 4;
-/// The default number of additions to a cart.
+/// The default number of additions to a cart. A read/write register gets as many operations:
+/// overwriting hides a lost write, so the final reads need many retired keys.
 const CART_SIZE: u64 = 40;
 /// The number of the clients' additions for each volley.
 const ADDITIONS_PER_VOLLEY: f64 = 400.0;
-/// The default number of operations on a register.
+/// The default number of operations on a compare-and-set register.
 const REGISTER_OPERATIONS: u64 = 300;
 
 /// The flags that do not apply to another store.
@@ -212,7 +217,8 @@ pub struct CampaignArgs {
     #[command(flatten)]
     pub running: against::AgainstArgs,
     /// Workload: cart, paper-cart (the paper's merge), cas-register (linearizability of atomic
-    /// registers), or a control that must fail: lww-cart or cas-sloppy
+    /// registers), or a control that must fail: lww-cart or cas-sloppy. With --target also set or
+    /// register, and the default follows from the file's operations
     #[arg(long, default_value = "cart", value_name = "NAME", help_heading = "Workload")]
     pub workload: Workload,
     /// Number of clients
@@ -249,7 +255,7 @@ pub struct CampaignArgs {
         value_parser = clap::value_parser!(u64).range(1..=100_000), help_heading = "Workload")]
     pub carts: Option<u64>,
     /// Additions to a cart, or operations on a register, before a new one replaces it
-    /// [default: 40 additions, or 300 operations]
+    /// [default: 40, or 300 with compare-and-set]
     #[arg(long, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=900), help_heading = "Workload")]
     pub cart_size: Option<u64>,
@@ -292,6 +298,9 @@ pub struct CampaignArgs {
     pub skip_simulator: bool,
     #[arg(skip)]
     pub(super) typed: command::Typed,
+    /// The file of `--target`, once it is read.
+    #[arg(skip)]
+    pub(super) target_file: Option<TargetFile>,
 }
 
 /// The nemeses that `--nemesis` names, in the order of the table.
@@ -335,16 +344,19 @@ impl CampaignArgs {
         self.check_workload()?;
         self.check_sla()?;
         self.check_network()?;
+        self.check_target()?;
         self.check_nemesis()?;
         self.check_wait()?;
         self.check_zone_latency()?;
         self.check_spread()?;
-        let schedule = self.schedule(seed)?;
+        let schedule = self.fitted_to_target(self.schedule(seed)?)?;
         self.check_engine(&schedule)?;
         let nemeses = self.nemesis.0.clone();
         self.check_platform(&[nemeses.clone(), schedule.nemeses()].concat())?;
         let (in_use, size) = if self.workload.is_cas() {
-            (self.concurrency.div_ceil(CLIENTS_PER_REGISTER), REGISTER_OPERATIONS)
+            let size =
+                if self.workload == Workload::Register { CART_SIZE } else { REGISTER_OPERATIONS };
+            (self.concurrency.div_ceil(CLIENTS_PER_REGISTER), size)
         } else {
             (CARTS, CART_SIZE)
         };
@@ -445,6 +457,9 @@ impl CampaignArgs {
         let fraction = fractions.into_iter().find(|(flag, _)| self.typed.contains(flag));
         let (field, value, allowed) = if self.drop_tokens && workload != Workload::Cart {
             ("--drop-tokens", true.to_string(), no_flag("it has no sessions"))
+        } else if matches!(workload, Workload::Set | Workload::Register) && self.target.is_none() {
+            let allowed = "cart or cas-register, which include its operations, or also --target";
+            ("--workload", workload.to_string(), allowed.to_owned())
         } else if workload.has_carts() {
             return Ok(());
         } else if let Some(quorum) = self.r.or(self.w).filter(|_| !has_quorums) {
@@ -569,8 +584,11 @@ impl CampaignArgs {
     }
 
     /// How many disks (or zones) may be lost between two quiet points: one less than the copies of
-    /// a write, of which strict ones have a majority.
+    /// a write, of which strict ones have a majority. A target declares its own number.
     fn may_lose(&self) -> usize {
+        if let Some(file) = &self.target_file {
+            return file.may_lose_disks;
+        }
         usize::from(self.w.unwrap_or(MAJORITY).min(MAJORITY)).saturating_sub(1)
     }
 
@@ -580,7 +598,7 @@ impl CampaignArgs {
             nodes: self.nodes.into(),
             zones: self.zones.into(),
             time_limit_ms: self.time_limit.as_millis() as u64,
-            nemeses: self.nemesis.0.clone(),
+            nemeses: self.nemesis.0.iter().copied().filter(|it| *it != Nemesis::COMMAND).collect(),
             fault_every_ms: self.fault_every.as_millis() as u64,
             fault_for_ms: self.fault_for.map(|duration| duration.as_millis() as u64),
             may_lose: self.may_lose(),
@@ -593,9 +611,14 @@ impl CampaignArgs {
             return self.replayed(path, seed);
         }
         let params = self.schedule_params();
-        let schedule = Schedule::generate(seed, &params).with_faults_at_leader();
+        let (commands, commands_ms) = self.command_faults(seed)?;
+        let rest =
+            ScheduleParams { time_limit_ms: params.time_limit_ms - commands_ms, ..params.clone() };
+        let schedule = Schedule::generate(seed, &rest).with_faults_at_leader();
+        let mut schedule =
+            if self.single_faults { schedule.with_single_faults() } else { schedule };
+        schedule.prepend(commands, commands_ms);
         self.check_fault_for(&schedule)?;
-        let schedule = if self.single_faults { schedule.with_single_faults() } else { schedule };
         self.with_long_cut(schedule, &params)
     }
 
@@ -632,13 +655,13 @@ fn parse_nemeses(text: &str) -> Result<Nemeses, String> {
         return Ok(Nemeses(Vec::new()));
     }
     let named = text.split(',').map(str::parse).collect::<Result<Vec<&Nemesis>, _>>()?;
-    Ok(Nemeses(NEMESES.iter().copied().filter(|nemesis| named.contains(nemesis)).collect()))
+    Ok(Nemeses(Nemesis::all().filter(|nemesis| named.contains(nemesis)).collect()))
 }
 
 /// Lists the nemeses for `--help`.
 fn nemeses_help() -> String {
-    let row = |nemesis: &&Nemesis| format!("\n  {:<16} {}", nemesis.name, nemesis.about);
-    format!("Nemeses:{}", NEMESES.iter().map(row).collect::<String>())
+    let row = |nemesis: &Nemesis| format!("\n  {:<16} {}", nemesis.name, nemesis.about);
+    format!("Nemeses:{}", Nemesis::all().map(row).collect::<String>())
 }
 
 fn parse_fraction(text: &str) -> Result<f64, String> {

@@ -3,7 +3,7 @@
 use super::{Backend, BadArguments, CampaignArgs};
 use crate::{
     cluster::{process::NetworkKind, third_party},
-    fault::{NEMESES, Need, Nemesis},
+    fault::{Need, Nemesis},
 };
 
 /// The nemeses that work on remote hosts.
@@ -55,10 +55,11 @@ impl Platform {
 
     fn supports(self, nemesis: &Nemesis) -> bool {
         match self {
+            Self::Target => third_party::NEMESES.contains(&nemesis.name),
+            _ if nemesis == Nemesis::COMMAND => false,
             Self::Proxy => !nemesis.needs(Need::KernelNetwork),
             Self::Kernel => !NEED_PROXY.contains(&nemesis.name),
             Self::Hosts => ON_HOSTS.contains(&nemesis.name),
-            Self::Target => third_party::NEMESES.contains(&nemesis.name),
             Self::Simulator => !nemesis.needs(Need::Processes),
         }
     }
@@ -72,7 +73,7 @@ impl CampaignArgs {
             return Ok(());
         };
         let others = Platform::ALL.into_iter().filter(|other| other.supports(refused));
-        let supported = NEMESES.iter().filter(|nemesis| platform.supports(nemesis));
+        let supported = Nemesis::all().filter(|nemesis| platform.supports(nemesis));
         Err(BadArguments::Unusable(format!(
             "the nemesis '{refused}' needs {}; with {} the nemeses are {}",
             others.map(Platform::flag).collect::<Vec<_>>().join(" or "),
@@ -103,7 +104,7 @@ mod tests {
         let flags = Platform::ALL.map(|platform| format!("`{}`", platform.flag())).join(" | ");
         let rule = " --- |".repeat(Platform::ALL.len() + 2);
         let mut table = format!("\n\n| Nemesis | {flags} | Needs |\n|{rule}\n");
-        for nemesis in NEMESES {
+        for nemesis in Nemesis::all() {
             let marks = Platform::ALL.map(|of| if of.supports(nemesis) { "✓" } else { "–" });
             let needs: Vec<_> = nemesis.needs.iter().copied().filter_map(requirement).collect();
             table += &format!("| `{nemesis}` | {} | {} |\n", marks.join(" | "), needs.join(", "));

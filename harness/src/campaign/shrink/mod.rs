@@ -28,7 +28,7 @@ use crate::{
     progress::say,
     report::Failure,
     runtime,
-    schedule::Schedule,
+    schedule::{Schedule, ScheduleError},
     words::{counted, relative},
 };
 
@@ -72,7 +72,11 @@ pub(super) fn run(args: &CampaignArgs, dir: &Path, binary: &Path) -> anyhow::Res
         let why = "--shrink needs a schedule to replay, and a campaign with --against has none";
         bail!(BadArguments::Unusable(why.to_owned()));
     }
-    let params = args.with_cluster_of(&original).map_err(bad)?.schedule_params();
+    let mut params = args.with_cluster_of(&original).map_err(bad)?.schedule_params();
+    // A target may allow more lost disks. No candidate may lose more than the original did.
+    while let Err(ScheduleError::TooManyLost { lost, .. }) = original.check(&params) {
+        params.may_lose = lost;
+    }
     original.check(&params).map_err(|why| bad(why.into()))?;
     say(&format!("shrinking {}: {}", size(&original), failure.command));
     say(&format!("a run fails if it violates \"{property}\""));

@@ -1,12 +1,14 @@
 //! Execution of user-defined faults, one at a time.
 //!
-//! Before a fault begins, its heal command is written to a script, which is removed once the fault
-//! is healed. If the harness is killed or healing fails, the script remains for the operator.
+//! If the cluster outlives the campaign, a fault's heal command is written to a script before the
+//! fault begins, and removed once it is healed. If the harness is killed or healing fails, the
+//! script remains for the operator.
 
 use std::{
+    ffi::OsString,
     fs::{self, OpenOptions},
     io::Write as _,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
 };
@@ -15,9 +17,10 @@ use anyhow::{Context as _, bail, ensure};
 use cartwheel_args::format_duration;
 use cartwheel_client::members::Member;
 use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::{process::Command, sync::Mutex};
+use tokio::sync::Mutex;
 
 use super::fault_file::{Definition, FaultFile, Scope};
+use crate::cluster::process::Host;
 
 /// The number of final output lines that an error quotes.
 const QUOTED_LINES: usize = 10;
@@ -27,62 +30,78 @@ const QUOTED_LINES: usize = 10;
 pub struct Commands {
     file: FaultFile,
     log: PathBuf,
-    heal_script: PathBuf,
+    heal_script: Option<PathBuf>,
     active: Mutex<Option<Active>>,
+}
+
+/// Where the commands of a fault on one node run.
+#[derive(Debug)]
+pub(in crate::cluster) struct Place {
+    pub(in crate::cluster) host: Host,
+    /// The working directory.
+    pub(in crate::cluster) dir: PathBuf,
+    /// The environment variables. Those of the node begin with `NODE_`.
+    pub(in crate::cluster) variables: Vec<(&'static str, OsString)>,
 }
 
 /// A fault whose `begin` has started and whose `heal` has not succeeded.
 #[derive(Debug)]
 struct Active {
     definition: Definition,
-    variables: Vec<(&'static str, String)>,
+    place: Place,
 }
 
 impl Commands {
     /// Commands and their output are appended to `log`. `heal_script` exists while a fault is
     /// active.
-    pub fn new(file: FaultFile, log: PathBuf, heal_script: PathBuf) -> Self {
+    pub fn new(file: FaultFile, log: PathBuf, heal_script: Option<PathBuf>) -> Self {
         Self { file, log, heal_script, active: Mutex::default() }
     }
 
-    /// Begins the fault `name`, on `node` if its scope is a node. It is active even if this fails.
-    pub(super) async fn begin(&self, name: &str, node: &Member) -> anyhow::Result<()> {
+    /// Begins the fault `name`. It is active even if this fails.
+    pub(in crate::cluster) async fn begin(
+        &self,
+        name: &str,
+        mut place: Place,
+    ) -> anyhow::Result<()> {
         let definition = self.file.definition(name)?.clone();
-        let variables = match definition.scope {
-            Scope::Node => variables(node),
-            Scope::Cluster => Vec::new(),
-        };
+        if definition.scope == Scope::Cluster {
+            place.variables.retain(|(name, _)| !name.starts_with("NODE_"));
+        }
         let mut active = self.active.lock().await;
         ensure!(active.is_none(), "the previous fault is not healed");
-        let fault = Active { definition, variables };
-        let written = self.write_heal_script(&fault);
-        written.with_context(|| self.heal_script.display().to_string())?;
+        let fault = Active { definition, place };
+        if let Some(path) = &self.heal_script {
+            Self::write_heal_script(path, &fault).with_context(|| path.display().to_string())?;
+        }
         let fault = active.insert(fault);
         self.run(&fault.definition.begin, fault).await
     }
 
     /// Heals the active fault, if there is one. It stays active if this fails.
-    pub(super) async fn heal(&self) -> anyhow::Result<()> {
+    pub(in crate::cluster) async fn heal(&self) -> anyhow::Result<()> {
         let mut active = self.active.lock().await;
         let Some(fault) = &*active else { return Ok(()) };
         self.run(&fault.definition.heal, fault).await?;
         *active = None;
-        fs::remove_file(&self.heal_script).with_context(|| self.heal_script.display().to_string())
+        let Some(path) = &self.heal_script else { return Ok(()) };
+        fs::remove_file(path).with_context(|| path.display().to_string())
     }
 
-    fn write_heal_script(&self, fault: &Active) -> std::io::Result<()> {
+    fn write_heal_script(path: &Path, fault: &Active) -> std::io::Result<()> {
         let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
         let mut lines = vec![
             format!("# Heals the fault '{}', then removes this script.", fault.definition.name),
             "set -e".to_owned(),
             format!("cd {}", quoted(&std::env::current_dir()?.to_string_lossy())),
         ];
-        let export = |(name, value): &(&str, String)| format!("export {name}={}", quoted(value));
-        lines.extend(fault.variables.iter().map(export));
+        for (name, value) in &fault.place.variables {
+            lines.push(format!("export {name}={}", quoted(&value.to_string_lossy())));
+        }
         lines.push(format!("sh -ec {}", quoted(&fault.definition.heal)));
-        lines.push(format!("rm {}", quoted(&self.heal_script.to_string_lossy())));
+        lines.push(format!("rm {}", quoted(&path.to_string_lossy())));
         // An existing script belongs to another campaign.
-        writeln!(fs::File::create_new(&self.heal_script)?, "{}", lines.join("\n"))
+        writeln!(fs::File::create_new(path)?, "{}", lines.join("\n"))
     }
 
     /// Runs a command. Its output goes to a file, because a daemon that it starts would keep a pipe
@@ -90,12 +109,15 @@ impl Commands {
     async fn run(&self, command: &str, fault: &Active) -> anyhow::Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
         let mut log = log.with_context(|| self.log.display().to_string())?;
-        let variables = fault.variables.iter().map(|(name, value)| format!("{name}={value} "));
-        writeln!(log, "$ {}{command}", variables.collect::<String>())?;
+        let Place { host, dir, variables } = &fault.place;
+        let shown = variables.iter().map(|(name, value)| format!("{name}={} ", value.display()));
+        writeln!(log, "$ {}{command}", shown.collect::<String>())?;
         let start = log.metadata()?.len() as usize;
-        let mut child = Command::new("sh")
+        let mut child = host
+            .command("sh")
             .args(["-ec", command])
-            .envs(fault.variables.iter().cloned())
+            .current_dir(dir)
+            .envs(variables.iter().cloned())
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -129,34 +151,37 @@ async fn wait(
     child.wait().await.map(|_| None)
 }
 
-/// The environment variables that describe a node to a command.
-fn variables(node: &Member) -> Vec<(&'static str, String)> {
-    let (host, port) = node.address.rsplit_once(':').unwrap_or((&node.address, ""));
-    vec![
-        ("NODE_NAME", node.name.to_string()),
-        ("NODE_HOST", host.trim_matches(['[', ']']).to_owned()),
-        ("NODE_PORT", port.to_owned()),
-        ("NODE_ZONE", node.zone.to_string()),
-    ]
+impl From<&Member> for Place {
+    /// The commands for a member of a running cluster run beside the harness.
+    fn from(node: &Member) -> Self {
+        let (host, port) = node.address.rsplit_once(':').unwrap_or((&node.address, ""));
+        let variables = vec![
+            ("NODE_NAME", node.name.to_string().into()),
+            ("NODE_HOST", host.trim_matches(['[', ']']).into()),
+            ("NODE_PORT", port.into()),
+            ("NODE_ZONE", node.zone.to_string().into()),
+        ];
+        Self { host: Host::default(), dir: ".".into(), variables }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use cartwheel_client::{NodeId, Zone};
+    use tokio::process::Command;
 
     use super::*;
 
     fn commands(dir: &Path, fields: &str) -> Commands {
         let fields = fields.replace("DIR", &dir.to_string_lossy());
         let file = FaultFile::parse(&format!("[[fault]]\nname = 'f'\n{fields}")).expect("valid");
-        Commands::new(file, dir.join("log"), dir.join("heal.sh"))
+        Commands::new(file, dir.join("log"), Some(dir.join("heal.sh")))
     }
 
-    fn node() -> Member {
+    fn node() -> Place {
         let address = "[::1]:7400".into();
-        Member { id: NodeId(1), name: "it's".into(), address, zone: Zone("z1".into()), weight: 1 }
+        let zone = Zone("z1".into());
+        Place::from(&Member { id: NodeId(1), name: "it's".into(), address, zone, weight: 1 })
     }
 
     #[tokio::test]
@@ -164,7 +189,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let fields = "begin = 'echo $NODE_HOST $NODE_PORT >&2; exit 3'\nheal = 'touch DIR/healed'";
         let commands = commands(dir.path(), fields);
-        let error = commands.begin("f", &node()).await.expect_err("it fails").to_string();
+        let error = commands.begin("f", node()).await.expect_err("it fails").to_string();
         assert!(error.contains("exit status: 3") && error.contains("\"::1 7400\""), "{error}");
         commands.heal().await.expect("it heals");
         assert!(dir.path().join("healed").exists());
@@ -175,7 +200,7 @@ mod tests {
     async fn failed_heal_leaves_a_script_that_heals() {
         let dir = tempfile::tempdir().expect("a directory");
         let commands = commands(dir.path(), "begin = 'true'\nheal = 'echo $NODE_NAME >DIR/sub/x'");
-        commands.begin("f", &node()).await.expect("it begins");
+        commands.begin("f", node()).await.expect("it begins");
         commands.heal().await.expect_err("the directory is missing");
         fs::create_dir(dir.path().join("sub")).expect("a directory");
         let script = dir.path().join("heal.sh");
@@ -188,7 +213,7 @@ mod tests {
     async fn hanging_command_times_out() {
         let dir = tempfile::tempdir().expect("a directory");
         let commands = commands(dir.path(), "begin = 'sleep 600'\nheal = ':'\ntimeout = '100ms'");
-        let error = commands.begin("f", &node()).await.expect_err("it hangs").to_string();
+        let error = commands.begin("f", node()).await.expect_err("it hangs").to_string();
         assert!(error.contains("timed out after 100ms"), "{error}");
     }
 }

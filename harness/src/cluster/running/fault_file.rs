@@ -1,4 +1,5 @@
-//! The file of `--faults`: user-defined faults, and the seeded schedule that is drawn from them.
+//! User-defined faults: the `[[fault]]` tables of `--faults` or of a target file, and the seeded
+//! schedule that is drawn from them.
 
 use std::{path::Path, time::Duration};
 
@@ -17,16 +18,22 @@ const STREAM: u64 = 0xc0aa_a2d5;
 
 /// The user's faults. The default has none.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(try_from = "Vec<Definition>")]
 pub struct FaultFile {
-    #[serde(rename = "fault")]
     faults: Vec<Definition>,
+}
+
+/// The file of `--faults`, which has nothing but the tables.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Document {
+    fault: FaultFile,
 }
 
 /// One `[[fault]]` of the file.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Definition {
+pub struct Definition {
     pub(super) name: String,
     /// The shell command that injects the fault.
     pub(super) begin: String,
@@ -61,6 +68,28 @@ fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::E
     duration_in("100ms", "1h")(&String::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
+impl TryFrom<Vec<Definition>> for FaultFile {
+    type Error = anyhow::Error;
+
+    fn try_from(faults: Vec<Definition>) -> anyhow::Result<Self> {
+        ensure!(!faults.is_empty(), "it has no [[fault]]");
+        for (at, Definition { name, begin, heal, .. }) in faults.iter().enumerate() {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
+            ensure!(
+                !name.is_empty() && name.chars().all(is_plain),
+                "the name '{name}' must consist of letters, digits and -"
+            );
+            let is_unique = faults[..at].iter().all(|other| other.name != *name);
+            ensure!(is_unique, "two faults have the name '{name}'");
+            ensure!(
+                !begin.trim().is_empty() && !heal.trim().is_empty(),
+                "'{name}' needs a command for both begin and heal"
+            );
+        }
+        Ok(Self { faults })
+    }
+}
+
 impl FaultFile {
     /// Reads and validates a file.
     ///
@@ -71,27 +100,27 @@ impl FaultFile {
     }
 
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
-        let file: Self = toml::from_str(text)?;
-        ensure!(!file.faults.is_empty(), "it has no [[fault]]");
-        for (at, Definition { name, begin, heal, .. }) in file.faults.iter().enumerate() {
-            let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
-            ensure!(
-                !name.is_empty() && name.chars().all(is_plain),
-                "the name '{name}' must consist of letters, digits and -"
-            );
-            let is_unique = file.faults[..at].iter().all(|other| other.name != *name);
-            ensure!(is_unique, "two faults have the name '{name}'");
-            ensure!(
-                !begin.trim().is_empty() && !heal.trim().is_empty(),
-                "'{name}' needs a command for both begin and heal"
-            );
-        }
-        Ok(file)
+        Ok(toml::from_str::<Document>(text)?.fault)
     }
 
-    pub(super) fn definition(&self, name: &str) -> anyhow::Result<&Definition> {
+    /// Whether there are no faults.
+    pub fn is_empty(&self) -> bool {
+        self.faults.is_empty()
+    }
+
+    /// Returns the fault with this name.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn definition(&self, name: &str) -> anyhow::Result<&Definition> {
         let found = self.faults.iter().find(|definition| definition.name == name);
         found.with_context(|| format!("the fault '{name}' is not defined"))
+    }
+
+    /// Returns the longest time that running each fault once may take, with a mean `pause` before
+    /// each.
+    pub fn longest_round(&self, pause: Duration) -> Duration {
+        self.faults.iter().map(|definition| pause * 3 / 2 + definition.duration).sum()
     }
 
     /// Draws the faults of a seed. They never overlap, and the mean pause before each is `pause`.
@@ -106,8 +135,7 @@ impl FaultFile {
         pause: Duration,
         time_limit: Duration,
     ) -> anyhow::Result<Vec<Planned>> {
-        let longest_round: Duration =
-            self.faults.iter().map(|definition| pause * 3 / 2 + definition.duration).sum();
+        let longest_round = self.longest_round(pause);
         ensure!(
             longest_round <= time_limit,
             "running each fault once may take {}; raise --time-limit or lower --fault-every",

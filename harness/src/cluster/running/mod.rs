@@ -21,6 +21,7 @@ use futures::future::LocalBoxFuture;
 use uuid::Uuid;
 
 pub use commands::Commands;
+pub(super) use commands::Place;
 pub use fault_file::FaultFile;
 
 use crate::{
@@ -257,8 +258,9 @@ impl Cluster for RunningCluster {
             let (Fault::Command(fault), Some(commands)) = (fault, &self.commands) else {
                 bail!("a running cluster has no faults but those of --faults");
             };
-            let seat = fault.nodes.first().and_then(|node| self.seats().get(node.0).cloned());
-            commands.begin(&fault.name, &seat.context("the node is unknown")?).await?;
+            let place =
+                fault.nodes.first().and_then(|node| self.seats().get(node.0).map(Place::from));
+            commands.begin(&fault.name, place.context("the node is unknown")?).await?;
             Ok(true)
         })
     }

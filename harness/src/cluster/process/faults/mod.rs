@@ -73,7 +73,7 @@ impl ProcessCluster {
                 self.start_fresh(replace.new, zone, false).await?;
                 self.replace(self.node_id(replace.old)?, replace.new).await?;
             }
-            Fault::Command(_) => anyhow::bail!("{fault} needs --against"),
+            Fault::Command(_) => anyhow::bail!("{fault} needs --against or --target"),
             Fault::Weight(weight) => {
                 let change = Command::Weight(self.node_id(weight.node)?, weight.weight);
                 self.changes().begin(change, Some("weights-completed"));

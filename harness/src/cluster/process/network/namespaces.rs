@@ -15,6 +15,11 @@ use rustix::process::{getegid, geteuid};
 /// The programs that a kernel network runs: name, version flag and Debian package.
 const PROGRAMS: [(&str, &str, &str); 3] =
     [("ip", "-V", "iproute2"), ("nft", "--version", "nftables"), ("nsenter", "-V", "util-linux")];
+/// How to get the privileges for namespaces. Ubuntu creates a restricted user namespace, and
+/// refuses only what is done in it.
+const WITHOUT_ROOT: &str = "cannot use a user namespace; run as root, or allow unprivileged user \
+    namespaces until `unshare -Urn true` succeeds (on Ubuntu, including GitHub's runners: \
+    `sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0`)";
 
 thread_local! {
     /// Whether [`isolate`] has moved this thread out of the machine's network.
@@ -36,14 +41,12 @@ pub fn isolate() -> anyhow::Result<()> {
             )
         })?;
     }
-    if !geteuid().is_root() {
-        enter_user_namespace().context(
-            "cannot create a user namespace; run as root, or allow unprivileged user namespaces \
-             (`unshare -Urn true` must succeed)",
-        )?;
+    if geteuid().is_root() {
+        sys::unshare_network()
+            .context("cannot create a network namespace; a container needs CAP_SYS_ADMIN")?;
+    } else {
+        enter_user_namespace().and_then(|()| sys::unshare_network()).context(WITHOUT_ROOT)?;
     }
-    sys::unshare_network()
-        .context("cannot create a network namespace; a container needs CAP_SYS_ADMIN")?;
     let probe = Command::new("nft").args(["list", "tables"]).stdin(Stdio::null()).output()?;
     let error = String::from_utf8_lossy(&probe.stderr);
     ensure!(

@@ -1,0 +1,105 @@
+//! `--target`: the defaults that a target file gives the flags, and the faults that it allows.
+
+use cartwheel_args::format_duration;
+
+use super::{BadArguments, CampaignArgs};
+use crate::{
+    cluster::{
+        process::NetworkKind,
+        third_party::{TargetFile, WORKLOADS},
+    },
+    fault::{Fault, Nemesis, NodeNumber, Rejoin},
+    schedule::{MIN_MEMBERS, Planned, Schedule},
+};
+
+impl CampaignArgs {
+    /// Returns the arguments with the defaults of a target file.
+    pub(in crate::campaign) fn with_target_applied(&self, file: &TargetFile) -> Self {
+        let mut args = self.clone();
+        if !self.typed.contains("--workload") {
+            args.workload = file.workloads()[0];
+        }
+        if !self.typed.contains("--nodes") && self.schedule.is_none() {
+            args.nodes = file.nodes.unwrap_or(self.nodes);
+        }
+        let has_nemeses =
+            self.typed.contains("--nemesis") || self.schedule.is_some() || self.single_faults;
+        if !has_nemeses && !file.faults.is_empty() {
+            args.nemesis.0.push(Nemesis::COMMAND);
+        }
+        // The plan needs a write quorum that fits the cluster, although no adapter sees it.
+        args.w = (args.nodes == 1).then_some(1);
+        Self { network: NetworkKind::Kernel, target_file: Some(file.clone()), ..args }
+    }
+
+    /// Checks that the target file provides for the workload and the nemeses.
+    pub(super) fn check_target(&self) -> Result<(), BadArguments> {
+        let Some(file) = &self.target_file else { return Ok(()) };
+        self.check_platform(&self.nemesis.0)?;
+        if !file.workloads().contains(&self.workload) {
+            let names: Vec<_> = file.workloads().iter().map(|workload| workload.name()).collect();
+            let mut allowed = format!("{}, given the target's `operations`", names.join(" or "));
+            if let Some((workload, needed)) = WORKLOADS.iter().find(|it| it.0 == self.workload) {
+                allowed += &format!("; {workload} needs {needed:?}");
+            }
+            let value = self.workload.to_string();
+            return Err(BadArguments::Field { field: "--workload", value, allowed });
+        }
+        let wipes = self.nemesis.0.contains(&Nemesis::WIPE);
+        let min_nodes = MIN_MEMBERS.max(file.may_lose_disks + 1);
+        let why = if wipes && file.may_lose_disks == 0 {
+            "'wipe' needs `may_lose_disks` in the target file: how many lost disks the store \
+             promises to survive"
+                .to_owned()
+        } else if wipes && usize::from(self.nodes) < min_nodes {
+            format!("'wipe' needs --nodes {min_nodes} or more for this target")
+        } else if self.nemesis.0.contains(&Nemesis::COMMAND) && file.faults.is_empty() {
+            "'command' needs a [[fault]] table in the target file".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(BadArguments::Unusable(format!("the nemesis {why}")))
+    }
+
+    /// Checks that the target file defines every user-defined fault of a schedule, and labels its
+    /// wipes as replacements: the other ways to rejoin are Cartwheel's.
+    pub(super) fn fitted_to_target(
+        &self,
+        mut schedule: Schedule,
+    ) -> Result<Schedule, BadArguments> {
+        let Some(file) = &self.target_file else { return Ok(schedule) };
+        for planned in &mut schedule.faults {
+            if let Fault::Wipe(wipe) = &mut planned.fault {
+                wipe.way = Rejoin::Replace;
+            } else if let Fault::Command(fault) = &planned.fault
+                && let Err(why) = file.faults.definition(&fault.name)
+            {
+                let why = format!("--schedule: {why} in the target file");
+                return Err(BadArguments::Unusable(why));
+            }
+        }
+        Ok(schedule)
+    }
+
+    /// Draws the user-defined faults, and returns them with the milliseconds that they take.
+    ///
+    /// A command may fail on a node that another fault has hit, so they run before all others. They
+    /// get an equal share of the time limit, but at least enough for each to run once.
+    pub(super) fn command_faults(&self, seed: u64) -> Result<(Vec<Planned>, u64), BadArguments> {
+        let has_commands = self.nemesis.0.contains(&Nemesis::COMMAND);
+        let Some(file) = self.target_file.as_ref().filter(|_| has_commands) else {
+            return Ok((Vec::new(), 0));
+        };
+        let share = self.time_limit / self.nemesis.0.len() as u32;
+        let time = share.max(file.faults.longest_round(self.fault_every)).min(self.time_limit);
+        let nodes: Vec<_> = (0..self.nodes.into()).map(NodeNumber).collect();
+        match file.faults.schedule(seed, &nodes, self.fault_every, time) {
+            Ok(faults) => Ok((faults, time.as_millis() as u64)),
+            Err(why) => Err(BadArguments::Field {
+                field: "--time-limit",
+                value: format_duration(self.time_limit),
+                allowed: format!("enough time for the target's faults: {why}"),
+            }),
+        }
+    }
+}
