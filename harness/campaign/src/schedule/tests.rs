@@ -128,7 +128,7 @@ fn a_membership_change_cannot_aim_at_the_leader() {
     let mut schedule = schedule_of(&[(1, leave)], &[]).with_faults_at_leader();
     schedule.check(&default_params()).expect("it is not aimed");
     schedule.faults[0].at_leader = true;
-    assert!(refusal(&schedule).contains("only kill, pause and partition"));
+    assert!(refusal(&schedule).contains("only kill, pause, partition and wipe"));
 }
 
 #[test]
