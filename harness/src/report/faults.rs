@@ -31,7 +31,11 @@ const NOUNS: [(&str, &str); 11] = [
 
 /// The faults in the order of their beginnings.
 #[derive(Debug, Default)]
-pub(super) struct Faults(Vec<Fault>);
+pub(super) struct Faults {
+    all: Vec<Fault>,
+    /// The previous event, unless it was a repetition.
+    previous: Option<(String, Value)>,
+}
 
 /// One fault. It displays as `the kill of n2`.
 #[derive(Debug)]
@@ -51,56 +55,60 @@ pub(super) struct Fault {
 
 impl Faults {
     /// Takes the next event of the nemesis. As in Jepsen, each may be recorded twice: before and
-    /// after it takes effect.
+    /// after it takes effect. A fault begins at the second record, because a node may acknowledge
+    /// writes until then.
     pub(super) fn observe(&mut self, event: Event) {
         let Event { f, value, time, .. } = event;
+        if NOT_FAULTS.contains(&f.as_str()) {
+            return;
+        }
+        // Jepsen's first record names no nodes yet.
+        let is_repeated = self.previous.take().is_some_and(|(previous, first)| {
+            previous == f && (first == value || matches!(first, Value::Nil | Value::Keyword(_)))
+        });
+        self.previous = (!is_repeated).then(|| (f.clone(), value.clone()));
+        let stopped = f.strip_prefix("stop");
         let ends = |fault: &Fault| {
             let begin = &fault.begin.0;
-            let stopped = f.strip_prefix("stop");
-            is_known_fault(begin, &f) || stopped.is_some() && stopped == begin.strip_prefix("start")
+            f == "heal"
+                || is_known_fault(begin, &f)
+                || stopped.is_some() && stopped == begin.strip_prefix("start")
         };
-        if f == "heal" || self.0.iter().any(ends) {
-            // An event that names no earlier fault ends all of its kind.
-            let is_named = self.0.iter().any(|fault| ends(fault) && fault.begin.1 == value);
-            for fault in self.0.iter_mut().filter(|fault| f == "heal" || ends(fault)) {
-                if !is_named || fault.begin.1 == value {
-                    fault.to_ns.get_or_insert(time);
-                }
+        if f != "heal" && stopped.is_none() && !self.all.iter().any(ends) {
+            self.all.pop_if(|_| is_repeated);
+            self.all.push(Fault::new(f, value, time));
+        } else if !is_repeated {
+            // An event that names none of the active faults ends all of its kind.
+            let active = self.all.iter_mut().filter(|fault| fault.to_ns.is_none() && ends(fault));
+            let (named, rest): (Vec<_>, Vec<_>) = active.partition(|fault| fault.begin.1 == value);
+            let ended = named.into_iter().next().map_or(rest, |first| vec![first]);
+            for fault in ended {
+                fault.to_ns = Some(time);
             }
-        } else if !NOT_FAULTS.contains(&f.as_str()) && !f.starts_with("stop") {
-            // Jepsen's first event has no nodes yet.
-            let is_repeated = |last: &mut Fault| {
-                let is_same =
-                    last.begin.1 == value || last.nodes.is_empty() && last.begin.1.is_scalar();
-                last.to_ns.is_none() && last.begin.0 == f && is_same
-            };
-            let from_ns = self.0.pop_if(is_repeated).map_or(time, |first| first.from_ns);
-            self.0.push(Fault::new(f, value, from_ns));
         }
     }
 
     pub(super) fn all(&self) -> &[Fault] {
-        &self.0
+        &self.all
     }
 
     /// The faults that were active at any time in this span.
     pub(super) fn between(&self, from_ns: i64, to_ns: i64) -> impl Iterator<Item = &Fault> {
-        let begun = self.0.iter().take_while(move |fault| (0..=to_ns).contains(&fault.from_ns));
+        let begun = self.all.iter().take_while(move |fault| (0..=to_ns).contains(&fault.from_ns));
         begun.filter(move |fault| fault.to_ns.is_none_or(|end| from_ns <= end))
     }
 
     /// The number of faults of each kind.
     pub(super) fn counts(&self) -> BTreeMap<&str, u64> {
         let mut counts = BTreeMap::new();
-        self.0.iter().for_each(|fault| *counts.entry(fault.kind.as_str()).or_default() += 1);
+        self.all.iter().for_each(|fault| *counts.entry(fault.kind.as_str()).or_default() += 1);
         counts
     }
 }
 
 impl Fault {
     fn new(f: String, value: Value, from_ns: i64) -> Self {
-        // The value of a partition begins with its shape, and that of a command with its name.
-        let how = value.elements().and_then(|elements| elements.first()?.name());
+        let how = first_name(&value);
         let noun = NOUNS.iter().find(|(event, _)| *event == f).map(|(_, noun)| *noun);
         let command = how.filter(|_| f == "start-command");
         let kind = noun.or(command).unwrap_or(f.trim_start_matches("start-")).to_owned();
@@ -118,6 +126,9 @@ impl Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.kind.as_str(), listed(&self.nodes, "and")) {
+            ("partition", nodes) if nodes.is_empty() => {
+                write!(f, "the {} partition", first_name(&self.begin.1).unwrap_or("network"))
+            }
             (kind, nodes) if nodes.is_empty() => write!(f, "the {kind}"),
             ("partition", nodes) => write!(f, "the partition that isolated {nodes}"),
             (kind @ ("kill" | "pause" | "wipe" | "rollback" | "removal"), nodes) => {
@@ -126,6 +137,11 @@ impl fmt::Display for Fault {
             (kind, nodes) => write!(f, "the {kind} on {nodes}"),
         }
     }
+}
+
+/// The name with which a value begins: the shape of a partition, or the name of a command.
+fn first_name(value: &Value) -> Option<&str> {
+    value.elements()?.first()?.name()
 }
 
 /// Counts how often a value names each node. A map of links names a node once for each link.

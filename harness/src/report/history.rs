@@ -9,7 +9,7 @@ use std::{
 use cartwheel_campaign::driver::Totals;
 use cartwheel_checker::{
     Event, EventType, Process, ReadError, Value,
-    cart::{CartValue, Item},
+    cart::{CartValue, Item, Shown},
     cas_register::CONDITION_FAILED,
     read_events,
     writable::{self, ClientKind},
@@ -73,8 +73,8 @@ pub(super) struct Operation {
     pub(super) is_strict: bool,
     pub(super) is_final: bool,
     pub(super) is_local: bool,
-    /// Whether a read said that it was degraded; `None` if the history does not record that.
-    pub(super) is_degraded: Option<bool>,
+    /// What a read showed its client; `None` if the history does not record that.
+    pub(super) shown: Option<Box<Shown>>,
     /// Whether it is a write that overlaps another write to its cart.
     pub(super) is_concurrent: bool,
 }
@@ -229,7 +229,7 @@ impl Operation {
             is_strict: event.strict,
             is_final: event.final_read,
             is_local: event.local,
-            is_degraded: None,
+            shown: None,
             is_concurrent: false,
         }
     }
@@ -242,12 +242,12 @@ impl Operation {
         self.is_strict |= event.strict;
         self.is_final |= event.final_read;
         self.is_local |= event.local;
-        self.is_degraded = event.shown.as_ref().map(|shown| shown.is_degraded);
         if self.is_read()
             && let Ok(result) = CartValue::from_event(&event)
         {
             self.value = Some(result);
         }
+        self.shown = event.shown;
         self.node = event.node.or(self.node.take());
     }
 

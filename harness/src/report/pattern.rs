@@ -72,9 +72,13 @@ impl Survey {
 
     /// Records an operation at this time. It replaces an earlier one with the same key.
     pub(super) fn record(&mut self, key: &str, operation: &Operation, time_ns: i64) {
-        let Operation { node, is_concurrent, .. } = operation;
-        let cart = operation.cart().to_owned();
-        let sample = Sample { cart, time_ns, node: node.clone(), is_concurrent: *is_concurrent };
+        let sample = Sample {
+            cart: operation.cart().to_owned(),
+            time_ns,
+            node: operation.node.clone(),
+            // A write that times out overlaps others only because it takes so long.
+            is_concurrent: operation.is_concurrent && operation.is_ok(),
+        };
         self.seen += 1;
         if let Some(anomalous) = self.anomalous.get_mut(key) {
             *anomalous = Some(sample);

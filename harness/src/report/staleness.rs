@@ -53,8 +53,8 @@ impl Staleness {
             self.reads.attempted += 1;
             self.reads.ok += u64::from(operation.is_ok());
             self.reads.stale += u64::from(operation.is_ok() && self.is_stale(operation, open));
-            if let Some(is_degraded) = operation.is_degraded {
-                *self.reads.degraded.get_or_insert(0) += u64::from(is_degraded);
+            if let Some(shown) = &operation.shown {
+                *self.reads.degraded.get_or_insert(0) += u64::from(shown.is_degraded);
             }
         }
         if operation.outcome == EventType::Fail {

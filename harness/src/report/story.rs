@@ -223,7 +223,10 @@ impl<'a> Addition<'a> {
         let (class, mut text) = self.sentence(anomaly.class, is_removal, &promised, proof);
 
         let suspects = &interval.later[..interval.suspects];
-        let since = onset.map(|read| read.completed.time_ns).filter(|time_ns| *time_ns >= 0);
+        // The sentence about an item that came back has already named the proof.
+        let is_new = |read: &&Operation| !is_removal || !read.has_event(anomaly.read_index);
+        let since =
+            onset.filter(is_new).map(|read| read.completed.time_ns).filter(|time_ns| *time_ns >= 0);
         if let Some(since) = since.map(seconds) {
             let verb = if is_removal { "returned" } else { "missed" };
             text += &format!(" Reads {verb} it from {since} on");
@@ -299,8 +302,18 @@ impl<'a> Addition<'a> {
             }
             Class::Unseen => ("own change", broken(" in the same session")),
             Class::Misreported => {
-                let fate = "does not follow from the store's response and the session's changes.";
-                ("wrong line", format!("what {read} showed for the line of {item} {fate}"))
+                let sku = self.sku(self.find(|it| self.is_added_by(it)));
+                let lines = proof.and_then(|read| read.shown.as_ref()).into_iter();
+                let lines = lines.flat_map(|shown| &shown.lines).filter(|line| line.sku == sku);
+                let items = proof.into_iter().flat_map(Operation::returned);
+                let shown = quantities(lines.map(|line| line.quantity.to_string()));
+                let items = items.filter(|item| item.sku == sku);
+                let stored = quantities(items.map(|item| item.quantity.to_string()));
+                let text = format!(
+                    "{read} misreported {item}: it showed {shown} of that product, which does not \
+                     follow from the store's items ({stored}) and the session's changes."
+                );
+                ("wrong line", text)
             }
             Class::StaleStrict | Class::Stale | Class::ReadYourWrites | Class::MonotonicReads => {
                 ("stale read", broken(""))
@@ -496,6 +509,12 @@ pub(super) fn named(faults: &[&Fault], with_times: bool) -> String {
         names.push(counted((faults.len() - MAX_NAMED) as u64, "other fault"));
     }
     listed(&names, "and")
+}
+
+/// Lists quantities: `2 and 3`, or `none`.
+fn quantities(all: impl Iterator<Item = String>) -> String {
+    let all: Vec<_> = all.collect();
+    if all.is_empty() { "none".to_owned() } else { listed(&all, "and") }
 }
 
 /// Whether `read` shows the effect of `write`. An empty cart is no sign of a removal.

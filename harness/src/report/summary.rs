@@ -258,7 +258,8 @@ fn subject(results: &Results<impl Check>, backend: Backend) -> String {
 
 /// Reports how many acknowledged additions each node lacks, if the carts did not converge.
 fn lacking(results: &Results<impl Check>) -> Option<Row> {
-    let nodes = results.lacking.iter().map(|(node, count)| match count {
+    let nodes = results.lacking.iter().filter(|(_, count)| **count != Some(0));
+    let nodes = nodes.map(|(node, count)| match count {
         Some(count) => format!("{node} lacks {}", thousands(*count)),
         None => format!("{node} did not answer"),
     });

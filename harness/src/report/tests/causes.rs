@@ -202,3 +202,14 @@ fn a_page_has_one_count_of_additions_and_one_meaning_of_stale() {
         assert!(text.contains(part), "{part} is missing:\n{text}");
     }
 }
+
+#[test]
+fn a_fault_begins_when_it_has_taken_effect_and_equal_faults_may_overlap() {
+    let mut faults = faults::Faults::default();
+    let [off, on] = POWER;
+    for (f, time) in [off, off, off, off, on, on, on, on].into_iter().zip(0..) {
+        faults.observe(Event::nemesis(f, "n1").at(0, time));
+    }
+    let spans: Vec<_> = faults.all().iter().map(|fault| (fault.from_ns, fault.to_ns)).collect();
+    assert_eq!(spans, [(1, Some(4)), (3, Some(6))]);
+}
