@@ -1,7 +1,7 @@
 //! Patterns: what the operations behind a class of anomalies have in common.
 //!
-//! A circumstance is reported only if it is evidence: most anomalous operations share it, few of
-//! the others do, and chance does not explain the difference.
+//! A circumstance is reported only if it is evidence: most anomalous operations share it, clearly
+//! fewer of the others do, and chance does not explain the difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,6 +14,8 @@ use crate::words::{seconds, thousands};
 const SECOND_NS: i64 = 1_000_000_000;
 /// The number of other operations that is enough to estimate their shares.
 const MAX_OTHERS: u64 = 50_000;
+/// The minimum difference between the shares of the anomalous and of the other operations.
+const MIN_GAP: f64 = 0.2;
 /// The maximum probability that chance alone produces a pattern.
 const MAX_CHANCE: f64 = 0.001;
 
@@ -112,7 +114,7 @@ impl Survey {
             let usual = (rest + 1) as f64 / (self.others.len() + 2) as f64;
             // The Chernoff bound on the probability of such a share is e^-strength.
             let strength = accidents.len() as f64 * divergence(share, usual);
-            if share < 0.5 || share < 1.5 * usual || (-strength).exp() > MAX_CHANCE {
+            if share < 0.5 || share < usual + MIN_GAP || (-strength).exp() > MAX_CHANCE {
                 continue;
             }
             pattern.is_concurrent |= matches!(circumstance, Circumstance::Concurrent);
