@@ -80,8 +80,10 @@ fn measure(flags: &str, seconds: u32) -> (usize, [usize; 3]) {
 #[test]
 #[ignore = "slow: simulates four campaigns and checks each three times"]
 fn memory_grows_much_more_slowly_than_the_history() {
-    // The campaign's figure includes the stores of the simulated nodes.
-    for (flags, max_percents) in [("", [100, 50, 50]), ("--workload cas-register", [100, 25, 25])] {
+    // The campaign's figure includes the simulated nodes' stores and the ledger of their writes. An
+    // atomic operation has several writes, and only two short events.
+    for (flags, max_percents) in [("", [100, 50, 50]), ("--workload cas-register", [2_000, 25, 25])]
+    {
         let (short_size, short) = measure(flags, 6);
         let (long_size, long) = measure(flags, 18);
         for (at, what) in ["the campaign", "a JSON array", "an EDN vector"].into_iter().enumerate()

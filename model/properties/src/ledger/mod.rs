@@ -201,7 +201,11 @@ impl Ledger {
             let at = Acknowledged { view, lost_before: promise.lost_before };
             let made = makes.iter().copied().map(Effect::Made);
             let effects = removes.iter().copied().map(Effect::Removed).chain(made);
-            self.strict.entry(key.clone()).or_default().extend(effects.map(|effect| (effect, at)));
+            let recorded = self.strict.entry(key.clone()).or_default();
+            // A put's context covers all earlier values, so repeats would take quadratic memory.
+            let repeats: BTreeSet<Effect> =
+                recorded.iter().filter(|(_, then)| *then == at).map(|(it, _)| *it).collect();
+            recorded.extend(effects.filter(|it| !repeats.contains(it)).map(|it| (it, at)));
         }
         if !removes.is_empty() {
             self.removed.entry(key.clone()).or_default().extend(removes);

@@ -13,7 +13,7 @@ use super::{Ledger, Violation, is_readable};
 use crate::Property;
 
 /// The state of the cluster when a strict write was acknowledged.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Acknowledged {
     /// The newest view of any shard at that time.
     pub(super) view: ViewId,
@@ -22,7 +22,7 @@ pub(super) struct Acknowledged {
 }
 
 /// An entry that a strict write created or removed.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Effect {
     Made(u128),
     Removed(u128),
