@@ -84,18 +84,7 @@ impl<S> ClusterModel<S> {
     }
 }
 
-/// A model whose [`Property`]s can be evaluated by name.
-pub(crate) trait HasProperties: Model {
-    /// The properties that apply to the model.
-    const PROPERTIES: &'static [Property];
-
-    /// Whether a property holds in a state.
-    fn holds(&self, state: &Self::State, property: Property) -> bool;
-}
-
-impl<S: State> HasProperties for ClusterModel<S> {
-    const PROPERTIES: &'static [Property] = S::PROPERTIES;
-
+impl<S: State> ClusterModel<S> {
     fn holds(&self, state: &S, property: Property) -> bool {
         match &self.monitor {
             Some(monitor) => monitor.check(|| !state.breaks(property)),
@@ -108,18 +97,18 @@ impl<S: State> HasProperties for ClusterModel<S> {
 ///
 /// stateright takes conditions as `fn` pointers, which capture nothing, so each position in the
 /// list needs a function of its own. A list with more properties than positions does not compile.
-pub(crate) fn always_properties<M: HasProperties>() -> Vec<stateright::Property<M>> {
+fn always_properties<S: State>() -> Vec<stateright::Property<ClusterModel<S>>> {
     macro_rules! conditions {
         ($($position:literal)*) => {{
-            const { assert!(M::PROPERTIES.len() <= [$($position),*].len(), "add a position") };
-            [$(|model: &M, state: &M::State| model.holds(state, M::PROPERTIES[$position])),*]
+            const { assert!(S::PROPERTIES.len() <= [$($position),*].len(), "add a position") };
+            [$(|model: &ClusterModel<S>, state: &S| model.holds(state, S::PROPERTIES[$position])),*]
         }};
     }
     let conditions = conditions!(
         0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31
         32 33 34 35 36 37 38 39
     );
-    let named = M::PROPERTIES.iter().zip(conditions);
+    let named = S::PROPERTIES.iter().zip(conditions);
     named.map(|(property, holds)| stateright::Property::always(property.name(), holds)).collect()
 }
 

@@ -3,6 +3,10 @@
 //! The Explorer prints states and actions with `Debug`, and formats an action without its state, on
 //! which its text depends. It therefore gets a model of its own, whose states and actions print in
 //! the notation of counterexamples. The checkers do not pay for that.
+//!
+//! The page lists every property above the path, and a list of forty would push the path and the
+//! diagram off the screen. This model has one property for them all, and a state names the one that
+//! it violates.
 
 use std::{fmt, net::SocketAddr};
 
@@ -12,9 +16,7 @@ use stateright::{Model, Path};
 use crate::{
     counterexample::{Describe, Step},
     decrees::Cluster,
-    model::{HasProperties, always_properties},
     presets::Plan,
-    property::Property,
     world::World,
 };
 
@@ -34,6 +36,9 @@ struct LabelledState<S>(S);
 
 impl<S: Describe> fmt::Debug for LabelledState<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(property) = self.0.violation() {
+            writeln!(f, "violated: {property}\n")?;
+        }
         f.write_str(&self.0.overview())
     }
 }
@@ -82,7 +87,7 @@ impl<S: Describe> Model for Labelled<S> {
     ) -> Option<String> {
         let mut next = state.clone();
         let step = Step::take(&mut next, labelled.action, &[]);
-        Some(format!("{}\n\n{}", step.lines(false).join("\n  "), next.overview()))
+        Some(format!("{}\n\n{:?}", step.lines(false).join("\n  "), LabelledState(next)))
     }
 
     fn as_svg(&self, path: Path<Self::State, Self::Action>) -> Option<String> {
@@ -91,20 +96,15 @@ impl<S: Describe> Model for Labelled<S> {
     }
 
     fn properties(&self) -> Vec<stateright::Property<Self>> {
-        always_properties()
-    }
-}
-
-impl<S: Describe> HasProperties for Labelled<S> {
-    const PROPERTIES: &'static [Property] = S::PROPERTIES;
-
-    fn holds(&self, LabelledState(state): &Self::State, property: Property) -> bool {
-        !state.breaks(property)
+        let holds = |_: &Self, state: &Self::State| state.0.violation().is_none();
+        vec![stateright::Property::always("every property holds", holds)]
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use stateright::Checker as _;
+
     use super::*;
     use crate::presets::Preset;
 
@@ -118,5 +118,14 @@ mod tests {
         let step = model.format_step(&start, action).expect("the action is enabled");
         assert!(step.contains("n1 now has {c1.1} [n1:1]"), "{step}");
         assert!(format!("{next:#?}").starts_with("n1 (owner) has {c1.1} [n1:1]"), "{next:#?}");
+    }
+
+    #[test]
+    fn the_one_property_fails_in_a_state_that_names_the_violation() {
+        let preset = Preset::named("sloppy-stale-read").expect("an example");
+        let model = Labelled(World::new(preset.world(), Rules::sound()));
+        let path = model.checker().spawn_bfs().join().assert_any_discovery("every property holds");
+        let state = format!("{:?}", path.last_state());
+        assert!(state.starts_with("violated: every read sees acknowledged writes\n"), "{state}");
     }
 }
