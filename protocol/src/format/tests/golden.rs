@@ -1,6 +1,7 @@
 //! Golden bytes: the committed encoding of every kind of record and message.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol golden` regenerates the files.
+//! They are frozen since release 0.3.0. `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol
+//! golden` adds new samples to the files, and refuses to change or remove one.
 
 extern crate std;
 
@@ -16,7 +17,7 @@ use std::{env, fs};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{member_samples, samples};
-use crate::{format::*, message::Body, requests::request::Response};
+use crate::{cart::Session, format::*, message::Body, requests::request::Response};
 
 pub(super) struct Sample {
     pub(super) name: &'static str,
@@ -76,6 +77,17 @@ fn trees() -> Vec<Sample> {
     encoded!([("trees", samples::trees())], encode_trees, decode_trees, no_text).collect()
 }
 
+fn tokens() -> Vec<Sample> {
+    fn encode(session: &Session) -> Vec<u8> {
+        session.token(samples::context().binding())
+    }
+    fn decode(token: &[u8]) -> Result<Session, DecodeError> {
+        let session = Session::resume(token, samples::context().binding());
+        session.map_err(|error| DecodeError::Invalid(format!("{error:?}")))
+    }
+    encoded!([("session", samples::session())], encode, decode, no_text).collect()
+}
+
 fn check_file(file: &str, samples: &[Sample]) {
     let mut text = String::new();
     for Sample { name, comment, bytes, reencode } in samples {
@@ -85,14 +97,29 @@ fn check_file(file: &str, samples: &[Sample]) {
         text += &format!("{name}: {hex}\n");
     }
     let path = format!("{}/tests/golden_bytes/{file}", env!("CARGO_MANIFEST_DIR"));
+    let golden = fs::read_to_string(&path).expect("the golden file is committed");
+    assert_kept(&golden, &text);
     if env::var_os("UPDATE_GOLDENFILES").is_some() {
         fs::write(&path, &text).expect("the golden file is writable");
+    } else {
+        assert!(text == golden, "{file} lacks a sample or a comment: set UPDATE_GOLDENFILES=1");
     }
-    let golden = fs::read_to_string(&path).expect("the golden file is committed");
-    for (actual, expected) in text.lines().zip(golden.lines()) {
-        assert_eq!(actual, expected, "an encoding in {file} has changed");
+}
+
+/// Asserts that every sample in the text `golden` is also in `actual`.
+fn assert_kept(golden: &str, actual: &str) {
+    for sample in golden.lines().filter(|line| !line.starts_with('#')) {
+        assert!(
+            actual.lines().any(|line| line == sample),
+            "a frozen encoding has changed (see \"Formats\" in CONTRIBUTING.md): {sample}"
+        );
     }
-    assert_eq!(text.lines().count(), golden.lines().count(), "a sample was added or removed");
+}
+
+#[test]
+#[should_panic(expected = "CONTRIBUTING.md): get: 0302")]
+fn golden_sample_cannot_be_changed() {
+    assert_kept("# old\nput: 0301\nget: 0302\n", "# new\nput: 0301\nscan: 0304\nget: 0303\n");
 }
 
 #[test]
@@ -100,6 +127,7 @@ fn golden_bytes_are_unchanged() {
     check_file("data.txt", &data());
     check_file("membership.txt", &membership());
     check_file("trees.txt", &trees());
+    check_file("tokens.txt", &tokens());
 }
 
 /// Asserts that `values` include every variant of the enum `T`. The first byte of an encoded enum

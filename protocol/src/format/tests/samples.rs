@@ -4,6 +4,7 @@ use alloc::{sync::Arc, vec, vec::Vec};
 
 use crate::{
     bucket::{BucketName, Kind, RestoreId},
+    cart::Session,
     id::{AddId, ClusterId, Incarnation, NodeId, PutId, RequestId},
     key::{Key, Partition},
     layout::{
@@ -63,6 +64,13 @@ pub(super) fn siblings() -> Object {
 pub(super) fn context() -> Context {
     let binding = Binding::new(ClusterId(0xc0ffee), &key("default", "k"));
     Context::new(binding, siblings().seen().clone())
+}
+
+pub(super) fn session() -> Session {
+    let mut session = Session::default();
+    session.acknowledge(&[], &[Addition::new(AddId(3), "milk", 2)]);
+    session.acknowledge(&[AddId(1), AddId(2)], &[Addition::new(AddId(4), "tea", 1)]);
+    session
 }
 
 pub(super) fn view() -> ViewId {
