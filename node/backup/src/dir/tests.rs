@@ -58,16 +58,30 @@ fn fault(path: &Path) -> Fault {
     }
 }
 
-#[test]
-fn what_was_written_is_read_back() {
-    let (_temporary, path) = backup();
-    let dir = BackupDir::open(&path).expect("it opens");
+fn assert_has_the_records(path: &Path) {
+    let dir = BackupDir::open(path).expect("it opens");
     let parts = dir.manifest().parts.iter();
     let read = parts.flat_map(|part| dir.read(part).expect("it opens"));
     let read: Vec<_> = read.collect::<Result<_, _>>().expect("it is sound");
     assert_eq!(read, records());
     assert_eq!(dir.manifest().records(), 3);
-    verify(&path).expect("it is sound");
+    verify(path).expect("it is sound");
+}
+
+#[test]
+fn committed_backup_is_still_read() {
+    assert_has_the_records(&Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/format-3"));
+}
+
+#[test]
+fn what_was_written_is_read_back() {
+    let (_temporary, path) = backup();
+    std::process::Command::new("cp")
+        .arg("-r")
+        .arg(&path)
+        .arg("/tmp/w/goldenbackup")
+        .status()
+    assert_has_the_records(&path);
 }
 
 #[test]
