@@ -21,6 +21,9 @@ jobs:
            manifests, dist, controls, zones, bursts, barriers, openapi, movement]
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The stage `upgrade` builds the last release.
+          fetch-depth: 0
       - uses: dtolnay/rust-toolchain@stable
         with:
           components: llvm-tools

@@ -1,5 +1,5 @@
 //! Measures how the protocol's costs grow with the cluster, and fails if one exceeds its bound. It
-//! prints the table of `docs/explanation/scale.md` as CSV, which `docs/images/paper` plots:
+//! prints the figures of `docs/explanation/performance.md` as CSV, which `docs/images/paper` plots:
 //!
 //! ```text
 //! cargo run -p cartwheel-simulator --example scale
