@@ -15,7 +15,7 @@ use std::{
 
 use cartwheel_campaign::{cluster::Cluster, driver::LOW_DISK, history::Recorder};
 use cartwheel_checker::writable::Stall;
-use rustix::fs::statvfs;
+use rustix::fs::{StatVfs, statvfs};
 
 /// The time between two samples.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
@@ -24,8 +24,10 @@ const MIN_STALL: Duration = Duration::from_millis(200);
 /// The factor by which stalls can extend a [`timeout`].
 const MAX_EXTENSION: u32 = 8;
 /// The free space below which a disk is nearly full, unless that is over a quarter of its size. It
-/// is twice the default reserve of a node, to which the node adds room for a compaction.
+/// is twice the default reserve of a node.
 const MIN_FREE_BYTES: u64 = 512 << 20;
+/// A node also keeps room for a compaction: as much as its store has, up to this size.
+const MAX_COMPACTION_BYTES: u64 = 3 << 29;
 /// The interval at which a nearly full disk is recorded. It may stay so, and the final phase must
 /// know.
 const RECORD_LOW_DISK_EVERY: Duration = Duration::from_millis(500);
@@ -98,11 +100,18 @@ pub(crate) async fn record_during<T>(
 }
 
 /// Returns a function that says whether the disk of `path` is nearly full. The limit stays the same
-/// if the disk is resized, as the nodes' reserve does. A failed measurement is no evidence.
+/// if the disk is resized, as the nodes' reserve does. It rises with the use of the disk, which
+/// includes the growth of the stores. A failed measurement is no evidence.
 fn watch_disk(path: &Path) -> Option<impl Fn() -> bool> {
-    let disk = statvfs(path).ok()?;
-    let min_free_bytes = MIN_FREE_BYTES.min(disk.f_blocks * disk.f_frsize / 4);
-    Some(move || statvfs(path).is_ok_and(|disk| disk.f_bavail * disk.f_frsize < min_free_bytes))
+    let used_bytes = |disk: &StatVfs| disk.f_blocks.saturating_sub(disk.f_bfree) * disk.f_frsize;
+    let first = statvfs(path).ok()?;
+    let min_free_bytes = MIN_FREE_BYTES.min(first.f_blocks * first.f_frsize / 4);
+    Some(move || {
+        statvfs(path).is_ok_and(|disk| {
+            let grown_bytes = used_bytes(&disk).saturating_sub(used_bytes(&first));
+            disk.f_bavail * disk.f_frsize < min_free_bytes + grown_bytes.min(MAX_COMPACTION_BYTES)
+        })
+    })
 }
 
 /// Waits for `work`, which depends on the process `pid`. Returns `None` after `limit`, not counting

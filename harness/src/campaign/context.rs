@@ -3,7 +3,7 @@
 //! The directory has a `junit.xml` and a `summary.md` from the start, so a harness that is killed
 //! leaves reports behind. They say that it did not finish, until there is more to say.
 
-use std::{cell::OnceCell, path::Path};
+use std::{cell::RefCell, path::Path};
 
 use cartwheel_campaign::driver::{Stop, Totals};
 use cartwheel_checker::Verdict;
@@ -24,7 +24,7 @@ pub(super) struct RunContext<'a> {
     pub(super) stop: Stop,
     has_local_nodes: bool,
     series: Option<OnViolation<'a>>,
-    violation: OnceCell<Totals>,
+    violation: RefCell<Option<Totals>>,
 }
 
 impl<'a> RunContext<'a> {
@@ -40,7 +40,13 @@ impl<'a> RunContext<'a> {
         }
         dir.write(RESERVE, &"\0".repeat(RESERVE_BYTES))?;
         let has_local_nodes = args.hosts.is_none() && args.running.against.is_empty();
-        Ok(Self { dir, stop: Stop::default(), has_local_nodes, series, violation: OnceCell::new() })
+        Ok(Self {
+            dir,
+            stop: Stop::default(),
+            has_local_nodes,
+            series,
+            violation: RefCell::default(),
+        })
     }
 
     /// Returns a path on the disk that has the nodes' data, if they run on this machine.
@@ -55,22 +61,22 @@ impl<'a> RunContext<'a> {
 
     /// Prints and writes a violation. From now on the campaign is invalid, whatever happens.
     pub(super) fn report_violation(&self, totals: Totals, what: &str) {
-        let totals = self.violation.get_or_init(|| totals);
+        self.violation.replace(Some(totals.clone()));
         say(&format!("violation found: {what}"));
         self.write_brief(Verdict::Invalid, what);
         if let Some(series) = self.series {
-            series(&Outcome::of_verdict(totals.clone(), &self.dir));
+            series(&Outcome::of_verdict(totals, &self.dir));
         }
     }
 
     /// Returns the outcome of a campaign that has ended with a verdict or an error.
     pub(super) fn conclude(self, ended: anyhow::Result<Totals>) -> Outcome {
         self.release_reserve();
-        match (ended, self.violation.get()) {
+        match (ended, self.violation.take()) {
             (Ok(totals), _) => Outcome::of_verdict(totals, &self.dir),
             (Err(error), Some(totals)) => Outcome {
                 error: Some(format!("the verdict is INVALID, but a later step failed: {error:#}")),
-                ..Outcome::of_verdict(totals.clone(), &self.dir)
+                ..Outcome::of_verdict(totals, &self.dir)
             },
             (Err(error), None) => {
                 self.write_brief(Verdict::Unknown, &format!("{error:#}"));

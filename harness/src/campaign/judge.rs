@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use cartwheel_campaign::driver::{
-    Against, CampaignPlan, Ending, Record, Results, Run, Setup, Totals,
+    Against, CampaignPlan, Check as _, Ending, Record, Results, Run, Setup, Totals,
 };
 use cartwheel_checker::{Value, Verdict, cart, cas_register};
 
@@ -63,6 +63,11 @@ pub(super) fn check_history(
     ending.record(&recorder);
     let written = recorder.finish();
     context.release_reserve();
+    // The simulator's finding does not wait for the check of a long history.
+    if let Some(what) = &ending.violation {
+        let unchecked = cart::check(&[]).totals();
+        context.report_violation(Totals { verdict: Verdict::Invalid, ..unchecked }, what);
+    }
 
     let mut record = Record::read(&history);
     // The events that reached the disk may still prove a violation, and so may the lost last one.

@@ -128,7 +128,8 @@ impl Survey {
                 count => format!("{} of {total}", thousands(count as u64)),
             };
             let rest = match rest {
-                0 => "none".to_owned(),
+                0 if self.stride == 1 => "none".to_owned(),
+                0 => "none in a sample".to_owned(),
                 rest => format!("{}%", (100 * rest).div_ceil(self.others.len())),
             };
             let (how, kind) = circumstance.describe(faults);

@@ -356,6 +356,7 @@ impl<'a> Addition<'a> {
         let is_rival = |other: &&Operation| {
             other.invoked.index < write.completed.index
                 && write.invoked.index < other.completed.index
+                && other.outcome != EventType::Fail
                 && !self.is_written_by(other)
                 && has_effect(other, miss)
                 && !sightings().any(|read| has_effect(other, read))
