@@ -76,11 +76,6 @@ fn committed_backup_is_still_read() {
 #[test]
 fn what_was_written_is_read_back() {
     let (_temporary, path) = backup();
-    std::process::Command::new("cp")
-        .arg("-r")
-        .arg(&path)
-        .arg("/tmp/w/goldenbackup")
-        .status()
     assert_has_the_records(&path);
 }
 
