@@ -42,7 +42,7 @@ done
 "#;
 
 /// A grow-only set that writes to the disks of `COPIES`, and reads those of all nodes. A wiped node
-/// copies the others' data at its second attempt. The fault `stop` ends a node's `start`.
+/// copies the others' data at its second attempt. The fault `stop` makes a node exit after `heal`.
 const SET: &str = r#"
 name = "toy"
 nodes = 3
@@ -75,7 +75,7 @@ done
 
 [[fault]]
 name = "stop"
-begin = 'kill $(cat pid)'
+begin = 'pid=$(cat pid); rm pid; (sleep 1; kill $pid) &'
 heal = 'touch $TARGET_DIR/healed-$NODE_NAME'
 "#;
 
@@ -189,6 +189,20 @@ fn set_that_acknowledges_from_one_disk_is_invalid() {
     let dir = tempfile::tempdir().expect("a directory");
     let Some((code, said)) = campaign_with_wipes(dir.path(), "$NODE_NAME") else { return };
     assert!(code == 1 && said.contains("were lost"), "{said}");
+}
+
+#[test]
+fn no_second_disk_is_wiped_while_a_wiped_node_has_exited() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let schedule = dir.path().join("schedule.json");
+    fs::write(&schedule, TWO_WIPES.replace("stop", "compact")).expect("a file");
+    let target = REGISTERS
+        .replace("BEGIN", "true")
+        .replace("exec sleep", "mkdir $TARGET_DIR/once-$NODE_NAME; touch up; exec sleep")
+        .replace("ready = 'true'", "ready = 'test -f up'\nquiet = 'true'\nmay_lose_disks = 1");
+    let flags = format!("--schedule {}", schedule.display());
+    let Some((code, said)) = campaign_with(dir.path(), &target, &flags) else { return };
+    assert!(code != 0 && said.contains("1 command, 1 wipe"), "{said}");
 }
 
 #[test]

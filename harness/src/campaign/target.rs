@@ -76,6 +76,9 @@ impl Target {
             args.time_limit.as_secs(),
             relative(dir.path()).display()
         ));
+        if args.commands_displace_long_faults(plan.seed)? {
+            say("the target's own faults leave no time for long faults; raise --time-limit");
+        }
         let setup = Setup { fresh_reads: file.fresh_reads, ..args.setup(&plan) };
         let recorder = begin_history(dir, &setup)?;
         let disk = DiskKind::for_nemeses(&nemeses);
@@ -243,6 +246,18 @@ mod tests {
                 assert_eq!(wipes.max(), Some(may_lose), "seed {seed}");
                 schedule.check(&args.schedule_params()).expect("it can be replayed");
             }
+        }
+    }
+
+    #[test]
+    fn two_commands_leave_room_for_the_long_isolation() {
+        let keys = format!("{FAULT}\n{}", FAULT.replace("'f'", "'g'"));
+        let args = resolve_with(&keys, "--target FILE").expect("valid flags");
+        for seed in 0..20 {
+            let schedule = args.plan(seed).expect("a plan").schedule;
+            let first = schedule.faults.iter().find(|it| it.fault.nemesis() != Nemesis::COMMAND);
+            assert!(first.is_some_and(|it| it.for_ms >= 12_000), "seed {seed}");
+            schedule.check(&args.schedule_params()).expect("it can be replayed");
         }
     }
 

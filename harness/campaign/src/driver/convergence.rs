@@ -146,7 +146,11 @@ impl Campaign<'_> {
         if let Err(error) = self.cluster.ready().await {
             return vec![format!("{error:#}")];
         }
-        let unsettled = self.wait_until_settled(deadline).await;
+        let mut unsettled = self.wait_until_settled(deadline).await;
+        // The cluster reports only on running nodes, and one that has exited may lack its data.
+        let mut exited = self.cluster.members();
+        exited.retain(|node| self.cluster.down_since(*node).is_some());
+        unsettled.extend(exited.iter().map(|node| format!("{node} has exited")));
         if !unsettled.is_empty() || !self.plan.workload.has_carts() {
             return unsettled;
         }

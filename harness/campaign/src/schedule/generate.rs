@@ -20,8 +20,10 @@ const MIN_INTERVAL_MS: u64 = 1_000;
 /// The maximum number of times that a schedule is regenerated because it omits a nemesis. Nemeses
 /// that destroy disks compete for a small budget, so including them all takes many attempts.
 const MAX_RETRIES: u64 = 60;
-/// The shortest time limit that has room for [`Profile::Long`], in milliseconds.
+/// The shortest time limit that gets [`Profile::Long`], in milliseconds.
 const MIN_LONG_SCHEDULE_MS: u64 = 45_000;
+/// The part of the time limit that [`Profile::Long`] needs for itself, in milliseconds.
+const MIN_LONG_ROOM_MS: u64 = 30_000;
 
 /// The start of the opening isolation, in milliseconds.
 const ISOLATION_AT_MS: u64 = 2_000;
@@ -51,12 +53,31 @@ pub(super) enum Profile {
     Long,
 }
 
+impl ScheduleParams {
+    fn is_long(&self) -> bool {
+        self.time_limit_ms >= MIN_LONG_SCHEDULE_MS && self.fault_for_ms.is_none()
+    }
+
+    /// Whether the schedule loses its long faults if other faults take `taken_ms` of its time.
+    pub fn lacks_long_faults(&self, taken_ms: u64) -> bool {
+        self.is_long() && self.time_limit_ms < taken_ms + MIN_LONG_ROOM_MS
+    }
+}
+
 impl Schedule {
     /// Generates a schedule deterministically from `seed` and `params`.
     ///
     /// It has long faults if the time limit leaves room for them beside all the nemeses.
     pub fn generate(seed: u64, params: &ScheduleParams) -> Self {
-        if params.time_limit_ms < MIN_LONG_SCHEDULE_MS || params.fault_for_ms.is_some() {
+        Self::generate_rest(seed, params, 0)
+    }
+
+    /// Like [`Self::generate`], but leaves `taken_ms` of the time limit for [`Self::prepend`].
+    pub fn generate_rest(seed: u64, params: &ScheduleParams, taken_ms: u64) -> Self {
+        let is_long = params.is_long() && !params.lacks_long_faults(taken_ms);
+        let params =
+            &ScheduleParams { time_limit_ms: params.time_limit_ms - taken_ms, ..params.clone() };
+        if !is_long {
             return Self::with_most_nemeses(seed, Profile::Short, params);
         }
         let long = Self::with_most_nemeses(seed, Profile::Long, params);

@@ -612,9 +612,7 @@ impl CampaignArgs {
         }
         let params = self.schedule_params();
         let (commands, commands_ms) = self.command_faults(seed)?;
-        let rest =
-            ScheduleParams { time_limit_ms: params.time_limit_ms - commands_ms, ..params.clone() };
-        let schedule = Schedule::generate(seed, &rest).with_faults_at_leader();
+        let schedule = Schedule::generate_rest(seed, &params, commands_ms).with_faults_at_leader();
         let mut schedule =
             if self.single_faults { schedule.with_single_faults() } else { schedule };
         schedule.prepend(commands, commands_ms);

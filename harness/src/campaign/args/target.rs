@@ -61,8 +61,8 @@ impl CampaignArgs {
         Err(BadArguments::Unusable(format!("the nemesis {why}")))
     }
 
-    /// Checks that the target file defines every user-defined fault of a schedule, and labels its
-    /// wipes as replacements: the other ways to rejoin are Cartwheel's.
+    /// Checks the user-defined faults of a schedule against the target file, and labels its wipes
+    /// as replacements: the other ways to rejoin are Cartwheel's.
     pub(super) fn fitted_to_target(
         &self,
         mut schedule: Schedule,
@@ -71,14 +71,22 @@ impl CampaignArgs {
         for planned in &mut schedule.faults {
             if let Fault::Wipe(wipe) = &mut planned.fault {
                 wipe.way = Rejoin::Replace;
-            } else if let Fault::Command(fault) = &planned.fault
-                && let Err(why) = file.faults.definition(&fault.name)
-            {
-                let why = format!("--schedule: {why} in the target file");
-                return Err(BadArguments::Unusable(why));
             }
         }
+        file.faults.check(&schedule).map_err(|why| {
+            BadArguments::Unusable(format!("--schedule does not fit the target file: {why}"))
+        })?;
         Ok(schedule)
+    }
+
+    /// Whether the user-defined faults leave the other nemeses too little time for long faults.
+    pub(in crate::campaign) fn commands_displace_long_faults(
+        &self,
+        seed: u64,
+    ) -> Result<bool, BadArguments> {
+        let params = self.schedule_params();
+        let is_generated = self.schedule.is_none() && !params.nemeses.is_empty();
+        Ok(is_generated && params.lacks_long_faults(self.command_faults(seed)?.1))
     }
 
     /// Draws the user-defined faults, and returns them with the milliseconds that they take.

@@ -19,7 +19,7 @@ use cartwheel_client::members::Member;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::sync::Mutex;
 
-use super::fault_file::{Definition, FaultFile, Scope};
+use super::fault_file::{Definition, FaultFile};
 use crate::cluster::process::Host;
 
 /// The number of final output lines that an error quotes.
@@ -40,7 +40,7 @@ pub(in crate::cluster) struct Place {
     pub(in crate::cluster) host: Host,
     /// The working directory.
     pub(in crate::cluster) dir: PathBuf,
-    /// The environment variables. Those of the node begin with `NODE_`.
+    /// The environment variables.
     pub(in crate::cluster) variables: Vec<(&'static str, OsString)>,
 }
 
@@ -59,15 +59,8 @@ impl Commands {
     }
 
     /// Begins the fault `name`. It is active even if this fails.
-    pub(in crate::cluster) async fn begin(
-        &self,
-        name: &str,
-        mut place: Place,
-    ) -> anyhow::Result<()> {
+    pub(in crate::cluster) async fn begin(&self, name: &str, place: Place) -> anyhow::Result<()> {
         let definition = self.file.definition(name)?.clone();
-        if definition.scope == Scope::Cluster {
-            place.variables.retain(|(name, _)| !name.starts_with("NODE_"));
-        }
         let mut active = self.active.lock().await;
         ensure!(active.is_none(), "the previous fault is not healed");
         let fault = Active { definition, place };
@@ -98,7 +91,7 @@ impl Commands {
         for (name, value) in &fault.place.variables {
             lines.push(format!("export {name}={}", quoted(&value.to_string_lossy())));
         }
-        lines.push(format!("sh -ec {}", quoted(&fault.definition.heal)));
+        lines.push(format!("sh -euc {}", quoted(&fault.definition.heal)));
         lines.push(format!("rm {}", quoted(&path.to_string_lossy())));
         // An existing script belongs to another campaign.
         writeln!(fs::File::create_new(path)?, "{}", lines.join("\n"))
@@ -115,7 +108,7 @@ impl Commands {
         let start = log.metadata()?.len() as usize;
         let mut child = host
             .command("sh")
-            .args(["-ec", command])
+            .args(["-euc", command])
             .current_dir(dir)
             .envs(variables.iter().cloned())
             .stdin(Stdio::null())
@@ -207,6 +200,15 @@ mod tests {
         assert!(Command::new("sh").arg(&script).status().await.expect("it runs").success());
         assert_eq!(fs::read_to_string(dir.path().join("sub/x")).expect("healed"), "it's\n");
         assert!(!script.exists());
+    }
+
+    #[tokio::test]
+    async fn cluster_scope_has_the_variables_and_an_unset_one_is_an_error() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let fields = "scope = 'cluster'\nbegin = 'test $NODE_PORT = 7400'\nheal = ': $NODE_TYPO'";
+        let commands = commands(dir.path(), fields);
+        commands.begin("f", node()).await.expect("it begins");
+        commands.heal().await.expect_err("the variable is unset");
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer, de::Error as _};
 use crate::{
     fault::{CommandFault, Fault, NodeNumber},
     rng::Rng,
-    schedule::Planned,
+    schedule::{Act, Planned, Schedule},
 };
 
 /// The stream of the seed that the schedule is drawn from.
@@ -40,7 +40,7 @@ pub struct Definition {
     /// The shell command that heals it. It also runs after `begin` has failed.
     pub(super) heal: String,
     #[serde(default)]
-    pub(super) scope: Scope,
+    scope: Scope,
     /// The time from the start of `begin` to the start of `heal`.
     #[serde(default = "seconds::<5>", deserialize_with = "duration")]
     duration: Duration,
@@ -52,7 +52,7 @@ pub struct Definition {
 /// What a fault disturbs.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Scope {
+enum Scope {
     /// One node, which the schedule chooses.
     #[default]
     Node,
@@ -112,9 +112,37 @@ impl FaultFile {
     ///
     /// # Errors
     /// There is none.
-    pub fn definition(&self, name: &str) -> anyhow::Result<&Definition> {
+    pub(super) fn definition(&self, name: &str) -> anyhow::Result<&Definition> {
         let found = self.faults.iter().find(|definition| definition.name == name);
         found.with_context(|| format!("the fault '{name}' is not defined"))
+    }
+
+    /// Checks the user-defined faults of a schedule.
+    ///
+    /// # Errors
+    /// One is not defined, names no node or too many for its scope, or overlaps another.
+    pub fn check(&self, schedule: &Schedule) -> anyhow::Result<()> {
+        let mut active = None;
+        for timed in schedule.acts() {
+            if let Act::End(id) = timed.act {
+                active.take_if(|active| *active == id);
+            } else if let Act::Begin(id) = timed.act
+                && let Fault::Command(CommandFault { name, nodes }) = &schedule.faults[id].fault
+            {
+                let number = id + 1;
+                let may_name_several = self.definition(name)?.scope == Scope::Cluster;
+                ensure!(
+                    nodes.len() == 1 || (may_name_several && !nodes.is_empty()),
+                    "fault {number} must name one node, or several if '{name}' has scope `cluster`"
+                );
+                let is_alone = active.replace(id).is_none();
+                ensure!(
+                    is_alone,
+                    "fault {number} overlaps another command; they run one at a time"
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Returns the longest time that running each fault once may take, with a mean `pause` before
@@ -193,6 +221,38 @@ mod tests {
         for (text, reason) in cases {
             let error = FaultFile::parse(&text).expect_err(&text).to_string();
             assert!(error.contains(reason), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn schedules_that_cannot_run_are_rejected_with_the_reason() {
+        let both = format!("{STOP}{}scope = 'cluster'", STOP.replace("stop", "cut"));
+        let file = FaultFile::parse(&both).expect("a valid file");
+        let planned = |at_ms, name: &str, count: usize| {
+            let fault = CommandFault { name: name.to_owned(), nodes: NODES[..count].to_vec() };
+            Planned::new(at_ms, 100, Fault::Command(fault))
+        };
+        let check = |second| {
+            let faults = vec![planned(0, "stop", 1), second];
+            let quiet_at_ms = Vec::new();
+            file.check(&Schedule {
+                seed: 1,
+                nodes: 3,
+                zones: 1,
+                time_limit_ms: 200,
+                faults,
+                quiet_at_ms,
+            })
+        };
+        check(planned(100, "cut", 3)).expect("it follows the first");
+        for (second, reason) in [
+            (planned(99, "cut", 3), "fault 2 overlaps"),
+            (planned(100, "cut", 0), "must name one node"),
+            (planned(100, "stop", 2), "must name one node"),
+            (planned(100, "other", 1), "not defined"),
+        ] {
+            let error = check(second).expect_err(reason).to_string();
+            assert!(error.contains(reason), "{error}");
         }
     }
 
