@@ -58,13 +58,6 @@ const INVALID: [(&str, &str, &str); 42] = [
     ("misreported-resent", "misreported", "a1"),
 ];
 
-/// Histories without tokens that violate session guarantees, so they are reported but valid.
-const REPORTED: [(&str, &str, &str); 3] = [
-    ("read-your-writes", "read-your-writes", "a2"),
-    ("read-your-writes-cancel", "read-your-writes", "a2"),
-    ("monotonic-reads", "monotonic-reads", "a2"),
-];
-
 /// Inconclusive histories, each with its expected error.
 const UNKNOWN: [(&str, &str); 10] = [
     ("differing-reads", "1 carts have final reads that differ between nodes: c1"),
@@ -125,26 +118,6 @@ fn good_histories_are_valid_and_bad_ones_invalid_for_the_named_reason() {
 }
 
 #[test]
-fn session_guarantee_violations_are_reported() {
-    for (pair, class, add_id) in REPORTED {
-        for (name, expected) in
-            [(format!("{pair}-ok"), vec![]), (format!("{pair}-bad"), vec![add_id.to_owned()])]
-        {
-            let results = check(&name);
-            assert_eq!((results.valid, faults(&results)), (Verdict::Valid, Vec::new()), "{name}");
-            let lists = [
-                ("read-your-writes", results.read_your_writes, results.read_your_writes_count),
-                ("monotonic-reads", results.monotonic_reads, results.monotonic_reads_count),
-            ];
-            for (other, list, count) in lists {
-                let expected = if other == class { expected.clone() } else { vec![] };
-                assert_eq!((list.len() as u64, list), (count, expected), "{name}: {other}");
-            }
-        }
-    }
-}
-
-#[test]
 fn inconclusive_histories_are_unknown_with_a_reason() {
     for (name, reason) in UNKNOWN {
         assert_eq!(check(&format!("{name}-ok")).valid, Verdict::Valid, "{name}");
@@ -196,7 +169,6 @@ fn every_pair_in_the_directory_is_tested() {
         .iter()
         .map(|(name, ..)| *name)
         .chain(UNKNOWN.iter().map(|(name, _)| *name))
-        .chain(REPORTED.iter().map(|(name, ..)| *name))
         .flat_map(|name| [format!("{name}-ok.jsonl"), format!("{name}-bad.jsonl")])
         .collect();
     let files = std::fs::read_dir(data()).expect("the directory").map(|file| file.expect("a file"));

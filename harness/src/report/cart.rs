@@ -60,13 +60,6 @@ impl Explained for cart::Results {
                 format!("{stale} in stale reads, for up to {worst} ms{allowed}"),
             ));
         }
-        let own = thousands(self.read_your_writes_count);
-        let seen = thousands(self.monotonic_reads_count);
-        let sessions = format!("{own} read-your-writes and {seen} monotonic-reads violations");
-        // Lost additions, and stale reads that are violations, would appear here as allowed.
-        if self.lost.is_empty() && !self.fresh_reads {
-            rows.push(("without token", sessions + " (allowed)"));
-        }
         let recovered = counted(self.recovered_count, "addition");
         rows.push((
             "recovered",

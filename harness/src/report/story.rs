@@ -315,9 +315,7 @@ impl<'a> Addition<'a> {
                 );
                 ("wrong line", text)
             }
-            Class::StaleStrict | Class::Stale | Class::ReadYourWrites | Class::MonotonicReads => {
-                ("stale read", broken(""))
-            }
+            Class::StaleStrict | Class::Stale => ("stale read", broken("")),
         }
     }
 

@@ -43,9 +43,6 @@ pub(crate) struct Addition {
     /// Whether a strict read is among those that resurrected the addition.
     pub(crate) resurrected_strictly: bool,
     pub(crate) stale_strict: bool,
-    /// Whether a read-your-writes or a monotonic-reads violation has been recorded, respectively.
-    pub(crate) own_write_missed: bool,
-    pub(crate) missed_again: bool,
     pub(crate) unseen: bool,
     pub(crate) misreported: bool,
 }
@@ -102,8 +99,6 @@ impl Addition {
             resurrected: false,
             resurrected_strictly: false,
             stale_strict: false,
-            own_write_missed: false,
-            missed_again: false,
             unseen: false,
             misreported: false,
         }

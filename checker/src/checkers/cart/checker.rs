@@ -7,7 +7,6 @@ use super::{
     batch::{ArgumentSpans, Batch, Entry, Operation},
     results::OpCounts,
     rules::{Finding, Read, Recorder},
-    session::Sessions,
     shown::{ShownChecker, ShownRead},
     state::{Cart, Carts, FinalRead, LocalReplica},
     timeline::{Moment, Timeline, WriteGaps},
@@ -30,7 +29,6 @@ pub(crate) struct CartChecker {
     pub(crate) waits: Waits,
     pub(crate) shown: ShownChecker,
     processes: Processes,
-    sessions: Sessions,
     reads: u32,
     /// The cart of the latest final read that has completed.
     finally_read: Option<u32>,
@@ -189,9 +187,6 @@ impl CartChecker {
         match outcome {
             EventType::Ok => {
                 self.gaps.acknowledge(event.time);
-                if let Some(addition) = add {
-                    self.sessions.wrote(process, number, addition);
-                }
                 let cart = &mut self.carts.list[number as usize];
                 cart.acknowledge(add, &cancel, strict || event.strict, moment);
                 let write = Write { cart: number, add, cancel, invoked, acknowledged: moment };
@@ -239,22 +234,20 @@ impl CartChecker {
             final_read: pending.final_read || event.final_read,
             local,
         };
-        let Self { carts, timeline, found, sessions, shown, .. } = self;
+        let Self { carts, timeline, found, shown, .. } = self;
         let cart = &mut carts.list[pending.cart as usize];
         if cart.hash != name.hash {
             return Err(format!("process {} completed a read of another cart", event.process));
         }
         let mut recorder = Recorder { timeline, found, cart: pending.cart };
-        let returned = cart.read(batch, batch.items(items), read, &mut recorder);
+        let mut returned = cart.read(batch, batch.items(items), read, &mut recorder);
         if let Some(spans) = event.shown {
             let read =
                 ShownRead { read, session: pending.session, returned: &returned, batch, spans };
             shown.check(cart, read, &mut recorder);
         }
         if !read.local {
-            let compared = (read.final_read && !read.strict).then(|| returned.clone());
-            sessions.read(event.process, cart, read, returned, &mut recorder);
-            if let Some((node, mut returned)) = event.node.zip(compared) {
+            if let Some(node) = event.node.filter(|_| read.final_read && !read.strict) {
                 returned.sort_unstable();
                 let node = self.node(batch.text(node));
                 self.carts.list[pending.cart as usize].node_reads.insert(node, returned);

@@ -10,9 +10,6 @@
 //!   invoked, unless a cancellation of it was invoked before the read completed.
 //! - Any other read that misses an addition, or returns a cancelled one, is *stale*. Eventual
 //!   consistency allows this, so it is reported but does not make the history invalid.
-//! - Violations of the session guarantees *read your writes* and *monotonic reads* are also only
-//!   reported, unless they break the rule for strict reads. A strict read may return a write that
-//!   is not yet acknowledged, and the next one may miss it.
 //! - A write is [`Excused`] if it overlaps the span from the start of a `wait` to the destruction
 //!   of disks that follows. Its outcome then counts as unknown.
 //!
@@ -34,7 +31,6 @@ mod checker;
 mod report;
 mod results;
 mod rules;
-mod session;
 mod shown;
 mod state;
 mod stream;

@@ -123,8 +123,6 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
     let unseen = names(Class::Unseen);
     let misreported = names(Class::Misreported);
     let stale = names(Class::Stale);
-    let read_your_writes = names(Class::ReadYourWrites);
-    let monotonic_reads = names(Class::MonotonicReads);
     let diverged = diverged(&checker);
     let unread = unread(&checker);
     let worst_stale = worst_stale(&checker, found);
@@ -172,10 +170,6 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
         fresh_reads: false,
         stale_count: stale.len() as u64,
         stale,
-        read_your_writes_count: read_your_writes.len() as u64,
-        read_your_writes,
-        monotonic_reads_count: monotonic_reads.len() as u64,
-        monotonic_reads,
         worst_stale_latency_ms: worst_stale.iter().filter_map(|s| s.latency_ms).max().unwrap_or(0),
         worst_stale,
         anomalies: anomalies(&checker, found),

@@ -85,15 +85,6 @@ pub struct Results {
     /// Additions that are not lost, but that a read missed after their acknowledgement or returned
     /// after an acknowledged cancellation. They affect the verdict only with `fresh_reads`.
     pub stale: Vec<String>,
-    /// The length of `read-your-writes`.
-    pub read_your_writes_count: u64,
-    /// Additions that the store did not return to the process that had made them. They do not
-    /// affect the verdict, but may also be in `stale-strict` or `unseen`.
-    pub read_your_writes: Vec<String>,
-    /// The length of `monotonic-reads`.
-    pub monotonic_reads_count: u64,
-    /// Additions that a process read once and then missed. They do not affect the verdict.
-    pub monotonic_reads: Vec<String>,
     /// The longest time in milliseconds from an acknowledgement to the start of a read that did
     /// not show its effect; 0 if nothing was stale.
     pub worst_stale_latency_ms: u64,
@@ -175,10 +166,6 @@ pub enum Class {
     Misreported,
     /// See [`Results::stale`].
     Stale,
-    /// See [`Results::read_your_writes`].
-    ReadYourWrites,
-    /// See [`Results::monotonic_reads`].
-    MonotonicReads,
 }
 
 impl Class {
@@ -195,11 +182,6 @@ impl Class {
             | Self::Misreported => true,
             // Guarantees: "may miss acknowledged writes or show a removed item"
             Self::Stale => false,
-            // Guarantees: "Reads are not monotonic"
-            //
-            // Guarantees: "A strict read may return a write that is still in flight, and the next
-            // one may miss it."
-            Self::ReadYourWrites | Self::MonotonicReads => false,
         }
     }
 }
@@ -297,10 +279,6 @@ impl Results {
             fresh_reads: false,
             stale_count: 0,
             stale: Vec::new(),
-            read_your_writes_count: 0,
-            read_your_writes: Vec::new(),
-            monotonic_reads_count: 0,
-            monotonic_reads: Vec::new(),
             worst_stale_latency_ms: 0,
             worst_stale: Vec::new(),
             anomalies: Vec::new(),

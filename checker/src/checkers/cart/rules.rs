@@ -325,32 +325,6 @@ impl Cart {
         }
     }
 
-    /// Records a violation of read-your-writes.
-    pub(crate) fn missed_own_write(
-        &mut self,
-        addition: u32,
-        read: Read,
-        recorder: &mut Recorder<'_>,
-    ) {
-        let state = &mut self.additions[addition as usize];
-        if !std::mem::replace(&mut state.own_write_missed, true) {
-            recorder.record(Class::ReadYourWrites, addition, state.acknowledged, read.invoked);
-        }
-    }
-
-    /// Records a violation of monotonic reads.
-    pub(crate) fn missed_previously_read(
-        &mut self,
-        addition: u32,
-        read: Read,
-        recorder: &mut Recorder<'_>,
-    ) {
-        let state = &mut self.additions[addition as usize];
-        if !std::mem::replace(&mut state.missed_again, true) {
-            recorder.record(Class::MonotonicReads, addition, state.acknowledged, read.invoked);
-        }
-    }
-
     /// Keeps the longest staleness of an addition.
     fn stale(&mut self, addition: u32, promised: Moment, read: Moment, recorder: &Recorder<'_>) {
         let latency = |(promised, read)| recorder.timeline.between(promised, read);

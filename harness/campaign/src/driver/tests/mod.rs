@@ -391,8 +391,6 @@ async fn results_json_keeps_its_stable_keys() {
         "diverged",
         "stale-count",
         "stale",
-        "read-your-writes-count",
-        "monotonic-reads-count",
         "worst-stale-latency-ms",
         "faults",
         "availability",
