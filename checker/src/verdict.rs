@@ -4,13 +4,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 /// A checker's conclusion about a history. `Unknown` is not a pass: it means that the history is
 /// inconclusive, for example because it has no final read or a line is malformed.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub enum Verdict {
     /// The history satisfies every checked property. Serialized as `true`.
     Valid,
     /// At least one property is violated. Serialized as `false`.
     Invalid,
     /// The history is inconclusive. Serialized as `"unknown"`.
+    #[default]
     Unknown,
 }
 

@@ -8,7 +8,7 @@ use crate::verdict::Verdict;
 
 /// The result of checking a cart history. Serialises to one JSON object with the keys `valid?`,
 /// `attempt-count`, `lost-count`, `lost` and so on. Lists name add_ids, sorted.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Results {
     /// Invalid if anything is lost, resurrected, duplicated, phantom, denied, diverged, unseen or
@@ -246,46 +246,6 @@ impl Results {
 
     /// Returns the results for an unreadable or malformed history.
     pub(crate) fn unreadable(error: String) -> Self {
-        Self {
-            valid: Verdict::Unknown,
-            error: Some(error),
-            attempt_count: 0,
-            acknowledged_count: 0,
-            due_count: 0,
-            excused: None,
-            unknown_count: 0,
-            lost_count: None,
-            lost: Vec::new(),
-            resurrected_count: 0,
-            resurrected: Vec::new(),
-            phantom_count: 0,
-            phantom: Vec::new(),
-            duplicated_count: 0,
-            duplicated: Vec::new(),
-            denied_count: 0,
-            denied: Vec::new(),
-            recovered_count: 0,
-            recovered: Vec::new(),
-            compared_count: 0,
-            diverged_count: None,
-            diverged: Vec::new(),
-            stale_strict_count: 0,
-            stale_strict: Vec::new(),
-            unseen_count: 0,
-            unseen: Vec::new(),
-            misreported_count: 0,
-            misreported: Vec::new(),
-            shown: ShownCounts::default(),
-            fresh_reads: false,
-            stale_count: 0,
-            stale: Vec::new(),
-            worst_stale_latency_ms: 0,
-            worst_stale: Vec::new(),
-            anomalies: Vec::new(),
-            availability: Availability::default(),
-            ops: BTreeMap::new(),
-            cart_count: 0,
-            unread_count: 0,
-        }
+        Self { valid: Verdict::Unknown, error: Some(error), ..Self::default() }
     }
 }
