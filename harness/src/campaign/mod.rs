@@ -189,7 +189,7 @@ async fn run_on_processes(
         network::discount_idle_faults(report, &mut run, &mut faults);
         let written = dir.write_json("network.json", report);
         unexpected_errors.extend(written.err().map(|error| format!("{error:#}")));
-        for line in network::describe(report) {
+        if let Some(line) = network::describe(report) {
             say(&line);
         }
     }

@@ -1,4 +1,4 @@
-//! The results of a kernel network: rule counters as evidence, and the clients' recovery time.
+//! The results of a kernel network: rule counters as evidence.
 
 use cartwheel_campaign::driver::Run;
 
@@ -21,8 +21,8 @@ pub(super) fn discount_idle_faults(
     }
 }
 
-/// Describes the report in at most two lines.
-pub(super) fn describe(report: &NetworkReport) -> Vec<String> {
+/// Describes the report in one line, unless there was no link fault.
+pub(super) fn describe(report: &NetworkReport) -> Option<String> {
     let packets = report.faults.iter().map(|fault| fault.packets).sum();
     let acted = report.faults.iter().filter(|fault| fault.packets > 0).count();
     let counters = format!(
@@ -30,11 +30,7 @@ pub(super) fn describe(report: &NetworkReport) -> Vec<String> {
         counted(packets, "packet"),
         counted(report.faults.len() as u64, "link fault")
     );
-    let mut lines = if report.faults.is_empty() { Vec::new() } else { vec![counters] };
-    if let Some(ms) = report.client_recovery_ms {
-        lines.push(format!("longest wait of the clients for service after a healed cut: {ms} ms"));
-    }
-    lines
+    (!report.faults.is_empty()).then_some(counters)
 }
 
 #[cfg(test)]
@@ -53,7 +49,7 @@ mod tests {
     fn a_fault_that_matched_no_packet_does_not_count() {
         let cut = |node| Fault::from(ClientCut { nodes: vec![NodeNumber(node)] });
         let faults = [(0, 0), (1, 9)].map(|(n, packets)| FaultPackets { fault: cut(n), packets });
-        let report = NetworkReport { faults: faults.to_vec(), client_recovery_ms: None };
+        let report = NetworkReport { faults: faults.to_vec() };
         let mut run = Run::nothing(FinalPhase::unknown(Vec::new()));
         run.faults.insert("client-cut", 2);
         let interval = |node| FaultInterval { fault: cut(node), from: Duration::ZERO, to: None };

@@ -5,7 +5,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, ensure};
@@ -15,7 +14,6 @@ use serde::Serialize;
 use super::{
     namespaces::{Namespace, is_isolated},
     nftables::{self, End, Rule},
-    recovery::Recovery,
 };
 use crate::{
     cluster::process::{
@@ -36,8 +34,6 @@ const PREFIX_LENGTH: u8 = 16;
 pub struct NetworkReport {
     /// The link faults, in the order in which they ended.
     pub faults: Vec<FaultPackets>,
-    /// The longest time from healing a cut of the clients until all were served, in milliseconds.
-    pub client_recovery_ms: Option<u128>,
 }
 
 /// A link fault and its rule counters.
@@ -62,7 +58,6 @@ struct State {
     /// The rules of the active faults, oldest first.
     rules: Vec<Rule>,
     ended: Vec<FaultPackets>,
-    recovery: Recovery,
 }
 
 impl KernelNetwork {
@@ -105,9 +100,6 @@ impl KernelNetwork {
     pub(crate) async fn begin(&self, id: usize, fault: &Fault) -> anyhow::Result<bool> {
         let rules = Rule::of(id, fault);
         let ends: BTreeSet<_> = rules.iter().map(|rule| rule.to).collect();
-        if ends.contains(&End::Clients) {
-            self.state().recovery.cut();
-        }
         self.state().rules.extend(rules);
         self.install(&ends).await?;
         Ok(!ends.is_empty())
@@ -121,9 +113,6 @@ impl KernelNetwork {
         }
         self.state().rules.retain(|rule| rule.fault != id);
         self.install(&ends).await?;
-        if ends.contains(&End::Clients) {
-            self.state().recovery.heal(Instant::now());
-        }
         let hosts: Vec<_> = ends.iter().filter_map(|end| self.host(*end)).collect();
         let counts = try_join_all(hosts.iter().map(|host| nftables::packets(host, id))).await?;
         let packets = counts.into_iter().sum();
@@ -131,17 +120,9 @@ impl KernelNetwork {
         Ok(())
     }
 
-    /// Notes that a client's call has just ended. `pinned` is the only node that it could use.
-    pub(super) fn note_call(&self, pinned: Option<NodeNumber>, took: Duration, is_ok: bool) {
-        let now = Instant::now();
-        self.state().recovery.call(pinned, now - took, now, is_ok);
-    }
-
     /// Returns the measurements so far.
     pub(crate) fn report(&self) -> NetworkReport {
-        let state = self.state();
-        let client_recovery_ms = state.recovery.longest().map(|time| time.as_millis());
-        NetworkReport { faults: state.ended.clone(), client_recovery_ms }
+        NetworkReport { faults: self.state().ended.clone() }
     }
 
     /// Brings the tables of these ends up to date.

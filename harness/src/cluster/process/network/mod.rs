@@ -4,10 +4,9 @@ mod kernel;
 mod namespaces;
 mod nftables;
 mod proxied;
-mod recovery;
 mod zones;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use anyhow::ensure;
 use cartwheel_client::AddressTranslator;
@@ -140,13 +139,6 @@ impl Network {
             Self::Kernel(kernel) => kernel.end(id, fault).await?,
         }
         Ok(())
-    }
-
-    /// Notes that a client's call has just ended. `pinned` is the only node that it could use.
-    pub(super) fn note_call(&self, pinned: Option<NodeNumber>, took: Duration, is_ok: bool) {
-        if let Self::Kernel(kernel) = self {
-            kernel.note_call(pinned, took, is_ok);
-        }
     }
 
     /// Returns what a kernel network has measured.
