@@ -1,26 +1,16 @@
-//! Failure reports: the violated property, the trace of the affected entry or of membership, the
-//! turning point, and the operations and faults that remain after shrinking.
-//!
-//! The turning point is found by bisection. The run is forked at some time with different random
-//! delays, losses and crashes; few forks fail before the turning point, and most fail after it.
+//! Failure reports: the violated property, the trace of the affected entry or of membership, and
+//! the operations and faults that remain after shrinking.
 
-use std::{fmt::Write as _, time::Duration};
+use std::fmt::Write as _;
 
 use cartwheel_simulator::{Property, protocol::rules::Rules};
 
-use super::{
-    Failure, Kind, Scenario,
-    play::{play_in_future, play_watching},
-};
+use super::{Failure, Kind, Scenario, play::play_watching};
 
 /// The number of lines of a trace that are shown.
 const MAX_LINES: usize = 30;
 /// The number of characters of a line that are shown. A value may have a million.
 const MAX_COLUMNS: usize = 2_000;
-/// The number of forks that are run from each candidate time.
-const FORKS: u64 = 10;
-/// The number of bisection steps.
-const BISECTION_STEPS: u32 = 7;
 
 /// Returns the failure report of a scenario.
 pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
@@ -61,13 +51,6 @@ pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
     if !played.member_steps.is_empty() {
         line("steps", "the last ones about views, votes and the progress of shards");
         played.member_steps.iter().for_each(|step| line("", step));
-    }
-    if let Some(TurningPoint { at, from_start }) =
-        find_turning_point(scenario, failure, played.lasted, rules)
-    {
-        let seconds = at.as_secs_f64();
-        line("reruns", &format!("with other delays and losses from {seconds:.3} s on, most fail"));
-        line("", &format!("with others from the start, {from_start} of {FORKS} fail"));
     }
     if let Some(adversary) = scenario.cluster.adversary {
         line(
@@ -118,44 +101,4 @@ fn actions(scenario: &Scenario) -> Vec<String> {
         format!("{}.{:03} s {text}", at_us / 1_000_000, at_us / 1_000 % 1_000)
     };
     actions.into_iter().map(line).collect()
-}
-
-/// The earliest time from which most forks fail.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-struct TurningPoint {
-    at: Duration,
-    /// The number of failures among the forks that start at time zero.
-    from_start: u64,
-}
-
-/// Finds the turning point by bisection. Returns `None` if all forks from time zero fail, which
-/// means that the failure does not depend on timing.
-fn find_turning_point(
-    scenario: &Scenario,
-    failure: &Failure,
-    lasted: Duration,
-    rules: Rules,
-) -> Option<TurningPoint> {
-    let fails = |at_us: u64| {
-        let failing = (1..=FORKS).filter(|fork| {
-            let played = play_in_future(scenario, rules, (at_us, scenario.seed ^ (fork << 40)));
-            played.failure.is_some_and(|other| other.is_like(failure))
-        });
-        failing.count() as u64
-    };
-    let from_start = fails(0);
-    if from_start == FORKS {
-        return None;
-    }
-    let mut low = 0;
-    let mut high = lasted.as_micros() as u64;
-    for _ in 0..BISECTION_STEPS {
-        let middle = low + (high - low) / 2;
-        if fails(middle) * 2 > FORKS {
-            high = middle;
-        } else {
-            low = middle;
-        }
-    }
-    Some(TurningPoint { at: Duration::from_micros(high), from_start })
 }

@@ -135,14 +135,6 @@ pub fn play_with_proposers(scenario: &Scenario, config: cartwheel_atomic::Config
     play_with(scenario, settings, |cluster| cluster.set_proposer_config(config))
 }
 
-/// Runs a fork of a scenario. `fork` is the time in microseconds and the seed to use from then on.
-pub(super) fn play_in_future(scenario: &Scenario, rules: Rules, fork: (u64, u64)) -> Played {
-    let mut settings = scenario.settings(rules);
-    settings.futures.retain(|(from_us, _)| *from_us < fork.0);
-    settings.futures.push(fork);
-    play_with(scenario, settings, |_| {})
-}
-
 pub(super) fn play_with(
     scenario: &Scenario,
     settings: Settings,
