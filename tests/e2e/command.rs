@@ -125,14 +125,6 @@ fn short_help_fits_on_one_screen() {
 }
 
 #[test]
-fn old_names_of_the_time_limit_are_aliases() {
-    for line in ["bench --time=x", "simulate --within=x", "model check --max-time=x"] {
-        let (_, output) = cartwheel(&line.split(' ').collect::<Vec<_>>());
-        assert!(output.contains("invalid value 'x' for '--time-limit "), "{line}: {output}");
-    }
-}
-
-#[test]
 fn completions_include_the_flags_of_subcommands() {
     for shell in ["bash", "zsh", "fish"] {
         let (code, script) = cartwheel(&["completions", shell]);

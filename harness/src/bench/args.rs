@@ -22,7 +22,7 @@ const COMPARISONS: [&str; 4] = ["against_peers", "gateway", "during", "overload"
   cartwheel bench --against 127.0.0.1:7400 --json")]
 pub struct BenchArgs {
     /// Duration of each measurement
-    #[arg(long, alias = "time", default_value = "10s", value_name = "DURATION",
+    #[arg(long, default_value = "10s", value_name = "DURATION",
         value_parser = duration_in("1s", "1h"))]
     pub time_limit: Duration,
     /// Seed for choosing keys and the fault

@@ -30,8 +30,6 @@ use crate::{
 
 /// The time limit for shrinking.
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
-/// The directory of the regression scenarios.
-const REGRESSIONS: &str = "model/simulator/seeds";
 const MUTANTS_HEADING: &str = "Mutants (require a build with --features mutants)";
 /// The header of the mutant table.
 const TABLE_HEADER: &str = "\
@@ -45,7 +43,7 @@ pub struct SimulateArgs {
     #[arg(long, value_name = "FROM..TO", conflicts_with_all = ["seed", "replay"])]
     pub seeds: Option<SeedRange>,
     /// Start no more seeds after this time; if some of --seeds are left, the exit code is 2
-    #[arg(long, alias = "within", default_value = "60s", value_name = "DURATION",
+    #[arg(long, default_value = "60s", value_name = "DURATION",
         value_parser = cartwheel_args::parse_duration)]
     pub time_limit: Duration,
     /// Number of threads [default: one per CPU core]
@@ -75,10 +73,6 @@ pub struct SimulateArgs {
         help_heading = "Reproducing failures"
     )]
     pub save: PathBuf,
-    /// Also save a failing scenario under this name as a regression test in model/simulator/seeds
-    #[arg(long, value_name = "NAME", value_parser = parse_name,
-        help_heading = "Reproducing failures")]
-    pub as_test: Option<String>,
     /// Break this protocol rule on purpose
     #[arg(long, value_name = "NAME", help_heading = MUTANTS_HEADING)]
     pub mutant: Option<String>,
@@ -113,12 +107,6 @@ impl FromStr for SeedRange {
         let range = bounds.filter(|range| !range.is_empty());
         range.map(Self).ok_or_else(|| "expected FROM..TO with FROM below TO".to_owned())
     }
-}
-
-fn parse_name(text: &str) -> Result<String, String> {
-    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
-    let is_name = !text.is_empty() && text.chars().all(is_plain);
-    is_name.then(|| text.to_owned()).ok_or_else(|| "expected only a-z, 0-9 and -".to_owned())
 }
 
 /// Parses `3/8` into the zero-based shard index and the shard count, `(2, 8)`.
@@ -256,14 +244,6 @@ impl SimulateArgs {
         let (smallest, failure) = shrink(scenario, &played, failure, rules);
         let saved = self.save_failed(&smallest);
         say(explain(&smallest, &failure, rules).trim_end());
-        if let Some(name) = &self.as_test {
-            say(&match save_as(Path::new(REGRESSIONS), name, &smallest) {
-                Ok(path) => {
-                    format!("  test     cargo test --test seeds, which plays {}", path.display())
-                }
-                Err(error) => format!("cannot save the test: {error:#}"),
-            });
-        }
         if let Some(path) = saved {
             let mutant = self.with_mutant();
             say(&format!("  again    cartwheel simulate --replay {}{mutant}", path.display()));
