@@ -25,11 +25,7 @@ use crate::{
     explore::{Limits, MEMORY_LIMIT, Report, STATE_LIMIT, TIME_LIMIT, Verdict},
     mutants::{Caught, SIMULATED},
     presets::{ErrorMessage, Plan, Preset, Subject},
-    report::{
-        self, Table,
-        rules::{self, Figures},
-        ticks::Ticks,
-    },
+    report::{self, Table, ticks::Ticks},
     text::wrap,
 };
 
@@ -349,28 +345,25 @@ fn write_rules(out: &mut dyn Write) -> io::Result<()> {
     })
 }
 
-/// Runs every mutant of the table, and prints the table with the figures.
+/// Runs every mutant of the table, and prints a row for each.
 pub(super) fn check_mutants(check: &Check, out: &mut dyn Write) -> Result<Outcome, Error> {
     let begun = Instant::now();
     let scenario =
         |caught: &Caught| Scenario { preset: caught.preset().clone(), mutant: Some(caught.mutant) };
-    let all: Vec<&Caught> = Caught::all().collect();
-    let scenarios: Vec<Scenario> = all.iter().map(|caught| scenario(caught)).collect();
+    let scenarios: Vec<Scenario> = Caught::all().map(scenario).collect();
     scenarios.first().map(Scenario::rules).transpose()?;
     let mut worst = Outcome::Holds;
-    let mut figures = vec![Figures { states: 0, steps: None }; all.len()];
+    let mut missed = scenarios.len();
     let rows = Table::begin(&scenarios, out)?;
     explore_all(check, &scenarios, |event| {
         let RunEvent::Done { at, report } = event else { return Ok(()) };
-        figures[at] = Figures::of(all[at], &report);
-        worst = worst.max(report::outcome(&scenarios[at], &report));
+        let outcome = report::outcome(&scenarios[at], &report);
+        missed -= usize::from(outcome == Outcome::Holds);
+        worst = worst.max(outcome);
         rows.row(&scenarios[at], &report, out)?;
         out.flush()
     })?;
-    writeln!(out)?;
-    rules::write(Some(&figures), out)?;
-    let missed = figures.iter().filter(|figures| figures.steps.is_none()).count();
-    let count = figures.len();
+    let count = scenarios.len();
     let elapsed = begun.elapsed();
     writeln!(out, "\n{count} rows at {}, {elapsed:.1?}: {missed} not caught", commit())?;
     Ok(worst)

@@ -48,7 +48,7 @@ pub(super) fn list(args: &ListArgs, out: &mut dyn Write) -> Result<Outcome, Erro
         None => write_subjects(out)?,
         Some("examples") => write_presets(Preset::examples(), out)?,
         Some("nightly") => write_presets(Preset::nightly(), out)?,
-        Some("mutants") => rules::write(None, out)?,
+        Some("mutants") => rules::write(out)?,
         Some("atomic") => atomic::list(out)?,
         Some(name) => {
             let subject = Subject::named(name).ok_or_else(|| {

@@ -5,10 +5,7 @@ use std::io::{self, Write};
 
 use cartwheel_protocol::rules::{HAS_MUTANTS, Mutant};
 
-use crate::{
-    explore::{Report, Verdict},
-    mutants::{Caught, SIMULATED},
-};
+use crate::mutants::{Caught, SIMULATED};
 
 /// A rule of the protocol.
 #[derive(Clone, Copy, Debug)]
@@ -64,53 +61,26 @@ const fn rule(id: &'static str, says: &'static str) -> Rule {
     Rule { id, says }
 }
 
-/// The statistics of a run against one mutant.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Figures {
-    /// Number of unique states that were checked until it was caught.
-    pub states: u64,
-    /// Length of the shortest trace; `None` if the mutant was not caught as declared.
-    pub steps: Option<usize>,
-}
-
-impl Figures {
-    /// Extracts the statistics from the report of a run against this mutant.
-    pub fn of(caught: &Caught, report: &Report) -> Self {
-        let steps = match &report.verdict {
-            Verdict::Violated(found) if found.property == caught.property => {
-                Some(found.steps.len())
-            }
-            Verdict::Violated(_) | Verdict::Complete | Verdict::Incomplete(_) => None,
-        };
-        Self { states: report.states, steps }
-    }
-}
-
 /// The largest number of characters to which a column is padded.
 const MAX_WIDTH: usize = 48;
 
-/// The columns: rule, mutant, preset, property, states, steps.
-type Row = [String; 6];
+/// The columns: rule, mutant, preset, property.
+type Row = [String; 4];
 
-/// Writes the table. `figures` are those of [`Caught::all`], in its order; without them the last
-/// two columns are empty, and a line says how to fill them.
+/// Writes the table, and the command that checks it.
 ///
 /// Errors: those of `out`.
-pub fn write(figures: Option<&[Figures]>, out: &mut dyn Write) -> io::Result<()> {
-    let rows = rows(figures);
+pub fn write(out: &mut dyn Write) -> io::Result<()> {
+    let rows = rows();
     // A reason is a sentence, and would make its column that wide in every row.
     let cells = |column: usize| rows.iter().map(move |row| row[column].chars().count());
     let width =
         |column| cells(column).filter(|chars| *chars <= MAX_WIDTH).max().unwrap_or_default();
-    let widths: [usize; 6] = std::array::from_fn(width);
+    let widths: [usize; 4] = std::array::from_fn(width);
     for row in &rows {
         write!(out, "|")?;
-        for (at, (cell, width)) in row.iter().zip(&widths).enumerate() {
-            if at < 4 {
-                write!(out, " {cell:width$} |")?;
-            } else {
-                write!(out, " {cell:>width$} |")?;
-            }
+        for (cell, width) in row.iter().zip(&widths) {
+            write!(out, " {cell:width$} |")?;
         }
         writeln!(out)?;
     }
@@ -118,40 +88,24 @@ pub fn write(figures: Option<&[Figures]>, out: &mut dyn Write) -> io::Result<()>
     for rule in RULES {
         writeln!(out, "* {}: {}", rule.id, rule.says)?;
     }
-    if figures.is_none() {
-        let mutants = if HAS_MUTANTS { "" } else { "cargo run --release --features mutants -- " };
-        writeln!(out, "\nTo count states and steps, run: {mutants}model check --mutants")?;
-    }
-    Ok(())
+    let mutants = if HAS_MUTANTS { "" } else { "cargo run --release --features mutants -- " };
+    writeln!(out, "\nTo check that each is caught, run: {mutants}model check --mutants")
 }
 
-fn rows(figures: Option<&[Figures]>) -> Vec<Row> {
-    let heads = ["rule", "mutant", "caught in", "by", "states", "steps"].map(str::to_owned);
-    let lines = ["---", "---", "---", "---", "---:", "---:"].map(str::to_owned);
-    let mut rows = vec![heads, lines];
+fn rows() -> Vec<Row> {
+    let heads = ["rule", "mutant", "caught in", "by"].map(str::to_owned);
+    let mut rows = vec![heads, ["---"; 4].map(str::to_owned)];
     for rule in RULES {
-        let caught =
-            Caught::all().enumerate().filter(|(_, caught)| caught.mutant.rule() == rule.id);
-        rows.extend(caught.map(|(at, caught)| caught_row(caught, figures.map(|all| all[at]))));
+        for caught in Caught::all().filter(|caught| caught.mutant.rule() == rule.id) {
+            let name = quoted(caught.mutant);
+            rows.push([rule.id, &name, caught.preset, caught.property.name()].map(str::to_owned));
+        }
         for mutant in SIMULATED.iter().filter(|mutant| mutant.rule() == rule.id) {
             let name = quoted(*mutant);
-            rows.push([rule.id, &name, "the simulator", "", "", ""].map(str::to_owned));
+            rows.push([rule.id, &name, "the simulator", ""].map(str::to_owned));
         }
     }
     rows
-}
-
-fn caught_row(caught: &Caught, figures: Option<Figures>) -> Row {
-    let steps = |figures: Figures| figures.steps.map_or("NOT CAUGHT".into(), |n| n.to_string());
-    let states = figures.map_or_else(String::new, |figures| figures.states.to_string());
-    [
-        caught.mutant.rule().into(),
-        quoted(caught.mutant),
-        caught.preset.into(),
-        caught.property.name().into(),
-        states,
-        figures.map_or_else(String::new, steps),
-    ]
 }
 
 fn quoted(mutant: Mutant) -> String {
@@ -163,7 +117,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::mutants::CAUGHT;
 
     const DESIGNED: &str = "P1 P2 V1 V2 V3 V4 V5 V6 V7 C1 C2 C3 \
          D1 Q1 Q2 Q3 Q4 H1 H2 H3 H4 B1 F1 T1 W1 L0 L1 L2 L3 L4 O2 O3 E1 U1";
@@ -172,7 +125,7 @@ mod tests {
     fn every_rule_and_every_mutant_is_in_the_table() {
         let ids: Vec<&str> = RULES.iter().map(|rule| rule.id).collect();
         assert_eq!(ids.join(" "), DESIGNED);
-        let rows = rows(None);
+        let rows = rows();
         for rule in RULES {
             assert!(rows.iter().any(|row| row[0] == rule.id), "no mutant breaks {}", rule.id);
         }
@@ -182,12 +135,5 @@ mod tests {
             assert_eq!(groups, BTreeSet::from([mutant.rule()]), "{mutant}");
         }
         assert_eq!(rows.len(), 2 + Caught::all().count() + SIMULATED.len());
-    }
-
-    #[test]
-    fn a_mutant_that_was_not_caught_says_so() {
-        let row = |steps| caught_row(&CAUGHT[0], Some(Figures { states: 12, steps }));
-        assert_eq!(row(Some(5))[4..], ["12", "5"]);
-        assert_eq!(row(None)[4..], ["12", "NOT CAUGHT"]);
     }
 }
