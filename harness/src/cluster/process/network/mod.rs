@@ -21,7 +21,7 @@ pub(super) use nftables::table;
 use self::zones::Zones;
 use crate::{
     cluster::process::{Hosts, HttpPort, Prepared, Roster},
-    fault::{Fault, Need, NodeNumber, ZoneNumber},
+    fault::{Fault, Need, ZoneNumber},
     proxy::{Links, Proxy},
 };
 
