@@ -9,6 +9,8 @@
 //! | [`cart`] | no acknowledged cart addition is lost, and removed ones stay removed |
 //! | [`cas_register`] | reads, writes and compare-and-set operations are linearizable |
 //! | [`writable`] | writes succeed whenever a quorum is available |
+//! | [`set`], [`set_full`] | Jepsen's checkers of these names, with the same result keys |
+//! | [`duplicates`] | no read returns an element twice |
 //!
 //! The modules import downwards: `checkers` → `format` → `history`, and `checkers` → `verdict`. The
 //! crate depends on no other crate of the workspace, so it cannot share a bug with the protocol
@@ -53,7 +55,7 @@ mod format;
 mod history;
 mod verdict;
 
-pub use checkers::{cart, cas_register, writable};
+pub use checkers::{cart, cas_register, duplicates, set, set_full, writable};
 pub use format::{
     Events, HistoryWriter, JsonLines, ReadError, read_events, read_history, write_edn,
 };

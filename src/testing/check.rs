@@ -27,13 +27,14 @@ use crate::{
   cartwheel check store/latest/history.jsonl --require availability
   cartwheel check history.jsonl --checker cas-register --verbose
   cartwheel check store/latest/history.jsonl --write-edn history.edn
-  cartwheel check history.edn --checker writable --json
+  cartwheel check history.edn --checker set-full --json
 
 Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments.")]
 pub(crate) struct Args {
     /// History file, in JSON lines, a JSON array or EDN
     file: PathBuf,
-    /// Checker: cart, cas-register or writable [default: that of the campaign's workload, or cart]
+    /// Checker: cart, cas-register, writable, set, set-full or set-full-linearizable [default:
+    /// that of the campaign's workload, or cart]
     #[arg(long, value_parser = parse_checker)]
     checker: Option<Checker>,
     /// Make the verdict unknown unless this property was judged: availability
@@ -78,6 +79,9 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         }
         (_, Some(_)) => return Err(Failure::arguments("--initial needs --checker cas-register")),
     };
+    if args.require.is_some() && matches!(checker, Some(Checker::Set | Checker::SetFull(_))) {
+        return Err(Failure::arguments("--require needs --checker cart or writable"));
+    }
     let metadata = args.file.metadata().map_err(|error| Failure::unreadable(&args.file, &error))?;
     if metadata.is_dir() {
         return Err(Failure::unreadable(&args.file, &ErrorKind::IsADirectory.into()));

@@ -35,7 +35,7 @@ fn bad_arguments_exit_254_and_name_what_is_allowed() {
         (&["campaign", "--seed", "1", "--node-option", "engine=memory"], "cannot restart"),
         (&["dev", "--node-option", "sharts=1"], "did you mean 'shards'?"),
         (&["bench", "--node-option", "sharts=1"], "did you mean 'shards'?"),
-        (&["check", "history.jsonl", "--checker", "tea"], "cas-register"),
+        (&["check", "history.jsonl", "--checker", "tea"], "set-full"),
         (&["status", "--node", "n1"], "expected HOST:PORT"),
         (&["init", "--node", "a:1,b:2"], "exactly one node"),
         (&["init", "--partitions", "1000"], "expected a power of two from 1 to 65536"),
@@ -66,7 +66,7 @@ fn mistyped_names_get_a_suggestion() {
         (&["campaign", "--workload", "lww-carts"], "lww-cart"),
         (&["campaign", "--mutant", "expire-hint"], "expire-hints"),
         (&["bench", "--during", "paus"], "pause"),
-        (&["check", "history.jsonl", "--checker", "writabl"], "writable"),
+        (&["check", "history.jsonl", "--checker", "set-ful"], "set-full"),
         (&["serve", "--option", "gossip-every-ms=500"], "gossip_every"),
     ];
     for (arguments, name) in cases {

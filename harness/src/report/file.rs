@@ -1,12 +1,14 @@
 //! `cartwheel check`: selects a checker by name, and runs it on a history file.
 
-use std::path::Path;
+use std::{cell::RefCell, path::Path};
 
 use cartwheel_campaign::{
     driver::{AdditionTraces, Judged, Record, Required},
     workload::Workload,
 };
-use cartwheel_checker::{Value, cart, cas_register};
+use cartwheel_checker::{
+    ReadError, Value, Verdict, cart, cas_register, duplicates, read_events, set, set_full,
+};
 
 use super::{
     brief,
@@ -15,6 +17,7 @@ use super::{
     property,
     summary::{Summary, availability, list},
 };
+use crate::words::counted;
 
 /// Selects a checker.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -28,6 +31,10 @@ pub enum Checker {
     },
     /// The availability checker alone.
     Writable,
+    /// Jepsen's [`set`] checker.
+    Set,
+    /// Jepsen's [`set_full`] checker, for eventual consistency or linearizability.
+    SetFull(set_full::Options),
 }
 
 /// The results of checking a history file.
@@ -41,10 +48,13 @@ pub struct Checked {
 
 impl Checker {
     /// All checkers, by name.
-    pub const ALL: [(&'static str, Self); 3] = [
+    pub const ALL: [(&'static str, Self); 6] = [
         ("cart", Self::Cart),
         ("cas-register", Self::CasRegister { initial: Value::Nil }),
         ("writable", Self::Writable),
+        ("set", Self::Set),
+        ("set-full", Self::SetFull(set_full::Options { linearizable: false })),
+        ("set-full-linearizable", Self::SetFull(set_full::Options { linearizable: true })),
     ];
 }
 
@@ -79,6 +89,8 @@ pub fn check_file(
             explain(path, &judged)
         }
         Checker::Writable => check_availability(path, &record),
+        Checker::Set => check_set(path, None),
+        Checker::SetFull(options) => check_set(path, Some(options)),
     }
 }
 
@@ -102,6 +114,51 @@ fn check_availability(path: &Path, record: &Record) -> serde_json::Result<Checke
     results["valid?"] = serde_json::to_value(found.verdict())?;
     if let Some(error) = error {
         results["error"] = error.into();
+    }
+    summary.list_results(&results);
+    Ok(Checked { summary, results })
+}
+
+/// Runs `set-full` with these options, or else `set`.
+fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result<Checked> {
+    let unreadable = RefCell::new(None);
+    let events = || {
+        let note = |error| drop(unreadable.replace(Some(error)));
+        let events = read_events(path).map_err(note).into_iter().flatten();
+        events.map_while(move |event| event.map_err(note).ok())
+    };
+    let (mut verdict, mut results) = match full {
+        Some(options) => {
+            let results = set_full::check(events, options);
+            (results.valid, serde_json::to_value(results)?)
+        }
+        None => {
+            let results = set::check(events());
+            (results.valid, serde_json::to_value(results)?)
+        }
+    };
+    let duplicated = duplicates::check(events()).duplicated_count;
+    if let Some(error) = unreadable.take() {
+        if !matches!(error, ReadError::Truncated { .. }) {
+            verdict = Verdict::Unknown;
+            results = serde_json::json!({});
+        }
+        // A later read may have returned what seems lost, which only linearizability forbids.
+        if !full.is_some_and(|options| options.linearizable) {
+            results["lost"].take();
+            results["lost-count"].take();
+            verdict = Verdict::from_bool(results["unexpected-count"].as_u64().unwrap_or(0) == 0);
+        }
+        verdict = verdict.and(Verdict::Unknown);
+        results["valid?"] = serde_json::to_value(verdict)?;
+        results["error"] = error.to_string().into();
+    }
+    let mut summary = Summary::new(verdict, path.display().to_string(), results["error"].as_str());
+    summary.properties = property::of_set(full, verdict, &results);
+    if duplicated > 0 {
+        let elements = counted(duplicated as u64, "element");
+        let text = format!("{elements} read twice (Jepsen's checker allows this)");
+        summary.facts.push(("duplicates", text));
     }
     summary.list_results(&results);
     Ok(Checked { summary, results })

@@ -2,7 +2,7 @@
 //!
 //! A property gets a tick only if the history is conclusive and exercised it at least once.
 
-use cartwheel_checker::{cart, writable::Writable};
+use cartwheel_checker::{Verdict, cart, set_full, writable::Writable};
 
 use super::history::History;
 use crate::words::{counted, thousands};
@@ -78,13 +78,7 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
     let invalid_items: Vec<_> = invalid_items.map(|(count, noun)| counted(*count, noun)).collect();
     let lost = check.lost.len() as u64;
     let acknowledged = thousands(check.acknowledged_count);
-    let verb = if lost == 1 { "was" } else { "were" };
-    let additions = counted(check.acknowledged_count, "acknowledged addition");
-    let mut kept = Property::new(
-        "no acknowledged addition was lost",
-        evidence(lost, check.due_count, "addition"),
-        format!("{} of {additions} {verb} lost", thousands(lost)),
-    );
+    let mut kept = not_lost(lost, check.due_count, check.acknowledged_count, is_conclusive);
     if check.unknown_count > 0 {
         let unknown = thousands(check.unknown_count);
         kept.sentence += &if lost == 0 {
@@ -189,6 +183,15 @@ fn own_changes(check: &cart::Results, is_conclusive: bool) -> Property {
     property
 }
 
+fn not_lost(lost: u64, checked: u64, all: u64, is_conclusive: bool) -> Property {
+    let verb = if lost == 1 { "was" } else { "were" };
+    Property::new(
+        "no acknowledged addition was lost",
+        Evidence { violations: lost, checked, noun: "addition", is_conclusive },
+        format!("{} of {} {verb} lost", thousands(lost), counted(all, "acknowledged addition")),
+    )
+}
+
 /// The property of the availability checker.
 pub(super) fn writable(found: &Writable, is_conclusive: bool) -> Property {
     let claim = "no write failed while a quorum was healthy";
@@ -221,4 +224,42 @@ pub(super) fn invariants(is_violated: bool, is_conclusive: bool) -> Property {
         (false, false) => (Status::Unknown, format!("{claim}: unknown")),
     };
     Property { claim, status, sentence }
+}
+
+/// The properties of `set-full` with these options, or else of `set`, from results under Jepsen's
+/// keys.
+pub(super) fn of_set(
+    full: Option<set_full::Options>,
+    verdict: Verdict,
+    results: &serde_json::Value,
+) -> Vec<Property> {
+    let count = |key: &str| results[key].as_u64().unwrap_or(0);
+    let is_conclusive = verdict != Verdict::Unknown && results["error"].is_null();
+    let evidence =
+        |violations, checked| Evidence { violations, checked, noun: "element", is_conclusive };
+    let lost = count("lost-count");
+    let Some(options) = full else {
+        let unexpected = count("unexpected-count");
+        let acknowledged = count("acknowledged-count");
+        return vec![
+            not_lost(lost, acknowledged, acknowledged, is_conclusive),
+            Property::new(
+                "the final read had no phantom element",
+                evidence(unexpected, count("ok-count")),
+                format!("the final read had {}", counted(unexpected, "phantom element")),
+            ),
+        ];
+    };
+    let stable = count("stable-count");
+    let mut properties = vec![Property::new(
+        "no element was lost",
+        evidence(lost, stable),
+        format!("the set lost {} of {}", thousands(lost), counted(stable + lost, "element")),
+    )];
+    if options.linearizable {
+        let stale = count("stale-count");
+        let violation = format!("stale reads missed {}", counted(stale, "element"));
+        properties.push(Property::new("no read was stale", evidence(stale, stable), violation));
+    }
+    properties
 }

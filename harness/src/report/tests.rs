@@ -283,29 +283,57 @@ fn junit_names_the_violated_property() {
     assert!(xml.contains("for example: client 3"), "{xml}");
 }
 
-/// The checker's test histories of carts.
-fn histories() -> Vec<PathBuf> {
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../checker/tests/data");
+/// The checker's test histories with this extension in a subdirectory of its data.
+fn histories(dir: &str, extension: &str) -> Vec<PathBuf> {
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../checker/tests/data").join(dir);
     let files = fs::read_dir(data).expect("the checker's data");
     let paths = files.map(|file| file.expect("an entry").path());
-    let paths: Vec<_> = paths.filter(|path| path.extension() == Some("jsonl".as_ref())).collect();
+    let paths: Vec<_> = paths.filter(|path| path.extension() == Some(extension.as_ref())).collect();
     assert!(!paths.is_empty());
     paths
 }
 
 #[test]
 fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
-    for path in histories() {
+    let carts = histories("", "jsonl").into_iter().map(|path| (Checker::Cart, path));
+    let sets = Checker::ALL.into_iter().filter(|(name, _)| name.starts_with("set"));
+    let sets = sets.flat_map(|(_, checker)| {
+        histories("jepsen", "edn").into_iter().map(move |path| (checker.clone(), path))
+    });
+    for (checker, path) in carts.chain(sets) {
         let summary =
-            check_file(&path, Some(Checker::Cart), None, |_| {}).expect("results").summary;
+            check_file(&path, Some(checker.clone()), None, |_| {}).expect("results").summary;
         let lines = summary.lines(false, false);
         let has = |status| summary.properties.iter().any(|property| property.status == status);
         let is_invalid = summary.verdict == Verdict::Invalid;
         assert_eq!(has(Status::Violated), is_invalid, "{lines:#?}");
         assert!(summary.verdict != Verdict::Unknown || !has(Status::Holds), "{lines:#?}");
         assert!(lines.len() <= 24, "{lines:#?}");
-        assert_eq!(!summary.diagnosis.stories.is_empty(), is_invalid, "{lines:#?}");
+        if checker == Checker::Cart {
+            assert_eq!(!summary.diagnosis.stories.is_empty(), is_invalid, "{lines:#?}");
+        }
     }
+}
+
+#[test]
+fn truncated_set_history_is_invalid_only_if_no_later_read_could_help() {
+    let verdicts = |read: &str| {
+        let events = [("invoke", "add", "1"), ("ok", "add", "1"), ("invoke", "read", "null")];
+        let lines = events.into_iter().chain([("ok", "read", read)]).map(|(kind, f, value)| {
+            format!(r#"{{"type":"{kind}","process":0,"f":"{f}","value":{value}}}"#) + "\n"
+        });
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&file, lines.collect::<String>() + r#"{"ty"#).expect("a history");
+        ["set", "set-full", "set-full-linearizable"].map(|name| {
+            let checker = Checker::ALL.into_iter().find(|(known, _)| *known == name);
+            let checked =
+                check_file(file.path(), checker.map(|(_, checker)| checker), None, |_| {});
+            checked.expect("results").summary.verdict()
+        })
+    };
+    assert_eq!(verdicts("[1]"), [Verdict::Unknown; 3]);
+    assert_eq!(verdicts("[]"), [Verdict::Unknown, Verdict::Unknown, Verdict::Invalid]);
+    assert_eq!(verdicts("[1,2]"), [Verdict::Invalid, Verdict::Unknown, Verdict::Unknown]);
 }
 
 #[test]
