@@ -48,7 +48,7 @@ fn a_short_benchmark_prints_all_its_figures_as_json() {
 #[test]
 #[ignore = "slow: measures twelve rounds of a second"]
 fn http_api_is_compared_with_the_client_library() {
-    for operation in ["get", "cart-add"] {
+    for operation in ["update", "cart-add"] {
         let report = bench(&["--gateway", "--operation", operation, "--time-limit", "1s"]);
         let sides = report["standings"].as_array().expect("comparisons");
         assert!(sides.iter().map(|side| &side["side"]).eq(["cartwheel", "http"]), "{report}");

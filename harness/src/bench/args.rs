@@ -31,7 +31,8 @@ pub struct BenchArgs {
     /// Print the report as JSON
     #[arg(long)]
     pub json: bool,
-    /// Operation to measure: put, get or cart-add [default: put and get; cart-add with --during]
+    /// Operation to measure: put, get, update (get, then put) or cart-add [default: put and get;
+    /// cart-add with --during]
     #[arg(
         long,
         value_enum,
@@ -64,7 +65,7 @@ pub struct BenchArgs {
     #[arg(long, default_value_t = 0, value_name = "N", conflicts_with_all = COMPARISONS,
         value_parser = clap::value_parser!(u16).range(..=2_048), help_heading = "Workload")]
     pub removals: u16,
-    /// Bucket. Blind puts accumulate in a bucket that keeps siblings
+    /// Bucket. Blind puts accumulate in a bucket that keeps siblings, so use update there
     #[arg(long, default_value = LWW_BUCKET, value_name = "NAME", help_heading = "Workload")]
     pub bucket: String,
     /// Read quorum [default: the bucket's]
@@ -91,6 +92,9 @@ pub struct BenchArgs {
         help_heading = "Cluster"
     )]
     pub against: Vec<String>,
+    /// Do not write the keys or carts first, because an earlier run has written them
+    #[arg(long, requires = "against", help_heading = "Cluster")]
+    pub skip_fill: bool,
     /// Also measure Redis, which must be on the PATH, and print ratios
     #[arg(long, conflicts_with = "against", help_heading = "Comparisons")]
     pub against_peers: bool,
@@ -146,6 +150,8 @@ pub enum Operation {
     Put,
     /// Read a value that is there.
     Get,
+    /// Read a value and write another with its context.
+    Update,
     /// Add to a cart (in the bucket `carts`).
     CartAdd,
 }
@@ -155,6 +161,7 @@ impl Operation {
         match self {
             Self::Put => "put",
             Self::Get => "get",
+            Self::Update => "update",
             Self::CartAdd => "cart-add",
         }
     }

@@ -3,7 +3,11 @@
 use std::net::SocketAddr;
 
 use anyhow::ensure;
-use axum::http::{Request, header::CONTENT_TYPE, request::Builder};
+use axum::{
+    body::Bytes,
+    http::{Request, header::CONTENT_TYPE, request::Builder},
+};
+use serde::Deserialize;
 use serde_json::json;
 use uuid::Uuid;
 
@@ -14,6 +18,12 @@ use crate::http::HttpClient;
 pub(super) struct HttpApi {
     client: HttpClient,
     addresses: Vec<SocketAddr>,
+}
+
+/// The part of a register's response that an update needs.
+#[derive(Deserialize)]
+struct Register {
+    context: Option<String>,
 }
 
 impl HttpApi {
@@ -34,32 +44,39 @@ impl HttpApi {
         let register = format!("http://{address}/v1/buckets/{}/keys/http-{key}", args.bucket);
         let r = args.r.map(|r| format!("r={r}"));
         let w = args.w.map(|w| format!("w={w}"));
+        let get = || self.send(Request::get(with_query(&register, &[&r])), String::new());
+        let put = |context: Option<String>| {
+            let context = context.map(|context| format!("context={context}"));
+            let request = Request::put(with_query(&register, &[&w, &context]));
+            self.send(request, "z".repeat(args.value_size as usize))
+        };
         match operation {
-            Operation::Put => {
-                let value = "z".repeat(args.value_size as usize);
-                self.send(Request::put(with_query(&register, w)), value).await
-            }
-            Operation::Get => {
-                self.send(Request::get(with_query(&register, r)), String::new()).await
+            Operation::Put => put(None).await?,
+            Operation::Get => get().await?,
+            Operation::Update => {
+                let Register { context } = serde_json::from_slice(&get().await?)?;
+                put(context).await?
             }
             Operation::CartAdd => {
-                let url = with_query(&format!("http://{address}/v1/carts/http-{key}/items"), w);
+                let url = with_query(&format!("http://{address}/v1/carts/http-{key}/items"), &[&w]);
                 let request = Request::post(url).header(CONTENT_TYPE, "application/json");
                 let addition = json!({ "sku": "milk", "add_id": Uuid::now_v7().to_string() });
-                self.send(request, addition.to_string()).await
+                self.send(request, addition.to_string()).await?
             }
-        }
+        };
+        Ok(())
     }
 
-    /// Sends a request, and fails unless its response is a success.
-    async fn send(&self, request: Builder, body: String) -> anyhow::Result<()> {
+    /// Sends a request and returns the body of a successful response.
+    async fn send(&self, request: Builder, body: String) -> anyhow::Result<Bytes> {
         let (head, body) = self.client.send(request, body, TIMEOUT).await?.into_parts();
         ensure!(head.status.is_success(), "{}: {}", head.status, String::from_utf8_lossy(&body));
-        Ok(())
+        Ok(body)
     }
 }
 
-/// Appends a parameter to a URL, if there is one.
-fn with_query(url: &str, parameter: Option<String>) -> String {
-    parameter.map_or_else(|| url.to_owned(), |parameter| format!("{url}?{parameter}"))
+/// Appends the parameters that are present to a URL.
+fn with_query(url: &str, parameters: &[&Option<String>]) -> String {
+    let present: Vec<&str> = parameters.iter().filter_map(|it| it.as_deref()).collect();
+    if present.is_empty() { url.to_owned() } else { format!("{url}?{}", present.join("&")) }
 }

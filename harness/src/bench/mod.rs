@@ -154,10 +154,10 @@ impl Target {
     async fn measure(&self, args: &BenchArgs, operation: Operation) -> anyhow::Result<Row> {
         let sampler = Sampler::new(args);
         let requests = Requests { args, operation, client: &self.client };
-        if operation == Operation::Get {
+        if operation == Operation::Get && !args.skip_fill {
             requests.fill().await?;
         }
-        if args.items + args.removals > 0 {
+        if args.items + args.removals > 0 && !args.skip_fill {
             args.progress(&format!("filling {} carts …", args.keys));
             requests.fill_carts().await?;
         }

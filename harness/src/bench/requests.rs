@@ -51,8 +51,16 @@ impl Requests<'_> {
     pub(super) async fn operate(&self, key: u64, number: u64) -> Result<(), String> {
         let key = name(key);
         match self.operation {
-            Operation::Put => self.put(key, number).await,
+            Operation::Put => self.put(key, None, number).await,
             Operation::Get => self.call(key, Action::Read).await.map(|_| ()),
+            Operation::Update => match self.call(key.clone(), Action::Read).await? {
+                CallResponse::Register { context, .. } => self.put(key, context, number).await,
+                CallResponse::Cart { .. }
+                | CallResponse::Changed { .. }
+                | CallResponse::Written
+                | CallResponse::Value(_)
+                | CallResponse::ConditionFailed => Err("no register".to_owned()),
+            },
             Operation::CartAdd => {
                 let add_id = Uuid::now_v7().to_string();
                 let item = Item::new(add_id, "milk", 1);
@@ -62,16 +70,16 @@ impl Requests<'_> {
         }
     }
 
-    async fn put(&self, key: String, number: u64) -> Result<(), String> {
+    async fn put(&self, key: String, context: Option<Vec<u8>>, number: u64) -> Result<(), String> {
         let value = value(self.args, number);
-        self.call(key, Action::Put { context: None, value }).await.map(|_| ())
+        self.call(key, Action::Put { context, value }).await.map(|_| ())
     }
 
     async fn call(&self, key: String, action: Action) -> Result<CallResponse, String> {
         let reads = matches!(action, Action::Read | Action::ReadLocal);
         let bucket = match self.operation {
             Operation::CartAdd => CART_BUCKET,
-            Operation::Put | Operation::Get => &self.args.bucket,
+            Operation::Put | Operation::Get | Operation::Update => &self.args.bucket,
         };
         let call = Call {
             zone: None,
@@ -91,7 +99,7 @@ impl Requests<'_> {
 
     /// Writes every key once, so that gets find something.
     pub(super) async fn fill(&self) -> anyhow::Result<()> {
-        let puts = (0..self.args.keys).map(|key| self.put(name(key), key));
+        let puts = (0..self.args.keys).map(|key| self.put(name(key), None, key));
         let failed = stream::iter(puts)
             .buffer_unordered(FILL_CONCURRENCY)
             .filter_map(|put| std::future::ready(put.err()))
