@@ -7,7 +7,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     env, fs,
-    ops::RangeInclusive,
     path::{Path, PathBuf},
     process::{Command, Stdio},
     slice,
@@ -40,8 +39,6 @@ pub(crate) struct Measurement<'a> {
     pub(crate) repository: &'a Repository,
     /// The commit since which lines count as changed, if there is a baseline.
     pub(crate) commit: Option<&'a str>,
-    /// Whether the coverage of the whole core is printed too.
-    pub(crate) reports_all: bool,
     /// The jobs to repeat, in this order.
     pub(crate) jobs: &'a [Job],
     pub(crate) threads: usize,
@@ -101,16 +98,15 @@ impl Reach {
 
 impl Measurement<'_> {
     /// Measures and prints the coverage. The instrumented build also checks for overflows, so a job
-    /// can fail here. Missing tools are an error only if the whole core was asked for.
+    /// can fail here.
     pub(crate) fn run(&self) -> anyhow::Result<Result<Reach, Failure>> {
         let changed = self.commit.map(|commit| changed_lines(self.repository, commit));
         let changed = changed.transpose()?.unwrap_or_default();
-        if !self.reports_all && changed.values().all(BTreeSet::is_empty) {
+        if changed.values().all(BTreeSet::is_empty) {
             return Ok(Ok(Reach::NoLines));
         }
         let tools = match Tools::find(self.repository) {
             Ok(tools) => tools,
-            Err(reason) if self.reports_all => return Err(reason),
             Err(reason) => return Ok(Ok(Reach::NotMeasured(format!("{reason:#}")))),
         };
         if self.jobs.is_empty() {
@@ -132,15 +128,12 @@ impl Measurement<'_> {
             coverage.remove_exempt(self.repository)?;
             left = left.saturating_sub(round);
             round *= 2;
-            let is_open = self.reports_all || matches!(coverage.reach(&changed), Reach::Missed(_));
+            let is_open = matches!(coverage.reach(&changed), Reach::Missed(_));
             if !is_open || left.is_zero() || jobs.len() == 0 {
                 break;
             }
         }
         say!("coverage  repeated {} of {} jobs", self.jobs.len() - jobs.len(), self.jobs.len());
-        if self.reports_all {
-            coverage.report_all();
-        }
         let reach = coverage.reach(&changed);
         if let Reach::Missed(lines) = &reach {
             self.report_missed(lines)?;
@@ -189,7 +182,7 @@ impl Measurement<'_> {
             say!("            {path}:{number}: {}", text.trim());
         }
         if lines.len() > MAX_LISTED {
-            say!("            and {} more; --coverage lists all", lines.len() - MAX_LISTED);
+            say!("            and {} more", lines.len() - MAX_LISTED);
         }
         Ok(())
     }
@@ -288,23 +281,6 @@ impl Coverage {
             _ => Reach::All(reached),
         }
     }
-
-    /// Prints a table of all files with their unreached lines.
-    fn report_all(&self) {
-        say!("\n| file | lines | reached | not reached |\n| --- | ---: | ---: | --- |");
-        for (path, lines) in self.files.iter().filter(|(_, lines)| !lines.is_empty()) {
-            let text = |range: RangeInclusive<usize>| match range.into_inner() {
-                (first, last) if first == last => first.to_string(),
-                (first, last) => format!("{first}-{last}"),
-            };
-            let ranges: Vec<String> = unreached_ranges(lines).into_iter().map(text).collect();
-            let share = percent_reached(lines.values());
-            say!("| {path} | {} | {share:.0} % | {} |", lines.len(), ranges.join(" "));
-        }
-        let all = self.files.values().flat_map(BTreeMap::values);
-        let share = percent_reached(all.clone());
-        say!("\ncoverage  {share:.1} % of the core's {} lines reached", all.count());
-    }
 }
 
 /// Returns the lines of the core that were added or changed since a commit.
@@ -370,17 +346,6 @@ fn is_mutant_branch(text: &str) -> bool {
     !is_negated && !text.contains("||") && text.ends_with('{')
 }
 
-/// Returns the maximal ranges of lines that contain no reached line.
-fn unreached_ranges(lines: &BTreeMap<usize, bool>) -> Vec<RangeInclusive<usize>> {
-    let lines: Vec<(&usize, &bool)> = lines.iter().collect();
-    let runs = lines.chunk_by(|a, b| a.1 == b.1).filter(|run| !run[0].1);
-    runs.map(|run| *run[0].0..=*run[run.len() - 1].0).collect()
-}
-
-fn percent_reached<'a>(lines: impl Iterator<Item = &'a bool> + Clone) -> f64 {
-    100.0 * lines.clone().filter(|is_reached| **is_reached).count() as f64 / lines.count() as f64
-}
-
 /// Builds a worker with counters, and with little optimization to save time. Returns its binary.
 fn build(repository: &Repository) -> anyhow::Result<PathBuf> {
     let target = repository.work.join("coverage");
@@ -423,7 +388,8 @@ mod tests {
         coverage.add("SF:/r/protocol/src/a.rs\nDA:1,0\nDA:2,7\nDA:3,0\nDA:5,0\nDA:6,1\nDA:7,0")?;
         coverage.add("SF:/r/protocol/src/a.rs\nDA:1,1\nDA:2,0\nSF:/r/model/src/a.rs\nDA:3,1")?;
         assert_eq!(coverage.files.len(), 1);
-        assert_eq!(unreached_ranges(&coverage.files["protocol/src/a.rs"]), [3..=5, 7..=7]);
+        let lines = [(1, true), (2, true), (3, false), (5, false), (6, true), (7, false)];
+        assert_eq!(coverage.files["protocol/src/a.rs"], BTreeMap::from(lines));
         Ok(())
     }
 
