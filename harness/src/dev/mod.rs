@@ -4,7 +4,6 @@
 mod ledger;
 mod page;
 mod shopper;
-mod temp_dir;
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -19,10 +18,11 @@ use cartwheel_simulator::protocol::{
     key::Partitions,
 };
 use clap::{Args, value_parser};
+use tempfile::TempDir;
 use tokio::{sync::mpsc, task::JoinSet};
 
+use self::page::Faults;
 pub use self::{ledger::Tally, shopper::Shopper};
-use self::{page::Faults, temp_dir::TempDir};
 use crate::{
     cluster::{
         Cluster,
@@ -121,7 +121,7 @@ pub fn run(args: &DevArgs, binary: &Path, greeting: Greeting<'_>) -> Result<(), 
         return Ok(serve_in(dir)?);
     }
     let temp_dir =
-        TempDir::new(&std::env::temp_dir(), say).context("cannot create a temporary directory")?;
+        TempDir::with_prefix("cartwheel-dev-").context("cannot create a temporary directory")?;
     Ok(serve_in(temp_dir.path())?)
 }
 
