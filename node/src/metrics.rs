@@ -11,13 +11,11 @@ use cartwheel_protocol::{
 use metrics::{
     Counter, Histogram, counter, describe_counter, describe_gauge, describe_histogram, histogram,
 };
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 
 /// Histogram bucket bounds for durations, in seconds.
 const SECONDS: &[f64] =
     &[0.000_25, 0.000_5, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.5, 2.0, 10.0];
-/// Histogram bucket bounds for counts.
-const COUNTS: &[f64] = &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0];
 
 /// Returns the global Prometheus recorder, installing it on the first call. Returns `None` if the
 /// embedding process has installed its own recorder.
@@ -26,8 +24,7 @@ pub(crate) fn recorder() -> Option<&'static PrometheusHandle> {
     RECORDER
         .get_or_init(|| {
             let recorder = PrometheusBuilder::new()
-                .set_buckets_for_metric(suffix("_seconds"), SECONDS)
-                .and_then(|builder| builder.set_buckets_for_metric(suffix("_size"), COUNTS))
+                .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), SECONDS)
                 .ok()?
                 .build_recorder();
             let handle = recorder.handle();
@@ -36,10 +33,6 @@ pub(crate) fn recorder() -> Option<&'static PrometheusHandle> {
             Some(handle)
         })
         .as_ref()
-}
-
-fn suffix(text: &str) -> metrics_exporter_prometheus::Matcher {
-    metrics_exporter_prometheus::Matcher::Suffix(text.to_owned())
 }
 
 /// Metrics of one Prometheus type.
@@ -158,7 +151,6 @@ const GAUGES: &[(&str, &str)] = &[
 
 const HISTOGRAMS: &[(&str, &str)] = &[
     ("cartwheel_request_seconds", "Request latency from a shard's inbox to the reply, by kind"),
-    ("cartwheel_turn_size", "Inputs processed in one iteration of a shard's event loop"),
     ("cartwheel_commit_seconds", "Duration of one storage engine commit"),
 ];
 
@@ -261,7 +253,6 @@ impl RequestMetrics {
 pub(crate) struct ShardMetrics {
     requests: RequestMetrics,
     steps: Counter,
-    turns: Histogram,
     /// Anti-entropy exchanges by outcome: equal, different or abandoned.
     exchanges: [Counter; 3],
     repaired: Counter,
@@ -274,7 +265,6 @@ pub(crate) struct ShardMetrics {
 impl ShardMetrics {
     pub(crate) fn new() -> Self {
         let steps = counter!("cartwheel_steps_total");
-        let turns = histogram!("cartwheel_turn_size");
         let exchanges = ["equal", "differed", "missed"]
             .map(|outcome| counter!("cartwheel_exchanges_total", "outcome" => outcome));
         let repaired = counter!("cartwheel_repaired_keys_total");
@@ -283,16 +273,7 @@ impl ShardMetrics {
         let dropped_pages = dropped("pages");
         let reaped = ["records", "cancelled", "clock-entries", "bytes"]
             .map(|kind| counter!("cartwheel_reaped_total", "kind" => kind));
-        Self {
-            requests,
-            steps,
-            turns,
-            exchanges,
-            repaired,
-            dropped_messages,
-            dropped_pages,
-            reaped,
-        }
+        Self { requests, steps, exchanges, repaired, dropped_messages, dropped_pages, reaped }
     }
 
     /// Adds the data freed by a reap round to the counters.
@@ -329,7 +310,6 @@ impl ShardMetrics {
 
     pub(crate) fn turn(&self, inputs: usize) {
         self.steps.increment(inputs as u64);
-        self.turns.record(inputs as f64);
     }
 }
 
