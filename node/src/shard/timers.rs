@@ -91,16 +91,6 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_timer_does_not_fire() {
-        let mut timers = Timers::default();
-        let now = Instant::now();
-        timers.set(now, deadline(1), 10);
-        timers.cancel(deadline(1));
-        timers.cancel(deadline(2));
-        assert_eq!(due(&mut timers, now + Duration::from_secs(1)), []);
-    }
-
-    #[test]
     fn cancelled_or_reset_timer_does_not_fire() {
         let mut timers = Timers::default();
         let now = Instant::now();
