@@ -1,4 +1,4 @@
-//! A crowd: open-loop additions to large carts, for the nemesis `overload` and `bench --overload`.
+//! A crowd: open-loop additions to large carts, for the nemesis `overload`.
 //!
 //! A write to a large cart costs the nodes far more than its sender, so a generator on the nodes'
 //! machine can exceed their capacity. The additions repeat one id, which keeps the carts at one
@@ -35,14 +35,6 @@ pub(crate) struct Crowd {
     items: Arc<[Addition]>,
 }
 
-/// An addition that was sent.
-pub(crate) struct Sent {
-    pub(crate) due: Instant,
-    /// The time from `due` to the result.
-    pub(crate) latency: Duration,
-    pub(crate) result: Result<(), Error>,
-}
-
 /// Returns new additions of `count` different items.
 pub(crate) fn items(count: usize) -> Vec<Addition> {
     (0..count)
@@ -74,7 +66,7 @@ impl Crowd {
     }
 
     /// Makes the addition with this number. Consecutive ones go to different carts.
-    pub(crate) async fn add(&self, number: usize) -> Result<(), Error> {
+    async fn add(&self, number: usize) -> Result<(), Error> {
         let cart = &self.carts[number % self.carts.len()];
         let turn = number / self.carts.len() + number % self.carts.len();
         let removed = turn.is_multiple_of(REMOVES_ONE_IN).then(new_add_id);
@@ -83,9 +75,8 @@ impl Crowd {
 
     /// Sends `per_s` additions per second from `start` on, and returns when all have ended. Those
     /// that the generator cannot send in time are left out. Dropping the future abandons them all.
-    pub(crate) async fn offer(self, per_s: f64, start: Instant, time: Duration) -> Vec<Sent> {
+    pub(crate) async fn offer(self, per_s: f64, start: Instant, time: Duration) {
         let mut in_flight = JoinSet::new();
-        let mut sent = Vec::new();
         for number in 0..(per_s * time.as_secs_f64()) as usize {
             let due = start + Duration::from_secs_f64(number as f64 / per_s);
             if due.elapsed() > MAX_LAG {
@@ -93,17 +84,14 @@ impl Crowd {
             }
             sleep_until(due.into()).await;
             while let Some(ended) = in_flight.try_join_next() {
-                sent.push(ended.expect("an addition does not panic"));
+                ended.expect("an addition does not panic");
             }
             if in_flight.len() < MAX_IN_FLIGHT {
                 let crowd = self.clone();
-                in_flight.spawn(async move {
-                    let result = crowd.add(number).await;
-                    Sent { due, latency: due.elapsed(), result }
-                });
+                // The crowd is only load, and a cluster under overload refuses much of it.
+                in_flight.spawn(async move { drop(crowd.add(number).await) });
             }
         }
-        sent.extend(in_flight.join_all().await);
-        sent
+        in_flight.join_all().await;
     }
 }

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
 
 /// The modes that bring their own data.
-const COMPARISONS: [&str; 4] = ["against_peers", "gateway", "during", "overload"];
+const COMPARISONS: [&str; 3] = ["against_peers", "gateway", "during"];
 
 /// Arguments of `cartwheel bench`.
 #[derive(Args, Clone, Debug)]
@@ -106,10 +106,6 @@ pub struct BenchArgs {
         help = format!("Measure before, during and after one fault, for --time-limit each: {}",
             during::supported()))]
     pub(super) during: Option<&'static Nemesis>,
-    /// Measure goodput and recovery on large carts, up to 5 × capacity
-    #[arg(long, help_heading = "Comparisons", conflicts_with_all = ["against", "against_peers",
-        "gateway", "during", "operation", "rate", "keys", "value_size", "bucket", "r", "w"])]
-    pub overload: bool,
 }
 
 impl BenchArgs {

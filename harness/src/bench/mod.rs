@@ -3,8 +3,7 @@
 //! By default it starts a cluster of processes and measures puts and gets, one [`Row`] each;
 //! `--against` uses a running cluster instead. `compare` alternates the same load between
 //! Cartwheel, its HTTP API and `redis`, and `during` measures around a fault.
-//! These modes issue `requests` from the closed or open loop in `load`. `overload` offers more than
-//! the cluster can serve, without a limit on the number of clients.
+//! These modes issue `requests` from the closed or open loop in `load`.
 
 mod args;
 mod compare;
@@ -12,7 +11,6 @@ mod during;
 mod http;
 mod load;
 mod messages;
-mod overload;
 mod redis;
 mod report;
 mod requests;
@@ -29,7 +27,6 @@ use futures::future::join;
 
 pub use args::{BenchArgs, Operation};
 pub use during::{FaultReport, Phase};
-pub use overload::{OverloadReport, OverloadStep};
 pub use report::{Comparison, Report, Row};
 
 use crate::{
@@ -74,12 +71,6 @@ async fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<
     if args.against_peers || args.gateway {
         let comparisons = compare::measure(args, binary, dir).await?;
         return Ok(Report { comparisons, ..Report::new(args) });
-    }
-    if args.overload {
-        let cluster = ProcessCluster::start(&cluster_spec(args, binary, dir)).await?;
-        let measured = overload::measure(args, &cluster).await;
-        cluster.stop().await;
-        return Ok(Report { overload: Some(measured?), ..Report::new(args) });
     }
     if let Some(nemesis) = args.during {
         let fault = during::draw(args, nemesis)?;

@@ -5,7 +5,7 @@ use std::{fmt::Write as _, time::Duration};
 use serde::Serialize;
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
-use crate::bench::{BenchArgs, FaultReport, Operation, OverloadReport, load::Measured};
+use crate::bench::{BenchArgs, FaultReport, Operation, load::Measured};
 
 /// All measurements of one run, and the arguments that matter for them.
 #[derive(Clone, Debug, Serialize)]
@@ -26,8 +26,6 @@ pub struct Report {
     pub comparisons: Vec<Comparison>,
     /// The measurements around the fault of `--during`.
     pub during: Option<FaultReport>,
-    /// The measurements of `--overload`, to which `keys` and `value_bytes` do not apply.
-    pub overload: Option<OverloadReport>,
 }
 
 /// Throughput and latencies of one operation.
@@ -75,7 +73,6 @@ impl Report {
             rows: Vec::new(),
             comparisons: Vec::new(),
             during: None,
-            overload: None,
         }
     }
 
@@ -83,9 +80,6 @@ impl Report {
     pub fn table(&self) -> String {
         let nodes = self.nodes.map_or("a running cluster".to_owned(), |n| format!("{n} nodes"));
         let machine = format!("clients and nodes share {} processors", self.processors);
-        if let Some(overload) = &self.overload {
-            return format!("{}{nodes}; {machine}", overload.table());
-        }
         let mut table = match &self.during {
             Some(during) => during.table(),
             None if self.comparisons.is_empty() => self.table_of_rows(),

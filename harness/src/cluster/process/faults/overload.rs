@@ -43,7 +43,7 @@ async fn burst(client: Client, Overload { carts, per_s }: Overload) {
         let crowd = Crowd::new(&client, carts.get().into());
         async move {
             let offered = crowd.clone().offer(per_s.get().into(), start, RENEW_EVERY);
-            if let (Err(error), _) = join(crowd.fill(), offered).await {
+            if let (Err(error), ()) = join(crowd.fill(), offered).await {
                 tracing::info!(%error, "some carts of a burst have stayed small");
             }
         }
