@@ -75,29 +75,6 @@ fn ctrl_c_leaves_nothing_behind() {
     assert_eq!((code, entries()), (Some(2), 0), "{output}");
 }
 
-/// The number of messages for one put in a cluster of this number of nodes.
-fn messages(nodes: &str) -> f64 {
-    // No background messages that grow with the time, and none to a fallback if the machine stands
-    // still.
-    let quiet = ["anti-entropy-every=0s", "fallback-after=10s"];
-    let quiet = quiet.map(|option| ["--node-option", option]).concat();
-    let report = bench(
-        &[&["--operation", "put", "--time-limit", "2s", "--nodes", nodes], &quiet[..]].concat(),
-    );
-    let row = &report["rows"][0];
-    row["messages"].as_f64().unwrap_or_else(|| panic!("they are not counted: {report}"))
-}
-
-#[test]
-#[ignore = "slow: benchmarks live clusters"]
-fn a_put_takes_as_many_messages_in_a_larger_cluster() {
-    // Two copies and their acknowledgements.
-    let three = messages("3");
-    let five = messages("5");
-    assert!((3.5..5.0).contains(&three), "{three} messages for one put");
-    assert!((five / three - 1.0).abs() < 0.25, "{five} with five nodes and {three} with three");
-}
-
 #[test]
 #[ignore = "slow: benchmarks live clusters"]
 fn during_reports_latencies_and_write_gap_of_each_phase() {

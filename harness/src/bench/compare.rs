@@ -15,7 +15,7 @@ use super::{
     http::HttpApi,
     load::{self, Load},
     redis::{Redis, find_on_path},
-    report::{ServerWork, cpu_time},
+    report::cpu_time,
     requests::{FILL_CONCURRENCY, Requests, Sampler, value},
 };
 use crate::cluster::{Cluster, process::NodeProcess};
@@ -129,7 +129,7 @@ impl Side<'_> {
         let measured = load::run(&load, operate, async || before.set(cpu_time(&self.pids))).await;
         let cpu =
             cpu_time(&self.pids).zip(before.get()).map(|(now, then)| now.saturating_sub(then));
-        Row::new(args, operation, &measured, ServerWork { cpu, messages: None })
+        Row::new(args, operation, &measured, cpu)
     }
 
     async fn operate(

@@ -21,7 +21,7 @@ use tokio::time::{sleep, sleep_until};
 use super::{
     BenchArgs, Operation,
     load::{self, Load, Measured, WARM_UP},
-    report::{Row, ServerWork},
+    report::Row,
     requests::{Requests, Sampler},
 };
 use crate::{
@@ -161,7 +161,7 @@ pub(super) async fn measure(
     let phase = |index: usize| {
         let span = bounds[index]..bounds[index + 1];
         let completed = successes.iter().filter(|at| span.contains(*at)).count();
-        let row = Row::new(args, operation, &measured[index], ServerWork::default());
+        let row = Row::new(args, operation, &measured[index], None);
         Phase {
             phase: PHASES[index],
             row: Row { per_s: completed as f64 / time.as_secs_f64(), ..row },

@@ -10,16 +10,11 @@ mod compare;
 mod during;
 mod http;
 mod load;
-mod messages;
 mod redis;
 mod report;
 mod requests;
 
-use std::{
-    cell::{Cell, RefCell},
-    fs,
-    path::Path,
-};
+use std::{cell::Cell, fs, path::Path};
 
 use anyhow::Context;
 use cartwheel_campaign::driver::Stop;
@@ -32,8 +27,6 @@ pub use report::{Comparison, Report, Row};
 use crate::{
     bench::{
         load::{Load, WARM_UP},
-        messages::Messages,
-        report::ServerWork,
         requests::{Requests, Sampler},
     },
     cluster::process::{ClusterSpec, NetworkKind, ProcessCluster, SharedClient},
@@ -155,23 +148,15 @@ impl Target {
         let pids = self.pids().await;
         let time = args.time_limit;
         let load = Load::new(args, time.min(WARM_UP), time);
-        let messages = Messages::of(&self.client).await;
-        let sent = async || messages.as_ref()?.sent().await;
         let cpu_before = Cell::new(None);
-        let sent_before = RefCell::new(None);
         let operate = |client, _| {
             let (key, number) = sampler.next(client);
             requests.operate(key, number)
         };
-        let warm = async || {
-            cpu_before.set(report::cpu_time(&pids));
-            sent_before.replace(sent().await);
-        };
+        let warm = async || cpu_before.set(report::cpu_time(&pids));
         let measured = load::run(&load, operate, warm).await;
         let cpu = cpu_before.get().zip(report::cpu_time(&pids));
         let cpu = cpu.map(|(before, after)| after.saturating_sub(before));
-        let sent = sent_before.into_inner().zip(sent().await);
-        let messages = sent.and_then(|(before, after)| after.since(&before));
-        Ok(Row::new(args, operation, &measured, ServerWork { cpu, messages }))
+        Ok(Row::new(args, operation, &measured, cpu))
     }
 }

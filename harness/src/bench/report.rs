@@ -57,9 +57,6 @@ pub struct Row {
     /// The CPU time of all nodes together for one operation, in microseconds; `None` where
     /// it is not measured.
     pub server_cpu_us: Option<f64>,
-    /// The number of messages between nodes for one operation, background work included; `None` if
-    /// a node was unreachable or restarted.
-    pub messages: Option<f64>,
 }
 
 impl Report {
@@ -96,25 +93,15 @@ impl Report {
 
     fn table_of_rows(&self) -> String {
         let mut table = format!(
-            "{:<9} {:>7} {:>9} {:>8} {:>8} {:>8} {:>8} {:>10} {:>8}\n",
-            "",
-            "clients",
-            "ops/s",
-            "p50 ms",
-            "p99 ms",
-            "p99.9 ms",
-            "max ms",
-            "CPU µs/op",
-            "msgs/op",
+            "{:<9} {:>7} {:>9} {:>8} {:>8} {:>8} {:>8} {:>10}\n",
+            "", "clients", "ops/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "CPU µs/op",
         );
         for row in &self.rows {
-            let cell = |value: Option<f64>, digits: usize| {
-                value.map_or_else(|| "-".to_owned(), |value| format!("{value:.digits$}"))
-            };
+            let cpu = row.server_cpu_us.map_or_else(|| "-".to_owned(), |cpu| format!("{cpu:.1}"));
             // Writing to a string cannot fail.
             let _ = writeln!(
                 table,
-                "{:<9} {:>7} {:>9.0} {:>8.2} {:>8.2} {:>8.2} {:>8.2} {:>10} {:>8}",
+                "{:<9} {:>7} {:>9.0} {:>8.2} {:>8.2} {:>8.2} {:>8.2} {:>10}",
                 row.operation,
                 row.clients,
                 row.per_s,
@@ -122,8 +109,7 @@ impl Report {
                 row.p99_ms,
                 row.p999_ms,
                 row.max_ms,
-                cell(row.server_cpu_us, 1),
-                cell(row.messages, 2),
+                cpu,
             );
             table += &row.failure_line();
         }
@@ -131,21 +117,13 @@ impl Report {
     }
 }
 
-/// The nodes' work during a measurement, where it is known.
-#[derive(Default)]
-pub(super) struct ServerWork {
-    /// The CPU time of all nodes together.
-    pub(super) cpu: Option<Duration>,
-    /// The number of messages between nodes.
-    pub(super) messages: Option<u64>,
-}
-
 impl Row {
+    /// `cpu` is the CPU time of all nodes together, if it is known.
     pub(super) fn new(
         args: &BenchArgs,
         operation: Operation,
         measured: &Measured,
-        work: ServerWork,
+        cpu: Option<Duration>,
     ) -> Self {
         let ok_count = measured.latencies.len();
         let per_operation = |cpu: Duration| cpu.as_secs_f64() * 1e6 / ok_count.max(1) as f64;
@@ -161,8 +139,7 @@ impl Row {
             p99_ms: measured.quantile_ms(0.99),
             p999_ms: measured.quantile_ms(0.999),
             max_ms: measured.latencies.max() as f64 / 1e6,
-            server_cpu_us: work.cpu.map(per_operation),
-            messages: work.messages.map(|sent| sent as f64 / ok_count.max(1) as f64),
+            server_cpu_us: cpu.map(per_operation),
         }
     }
 
