@@ -42,10 +42,9 @@ impl Target {
     /// The file cannot be used.
     pub(super) fn of(args: &CampaignArgs) -> Result<Option<Self>, BadArguments> {
         let Some(path) = args.target.clone() else { return Ok(None) };
-        let file = TargetFile::read(&path).map_err(|why| BadArguments::Field {
-            field: "--target",
-            value: path.display().to_string(),
-            allowed: format!("a usable target file: {why:#}"),
+        let file = TargetFile::read(&path).map_err(|why| {
+            let allowed = format!("a usable target file: {why:#}");
+            BadArguments::field("--target", path.display(), allowed)
         })?;
         let args = args.with_target_applied(&file);
         Ok(Some(Self { path, file, args }))
@@ -138,10 +137,9 @@ impl Target {
         started.map_err(|why| BadArguments::Unusable(format!("{name} did not start: {why:#}")))?;
         let tried =
             cluster.try_adapter(self.args.workload, self.args.concurrency, self.args.timeout).await;
-        tried.map_err(|why| BadArguments::Field {
-            field: "--target",
-            value: self.path.display().to_string(),
-            allowed: format!("an adapter that works on the healthy cluster: {why:#}"),
+        tried.map_err(|why| {
+            let allowed = format!("an adapter that works on the healthy cluster: {why:#}");
+            BadArguments::field("--target", self.path.display(), allowed)
         })?;
         if let Some(node) = cluster.node_with_unused_disk().await? {
             bail!(BadArguments::Unusable(format!(

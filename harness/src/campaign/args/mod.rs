@@ -328,6 +328,17 @@ pub enum BadArguments {
     Unusable(String),
 }
 
+impl BadArguments {
+    /// Returns the error that this value of a flag is not among those that are `allowed`.
+    pub(super) fn field(
+        flag: &'static str,
+        value: impl ToString,
+        allowed: impl Into<String>,
+    ) -> Self {
+        Self::Field { field: flag, value: value.to_string(), allowed: allowed.into() }
+    }
+}
+
 impl CampaignArgs {
     /// The seed; drawn if none was given, and small enough to be typed.
     pub fn seed(&self) -> u64 {
@@ -429,21 +440,15 @@ impl CampaignArgs {
         if !is_local || self.nodes <= MAX_PROCESSES {
             return Ok(());
         }
-        Err(BadArguments::Field {
-            field: "--nodes",
-            value: self.nodes.to_string(),
-            allowed: format!("1 to {MAX_PROCESSES}, or up to {MAX_NODES} with --on simulator"),
-        })
+        let allowed = format!("1 to {MAX_PROCESSES}, or up to {MAX_NODES} with --on simulator");
+        Err(BadArguments::field("--nodes", self.nodes, allowed))
     }
 
     /// Checks that clients do not give up on a request that could still meet the SLA.
     fn check_sla(&self) -> Result<(), BadArguments> {
         let Some(sla) = self.sla.filter(|sla| sla.bound() > self.timeout) else { return Ok(()) };
-        Err(BadArguments::Field {
-            field: "--timeout",
-            value: format_duration(self.timeout),
-            allowed: format!("at least {}, the bound of --sla", format_duration(sla.bound())),
-        })
+        let allowed = format!("at least {}, the bound of --sla", format_duration(sla.bound()));
+        Err(BadArguments::field("--timeout", format_duration(self.timeout), allowed))
     }
 
     /// Checks that the flags fit the workload.
@@ -491,11 +496,8 @@ impl CampaignArgs {
                  more nodes"
             )));
         }
-        Err(BadArguments::Field {
-            field: "--w",
-            value: w.to_string(),
-            allowed: format!("1 to {places}, because there are {places} {what}"),
-        })
+        let allowed = format!("1 to {places}, because there are {places} {what}");
+        Err(BadArguments::field("--w", w, allowed))
     }
 
     /// Checks that the cluster has what the nemeses need. Whether the machine has it is known
@@ -558,11 +560,8 @@ impl CampaignArgs {
         let Some(omitted) = self.nemesis.0.iter().find(|nemesis| !planned.contains(nemesis)) else {
             return Ok(());
         };
-        Err(BadArguments::Field {
-            field: "--fault-for",
-            value: format_duration(duration),
-            allowed: format!("shorter faults or a longer --time-limit, so that {omitted} can act"),
-        })
+        let allowed = format!("shorter faults or a longer --time-limit, so that {omitted} can act");
+        Err(BadArguments::field("--fault-for", format_duration(duration), allowed))
     }
 
     /// Checks that no node has to start again that lost its records when it ended.
@@ -576,11 +575,12 @@ impl CampaignArgs {
         let keep = NEMESES.iter().filter(|nemesis| !nemesis.restarts_nodes).map(|n| n.name);
         let keep = keep.collect::<Vec<_>>().join(", ");
         let why = "a node with in-memory storage cannot restart";
-        Err(BadArguments::Field {
-            field: "--node-option",
-            value: format!("{}={}", IN_MEMORY.0, IN_MEMORY.1),
-            allowed: format!("an engine with a disk, or only the nemeses {keep}, because {why}"),
-        })
+        let allowed = format!("an engine with a disk, or only the nemeses {keep}, because {why}");
+        Err(BadArguments::field(
+            "--node-option",
+            format!("{}={}", IN_MEMORY.0, IN_MEMORY.1),
+            allowed,
+        ))
     }
 
     /// How many disks (or zones) may be lost between two quiet points: one less than the copies of

@@ -33,11 +33,8 @@ impl CampaignArgs {
         params: &ScheduleParams,
     ) -> Result<Schedule, BadArguments> {
         let Some(length) = self.long_cut else { return Ok(schedule) };
-        let bad = |allowed| BadArguments::Field {
-            field: "--long-cut",
-            value: format_duration(length),
-            allowed,
-        };
+        let bad =
+            |allowed: String| BadArguments::field("--long-cut", format_duration(length), allowed);
         let needed = BEFORE_LONG_CUT + length + AFTER_LONG_CUT;
         if self.time_limit < needed {
             let needed = format_duration(needed);

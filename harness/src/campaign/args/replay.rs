@@ -51,9 +51,6 @@ fn read(path: &Path) -> anyhow::Result<Schedule> {
 }
 
 fn unusable(path: &Path, why: &anyhow::Error) -> BadArguments {
-    BadArguments::Field {
-        field: "--schedule",
-        value: path.display().to_string(),
-        allowed: format!("a readable schedule.json that fits this cluster ({why:#})"),
-    }
+    let allowed = format!("a readable schedule.json that fits this cluster ({why:#})");
+    BadArguments::field("--schedule", path.display(), allowed)
 }

@@ -42,8 +42,7 @@ impl CampaignArgs {
             if let Some((workload, needed)) = WORKLOADS.iter().find(|it| it.0 == self.workload) {
                 allowed += &format!("; {workload} needs {needed:?}");
             }
-            let value = self.workload.to_string();
-            return Err(BadArguments::Field { field: "--workload", value, allowed });
+            return Err(BadArguments::field("--workload", self.workload, allowed));
         }
         let wipes = self.nemesis.0.contains(&Nemesis::WIPE);
         let min_nodes = MIN_MEMBERS.max(file.may_lose_disks + 1);
@@ -101,13 +100,10 @@ impl CampaignArgs {
         let share = self.time_limit / self.nemesis.0.len() as u32;
         let time = share.max(file.faults.longest_round(self.fault_every)).min(self.time_limit);
         let nodes: Vec<_> = (0..self.nodes.into()).map(NodeNumber).collect();
-        match file.faults.schedule(seed, &nodes, self.fault_every, time) {
-            Ok(faults) => Ok((faults, time.as_millis() as u64)),
-            Err(why) => Err(BadArguments::Field {
-                field: "--time-limit",
-                value: format_duration(self.time_limit),
-                allowed: format!("enough time for the target's faults: {why}"),
-            }),
-        }
+        let faults = file.faults.schedule(seed, &nodes, self.fault_every, time).map_err(|why| {
+            let allowed = format!("enough time for the target's faults: {why}");
+            BadArguments::field("--time-limit", format_duration(self.time_limit), allowed)
+        })?;
+        Ok((faults, time.as_millis() as u64))
     }
 }

@@ -60,10 +60,9 @@ struct Rerun {
 /// Shrinks the campaign in `dir`, and prints the result. The outcome is invalid if the failure
 /// recurred, and otherwise unknown.
 pub(super) fn run(args: &CampaignArgs, dir: &Path, binary: &Path) -> anyhow::Result<Outcome> {
-    let bad = |why: anyhow::Error| BadArguments::Field {
-        field: "--shrink",
-        value: dir.display().to_string(),
-        allowed: format!("the directory of one invalid campaign ({why:#})"),
+    let bad = |why: anyhow::Error| {
+        let allowed = format!("the directory of one invalid campaign ({why:#})");
+        BadArguments::field("--shrink", dir.display(), allowed)
     };
     let failure: Failure = read_json(&dir.join(Failure::FILE)).map_err(bad)?;
     let original: Schedule = read_json(&dir.join("schedule.json")).map_err(bad)?;
