@@ -26,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use cartwheel_campaign::driver::{Binaries, CampaignPlan, FinalPhase, Run, Totals, Versions};
 use cartwheel_checker::Verdict;
 
@@ -38,7 +38,6 @@ use self::{
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
     key_traces::KeyTraces,
-    outcome::BAD_ARGUMENTS,
     target::Target,
 };
 use crate::{
@@ -61,50 +60,39 @@ pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
         (None, Some(seeds)) => {
             series::run(args, seeds, |args, series| run_one(args, binary, Some(series)))
         }
-        (None, None) => Ok(run_one(args, binary, None)),
+        (None, None) => run_one(args, binary, None),
     };
     outcome.unwrap_or_else(|error| Outcome::of_error(&error))
 }
 
-/// Runs one campaign, and prints its progress and verdict.
-fn run_one(args: &CampaignArgs, binary: &Path, series: Option<OnViolation<'_>>) -> Outcome {
-    let failed = Outcome::without_results;
-    let args = &match args.with_schedule_applied() {
-        Ok(args) => args.with_hosts_applied(),
-        Err(error) => return failed(BAD_ARGUMENTS, error.to_string()),
-    };
+/// Runs one campaign, and prints its progress and verdict. An error means that it did not start.
+fn run_one(
+    args: &CampaignArgs,
+    binary: &Path,
+    series: Option<OnViolation<'_>>,
+) -> anyhow::Result<Outcome> {
+    let args = &args.with_schedule_applied()?.with_hosts_applied();
     let seed = args.seed();
     say(&format!("seed {seed}"));
-    let target = match Target::of(args) {
-        Ok(target) => target,
-        Err(error) => return failed(BAD_ARGUMENTS, error.to_string()),
-    };
+    let target = Target::of(args)?;
     let args = target.as_ref().map_or(args, |target| &target.args);
-    let plan = match args.plan(seed) {
-        Ok(plan) => plan,
-        Err(error) => return failed(BAD_ARGUMENTS, error.to_string()),
-    };
+    let plan = args.plan(seed)?;
     args.http_notice().inspect(|notice| say(notice));
-    let binaries = match binaries::identify(args, &plan, binary) {
-        Ok(binaries) => binaries,
-        Err(error) => return failed(BAD_ARGUMENTS, format!("{error:#}")),
-    };
+    let binaries = binaries::identify(args, &plan, binary)
+        .map_err(|why| BadArguments::Unusable(format!("{why:#}")))?;
     if args.on == Backend::Processes
         && let Err(why) = DiskKind::for_nemeses(&plan.schedule.nemeses()).prepare()
     {
-        return failed(BAD_ARGUMENTS, format!("--nemesis: {why:#}"));
+        bail!(BadArguments::Unusable(format!("--nemesis: {why:#}")));
     }
     if args.network == NetworkKind::Kernel
         && args.hosts.is_none()
         && let Err(why) = isolate()
     {
         let flag = if target.is_some() { "--target" } else { "--network kernel" };
-        return failed(BAD_ARGUMENTS, format!("{flag}: {why:#}"));
+        bail!(BadArguments::Unusable(format!("{flag}: {why:#}")));
     }
-    let context = match RunContext::create(args, series) {
-        Ok(context) => context,
-        Err(error) => return Outcome::of_error(&error),
-    };
+    let context = RunContext::create(args, series)?;
     let campaign = || {
         let context = &context;
         context.dir.write_json("schedule.json", &plan.schedule)?;
@@ -124,7 +112,8 @@ fn run_one(args: &CampaignArgs, binary: &Path, series: Option<OnViolation<'_>>) 
         ended
     };
     let ended = catch_unwind(AssertUnwindSafe(campaign));
-    context.conclude(ended.unwrap_or_else(|_| Err(anyhow!("the campaign panicked (see its log)"))))
+    let ended = ended.unwrap_or_else(|_| Err(anyhow!("the campaign panicked (see its log)")));
+    Ok(context.conclude(ended))
 }
 
 async fn run_on_processes(

@@ -38,7 +38,7 @@ struct Entry {
 pub(super) fn run(
     args: &CampaignArgs,
     SeedRange(seeds): &SeedRange,
-    run_one: impl Fn(&CampaignArgs, OnViolation<'_>) -> Outcome,
+    run_one: impl Fn(&CampaignArgs, OnViolation<'_>) -> anyhow::Result<Outcome>,
 ) -> anyhow::Result<Outcome> {
     let dir = RunDir::create(&args.store, "series")?;
     let mut entries = Vec::new();
@@ -56,7 +56,8 @@ pub(super) fn run(
             written.unwrap_or_else(|error| say(&format!("{error:#}")));
         };
         let one = CampaignArgs { seed: Some(seed), seeds: None, ..args.clone() };
-        let outcome = run_one(&one, &on_violation);
+        let outcome =
+            run_one(&one, &on_violation).unwrap_or_else(|error| Outcome::of_error(&error));
         let is_refused = outcome.exit_code == BAD_ARGUMENTS;
         if !(outcome.exit_code == UNKNOWN && runtime::was_interrupted()) {
             left = later;
@@ -196,9 +197,8 @@ mod tests {
     #[test]
     fn seed_without_a_verdict_is_an_error_in_both_reports() {
         let store = tempfile::tempdir().expect("a directory");
-        let outcome = run(&parse(store.path(), ""), &SeedRange(7..8), |_, _| {
-            Outcome::without_results(CRASHED, "no disk".to_owned())
-        });
+        let outcome =
+            run(&parse(store.path(), ""), &SeedRange(7..8), |_, _| Err(anyhow::anyhow!("no disk")));
         assert_eq!(outcome.expect("an outcome").exit_code, CRASHED);
         let xml = latest(store.path(), "junit.xml");
         assert!(xml.contains(r#"<error message="no disk""#), "{xml}");
@@ -220,7 +220,7 @@ mod tests {
             assert_eq!(failures(), seed);
             context.report_violation(totals(Verdict::Invalid), "milk was lost");
             assert_eq!(failures(), seed + 1);
-            context.conclude(Ok(totals(Verdict::Invalid)))
+            Ok(context.conclude(Ok(totals(Verdict::Invalid))))
         });
         assert_eq!(outcome.expect("an outcome").exit_code, 1);
         assert!(!latest(store.path(), "summary.md").contains("did not finish"));
