@@ -30,9 +30,8 @@ use crate::{
         running::{Commands, FaultFile, RunningCluster, built_in_bucket},
     },
     progress::say,
-    run_dir::RunDir,
     schedule::{Planned, Schedule},
-    words::{counted, relative},
+    words::counted,
     workload::{ATOMIC_BUCKET, Workload},
 };
 
@@ -83,7 +82,8 @@ pub(super) async fn run(
     let heal_script = std::path::absolute(args.store.join(HEAL_SCRIPT))?;
     let commands = Commands::new(file, logs.join("faults.log"), Some(heal_script.clone()));
     let cluster = cluster.with_commands(commands);
-    announce(&cluster, &plan, &bucket, dir);
+    announce(&cluster, &plan, &bucket);
+    context.announce("", &plan);
 
     let recorder = begin_history(dir, &setup)?;
     let epoch = unix_time().saturating_sub(cluster.now());
@@ -237,7 +237,7 @@ fn setup(args: &CampaignArgs, plan: &CampaignPlan, zones: &[usize], round_trip: 
 }
 
 /// Prints what is tested, and where its keys are in case the harness is killed.
-fn announce(cluster: &RunningCluster, plan: &CampaignPlan, bucket: &Bucket, dir: &RunDir) {
+fn announce(cluster: &RunningCluster, plan: &CampaignPlan, bucket: &Bucket) {
     for (number, node) in cluster.nodes() {
         say(&format!("{number} is {node}"));
     }
@@ -248,13 +248,6 @@ fn announce(cluster: &RunningCluster, plan: &CampaignPlan, bucket: &Bucket, dir:
         bucket.name,
         plan.n,
         cluster.prefix()
-    ));
-    say(&format!(
-        "{}, {} for {} s, in {}",
-        counted(plan.schedule.faults.len() as u64, "fault"),
-        plan.workload,
-        plan.time_limit.as_secs(),
-        relative(dir.path()).display()
     ));
 }
 

@@ -5,11 +5,16 @@
 
 use std::{cell::RefCell, path::Path};
 
-use cartwheel_campaign::driver::{Stop, Totals};
+use cartwheel_campaign::driver::{CampaignPlan, Stop, Totals};
 use cartwheel_checker::Verdict;
 
 use super::{args::CampaignArgs, outcome::Outcome};
-use crate::{progress::say, report::brief, run_dir::RunDir};
+use crate::{
+    progress::say,
+    report::brief,
+    run_dir::RunDir,
+    words::{counted, relative},
+};
 
 /// A file that takes up disk space until the reports need it.
 const RESERVE: &str = ".reserve";
@@ -47,6 +52,14 @@ impl<'a> RunContext<'a> {
             series,
             violation: RefCell::default(),
         })
+    }
+
+    /// Prints what is about to run, after `prefix`, and where its files are.
+    pub(super) fn announce(&self, prefix: &str, plan: &CampaignPlan) {
+        let faults = counted(plan.schedule.faults.len() as u64, "fault");
+        let seconds = plan.time_limit.as_secs();
+        let dir = relative(self.dir.path());
+        say(&format!("{prefix}{faults}, {} for {seconds} s, in {}", plan.workload, dir.display()));
     }
 
     /// Returns a path on the disk that has the nodes' data, if they run on this machine.

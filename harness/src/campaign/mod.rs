@@ -48,8 +48,6 @@ use crate::{
     },
     progress::say,
     runtime,
-    words::counted,
-    words::relative,
 };
 
 /// Runs one campaign, the series of `--seeds` or the reruns of `--shrink`, on nodes that are
@@ -140,14 +138,7 @@ async fn run_on_processes(
         disk,
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir.path())
     };
-    say(&format!(
-        "{} nodes, {}, {} for {} s, in {}",
-        spec.nodes,
-        counted(plan.schedule.faults.len() as u64, "fault"),
-        plan.workload,
-        args.time_limit.as_secs(),
-        relative(dir.path()).display()
-    ));
+    context.announce(&format!("{} nodes, ", spec.nodes), plan);
     let recorder = begin_history(dir, &args.setup(plan))?;
     let mut epoch = Duration::ZERO;
     let mut network_report = None;

@@ -23,7 +23,7 @@ use crate::{
         third_party::{TargetCluster, TargetFile},
     },
     progress::say,
-    words::{counted, relative},
+    words::counted,
     workload::Mix,
 };
 
@@ -66,15 +66,8 @@ impl Target {
         let mix = Mix { changes: 0.0, strict: 0.0, ..plan.mix.plain() };
         let repair_interval = Some(file.repair_interval);
         let plan = CampaignPlan { mix, repair_interval, ..plan.clone() };
-        say(&format!(
-            "{} of {}, {}, {} for {} s, in {}",
-            counted(args.nodes.into(), "node"),
-            file.name,
-            counted(plan.schedule.faults.len() as u64, "fault"),
-            plan.workload,
-            args.time_limit.as_secs(),
-            relative(dir.path()).display()
-        ));
+        context
+            .announce(&format!("{} of {}, ", counted(args.nodes.into(), "node"), file.name), &plan);
         if args.commands_displace_long_faults(plan.seed)? {
             say("the target's own faults leave no time for long faults; raise --time-limit");
         }
