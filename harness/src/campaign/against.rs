@@ -97,14 +97,12 @@ pub(super) async fn run(
     let run = run.unwrap_or_else(|panic| resume_unwind(panic));
     let mut carts = recorder.carts();
     carts.push(PROBE_CART.to_owned());
-    let faults = recorder.faults();
 
     let against = Against {
         nodes: cluster.nodes().into_iter().collect(),
         key_prefix: cluster.prefix().to_owned(),
     };
     let seen = Observations {
-        faults,
         unexpected_errors: unhealed.into_iter().collect(),
         against: Some(against),
         ..Observations::default()

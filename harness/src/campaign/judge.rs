@@ -10,11 +10,13 @@ use super::{
     args::CampaignArgs,
     context::RunContext,
     key_traces::{self, KeyTraces},
+    network,
 };
 use crate::{
+    cluster::process::NetworkReport,
     history::{FaultInterval, Recorder},
     progress::say,
-    report::{self, Explained, Summary, brief},
+    report::{self, Explained, brief},
     run_dir::RunDir,
     words::relative,
 };
@@ -25,7 +27,8 @@ pub(super) const HISTORY: &str = "history.jsonl";
 /// What is known beside the history.
 #[derive(Debug, Default)]
 pub(super) struct Observations<'a> {
-    pub(super) faults: Vec<FaultInterval>,
+    /// The measurements of the kernel network, if there is one.
+    pub(super) network: Option<NetworkReport>,
     pub(super) unexpected_errors: Vec<String>,
     pub(super) violation: Option<String>,
     pub(super) lost_host: Option<String>,
@@ -51,12 +54,19 @@ pub(super) fn check_history(
     plan: &CampaignPlan,
     context: &RunContext<'_>,
     recorder: Recorder,
-    run: Run,
+    mut run: Run,
     seen: &Observations<'_>,
 ) -> anyhow::Result<Totals> {
     let dir = &context.dir;
     let history = dir.join(HISTORY);
-    let unexpected_errors = seen.unexpected_errors.clone();
+    let mut unexpected_errors = seen.unexpected_errors.clone();
+    let mut faults = recorder.faults();
+    if let Some(report) = &seen.network {
+        network::discount_idle_faults(report, &mut run, &mut faults);
+        let written = dir.write_json("network.json", report);
+        unexpected_errors.extend(written.err().map(|error| format!("{error:#}")));
+        network::describe(report).inspect(|line| say(line));
+    }
     let violation = seen.violation.clone();
     let lost_host = seen.lost_host.clone();
     let mut ending = Ending { unexpected_errors, violation, lost_host, ..Ending::new(plan, &run) };
@@ -82,7 +92,7 @@ pub(super) fn check_history(
     if plan.workload.is_cas() {
         let check = cas_register::check_file(&history, &Value::Nil);
         let judged = brief::judge(check, record, on_violation);
-        return publish(args, dir, Results::new(plan, run, judged, command), seen);
+        return publish(args, dir, Results::new(plan, run, judged, command), &faults, seen);
     }
     let judged = brief::judge(cart::check_file(&history), record, on_violation);
     let mut results = Results::new(plan, run, judged, command);
@@ -95,7 +105,7 @@ pub(super) fn check_history(
         say("trying to reproduce the failure in the simulator");
         results.simulated = Some(reproduce(args, plan.seed));
     }
-    publish(args, dir, results, seen)
+    publish(args, dir, results, &faults, seen)
 }
 
 /// Prints the verdict, and writes the results and the reports.
@@ -103,16 +113,12 @@ fn publish<C: Explained>(
     args: &CampaignArgs,
     dir: &RunDir,
     results: Results<C>,
+    faults: &[FaultInterval],
     seen: &Observations<'_>,
 ) -> anyhow::Result<Totals> {
     let against = seen.against.clone();
     let target = seen.target.clone();
     let results = Results { against, target, mutant: args.mutant(), ..results };
-    let flags = args.flags_beside_schedule();
-    let print = |summary: &Summary| {
-        say("");
-        summary.print(args.verbose);
-    };
-    report::write(dir, &results, args.on, flags, &seen.faults, print)?;
+    report::write(dir, &results, args.on, args.flags_beside_schedule(), faults, args.verbose)?;
     Ok(results.judged.totals())
 }

@@ -141,11 +141,11 @@ async fn run_on_processes(
     context.announce(&format!("{} nodes, ", spec.nodes), plan);
     let recorder = begin_history(dir, &args.setup(plan))?;
     let mut epoch = Duration::ZERO;
-    let mut network_report = None;
+    let mut network = None;
     let mut names = Vec::new();
     let mut lost_host = None;
     let cluster = stop.unless(ProcessCluster::start(&spec)).await.transpose()?;
-    let (mut run, mut unexpected_errors) = match &cluster {
+    let (run, unexpected_errors) = match &cluster {
         None => {
             let why = "interrupted before the nodes answered".to_owned();
             (Run::nothing(FinalPhase::unknown(vec![why])), Vec::new())
@@ -159,25 +159,16 @@ async fn run_on_processes(
             run.node_versions =
                 binaries.map(|binaries| Versions { binaries, nodes: cluster.versions().clone() });
             cluster.stop().await;
-            network_report = cluster.network_report();
+            network = cluster.network_report();
             names = cluster.node_names();
             (run, cluster.unexpected_errors())
         }
     };
-    let mut faults = recorder.faults();
-    if let Some(report) = &network_report {
-        network::discount_idle_faults(report, &mut run, &mut faults);
-        let written = dir.write_json("network.json", report);
-        unexpected_errors.extend(written.err().map(|error| format!("{error:#}")));
-        if let Some(line) = network::describe(report) {
-            say(&line);
-        }
-    }
     let key_traces = Some(KeyTraces { dir: &spec.logs, epoch, names });
     let can_simulate = !args.skip_simulator && args.network == NetworkKind::Proxy;
     let reproduce = can_simulate.then_some(simulated::also_fails as _);
     let seen = Observations {
-        faults,
+        network,
         unexpected_errors,
         lost_host,
         key_traces,

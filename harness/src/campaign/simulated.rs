@@ -37,13 +37,6 @@ const TRY_FOR: Duration = Duration::from_secs(20);
 /// memory.
 const MAX_TRIED: Duration = Duration::from_secs(120);
 
-/// What became of a simulated campaign, beside its history.
-struct Played {
-    run: Run,
-    unexpected_errors: Vec<String>,
-    violation: Option<String>,
-}
-
 /// Runs a campaign in virtual time, which takes seconds, and prints its verdict.
 pub(super) fn run(
     args: &CampaignArgs,
@@ -51,9 +44,7 @@ pub(super) fn run(
     context: &RunContext<'_>,
 ) -> anyhow::Result<Totals> {
     let recorder = begin_history(&context.dir, &args.setup(plan))?;
-    let Played { run, unexpected_errors, violation } = play(args, plan, &recorder, &context.stop)?;
-    let faults = recorder.faults();
-    let seen = Observations { faults, unexpected_errors, violation, ..Observations::default() };
+    let (run, seen) = play(args, plan, &recorder, &context.stop)?;
     check_history(args, plan, context, recorder, run, &seen)
 }
 
@@ -62,7 +53,7 @@ fn play(
     plan: &CampaignPlan,
     recorder: &Recorder,
     stop: &Stop,
-) -> anyhow::Result<Played> {
+) -> anyhow::Result<(Run, Observations<'static>)> {
     let settings = settings(args, plan)?;
     let epoch = Duration::from_micros(settings.epoch_us);
     let mut cluster = SimulatedCluster::new(Simulation::new(settings).context("the layout")?);
@@ -83,7 +74,8 @@ fn play(
         Run::nothing(FinalPhase::unknown(vec![why]))
     };
     let unexpected_errors = simulation.unexpected_errors().to_vec();
-    Ok(Played { run: run.unwrap_or_else(ended), unexpected_errors, violation })
+    let seen = Observations { unexpected_errors, violation, ..Observations::default() };
+    Ok((run.unwrap_or_else(ended), seen))
 }
 
 /// Tries the flags of a campaign that failed on simulated clusters, from its seed on. Returns the
@@ -120,7 +112,7 @@ fn fails(args: &CampaignArgs, seed: u64, stop: &Stop) -> anyhow::Result<bool> {
     let plan = args.plan(seed)?;
     let recorder = Recorder::in_memory();
     args.setup(&plan).record(&recorder);
-    let Played { run, violation, .. } = play(args, &plan, &recorder, stop)?;
+    let (run, Observations { violation, .. }) = play(args, &plan, &recorder, stop)?;
     Ending { violation, ..Ending::new(&plan, &run) }.record(&recorder);
     let history = recorder.into_history();
     let record = Record::new(history.outline().map(Ok));
@@ -197,7 +189,7 @@ mod tests {
             let plan = args.plan(1).expect("a plan");
             let recorder = Recorder::in_memory();
             assert_eq!(
-                play(&args, &plan, &recorder, &Stop::default()).expect("a cluster").violation,
+                play(&args, &plan, &recorder, &Stop::default()).expect("a cluster").1.violation,
                 None
             );
             let history = recorder.into_history();

@@ -14,7 +14,6 @@ use super::{
     context::RunContext,
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
-    network,
 };
 use crate::{
     cluster::{
@@ -96,20 +95,17 @@ impl Target {
             }
         };
         cluster.stop().await;
-        let mut run = run?;
+        let run = run?;
 
-        let mut faults = recorder.faults();
-        let report = cluster.network_report();
-        network::discount_idle_faults(&report, &mut run, &mut faults);
-        let written = dir.write_json("network.json", &report);
-        let lines = network::describe(&report).into_iter().chain(cluster.leader_summary());
-        for line in lines.chain(cluster.adapter_restarts()) {
+        for line in cluster.leader_summary().into_iter().chain(cluster.adapter_restarts()) {
             say(&line);
         }
-        let mut unexpected_errors = cluster.unexpected_errors();
-        unexpected_errors.extend(written.err().map(|error| format!("{error:#}")));
-        let target = Some(file.name.clone());
-        let seen = Observations { faults, unexpected_errors, target, ..Observations::default() };
+        let seen = Observations {
+            network: Some(cluster.network_report()),
+            unexpected_errors: cluster.unexpected_errors(),
+            target: Some(file.name.clone()),
+            ..Observations::default()
+        };
         let totals = check_history(args, &plan, context, recorder, run, &seen)?;
         let disks = cluster.into_disks();
         if totals.verdict == Verdict::Valid && !args.keep_data {

@@ -39,7 +39,7 @@ pub use file::{Checked, Checker, check_file};
 pub use summary::Summary;
 
 use self::{explained::Finished, history::History, statistics::Statistics};
-use crate::{backend::Backend, run_dir::RunDir, words::relative};
+use crate::{backend::Backend, progress::say, run_dir::RunDir, words::relative};
 
 /// The contents of `results.json`.
 #[derive(Serialize)]
@@ -61,14 +61,15 @@ pub(crate) fn write(
     backend: Backend,
     flags: Vec<String>,
     faults: &[FaultInterval],
-    print: impl FnOnce(&Summary),
+    verbose: bool,
 ) -> anyhow::Result<()> {
     let history = History::read(&dir.join("history.jsonl"), results.judged.check.lost())?;
     let statistics = Statistics::new(&results.judged.check, &history);
     let campaign = Finished { results, backend, faults, history: &history };
     let page = dir.join("report.html");
     let summary = Summary::of_campaign(&campaign, &statistics, &relative(&page));
-    print(&summary);
+    say("");
+    summary.print(verbose);
     dir.write("junit.xml", &junit::render(results, &summary)?)?;
     dir.write("summary.md", &markdown::render(&summary))?;
     if summary.verdict == Verdict::Invalid {
