@@ -1,11 +1,21 @@
-//! Excerpts of a process's log for error messages.
+//! The logs of processes, and excerpts of them for error messages.
 
-use std::{fs, path::Path};
+use std::{
+    fs::{self, File},
+    path::Path,
+};
+
+use anyhow::Context as _;
 
 /// The length of an excerpt, before it is extended to the start of its first line.
 const TAIL_BYTES: usize = 600;
 /// The most that an excerpt may have, however long its first line is.
 const MAX_TAIL_BYTES: usize = 16 << 10;
+
+/// Opens a log for appending.
+pub(super) fn open_log(path: &Path) -> anyhow::Result<File> {
+    File::options().create(true).append(true).open(path).with_context(|| path.display().to_string())
+}
 
 /// Returns the last lines of a log, ignoring its first `skip` bytes.
 pub(super) fn log_tail(path: &Path, skip: usize) -> String {

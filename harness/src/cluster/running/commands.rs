@@ -6,7 +6,7 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, OpenOptions},
+    fs,
     io::Write as _,
     path::{Path, PathBuf},
     process::Stdio,
@@ -17,10 +17,10 @@ use anyhow::{Context as _, bail, ensure};
 use cartwheel_args::format_duration;
 use cartwheel_client::members::Member;
 use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::sync::Mutex;
+use tokio::{process::Command, sync::Mutex};
 
 use super::fault_file::{Definition, FaultFile};
-use crate::cluster::process::Host;
+use crate::cluster::{log::open_log, process::Host};
 
 /// The number of final output lines that an error quotes.
 const QUOTED_LINES: usize = 10;
@@ -34,8 +34,8 @@ pub struct Commands {
     active: Mutex<Option<Active>>,
 }
 
-/// Where the commands of a fault on one node run.
-#[derive(Debug)]
+/// Where the commands for one node run.
+#[derive(Clone, Debug)]
 pub(in crate::cluster) struct Place {
     pub(in crate::cluster) host: Host,
     /// The working directory.
@@ -97,26 +97,15 @@ impl Commands {
         writeln!(fs::File::create_new(path)?, "{}", lines.join("\n"))
     }
 
-    /// Runs a command. Its output goes to a file, because a daemon that it starts would keep a pipe
-    /// open. It has its own process group, so that Ctrl-C does not interrupt it halfway.
+    /// Runs a command. It has its own process group, so that Ctrl-C does not interrupt it halfway.
     async fn run(&self, command: &str, fault: &Active) -> anyhow::Result<()> {
-        let log = OpenOptions::new().create(true).append(true).open(&self.log);
-        let mut log = log.with_context(|| self.log.display().to_string())?;
-        let Place { host, dir, variables } = &fault.place;
+        let mut log = open_log(&self.log)?;
+        let variables = &fault.place.variables;
         let shown = variables.iter().map(|(name, value)| format!("{name}={} ", value.display()));
         writeln!(log, "$ {}{command}", shown.collect::<String>())?;
         let start = log.metadata()?.len() as usize;
-        let mut child = host
-            .command("sh")
-            .args(["-euc", command])
-            .current_dir(dir)
-            .envs(variables.iter().cloned())
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .process_group(0)
-            .spawn()
-            .context("cannot start sh")?;
+        let mut shell = fault.place.shell("-euc", command, &self.log)?;
+        let mut child = shell.process_group(0).spawn().context("cannot start sh")?;
         let failure = match wait(&mut child, fault.definition.timeout).await? {
             Some(status) if status.success() => return Ok(()),
             Some(status) => format!("failed ({status})"),
@@ -144,6 +133,23 @@ async fn wait(
     child.wait().await.map(|_| None)
 }
 
+impl Place {
+    /// Returns the command that runs a script here, with these options of `sh`. Its output goes to
+    /// a file, because a daemon that it starts would keep a pipe open.
+    pub(in crate::cluster) fn shell(
+        &self,
+        options: &str,
+        script: &str,
+        log: &Path,
+    ) -> anyhow::Result<Command> {
+        let log = open_log(log)?;
+        let mut command = self.host.command("sh");
+        command.args([options, script]).current_dir(&self.dir).envs(self.variables.clone());
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        Ok(command)
+    }
+}
+
 impl From<&Member> for Place {
     /// The commands for a member of a running cluster run beside the harness.
     fn from(node: &Member) -> Self {
@@ -161,7 +167,6 @@ impl From<&Member> for Place {
 #[cfg(test)]
 mod tests {
     use cartwheel_client::{NodeId, Zone};
-    use tokio::process::Command;
 
     use super::*;
 
