@@ -63,14 +63,14 @@ pub(super) async fn run(
             "--workload cas-register needs an atomic bucket named '{name}': create it with \
              `cartwheel bucket create {name} --atomic`"
         );
-        return Err(BadArguments::Unusable(why).into());
+        return Err(BadArguments(why).into());
     }
     let bucket = bucket.with_context(|| format!("the cluster has no bucket '{name}'"))?;
     let members = cluster.members();
     let faults = file.schedule(plan.seed, &members, args.fault_every, args.time_limit);
     let faults = faults.map_err(|why| {
         let value = cartwheel_args::format_duration(args.time_limit);
-        bad("--time-limit", value, format!("enough time for --faults: {why}"))
+        BadArguments::field("--time-limit", value, format!("enough time for --faults: {why}"))
     })?;
     let plan = adapt(plan, &bucket, members.len(), faults)?;
     let round_trip = cluster.round_trip().await.map_err(|why| connection_error(&why))?;
@@ -125,10 +125,6 @@ pub(super) async fn run(
     Ok(totals)
 }
 
-fn bad(field: &'static str, value: impl ToString, allowed: impl Into<String>) -> BadArguments {
-    BadArguments::Field { field, value: value.to_string(), allowed: allowed.into() }
-}
-
 /// Explains a failed connection.
 fn connection_error(why: &anyhow::Error) -> BadArguments {
     let mut text = format!("--against: {why:#}");
@@ -136,45 +132,45 @@ fn connection_error(why: &anyhow::Error) -> BadArguments {
         text += "; give the address of a node's --listen, not an HTTP port, or use --target to \
                  test another store";
     }
-    BadArguments::Unusable(text)
+    BadArguments(text)
 }
 
 /// Checks what can be checked without the cluster.
 fn check_flags(args: &CampaignArgs) -> Result<(), BadArguments> {
     if let Some(url) = args.running.against.iter().find(|address| address.contains("://")) {
-        return Err(bad("--against", url, "the HOST:PORT of a node's --listen, not a URL"));
+        let allowed = "the HOST:PORT of a node's --listen, not a URL";
+        return Err(BadArguments::field("--against", url, allowed));
     }
     if !matches!(args.workload, Workload::Cart | Workload::CasRegister | Workload::CasSloppy) {
         let why = "the other workloads need buckets of their own";
-        return Err(bad(
-            "--workload",
-            args.workload,
-            format!("cart, cas-register or cas-sloppy with --against, because {why}"),
-        ));
+        let allowed = format!("cart, cas-register or cas-sloppy with --against, because {why}");
+        return Err(BadArguments::field("--workload", args.workload, allowed));
     }
     if args.running.faults.is_none() && args.typed.contains("--fault-every") {
         let value = cartwheel_args::format_duration(args.fault_every);
-        return Err(bad("--fault-every", value, "no such flag with --against, or also --faults"));
+        let allowed = "no such flag with --against, or also --faults";
+        return Err(BadArguments::field("--fault-every", value, allowed));
     }
     let script = args.store.join(HEAL_SCRIPT);
     if script.exists() {
         let script = script.display();
         let allowed = format!("no active fault of another campaign; to heal it, run sh {script}");
-        return Err(bad("--store", args.store.display(), allowed));
+        return Err(BadArguments::field("--store", args.store.display(), allowed));
     }
     Ok(())
 }
 
 fn read_tls(dir: &Path) -> Result<Tls, BadArguments> {
     Tls::read(dir).map_err(|why| {
-        bad("--tls", dir.display(), format!("a directory with tls.crt, tls.key and ca.crt ({why})"))
+        let allowed = format!("a directory with tls.crt, tls.key and ca.crt ({why})");
+        BadArguments::field("--tls", dir.display(), allowed)
     })
 }
 
 fn read_faults(path: &Path) -> Result<FaultFile, BadArguments> {
     FaultFile::read(path).map_err(|why| {
         let allowed = format!("[[fault]] tables with name, begin and heal: {why:#}");
-        bad("--faults", path.display(), allowed)
+        BadArguments::field("--faults", path.display(), allowed)
     })
 }
 
@@ -196,13 +192,13 @@ fn adapt(
     for (flag, quorum) in [("--r", plan.r), ("--w", plan.w)] {
         if let Some(quorum) = quorum.filter(|quorum| usize::from(*quorum) > replicas) {
             let allowed = format!("1 to {replicas}, the number of replicas in this cluster");
-            return Err(bad(flag, quorum, allowed).into());
+            return Err(BadArguments::field(flag, quorum, allowed).into());
         }
     }
     // Strict writes keep the bucket's W, which the check of failed writes would not know about.
     if let Some(w) = plan.w.filter(|w| *w < bucket.w && bucket.w > bucket.strict_w) {
         let allowed = format!("at least {}, because the bucket's W exceeds a majority", bucket.w);
-        return Err(bad("--w", w, allowed).into());
+        return Err(BadArguments::field("--w", w, allowed).into());
     }
     Ok(CampaignPlan {
         // A round of anti-entropy takes as long as the cluster's other data demands.

@@ -34,7 +34,7 @@ pub(super) async fn with_leases(
     say(&format!("copying the binary to {count}"));
     let binary = args.binary.as_deref().unwrap_or(own);
     let leases = stop.unless(Leases::acquire(hosts, binary)).await.context("interrupted")?;
-    let leases = leases.map_err(|why| BadArguments::Unusable(format!("--hosts: {why:#}")))?;
+    let leases = leases.map_err(|why| BadArguments(format!("--hosts: {why:#}")))?;
     let outcome = campaign.await;
     let is_valid = outcome.as_ref().is_ok_and(|totals| totals.verdict == Verdict::Valid);
     match leases.release().await {

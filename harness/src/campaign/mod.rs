@@ -76,19 +76,19 @@ fn run_one(
     let args = target.as_ref().map_or(args, |target| &target.args);
     let plan = args.plan(seed)?;
     args.http_notice().inspect(|notice| say(notice));
-    let binaries = binaries::identify(args, &plan, binary)
-        .map_err(|why| BadArguments::Unusable(format!("{why:#}")))?;
+    let binaries =
+        binaries::identify(args, &plan, binary).map_err(|why| BadArguments(format!("{why:#}")))?;
     if args.on == Backend::Processes
         && let Err(why) = DiskKind::for_nemeses(&plan.schedule.nemeses()).prepare()
     {
-        bail!(BadArguments::Unusable(format!("--nemesis: {why:#}")));
+        bail!(BadArguments(format!("--nemesis: {why:#}")));
     }
     if args.network == NetworkKind::Kernel
         && args.hosts.is_none()
         && let Err(why) = isolate()
     {
         let flag = if target.is_some() { "--target" } else { "--network kernel" };
-        bail!(BadArguments::Unusable(format!("{flag}: {why:#}")));
+        bail!(BadArguments(format!("{flag}: {why:#}")));
     }
     let context = RunContext::create(args, series)?;
     let campaign = || {

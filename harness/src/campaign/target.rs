@@ -65,8 +65,8 @@ impl Target {
         let mix = Mix { changes: 0.0, strict: 0.0, ..plan.mix.plain() };
         let repair_interval = Some(file.repair_interval);
         let plan = CampaignPlan { mix, repair_interval, ..plan.clone() };
-        context
-            .announce(&format!("{} of {}, ", counted(args.nodes.into(), "node"), file.name), &plan);
+        let count = counted(args.nodes.into(), "node");
+        context.announce(&format!("{count} of {}, ", file.name), &plan);
         if args.commands_displace_long_faults(plan.seed)? {
             say("the target's own faults leave no time for long faults; raise --time-limit");
         }
@@ -123,7 +123,7 @@ impl Target {
     async fn start(&self, cluster: &TargetCluster) -> anyhow::Result<()> {
         let name = &self.file.name;
         let started = cluster.start().await;
-        started.map_err(|why| BadArguments::Unusable(format!("{name} did not start: {why:#}")))?;
+        started.map_err(|why| BadArguments(format!("{name} did not start: {why:#}")))?;
         let tried =
             cluster.try_adapter(self.args.workload, self.args.concurrency, self.args.timeout).await;
         tried.map_err(|why| {
@@ -131,7 +131,7 @@ impl Target {
             BadArguments::field("--target", self.path.display(), allowed)
         })?;
         if let Some(node) = cluster.node_with_unused_disk().await? {
-            bail!(BadArguments::Unusable(format!(
+            bail!(BadArguments(format!(
                 "the nemesis power would not act: it affects only NODE_DIR, and that of {node} \
                  holds no data after the first writes; make {name} keep its data in $NODE_DIR, or \
                  run without power"

@@ -18,7 +18,7 @@ impl CampaignArgs {
     /// Checks that a required property can be judged at all.
     pub(super) fn check_required(&self, plan: &CampaignPlan) -> Result<(), BadArguments> {
         let Some(why) = self.require.and_then(|_| self.quorums(plan).err()) else { return Ok(()) };
-        Err(BadArguments::Unusable(format!("--require availability cannot be met, because {why}")))
+        Err(BadArguments(format!("--require availability cannot be met, because {why}")))
     }
 
     /// Returns the quorums by which availability is judged, or the reason why it cannot be.

@@ -10,7 +10,7 @@ mod replay;
 mod target;
 mod zones;
 
-use std::{path::PathBuf, time::Duration};
+use std::{fmt::Display, path::PathBuf, time::Duration};
 
 use cartwheel_args::{duration_in, format_duration};
 use cartwheel_campaign::{
@@ -310,32 +310,15 @@ pub struct Nemeses(pub Vec<&'static Nemesis>);
 /// The option of nodes that lose their records at their end.
 const IN_MEMORY: (&str, &str) = ("engine", "memory");
 
-/// Arguments that do not fit together, though each of them alone is good.
+/// Arguments that do not fit together or with the cluster, though each of them alone is good.
 #[derive(Debug, thiserror::Error)]
-pub enum BadArguments {
-    /// A flag's value does not fit the others, or the cluster.
-    #[error("invalid value '{value}' for {field}: expected {allowed}")]
-    Field {
-        /// The flag.
-        field: &'static str,
-        /// Its value.
-        value: String,
-        /// What is allowed.
-        allowed: String,
-    },
-    /// A default does not fit the flags, or the cluster that they name cannot be used.
-    #[error("{0}")]
-    Unusable(String),
-}
+#[error("{0}")]
+pub struct BadArguments(pub(super) String);
 
 impl BadArguments {
     /// Returns the error that this value of a flag is not among those that are `allowed`.
-    pub(super) fn field(
-        flag: &'static str,
-        value: impl ToString,
-        allowed: impl Into<String>,
-    ) -> Self {
-        Self::Field { field: flag, value: value.to_string(), allowed: allowed.into() }
+    pub(super) fn field(flag: &str, value: impl Display, allowed: impl Display) -> Self {
+        Self(format!("invalid value '{value}' for {flag}: expected {allowed}"))
     }
 }
 
@@ -477,7 +460,7 @@ impl CampaignArgs {
         } else {
             return Ok(());
         };
-        Err(BadArguments::Field { field, value, allowed })
+        Err(BadArguments::field(field, value, allowed))
     }
 
     /// Checks that writes have a quorum while nothing is broken. Fewer than three nodes are fewer
@@ -491,7 +474,7 @@ impl CampaignArgs {
         }
         let what = if by_zone { "zones" } else { "nodes" };
         if self.w.is_none() {
-            return Err(BadArguments::Unusable(format!(
+            return Err(BadArguments(format!(
                 "a single node cannot form the default write quorum of {w}: add --w 1, or use \
                  more nodes"
             )));
@@ -513,7 +496,7 @@ impl CampaignArgs {
         } else if self.nodes < 2 && needs(Need::Links) {
             if self.nemesis.0 == Nemesis::DEFAULT {
                 let why = "a single node has no network links for the default nemesis partition";
-                return Err(BadArguments::Unusable(format!("{why}: use --nemesis kill,pause")));
+                return Err(BadArguments(format!("{why}: use --nemesis kill,pause")));
             }
             "kill, pause or none, because a single node has no network links".to_owned()
         } else if self.single_faults && self.nemesis.0.iter().any(|n| !Nemesis::DEFAULT.contains(n))
@@ -533,7 +516,7 @@ impl CampaignArgs {
             return Ok(());
         };
         let field = if self.schedule.is_some() { "the nemeses of --schedule" } else { "--nemesis" };
-        Err(BadArguments::Field { field, value: self.nemesis.to_string(), allowed })
+        Err(BadArguments::field(field, &self.nemesis, allowed))
     }
 
     /// Checks that the campaign can survive and judge the destruction of disks after a barrier.
@@ -550,7 +533,7 @@ impl CampaignArgs {
         } else {
             return Ok(());
         };
-        Err(BadArguments::Unusable(format!("the nemesis 'wait' destroys two disks, and {why}")))
+        Err(BadArguments(format!("the nemesis 'wait' destroys two disks, and {why}")))
     }
 
     /// Checks that faults of a fixed duration leave time for every nemesis.
@@ -576,11 +559,8 @@ impl CampaignArgs {
         let keep = keep.collect::<Vec<_>>().join(", ");
         let why = "a node with in-memory storage cannot restart";
         let allowed = format!("an engine with a disk, or only the nemeses {keep}, because {why}");
-        Err(BadArguments::field(
-            "--node-option",
-            format!("{}={}", IN_MEMORY.0, IN_MEMORY.1),
-            allowed,
-        ))
+        let value = format!("{}={}", IN_MEMORY.0, IN_MEMORY.1);
+        Err(BadArguments::field("--node-option", value, allowed))
     }
 
     /// How many disks (or zones) may be lost between two quiet points: one less than the copies of
@@ -667,7 +647,7 @@ fn parse_fraction(text: &str) -> Result<f64, String> {
     fraction.ok_or_else(|| "expected a number from 0 to 1".to_owned())
 }
 
-impl std::fmt::Display for Nemeses {
+impl Display for Nemeses {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let names: Vec<_> = self.0.iter().map(|nemesis| nemesis.name).collect();
         f.write_str(if names.is_empty() { "none".to_owned() } else { names.join(",") }.as_str())

@@ -22,8 +22,7 @@ impl CampaignArgs {
         if self.network != NetworkKind::Kernel || self.on != Backend::Simulator {
             return Ok(());
         }
-        let allowed = "no such flag with --on simulator".to_owned();
-        Err(BadArguments::Field { field: "--network", value: "kernel".to_owned(), allowed })
+        Err(BadArguments::field("--network", "kernel", "no such flag with --on simulator"))
     }
 
     /// Adds the fault of `--long-cut`, if that is given, to a generated schedule.

@@ -74,7 +74,7 @@ impl CampaignArgs {
         };
         let others = Platform::ALL.into_iter().filter(|other| other.supports(refused));
         let supported = Nemesis::all().filter(|nemesis| platform.supports(nemesis));
-        Err(BadArguments::Unusable(format!(
+        Err(BadArguments(format!(
             "the nemesis '{refused}' needs {}; with {} the nemeses are {}",
             others.map(Platform::flag).collect::<Vec<_>>().join(" or "),
             platform.flag(),

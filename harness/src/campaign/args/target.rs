@@ -57,7 +57,7 @@ impl CampaignArgs {
         } else {
             return Ok(());
         };
-        Err(BadArguments::Unusable(format!("the nemesis {why}")))
+        Err(BadArguments(format!("the nemesis {why}")))
     }
 
     /// Checks the user-defined faults of a schedule against the target file, and labels its wipes
@@ -73,7 +73,7 @@ impl CampaignArgs {
             }
         }
         file.faults.check(&schedule).map_err(|why| {
-            BadArguments::Unusable(format!("--schedule does not fit the target file: {why}"))
+            BadArguments(format!("--schedule does not fit the target file: {why}"))
         })?;
         Ok(schedule)
     }

@@ -32,7 +32,7 @@ impl CampaignArgs {
             return Ok(());
         };
         let values: Vec<_> = round_trips.iter().map(|ms| format!("{ms}ms")).collect();
-        Err(BadArguments::Field { field: "--zone-latency", value: values.join(","), allowed })
+        Err(BadArguments::field("--zone-latency", values.join(","), allowed))
     }
 
     /// Checks that the spread fits the cluster, and that no zone is destroyed by accident where
@@ -42,7 +42,7 @@ impl CampaignArgs {
             let destroys_zones = self.nemesis.0.contains(&Nemesis::ZONE_DESTROY);
             if destroys_zones && self.expected_spread() == Spread::Node {
                 let why = "with two zones, writes do not survive zone-destroy by default";
-                return Err(BadArguments::Unusable(format!(
+                return Err(BadArguments(format!(
                     "{why}: use --zones 3 or --spread zone, or --spread node to see them lost"
                 )));
             }
@@ -51,8 +51,7 @@ impl CampaignArgs {
         if self.zones > 1 {
             return Ok(());
         }
-        let allowed = "no such flag, or --zones 2 or more".to_owned();
-        Err(BadArguments::Field { field: "--spread", value: spread.to_string(), allowed })
+        Err(BadArguments::field("--spread", spread, "no such flag, or --zones 2 or more"))
     }
 }
 

@@ -69,7 +69,7 @@ pub(super) fn run(args: &CampaignArgs, dir: &Path, binary: &Path) -> anyhow::Res
     let property = failure.violated.first().context("it violated no property").map_err(bad)?;
     if failure.flags.iter().any(|flag| flag == "--against") {
         let why = "--shrink needs a schedule to replay, and a campaign with --against has none";
-        bail!(BadArguments::Unusable(why.to_owned()));
+        bail!(BadArguments(why.to_owned()));
     }
     let mut params = args.with_cluster_of(&original).map_err(bad)?.schedule_params();
     // A target may allow more lost disks. No candidate may lose more than the original did.
@@ -142,7 +142,7 @@ impl Reruns<'_> {
             }
             Some(verdict) => verdict.to_string(),
             None if self.finished.is_empty() && exited_with(BAD_ARGUMENTS) => {
-                bail!(BadArguments::Unusable(format!(
+                bail!(BadArguments(format!(
                     "--shrink needs the campaign's working directory, build and privileges: {error}"
                 )))
             }
