@@ -87,7 +87,11 @@ fn totals(campaign: &Finished<'_, impl Explained>) -> String {
         (class, failures, failure),
         ("", campaign.faults.len().to_string(), "faults injected"),
         ("", available.unwrap_or_else(unknown), of_writes.as_str()),
-        ("", campaign.history.latency_ms(0.999).map_or_else(unknown, millis), "p99.9 latency"),
+        (
+            "",
+            campaign.history.latency_ms(0.999).map_or_else(unknown, millis),
+            "p99.9 write latency",
+        ),
     ];
     let tile = |(class, value, name)| {
         format!(r#"<div><dt class="{class}">{value}</dt><dd>{name}</dd></div>"#)

@@ -175,7 +175,7 @@ fn own_changes(check: &cart::Results, is_conclusive: bool) -> Property {
         format!("clients missed their own change of {}", counted(violations, "item")),
     );
     if property.status == Status::Holds {
-        property.sentence += &format!(", {} needed the token", thousands(corrected_count));
+        property.sentence += &format!(", {} needed the session token", thousands(corrected_count));
         if excused_count > 0 {
             property.sentence += &format!(", {} excused", thousands(excused_count));
         }

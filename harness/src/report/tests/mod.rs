@@ -137,7 +137,7 @@ fn a_history_with_sessions_gets_their_ticks_or_an_explanation() {
     };
     let valid = lines(true);
     for part in [
-        "✓ every client saw its own changes: 1 read checked, 1 needed the token",
+        "✓ every client saw its own changes: 1 read checked, 1 needed the session token",
         "✓ every line had the right items and quantity: 1 checked",
         "100% of them were stale, 0.00% degraded",
     ] {
