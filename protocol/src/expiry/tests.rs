@@ -158,6 +158,18 @@ fn key_expires_when_its_newest_entry_reaches_the_period() {
 }
 
 #[test]
+fn each_bucket_of_a_run_has_its_own_period() {
+    let idle = cart(&[NOW_MS - PERIOD_MS]);
+    let mut run = after_barrier();
+    run.buckets.insert(0, Bucket { expire_after_s: NonZeroU32::new(7_200), ..bucket() });
+    assert!(run.has_expired(&idle));
+    let last_page = page(&run, cart(&[NOW_MS]));
+    assert!(matches!(run.step(last_page), Ok(ExpiryAction::Scan(..))));
+    assert_eq!(run.buckets.len(), 1, "the run has moved to the next bucket");
+    assert!(!run.has_expired(&idle));
+}
+
+#[test]
 fn cart_with_too_many_additions_is_removed_in_parts() {
     let mut run = after_barrier();
     let mut action = run.step(page(&run, cart(&[3, 1, 2])));
