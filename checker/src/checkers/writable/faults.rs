@@ -17,6 +17,11 @@ use crate::{
 const OF_LINKS: [&str; 4] = ["start-partition", "start-zone-cut", "slow-links", "start-loss"];
 /// The faults after which nodes only have to reconnect.
 const INTERRUPTIONS: [&str; 3] = ["start-partition", "start-zone-cut", "pause"];
+/// The faults that end with the start of a node. A pause can hold up that start.
+///
+/// Guarantees: "If it is paused while it restarts, that time counts from the end of the pause."
+const RESTARTS: [&str; 6] =
+    ["kill", "zone-kill", "power-off", "start-rolling-restart", "start-upgrade", "start-downgrade"];
 /// The event that cuts the clients off from nodes, which still reach their peers.
 const CLIENT_CUT: &str = "start-client-cut";
 /// The event that starts a clock skew.
@@ -119,6 +124,8 @@ struct Fault {
     links: Option<Vec<(Node, Node)>>,
     /// Whether the fault lasts until the next quiet point.
     lasts: bool,
+    /// Whether the nodes only have to reconnect afterwards.
+    is_interruption: bool,
     /// The end time; `None` while the fault is active.
     ended: Option<i64>,
     /// The time of the follow-up event of a fault that lasts.
@@ -175,6 +182,17 @@ impl Faults {
             }
         } else {
             self.begin(f, &event.value);
+            self.note_paused_restarts(event.time);
+        }
+    }
+
+    /// Gives the active pauses of nodes that are still restarting the recovery time of a restart.
+    fn note_paused_restarts(&mut self, time: i64) {
+        let is_restart = |it: &&Fault| RESTARTS.contains(&it.f.as_str()) && it.recovered() >= time;
+        let restarts = self.recent.iter().filter(is_restart);
+        let restarting: BTreeSet<_> = restarts.flat_map(|it| nodes(&it.value)).collect();
+        for pause in self.recent.iter_mut().filter(|it| it.f == "pause" && it.ended.is_none()) {
+            pause.is_interruption &= nodes(&pause.value).is_disjoint(&restarting);
         }
     }
 
@@ -192,6 +210,7 @@ impl Faults {
             nodes: (is_in(&TRANSIENT) || is_in(&PERSISTENT)).then(|| nodes(value)),
             links: links(value).filter(|_| OF_LINKS.contains(&f)),
             lasts: !is_in(&TRANSIENT),
+            is_interruption: INTERRUPTIONS.contains(&f),
             ended: None,
             followed_up: None,
         });
@@ -256,7 +275,7 @@ impl Faults {
 impl Fault {
     /// Returns whether the fault only interrupted connections, and they are back at `time`.
     fn has_reconnected(&self, time: i64) -> bool {
-        INTERRUPTIONS.contains(&self.f.as_str())
+        self.is_interruption
             && self.ended.is_some_and(|ended| ended.saturating_add(RECONNECT_NS) < time)
     }
 
@@ -325,6 +344,7 @@ pub(super) fn nodes(value: &Value) -> BTreeSet<Node> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::history::{EventType, Process};
 
     #[test]
     fn writes_share_a_disturbance_only_within_one_phase_of_recovery() {
@@ -339,5 +359,28 @@ mod tests {
         assert!(!since(&mut faults, 0).down.is_empty());
         faults.forget(RECOVERY_NS + 1);
         assert!(since(&mut faults, RECOVERY_NS + 1).named.is_empty());
+    }
+
+    #[test]
+    fn pause_during_a_restart_postpones_its_recovery() {
+        const RESUMED: i64 = 20_000_000_000;
+        let is_down = |paused: &str, paused_at, after_ns| {
+            let mut faults = Faults::default();
+            let events = [("kill", "n1", 0), ("start", "n1", 1), ("pause", paused, paused_at)];
+            for (f, node, time) in events.into_iter().chain([("resume", paused, RESUMED)]) {
+                let event = Event::new(
+                    EventType::Info,
+                    Process::Named("nemesis".into()),
+                    f,
+                    Value::from(node),
+                );
+                faults.observe(&Event { time, ..event });
+            }
+            !faults.since(RESUMED + after_ns).expect("known faults").down.is_empty()
+        };
+        assert!(is_down("n1", RECOVERY_NS, RECOVERY_NS));
+        assert!(!is_down("n1", RECOVERY_NS, RECOVERY_NS + 1));
+        assert!(!is_down("n1", RECOVERY_NS + 2, RECONNECT_NS + 1), "it had started");
+        assert!(!is_down("n2", RECOVERY_NS, RECONNECT_NS + 1), "another node was paused");
     }
 }
