@@ -17,7 +17,8 @@ pub(crate) fn draw(start: &World, actions: &[Action]) -> String {
     let height = TOP + ROW * (actions.len() + 2);
     let x = |at: usize| COLUMN / 2 + at * COLUMN;
     let mut svg = format!(
-        "<svg xmlns='http://www.w3.org/2000/svg' width='{width}' height='{height}' \
+        "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {width} {height}' \
+         style='width:100%;max-width:{width}px' \
          font-family='monospace' font-size='11'><defs><marker id='a' markerWidth='8' \
          markerHeight='8' refX='8' refY='4' orient='auto'><path d='M0 0 L8 4 L0 8 z'/></marker>\
          <style>text{{paint-order:stroke;stroke:#fff;stroke-width:4px;fill:#111}}</style></defs>\
