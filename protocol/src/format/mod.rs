@@ -10,12 +10,12 @@
 //! # Changing a type
 //!
 //! Postcard is positional, so adding or reordering a field changes the bytes and fails the test of
-//! the samples in `protocol/tests/golden_bytes/`. "Formats" in `CONTRIBUTING.md` says when they may
-//! change. Once a format is released, anything new may be sent or stored only after
-//! [`View::wire_version`] has reached the version that introduced it (rule U1).
+//! the samples in `protocol/tests/golden_bytes/`, which are frozen. Anything new may be sent or
+//! stored only after [`View::wire_version`] has reached the version that introduced it (rule U1).
+//! "Formats" in `CONTRIBUTING.md` says how.
 //!
 //! The test also fails for a new message variant until `tests/samples.rs` has a sample of it.
-//! Regenerate the files with `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol golden`.
+//! Add it to the files with `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol golden`.
 //!
 //! The public functions are not generic, so the serde code is compiled once, in this crate.
 
