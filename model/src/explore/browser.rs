@@ -36,9 +36,6 @@ struct LabelledState<S>(S);
 
 impl<S: Describe> fmt::Debug for LabelledState<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(property) = self.0.violation() {
-            writeln!(f, "violated: {property}\n")?;
-        }
         f.write_str(&self.0.overview())
     }
 }
@@ -87,7 +84,7 @@ impl<S: Describe> Model for Labelled<S> {
     ) -> Option<String> {
         let mut next = state.clone();
         let step = Step::take(&mut next, labelled.action, &[]);
-        Some(format!("{}\n\n{:?}", step.lines(false).join("\n  "), LabelledState(next)))
+        Some(format!("{}\n\n{}", step.lines(false).join("\n  "), next.overview()))
     }
 
     fn as_svg(&self, path: Path<Self::State, Self::Action>) -> Option<String> {
@@ -126,6 +123,6 @@ mod tests {
         let model = Labelled(World::new(preset.world(), Rules::sound()));
         let path = model.checker().spawn_bfs().join().assert_any_discovery("every property holds");
         let state = format!("{:?}", path.last_state());
-        assert!(state.starts_with("violated: every read sees acknowledged writes\n"), "{state}");
+        assert!(state.contains("violated: every read sees acknowledged writes\n"), "{state}");
     }
 }
