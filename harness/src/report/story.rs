@@ -39,7 +39,7 @@ pub(crate) struct Story {
     pub(super) picture: Option<String>,
 }
 
-/// An operation, a run of equal reads, a fault, or the time during which a node stored the addition.
+/// An operation, a run of equal reads, a fault, or the time for which a node stored the addition.
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) from_ns: i64,

@@ -263,8 +263,8 @@ impl CartChecker {
         Ok(())
     }
 
-    /// Notes that the rest of the history is missing. A cart's final reads follow each other without
-    /// a pause, so the next event may have begun to read the latest cart from another node.
+    /// Notes that the rest of the history is missing. A cart's final reads follow each other
+    /// directly, so the next event may have begun to read the latest cart from another node.
     pub(crate) fn truncate(&mut self) {
         if let Some(cart) = self.finally_read {
             let read = FinalRead { node: None, local: true, strict: false, down_since: None };
