@@ -195,7 +195,8 @@ fn only_marked_blocks_run_and_they_share_a_shell() {
         return;
     }
     let page = "```sh test\nx=1\n```\n```sh nightly\nfalse\n```\n```sh\nfalse\n```\n\
-        ```sh test exit=1\nfalse\ntrue\nfalse\n```\n```sh test\n[ $x = 1 ]\ncartwheel --version\n```\n";
+        ```sh test exit=1\nfalse\ntrue\nfalse\n```\n\
+        ```sh test\n[ $x = 1 ]\ncartwheel --version\n```\n";
     let output = run_blocks(page, "1m");
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stdout).contains(env!("CARGO_PKG_VERSION")));
