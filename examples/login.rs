@@ -36,7 +36,7 @@ async fn main() -> anyhow::Result<()> {
     println!("{} has seen {} pages", login.user, login.pages);
 
     // Logging out deletes the version that was read.
-    client.delete(id.as_bytes(), Some(&found.context), &options).await?;
+    client.delete(id.as_bytes(), &found.context, &options).await?;
     println!("logged out: {} values", client.get(id.as_bytes(), &options).await?.values.len());
     Ok(())
 }

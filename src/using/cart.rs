@@ -17,7 +17,7 @@ use crate::{
     connect::{KeyFormat, Quorum, Target, block_on, failure, failure_in},
     exit::{Exit, Failure},
     output,
-    using::register::{copies_json, print_written, warn_if_degraded},
+    using::register::{copies_json, degraded_failure, print_written, warn_if_degraded},
 };
 
 /// Arguments of `cartwheel cart`.
@@ -29,7 +29,10 @@ use crate::{
   cartwheel cart remove ann milk
 
 A line of a cart is a SKU with its attributes. Every addition has a unique add_id, which `show`
-prints. If the outcome of a write is unknown, the error says how to retry it safely.")]
+prints. If the outcome of a write is unknown, the error says how to retry it safely.
+
+`set`, `remove` and `clear` read the cart first. If that read is degraded, additions may remain, and
+the exit code is 2.")]
 pub(crate) struct Args {
     #[command(subcommand)]
     command: Command,
@@ -77,8 +80,7 @@ Of concurrent settings the largest wins, and a concurrent addition is added to i
     #[command(after_help = "Example:
   cartwheel cart remove ann milk
 
-Without --attributes, every line of the SKU is removed. If a degraded read finds nothing to remove,
-the exit code is 2.")]
+Without --attributes, every line of the SKU is removed.")]
     Remove {
         #[command(flatten)]
         at: CartFlags,
@@ -338,7 +340,8 @@ impl<'a> OpenCart<'a> {
         self.replace(is_removed, Vec::new()).await
     }
 
-    /// Reads the cart, and replaces the additions of the chosen lines by `add`.
+    /// Reads the cart, and replaces the additions of the chosen lines by `add`. After a degraded
+    /// read the outcome is unknown, because the lines may have other additions.
     async fn replace(
         &self,
         is_chosen: impl Fn(&Line) -> bool,
@@ -348,16 +351,21 @@ impl<'a> OpenCart<'a> {
         let seen = shown.items.iter().filter(|line| is_chosen(line));
         let remove = seen.flat_map(|line| &line.additions).map(|added| added.add_id).collect();
         let mut change = Change { remove, add, is_retry: false };
-        if !change.remove.is_empty() || !change.add.is_empty() {
-            let written = self.write(&mut change, true).await?;
-            return self.report(&change, Some(written), Some(&shown));
+        if change.remove.is_empty() && change.add.is_empty() {
+            if shown.degraded {
+                return Err(degraded_failure("nothing was removed", shown.owners));
+            }
+            return self.report(&change, None, Some(&shown));
         }
+        let written = self.write(&mut change, true).await?;
+        self.report(&change, Some(written), Some(&shown))?;
         if shown.degraded {
-            let why = "nothing was removed: the read found nothing to remove, but it was degraded";
-            let hint = "retry when the cart's owners are reachable (see `cartwheel status`)";
-            return Err(Failure::new(Exit::Unknown, format!("{why}; {hint}")));
+            // The write was acknowledged, so the session must keep it although the command fails.
+            self.save_session();
+            let outcome = "the change was written, but other additions may remain";
+            return Err(degraded_failure(outcome, shown.owners));
         }
-        self.report(&change, None, Some(&shown))
+        Ok(Exit::Done)
     }
 
     async fn read(&self) -> Result<CartContents, Failure> {
@@ -423,9 +431,6 @@ impl<'a> OpenCart<'a> {
         }
         change.removed_ids().iter().for_each(|id| output::line(format!("removed {id}")));
         change.added_ids().iter().for_each(|id| output::line(format!("add_id {id}")));
-        if let Some(read) = read {
-            warn_if_degraded(read.degraded, read.owners);
-        }
         let Some(written) = written else {
             output::line("there is nothing to remove");
             return Ok(Exit::Done);

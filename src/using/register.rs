@@ -82,7 +82,9 @@ pub(crate) struct GetArgs {
 #[command(after_help = "Examples:
   cartwheel delete colour                    # read the key, then delete the values found
   cartwheel delete colour --context 01…
-  cartwheel delete 17 --bucket orders --if-version 2")]
+  cartwheel delete 17 --bucket orders --if-version 2
+
+If the read is degraded, values may remain, and the exit code is 2.")]
 pub(crate) struct DeleteArgs {
     /// Key
     key: String,
@@ -162,8 +164,26 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<Exit, Failure> {
         }
         refuse_atomic(&client, &options, "--if-version").await?;
         let failure = |error| failure_in(&client, &args.bucket, error);
-        let deleted = client.delete(&key, context.as_ref(), &options).await.map_err(failure)?;
-        print_written(&deleted, args.target.json)
+        if let Some(context) = &context {
+            let deleted = client.delete(&key, context, &options).await.map_err(failure)?;
+            return print_written(&deleted, args.target.json);
+        }
+        let found = client.get(&key, &options).await.map_err(failure)?;
+        if found.degraded && found.values.is_empty() {
+            return Err(degraded_failure("nothing was deleted", found.owners));
+        }
+        let deleted = client.delete(&key, &found.context, &options).await.map_err(|error| {
+            let mut failure = failure(error);
+            if failure.exit == Exit::Unknown {
+                failure.message += &format!("; to retry safely, add --context {}", found.context);
+            }
+            failure
+        })?;
+        print_written(&deleted, args.target.json)?;
+        if found.degraded {
+            return Err(degraded_failure("only the values found were deleted", found.owners));
+        }
+        Ok(Exit::Done)
     })
 }
 
@@ -312,6 +332,16 @@ pub(crate) fn warn_if_degraded(is_degraded: bool, owners: u8) {
              answered in time (see `cartwheel status`)"
         ));
     }
+}
+
+/// The failure of a command that chose what to remove by a degraded read, which `owners` owners
+/// answered. `outcome` says what the command did.
+pub(crate) fn degraded_failure(outcome: &str, owners: u8) -> Failure {
+    let message = format!(
+        "{outcome}: the read was degraded, so it may have missed writes. {owners} of the key's \
+         owners answered in time; repeat the command when they are up (see `cartwheel status`)"
+    );
+    Failure::new(Exit::Unknown, message)
 }
 
 /// The number of copies of a write, as an object.

@@ -1,4 +1,4 @@
-//! `cartwheel cart`: lines, settings, sessions and degraded reads.
+//! `cartwheel cart`: lines, settings, sessions, and degraded reads, also those of `delete`.
 
 use cartwheel_harness::cluster::Cluster;
 use serde_json::{Value, json};
@@ -14,6 +14,16 @@ fn quantities(node: &str) -> Vec<Value> {
     let shown = json(node, &["cart", "show", "ann", "-r", "3"]);
     let lines = shown["items"].as_array().expect("a list of lines");
     lines.iter().map(|line| line["quantity"].clone()).collect()
+}
+
+/// Returns a key of `bucket` whose first owner is the node `owner`.
+async fn key_owned_by(cluster: &TestCluster, bucket: &str, owner: usize) -> String {
+    for key in (0..1_000).map(|number| format!("k{number}")) {
+        if cluster.nodes.owners(bucket, &key).await.expect("owners")[0].0 == owner {
+            return key;
+        }
+    }
+    panic!("node {owner} owns no key");
 }
 
 #[test]
@@ -40,18 +50,21 @@ fn lines_are_added_set_removed_and_cleared() {
 }
 
 #[test]
-fn degraded_read_says_so_and_a_session_supplies_its_changes() {
+fn degraded_read_says_so_and_no_removal_after_it_reports_success() {
     run(async {
-        // The only owner has the cart, so a fallback answers without it.
-        let cluster = TestCluster::start(3).await;
+        // The only owner has the cart, so the only fallback answers without it.
+        let cluster = TestCluster::start(2).await;
         cluster.run("bucket create single --kind cart -n 1");
+        cluster.run("bucket create plain -n 1");
         cluster.run("wait");
         let owner = cluster.nodes.owners("single", "ann").await.expect("owners")[0].0;
-        let node = &cluster.nodes.addresses()[(owner + 1) % 3].to_string();
+        let node = &cluster.nodes.addresses()[1 - owner].to_string();
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("token").display().to_string();
         let session = ["--bucket", "single", "--session", &file];
         json(node, &[&["cart", "add", "ann", "milk"], &session[..]].concat());
+        let key = key_owned_by(&cluster, "plain", owner).await;
+        json(node, &["put", &key, "old", "--bucket", "plain"]);
         cluster.kill(owner).await;
 
         let shown = json(node, &[&["cart", "show", "ann"], &session[..]].concat());
@@ -69,6 +82,20 @@ fn degraded_read_says_so_and_a_session_supplies_its_changes() {
                 (&[&["cart", "show", "bob"], &session[..]].concat(), 254, "a file for each cart"),
             ],
         );
+
+        // The fallback stores the setting, but the owner's addition still counts.
+        let set = ["cart", "set", "ann", "milk", "3", "--bucket", "single"];
+        let clear = [&["cart", "clear", "ann"], &session[..]].concat();
+        let token = || std::fs::read_to_string(&file).expect("a token");
+        let before = token();
+        check(node, &[(&set, 2, "may remain"), (&clear, 2, "may remain")]);
+        assert_ne!(token(), before, "the session keeps the acknowledged removal");
+
+        let delete = ["delete", &key, "--bucket", "plain"];
+        check(node, &[(&delete, 2, "nothing was deleted")]);
+        json(node, &["put", &key, "new", "--bucket", "plain"]);
+        check(node, &[(&delete, 2, "only the values found were deleted")]);
+        check(node, &[(&["get", &key, "--bucket", "plain"], 0, "no value")]);
         cluster.nodes.stop().await;
     });
 }

@@ -41,7 +41,7 @@ const PIECES: [&str; 14] = [
     "e9223372036854775807",
     "99999999999999999999",
 ];
-/// The method, path and body of requests that succeed.
+/// The method, path and body of requests that succeed, once `CONTEXT` is filled in.
 const REQUESTS: [(&str, &str, &str); 11] = [
     ("GET", "/metrics", ""),
     ("GET", "/v1/copies/carts/ann", ""),
@@ -57,7 +57,7 @@ const REQUESTS: [(&str, &str, &str); 11] = [
     ("GET", "/v1/buckets/carts/keys?limit=1", ""),
     ("PUT", "/v1/buckets/default/keys/colour?w=2&strict=false", "red"),
     ("GET", "/v1/buckets/default/keys/colour", ""),
-    ("DELETE", "/v1/buckets/default/keys/colour", ""),
+    ("DELETE", "/v1/buckets/default/keys/colour?context=CONTEXT", ""),
 ];
 
 fn count() -> u64 {
@@ -166,12 +166,16 @@ async fn fuzzed_unauthenticated_requests_are_refused_and_leak_nothing() {
 async fn fuzzed_operations_succeed_or_are_refused() {
     let cluster = TestCluster::start_with_http().await;
     let mut rng = Rng::new(SEED);
-    for (method, path, body) in REQUESTS {
+    let (_, read) = send(http(&cluster, 0), "GET", "/v1/buckets/default/keys/colour", "", "");
+    let context = read["context"].as_str().expect("a context");
+    let requests =
+        REQUESTS.map(|(method, path, body)| (method, path.replace("CONTEXT", context), body));
+    for (method, path, body) in &requests {
         let (status, answer) = send(http(&cluster, 0), method, path, "", body);
         assert_eq!(status, 200, "{method} {path}: {answer}");
     }
     let counts = fuzz(&cluster, (count() / 50).max(1_000), || {
-        let (method, path, body) = rng.pick(&REQUESTS).expect("there are some");
+        let (method, path, body) = rng.pick(&requests).expect("there are some");
         let (path, body) = if body.is_empty() || rng.chance(0.5) {
             (mutated(path, &mut rng), body.as_bytes().to_vec())
         } else {

@@ -106,6 +106,8 @@ async fn routes_apply_or_refuse_every_part_of_a_request() {
     assert_eq!(added["written"]["nodes"], 3);
     let id = added["add_id"].as_str().expect("an id");
 
+    let read = ok("GET", "buckets/default/keys/k", "");
+    let context = read["context"].as_str().expect("a context");
     let random = "7c9e6679-7425-40de-944b-e07fc1f90ae7";
     let tea = |id| json!({ "sku": "tea", "add_id": id }).to_string();
     for (method, path, body, why) in [
@@ -114,7 +116,9 @@ async fn routes_apply_or_refuse_every_part_of_a_request() {
         ("GET", "carts/ann?bucket=missing", "", "no bucket"),
         ("GET", "buckets/default/keys/k?r=9", "", "quorum is 9"),
         ("PUT", "buckets/default/keys/k?w=9", "", "quorum is 9"),
-        ("DELETE", "buckets/default/keys/k?w=9", "", "quorum is 9"),
+        ("DELETE", &format!("buckets/default/keys/k?w=9&context={context}"), "", "quorum is 9"),
+        ("DELETE", "buckets/default/keys/k", "", "context_required"),
+        ("DELETE", "buckets/default/keys/k?context=", "", "context_invalid"),
         ("GET", "copies/carts/ann?r=1", "", "takes none"),
         ("POST", "carts/ann/items", &tea(random), "not a version 7"),
         ("POST", "carts/ann/items", &tea(id), "another item"),
@@ -149,9 +153,16 @@ async fn routes_apply_or_refuse_every_part_of_a_request() {
     let (status, answer) = exchange(node, &too_large);
     assert!(status == 413 && answer.to_string().contains("at most 1048576 bytes"), "{answer}");
 
-    ok("PUT", "buckets/default/keys/session", "logged-in");
-    ok("DELETE", "buckets/default/keys/session", "");
-    assert_eq!(ok("GET", "buckets/default/keys/session", "")["values"], json!([]));
+    // A late copy of a delete spares the value that followed it.
+    let session = "buckets/default/keys/session?strict=true";
+    ok("PUT", session, "old");
+    let read = ok("GET", session, "");
+    let delete = format!("{session}&context={}", read["context"].as_str().expect("a context"));
+    ok("DELETE", &delete, "");
+    assert_eq!(ok("GET", session, "")["values"], json!([]));
+    ok("PUT", session, "new");
+    ok("DELETE", &delete, "");
+    assert_eq!(ok("GET", session, "")["values"], json!([{ "text": "new" }]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -108,7 +108,7 @@ impl Stage {
             let key = key(number);
             let options = options();
             let found = self.client.get(&key, &options).await.expect("it is read");
-            let deleted = self.client.delete(&key, Some(&found.context), &options).await;
+            let deleted = self.client.delete(&key, &found.context, &options).await;
             deleted.expect("it is deleted");
             let found = self.client.get(&key, &options).await.expect("it is read");
             assert!(found.values.is_empty());

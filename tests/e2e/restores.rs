@@ -329,9 +329,9 @@ async fn additions_below_the_reap_floor_are_restored_into_the_live_cluster() {
     let backup = back_up(&cluster, dir.path(), "monday");
 
     // Reaping a newer cancellation raises the floor above every add_id in the backup.
-    cluster.run("cart add cy tea --strict");
     let cart = client.cart_with("cy", Options::bucket("carts").strict());
-    let cancelled = cart.remove("tea").await.expect("it is removed").cancelled[0];
+    let cancelled = cart.add("tea", 1).await.expect("it is added").add_id;
+    cart.cancel(&[cancelled]).await.expect("it is removed");
     let node = cluster.nodes.addresses()[0].to_string();
     eventually("the floor has risen", || {
         cartwheel(&["reap", "--older-than", "0s", "--node", &node]);

@@ -6,7 +6,7 @@ import sys
 
 from cartwheel_client import Client
 from cartwheel_client.api.carts import add_item, change_cart, remove_item, show_cart
-from cartwheel_client.api.registers import get_key, list_keys, put_key
+from cartwheel_client.api.registers import delete_key, get_key, list_keys, put_key
 from cartwheel_client.models import Change, ErrorCode, NewAddition, NewItem
 from cartwheel_client.types import File
 
@@ -38,6 +38,10 @@ context = get_key.sync("default", "colour", client=client, strict=True).context
 put("default", "colour", b"\xff", context=context, strict=True)
 [value] = get_key.sync("default", "colour", client=client, strict=True).values
 assert value.base64 == "/w=="
+assert delete_key.sync("default", "colour", client=client).code == ErrorCode.CONTEXT_REQUIRED
+context = get_key.sync("default", "colour", client=client, strict=True).context
+delete_key.sync("default", "colour", client=client, context=context, strict=True)
+assert get_key.sync("default", "colour", client=client, strict=True).values == []
 
 assert put("orders", "ann", b"first", if_none_match="*").version == 1
 assert put("orders", "ann", b"second", if_none_match="*").code == ErrorCode.PRECONDITION_FAILED

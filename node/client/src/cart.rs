@@ -116,18 +116,6 @@ impl From<AddError> for Error {
     }
 }
 
-/// The result of [`Cart::remove`].
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Removed {
-    /// The ids of the additions that were cancelled.
-    pub cancelled: Vec<AddId>,
-    /// How widely the cancellation was replicated, or `None` if there was nothing to cancel.
-    pub written: Option<Written>,
-    /// Whether the read was [degraded](CartContents::degraded), so that the item may still be in
-    /// the cart.
-    pub degraded: bool,
-}
-
 impl Client {
     /// Returns a handle to the cart `name` in the built-in bucket `carts`. No request is made; a
     /// cart that was never written is empty.
@@ -332,7 +320,8 @@ impl Cart {
     }
 
     /// Cancels the additions with the given ids, including any that have not reached the
-    /// coordinator yet.
+    /// coordinator yet. To remove an item or clear the cart, pass the ids that [`Cart::show`]
+    /// returned; additions that it did not return survive.
     ///
     /// # Errors
     /// Returns [`Error::Unknown`] if the cancellation was sent but not acknowledged in time. It is
@@ -364,23 +353,6 @@ impl Cart {
             Err(_) => {}
         }
         result
-    }
-
-    /// Removes every line of `sku`, by reading the cart and cancelling the additions that the read
-    /// returned or this handle has sent. Concurrent additions survive.
-    ///
-    /// # Errors
-    /// Returns the errors of [`Cart::show`] and [`Cart::cancel`]. A retry reads the cart again, so
-    /// it also cancels additions made in the meantime; [`Cart::cancel`] is safe to retry.
-    pub async fn remove(&self, sku: &str) -> Result<Removed, Error> {
-        let shown = self.show().await?;
-        let seen = shown.items.iter().flat_map(|item| &item.additions);
-        let cancelled = self.session().replaced(seen, |added| *added.sku == *sku, Rules::sound());
-        let written = match &cancelled[..] {
-            [] => None,
-            shown => Some(self.cancel(shown).await?),
-        };
-        Ok(Removed { cancelled, written, degraded: shown.degraded })
     }
 
     async fn peek_within(&self, timeout: Duration) -> Vec<Addition> {

@@ -208,28 +208,22 @@ impl Client {
     /// Deletes the values of a register that `context` covers, and returns once W replicas have
     /// made the deletion durable. Values written concurrently survive.
     ///
-    /// Without a context, the key is read first and the values that the read returns are deleted.
-    /// Repeating such a call also deletes values that were written in the meantime.
+    /// The context is that of a [`Client::get`]. If that read was stale or
+    /// [degraded](Found::degraded), the values that it missed survive too.
     ///
     /// # Errors
-    /// Returns [`Error::Unknown`] if the deletion was sent but not acknowledged; the client does
-    /// not retry it. After any other error nothing was deleted. Returns [`Error::Invalid`] in an
-    /// atomic bucket.
+    /// Returns [`Error::Unknown`] if the deletion was sent but not acknowledged; it is safe to
+    /// retry with the same context. After any other error nothing was deleted. Returns
+    /// [`Error::Invalid`] in an atomic bucket.
     pub async fn delete(
         &self,
         key: impl AsRef<[u8]>,
-        context: Option<&Context>,
+        context: &Context,
         options: &Options,
     ) -> Result<Written, Error> {
-        let key = key.as_ref();
-        let started = Instant::now();
         self.refuse_atomic(options).await?;
-        let context = match context {
-            Some(context) => context.clone(),
-            None => self.get(key, options).await?.context,
-        };
-        let rest = options.clone().with_timeout(options.timeout.saturating_sub(started.elapsed()));
-        self.write(key, Operation::Delete { context: Some(context.0) }, &rest).await
+        let operation = Operation::Delete { context: Some(context.0.clone()) };
+        self.write(key.as_ref(), operation, options).await
     }
 
     /// Returns the definition of the bucket of `options`. The layout is fetched only if the cached

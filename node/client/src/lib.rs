@@ -53,7 +53,8 @@
 //! | [`Cart::change`], [`Cart::cancel`] | yes | retry with the same ids |
 //! | [`Cart::add`] | yes | retry with the addition in its [`AddError`] |
 //! | [`Cart::set_quantity`] | yes | call it again, on the same handle |
-//! | [`Client::put`], [`Client::delete`] | only if definitely not applied | read the key again |
+//! | [`Client::put`] | only if definitely not applied | read the key again |
+//! | [`Client::delete`] | only if definitely not applied | retry with the same context |
 //!
 //! Dropping the future of a write also leaves its outcome unknown.
 //!
@@ -98,7 +99,7 @@ pub use admin::NodeReport;
 pub use atomic::{Atomic, AtomicError};
 pub use barrier::NotConverged;
 pub use bootstrap::{BootstrapError, BootstrapOptions, Bootstrapped, bootstrap_cluster};
-pub use cart::{AddError, Added, Cart, CartContents, Removed};
+pub use cart::{AddError, Added, Cart, CartContents};
 pub use cartwheel_atomic::{Update, Versioned};
 /// Protocol types that appear in this crate's API.
 pub use cartwheel_protocol::{

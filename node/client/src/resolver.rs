@@ -46,6 +46,8 @@ pub struct Resolved<V> {
     pub siblings: usize,
     /// The causal context. A put with it replaces all the siblings that were read.
     pub context: Context,
+    /// Whether the read was [degraded](crate::Found::degraded), so that values may well be missing.
+    pub degraded: bool,
 }
 
 impl Client {
@@ -75,7 +77,7 @@ impl Client {
                 None => next,
             });
         }
-        Ok(Resolved { value, siblings, context: found.context })
+        Ok(Resolved { value, siblings, context: found.context, degraded: found.degraded })
     }
 
     /// Reads a register, merges its siblings, applies `change`, and writes the result back. Returns

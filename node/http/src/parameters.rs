@@ -79,9 +79,6 @@ impl Parameters {
                 }
             }
         }
-        if parameters.r.is_some() && parameters.context.is_some() {
-            return Err(bad_request("r does not apply: a request with a context reads nothing"));
-        }
         Ok(parameters)
     }
 

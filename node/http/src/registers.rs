@@ -24,6 +24,8 @@ use crate::{
     tokens::Right,
 };
 
+const WRITE_PARAMETERS: &[&str] = &["context", "w", "strict", "timeout_ms"];
+
 type Result<T> = std::result::Result<T, Failure>;
 
 /// The atomic registers of a bucket, and the conditions of one request to them.
@@ -75,8 +77,7 @@ pub(crate) async fn put(
     body: Bytes,
 ) -> Result<Response> {
     grant.check(Right::Write, &bucket)?;
-    let parameters =
-        Parameters::parse(query.as_deref(), &["context", "w", "strict", "timeout_ms"])?;
+    let parameters = Parameters::parse(query.as_deref(), WRITE_PARAMETERS)?;
     if let Some(request) = Conditional::new(&api, &bucket, &parameters, &headers).await? {
         return request.write(&key, Some(&body)).await;
     }
@@ -96,13 +97,19 @@ pub(crate) async fn delete(
 ) -> Result<Response> {
     grant.check(Right::Write, &bucket)?;
     refuse_body(&body, "context")?;
-    let allowed = ["context", "r", "w", "strict", "timeout_ms"];
-    let parameters = Parameters::parse(query.as_deref(), &allowed)?;
+    let parameters = Parameters::parse(query.as_deref(), WRITE_PARAMETERS)?;
     if let Some(request) = Conditional::new(&api, &bucket, &parameters, &headers).await? {
         return request.write(&key, None).await;
     }
-    let options = parameters.options(bucket);
-    let held = api.client().await?.delete(key, parameters.context.as_ref(), &options).await?;
+    let context = parameters.context.as_ref().ok_or_else(|| {
+        let path = format!("/v1/buckets/{bucket}/keys/{key}");
+        let why = format!(
+            "a delete must name the values that its client saw, or a late attempt could erase a \
+             newer one: take the context from GET {path}, and send DELETE {path}?context=CONTEXT"
+        );
+        Failure::new(ErrorCode::ContextRequired, why)
+    })?;
+    let held = api.client().await?.delete(key, context, &parameters.options(bucket)).await?;
     Ok(Answer(json!({ "written": written(held) })).into_response())
 }
 

@@ -48,7 +48,7 @@ error_codes! {
     CartFull = 400 "cart_full",
     /// The causal context is corrupt, or of another key.
     ContextInvalid = 400 "context_invalid",
-    /// A put without a context has met the sibling limit.
+    /// A delete has no context, or a put without one has met the sibling limit.
     ContextRequired = 400 "context_required",
     /// The cursor is not from a listing of this bucket.
     CursorInvalid = 400 "cursor_invalid",

@@ -61,7 +61,7 @@ async fn listing_shows_live_keys_and_resumes_after_any_of_them() {
     client.cart("ann").add("milk", 1).await.expect("it is added");
     let strict = options().strict();
     let found = client.get("k0", &strict).await.expect("it is read");
-    client.delete("k0", Some(&found.context), &strict).await.expect("it is deleted");
+    client.delete("k0", &found.context, &strict).await.expect("it is deleted");
     keys.remove(&b"k0"[..]);
 
     let listed = assert_lists(&client, &keys).await;

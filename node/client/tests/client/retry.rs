@@ -21,6 +21,13 @@ use crate::support::{Act, CLUSTER, Cluster, WRITTEN, node_id, until};
 
 const ACKNOWLEDGED: Written = Written { slots: 2, nodes: 2, zones: 1 };
 
+/// Returns the context of a read that found nothing under the key `k`.
+fn empty_context(bucket: &str) -> cartwheel_client::Context {
+    let key = Key::new(BucketName::new(bucket).expect("a valid name"), &b"k"[..]);
+    let context = Context::new(Binding::new(CLUSTER, &key), VersionVector::default());
+    cartwheel_client::Context::from_bytes(&context.encode()).expect("a valid context")
+}
+
 fn refused(refusal: Refusal) -> Act {
     Act::Answer(Response::Refused(refusal))
 }
@@ -127,11 +134,8 @@ async fn setting_does_not_cancel_an_id_that_was_refused_as_reused() {
 #[tokio::test]
 async fn a_register_delete_and_a_partial_put_are_not_sent_again_either() {
     let (cluster, client) = cluster().await;
-    let key = Key::new(BucketName::new("default").unwrap(), &b"k"[..]);
-    let context = Context::new(Binding::new(CLUSTER, &key), VersionVector::default());
-    let context = cartwheel_client::Context::from_bytes(&context.encode()).unwrap();
     cluster.nodes[0].will([Act::Silence, unavailable()]);
-    let deleted = client.delete(b"k", Some(&context), &registers(1_000)).await;
+    let deleted = client.delete(b"k", &empty_context("default"), &registers(1_000)).await;
     assert!(matches!(deleted, Err(Error::Unknown(Ambiguity::Silence(_)))), "{deleted:?}");
     let first = registers(5_000).at(Target::First(node_id(0)));
     let put = client.put(b"k", None, b"v", &first).await;
@@ -382,7 +386,7 @@ async fn plain_writes_and_atomic_updates_never_share_a_bucket() {
     let refusal =
         Error::Invalid("the bucket orders is atomic, so a write needs a condition".into());
     assert_eq!(client.put("k", None, b"v", &orders).await, Err(refusal.clone()));
-    assert_eq!(client.delete("k", None, &orders).await, Err(refusal.clone()));
+    assert_eq!(client.delete("k", &empty_context("orders"), &orders).await, Err(refusal.clone()));
     assert_eq!(client.update("k", &Largest, &orders, |_| 7).await, Err(refusal));
     let swapped = client.atomic(Options::default()).compare_and_swap("k", None, Some(b"v")).await;
     assert!(matches!(swapped, Err(AtomicError::Rejected(Error::Invalid(_)))), "{swapped:?}");
