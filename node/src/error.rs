@@ -29,7 +29,8 @@ pub enum NodeError {
          or is an old copy, so as {node} it would lose acknowledged writes; nothing was changed. \
          To replace the node, start with --name, --seed and --join. Only if the newer state is \
          lost everywhere, such as after a power failure on all disks, start once with \
-         --accept-rollback"
+         --accept-rollback: the writes that the store lacks may then be lost, and removed data may \
+         return"
     )]
     Behind {
         /// Id of the node.
@@ -53,8 +54,9 @@ pub enum NodeError {
     #[error(
         "the store in {} is unusable, and was left in place because a new one needs about \
          {needed_mib}MiB beside it and {free_mib}MiB are free. Add space, or start once with \
-         --discard-unusable-store to delete it after the cluster has agreed to replace it; see \
-         \"A store is corrupt\" in docs/how-to/recovery.md",
+         --discard-unusable-store to delete it after the cluster has agreed to replace it. Writes \
+         that only this store has are then lost, so copy it first; see \"A store is corrupt\" in \
+         docs/how-to/recovery.md",
         path.display()
     )]
     NoRoom {

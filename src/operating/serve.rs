@@ -143,13 +143,14 @@ fn is_switch(option: &NodeOption) -> bool {
     option.allowed == Allowed::Switch && option.default_value().as_deref() == Some("false")
 }
 
-/// Prints a line for each option: name, default and meaning, with the allowed values.
+/// Prints a line for each option: name, default, section and meaning, with the allowed values.
 fn list_options() {
     let rows = NodeOption::ALL.iter().map(|option| {
         let default = option.default_value().unwrap_or_else(|| "-".to_owned());
-        [option.name.to_owned(), default, format!("{} ({})", option.meaning, option.allowed)]
+        let meaning = format!("{} ({})", option.meaning, option.allowed);
+        [option.name.to_owned(), default, option.section.to_owned(), meaning]
     });
-    output::table(["name", "default", "meaning"], rows);
+    output::table(["name", "default", "section", "meaning"], rows);
 }
 
 /// Options that `dev`, `bench` and campaigns set for each node themselves.

@@ -243,6 +243,8 @@ fn serve_shows_what_an_operator_sets_and_lists_the_rest() {
     for word in [" 10 ", "heartbeat", "2 to 1000"] {
         assert!(line.contains(word), "{word} is missing in: {line}");
     }
+    let line = list.lines().find(|line| line.starts_with("clock_entries ")).expect(&list);
+    assert!(line.contains("For tests only"), "{line}");
     // Its flag goes on working, as an option and a field of the file do.
     let (code, said) = cartwheel(&["serve", "--suspect-after", "1"]);
     assert!(code == 254 && said.contains("1 for suspect_after: expected 2 to 1000"), "{said}");

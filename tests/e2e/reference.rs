@@ -219,8 +219,8 @@ Each command names those that it takes. `CONNECTION` stands for
 
 #[test]
 fn options_page_is_current() {
-    let mut body = r#"Each option of `cartwheel serve` can be set in the TOML file of `--config`
-(`gossip_every = "500ms"`), or as a flag (`--gossip-every 500ms`), which overrides the file. `dev`,
+    let mut body = r#"The options of `cartwheel serve` can be set in the TOML file of `--config`
+(`gossip_every = "500ms"`), or as flags (`--gossip-every 500ms`), which override the file. `dev`,
 `campaign` and `bench` take `--node-option gossip_every=500ms`.
 
 Durations and sizes are strings with a unit. `cartwheel serve --list-options` prints the defaults

@@ -2,7 +2,8 @@
 //!
 //! The flags of `cartwheel serve`, the fields of its configuration file, `--list-options` and the
 //! checks of all values come from these rows. To add an option, add a row. A field whose name ends
-//! in a unit gives the option's name with `as`.
+//! in a unit gives the option's name with `as`. If a value can break a guarantee, the row says what
+//! may be lost.
 
 use std::{net::SocketAddr, path::PathBuf, thread::available_parallelism};
 
@@ -22,7 +23,7 @@ use crate::engine::EngineKind;
 pub struct NodeOption {
     /// Name of the field in a configuration file. The flag has dashes for underscores.
     pub name: &'static str,
-    /// Help text of a sentence or two.
+    /// Help text of a few sentences.
     pub meaning: &'static str,
     /// Values that the option may have.
     pub allowed: Allowed,
@@ -91,7 +92,8 @@ node_options! {
         /// corrupt store automatically.
         name: Option<String> = None, Text;
         /// Storage engine: fjall, sled or memory. Defaults to the engine of the existing store, or
-        /// fjall for a new one. A node that used memory cannot restart with the same store.
+        /// fjall for a new one. memory is for tests only: the node loses all its data when it
+        /// stops, including acknowledged writes, and cannot restart with the same store.
         engine: Option<EngineKind> = None, OneOf(&["sled", "fjall", "memory"]);
     }
     Operators "Cluster" {
@@ -100,10 +102,11 @@ node_options! {
         /// one.
         seed: Vec<String> = Vec::new(), Addresses;
         /// Become a member automatically: at `cartwheel init`, or later by joining or by replacing
-        /// a suspected member of the same name.
+        /// a suspected member of the same name, which then counts as a lost disk.
         join: bool = false, Switch;
         /// Zone (rack or data centre) to join in. Defaults to z1, but is required to join a cluster
-        /// that has no member in z1.
+        /// that has no member in z1. If nodes of different zones fail together, a write can lose
+        /// all its copies even with spread zone.
         zone: Option<String> = None, TextOfUpTo(64);
         /// Share of the data to store, relative to the other members.
         weight: u32 = 1, Number(1, Member::MAX_WEIGHT as i64);
@@ -127,8 +130,8 @@ node_options! {
         tokens: Option<PathBuf> = None, Text;
         /// Require access tokens on the HTTP port even if neither --tls nor --tokens is given.
         require_tokens: bool = false, Switch;
-        /// Allow listening on non-loopback addresses without TLS. Anyone who can connect has full
-        /// access.
+        /// Allow listening on non-loopback addresses without TLS. Anyone who can connect can read,
+        /// change and erase all data.
         insecure: bool = false, Switch;
     }
     Operators "Resources" {
@@ -142,7 +145,7 @@ node_options! {
         cache_mib as "cache": Option<u64> = None, Amount(Mib, 1, 1 << 20);
         /// Disk space to keep free on top of what the next compaction may need; below that, client
         /// writes that add data are refused. Defaults to 256MiB, or an eighth of a disk smaller
-        /// than 2GiB.
+        /// than 2GiB. With too small a reserve the disk can fill up, which stops the node.
         free_space_reserve_mib as "free_space_reserve": Option<u64> = None, Amount(Mib, 0, 1 << 30);
         /// Rate limit for each kind of background transfer.
         move_mib_per_s as "transfer_rate": u32 = core().move_bytes_per_s >> 20,
@@ -152,8 +155,9 @@ node_options! {
         /// Interval at which the node reaps its share of the partitions (see `cartwheel reap`), or
         /// off.
         reap_every_s as "reap_every": u32 = 86_400, Amount(SecondsOrOff, 0, YEAR_S);
-        /// Minimum age of the removed cart items that automatic garbage collection drops. Retries
-        /// of older additions are then refused.
+        /// Minimum age of the removed cart items that automatic garbage collection drops. Additions
+        /// with older ids are then refused, and sessions no longer supply them, so it must exceed
+        /// the time for which clients retry plus the error of their clocks.
         reap_older_than_s as "reap_older_than": u32 = 86_400, Amount(Seconds, 1, 10 * YEAR_S);
     }
     Experts "Logging" {
@@ -166,24 +170,31 @@ node_options! {
         connections: usize = 4_096, Number(1, 1_000_000);
         /// How long a graceful shutdown waits for requests in flight.
         drain_ms as "drain": u32 = 2_000, Amount(Millis, 0, 10 * MINUTE_MS);
-        /// Stop the node when a commit to its disk has been running for this long, or off.
+        /// Stop the node when a commit to its disk has been running for this long, or off. Too
+        /// short a limit stops nodes whose disks are only slow.
         stall_limit_s as "stall_limit": u32 = 120, Amount(SecondsOrOff, 0, 86_400);
         /// Number of network I/O threads. Defaults to half the CPU cores, at most 8.
         io_threads: u16 = half_the_cores(), Number(1, 64);
         /// Minimum wait for a primary replica before using a fallback. Grows with measured latency.
+        /// Unless it is well below the timeouts of requests, writes can fail although enough nodes
+        /// are up.
         fallback_after_ms as "fallback_after": u32 = core().fallback_after_ms,
             Amount(Millis, 1, MINUTE_MS);
-        /// Maximum timeout that a request may ask for.
+        /// Upper bound on the timeout of a request. If it is below a second plus four round trips
+        /// between zones, writes can fail although enough nodes are up.
         max_timeout_ms as "max_timeout": u32 = core().max_timeout_ms,
-            Amount(Millis, 1, 10 * MINUTE_MS);
-        /// Gossip interval.
+            Amount(Millis, 2_000, 10 * MINUTE_MS);
+        /// Gossip interval. Use the same on all nodes: a node suspects peers that gossip much less
+        /// often.
         gossip_every_ms as "gossip_every": u32 = 1_000, Amount(Millis, 10, MINUTE_MS);
-        /// Number of gossip intervals without a heartbeat after which a node is suspected.
+        /// Number of gossip intervals without a heartbeat after which a node is suspected. If that
+        /// time is too short, healthy nodes count as down, which holds up reaping.
         suspect_after: u32 = 10, Number(2, 1_000);
         /// Interval at which a node looks for hints to deliver.
         handoff_every_ms as "handoff_every": u32 = core().handoff_every_ms,
             Amount(Millis, 1, HOUR_MS);
-        /// Pause between batches of anti-entropy exchanges; 0s disables anti-entropy.
+        /// Pause between batches of anti-entropy exchanges. 0s disables anti-entropy and is for
+        /// tests only: a replica that has missed a write may then never converge.
         anti_entropy_every_ms as "anti_entropy_every": u32 = core().anti_entropy_every_ms,
             Amount(Millis, 0, HOUR_MS);
         /// Pause after all changed Merkle trees have been compared with the other replicas.
@@ -191,38 +202,45 @@ node_options! {
             Amount(Millis, 1, HOUR_MS);
         /// Depth of the Merkle trees below the root, with a fan-out of 16.
         tree_depth: u8 = core().tree_depth, Number(0, MAX_TREE_DEPTH as i64);
-        /// Pause between periodic rebuilds of one partition's Merkle trees; 0s disables them.
+        /// Pause between periodic rebuilds of one partition's Merkle trees. 0s disables them, so a
+        /// record that a disk has silently lost or corrupted may stay unrepaired, with one copy
+        /// fewer.
         tree_rescan_every_ms as "tree_rescan_every": u32 = core().tree_rescan_every_ms,
             Amount(Millis, 0, HOUR_MS);
         /// Minimum speed of background work when it yields to client requests; 100% disables
         /// throttling.
         background_least_percent as "background_min_speed": u32 = 10, Amount(Percent, 1, 100);
-        /// Maximum number of peer messages queued for a shard; further messages are dropped.
-        message_queue: usize = 65_536, Number(1, 1_000_000);
+        /// Maximum number of peer messages queued for a shard. Further messages are dropped, so
+        /// with a short queue, requests can time out under load.
+        message_queue: usize = 65_536, Number(1_000, 1_000_000);
     }
     Experts "Recovery" {
-        /// Serve a store that was rolled back to an earlier state, for one start. Writes that it
-        /// acknowledged after that state may be lost.
+        /// Serve a store that was rolled back to an earlier state. Writes that it acknowledged
+        /// after that state may be lost, removed data may return, and strict and atomic reads may
+        /// be stale. Pass it for one start; a configuration file cannot set it.
         accept_rollback: bool = false, Switch;
         /// Delete an unusable store if a new one does not fit beside it, once the cluster has
-        /// agreed to replace it. Writes that only this store has are lost.
+        /// agreed to replace it. Writes that only this store has are lost, and cannot be salvaged.
+        /// Pass it for one start; a configuration file cannot set it.
         discard_unusable_store: bool = false, Switch;
     }
-    Experts "Testing" {
+    Experts "For tests only" {
         /// Use sloppy quorums and hinted handoff. If false, a write fails when too few primary
-        /// replicas respond.
+        /// replicas respond, although enough nodes are up.
         fallbacks: bool = core().fallbacks, Switch;
         /// Truncate vector clocks to this many entries, as in the Dynamo paper. Overwritten values
         /// may then reappear. By default clocks are not truncated.
         clock_entries: Option<usize> = core().clock_entries, Number(1, 1_000_000);
         /// Directory for a trace of every entry added to or removed from a record, with the reason.
         key_trace: Option<PathBuf> = None, Text;
-        /// Offset added to the node's wall clock; may be negative.
+        /// Offset added to the node's wall clock; may be negative. Keys may then expire early, and
+        /// an older write may win in a last-write-wins bucket.
         clock_offset_ms as "clock_offset": i64 = 0,
             Amount(Millis, -100_000 * YEAR_S, 100_000 * YEAR_S);
         /// Exit when the parent process exits.
         die_with_parent: bool = false, Switch;
-        /// Name of a protocol rule to break on purpose (requires a build with mutants).
+        /// Name of a protocol rule to break on purpose, which can lose acknowledged writes.
+        /// Requires a build with mutants.
         mutant: Option<String> = None, Text;
     }
 }
@@ -232,6 +250,11 @@ impl NodeOption {
     #[must_use]
     pub fn default_depends_on_machine(&self) -> bool {
         matches!(self.name, "shards" | "io_threads" | "memory")
+    }
+
+    /// Whether the option accepts a loss of data, which an operator must decide at each start.
+    pub(super) fn accepts_loss(&self) -> bool {
+        self.section == "Recovery"
     }
 }
 

@@ -11,10 +11,11 @@ impl NodeConfig {
     /// Reads the options in `file`, if any, and overrides them with `flags`.
     ///
     /// # Errors
-    /// Fails on an unreadable file, an unknown option or an invalid value.
+    /// Fails on an unreadable file, an unknown option or an invalid value, and on a file that turns
+    /// on a recovery option.
     pub fn from_layers(file: Option<&Path>, flags: Flags) -> Result<Self, ConfigError> {
         let mut table = match file {
-            Some(path) => read_table(path)?,
+            Some(path) => read_options(path)?,
             None => Table::new(),
         };
         table.extend(flags.0);
@@ -158,11 +159,23 @@ impl Flags {
     }
 }
 
-/// Reads and parses a TOML file.
-fn read_table(path: &Path) -> Result<Table, ConfigError> {
+/// Reads and parses a configuration file. It must not accept a loss of data, because it applies to
+/// every later start as well.
+fn read_options(path: &Path) -> Result<Table, ConfigError> {
     let failed = |reason: String| ConfigError::File { path: path.to_owned(), reason };
     let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-    text.parse().map_err(|error| failed(with_line_number(&text, &error)))
+    let table: Table = text.parse().map_err(|error| failed(with_line_number(&text, &error)))?;
+    for option in NodeOption::ALL.iter().filter(|option| option.accepts_loss()) {
+        if table.get(option.name) == Some(&Value::Boolean(true)) {
+            return Err(failed(format!(
+                "{} would allow the loss of acknowledged writes at every start; remove it from the \
+                 file, and pass --{} for one start",
+                option.name,
+                option.name.replace('_', "-")
+            )));
+        }
+    }
+    Ok(table)
 }
 
 /// Describes a TOML error in one line, with its position in `text`.

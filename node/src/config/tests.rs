@@ -138,6 +138,29 @@ fn flags_replace_the_options_of_the_file() {
 }
 
 #[test]
+fn only_a_flag_can_accept_a_loss_of_data() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("node.toml");
+    for name in ["accept_rollback", "discard_unusable_store"] {
+        std::fs::write(&file, format!("{name} = true")).expect("a file");
+        let error = NodeConfig::from_layers(Some(&file), Flags::default()).expect_err(name);
+        assert!(error.to_string().contains("loss of acknowledged writes"), "{error}");
+
+        std::fs::write(&file, format!("{name} = false")).expect("a file");
+        let mut flags = Flags::default();
+        flags.add(name, "true").expect("it is allowed");
+        let config = NodeConfig::from_layers(Some(&file), flags).expect("a flag is allowed");
+        assert!(config.accept_rollback || config.discard_unusable_store);
+    }
+}
+
+#[test]
+fn limits_too_low_for_a_healthy_cluster_are_refused() {
+    assert!(refused("max_timeout = '1ms'").contains("from 2s to 10m"));
+    assert!(refused("message_queue = 1").contains("expected 1000 to"));
+}
+
+#[test]
 fn flags_are_read_by_the_kind_of_their_option() {
     let mut flags = Flags::default();
     for (name, text) in [

@@ -65,7 +65,9 @@ impl Unit {
     pub(super) fn describe(self, min: i64, max: i64) -> String {
         let range = format!("from {} to {}", self.format(min), self.format(max));
         match self {
-            Self::Millis => format!("a duration {range}, such as 500ms"),
+            Self::Millis => {
+                format!("a duration {range}, such as {}", self.format(min.max(500)))
+            }
             Self::Seconds => format!("a duration {range} in whole seconds, such as 12h"),
             Self::SecondsOrOff => format!("{OFF}, or {}", Self::Seconds.describe(min.max(1), max)),
             Self::Mib => format!("a size {range} in whole MiB, such as 512MiB"),

@@ -143,7 +143,8 @@ async fn rolled_back_store_is_refused_unless_the_rollback_is_accepted() {
     let put_back = NodeConfig { data: old, ..cluster.configs[0].clone() };
     for _ in 0..2 {
         let message = refusal(begin(&put_back)).await;
-        for part in ["--accept-rollback", "--name, --seed and --join", "nothing was changed"] {
+        let loss = "--accept-rollback: the writes that the store lacks may then be lost";
+        for part in [loss, "--name, --seed and --join", "nothing was changed"] {
             assert!(message.contains(part), "{part} is missing in: {message}");
         }
     }

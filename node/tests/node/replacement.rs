@@ -63,7 +63,9 @@ async fn replacement_on_a_full_disk_requires_discarding_the_old_store() {
     cluster.configs[2].free_space_reserve_mib = Some(((disk.f_blocks * disk.f_frsize) >> 20) as _);
     let refused = cluster.restart(2).await.expect_err("the reserve is the whole disk");
     assert!(matches!(refused, NodeError::NoRoom { .. }), "{refused}");
-    assert!(refused.to_string().contains("--discard-unusable-store"), "{refused}");
+    for part in ["--discard-unusable-store", "only this store has are then lost"] {
+        assert!(refused.to_string().contains(part), "{refused}");
+    }
     assert_eq!(store_id(&data).expect("the old store"), old);
     assert!(!data.join("successor").exists(), "no replacement was requested");
 
