@@ -106,6 +106,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let certificate = params.signed_by(&key, &issuer).map_err(Failure::crashed)?;
     let holder_dir = dir.join(name);
     create_dir(&holder_dir)?;
+    let is_renewal = holder_dir.join("tls.crt").exists();
     // A node that finds a mix of old and new files keeps the old ones and retries.
     write(&holder_dir.join("tls.key"), &key.serialize_pem(), 0o600)?;
     write(&holder_dir.join("tls.crt"), &certificate.pem(), 0o644)?;
@@ -116,10 +117,9 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         output::warning("the CA expires before this certificate does; rotate the CA");
     }
     let valid_for = format_duration(*valid_for);
-    output::line(format!(
-        "created a certificate in {}, valid for {valid_for}",
-        holder_dir.display()
-    ));
+    let outcome =
+        if is_renewal { "replaced the key and certificate" } else { "created a certificate" };
+    output::line(format!("{outcome} in {}, valid for {valid_for}", holder_dir.display()));
     Ok(Exit::Done)
 }
 

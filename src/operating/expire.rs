@@ -41,7 +41,7 @@ thread_local! {
 /// Arguments of `cartwheel expire`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  cartwheel bucket set carts --expire-after 30d
+  cartwheel bucket set carts --expire-after 30d --remove-idle-keys
   cartwheel expire --show    # the outcome of the last run, or why it was postponed
   cartwheel expire           # run now
 

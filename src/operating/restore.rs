@@ -9,12 +9,16 @@ use cartwheel_backup::{
     BackupDir, BackupError,
     restore::{self, Mode, Outcome, Restore},
 };
+use cartwheel_client::Client;
 use serde_json::json;
 
 use crate::{
     connect::{Target, block_on},
     exit::{Exit, Failure},
-    operating::backup::{failure, open, show, verify},
+    operating::{
+        backup::{failure, open, show, verify},
+        member::{Difference, differences},
+    },
     output,
     progress::Progress,
 };
@@ -30,6 +34,10 @@ A restore verifies the backup and the cluster before it changes anything, and ne
 A bucket must be new or empty, and is closed to clients until it is complete. After an interruption,
 repeat the command or abort it.
 Counters and fencing tokens return to their saved values; advance them before clients reconnect.
+
+An existing bucket keeps its settings, and must have no --expire-after, which would remove old keys
+at once. A new bucket gets the backup's settings, except for --expire-after. Each setting that
+differs from the backup's is printed, with the command that sets it.
 
 With --merge, a bucket of carts or sibling registers may have data, and keeps it. What was removed
 or overwritten after the backup may come back. A merge can be repeated, but not aborted.
@@ -77,7 +85,8 @@ async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
     let client = args.target.connect().await?;
     verify(&dir)?;
     let mode = if args.merge { Mode::Merge } else { Mode::Fill };
-    let plan = Restore::plan(&client, &dir, &select(args, &dir), mode, args.target.timeout).await;
+    let names = select(args, &dir);
+    let plan = Restore::plan(&client, &dir, &names, mode, args.target.timeout).await;
     let mut plan = plan.map_err(|error| not_started(&failure(error)))?;
     let can_abort = plan.merged_buckets().is_empty();
     plan.close().await.map_err(|error| {
@@ -85,7 +94,11 @@ async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
         if is_refused { failure(error) } else { unfinished(&failure(error), can_abort) }
     })?;
     let restored = fill(plan).await.map_err(|error| unfinished(&failure(error), can_abort))?;
-    report(args, &restored)?;
+    let differences = compare_settings(&client, &dir, &names).await.map_err(|why| {
+        let unknown = "the restore is complete, but settings may differ from the backup's";
+        Failure::new(Exit::Unknown, format!("{unknown}: {why}"))
+    })?;
+    report(args, &restored, &differences)?;
     let mut at_risk = dir.manifest().buckets_at_risk();
     at_risk.retain(|name| args.bucket.as_deref().is_none_or(|only| only == *name));
     if at_risk.is_empty() {
@@ -119,12 +132,31 @@ async fn fill(plan: Restore<'_>) -> Result<Restored, BackupError> {
     Ok(Restored { records, buckets, merged })
 }
 
-fn report(args: &Args, Restored { records, buckets, merged }: &Restored) -> Result<(), Failure> {
+/// Returns the settings in which the selected buckets differ from the backup's. That includes
+/// buckets for which the backup has no records.
+async fn compare_settings(
+    client: &Client,
+    dir: &BackupDir,
+    names: &BTreeMap<String, String>,
+) -> Result<Vec<Difference>, String> {
+    let directory = client.refresh().await.map_err(|error| error.to_string())?;
+    let mut all = Vec::new();
+    for saved in &dir.manifest().buckets {
+        let Some(name) = names.get(saved.name.as_str()) else { continue };
+        let current = directory.bucket(name).ok_or_else(|| format!("bucket {name} is unknown"))?;
+        all.extend(differences(current, saved));
+    }
+    Ok(all)
+}
+
+fn report(args: &Args, restored: &Restored, differences: &[Difference]) -> Result<(), Failure> {
+    let Restored { records, buckets, merged } = restored;
     if args.target.json {
         return output::json(&json!({
             "records": records,
             "buckets": buckets,
             "merged_buckets": merged,
+            "differences": differences,
         }));
     }
     output::line(format_args!(
@@ -136,6 +168,15 @@ fn report(args: &Args, Restored { records, buckets, merged }: &Restored) -> Resu
             false => "restored",
         };
         output::line(format_args!("bucket {name}: {outcome}"));
+    }
+    for Difference { bucket, setting, current, saved, command } in differences {
+        let advice = match command {
+            Some(command) => format!("to change it:\n  {command}"),
+            None => "it cannot be changed".to_owned(),
+        };
+        output::line(format_args!(
+            "bucket {bucket}: {setting} is {current}, but {saved} in the backup; {advice}"
+        ));
     }
     Ok(())
 }

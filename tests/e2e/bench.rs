@@ -3,7 +3,7 @@
 use assert_cmd::Command;
 use serde_json::Value;
 
-use crate::{command::cartwheel, running::Running};
+use crate::{cluster::TestCluster, command::cartwheel, running::Running};
 
 /// Runs a benchmark in a directory of its own, and returns its report.
 fn bench(arguments: &[&str]) -> Value {
@@ -56,6 +56,15 @@ fn http_api_is_compared_with_the_client_library() {
             assert!(round["ok-count"].as_u64() > Some(0) && round["failed-count"] == 0, "{round}");
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_of_a_running_cluster_are_not_overwritten() {
+    let cluster = TestCluster::start(2).await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    cluster.run("put key-0 precious --bucket logins");
+    bench(&["--against", &node, "--bucket", "logins", "--operation", "get", "--time-limit", "1s"]);
+    assert_eq!(cluster.run("get key-0 --bucket logins --raw"), "precious");
 }
 
 #[test]

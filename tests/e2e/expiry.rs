@@ -36,7 +36,7 @@ async fn abandoned_carts_expire_unless_a_member_is_down() {
     ];
     check(&node, rows);
 
-    cluster.run("bucket set carts --expire-after 30d");
+    cluster.run("bucket set carts --expire-after 30d --remove-idle-keys");
     assert!(cluster.run("bucket list").contains("30d"));
     eventually("a scheduled run removes the abandoned cart", || {
         let (code, said) = cartwheel(&["expire", "--show", "--node", &node]);
@@ -61,7 +61,7 @@ async fn cluster_of_one_expires_on_schedule() {
     let addition = Addition::new(new_add_id_at(1), "milk", 1);
     let cart = client.cart_with("abandoned", Options::bucket("alone"));
     cart.add_with_id(&addition).await.expect("nothing expires yet");
-    cluster.run("bucket set alone --expire-after 1h");
+    cluster.run("bucket set alone --expire-after 1h --remove-idle-keys");
     eventually("a scheduled run removes the cart", || {
         cluster.run("list --bucket alone").trim().is_empty()
     });

@@ -85,6 +85,8 @@ fn member_list_plan_weight_and_leave() {
         assert!(
             ring_field(&node, "n2", "slots").as_u64() > ring_field(&node, "n3", "slots").as_u64()
         );
+        // With W = 3, the quorum check would refuse the second departure below.
+        done(&node, &["bucket", "set", "catalogue", "-w", "2", "--accept-loss"]);
         done(&node, &["member", "leave", "n4"]);
         let are_three = |ring: &Value| ring["members"].as_array().map(Vec::len) == Some(3);
         let ring = until("three members are left", || json(&node, &["ring"]), are_three).await;
@@ -97,6 +99,8 @@ fn member_list_plan_weight_and_leave() {
             (&["member", "weight", "n2", "heavy"], 254, "invalid digit"),
             (&["member", "withdraw", "abc"], 254, "no change with id abc"),
             (&["member", "zone", "n1", ""], 254, "zone"),
+            (&["member", "leave", "n3"], 1, "will have only 2 replicas (needs --force)"),
+            (&["member", "remove", "n3", "--plan"], 0, "will have only 2 replicas"),
         ];
         check(&node, rows);
         assert_eq!(json(&node, &["ring"])["layout"], ring["layout"], "nothing was changed");
@@ -157,12 +161,14 @@ fn newcomers_join_and_replace_and_the_dead_are_removed_and_forgotten() {
             .await;
         let only_copy = "n2 drains: it may hold the only copy of something";
         until(only_copy, || draining(&node), |count| *count == 1).await;
-        done(&node, &["member", "forget", "n2"]);
+        let lost = "writes that only n2 has will be lost (needs --accept-loss)";
+        check(&node, &[(&["member", "forget", "n2"], 1, lost)]);
+        done(&node, &["member", "forget", "n2", "--accept-loss"]);
         until("n2 is given up", || draining(&node), |count| *count == 0).await;
 
         cluster.kill(2).await;
         done(&node, &["member", "remove", "n3"]);
-        done(&node, &["member", "forget", "n3"]);
+        done(&node, &["member", "forget", "n3", "--accept-loss"]);
         done(&node, &["member", "zone", "n4", "z2"]);
         until("n4 is in z2", || ring_field(&node, "n4", "zone"), |zone| *zone == "z2").await;
         let said = done(&node, &["status", "--verbose"]);
@@ -175,6 +181,7 @@ fn newcomers_join_and_replace_and_the_dead_are_removed_and_forgotten() {
             (&["member", "replace", "n1", "n9"], 254, "unknown node 'n9'"),
             (&["member", "replace", "n1", "n4"], 254, "n4 is a member already"),
             (&["member", "forget", "n1"], 1, "n1"),
+            (&["member", "zone", "n4", "z1"], 1, "will span only 1 zone (needs --accept-loss)"),
         ];
         check(&node, rows);
         cluster.nodes.stop().await;
@@ -212,6 +219,7 @@ fn buckets_are_created_listed_and_set() {
         done(&node, &["bucket", "set", "wishes", "-r", "1", "-w", "3"]);
         let are_set = |buckets: &Value| wishes(buckets) == Some((json!(1), json!(3)));
         let buckets = until("r and w are set", list, are_set).await;
+        let idle = "keys idle for 6 minutes will be removed at once (needs --remove-idle-keys)";
         let rows: &[Row<'_>] = &[
             (&["bucket", "create", "Bad Name"], 254, "1 to 64"),
             (&["bucket", "create", "x", "--kind", "list"], 254, "register, cart"),
@@ -220,6 +228,11 @@ fn buckets_are_created_listed_and_set() {
             (&["bucket", "create", "x", "--atomic", "--kind", "cart"], 254, "atomic bucket must"),
             (&["bucket", "set", "nowhere", "-r", "1"], 254, "unknown bucket 'nowhere'"),
             (&["bucket", "set", "wishes", "-w", "4"], 1, "expected 1 to n"),
+            (&["bucket", "set", "wishes", "-w", "2"], 1, "lost with 2 nodes (needs --accept-loss)"),
+            (&["bucket", "set", "wishes", "--expire-after", "6m", "--plan"], 0, idle),
+            (&["bucket", "set", "wishes", "--expire-after", "6m"], 1, idle),
+            (&["bucket", "set", "wishes", "--expire-after", "6m", "--accept-loss"], 1, idle),
+            (&["bucket", "delete", "wishes"], 1, "deleted permanently (needs --with-all-keys)"),
         ];
         check(&node, rows);
         let after = json(&node, &["bucket", "list"]);

@@ -20,7 +20,7 @@ fn change_below_a_quorum_needs_force_and_makes_the_cluster_unhealthy() {
             (&["bucket", "set", "carts", "-w", "3"], 1, "carts needs 3 members"),
             (&["bucket", "create", "wide", "-n", "5"], 1, "wide needs 3 members"),
             (&["status"], 1, "too few members for the quorums of catalogue;"),
-            (&["bucket", "set", "catalogue", "-w", "2"], 0, "done"),
+            (&["bucket", "set", "catalogue", "-w", "2", "--accept-loss"], 0, "done"),
             (&["status"], 0, "healthy: all 2 nodes"),
             (&["member", "leave", "n2", "--force"], 0, "done"),
             (&["status"], 1, "too few members for the quorums of carts"),

@@ -188,6 +188,34 @@ async fn a_merge_doubles_nothing_and_refuses_last_write_wins() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restore_lets_no_key_expire_and_prints_the_settings_that_differ() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = TestCluster::start(3).await;
+    let change = |arguments: &str| {
+        cluster.run(&format!("bucket set {arguments}"));
+        cluster.run("wait");
+    };
+    cluster.run("cart add ann milk --strict");
+    change("carts --expire-after 90d --remove-idle-keys");
+    let monday = back_up(&cluster, dir.path(), "monday");
+    let sets_period = |name| format!("bucket set {name} --expire-after 90d --remove-idle-keys\n");
+
+    let said = cluster.run(&format!("restore {monday} --bucket carts --as copy"));
+    assert!(said.contains("bucket copy: expire-after is never, but 90d in the backup"), "{said}");
+    assert!(said.contains(&sets_period("copy")), "{said}");
+
+    let merge = format!("restore {monday} --merge");
+    assert_refused(&cluster, &merge, "`cartwheel bucket set carts --expire-after never`");
+    change("carts --expire-after never");
+    // The backup has no records for this bucket.
+    change("catalogue -w 2 --accept-loss");
+    let said = cluster.run(&merge);
+    assert!(said.contains(&sets_period("carts")), "{said}");
+    assert!(said.contains("\n  cartwheel bucket set catalogue -w 3\n"), "{said}");
+    assert_eq!(said.matches("in the backup").count(), 2, "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow: waits for a dead node until the timeout"]
 async fn a_restore_without_a_quorum_changes_nothing_and_says_so() {
     let dir = tempfile::tempdir().expect("a directory");

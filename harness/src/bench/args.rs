@@ -82,7 +82,8 @@ pub struct BenchArgs {
     #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::parse,
         help_heading = "Cluster")]
     pub node_option: Vec<(String, String)>,
-    /// Measure the running cluster at these comma-separated addresses instead of starting one
+    /// Measure the running cluster at these comma-separated addresses instead of starting one; it
+    /// keeps the keys that are written, which are named cartwheel-bench-N
     // CARTWHEEL_NODE is ignored on purpose: a benchmark writes to the cluster that it measures.
     #[arg(
         long,

@@ -49,7 +49,7 @@ pub(super) struct Requests<'a> {
 impl Requests<'_> {
     /// Performs one operation on a key. The value is derived from `number`.
     pub(super) async fn operate(&self, key: u64, number: u64) -> Result<(), String> {
-        let key = name(key);
+        let key = self.name(key);
         match self.operation {
             Operation::Put => self.put(key, None, number).await,
             Operation::Get => self.call(key, Action::Read).await.map(|_| ()),
@@ -99,7 +99,7 @@ impl Requests<'_> {
 
     /// Writes every key once, so that gets find something.
     pub(super) async fn fill(&self) -> anyhow::Result<()> {
-        let puts = (0..self.args.keys).map(|key| self.put(name(key), None, key));
+        let puts = (0..self.args.keys).map(|key| self.put(self.name(key), None, key));
         let failed = stream::iter(puts)
             .buffer_unordered(FILL_CONCURRENCY)
             .filter_map(|put| std::future::ready(put.err()))
@@ -114,14 +114,16 @@ impl Requests<'_> {
     /// Gives every cart the size of `--items` and `--removals`.
     pub(super) async fn fill_carts(&self) -> anyhow::Result<()> {
         let client = self.client.connect().await?;
-        let carts = (0..self.args.keys).map(|key| client.cart(name(key)));
+        let carts = (0..self.args.keys).map(|key| client.cart(self.name(key)));
         let items = crowd::items(self.args.items.into());
         crowd::fill(carts, &items, self.args.removals.into()).await.context("cannot fill the carts")
     }
-}
 
-fn name(key: u64) -> String {
-    format!("key-{key}")
+    /// Returns the name of a key. In a running cluster it must not be one of an application's.
+    fn name(&self, key: u64) -> String {
+        let prefix = if self.args.against.is_empty() { "key" } else { "cartwheel-bench" };
+        format!("{prefix}-{key}")
+    }
 }
 
 /// Derives a value of `--value-size` from a number.

@@ -3,13 +3,17 @@
 
 use std::num::NonZeroU32;
 
-use cartwheel_args::{duration_in, format_duration};
+use cartwheel_args::duration_in;
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
     layout::Command,
 };
 
-use super::{ChangeFlags, apply};
+use super::{
+    ChangeFlags, apply,
+    loss::{Loss, REMOVE_IDLE_KEYS, WITH_ALL_KEYS},
+    settings,
+};
 use crate::{
     connect::{Target, block_on, failure, no_bucket},
     exit::{Exit, Failure},
@@ -25,9 +29,12 @@ use crate::{
   cartwheel bucket create orders --atomic
   cartwheel bucket create logins --conflict last-write-wins -n 2
   cartwheel bucket set wish-lists -r 1 -w 3
-  cartwheel bucket set carts --expire-after 30d
+  cartwheel bucket set carts --expire-after 30d --remove-idle-keys
   cartwheel bucket set carts --spread zone && cartwheel wait
-  cartwheel bucket delete orders --with-all-keys")]
+  cartwheel bucket delete orders --with-all-keys
+
+A lower W, or a change from --spread zone to node, needs --accept-loss. A new or shorter
+--expire-after needs --remove-idle-keys. --plan says what would be lost.")]
 pub(crate) struct BucketArgs {
     #[command(subcommand)]
     command: BucketCommand,
@@ -82,7 +89,7 @@ enum BucketCommand {
         /// Bucket name
         name: String,
         /// Confirm that all keys in the bucket will be lost
-        #[arg(long, required_unless_present = "plan")]
+        #[arg(long)]
         with_all_keys: bool,
         #[command(flatten)]
         flags: ChangeFlags,
@@ -98,6 +105,9 @@ enum BucketCommand {
         #[arg(long, value_name = "DURATION", value_parser = parse_period,
             conflicts_with_all = ["r", "w", "spread"])]
         expire_after: Option<Period>,
+        /// Confirm that a new or shorter --expire-after removes the keys that are already that old
+        #[arg(long, requires = "expire_after")]
+        remove_idle_keys: bool,
         /// Default read quorum
         #[arg(short = 'r')]
         r: Option<u8>,
@@ -116,7 +126,7 @@ struct Period(Option<NonZeroU32>);
 /// Runs `cartwheel bucket`.
 pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
     block_on(async {
-        let (flags, change) = match &args.command {
+        let (flags, change, loss, confirmation) = match &args.command {
             BucketCommand::List { target } => return buckets(target).await,
             BucketCommand::Create {
                 name,
@@ -157,22 +167,22 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                     expire_after_s: expire_after.0,
                     ..Bucket::new(name, kind, *n)
                 };
-                (flags, Command::BucketCreate(bucket))
+                (flags, Command::BucketCreate(bucket), None, None)
             }
-            BucketCommand::Delete { name, flags, .. } => {
+            BucketCommand::Delete { name, with_all_keys, flags } => {
                 if Bucket::built_in().iter().any(|bucket| bucket.name.as_str() == name) {
                     return Err(Failure::arguments(format!(
                         "cannot delete built-in bucket {name}"
                     )));
                 }
-                let directory = flags.target.directory().await?;
-                let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
+                let known = newest_definition(name, &flags.target).await?;
                 let name = known.name.clone();
-                (flags, Command::BucketRestore { name, restore: Some(RestoreId::NEVER) })
+                let change = Command::BucketRestore { name, restore: Some(RestoreId::NEVER) };
+                let loss = Loss::of_bucket(&known, &change);
+                (flags, change, loss, with_all_keys.then_some(WITH_ALL_KEYS))
             }
-            BucketCommand::Set { name, spread, expire_after, r, w, flags } => {
-                let directory = flags.target.directory().await?;
-                let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
+            BucketCommand::Set { name, spread, expire_after, remove_idle_keys, r, w, flags } => {
+                let known = newest_definition(name, &flags.target).await?;
                 let name = known.name.clone();
                 let r = r.unwrap_or(known.r);
                 let w = w.unwrap_or(known.w);
@@ -181,18 +191,30 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                     (None, Some(Period(after_s))) => Command::BucketExpiry { name, after_s },
                     (None, None) => Command::BucketSet { name, r, w },
                 };
-                (flags, change)
+                let loss = Loss::of_bucket(&known, &change);
+                (flags, change, loss, remove_idle_keys.then_some(REMOVE_IDLE_KEYS))
             }
         };
         let needs_wait = matches!(change, Command::BucketSpread { spread: Spread::Zone, .. });
         let client = flags.target.connect().await?;
         let members = client.members(flags.target.timeout).await.map_err(failure)?;
-        let exit = apply(&client, &members, vec![flags.change(change)], flags).await?;
+        let mut confirmations = flags.confirmations();
+        confirmations.extend(confirmation);
+        let changes = vec![flags.change(change)];
+        let exit = apply(&client, &members, changes, flags, loss, &confirmations).await?;
         if needs_wait && !flags.plan && !flags.target.json {
             output::line("run `cartwheel wait`: until then, a write may be in one zone only");
         }
         Ok(exit)
     })
+}
+
+/// Returns a bucket as it will be after the change in progress, on which the next change builds.
+async fn newest_definition(name: &str, target: &Target) -> Result<Bucket, Failure> {
+    let directory = target.directory().await?;
+    let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
+    let next = directory.view.next().and_then(|next| next.bucket(&known.name));
+    Ok(next.unwrap_or(known).clone())
 }
 
 fn parse_period(text: &str) -> Result<Period, String> {
@@ -231,34 +253,15 @@ async fn buckets(target: &Target) -> Result<Exit, Failure> {
         return Ok(Exit::Done);
     }
     let rows = directory.buckets().map(|bucket| {
-        let Bucket { name, kind, conflict, spread, n, r, w, strict_r, strict_w, .. } = bucket;
-        let reserved = if name.as_str() == SYSTEM_BUCKET { " (reserved)" } else { "" };
-        let closed = if bucket.is_closed() { " (closed for a restore)" } else { "" };
-        [
-            format!("{name}{reserved}{closed}"),
-            kind.to_string(),
-            if bucket.is_atomic { "atomic".to_owned() } else { conflict.to_string() },
-            spread.to_string(),
-            n.to_string(),
-            r.to_string(),
-            w.to_string(),
-            strict_r.to_string(),
-            strict_w.to_string(),
-            bucket.expire_after().map_or("never".to_owned(), format_duration),
-        ]
+        let mut row = settings::row(bucket);
+        if bucket.name.as_str() == SYSTEM_BUCKET {
+            row[0] += " (reserved)";
+        }
+        if bucket.is_closed() {
+            row[0] += " (closed for a restore)";
+        }
+        row
     });
-    let headings = [
-        "name",
-        "kind",
-        "conflict",
-        "spread",
-        "n",
-        "r",
-        "w",
-        "strict-r",
-        "strict-w",
-        "expire-after",
-    ];
-    output::table(headings, rows);
+    output::table(settings::COLUMNS, rows);
     Ok(Exit::Done)
 }

@@ -1,10 +1,12 @@
 //! `cartwheel member` and `cartwheel bucket`: changes to the cluster layout.
 //!
-//! Each command stages a change, prints its plan (which partitions move), and polls until the
-//! change has been applied.
+//! Each command prints the plan of a change (which partitions move, and what is lost), stages it if
+//! flags confirm every loss, and polls until it has been applied.
 
 mod buckets;
 mod follow;
+mod loss;
+mod settings;
 mod show;
 
 use std::{collections::BTreeSet, time::Duration};
@@ -12,7 +14,7 @@ use std::{collections::BTreeSet, time::Duration};
 use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
     Client,
-    members::{Disposition, MemberStatus, Members, NewChange, StageError},
+    members::{ChangePreview, Disposition, MemberStatus, Members, NewChange, StageError},
     verdict::{lost_majority, state_of},
 };
 use cartwheel_protocol::{
@@ -21,7 +23,10 @@ use cartwheel_protocol::{
     layout::{Command, Member, StagedChange},
 };
 
-pub(crate) use self::buckets::{BucketArgs, bucket};
+pub(crate) use self::{
+    buckets::{BucketArgs, bucket},
+    settings::{Difference, differences},
+};
 use crate::{
     connect::{Target, block_on, failure},
     exit::{Exit, Failure},
@@ -29,6 +34,7 @@ use crate::{
 };
 
 use follow::follow;
+use loss::{ACCEPT_LOSS, FORCE, Loss, may_lose_replicas, unconfirmed};
 use show::show_plan;
 pub(crate) use show::{members_json, print_nodes};
 
@@ -42,8 +48,8 @@ pub(crate) use show::{members_json, print_nodes};
   cartwheel member remove n3 --accept-loss
 
 A node that is started with --seed and --join joins automatically. A change needs a majority of the
-members. It needs --force if it leaves a bucket with too few members for its quorums, or if a node
-is not known to have the disk space for what it receives; removing or replacing a dead member only
+members. It needs --force if it leaves fewer members than a bucket's N or quorums, or if a node is
+not known to have the disk space for what it receives; removing or replacing a dead member only
 warns about disk space.")]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
@@ -113,8 +119,7 @@ enum MemberCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Stop waiting for a draining former member whose disk is lost; its data is refused from then
-    /// on
+    /// Give up the data of a draining former member whose disk is lost; needs --accept-loss
     Forget {
         /// Node name or id
         #[arg(value_name = "NODE")]
@@ -139,13 +144,13 @@ enum MemberCommand {
 /// Flags of every change.
 #[derive(clap::Args)]
 struct ChangeFlags {
-    /// Show what would move and whether the disks can hold it, and change nothing
+    /// Show what would move or be lost, and whether the disks suffice; change nothing
     #[arg(long)]
     plan: bool,
-    /// Proceed even if data on dead replicas is lost, or replicas span fewer zones
+    /// Proceed even if a dead node's data is lost, or writes will be on fewer nodes or zones
     #[arg(long)]
     accept_loss: bool,
-    /// Proceed even if a node lacks disk space, or a bucket is left with too few members for its
+    /// Proceed even if a node lacks disk space, or too few members remain for a bucket's N or
     /// quorums
     #[arg(long)]
     force: bool,
@@ -212,6 +217,12 @@ impl ChangeFlags {
     fn change(&self, command: Command) -> StagedChange {
         StagedChange::Change { command, accept_loss: self.accept_loss, force: self.force }
     }
+
+    /// Returns the given flags that confirm a loss.
+    fn confirmations(&self) -> Vec<&'static str> {
+        let flags = [self.accept_loss.then_some(ACCEPT_LOSS), self.force.then_some(FORCE)];
+        flags.into_iter().flatten().collect()
+    }
 }
 
 /// Runs `cartwheel member`.
@@ -223,7 +234,9 @@ pub(crate) fn member(args: &MemberArgs) -> Result<Exit, Failure> {
         };
         let client = flags.target.connect().await?;
         let members = client.members(flags.target.timeout).await.map_err(failure)?;
-        apply(&client, &members, args.command.changes(&members, flags)?, flags).await
+        let changes = args.command.changes(&members, flags)?;
+        let loss = changes.iter().find_map(|change| Loss::of_forget(&members, change.command()?));
+        apply(&client, &members, changes, flags, loss, &flags.confirmations()).await
     })
 }
 
@@ -303,12 +316,15 @@ async fn no_majority(members: &Members, target: &Target) -> Result<Option<String
     Ok(lost_majority(view, |node| is_trusted(node) || answered.contains(&Some(*node))))
 }
 
-/// Shows the plan, stages the changes together, and follows them.
+/// Shows the plan, stages the changes together, and follows them. `loss` is what they give up
+/// beyond what the plan shows. They are refused unless `confirmations` has the flag of every loss.
 async fn apply(
     client: &Client,
     members: &Members,
     changes: Vec<StagedChange>,
     flags: &ChangeFlags,
+    loss: Option<Loss>,
+    confirmations: &[&str],
 ) -> Result<Exit, Failure> {
     // A withdrawal is worth staging: it takes effect when the majority is back.
     let withdraws = matches!(changes[..], [StagedChange::Withdraw(_)]);
@@ -318,44 +334,41 @@ async fn apply(
     let new = |change| NewChange { skips_disk_check: flags.force, ..NewChange::new(change) };
     let changes: Vec<NewChange> = changes.into_iter().map(new).collect();
     let within = flags.target.timeout;
-    if flags.force && !flags.plan {
+    let commands: Vec<&Command> = changes.iter().filter_map(|new| new.change.command()).collect();
+    // Any client can delay a dry run, so a change waits for one only if a flag may be missing.
+    let is_dry_run = flags.plan
+        || unconfirmed(loss.as_slice(), confirmations).is_some()
+        || !flags.force && may_lose_replicas(members, &commands);
+    if flags.force && !is_dry_run {
         warn_about_skipped_check(client, &changes, within).await;
     }
-    let staged = client.stage(changes.clone(), flags.plan, within).await.map_err(|error| {
-        if error.is_definite() {
-            return failure(error);
-        }
-        let hint = "the change may still have been staged; check `cartwheel member list`";
-        let ids: Vec<String> = changes.iter().map(|change| format!("{:032x}", change.id)).collect();
-        Failure::new(Exit::Unknown, format!("{error}; {hint} for {}", ids.join(", ")))
-    })?;
-    let preview = match staged {
+    let mut preview = match stage(client, &changes, is_dry_run, within).await? {
         Ok(preview) => preview,
         Err(StageError::Refused { why, preview }) => {
-            show_plan(members, &preview, flags.target.json)?;
-            return Err(Failure::new(Exit::Failed, why));
+            let losses = Loss::of_plan(&commands, &preview);
+            show_plan(members, &preview, &losses, flags.target.json)?;
+            let lost = unconfirmed(&losses, confirmations).map(|lost| format!("; {lost}"));
+            return Err(Failure::new(Exit::Failed, why + &lost.unwrap_or_default()));
         }
-        Err(StageError::Invalid(why)) => return Err(Failure::arguments(why)),
-        Err(
-            why @ (StageError::NoView
-            | StageError::Removed
-            | StageError::Full(_)
-            | StageError::Busy
-            | StageError::NeedsUpgrade(_)
-            | StageError::Unsupported { .. }
-            | StageError::Forbidden
-            | _),
-        ) => return Err(Failure::new(Exit::Failed, why)),
+        Err(error) => return Err(refusal(error)),
     };
-    show_plan(members, &preview, flags.target.json)?;
+    let mut losses = Vec::new();
+    if !are_done(&changes, &preview) {
+        losses.extend(loss);
+        losses.extend(Loss::of_plan(&commands, &preview));
+    }
+    show_plan(members, &preview, &losses, flags.target.json)?;
     warn_about_disks(preview.disk_problems());
     if flags.plan {
         return Ok(Exit::Done);
     }
-    let is_no_op = |change: &NewChange| {
-        preview.change(change.id).is_some_and(|change| change.disposition == Disposition::Done)
-    };
-    let says_done = changes.iter().all(is_no_op)
+    if is_dry_run {
+        if let Some(lost) = unconfirmed(&losses, confirmations) {
+            return Err(Failure::new(Exit::Failed, format!("nothing was changed: {lost}")));
+        }
+        preview = stage(client, &changes, false, within).await?.map_err(refusal)?;
+    }
+    let says_done = are_done(&changes, &preview)
         && preview.from == preview.to
         && preview.changes.len() == changes.len();
     // The withdrawal of a change that is under way makes no layout of its own.
@@ -367,6 +380,35 @@ async fn apply(
         follow(client, change, flags).await?;
     }
     Ok(Exit::Done)
+}
+
+/// Stages the changes unless this is a dry run, and returns the node's answer.
+async fn stage(
+    client: &Client,
+    changes: &[NewChange],
+    is_dry_run: bool,
+    timeout: Duration,
+) -> Result<Result<ChangePreview, StageError>, Failure> {
+    client.stage(changes.to_vec(), is_dry_run, timeout).await.map_err(|error| {
+        if error.is_definite() {
+            return failure(error);
+        }
+        let hint = "the change may still have been staged; check `cartwheel member list`";
+        let ids: Vec<String> = changes.iter().map(|change| format!("{:032x}", change.id)).collect();
+        Failure::new(Exit::Unknown, format!("{error}; {hint} for {}", ids.join(", ")))
+    })
+}
+
+fn refusal(error: StageError) -> Failure {
+    let is_invalid = matches!(error, StageError::Invalid(_));
+    Failure::new(if is_invalid { Exit::BadArguments } else { Exit::Failed }, error)
+}
+
+/// Returns whether the layout already reflects all of `changes`.
+fn are_done(changes: &[NewChange], preview: &ChangePreview) -> bool {
+    changes.iter().all(|change| {
+        preview.change(change.id).is_some_and(|change| change.disposition == Disposition::Done)
+    })
 }
 
 /// Warns of what the disk check would refuse, since a forced change is staged without it.

@@ -6,19 +6,21 @@ use cartwheel_client::{
 };
 use serde_json::{Value, json};
 
+use super::loss::Loss;
 use crate::{exit::Failure, output};
 
 /// The number of ranges of partitions that a line lists; `--json` lists all.
 const RANGES: usize = 8;
 
-/// Prints what a change would move.
+/// Prints what a change would move, and what it would lose.
 pub(super) fn show_plan(
     members: &Members,
     preview: &ChangePreview,
+    losses: &[Loss],
     as_json: bool,
 ) -> Result<(), Failure> {
     if as_json {
-        return output::json(&plan_json(members, preview));
+        return output::json(&plan_json(members, preview, losses));
     }
     output::line(format!(
         "layout {} to {}, {} partitions",
@@ -60,6 +62,9 @@ pub(super) fn show_plan(
     for receiver in &preview.receivers {
         output::line(receiver);
     }
+    for loss in losses {
+        output::line(loss);
+    }
     Ok(())
 }
 
@@ -76,7 +81,7 @@ fn ranges(partitions: &[u32]) -> String {
     if shown.is_empty() { String::new() } else { format!(": {}{more}", shown.join(", ")) }
 }
 
-fn plan_json(members: &Members, preview: &ChangePreview) -> Value {
+fn plan_json(members: &Members, preview: &ChangePreview, losses: &[Loss]) -> Value {
     let sizes = preview.sizes.iter().map(|size| {
         let loads = size.loads.iter().map(|load| {
             json!({ "node": NodeId(load.node).to_string(), "name": members.name_of(load.node),
@@ -96,7 +101,8 @@ fn plan_json(members: &Members, preview: &ChangePreview) -> Value {
     let (sizes, changes): (Vec<_>, Vec<_>) =
         (sizes.collect(), preview.changes.iter().map(change_json).collect());
     json!({ "from": preview.from, "to": preview.to, "partitions": preview.partitions,
-        "wishes": changes, "sizes": sizes, "receivers": receivers.collect::<Vec<_>>() })
+        "wishes": changes, "sizes": sizes, "receivers": receivers.collect::<Vec<_>>(),
+        "losses": losses })
 }
 
 fn change_json(change: &StagedSeen) -> Value {

@@ -63,7 +63,10 @@ fn forget_resolves_a_name_to_the_draining_node() {
     assert_eq!(forgets, [Command::Forget(NodeId(8))], "the one that is away");
     assert_eq!(find(&all, "n2").map(|row| row.node).ok(), Some(2), "all else is for the member");
     let said = all.draining_text(8);
-    assert!(said.contains("n8") && said.contains("`cartwheel member forget n2`"), "{said}");
+    assert!(
+        said.contains("n8") && said.contains("`cartwheel member forget n2 --accept-loss`"),
+        "{said}"
+    );
     assert_eq!(all.draining_text(7), "n2 is draining");
 }
 

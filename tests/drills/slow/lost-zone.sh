@@ -12,7 +12,7 @@ cartwheel bucket create orders
 cartwheel bucket list --json | jq -e 'all(.spread == "zone")'
 
 # Go back to the buckets of a cluster that has gained its zones later.
-for bucket in carts default; do cartwheel bucket set "$bucket" --spread node; done
+for bucket in carts default; do cartwheel bucket set "$bucket" --spread node --accept-loss; done
 eventually survives '^new writes .* but no zone; .* for carts, default$'
 write_additions unprotected
 remedy count-zones

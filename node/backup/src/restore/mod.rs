@@ -153,7 +153,7 @@ impl<'a> Restore<'a> {
         self.merges().map(|target| target.bucket.name.to_string()).collect()
     }
 
-    /// Creates and closes the buckets.
+    /// Creates and closes the buckets. A new bucket has no period, so that no restored key expires.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if one must be empty, and a client has written to it since the plan
@@ -168,7 +168,8 @@ impl<'a> Restore<'a> {
             }
         }
         let new = self.targets.values().filter(|target| target.state == State::Missing);
-        let new = new.map(|target| target.bucket.clone()).collect();
+        let new =
+            new.map(|target| Bucket { expire_after_s: None, ..target.bucket.clone() }).collect();
         let closing = self.targets.values().filter(|target| target.state != State::Closed);
         let restores: Vec<_> =
             closing.map(|target| (target.bucket.name.clone(), target.restore)).collect();
@@ -386,6 +387,7 @@ fn target(
     }
     bucket.check().map_err(|why| BackupError::Refused(format!("bucket {name}: {why}")))?;
     check_size(directory, &bucket)?;
+    check_no_period(directory, &bucket.name)?;
     let id_of = |mode, layout| {
         let suffix = if mode == Mode::Merge { " merge" } else { "" };
         restore_id(&format!("{} {old}{suffix}", dir.manifest().id), layout)
@@ -414,6 +416,19 @@ fn target(
 fn is_compatible(known: &Bucket, saved: &Bucket) -> bool {
     let Bucket { r, w, spread, expire_after_s, .. } = *known;
     *known == Bucket { r, w, spread, expire_after_s, ..saved.clone() }
+}
+
+/// Refuses an existing bucket that has a period, or is about to get one. Restored keys keep their
+/// timestamps, so the old ones would expire as soon as it opens.
+fn check_no_period(directory: &Directory, name: &BucketName) -> Result<(), BackupError> {
+    let mut definitions = directory.view.layouts().filter_map(|layout| layout.bucket(name));
+    if !definitions.any(|known| known.expire_after_s.is_some() && !known.is_deleted()) {
+        return Ok(());
+    }
+    Err(BackupError::Refused(format!(
+        "bucket {name} has a period, so restored keys that are older would be removed at once; \
+         first run `cartwheel bucket set {name} --expire-after never`, or {ANOTHER_NAME}"
+    )))
 }
 
 /// Refuses a bucket whose writes need more nodes or zones than the cluster has: each write would

@@ -222,12 +222,13 @@ impl Members {
         if self.rows.iter().any(has_its_place) {
             return format!(
                 "the former {name} ({id}) is down, and will be forgotten once its replacement has \
-                 completed anti-entropy; to forget it now, run `cartwheel member forget {name}`"
+                 completed anti-entropy; to forget it now, run \
+                 `cartwheel member forget {name} --accept-loss`"
             );
         }
         format!(
             "{name} ({id}) is draining but down; restart it or, if its disk is lost, run \
-             `cartwheel member forget {name}`"
+             `cartwheel member forget {name} --accept-loss`"
         )
     }
 

@@ -96,8 +96,8 @@ impl Probes {
                 Some(format!("{target} is bootstrapping one"))
             }
             ProbeResult::Silent(why) if !despite_silence => Some(format!(
-                "{target} is unreachable ({why}) and may already have a cluster; start it, or \
-                 override with --despite-silence"
+                "{target} is unreachable ({why}) and may already have a cluster, whose data a new \
+                 one would lack; start it, or override with --despite-silence"
             )),
             ProbeResult::Waiting(_) | ProbeResult::Itself | ProbeResult::Silent(_) => None,
         })
