@@ -57,11 +57,11 @@ groups:
           summary: Garbage collection has not completed for days. Run `cartwheel reap --show`.
       # If the member that starts the runs is down, CartwheelNodeDown fires instead.
       - alert: CartwheelExpiryOverdue
-        expr: max_over_time(cartwheel_expiry_incomplete[1h]) == 1
-        for: 2d
+        expr: cartwheel_expiry_overdue == 1
+        for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Expiry has not completed for days. Run `cartwheel expire --show`.
+          summary: No expiry run was complete for three intervals. `cartwheel status` says why.
       - alert: CartwheelDiskFilling
         expr: cartwheel_free_bytes < cartwheel_store_bytes + cartwheel_free_space_reserve_bytes
         for: 15m

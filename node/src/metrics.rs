@@ -125,8 +125,8 @@ const GAUGES: &[(&str, &str)] = &[
         "Unix time of the node's last complete garbage collection run, or 0",
     ),
     (
-        "cartwheel_expiry_incomplete",
-        "1 at the member that starts expiry runs, if the last was incomplete",
+        "cartwheel_expiry_overdue",
+        "1 at the first member, if no expiry run was complete for 3 intervals",
     ),
     ("cartwheel_pending", "Requests in flight"),
     ("cartwheel_background_allowance", "Speed of background work, as a fraction of full speed"),

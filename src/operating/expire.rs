@@ -6,6 +6,7 @@ use std::{
     error::Error,
     fmt,
     net::SocketAddr,
+    ops::ControlFlow,
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -21,6 +22,7 @@ use crate::{
     connect::{Target, block_on},
     exit::{Exit, Failure},
     output,
+    progress::Progress,
 };
 
 /// The atomic register of the bucket `system` that stores the [`LastRun`] as JSON.
@@ -29,8 +31,8 @@ const KEY: &str = "expiry";
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// How long a scheduled run waits for its barrier.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// A clock that is further behind than this, in seconds, is pointed out.
-const MAX_LAG_S: u64 = 60;
+/// The number of intervals without a complete run after which expiry is a problem in `status`.
+const OVERDUE_INTERVALS: u32 = 3;
 
 thread_local! {
     /// The node's own last run. It keeps the schedule while `system` has no quorum, which in a
@@ -47,10 +49,11 @@ thread_local! {
 
 A key expires when its newest live entry is as old as its bucket's --expire-after. The cluster runs
 expiry by itself, ten times per period and at least daily. A run needs every member, and is
-postponed by whatever delays `cartwheel wait`.
+postponed by whatever delays `cartwheel wait`. If a full disk or a slow clock holds it back, this
+command ends at once and names the node.
 
-Exit codes: 0 the run is complete, 1 it was postponed or skipped keys, there has been none, or the
-next is overdue.")]
+Exit codes: 0 the run is complete, 1 it was postponed, skipped keys or met a slow clock, there has
+been none, or the next is overdue.")]
 pub(crate) struct Args {
     /// Show the last run instead of starting one
     #[arg(long)]
@@ -64,12 +67,14 @@ pub(crate) struct Args {
 }
 
 /// The outcome of the latest run. Times are in seconds since the Unix epoch.
-#[derive(Clone, Deserialize, Serialize)]
+#[derive(Clone, Default, Deserialize, Serialize)]
 struct LastRun {
     started_s: u64,
     ended_s: u64,
-    /// The slowest member's clock at the start.
-    clock_s: Option<u64>,
+    /// The start of the first of the incomplete runs that end with this one.
+    incomplete_since_s: Option<u64>,
+    /// The name of a member whose clock is slow, and its lag in seconds.
+    slow_clock: Option<(String, u64)>,
     removed: u64,
     /// The number of keys that could not be read or removed, and the last reason.
     skipped: Option<(u64, String)>,
@@ -89,7 +94,17 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         }) {
             return Err(failed("no bucket expires; see `cartwheel help expire`".to_owned()));
         } else {
-            let last = LastRun::perform(&client, args.wait).await;
+            let mut progress = Progress::new("partitions");
+            let observe = |run: &Expired| {
+                let (done, of) = run.scanned;
+                progress.at(done as u64, of as u64, || format!("removed {} keys", run.removed));
+                match &run.slow_clock {
+                    Some((name, _)) => ControlFlow::Break(format!("{name} has a slow clock")),
+                    None => ControlFlow::Continue(()),
+                }
+            };
+            let previous = LastRun::latest(&client).await;
+            let last = LastRun::perform(&client, previous, args.wait, observe).await;
             if let Err(why) = last.store(&client).await {
                 output::error(&failed(format!("cannot record the run: {why}")));
             }
@@ -104,8 +119,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         }
         if let Some(directory) = client.directory()
             && let Some(first) = directory.layout().members().first()
-            && Expiry::interval(&directory.view, first.id)
-                .is_some_and(|of| last.is_next_overdue(of))
+            && interval(&client).is_some_and(|interval| last.is_next_overdue(interval))
         {
             let name = &first.name;
             return Err(failed(format!("the next run is overdue; check {name}, which starts it")));
@@ -114,23 +128,27 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     })
 }
 
-/// Starts a run through the node at `address`, if the last one ended `interval` ago. Returns
-/// whether the latest run is complete.
+/// Starts a run through the node at `address`, if the last one ended `interval` ago. Returns a
+/// problem for `status` if expiry is overdue.
 pub(crate) fn run_if_due(
     address: SocketAddr,
     tls: Option<Tls>,
     interval: Duration,
-) -> LocalBoxFuture<'static, Result<bool, Box<dyn Error>>> {
+) -> LocalBoxFuture<'static, Option<String>> {
     let connecting = ConnectOptions { tls, ..ConnectOptions::default() };
     let config = ClientConfig { connecting, ..ClientConfig::default() };
     async move {
-        let client = Client::connect_with([address.to_string()], config).await?;
-        let last =
-            LastRun::load(&client).await.unwrap_or_else(|_| OWN_RUN.with_borrow(Clone::clone));
-        if let Some(last) = last.filter(|last| !last.is_next_due(interval)) {
-            return Ok(last.is_complete());
+        let client = match Client::connect_with([address.to_string()], config).await {
+            Ok(client) => client,
+            Err(error) => return Some(format!("expiry cannot start: {error}")),
+        };
+        let previous = LastRun::latest(&client).await;
+        if let Some(last) = previous.as_ref().filter(|last| !last.is_next_due(interval)) {
+            return last.problem(interval);
         }
-        let last = LastRun::perform(&client, BARRIER_TIMEOUT).await;
+        // A slow clock only delays expiry, so a scheduled run still removes what it can.
+        let go_on = |_: &Expired| ControlFlow::Continue(());
+        let last = LastRun::perform(&client, previous, BARRIER_TIMEOUT, go_on).await;
         if last.is_complete() {
             tracing::info!("expiry: {last}");
         } else {
@@ -140,17 +158,49 @@ pub(crate) fn run_if_due(
             tracing::warn!(%error, "expiry cannot record its run");
         }
         OWN_RUN.set(Some(last.clone()));
-        Ok(last.is_complete())
+        last.problem(interval)
     }
     .boxed_local()
 }
 
+/// Returns the interval between scheduled runs, if a bucket expires.
+fn interval(client: &Client) -> Option<Duration> {
+    let directory = client.directory()?;
+    Expiry::interval(&directory.view, directory.layout().members().first()?.id)
+}
+
 impl LastRun {
-    async fn perform(client: &Client, barrier_timeout: Duration) -> Self {
+    async fn perform(
+        client: &Client,
+        previous: Option<Self>,
+        barrier_timeout: Duration,
+        observe: impl FnMut(&Expired) -> ControlFlow<String>,
+    ) -> Self {
         let started_s = now_s();
-        let Expired { removed, clock, skipped, postponed } = client.expire(barrier_timeout).await;
-        let clock_s = clock.map(|clock| clock.as_secs());
-        Self { started_s, ended_s: now_s(), clock_s, removed, skipped, postponed }
+        // After a long gap, expiry was off, and earlier failures no longer count.
+        let since_s = previous
+            .filter(|previous| interval(client).is_some_and(|of| !previous.is_next_overdue(of)))
+            .and_then(|previous| previous.incomplete_since_s);
+        let Expired { removed, slow_clock, skipped, postponed, .. } =
+            client.expire(barrier_timeout, observe).await;
+        let mut run = Self {
+            started_s,
+            ended_s: now_s(),
+            incomplete_since_s: None,
+            slow_clock: slow_clock.map(|(name, lag)| (name, lag.as_secs())),
+            removed,
+            skipped,
+            postponed,
+        };
+        if !run.is_complete() {
+            run.incomplete_since_s = since_s.or(Some(started_s));
+        }
+        run
+    }
+
+    /// Returns the stored run or, if that cannot be read, this process's own.
+    async fn latest(client: &Client) -> Option<Self> {
+        Self::load(client).await.unwrap_or_else(|_| OWN_RUN.with_borrow(Clone::clone))
     }
 
     /// Reads the last run. A record that cannot be decoded counts as none, so that the next run
@@ -174,7 +224,14 @@ impl LastRun {
     }
 
     fn is_complete(&self) -> bool {
-        self.postponed.is_none() && self.skipped.is_none()
+        self.postponed.is_none() && self.skipped.is_none() && self.slow_clock.is_none()
+    }
+
+    /// Describes what holds expiry back, once no run has been complete for three intervals.
+    fn problem(&self, interval: Duration) -> Option<String> {
+        let incomplete_for = Duration::from_secs(now_s().abs_diff(self.incomplete_since_s?));
+        (incomplete_for >= OVERDUE_INTERVALS * interval)
+            .then(|| format!("expiry is overdue: the last run {self}"))
     }
 
     /// Returns whether the next run should long have ended, if it takes about as long as this one.
@@ -194,12 +251,25 @@ impl fmt::Display for LastRun {
         if let Some((count, why)) = &self.skipped {
             write!(f, "; skipped {count} keys: {why}")?;
         }
-        let lag_s = self.clock_s.map_or(0, |clock_s| self.started_s.saturating_sub(clock_s));
-        if lag_s > MAX_LAG_S {
-            write!(f, "; a member's clock is {lag_s} s behind, which delays expiry")?;
+        if let Some(why) = &self.postponed {
+            write!(f, "; postponed: {why}")?;
         }
-        self.postponed.iter().try_for_each(|why| write!(f, "; postponed: {why}"))
+        if let Some((name, lag_s)) = &self.slow_clock {
+            let lag = format_duration(approximately(*lag_s));
+            write!(
+                f,
+                "; keys expire {lag} late because the clock of {name} is that far behind: set it, \
+                 and run `cartwheel expire`"
+            )?;
+        }
+        Ok(())
     }
+}
+
+/// Rounds a number of seconds to days, hours or minutes, whichever gives at least two.
+fn approximately(seconds: u64) -> Duration {
+    let unit = [86_400, 3_600, 60].into_iter().find(|unit| seconds >= 2 * unit).unwrap_or(1);
+    Duration::from_secs((seconds + unit / 2) / unit * unit)
 }
 
 fn now_s() -> u64 {
@@ -214,10 +284,31 @@ mod tests {
     fn next_run_is_overdue_after_two_intervals_unless_runs_take_long() {
         let is_overdue = |age_s: u64, duration_s: u64| {
             let ended_s = now_s() - age_s;
-            let (started_s, clock_s) = (ended_s - duration_s, None);
-            LastRun { started_s, ended_s, clock_s, removed: 0, skipped: None, postponed: None }
+            LastRun { started_s: ended_s - duration_s, ended_s, ..LastRun::default() }
                 .is_next_overdue(Duration::from_secs(3_600))
         };
         assert!(!is_overdue(7_200, 0) && is_overdue(7_500, 0) && !is_overdue(7_500, 3_600));
+    }
+
+    #[test]
+    fn slow_clock_is_a_problem_after_three_intervals() {
+        let problem = |incomplete_s: u64| {
+            let incomplete_since_s = Some(now_s() - incomplete_s);
+            let slow_clock = Some(("n3".to_owned(), 60 * 86_400 - 1));
+            let run = LastRun { incomplete_since_s, slow_clock, ..LastRun::default() };
+            assert!(!run.is_complete());
+            run.problem(Duration::from_secs(3_600))
+        };
+        assert_eq!(problem(10_000), None);
+        let said = problem(10_800).expect("it is overdue");
+        assert!(said.contains("60d late because the clock of n3"), "{said}");
+    }
+
+    #[test]
+    fn run_that_release_0_3_stored_is_readable() {
+        let stored = r#"{"started_s":1,"ended_s":2,"clock_s":1,"removed":7,"skipped":null,
+            "postponed":null}"#;
+        let run: LastRun = serde_json::from_str(stored).expect("it decodes");
+        assert!(run.is_complete() && run.removed == 7);
     }
 }

@@ -76,17 +76,17 @@ tests:
         eval_time: 97h
         exp_samples:
           - { labels: '{alertname="CartwheelReapOverdue"}', value: 1 }
-  # Expiry completes for one day, and never again.
-  - interval: 30m
+  # Expiry becomes overdue.
+  - interval: 1m
     input_series:
-      - series: 'cartwheel_expiry_incomplete'
-        values: 0x47 1x150
+      - series: 'cartwheel_expiry_overdue'
+        values: 0x29 1x30
     promql_expr_test:
       - expr: *firing
-        eval_time: 71h
+        eval_time: 35m
         exp_samples: []
       - expr: *firing
-        eval_time: 73h
+        eval_time: 45m
         exp_samples:
           - { labels: '{alertname="CartwheelExpiryOverdue"}', value: 1 }
   # A disk fills up.

@@ -3,6 +3,10 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use cartwheel_client::{Addition, Client, Error, Options, Refusal, new_add_id_at};
+use cartwheel_harness::{
+    cluster::Cluster,
+    fault::{Clock, NodeNumber},
+};
 
 use crate::{
     cluster::TestCluster,
@@ -65,4 +69,23 @@ async fn cluster_of_one_expires_on_schedule() {
     eventually("a scheduled run removes the cart", || {
         cluster.run("list --bucket alone").trim().is_empty()
     });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: waits for three intervals"]
+async fn slow_clock_fails_the_command_and_becomes_a_problem() {
+    let cluster = TestCluster::start(3).await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    let slow = Clock { node: NodeNumber(2), node_s: -60 * 86_400, clients_s: 0, operator_s: 0 };
+    assert!(cluster.nodes.begin(2, &slow.into()).await.expect("the clock can be set"));
+    cluster.run("bucket set carts --expire-after 1m --remove-idle-keys");
+    check(&node, &[(&["expire"], 1, "60d late because the clock of n3")]);
+    eventually("status reports the clock", || {
+        let (code, said) = cartwheel(&["status", "--node", &node]);
+        code == 1 && said.contains("expiry is overdue") && said.contains("the clock of n3")
+    });
+
+    cluster.nodes.end(2).await.expect("the clock can be set");
+    eventually("the problem ends", || cartwheel(&["status", "--node", &node]).0 == 0);
+    cluster.run("expire");
 }

@@ -68,12 +68,12 @@ fn seeds_catch_anti_entropy_that_never_compares_busy_trees() {
 
 /// The check of a removal would pass in a run that removes nothing.
 #[test]
-fn seeds_with_expiry_remove_keys() {
+fn seeds_with_expiry_remove_keys_concurrently() {
     let expires = |of: &Scenario| of.cluster.adversary.is_some_and(|of| of.expires);
     let scenario = (0..200).map(Scenario::draw).find(expires).expect("a seed has expiry");
     let played = play(&scenario, Rules::sound());
     assert_eq!(played.failure, None, "seed {}", scenario.seed);
-    assert!(played.counts.expired > 0, "seed {}", scenario.seed);
+    assert!(played.counts.expired_concurrently > 0, "seed {}", scenario.seed);
 }
 
 /// Both mutants only refuse writes, so this also shows that such scenarios are judged.

@@ -1,6 +1,9 @@
 //! The barrier: waits until all earlier writes are durable on all their owners (rule B1).
 
-use std::time::{Duration, Instant};
+use std::{
+    ops::ControlFlow,
+    time::{Duration, Instant},
+};
 
 use cartwheel_protocol::{Barrier, BarrierStatus, PassScope, id::NodeId};
 use tokio::time::sleep;
@@ -11,6 +14,7 @@ use crate::{
     connection::Connection,
     cuts::cuts,
     members::{Disposition, MemberStatus, Progress},
+    service::Status,
 };
 
 /// The minimum pause between two polls of the cluster.
@@ -42,6 +46,8 @@ enum Round {
     Complete,
     /// The barrier waits for these things, or is about to request its next pass.
     Waiting(Vec<String>),
+    /// As `Waiting`, and the owner of this name refuses the writes that it lacks (rule H2).
+    DiskFull(String, Vec<String>),
 }
 
 impl Client {
@@ -59,26 +65,40 @@ impl Client {
     pub async fn barrier(
         &self,
         timeout: Duration,
-        mut report: impl FnMut(&[String]),
+        report: impl FnMut(&[String]),
     ) -> Result<(), NotConverged> {
+        self.barrier_until(timeout, report, |_| ControlFlow::Continue(())).await
+    }
+
+    /// Like [`Client::barrier`], but passes the name of an owner whose full disk blocks the barrier
+    /// to `on_full_disk`, which may end the wait with an error.
+    pub(crate) async fn barrier_until<E: From<NotConverged>>(
+        &self,
+        timeout: Duration,
+        mut report: impl FnMut(&[String]),
+        on_full_disk: impl Fn(&str) -> ControlFlow<E>,
+    ) -> Result<(), E> {
         let deadline = Instant::now() + timeout;
         let mut caller = Caller::default();
         let mut reported = Vec::new();
         loop {
-            match caller.poll(self, deadline).await {
+            let waits_for = match caller.poll(self, deadline).await {
                 Round::Complete => return Ok(()),
-                Round::Waiting(waits_for) => {
-                    // A round that the deadline cut short would only say that nobody answered.
-                    let is_cut_short = left(deadline).is_zero() && !reported.is_empty();
-                    if !waits_for.is_empty() && waits_for != reported && !is_cut_short {
-                        report(&waits_for);
-                        reported = waits_for;
-                    }
-                }
+                Round::Waiting(waits_for) => waits_for,
+                Round::DiskFull(owner, waits_for) => match on_full_disk(&owner) {
+                    ControlFlow::Break(error) => return Err(error),
+                    ControlFlow::Continue(()) => waits_for,
+                },
+            };
+            // A round that the deadline cut short would only say that nobody answered.
+            let is_cut_short = left(deadline).is_zero() && !reported.is_empty();
+            if !waits_for.is_empty() && waits_for != reported && !is_cut_short {
+                report(&waits_for);
+                reported = waits_for;
             }
             sleep(self.poll_pause().min(left(deadline))).await;
             if left(deadline).is_zero() {
-                return Err(NotConverged { timeout, waits_for: reported });
+                return Err(NotConverged { timeout, waits_for: reported }.into());
             }
         }
     }
@@ -108,13 +128,36 @@ impl Caller {
         let request = self.barrier.request();
         let calls = self.nodes.iter().map(|row| poll_node(client, row, request, timeout()));
         match futures::future::try_join_all(calls).await {
-            Ok(statuses) => self.observe(&statuses.concat()),
+            Ok(statuses) => {
+                let statuses = statuses.concat();
+                let full = self.full_owner(client, &statuses, timeout()).await;
+                match (self.observe(&statuses), full) {
+                    (Round::Waiting(waits_for), Some(owner)) => Round::DiskFull(owner, waits_for),
+                    (round, _) => round,
+                }
+            }
             Err(round) => {
                 // The node may have a new address, or may have been removed.
                 self.nodes.clear();
                 round
             }
         }
+    }
+
+    /// Returns the name of an owner that a pass is waiting for, and that refuses replication.
+    async fn full_owner(
+        &self,
+        client: &Client,
+        statuses: &[BarrierStatus],
+        timeout: Duration,
+    ) -> Option<String> {
+        let is_overdue =
+            |row: &&MemberStatus| statuses.iter().any(|of| of.overdue == Some(NodeId(row.node)));
+        let calls = self.nodes.iter().filter(is_overdue).map(async |row| {
+            let status = client.status_at(&row.address, timeout).await.ok()?;
+            (status.count(Status::REFUSES_REPLICATION)? > 0).then(|| row.name.clone())
+        });
+        futures::future::join_all(calls).await.into_iter().flatten().next()
     }
 
     fn observe(&mut self, statuses: &[BarrierStatus]) -> Round {

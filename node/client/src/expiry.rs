@@ -1,15 +1,16 @@
 //! Expiry: drives a run of the core's [`Expiry`] over RPC (rule E1).
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
-    expiry::{Expiry, ExpiryAction, ExpiryInput, Postponed},
+    expiry::{Expiry, ExpiryAction, ExpiryInput, ExpiryTask, Postponed},
     id::NodeId,
-    request::{Refusal, Response},
+    request::{Refusal, Request, Response},
     requests::retry::Ambiguity,
     rules::Rules,
 };
-use futures::future::join_all;
+use cartwheel_rpc::copies::CopyError;
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 
 use crate::{
     admin::ONE_NODE_TIMEOUT,
@@ -17,17 +18,19 @@ use crate::{
     connection::{Connection, ConnectionError},
     error::Error,
     service::Directory,
-    values::Options,
+    values::{Options, Target},
 };
 
-/// The outcome of [`Client::expire`].
+/// The progress or the outcome of [`Client::expire`].
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Expired {
     /// The number of keys that the run removed.
     pub removed: u64,
-    /// The slowest member's clock, by which the run judged age, as the time since the Unix epoch.
-    /// It is `None` if the run ended before it had read the clocks.
-    pub clock: Option<Duration>,
+    /// How many partitions the run has scanned, and their total over all buckets.
+    pub scanned: (usize, usize),
+    /// The name and the lag of a member whose clock is more than a minute behind the others. A run
+    /// judges age by the slowest clock, so keys expire late by that lag.
+    pub slow_clock: Option<(String, Duration)>,
     /// The number of keys that the run could not read or remove, and the last reason, if any.
     pub skipped: Option<(u64, String)>,
     /// Why the run ended early, or `None` if it visited every key.
@@ -38,21 +41,29 @@ impl Client {
     /// Removes the expired keys of all buckets that have a period, as the cluster does by itself on
     /// a schedule. With TLS this requires an admin certificate.
     ///
-    /// The run needs every member, and waits up to `barrier_timeout` for a [`Client::barrier`]. It
-    /// is safe to cancel or repeat.
-    pub async fn expire(&self, barrier_timeout: Duration) -> Expired {
+    /// The run needs every member, and waits up to `barrier_timeout` for a [`Client::barrier`],
+    /// unless a full disk blocks that. It is safe to cancel or repeat.
+    ///
+    /// `observe` is called with the progress after each step, and can postpone the run by breaking
+    /// with a reason.
+    pub async fn expire(
+        &self,
+        barrier_timeout: Duration,
+        observe: impl FnMut(&Expired) -> ControlFlow<String>,
+    ) -> Expired {
         let directory = match self.refresh().await {
             Ok(directory) => directory,
             Err(why) => return Expired { postponed: Some(why.to_string()), ..Expired::default() },
         };
         let mut run = Expiry::new(Arc::new(directory.view.clone()), Rules::sound());
         let driver = Driver { client: self, directory: &directory, barrier_timeout };
-        let postponed = driver.drive(&mut run).await.err();
-        let clock = run.clock_ms().map(Duration::from_millis);
-        let skipped = run.skipped().map(|(count, why)| (count, why.to_string()));
-        Expired { removed: run.removed(), clock, skipped, postponed }
+        let postponed = driver.drive(&mut run, observe).await.err().map(|why| why.to_string());
+        Expired { postponed, ..driver.progress(&run) }
     }
 }
+
+/// Why a run ended early.
+type Reason = Box<dyn std::error::Error + Send + Sync>;
 
 struct Driver<'a> {
     client: &'a Client,
@@ -61,47 +72,73 @@ struct Driver<'a> {
 }
 
 impl Driver<'_> {
-    /// Performs the run's actions until it ends. An error says why it ended early.
-    async fn drive(&self, run: &mut Expiry) -> Result<(), String> {
-        let mut next = run.start();
-        loop {
-            let input = match next.map_err(|why| self.describe(why))? {
-                ExpiryAction::ReadClocks(nodes) => {
-                    let clocks = join_all(nodes.into_iter().map(|node| self.clock(node))).await;
-                    ExpiryInput::Clocks(clocks.into_iter().flatten().collect())
-                }
-                ExpiryAction::PassBarrier => {
-                    let passed = self.client.barrier(self.barrier_timeout, |_| {}).await;
-                    passed.map_err(|why| why.to_string())?;
-                    ExpiryInput::BarrierPassed
-                }
-                ExpiryAction::Scan(node, query) => {
-                    let scan = async |at: &Connection| at.copies(query, ONE_NODE_TIMEOUT).await;
-                    ExpiryInput::Page(self.ask(node, scan).await?.map_err(|why| why.to_string())?)
-                }
-                ExpiryAction::Request(request) => {
-                    let timeout = Duration::from_millis(request.timeout_ms.into());
-                    let options = Options::default().with_timeout(timeout);
-                    ExpiryInput::Response(match self.client.execute(request, &options).await {
-                        Ok(response) => response,
-                        Err(Error::Refused(refusal)) => Response::Refused(refusal),
-                        Err(
-                            Error::Unavailable { have, need }
-                            | Error::Unknown(Ambiguity::Unavailable { have, need }),
-                        ) => Response::Refused(Refusal::Unavailable { have, need }),
-                        Err(why) => return Err(why.to_string()),
-                    })
-                }
-                ExpiryAction::ReadView(node) => {
-                    // The status of a barrier is the smallest response that has the view's id.
-                    let poll = async |at: &Connection| at.barrier(None, ONE_NODE_TIMEOUT).await;
-                    let newest = self.ask(node, poll).await?.iter().map(|shard| shard.view).max();
-                    ExpiryInput::View(newest.ok_or_else(|| self.describe(Postponed::Silent(node)))?)
-                }
-                ExpiryAction::Finish => return Ok(()),
-            };
-            next = run.step(input);
+    /// Performs the run's tasks concurrently. An error cancels them all.
+    async fn drive(
+        &self,
+        run: &mut Expiry,
+        mut observe: impl FnMut(&Expired) -> ControlFlow<String>,
+    ) -> Result<(), Reason> {
+        let perform = async |task: ExpiryTask| (self.perform(&task.action).await, task);
+        let first = run.start().map_err(|why| self.describe(why))?;
+        let mut running: FuturesUnordered<_> = first.into_iter().map(&perform).collect();
+        while let Some((input, task)) = running.next().await {
+            let tasks = run.step(task, input?).map_err(|why| self.describe(why))?;
+            if let ControlFlow::Break(why) = observe(&self.progress(run)) {
+                return Err(why.into());
+            }
+            running.extend(tasks.into_iter().map(&perform));
         }
+        Ok(())
+    }
+
+    async fn perform(&self, action: &ExpiryAction) -> Result<ExpiryInput, Reason> {
+        Ok(match action {
+            ExpiryAction::ReadClocks(nodes) => {
+                let clocks = join_all(nodes.iter().map(|node| self.clock(*node))).await;
+                ExpiryInput::Clocks(clocks.into_iter().flatten().collect())
+            }
+            ExpiryAction::PassBarrier => {
+                let give_up = |owner: &str| ControlFlow::Break(Reason::from(full_disk(owner)));
+                self.client.barrier_until(self.barrier_timeout, |_| {}, give_up).await?;
+                ExpiryInput::BarrierPassed
+            }
+            ExpiryAction::Scan(node, query) => {
+                let scan = async |at: &Connection| at.copies(query.clone(), ONE_NODE_TIMEOUT).await;
+                match self.ask(*node, scan).await? {
+                    Ok(page) => ExpiryInput::Page(page),
+                    Err(CopyError::Busy) => {
+                        ExpiryInput::Response(Response::Refused(Refusal::Overloaded))
+                    }
+                    Err(why) => return Err(why.into()),
+                }
+            }
+            ExpiryAction::Read(read) => self.send(read, Target::Owners).await?,
+            ExpiryAction::ReadView(node) => {
+                // The status of a barrier is the smallest response that has the view's id.
+                let poll = async |at: &Connection| at.barrier(None, ONE_NODE_TIMEOUT).await;
+                let newest = self.ask(*node, poll).await?.iter().map(|shard| shard.view).max();
+                ExpiryInput::View(newest.ok_or_else(|| self.describe(Postponed::Silent(*node)))?)
+            }
+            ExpiryAction::Remove(node, removal) => self.send(removal, Target::Only(*node)).await?,
+            ExpiryAction::Pause(duration) => {
+                tokio::time::sleep(*duration).await;
+                ExpiryInput::Resumed
+            }
+        })
+    }
+
+    async fn send(&self, request: &Request, target: Target) -> Result<ExpiryInput, Error> {
+        let timeout = Duration::from_millis(request.timeout_ms.into());
+        let options = Options::default().with_timeout(timeout).at(target);
+        Ok(ExpiryInput::Response(match self.client.execute(request.clone(), &options).await {
+            Ok(response) => response,
+            Err(Error::Refused(refusal)) => Response::Refused(refusal),
+            Err(
+                Error::Unavailable { have, need }
+                | Error::Unknown(Ambiguity::Unavailable { have, need }),
+            ) => Response::Refused(Refusal::Unavailable { have, need }),
+            Err(why) => return Err(why),
+        }))
     }
 
     /// Returns a member's wall clock in milliseconds, if it responds.
@@ -125,12 +162,32 @@ impl Driver<'_> {
         }
     }
 
-    fn describe(&self, why: Postponed) -> String {
-        if let Postponed::Silent(node) = why
-            && let Some(member) = self.directory.member(node)
-        {
-            return format!("{} is unreachable", member.name);
+    fn progress(&self, run: &Expiry) -> Expired {
+        Expired {
+            removed: run.removed(),
+            scanned: run.progress(),
+            slow_clock: run.slow_clock().map(|(node, lag)| (self.name(node), lag)),
+            skipped: run.skipped().map(|(count, why)| (count, why.to_string())),
+            postponed: None,
         }
-        why.to_string()
     }
+
+    fn describe(&self, why: Postponed) -> String {
+        match why {
+            Postponed::Silent(node) => format!("{} is unreachable", self.name(node)),
+            Postponed::LayoutChanged | Postponed::Refused(_) => why.to_string(),
+        }
+    }
+
+    fn name(&self, node: NodeId) -> String {
+        self.directory.member(node).map_or_else(|| node.to_string(), |of| of.name.to_string())
+    }
+}
+
+/// Describes how an owner's full disk holds a run back, and the way out.
+fn full_disk(owner: &str) -> String {
+    format!(
+        "the disk of {owner} is too full for the writes that it lacks; add space, or take it out \
+         with `cartwheel member leave {owner}` (see \"A disk is full\" in docs/how-to/recovery.md)"
+    )
 }

@@ -219,6 +219,8 @@ impl Status {
     pub const STORE_BYTES: &str = "store-bytes";
     /// The name of the counter that holds how much of that waits to be freed, in bytes.
     pub const RECLAIMABLE_BYTES: &str = "store-reclaimable-bytes";
+    /// The name of the counter that is 1 while the disk is too full even for replication.
+    pub const REFUSES_REPLICATION: &str = "refuses-replication";
 
     /// Returns the counter `name`, or `None` if the node does not report it.
     pub fn count(&self, name: &str) -> Option<u64> {

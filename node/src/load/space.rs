@@ -84,7 +84,8 @@ impl Measured {
             FreeSpace::Critical => "client writes and replication",
         };
         Some(format!(
-            "the disk is short of space: {refused} are refused; add space, or delete data and reap"
+            "the disk is short of space: {refused} are refused; add space, or see \"A disk is \
+             full\" in docs/how-to/recovery.md"
         ))
     }
 }

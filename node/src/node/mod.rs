@@ -359,6 +359,7 @@ impl Starting {
             plan_survey: tokio::sync::Mutex::default(),
             change_survey: tokio::sync::Mutex::default(),
             join_problem: watch::Sender::default(),
+            expiry_problem: watch::Sender::default(),
             throttle: throttle.clone(),
             rules: config.rules()?,
             fallbacks: config.fallbacks,

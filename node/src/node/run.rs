@@ -1,6 +1,6 @@
 //! Node process: runs a node until a signal ends it, for `cartwheel serve`.
 
-use std::{convert::Infallible, error::Error, fmt, net::SocketAddr, time::Duration};
+use std::{convert::Infallible, fmt, net::SocketAddr, time::Duration};
 
 use cartwheel_rpc::tls::Tls;
 use futures::future::LocalBoxFuture;
@@ -25,10 +25,9 @@ const SAME_SIGNAL: Duration = Duration::from_secs(1);
 const CHECK_EXPIRY_EVERY: Duration = Duration::from_secs(10);
 
 /// Performs an expiry run (rule E1) if one is due, given the node's address, its certificate and
-/// the interval between runs, and returns whether the latest run is complete. A run is a client of
-/// the cluster, so the caller supplies it.
-pub type Expire =
-    fn(SocketAddr, Option<Tls>, Duration) -> LocalBoxFuture<'static, Result<bool, Box<dyn Error>>>;
+/// the interval between runs. Returns a problem for `status` if expiry is overdue. A run is a
+/// client of the cluster, so the caller supplies it.
+pub type Expire = fn(SocketAddr, Option<Tls>, Duration) -> LocalBoxFuture<'static, Option<String>>;
 
 /// How the node shut down.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -111,13 +110,12 @@ pub fn run(
 async fn schedule_expiry(node: &Node, expire: Expire) -> Infallible {
     loop {
         tokio::time::sleep(CHECK_EXPIRY_EVERY).await;
-        let outcome = match node.handle.expiry_interval() {
+        let problem = match node.handle.expiry_interval() {
             Some(interval) => expire(node.address, node.handle.tls.clone(), interval).await,
-            None => Ok(true),
+            None => None,
         };
-        let outcome = outcome.inspect_err(|error| tracing::warn!(%error, "expiry cannot start"));
-        gauge!("cartwheel_expiry_incomplete")
-            .set(f64::from(u8::from(!matches!(outcome, Ok(true)))));
+        gauge!("cartwheel_expiry_overdue").set(f64::from(u8::from(problem.is_some())));
+        node.handle.expiry_problem.send_replace(problem);
     }
 }
 

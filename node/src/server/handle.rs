@@ -6,7 +6,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    BarrierStatus, Message, PassScope,
+    BarrierStatus, FreeSpace, Message, PassScope,
     expiry::Expiry,
     id::{AddId, ClusterId, Incarnation, NodeId},
     latency::Access,
@@ -67,6 +67,8 @@ pub(crate) struct NodeHandle {
     pub(crate) change_survey: Mutex<()>,
     /// Why the node does not stage its automatic join yet, as a phrase that follows its name.
     pub(crate) join_problem: watch::Sender<Option<String>>,
+    /// Why expiry is overdue, if this node starts its runs.
+    pub(crate) expiry_problem: watch::Sender<Option<String>>,
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) rules: Rules,
     /// Whether requests use fallback replicas.
@@ -258,11 +260,12 @@ impl NodeHandle {
             counts.push((Status::STORE_BYTES.into(), bytes));
         }
         counts.push((Status::RECLAIMABLE_BYTES.into(), self.engine().reclaimable_bytes()));
-        let space @ Measured { free_bytes, reserve_bytes, .. } = self.space.measured();
+        let space @ Measured { free_bytes, reserve_bytes, level } = self.space.measured();
         counts.extend([
             ("free-bytes".into(), free_bytes),
             ("free-space-reserve-bytes".into(), reserve_bytes),
             ("short-of-space".into(), u64::from(space.is_short())),
+            (Status::REFUSES_REPLICATION.into(), u64::from(level == FreeSpace::Critical)),
         ]);
         let memory = self.router.memory();
         counts.extend([
@@ -449,6 +452,7 @@ impl NodeService for NodeHandle {
                 .chain(self.space.measured().problem())
                 .chain(self.missed_quorums())
                 .chain(self.join_problem.borrow().clone())
+                .chain(self.expiry_problem.borrow().clone())
                 .collect(),
         }
     }

@@ -11,19 +11,26 @@
 //! 4. If no live entry is newer than the cutoff, and the layout is still the one whose period it
 //!    used, it removes exactly the entries that it read (V4). A concurrent write survives.
 //!
+//! After the barrier, a run works on many keys at once, each in an [`ExpiryTask`] of its own. It
+//! waits for a free slot only before a key's read, so that the check of the layout and the removal
+//! follow that read at once. Overload halves the number of slots, and the refused key starts again
+//! with a new read.
+//!
 //! A run stores nothing, so it may stop at any step, and several may run at once. It relies on
 //! [`admit`] to keep new writes from being stored with old timestamps.
 
 mod admission;
 #[cfg(test)]
 mod tests;
+mod window;
 
-use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
+use alloc::{collections::BTreeMap, sync::Arc, vec, vec::Vec};
 use core::{fmt, time::Duration};
 
 pub use self::admission::admit;
+use self::window::Window;
 use crate::{
-    bucket::{Bucket, Kind},
+    bucket::{Bucket, BucketName, Kind},
     id::{AddId, NodeId},
     key::{Key, Partition},
     layout::view::{View, ViewId},
@@ -43,34 +50,65 @@ const RUNS_PER_PERIOD: u32 = 10;
 const MAX_INTERVAL: Duration = Duration::from_secs(86_400);
 /// The timeout of a run's requests, in milliseconds.
 const TIMEOUT_MS: u32 = 5_000;
+/// The most pages that a run scans at once.
+const MAX_SCANS: usize = 8;
+/// How long a task waits after it has met an overloaded node.
+const OVERLOAD_PAUSE: Duration = Duration::from_millis(200);
+/// The lag behind the other members from which a clock is reported as slow, in milliseconds.
+const MAX_LAG_MS: u64 = 60_000;
 
 /// One run over all expiring buckets of a view.
 ///
-/// The driver performs one [`ExpiryAction`] at a time, and MUST pass its result to
-/// [`Expiry::step`]. If an action fails, it drops the run.
+/// The driver performs the actions of all tasks concurrently, and MUST pass each result to
+/// [`Expiry::step`]. The run is finished when no task is left. If a step or an action fails, the
+/// driver MUST drop the run and all its tasks.
 #[derive(Clone, Debug)]
 pub struct Expiry {
     view: Arc<View>,
     rules: Rules,
     /// The slowest member's clock before the barrier, in milliseconds since the Unix epoch.
     slowest_ms: u64,
-    /// The buckets that remain. The last is the current one.
-    buckets: Vec<Bucket>,
-    /// The current partition.
-    partition: Partition,
-    /// The key after which the partition's next page begins; `None` after its last.
-    next: Option<Key>,
-    /// The remaining keys of the page that have expired at the scanned node.
+    slow_clock: Option<(NodeId, Duration)>,
+    /// The next page of each partition that is unfinished and is not being scanned.
+    pages: Vec<CopyQuery>,
+    /// The number of partitions to scan, counted once per bucket.
+    partitions: usize,
+    /// The keys that have expired at the scanned node, and have no task yet.
     candidates: Vec<Key>,
-    /// The removal of the last candidate, while the view is being checked.
-    removal: Option<Operation>,
-    /// Whether that removal leaves entries for another one.
-    is_partial: bool,
+    /// The number of tasks that scan a page.
+    scans: usize,
+    window: Window,
     removed: u64,
     skipped: Option<(u64, Refusal)>,
 }
 
-/// What the driver of an [`Expiry`] does next.
+/// A sequence of actions: the preparation of a run, the scan of a page, or the removal of a key.
+#[derive(Clone, Debug)]
+pub struct ExpiryTask {
+    /// What the driver does next.
+    pub action: ExpiryAction,
+    stage: Stage,
+}
+
+/// What a task works on, and how far it has come.
+#[derive(Clone, Debug)]
+enum Stage {
+    Preparing,
+    Scanning(CopyQuery),
+    Reading(Key),
+    /// The layout is being checked before this removal.
+    Checking(Removal),
+    Removing(Removal),
+}
+
+#[derive(Clone, Debug)]
+struct Removal {
+    request: Request,
+    /// Whether it leaves entries for another removal.
+    is_partial: bool,
+}
+
+/// What the driver does next for an [`ExpiryTask`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum ExpiryAction {
     /// Read the wall clocks of these nodes.
@@ -79,12 +117,14 @@ pub enum ExpiryAction {
     PassBarrier,
     /// Read a page of this node's records.
     Scan(NodeId, CopyQuery),
-    /// Send this request to any node.
-    Request(Request),
+    /// Send this read to any node.
+    Read(Request),
     /// Ask this node for its current view.
     ReadView(NodeId),
-    /// Nothing: the run has visited every key.
-    Finish,
+    /// Send this removal to this node at once. Backing off would outdate the check of the layout.
+    Remove(NodeId, Request),
+    /// Wait this long.
+    Pause(Duration),
 }
 
 /// The result of an [`ExpiryAction`].
@@ -96,10 +136,12 @@ pub enum ExpiryInput {
     BarrierPassed,
     /// The node's page.
     Page(CopyPage),
-    /// The response to the request.
+    /// The response to a read or a removal, or the refusal of a scan by an overloaded node.
     Response(Response),
     /// The node's view.
     View(ViewId),
+    /// The pause is over.
+    Resumed,
 }
 
 /// The reason why a run ends early.
@@ -126,72 +168,96 @@ impl Expiry {
     /// still lack their newest entries.
     pub fn new(view: Arc<View>, rules: Rules) -> Self {
         let expires = |bucket: &&Bucket| bucket.expire_after_s.is_some() && !bucket.is_closed();
+        let mut pages = Vec::new();
+        for bucket in view.layout().buckets().iter().filter(expires) {
+            pages.extend((0..view.partitions().count()).map(|partition| CopyQuery {
+                partition: Partition(partition),
+                bucket: Some(bucket.name.clone()),
+                after: None,
+                with_values: false,
+            }));
+        }
         Self {
-            buckets: view.layout().buckets().iter().filter(expires).cloned().collect(),
             view,
             rules,
             slowest_ms: 0,
-            partition: Partition(0),
-            next: None,
+            slow_clock: None,
+            partitions: pages.len(),
+            pages,
             candidates: Vec::new(),
-            removal: None,
-            is_partial: false,
+            scans: 0,
+            window: Window::default(),
             removed: 0,
             skipped: None,
         }
     }
 
-    /// Returns the first action.
+    /// Returns the first task, or `None` if no bucket expires.
     ///
     /// # Errors
     /// Fails during a layout change.
-    pub fn start(&self) -> Result<ExpiryAction, Postponed> {
+    pub fn start(&self) -> Result<Option<ExpiryTask>, Postponed> {
         if self.view.next().is_some() {
-            Err(Postponed::LayoutChanged)
-        } else if self.buckets.is_empty() {
-            Ok(ExpiryAction::Finish)
-        } else if self.rules.mutant(Mutant::CutoffAfterBarrier) {
-            Ok(ExpiryAction::PassBarrier)
-        } else {
-            Ok(ExpiryAction::ReadClocks(self.members().collect()))
+            return Err(Postponed::LayoutChanged);
         }
+        let action = if self.rules.mutant(Mutant::CutoffAfterBarrier) {
+            ExpiryAction::PassBarrier
+        } else {
+            ExpiryAction::ReadClocks(self.members().collect())
+        };
+        Ok((self.partitions > 0).then_some(ExpiryTask { action, stage: Stage::Preparing }))
     }
 
-    /// Takes the result of the last action, and returns the next one.
+    /// Takes the result of a task's action. Returns that task with its next action or, if it is
+    /// done, the tasks that can begin now.
     ///
     /// # Errors
     /// Returns why the run must end. Its earlier removals stand.
-    pub fn step(&mut self, input: ExpiryInput) -> Result<ExpiryAction, Postponed> {
-        let reads_clocks_last = self.rules.mutant(Mutant::CutoffAfterBarrier);
-        match input {
-            ExpiryInput::Clocks(clocks_ms) => {
-                self.slowest_ms = self.slowest(&clocks_ms)?;
-                if reads_clocks_last || self.rules.mutant(Mutant::ExpirySkipsBarrier) {
-                    return Ok(self.scan(None));
-                }
-                Ok(ExpiryAction::PassBarrier)
+    ///
+    /// # Panics
+    /// If `input` is not a result of the task's action.
+    pub fn step(
+        &mut self,
+        task: ExpiryTask,
+        input: ExpiryInput,
+    ) -> Result<Vec<ExpiryTask>, Postponed> {
+        let next = match (task.stage, input) {
+            (Stage::Preparing, input) => return self.prepare(input),
+            (stage, ExpiryInput::Response(Response::Refused(refusal))) => {
+                self.take_refusal(stage, refusal)?
             }
-            ExpiryInput::BarrierPassed if reads_clocks_last => {
-                Ok(ExpiryAction::ReadClocks(self.members().collect()))
+            (Stage::Scanning(query), ExpiryInput::Resumed) => Some(self.scan(query)),
+            (Stage::Scanning(query), ExpiryInput::Page(page)) => {
+                self.take_page(query, page);
+                None
             }
-            ExpiryInput::BarrierPassed => Ok(self.scan(None)),
-            ExpiryInput::Page(CopyPage { copies, next, .. }) => {
-                let expired = copies.into_iter().filter(|(_, object)| self.has_expired(object));
-                self.candidates = expired.map(|(key, _)| key).collect();
-                self.next = next;
-                Ok(self.advance())
+            (Stage::Reading(key), ExpiryInput::Resumed) => Some(self.read(key)),
+            (
+                Stage::Reading(key),
+                ExpiryInput::Response(Response::Found { object, context, .. }),
+            ) => self.judge(key, &object, context),
+            (Stage::Checking(removal), ExpiryInput::View(view)) => {
+                Some(self.remove(removal, view)?)
             }
-            ExpiryInput::Response(response) => self.take_response(response),
-            ExpiryInput::View(view) => {
-                if view.epoch() != self.view.id().epoch()
-                    && !self.rules.mutant(Mutant::ExpiryIgnoresLayout)
-                {
-                    return Err(Postponed::LayoutChanged);
-                }
-                let removal = self.removal.take().expect("the driver reads a view only if asked");
-                Ok(self.request(removal))
+            (Stage::Removing(removal), ExpiryInput::Response(Response::Written { .. })) => {
+                self.removed += u64::from(!removal.is_partial);
+                self.window.grow();
+                removal.is_partial.then(|| self.read(removal.request.key))
             }
+            // The node's response does not match the request.
+            (Stage::Reading(_) | Stage::Removing(_), ExpiryInput::Response(_)) => None,
+            (stage, input) => panic!("the driver passed {input:?} to a task at {stage:?}"),
+        };
+        if let Some(next) = next {
+            return Ok(vec![next]);
         }
+        self.window.release();
+        Ok(self.begin_tasks())
+    }
+
+    /// Returns how many partitions have been scanned, and their total over all buckets.
+    pub fn progress(&self) -> (usize, usize) {
+        (self.partitions - self.pages.len() - self.scans, self.partitions)
     }
 
     /// Returns the number of keys that the run has removed so far.
@@ -205,45 +271,137 @@ impl Expiry {
         self.skipped
     }
 
-    /// Returns the clock by which the run judges age, in milliseconds since the Unix epoch, once it
-    /// has been read.
-    pub fn clock_ms(&self) -> Option<u64> {
-        Some(self.slowest_ms).filter(|clock_ms| *clock_ms > 0)
+    /// Returns the slowest member and its lag, if its clock is more than a minute behind the upper
+    /// median of the members' clocks. Keys then expire late by that lag.
+    pub fn slow_clock(&self) -> Option<(NodeId, Duration)> {
+        self.slow_clock
     }
 
-    fn slowest(&self, clocks_ms: &BTreeMap<NodeId, u64>) -> Result<u64, Postponed> {
-        let clock_of = |node| clocks_ms.get(&node).copied().ok_or(Postponed::Silent(node));
-        let mut clocks_ms = self.members().map(clock_of).collect::<Result<Vec<_>, _>>()?;
+    /// Fixes the cutoff, then passes the barrier, and then begins to scan.
+    fn prepare(&mut self, input: ExpiryInput) -> Result<Vec<ExpiryTask>, Postponed> {
+        let reads_clocks_last = self.rules.mutant(Mutant::CutoffAfterBarrier);
+        let action = if let ExpiryInput::Clocks(clocks_ms) = input {
+            self.take_clocks(&clocks_ms)?;
+            if reads_clocks_last || self.rules.mutant(Mutant::ExpirySkipsBarrier) {
+                return Ok(self.begin_tasks());
+            }
+            ExpiryAction::PassBarrier
+        } else if reads_clocks_last {
+            ExpiryAction::ReadClocks(self.members().collect())
+        } else {
+            assert!(matches!(input, ExpiryInput::BarrierPassed), "the driver skipped the barrier");
+            return Ok(self.begin_tasks());
+        };
+        Ok(vec![ExpiryTask { action, stage: Stage::Preparing }])
+    }
+
+    fn take_clocks(&mut self, clocks_ms: &BTreeMap<NodeId, u64>) -> Result<(), Postponed> {
+        let read = |node| clocks_ms.get(&node).map(|ms| (*ms, node)).ok_or(Postponed::Silent(node));
+        let mut clocks = self.members().map(read).collect::<Result<Vec<_>, _>>()?;
         if !self.rules.mutant(Mutant::CutoffFromOneClock) {
-            clocks_ms.sort_unstable();
+            clocks.sort_unstable();
         }
-        Ok(clocks_ms[0])
+        let (slowest_ms, slowest) = clocks[0];
+        let (median_ms, _) = clocks[clocks.len() / 2];
+        let lag_ms = median_ms.saturating_sub(slowest_ms);
+        self.slowest_ms = slowest_ms;
+        self.slow_clock = (lag_ms > MAX_LAG_MS).then(|| (slowest, Duration::from_millis(lag_ms)));
+        Ok(())
     }
 
-    fn take_response(&mut self, response: Response) -> Result<ExpiryAction, Postponed> {
-        match response {
-            Response::Found { object, context, .. }
-                if self.has_expired(&object) || self.rules.mutant(Mutant::ExpiryTrustsScan) =>
+    /// Fills the window with new tasks. It scans only when no candidate waits, which bounds their
+    /// number.
+    fn begin_tasks(&mut self) -> Vec<ExpiryTask> {
+        let mut tasks = Vec::new();
+        while self.window.has_room() {
+            if let Some(key) = self.candidates.pop() {
+                tasks.push(self.read(key));
+            } else if self.scans < MAX_SCANS
+                && let Some(query) = self.pages.pop()
             {
-                self.plan_removal(&object, context);
-                return Ok(ExpiryAction::ReadView(self.first_owner()));
+                self.scans += 1;
+                tasks.push(self.scan(query));
+            } else {
+                break;
             }
-            Response::Written { .. } if self.is_partial => return Ok(self.advance()),
-            Response::Written { .. } => self.removed += 1,
-            Response::Found { .. } | Response::Held { .. } => {}
-            Response::Refused(refusal) if refusal.is_overload() || refusal == Refusal::NotReady => {
-                return Err(Postponed::Refused(refusal));
-            }
-            Response::Refused(refusal) => {
-                self.skipped = Some((self.skipped.map_or(1, |(count, _)| count + 1), refusal));
+            self.window.acquire();
+        }
+        tasks
+    }
+
+    fn scan(&self, query: CopyQuery) -> ExpiryTask {
+        let bucket = query.bucket.as_ref().expect("a run scans one bucket at a time");
+        let owner = self.view.owners(query.partition, self.bucket(bucket).n)[0];
+        let action = ExpiryAction::Scan(owner, query.clone());
+        ExpiryTask { action, stage: Stage::Scanning(query) }
+    }
+
+    fn take_page(&mut self, query: CopyQuery, page: CopyPage) {
+        self.scans -= 1;
+        for (key, object) in page.copies {
+            if query.bucket.as_ref() == Some(&key.bucket) && self.has_expired(&key, &object) {
+                self.candidates.push(key);
             }
         }
-        self.candidates.pop();
-        Ok(self.advance())
+        if page.next.is_some() {
+            self.pages.push(CopyQuery { after: page.next, ..query });
+        }
+    }
+
+    fn read(&self, key: Key) -> ExpiryTask {
+        let strict = !self.rules.mutant(Mutant::ExpiryReadsSloppily);
+        let action = ExpiryAction::Read(Request { strict, ..request(key.clone(), Operation::Get) });
+        ExpiryTask { action, stage: Stage::Reading(key) }
+    }
+
+    /// Goes on to the check of the layout, unless the read shows that the key is in use.
+    fn judge(&self, key: Key, object: &Object, context: Context) -> Option<ExpiryTask> {
+        if !self.has_expired(&key, object) && !self.rules.mutant(Mutant::ExpiryTrustsScan) {
+            return None;
+        }
+        let action = ExpiryAction::ReadView(self.first_owner(&key));
+        Some(ExpiryTask { action, stage: Stage::Checking(self.plan_removal(key, object, context)) })
+    }
+
+    /// Sends a removal, if `view` shows that the layout is unchanged.
+    fn remove(&self, removal: Removal, view: ViewId) -> Result<ExpiryTask, Postponed> {
+        if view.epoch() != self.view.id().epoch() && !self.rules.mutant(Mutant::ExpiryIgnoresLayout)
+        {
+            return Err(Postponed::LayoutChanged);
+        }
+        let owner = self.first_owner(&removal.request.key);
+        let action = ExpiryAction::Remove(owner, removal.request.clone());
+        Ok(ExpiryTask { action, stage: Stage::Removing(removal) })
+    }
+
+    /// Pauses a task that has met an overloaded node, and skips a key that was refused otherwise.
+    fn take_refusal(
+        &mut self,
+        stage: Stage,
+        refusal: Refusal,
+    ) -> Result<Option<ExpiryTask>, Postponed> {
+        if refusal.is_overload() {
+            self.window.shrink();
+            let stage = match stage {
+                Stage::Checking(removal) | Stage::Removing(removal) => {
+                    Stage::Reading(removal.request.key)
+                }
+                Stage::Preparing | Stage::Scanning(_) | Stage::Reading(_) => stage,
+            };
+            return Ok(Some(ExpiryTask { action: ExpiryAction::Pause(OVERLOAD_PAUSE), stage }));
+        }
+        if refusal == Refusal::NotReady || matches!(stage, Stage::Scanning(_)) {
+            return Err(Postponed::Refused(refusal));
+        }
+        if matches!(refusal, Refusal::Unavailable { .. }) {
+            self.window.shrink();
+        }
+        self.skipped = Some((self.skipped.map_or(1, |(count, _)| count + 1), refusal));
+        Ok(None)
     }
 
     /// Returns whether the object has live entries, and none is newer than the cutoff.
-    fn has_expired(&self, object: &Object) -> bool {
+    fn has_expired(&self, key: &Key, object: &Object) -> bool {
         let times_ms = object.entries().iter().map(|(_, entry)| match entry {
             Entry::Value(value) => value.time_us / 1_000,
             Entry::Addition(added) => added.add_id.time_ms(),
@@ -251,71 +409,48 @@ impl Expiry {
         let by_oldest = self.rules.mutant(Mutant::ExpiryJudgesOldest);
         let newest_ms = if by_oldest { times_ms.min() } else { times_ms.max() };
         let age_ms = newest_ms.and_then(|newest_ms| self.slowest_ms.checked_sub(newest_ms));
-        let period = self.bucket().expire_after();
+        let period = self.bucket(&key.bucket).expire_after();
         age_ms.zip(period).is_some_and(|(age_ms, period)| Duration::from_millis(age_ms) >= period)
     }
 
-    /// Prepares the removal of what a read has returned. A merge can leave a cart with more
+    /// Returns the removal of what a read has returned. A merge can leave a cart with more
     /// additions than one change may cancel. It then loses the oldest, and is read again.
-    fn plan_removal(&mut self, object: &Object, mut context: Context) {
+    fn plan_removal(&self, key: Key, object: &Object, mut context: Context) -> Removal {
         if self.rules.mutant(Mutant::ExpiryRemovesUnread) {
             let next = |dot: &Dot| Dot { counter: dot.counter + 1, ..*dot };
             let seen = VersionVector::from_dots(context.seen().dots().iter().map(next));
             context = Context::new(context.binding(), seen);
         }
+        let bucket = self.bucket(&key.bucket);
         let additions = object.additions();
-        let max_cancels = self.bucket().cancelled_bound as usize;
-        self.is_partial = additions.len() > max_cancels;
-        self.removal = Some(match self.bucket().kind {
+        let max_cancels = bucket.cancelled_bound as usize;
+        let operation = match bucket.kind {
             Kind::Register => Operation::Delete { context: Some(context) },
             Kind::Cart => {
                 let cancel: Arc<[AddId]> =
                     additions.iter().take(max_cancels).map(|added| added.add_id).collect();
                 Operation::Change { cancel, add: Arc::default(), context: None }
             }
-        });
-    }
-
-    /// Reads the next candidate, or else scans the next page, partition or bucket.
-    fn advance(&mut self) -> ExpiryAction {
-        if !self.candidates.is_empty() {
-            return self.request(Operation::Get);
-        }
-        if self.next.is_none() {
-            self.partition.0 += 1;
-        }
-        if self.partition.0 == self.view.partitions().count() {
-            self.partition = Partition(0);
-            self.buckets.pop();
-        }
-        if self.buckets.is_empty() { ExpiryAction::Finish } else { self.scan(self.next.clone()) }
-    }
-
-    fn scan(&self, after: Option<Key>) -> ExpiryAction {
-        let bucket = Some(self.bucket().name.clone());
-        let query = CopyQuery { partition: self.partition, bucket, after, with_values: false };
-        ExpiryAction::Scan(self.first_owner(), query)
-    }
-
-    /// Returns a request for the last candidate.
-    fn request(&self, operation: Operation) -> ExpiryAction {
-        let key = self.candidates.last().expect("a request is for a candidate").clone();
-        let strict = !(operation.is_read() && self.rules.mutant(Mutant::ExpiryReadsSloppily));
-        let timeout_ms = TIMEOUT_MS;
-        ExpiryAction::Request(Request { key, operation, quorum: None, strict, timeout_ms })
+        };
+        Removal { request: request(key, operation), is_partial: additions.len() > max_cancels }
     }
 
     fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.view.layout().members().iter().map(|member| member.id)
     }
 
-    fn bucket(&self) -> &Bucket {
-        self.buckets.last().expect("a finished run takes no input")
+    fn bucket(&self, name: &BucketName) -> &Bucket {
+        self.view.bucket(name).expect("a run works only on the buckets of its view")
     }
 
-    fn first_owner(&self) -> NodeId {
-        self.view.owners(self.partition, self.bucket().n)[0]
+    fn first_owner(&self, key: &Key) -> NodeId {
+        self.view.owners(self.view.partitions().of(key), self.bucket(&key.bucket).n)[0]
     }
+}
+
+/// Returns a strict request with the bucket's quorum.
+fn request(key: Key, operation: Operation) -> Request {
+    Request { key, operation, quorum: None, strict: true, timeout_ms: TIMEOUT_MS }
 }
 
 impl fmt::Display for Postponed {

@@ -3,9 +3,9 @@
 use alloc::{format, vec, vec::Vec};
 use core::num::NonZeroU32;
 
-use super::*;
+use super::{window::MAX_TASKS, *};
 use crate::{
-    bucket::{BucketName, RestoreId},
+    bucket::RestoreId,
     id::{ClusterId, Incarnation, PutId, Zone},
     key::Partitions,
     layout::{Layout, Member},
@@ -28,6 +28,10 @@ fn key() -> Key {
 
 /// Returns a view of five members and one partition.
 fn view(bucket: Bucket) -> Arc<View> {
+    view_with(1, vec![bucket])
+}
+
+fn view_with(partitions: u32, buckets: Vec<Bucket>) -> Arc<View> {
     let member = |id| Member {
         id: NodeId(id),
         name: format!("n{id}").into(),
@@ -35,8 +39,8 @@ fn view(bucket: Bucket) -> Arc<View> {
         zone: Zone("a".into()),
         weight: 1,
     };
-    let one = Partitions::new(1).expect("a power of two");
-    let layout = Layout::form((0..5).map(member), one, [bucket]).expect("a valid layout");
+    let partitions = Partitions::new(partitions).expect("a power of two");
+    let layout = Layout::form((0..5).map(member), partitions, buckets).expect("a valid layout");
     Arc::new(View::new(Arc::new(layout)))
 }
 
@@ -53,23 +57,75 @@ fn cart(times_ms: &[u64]) -> Object {
     Object::from_parts(seen, times_ms.iter().zip(1..).map(entry).collect(), Vec::new())
 }
 
-fn page(run: &Expiry, object: Object) -> ExpiryInput {
+/// Returns a last page with this many keys, all of which have expired.
+fn page(run: &Expiry, keys: usize) -> ExpiryInput {
+    let key = |index| Key::new(bucket().name, format!("k{index}").as_bytes());
     ExpiryInput::Page(CopyPage {
         node: NodeId(0),
         view: run.view.id(),
         listed: Vec::new(),
         owned_sizes: 1,
-        copies: vec![(key(), object)],
+        copies: (0..keys).map(|index| (key(index), cart(&[1]))).collect(),
         corrupt: Vec::new(),
         next: None,
     })
 }
 
-fn after_barrier() -> Expiry {
-    let mut run = Expiry::new(view(bucket()), Rules::sound());
-    assert_eq!(run.step(clocks(5)), Ok(ExpiryAction::PassBarrier));
-    assert!(matches!(run.step(ExpiryInput::BarrierPassed), Ok(ExpiryAction::Scan(..))));
-    run
+fn found(times_ms: &[u64]) -> ExpiryInput {
+    ExpiryInput::Response(Response::Found {
+        object: cart(times_ms),
+        context: Context::new(Binding::new(ClusterId(1), &key()), VersionVector::default()),
+        owners: 2,
+        fallbacks: 0,
+        degraded: false,
+        forgotten: None,
+    })
+}
+
+fn written() -> ExpiryInput {
+    ExpiryInput::Response(Response::Written { slots: 2, nodes: 2, zones: 1 })
+}
+
+fn refused(refusal: Refusal) -> ExpiryInput {
+    ExpiryInput::Response(Response::Refused(refusal))
+}
+
+fn started(view: Arc<View>) -> (Expiry, ExpiryTask) {
+    let run = Expiry::new(view, Rules::sound());
+    let task = run.start().expect("the layout is stable").expect("a bucket expires");
+    (run, task)
+}
+
+/// Returns a run and its first scans.
+fn after_barrier(view: Arc<View>) -> (Expiry, Vec<ExpiryTask>) {
+    let (mut run, task) = started(view);
+    let task = run.only(task, clocks(5));
+    assert_eq!(task.action, ExpiryAction::PassBarrier);
+    let scans = run.step(task, ExpiryInput::BarrierPassed).expect("it goes on");
+    (run, scans)
+}
+
+/// Returns a run that has found this many candidates, and its first reads.
+fn after_scan(keys: usize) -> (Expiry, Vec<ExpiryTask>) {
+    let (mut run, mut scans) = after_barrier(view(bucket()));
+    let reads = run.step(scans.remove(0), page(&run, keys)).expect("it goes on");
+    (run, reads)
+}
+
+impl Expiry {
+    /// Takes a step that must return exactly one task.
+    fn only(&mut self, task: ExpiryTask, input: ExpiryInput) -> ExpiryTask {
+        let [next] = self.step(task, input).expect("it goes on").try_into().expect("one task");
+        next
+    }
+
+    /// Answers a read with an expired cart, and passes the check of the layout.
+    fn until_removal(&mut self, read: ExpiryTask, times_ms: &[u64]) -> ExpiryTask {
+        assert!(matches!(read.action, ExpiryAction::Read(_)), "{read:?}");
+        let check = self.only(read, found(times_ms));
+        assert!(matches!(check.action, ExpiryAction::ReadView(_)), "{check:?}");
+        self.only(check, ExpiryInput::View(self.view.id()))
+    }
 }
 
 /// Node 0, which admits writes.
@@ -129,14 +185,27 @@ fn add(time_ms: u64, clocks_ms: &[u64]) -> Result<(), Refusal> {
 
 #[test]
 fn silent_member_postpones_the_run() {
-    let mut run = Expiry::new(view(bucket()), Rules::sound());
-    assert_eq!(run.step(clocks(4)), Err(Postponed::Silent(NodeId(4))));
+    let (mut run, task) = started(view(bucket()));
+    assert_eq!(run.step(task, clocks(4)).err(), Some(Postponed::Silent(NodeId(4))));
+}
+
+#[test]
+fn slow_clock_is_named_but_a_fast_one_is_not() {
+    let slow_clock = |clock_ms| {
+        let (mut run, task) = started(view(bucket()));
+        let read = |id| (NodeId(id), if id == 3 { clock_ms } else { NOW_MS });
+        run.only(task, ExpiryInput::Clocks((0..5).map(read).collect()));
+        run.slow_clock()
+    };
+    assert_eq!(slow_clock(NOW_MS - YEAR_MS), Some((NodeId(3), Duration::from_millis(YEAR_MS))));
+    assert_eq!(slow_clock(NOW_MS - MAX_LAG_MS), None);
+    assert_eq!(slow_clock(NOW_MS + YEAR_MS), None);
 }
 
 #[test]
 fn bucket_that_is_being_restored_is_skipped() {
     let run = Expiry::new(view(Bucket { restore: RestoreId::new(1), ..bucket() }), Rules::sound());
-    assert_eq!(run.start(), Ok(ExpiryAction::Finish));
+    assert!(matches!(run.start(), Ok(None)));
 }
 
 #[test]
@@ -150,48 +219,86 @@ fn only_the_first_member_schedules_runs() {
 #[test]
 fn key_expires_when_its_newest_entry_reaches_the_period() {
     let cutoff_ms = NOW_MS - PERIOD_MS;
-    let run = after_barrier();
-    assert!(run.has_expired(&cart(&[1, cutoff_ms])));
+    let (run, _) = after_barrier(view(bucket()));
+    assert!(run.has_expired(&key(), &cart(&[1, cutoff_ms])));
     for times_ms in [&[][..], &[1, cutoff_ms + 1], &[NOW_MS + YEAR_MS]] {
-        assert!(!run.has_expired(&cart(times_ms)), "{times_ms:?}");
+        assert!(!run.has_expired(&key(), &cart(times_ms)), "{times_ms:?}");
     }
 }
 
 #[test]
 fn each_bucket_of_a_run_has_its_own_period() {
     let idle = cart(&[NOW_MS - PERIOD_MS]);
-    let mut run = after_barrier();
-    run.buckets.insert(0, Bucket { expire_after_s: NonZeroU32::new(7_200), ..bucket() });
-    assert!(run.has_expired(&idle));
-    let last_page = page(&run, cart(&[NOW_MS]));
-    assert!(matches!(run.step(last_page), Ok(ExpiryAction::Scan(..))));
-    assert_eq!(run.buckets.len(), 1, "the run has moved to the next bucket");
-    assert!(!run.has_expired(&idle));
+    let name = BucketName::new("lists").expect("a valid name");
+    let longer = Bucket { name: name.clone(), expire_after_s: NonZeroU32::new(7_200), ..bucket() };
+    let (run, scans) = after_barrier(view_with(1, vec![bucket(), longer]));
+    assert_eq!(scans.len(), 2);
+    assert!(run.has_expired(&key(), &idle));
+    assert!(!run.has_expired(&Key::new(name, *b"k"), &idle));
 }
 
 #[test]
 fn cart_with_too_many_additions_is_removed_in_parts() {
-    let mut run = after_barrier();
-    let mut action = run.step(page(&run, cart(&[3, 1, 2])));
+    let (mut run, mut tasks) = after_scan(1);
     for (live, cancelled) in [(&[3, 1, 2][..], &[1, 2][..]), (&[3], &[3])] {
-        assert_eq!((action, run.removed()), (Ok(run.request(Operation::Get)), 0));
-        let context = Context::new(Binding::new(ClusterId(1), &key()), VersionVector::default());
-        let found = Response::Found {
-            object: cart(live),
-            context,
-            owners: 2,
-            fallbacks: 0,
-            degraded: false,
-            forgotten: None,
-        };
-        assert!(matches!(run.step(ExpiryInput::Response(found)), Ok(ExpiryAction::ReadView(_))));
+        assert_eq!(run.removed(), 0);
+        let removal = run.until_removal(tasks.remove(0), live);
+        let ExpiryAction::Remove(_, sent) = &removal.action else { panic!("{removal:?}") };
         let cancel = cancelled.iter().copied().map(AddId::first_at).collect();
-        let removal = run.request(Operation::Change { cancel, add: [].into(), context: None });
-        assert_eq!(run.step(ExpiryInput::View(run.view.id())), Ok(removal));
-        let written = Response::Written { slots: 2, nodes: 2, zones: 1 };
-        action = run.step(ExpiryInput::Response(written));
+        assert_eq!(sent.operation, Operation::Change { cancel, add: [].into(), context: None });
+        tasks = run.step(removal, written()).expect("it goes on");
     }
-    assert_eq!((action, run.removed()), (Ok(ExpiryAction::Finish), 1));
+    assert_eq!((tasks.len(), run.removed()), (0, 1));
+}
+
+#[test]
+fn run_scans_a_few_partitions_at_once_and_each_to_its_last_page() {
+    let (mut run, mut tasks) = after_barrier(view_with(64, vec![bucket()]));
+    let mut pages = 0;
+    while let Some(task) = tasks.pop() {
+        assert!(tasks.len() < MAX_SCANS);
+        let ExpiryAction::Scan(_, query) = &task.action else { panic!("{task:?}") };
+        let mut page = page(&run, 0);
+        if let (None, ExpiryInput::Page(page)) = (&query.after, &mut page) {
+            page.next = Some(key());
+        }
+        tasks.extend(run.step(task, page).expect("it goes on"));
+        pages += 1;
+    }
+    assert_eq!((pages, run.progress()), (128, (64, 64)));
+}
+
+#[test]
+fn keys_wait_for_the_window_only_before_their_read() {
+    let (mut run, reads) = after_scan(1_000);
+    assert_eq!(reads.len(), MAX_TASKS);
+    let mut removals = Vec::from_iter(reads.into_iter().map(|read| run.until_removal(read, &[1])));
+    while let Some(removal) = removals.pop() {
+        for read in run.step(removal, written()).expect("it goes on") {
+            removals.push(run.until_removal(read, &[1]));
+        }
+        assert!(removals.len() <= MAX_TASKS);
+    }
+    assert_eq!(run.removed(), 1_000);
+}
+
+#[test]
+fn overload_slows_the_run_and_repeats_the_read_and_the_check() {
+    let (mut run, mut reads) = after_scan(1_000);
+    let removal = run.until_removal(reads.remove(0), &[1]);
+    let paused = run.only(removal, refused(Refusal::Overloaded));
+    assert_eq!(paused.action, ExpiryAction::Pause(OVERLOAD_PAUSE));
+    reads.push(run.only(paused, ExpiryInput::Resumed));
+    let mut running = Vec::new();
+    while !reads.is_empty() {
+        running.push(reads.len());
+        for read in core::mem::take(&mut reads) {
+            let removal = run.until_removal(read, &[1]);
+            reads.extend(run.step(removal, written()).expect("it goes on"));
+        }
+    }
+    assert_eq!(running[..4], [128, 65, 66, 67]);
+    assert_eq!((run.removed(), run.skipped()), (1_000, None));
 }
 
 #[test]
@@ -258,13 +365,11 @@ fn fast_peer_delays_writes_only_from_its_jump_until_the_next_reading() {
 }
 
 #[test]
-fn refused_key_is_skipped_but_an_overload_postpones_the_run() {
-    let mut run = after_barrier();
-    assert_eq!(run.step(page(&run, cart(&[1]))), Ok(run.request(Operation::Get)));
-    let refused = |refusal| ExpiryInput::Response(Response::Refused(refusal));
-    let overloaded = run.clone().step(refused(Refusal::Overloaded));
-    assert_eq!(overloaded, Err(Postponed::Refused(Refusal::Overloaded)));
+fn refused_key_is_skipped_but_a_node_that_is_not_ready_postpones_the_run() {
+    let (mut run, mut reads) = after_scan(1);
+    let not_ready = run.clone().step(reads[0].clone(), refused(Refusal::NotReady));
+    assert_eq!(not_ready.err(), Some(Postponed::Refused(Refusal::NotReady)));
     let refusal = Refusal::TooFewZones { asked: 2, zones: 1 };
-    assert_eq!(run.step(refused(refusal)), Ok(ExpiryAction::Finish));
+    assert!(run.step(reads.remove(0), refused(refusal)).is_ok_and(|tasks| tasks.is_empty()));
     assert_eq!((run.removed(), run.skipped()), (0, Some((1, refusal))));
 }

@@ -4,12 +4,13 @@
 //! The keys are in no history. The ledger ends its guarantees only for the entries that a removal
 //! names, so it detects the loss of any other.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, mem};
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
+    CopyPage, CopyQuery,
     bucket::{Bucket, Kind},
-    expiry::{Expiry, ExpiryAction, ExpiryInput},
+    expiry::{Expiry, ExpiryAction, ExpiryInput, ExpiryTask},
     id::{AddId, NodeId, PutId},
     key::{Key, RecordKey},
     layout::Command,
@@ -34,6 +35,8 @@ const TURN_US: u64 = 50_000;
 const MAX_TURNS: u64 = 400;
 /// The number of turns after which a run sends a request to another node.
 const FAILOVER_TURNS: u64 = 8;
+/// The probability that a scan, a read or a removal is refused as overloaded.
+const OVERLOAD_CHANCE: f64 = 0.05;
 
 /// The current run, and the writes against which its removals are checked.
 #[derive(Clone, Debug, Default)]
@@ -49,17 +52,32 @@ pub(super) struct Expiries {
 #[derive(Clone, Debug)]
 struct Run {
     expiry: Expiry,
-    action: ExpiryAction,
+    workers: Vec<Worker>,
+    reads: BTreeMap<Key, Read>,
+}
+
+/// One of the concurrent tasks of a run.
+#[derive(Clone, Debug)]
+struct Worker {
+    task: ExpiryTask,
     /// The number of turns for which the action has been due.
     turns: u64,
     barrier: Option<BarrierCall>,
     /// The number of the request in flight.
     request: Option<u64>,
-    /// The true time at which the last read was sent.
-    read_ms: u64,
+}
+
+/// The latest read of a key by the run.
+#[derive(Clone, Copy, Debug)]
+struct Read {
+    /// The true time at which it was sent.
+    sent_ms: u64,
     /// Whether any node then had a period for the key's bucket.
     may_expire: bool,
 }
+
+/// A node that the run needs does not respond.
+struct Unreachable;
 
 #[derive(Clone, Debug)]
 struct Write {
@@ -119,18 +137,21 @@ impl Cluster {
 
     /// Passes the outcome of a request to the client or the run that sent it.
     pub(super) fn note_expiry_outcome(&mut self, number: u64, outcome: &RequestOutcome) {
-        let RequestOutcome::Response(response) = outcome else {
-            self.expiries.run.take_if(|run| run.request == Some(number));
-            return;
-        };
+        let is_sender = |worker: &Worker| worker.request == Some(number);
+        let run = self.expiries.run.take_if(|run| run.workers.iter().any(is_sender));
+        let RequestOutcome::Response(response) = outcome else { return };
         let is_written = matches!(response, Response::Written { .. });
         let now_ms = self.wall_clock_ms();
         if let Some(write) = self.expiries.writes.get_mut(&number) {
             write.acknowledged_ms = is_written.then_some(now_ms);
         }
-        if let Some(run) = self.expiries.run.take_if(|run| run.request == Some(number)) {
-            self.counts.expired += u64::from(is_written);
-            self.expiries.run = run.step(ExpiryInput::Response(response.clone()));
+        if let Some(mut run) = run
+            && let Some(index) = run.workers.iter().position(is_sender)
+        {
+            let worker = run.workers.remove(index);
+            let has_others = run.workers.iter().any(|other| other.request.is_some());
+            self.counts.expired_concurrently += u64::from(is_written && has_others);
+            self.expiries.run = run.step(worker, ExpiryInput::Response(response.clone()));
         }
     }
 
@@ -148,11 +169,10 @@ impl Cluster {
         for key in Vec::from_iter(due.map(|write| write.key.clone())) {
             self.revive(key, false, rng);
         }
-        if let Some(Run { action: ExpiryAction::Request(request), request: None, .. }) =
-            &self.expiries.run
-            && rng.chance(0.3)
-        {
-            self.revive(request.key.clone(), true, rng);
+        let workers = self.expiries.run.iter().flat_map(|run| &run.workers);
+        let unsent = workers.filter(|worker| worker.request.is_none()).filter_map(Worker::key);
+        for key in Vec::from_iter(unsent.filter(|_| rng.chance(0.3)).cloned()) {
+            self.revive(key, true, rng);
         }
         let current = self.newest_view().and_then(|view| view.bucket(&bucket.name));
         let is_on = current.is_some_and(|current| current.expire_after_s.is_some());
@@ -217,70 +237,85 @@ impl Cluster {
 
     fn start_run(&self) -> Option<Run> {
         let expiry = Expiry::new(self.newest_view()?.clone(), self.settings.core.rules);
-        let action = expiry.start().ok()?;
-        let read_ms = 0;
-        Some(Run {
-            expiry,
-            action,
-            turns: 0,
-            barrier: None,
-            request: None,
-            read_ms,
-            may_expire: true,
-        })
+        let workers = vec![Worker::new(expiry.start().ok()??)];
+        Some(Run { expiry, workers, reads: BTreeMap::new() })
     }
 
-    /// Works on the run's action, unless the run stalls. Returns `None` if it has ended.
-    ///
-    /// Only its requests are subject to partitions. This allows more than a real network does.
+    /// Gives each task of the run a turn. Returns `None` if the run has ended.
     fn advance_run(&mut self, mut run: Run, rng: &mut Rng) -> Option<Run> {
-        run.turns += 1;
-        if run.turns > MAX_TURNS {
-            return None;
+        for mut worker in mem::take(&mut run.workers) {
+            worker.turns += 1;
+            if worker.turns > MAX_TURNS {
+                return None;
+            }
+            worker.request.take_if(|_| worker.turns.is_multiple_of(FAILOVER_TURNS));
+            let is_waiting = worker.request.is_some() || rng.chance(worker.stall_chance());
+            if !is_waiting && let Some(input) = self.perform(&mut run, &mut worker, rng).ok()? {
+                run = run.step(worker, input)?;
+            } else {
+                run.workers.push(worker);
+            }
         }
-        run.request.take_if(|_| run.turns.is_multiple_of(FAILOVER_TURNS));
-        if run.request.is_some() || rng.chance(run.stall_chance()) {
-            return Some(run);
-        }
-        let input = match &run.action {
+        Some(run).filter(|run| !run.workers.is_empty())
+    }
+
+    /// Works on a task's action, and returns its result if that is known at once.
+    ///
+    /// Only requests are subject to partitions, and a removal may go to any node and be repeated.
+    /// This allows more than a real network and the real driver do.
+    fn perform(
+        &mut self,
+        run: &mut Run,
+        worker: &mut Worker,
+        rng: &mut Rng,
+    ) -> Result<Option<ExpiryInput>, Unreachable> {
+        let request = match &worker.task.action {
             ExpiryAction::ReadClocks(nodes) => {
                 let read = |node: &NodeId| Some((*node, self.clock_ms(self.responsive(*node)?.0)));
-                ExpiryInput::Clocks(nodes.iter().filter_map(read).collect())
+                return Ok(Some(ExpiryInput::Clocks(nodes.iter().filter_map(read).collect())));
             }
             ExpiryAction::PassBarrier => {
-                if !self.poll_barrier(run.barrier.get_or_insert_with(|| self.begin_barrier())) {
-                    return Some(run);
-                }
-                ExpiryInput::BarrierPassed
+                let barrier = worker.barrier.get_or_insert_with(|| self.begin_barrier());
+                return Ok(self.poll_barrier(barrier).then_some(ExpiryInput::BarrierPassed));
+            }
+            ExpiryAction::Scan(..) | ExpiryAction::Read(_) | ExpiryAction::Remove(..)
+                if rng.chance(OVERLOAD_CHANCE) =>
+            {
+                return Ok(Some(ExpiryInput::Response(Response::Refused(Refusal::Overloaded))));
             }
             ExpiryAction::Scan(node, query) => {
-                let host = self.responsive(*node)?.0;
-                let at = &mut self.hosts[host];
-                let replicas = &at.process.as_ref()?.shards;
-                let shards = replicas.len() as u16;
-                let shard = shard_of(query.partition, shards);
-                let disk = ShardDisk { disk: &mut at.disk, shard, shards };
-                ExpiryInput::Page(replicas[usize::from(shard)].replica.copies(&disk, query)?)
+                return Ok(Some(ExpiryInput::Page(self.scan(*node, query).ok_or(Unreachable)?)));
             }
             ExpiryAction::ReadView(node) => {
-                ExpiryInput::View(self.responsive(*node)?.1.membership.view()?.id())
+                let view = self.responsive(*node).and_then(|(_, at)| at.membership.view());
+                return Ok(Some(ExpiryInput::View(view.ok_or(Unreachable)?.id())));
             }
-            ExpiryAction::Request(request) => {
-                if request.operation.is_read() {
-                    run.read_ms = self.wall_clock_ms();
-                    run.may_expire =
-                        (0..self.hosts.len()).any(|at| self.expires_at(at, &request.key));
-                } else {
-                    let checked = self.check_expiry(&run, request);
-                    self.record_violation(checked);
-                }
-                let host = rng.below(self.hosts.len() as u64) as usize;
-                run.request = Some(self.request(host, request.clone()));
-                return Some(run);
+            ExpiryAction::Pause(_) => return Ok(Some(ExpiryInput::Resumed)),
+            ExpiryAction::Read(read) => {
+                let may_expire = (0..self.hosts.len()).any(|at| self.expires_at(at, &read.key));
+                let sent_ms = self.wall_clock_ms();
+                run.reads.insert(read.key.clone(), Read { sent_ms, may_expire });
+                read
             }
-            ExpiryAction::Finish => return None,
+            ExpiryAction::Remove(_, removal) => {
+                let checked = self.check_expiry(run.reads[&removal.key], removal);
+                self.record_violation(checked);
+                removal
+            }
         };
-        run.step(input)
+        let host = rng.below(self.hosts.len() as u64) as usize;
+        worker.request = Some(self.request(host, request.clone()));
+        Ok(None)
+    }
+
+    fn scan(&mut self, node: NodeId, query: &CopyQuery) -> Option<CopyPage> {
+        let host = self.responsive(node)?.0;
+        let at = &mut self.hosts[host];
+        let replicas = &at.process.as_ref()?.shards;
+        let shards = replicas.len() as u16;
+        let shard = shard_of(query.partition, shards);
+        let disk = ShardDisk { disk: &mut at.disk, shard, shards };
+        replicas[usize::from(shard)].replica.copies(&disk, query)
     }
 
     fn responsive(&self, node: NodeId) -> Option<(usize, &Process)> {
@@ -296,7 +331,7 @@ impl Cluster {
     }
 
     /// Checks a removal that the run is about to send, and forgets the writes that it names.
-    fn check_expiry(&mut self, run: &Run, removal: &Request) -> Result<(), Violation> {
+    fn check_expiry(&mut self, read: Read, removal: &Request) -> Result<(), Violation> {
         let partition = self.settings.partitions.of(&removal.key);
         let key = RecordKey { partition, key: removal.key.clone() };
         let violation = |id, why: String| {
@@ -312,12 +347,12 @@ impl Cluster {
         if now_ms < due_ms {
             return violation(*newest, format!("expired {} ms early", due_ms - now_ms));
         }
-        if !run.may_expire {
+        if !read.may_expire {
             return violation(*newest, "expired after expiry was turned off".to_owned());
         }
         for write in self.expiries.writes.values().filter(|write| write.key == key.key) {
             let age_ms = now_ms - write.sent_ms;
-            let seen_ms = if write.is_strict { due_ms.max(run.read_ms) } else { due_ms };
+            let seen_ms = if write.is_strict { due_ms.max(read.sent_ms) } else { due_ms };
             if !named.contains_key(&write.id) {
                 if write.acknowledged_ms.is_some_and(|at_ms| at_ms < seen_ms) {
                     let why = format!("expired although {:x} had revived the key", write.id);
@@ -352,21 +387,34 @@ impl Cluster {
 }
 
 impl Run {
-    /// Returns the probability that the run does nothing in a turn.
-    fn stall_chance(&self) -> f64 {
-        match self.action {
-            ExpiryAction::ReadClocks(_) => 0.96,
-            ExpiryAction::Request(_) => 0.4,
-            ExpiryAction::PassBarrier
-            | ExpiryAction::Scan(..)
-            | ExpiryAction::ReadView(_)
-            | ExpiryAction::Finish => 0.0,
-        }
+    /// Passes the result of a worker's action to the run. Returns `None` if that is postponed.
+    fn step(mut self, worker: Worker, input: ExpiryInput) -> Option<Self> {
+        let tasks = self.expiry.step(worker.task, input).ok()?;
+        self.workers.extend(tasks.into_iter().map(Worker::new));
+        Some(self)
+    }
+}
+
+impl Worker {
+    fn new(task: ExpiryTask) -> Self {
+        Self { task, turns: 0, barrier: None, request: None }
     }
 
-    /// Passes the action's result to the run. Returns `None` if that is postponed.
-    fn step(mut self, input: ExpiryInput) -> Option<Self> {
-        let action = self.expiry.step(input).ok()?;
-        Some(Self { action, turns: 0, barrier: None, request: None, ..self })
+    /// Returns the key that the action reads or removes, if it does.
+    fn key(&self) -> Option<&Key> {
+        if let ExpiryAction::Read(request) | ExpiryAction::Remove(_, request) = &self.task.action {
+            return Some(&request.key);
+        }
+        None
+    }
+
+    /// Returns the probability that the worker does nothing in a turn.
+    fn stall_chance(&self) -> f64 {
+        match self.task.action {
+            ExpiryAction::ReadClocks(_) => 0.96,
+            ExpiryAction::Pause(_) => 0.8,
+            ExpiryAction::Read(_) | ExpiryAction::Remove(..) => 0.4,
+            ExpiryAction::PassBarrier | ExpiryAction::Scan(..) | ExpiryAction::ReadView(_) => 0.0,
+        }
     }
 }

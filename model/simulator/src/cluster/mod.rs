@@ -159,8 +159,8 @@ pub struct Counts {
     pub steps_lost: u64,
     /// Barriers that completed and were checked against the disks.
     pub barriers: u64,
-    /// Acknowledged removals of expired keys (rule E1).
-    pub expired: u64,
+    /// Acknowledged removals of expired keys, while their run had other requests in flight (E1).
+    pub expired_concurrently: u64,
     /// Additions that were acknowledged in a change with others (rule O2).
     pub shared_additions: u64,
     /// Messages that delivered copies, by replication path, in the order of [`REPLICATION_PATHS`].
@@ -194,7 +194,7 @@ impl Counts {
             strikes: self.strikes + other.strikes,
             steps_lost: self.steps_lost + other.steps_lost,
             barriers: self.barriers + other.barriers,
-            expired: self.expired + other.expired,
+            expired_concurrently: self.expired_concurrently + other.expired_concurrently,
             shared_additions: self.shared_additions + other.shared_additions,
             ways: std::array::from_fn(|way| self.ways[way] + other.ways[way]),
         }
