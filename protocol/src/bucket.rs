@@ -103,6 +103,12 @@ pub enum BucketError {
     AtomicExpiry,
     /// The period is below [`Bucket::MIN_EXPIRE_AFTER_S`].
     ShortExpiry,
+    /// A new bucket of carts resolves conflicts by last-write-wins.
+    CartConflict,
+    /// A new bucket's `cancelled_bound` is not [`Bucket::CANCELLED_BOUND`].
+    OtherCancelledBound(u32),
+    /// A new bucket is closed for a restore, or deleted.
+    Closed,
 }
 
 impl BucketName {
@@ -161,6 +167,12 @@ impl Bucket {
         self.restore.is_some()
     }
 
+    /// Returns whether the bucket has carts with last-write-wins, which keep only one addition.
+    /// Releases up to 0.3.0 could create such a bucket.
+    pub fn loses_additions(&self) -> bool {
+        (self.kind, self.conflict) == (Kind::Cart, Conflict::LastWriteWins)
+    }
+
     /// Returns the period after which the bucket's keys expire, if they do.
     pub fn expire_after(&self) -> Option<Duration> {
         self.expire_after_s.map(|after_s| Duration::from_secs(after_s.get().into()))
@@ -208,7 +220,8 @@ impl Bucket {
         Self { spread: Spread::default_for(self.w.max(self.strict_w), zones), ..self }
     }
 
-    /// Validates the bucket's settings.
+    /// Validates the bucket's settings, as decoding and layout steps do. Nodes of all releases must
+    /// agree on the result, so a new restriction belongs in [`Self::check_new`].
     ///
     /// # Errors
     ///
@@ -250,6 +263,25 @@ impl Bucket {
             return Err(BucketError::ShortExpiry);
         }
         Ok(())
+    }
+
+    /// Validates a bucket that a client asks to create.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Self::check`], if the bucket is closed, and for settings with which the
+    /// guarantees for carts do not hold.
+    pub fn check_new(&self) -> Result<(), BucketError> {
+        if self.is_closed() {
+            return Err(BucketError::Closed);
+        }
+        if self.loses_additions() {
+            return Err(BucketError::CartConflict);
+        }
+        if self.cancelled_bound != Self::CANCELLED_BOUND {
+            return Err(BucketError::OtherCancelledBound(self.cancelled_bound));
+        }
+        self.check()
     }
 }
 
@@ -333,6 +365,14 @@ impl fmt::Display for BucketError {
             Self::AtomicExpiry => f.write_str(
                 "atomic registers cannot expire, because their records must outlive a deletion",
             ),
+            Self::CartConflict => f.write_str(
+                "carts need the conflict rule siblings; with last-write-wins, each would keep only \
+                 one addition",
+            ),
+            Self::OtherCancelledBound(bound) => {
+                write!(f, "cancelled_bound is {bound}; expected {}", Bucket::CANCELLED_BOUND)
+            }
+            Self::Closed => f.write_str("a new bucket must be open"),
         }
     }
 }

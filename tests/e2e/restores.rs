@@ -174,7 +174,11 @@ async fn an_atomic_bucket_is_restored_as_atomic_and_never_merged() {
 async fn a_merge_doubles_nothing_and_refuses_last_write_wins() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = TestCluster::start(3).await;
-    cluster.run("bucket create latest --conflict last-write-wins");
+    let create = "bucket create latest --conflict last-write-wins";
+    let of_carts = format!("{create} --kind cart --node {}", cluster.nodes.addresses()[0]);
+    let (code, said) = cartwheel(&of_carts.split(' ').collect::<Vec<_>>());
+    assert!(code == 254 && said.contains("carts need the conflict rule siblings"), "{said}");
+    cluster.run(create);
     cluster.run("wait");
     cluster.run("put colour red --bucket latest");
     cluster.run("cart add ann milk --strict");

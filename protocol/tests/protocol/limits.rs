@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use cartwheel_protocol::{
     Config, Timer,
-    bucket::{Bucket, BucketError, BucketName, Kind},
+    bucket::{Bucket, BucketError, BucketName, Conflict, Kind},
     id::{AddId, NodeId},
     key::Partitions,
     layout::{Command, Layout, LayoutError, Member},
@@ -259,4 +259,17 @@ fn create(bucket: Bucket) -> Result<(), BucketError> {
 
 fn form(members: impl IntoIterator<Item = Member>) -> Result<(), LayoutError> {
     Layout::form(members, Partitions::new(1).expect("a power of two"), Bucket::built_in()).map(drop)
+}
+
+/// Older nodes accept such buckets, and all nodes must derive the same layouts.
+#[test]
+fn a_layout_step_accepts_buckets_that_clients_may_not_create() {
+    assert_eq!(bucket(3).check_new(), Ok(()));
+    for (bucket, error) in [
+        (Bucket { conflict: Conflict::LastWriteWins, ..bucket(3) }, BucketError::CartConflict),
+        (Bucket { cancelled_bound: 2_000, ..bucket(3) }, BucketError::OtherCancelledBound(2_000)),
+    ] {
+        assert_eq!(bucket.check_new(), Err(error));
+        assert_eq!(create(bucket), Ok(()));
+    }
 }

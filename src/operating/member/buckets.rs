@@ -54,7 +54,7 @@ enum BucketCommand {
         /// Data type of the values
         #[arg(long, default_value = "register", value_parser = ["register", "cart"])]
         kind: String,
-        /// Conflict resolution for concurrent writes
+        /// Conflict resolution; carts need siblings
         #[arg(long, default_value = "siblings", value_parser = ["siblings", "last-write-wins"])]
         conflict: String,
         /// Make every key an atomic register, with linearizable reads and conditional writes only

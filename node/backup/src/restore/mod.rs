@@ -124,7 +124,7 @@ impl<'a> Restore<'a> {
         let mut targets = BTreeMap::new();
         for (old, new) in buckets {
             let name = BucketName::parse(new).map_err(BackupError::Refused)?;
-            let bucket = Bucket { name, ..saved_bucket(dir, old)?.clone() };
+            let bucket = Bucket { name, ..creatable(saved_bucket(dir, old)?) };
             // An open bucket to which nothing would be written stays in use.
             if with_records.contains(old) || directory.bucket(new).is_none_or(Bucket::is_closed) {
                 targets.insert(old.clone(), target(dir, &directory, old, bucket, mode)?);
@@ -151,6 +151,14 @@ impl<'a> Restore<'a> {
     /// Returns the cluster's buckets into which the backup is merged.
     pub fn merged_buckets(&self) -> Vec<String> {
         self.merges().map(|target| target.bucket.name.to_string()).collect()
+    }
+
+    /// Returns the cluster's buckets that get siblings, although the backup has their carts with
+    /// last-write-wins.
+    pub fn converted_buckets(&self) -> Vec<String> {
+        let saved = self.dir.manifest().buckets.iter().filter(|saved| saved.loses_additions());
+        let targets = saved.filter_map(|saved| self.targets.get(saved.name.as_str()));
+        targets.map(|target| target.bucket.name.to_string()).collect()
     }
 
     /// Creates and closes the buckets. A new bucket has no period, so that no restored key expires.
@@ -372,6 +380,12 @@ fn saved_bucket<'a>(dir: &'a BackupDir, name: &str) -> Result<&'a Bucket, Backup
     })
 }
 
+/// Returns a saved definition without the settings that a new bucket may no longer have.
+fn creatable(saved: &Bucket) -> Bucket {
+    let conflict = if saved.loses_additions() { Conflict::Siblings } else { saved.conflict };
+    Bucket { conflict, cancelled_bound: Bucket::CANCELLED_BOUND, ..saved.clone() }
+}
+
 /// Checks that the cluster can take the backup's bucket `old` with the definition `bucket`.
 fn target(
     dir: &BackupDir,
@@ -392,6 +406,10 @@ fn target(
         let suffix = if mode == Mode::Merge { " merge" } else { "" };
         restore_id(&format!("{} {old}{suffix}", dir.manifest().id), layout)
     };
+    if directory.bucket(name).is_some_and(Bucket::loses_additions) {
+        let why = format!("bucket {name} loses additions, because it has last-write-wins");
+        return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
+    }
     if let Some(restore) = directory.restore_of(name) {
         let began_in =
             |mode: &Mode| (0..directory.layout().number()).any(|at| id_of(*mode, at) == restore);
@@ -487,14 +505,14 @@ mod tests {
 
     use cartwheel_client::service::Directory;
     use cartwheel_protocol::{
-        bucket::{Bucket, Spread},
+        bucket::{Bucket, Conflict, Spread},
         id::{ClusterId, NodeId, Zone},
         key::Partitions,
         layout::{Command, Layout, Member},
         view::View,
     };
 
-    use super::{check_size, is_compatible};
+    use super::{check_size, creatable, is_compatible};
     use crate::samples::buckets;
 
     /// Checks a cluster with a node in each of these zones. Returns why it is too small.
@@ -526,6 +544,14 @@ mod tests {
         assert!(refusal(&["z1"], Some(&known), &bucket).contains("needs 2 nodes"));
         let zoned = Bucket { spread: Spread::Zone, ..bucket };
         assert!(refusal(&["z1", "z2", "z1"], None, &zoned).contains("needs 3 zones"));
+    }
+
+    #[test]
+    fn only_carts_with_last_write_wins_are_restored_with_siblings() {
+        let [carts, registers] =
+            [0, 1].map(|at| Bucket { conflict: Conflict::LastWriteWins, ..buckets()[at].clone() });
+        assert_eq!(creatable(&carts), buckets()[0]);
+        assert_eq!(creatable(&registers), registers);
     }
 
     #[test]

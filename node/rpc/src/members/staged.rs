@@ -106,10 +106,7 @@ impl NewChange {
             Command::BucketCreate(bucket) => {
                 let name = &bucket.name;
                 check_not_reserved(name)?;
-                if bucket.is_closed() {
-                    return Err(format!("bucket {name}: a new bucket must be open"));
-                }
-                bucket.check().map_err(|error| format!("bucket {name}: {error}"))
+                bucket.check_new().map_err(|error| format!("bucket {name}: {error}"))
             }
             Command::BucketSet { name, .. } | Command::BucketRestore { name, .. } => {
                 check_not_reserved(name)
@@ -161,7 +158,7 @@ fn check_not_reserved(bucket: &BucketName) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use cartwheel_protocol::{
-        bucket::{Bucket, Kind, RestoreId},
+        bucket::{Bucket, Conflict, Kind, RestoreId},
         id::NodeId,
     };
 
@@ -183,7 +180,9 @@ mod tests {
         assert_eq!(check(Command::BucketCreate(bucket.clone())), Ok(()));
         let deleted = Some(RestoreId::NEVER);
         let without_port = Member { address: "host".into(), ..member.clone() };
+        let lossy = Bucket { conflict: Conflict::LastWriteWins, ..bucket.clone() };
         let cases = [
+            (Command::BucketCreate(lossy), "carts need the conflict rule siblings"),
             (Command::Join(Member { name: "n\n".into(), ..member }), "invalid node name"),
             (Command::Replace { old: NodeId(2), new: without_port }, "invalid address"),
             (Command::Zone(NodeId(1), Zone("".into())), "invalid zone"),

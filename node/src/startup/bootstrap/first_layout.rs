@@ -43,6 +43,10 @@ pub(super) fn first_layout(
         )));
     }
     check_zones(&nodes).map_err(Objection::Invalid)?;
+    for bucket in &cluster.buckets {
+        let name = &bucket.name;
+        bucket.check_new().map_err(|why| Objection::Invalid(format!("bucket {name}: {why}")))?;
+    }
 
     let zones: BTreeSet<_> = nodes.iter().map(|node| &node.member.zone).collect();
     let system = BucketName::new(SYSTEM_BUCKET).expect("the name is valid");
@@ -107,7 +111,7 @@ fn check_zones(nodes: &[&WaitingNode]) -> Result<(), String> {
 #[cfg(test)]
 pub(super) mod tests {
     use cartwheel_protocol::{
-        bucket::Spread,
+        bucket::{Conflict, Spread},
         id::{NodeId, Zone},
         key::Partitions,
         layout::Member,
@@ -157,6 +161,14 @@ pub(super) mod tests {
         let three = first_layout(&me, &probed, &NewCluster { min_members: 3, ..small() });
         let Err(Objection::NotYet(why)) = three else { panic!("{three:?}") };
         assert!(why.contains("2 of 3 expected") && why.contains("n1, n2"), "{why}");
+    }
+
+    #[test]
+    fn further_buckets_are_checked_like_staged_ones() {
+        let lists = Bucket::new(BucketName::new("lists").expect("a valid name"), Kind::Cart, 3);
+        let buckets = vec![Bucket { conflict: Conflict::LastWriteWins, ..lists }];
+        let why = invalid(first_layout(&waiting(1, None), &[], &NewCluster { buckets, ..small() }));
+        assert!(why.starts_with("bucket lists: carts need the conflict rule siblings"), "{why}");
     }
 
     #[test]
