@@ -147,7 +147,7 @@ impl Write {
         bucket: &Bucket,
     ) -> Option<Self> {
         let is_write = !request.operation.is_read() && !request.operation.is_local();
-        let default = if request.strict { bucket.strict_w } else { bucket.w };
+        let default = if request.strict { bucket.w.max(bucket.strict_w) } else { bucket.w };
         let quorum = request.quorum.unwrap_or(default);
         let by_zone = bucket.spread == Spread::Zone;
         is_write.then_some(Self {

@@ -16,7 +16,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    bucket::{Bucket, BucketName, Conflict, Spread},
+    bucket::{Bucket, BucketName, Conflict, Kind, Spread},
     context::{Binding, Context},
     id::{AddId, ClusterId, NodeId},
     key::RecordKey,
@@ -140,11 +140,12 @@ impl Ledger {
             | Operation::AcceptLoss
             | Operation::Restore { .. } => return,
         };
-        if bucket.conflict == Conflict::LastWriteWins {
+        // Guarantees: "These guarantees cover carts and registers with siblings"
+        if (bucket.kind, bucket.conflict) == (Kind::Register, Conflict::LastWriteWins) {
             return;
         }
         self.release(key, &removes);
-        let default_quorum = if request.strict { bucket.strict_w } else { bucket.w };
+        let default_quorum = if request.strict { bucket.w.max(bucket.strict_w) } else { bucket.w };
         let copies = usize::from(request.quorum.unwrap_or(default_quorum));
         let spread = bucket.spread;
         let lost_before = self.lost.len();

@@ -1,5 +1,5 @@
 use cartwheel_protocol::{
-    bucket::{BucketName, Kind},
+    bucket::BucketName,
     id::Incarnation,
     key::{Key, Partition},
     object::Addition,
@@ -76,6 +76,22 @@ fn acknowledged_addition_must_stay_on_w_disks() {
     assert_eq!(ledger.quiet(&On(1)), Ok(()), "the removal is not acknowledged yet");
     assert_eq!(ledger.responded(2, &WRITTEN, &On(0)), Ok(()));
     assert!(ledger.quiet(&On(1)).is_err(), "it is back");
+}
+
+#[test]
+fn strict_addition_must_be_on_the_default_w_disks_if_that_is_above_the_strict_minimum() {
+    let (bucket, key) = cart();
+    let mut ledger = Ledger::default();
+    let add = Request { strict: true, ..change(&key, &[], Some(5)) };
+    ledger.invoked(1, &key, &add, &Bucket { w: 3, ..bucket }, ClusterId(1));
+    assert!(ledger.responded(1, &WRITTEN, &On(2)).is_err());
+}
+
+#[test]
+fn no_conflict_rule_excuses_a_lost_addition() {
+    let (bucket, key) = cart();
+    let mut ledger = ledger(&Bucket { conflict: Conflict::LastWriteWins, ..bucket }, &key);
+    assert!(ledger.responded(1, &WRITTEN, &On(0)).is_err());
 }
 
 #[test]

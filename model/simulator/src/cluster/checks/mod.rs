@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cartwheel_properties::{Copies, Property, Violation};
 use cartwheel_protocol::{
     Sum,
-    bucket::Spread,
+    bucket::{Bucket, Spread},
     id::NodeId,
     key::RecordKey,
     object::Object,
@@ -36,7 +36,7 @@ pub(crate) use self::{
     barriers::Barriers, changes::Listings, progress::Outages, quorums::Probes, rounds::Rounds,
     transfers::Transfers, views::Known,
 };
-use super::{Cluster, entry_trace::shows};
+use super::{Cluster, commands::SPARE_BUCKET, entry_trace::shows};
 use crate::host::{Host, with_node_names};
 
 /// The disks of a cluster. With `must_run`, only copies on running nodes are counted.
@@ -71,7 +71,7 @@ impl Copies for Disks<'_> {
             };
             let Some(bucket) = view.bucket(&key.key.bucket).filter(|_| lacks) else { continue };
             if view.next().is_none() && view.owns(host.id(), key.partition, bucket.n) {
-                lacking.push((view.id(), usize::from(bucket.r.max(bucket.strict_r))));
+                lacking.push((view.id(), usize::from(bucket.strict_r)));
             }
         }
         let together = |view: ViewId| lacking.iter().filter(|(other, _)| *other == view).count();
@@ -172,7 +172,11 @@ impl Cluster {
     /// Records the request that a node has just received, for later checks.
     pub(crate) fn check_request(&mut self, number: u64, request: &Request) {
         let buckets = &self.settings.buckets;
-        if let Some(bucket) = buckets.iter().find(|bucket| bucket.name == request.key.bucket) {
+        let bucket = buckets.iter().find(|bucket| bucket.name == request.key.bucket);
+        // Commands change the spare bucket's W and spread at any time, so it gets the weakest.
+        let spare = buckets.first().filter(|_| request.key.bucket.as_str() == SPARE_BUCKET);
+        let spare = spare.map(|first| Bucket { w: 1, spread: Spread::Node, ..first.clone() });
+        if let Some(bucket) = bucket.or(spare.as_ref()) {
             let partition = self.settings.partitions.of(&request.key);
             let key = RecordKey { partition, key: request.key.clone() };
             let cluster = self.settings.core.cluster;
