@@ -2,25 +2,33 @@
 //! and cross its size thresholds.
 //!
 //! Both lists come from the core's source, so a new variant or threshold fails these tests until a
-//! generator produces it, or a table here says what covers it instead.
+//! generator produces it, or a table here says what covers it instead. The same holds for a new
+//! field of a bucket or a request, and for a new option of the client library.
 
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet, HashSet},
+    fmt::Debug,
     fs,
     hash::{Hash, Hasher},
+    iter,
     path::{Path, PathBuf},
 };
 
 use cartwheel_simulator::{
     Observed,
     protocol::{
-        Effect, Input, MESSAGE_KINDS, Message, cart::MAX_TOKEN_BYTES, membership::MemberInput,
+        Effect, Input, MESSAGE_KINDS, Message,
+        bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
+        cart::MAX_TOKEN_BYTES,
+        membership::MemberInput,
+        request::Request,
         rules::Rules,
     },
 };
 
-use super::{Scenario, play::play_with};
+use super::{Scenario, cluster::OTHER_BUCKET, play::play_with};
+use crate::{driver::majority, rng::Rng, workload::Workload};
 
 /// The number of seeds that must produce everything.
 const MAX_SEEDS: u64 = 600;
@@ -106,6 +114,24 @@ const NO_THRESHOLDS: [&str; 13] = [
     "mod::FEW_OFFERS",
 ];
 
+/// The number of seeds whose scenarios must allow every kind of bucket.
+const BUCKET_SEEDS: u64 = 500;
+/// The number of times that the buckets of each are drawn, which is cheaper than further seeds.
+const BUCKET_DRAWS: usize = 50;
+/// The fields of a bucket for which [`Bucket::check_new`] accepts only one value. The adversary's
+/// commands change `restore` later.
+const FIXED_FIELDS: [&str; 2] = ["cancelled_bound", "restore"];
+/// The options of the client library, each with the field of a request that it sets. `target` sets
+/// none: some clients of every scenario prefer a node, and one is pinned to it.
+const OPTIONS: [(&str, Option<&str>); 6] = [
+    ("bucket", Some("key")),
+    ("r", Some("quorum")),
+    ("w", Some("quorum")),
+    ("strict", Some("strict")),
+    ("timeout", Some("timeout_ms")),
+    ("target", None),
+];
+
 #[test]
 #[ignore = "slow: simulates clusters until everything has occurred"]
 #[expect(clippy::print_stdout, reason = "the output updates `FIRST_SEEDS`")]
@@ -182,6 +208,115 @@ fn every_configurable_size_is_varied() {
 }
 
 #[test]
+fn every_field_of_a_bucket_is_varied_or_fixed() {
+    let buckets = (0..200).flat_map(|seed| Scenario::draw(seed).buckets());
+    assert_eq!(constant_fields(buckets), FIXED_FIELDS);
+    let usual = Bucket::built_in().remove(0);
+    for other in [
+        Bucket { cancelled_bound: usual.cancelled_bound + 1, ..usual.clone() },
+        Bucket { restore: RestoreId::new(1), ..usual },
+    ] {
+        assert!(other.check_new().is_err(), "{other:?}");
+    }
+}
+
+/// Every accepted type of bucket must occur with every trait of its quorums, and every accepted
+/// combination of quorums up to N = 3 with some type.
+#[test]
+fn every_accepted_bucket_is_drawn_and_no_other() {
+    let name = BucketName::new("any").expect("a valid name");
+    let mut drawn = BTreeSet::new();
+    let mut rng = Rng::new(0);
+    let scenarios = (0..BUCKET_SEEDS).map(Scenario::draw_with_usual_buckets);
+    for mut scenario in scenarios.flat_map(|scenario| iter::repeat_n(scenario, BUCKET_DRAWS)) {
+        scenario.vary_buckets(&mut rng);
+        for bucket in scenario.buckets() {
+            assert_eq!(bucket.check_new(), Ok(()), "seed {}", scenario.seed);
+            if scenario.is_used(&bucket) || bucket.name.as_str() != OTHER_BUCKET {
+                drawn.insert(Bucket { name: name.clone(), ..bucket });
+            }
+        }
+    }
+    assert!(drawn.iter().any(|bucket| bucket.n == Bucket::MAX_N));
+
+    let usual = Bucket::new(name, Kind::Register, 3);
+    let with_quorums_of = |quorums: &Bucket, bucket: &Bucket| {
+        let Bucket { n, r, w, strict_r, strict_w, .. } = *quorums;
+        Bucket { n, r, w, strict_r, strict_w, ..bucket.clone() }
+    };
+    let mut quorums = vec![usual.clone()];
+    vary(&mut quorums, &[1, 2, 3], |bucket| &mut bucket.n);
+    vary(&mut quorums, &[1, 2, 3], |bucket| &mut bucket.r);
+    vary(&mut quorums, &[1, 2, 3], |bucket| &mut bucket.w);
+    vary(&mut quorums, &[1, 2, 3], |bucket| &mut bucket.strict_r);
+    vary(&mut quorums, &[1, 2, 3], |bucket| &mut bucket.strict_w);
+    for bucket in quorums.iter().filter(|bucket| bucket.check_new().is_ok()) {
+        let is_drawn = drawn.iter().any(|of| with_quorums_of(of, bucket) == *bucket);
+        assert!(is_drawn, "no seed has the quorums of {bucket:?}");
+    }
+
+    let mut types = vec![usual];
+    vary(&mut types, &[Kind::Register, Kind::Cart], |bucket| &mut bucket.kind);
+    vary(&mut types, &[Conflict::Siblings, Conflict::LastWriteWins], |of| &mut of.conflict);
+    vary(&mut types, &[Spread::Node, Spread::Zone], |bucket| &mut bucket.spread);
+    vary(&mut types, &[false, true], |bucket| &mut bucket.is_atomic);
+    let periods = [None, Bucket::MIN_EXPIRE_AFTER_S.try_into().ok()];
+    vary(&mut types, &periods, |bucket| &mut bucket.expire_after_s);
+    let traits: [fn(&Bucket) -> bool; _] = [
+        |bucket| bucket.n == 1,
+        |bucket| bucket.n > 3,
+        |bucket| bucket.r + bucket.w <= bucket.n,
+        |bucket| bucket.w < bucket.strict_w,
+        |bucket| bucket.w > bucket.strict_w,
+        |bucket| bucket.strict_r < majority(bucket.n),
+        |bucket| bucket.strict_w < majority(bucket.n),
+    ];
+    for bucket in types.iter().filter(|bucket| bucket.check_new().is_ok()) {
+        let of_type = drawn.iter().filter(|of| with_quorums_of(bucket, of) == *bucket);
+        let of_type: Vec<&Bucket> = of_type.collect();
+        for (index, has_trait) in traits.iter().enumerate() {
+            let is_drawn = of_type.iter().copied().any(has_trait);
+            assert!(is_drawn, "no seed has trait {index} in a type like {bucket:?}");
+        }
+    }
+}
+
+#[test]
+fn every_option_of_a_request_is_varied() {
+    let asks = |scenario: &Scenario| {
+        scenario.clients.quorums.is_some_and(|quorums| quorums.max > 1 && quorums.lowers_w)
+            && scenario.clients.workload == Workload::Cart
+            && scenario.cluster.n > 1
+            && scenario.cluster.adversary.is_none()
+    };
+    let mut scenario = (0..1_000).map(Scenario::draw).find(asks).expect("a seed has quorums");
+    scenario.cluster.tries_outages = false;
+    scenario.schedule.time_limit_ms = 2_000;
+    scenario.schedule.faults.clear();
+    scenario.schedule.quiet_at_ms.clear();
+    let played = play_with(&scenario, scenario.settings(Rules::sound()), |cluster| {
+        cluster.simulation_mut().observe(|value| {
+            if let Observed::Input(Input::Request { request, .. }) = value {
+                REQUESTS.with_borrow_mut(|requests| requests.push(request.clone()));
+            }
+        });
+    });
+    assert_eq!(played.failure, None, "seed {}", scenario.seed);
+    let requests = REQUESTS.take();
+    assert_eq!(constant_fields(&requests), [""; 0]);
+    let modes = requests.iter().map(|of| (of.operation.is_read(), of.strict, of.quorum.is_some()));
+    assert_eq!(modes.collect::<BTreeSet<_>>().len(), 8);
+
+    let source = read(&repository().join("node/client/src/values.rs"));
+    let lines = source.lines().skip_while(|line| *line != "pub struct Options {");
+    let lines = lines.take_while(|line| *line != "}");
+    let options = lines.filter_map(|line| line.strip_prefix("    pub ")?.split(':').next());
+    assert_eq!(Vec::from_iter(options), OPTIONS.map(|(option, _)| option));
+    let varied = fields(&requests[0]);
+    assert!(OPTIONS.iter().filter_map(|(_, field)| *field).all(|it| varied.contains_key(it)));
+}
+
+#[test]
 fn nested_variants_are_required_and_told_apart() {
     let core = Core::read();
     for variant in ["FreeSpace::Critical", "ReadResult::Corrupt", "Command::Upgrade"] {
@@ -191,7 +326,35 @@ fn nested_variants_are_required_and_told_apart() {
     assert_eq!(core.constructors_in("Input", "Timeout(Reap)"), ["Input::Timeout", "Timer::Reap"]);
 }
 
+/// Replaces each bucket by one for each of the `values` of a field.
+fn vary<T: Copy>(buckets: &mut Vec<Bucket>, values: &[T], field: fn(&mut Bucket) -> &mut T) {
+    for mut bucket in std::mem::take(buckets) {
+        for value in values {
+            *field(&mut bucket) = *value;
+            buckets.push(bucket.clone());
+        }
+    }
+}
+
+/// Returns the fields that have the same value in all of these structs.
+fn constant_fields(structs: impl IntoIterator<Item = impl Debug>) -> Vec<String> {
+    let mut structs = structs.into_iter().map(|value| fields(&value));
+    let mut constant = structs.next().expect("there is a struct");
+    for other in structs {
+        constant.retain(|name, value| other[name] == *value);
+    }
+    constant.into_keys().collect()
+}
+
+/// Returns the `Debug` form of each field of a struct, by name.
+fn fields(value: &impl Debug) -> BTreeMap<String, String> {
+    let text = format!("{value:#?}").replace("\n     ", "");
+    let fields = text.lines().filter_map(|line| line.trim_start().split_once(": "));
+    fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
 thread_local!(static SEEN: RefCell<Seen> = RefCell::default());
+thread_local!(static REQUESTS: RefCell<Vec<Request>> = RefCell::default());
 
 /// What the core has been given so far.
 #[derive(Default)]

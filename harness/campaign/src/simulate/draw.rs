@@ -69,6 +69,16 @@ enum Storm {
 impl Scenario {
     /// Generates a scenario deterministically from a seed.
     pub fn draw(seed: u64) -> Self {
+        let mut scenario = Self::draw_with_usual_buckets(seed);
+        let mut rng = Rng::of(seed, STREAM + 56);
+        if rng.chance(0.25) {
+            scenario.vary_buckets(&mut rng);
+        }
+        scenario
+    }
+
+    /// Generates a scenario with no other bucket settings than its faults call for.
+    pub(super) fn draw_with_usual_buckets(seed: u64) -> Self {
         let mut scenario = Self::draw_scheduled(seed);
         let mut rng = Rng::of(seed, STREAM + 1);
         match rng.below(16) {
@@ -261,7 +271,7 @@ impl Scenario {
     /// disks. Single-zone clusters only, because the larger quorum would need all three zones.
     fn use_second_bucket(&mut self, rng: &mut Rng) {
         let cluster = &mut self.cluster;
-        let has_own_quorums = cluster.writes_all || cluster.neighbours.is_some();
+        let has_own_quorums = cluster.quorums.is_some() || cluster.neighbours.is_some();
         if self.schedule.zones == 1 && cluster.n < MAX_N && !has_own_quorums {
             cluster.other_n = rng.between((cluster.n + 1).max(3).into(), MAX_N.into()) as u8;
             cluster.uses_other = true;
@@ -289,6 +299,7 @@ impl Scenario {
             attributes: 0,
             attribute_bytes: 0,
             volley_every_ms: None,
+            quorums: None,
         };
         let storm = Storm::draw(&mut rng);
         if let Some(storm) = storm {
@@ -360,7 +371,10 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         // The second bucket must tolerate at least as many lost disks as the first.
         other_n: if has_zones { n } else { rng.between(n.max(3).into(), MAX_N.into()) as u8 },
         uses_other: false,
-        writes_all: false,
+        quorums: None,
+        other_quorums: None,
+        spread: None,
+        expires_last_write_wins: false,
         partitions: 1 << rng.between(1, 5),
         shards: rng.between(1, 3) as u16,
         shards_vary: rng.chance(0.3),

@@ -6,6 +6,7 @@
 //! JSON. Every eighth seed runs the `cas-register` workload instead of carts.
 
 mod args;
+mod buckets;
 mod cluster;
 mod draw;
 mod explain;
@@ -19,6 +20,7 @@ mod targeted;
 
 use args::save_as;
 pub use args::{SeedRange, SimulateArgs, run};
+pub use buckets::{BucketQuorums, RequestQuorums};
 pub use cluster::{Covered, Moments, Reaping, SimulatedCluster};
 pub use explain::explain;
 pub use mutants::{Kill, kill_all};

@@ -145,6 +145,7 @@ pub(super) fn play_with(
     let mut cluster = SimulatedCluster::new(simulation);
     prepare(&mut cluster);
     cluster.set_uses_other(scenario.cluster.uses_other);
+    cluster.set_request_quorums(scenario.clients.quorums);
     cluster.set_reaping(scenario.cluster.reaping);
     let recorder = Recorder::in_memory();
     let plan = &scenario.plan();
@@ -332,8 +333,10 @@ fn judge_carts(
     let unsent = history.outline().filter(|event| reached_no_node(event)).count() as u64;
     let sent = attempts.saturating_sub(unsent);
     let is_idle = acknowledged * 100 < sent * MIN_ACKNOWLEDGED || acknowledged == 0;
-    // Shrinking may leave any number of writes, so check only generated workloads.
-    (is_idle && scenario.operations.is_none() && scenario.must_be_writable())
+    // Shrinking may leave any number of writes, so check only generated workloads. Schedules leave
+    // a majority of nodes in service, but not any larger quorum.
+    let may_lack_quorum = scenario.exceeds_majorities() && !scenario.schedule.faults.is_empty();
+    (is_idle && scenario.operations.is_none() && scenario.must_be_writable() && !may_lack_quorum)
         .then(|| Failure::new(Kind::Idle, format!("{acknowledged} of {sent} additions")))
 }
 

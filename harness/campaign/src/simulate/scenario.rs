@@ -8,7 +8,7 @@ use cartwheel_simulator::{
     Adversary, DiskSpeed, Neighbours, Network, Settings, ZoneLatency,
     protocol::{
         MAX_TREE_DEPTH,
-        bucket::{Bucket, BucketName, Kind, Spread},
+        bucket::{Bucket, Spread},
         key::Partitions,
         rules::Rules,
     },
@@ -16,9 +16,9 @@ use cartwheel_simulator::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    driver::{CampaignPlan, PlannedOperation, majority},
+    driver::{CampaignPlan, PlannedOperation},
     schedule::{MIN_MEMBERS, Schedule},
-    simulate::cluster::{OTHER_BUCKET, Reaping},
+    simulate::{BucketQuorums, RequestQuorums, cluster::Reaping},
     workload::{Mix, Workload},
 };
 
@@ -65,9 +65,18 @@ pub struct ClusterPlan {
     /// only adds to the partitions that a node owns.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub uses_other: bool,
-    /// Whether to use W = N and R = 1 instead of majority quorums.
+    /// The quorums of all buckets but the second; `None` uses majorities.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quorums: Option<BucketQuorums>,
+    /// The quorums of the second bucket; `None` uses majorities.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_quorums: Option<BucketQuorums>,
+    /// What W counts; `None` counts zones if there are several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread: Option<Spread>,
+    /// Whether the registers that expire, if there are any, use last-write-wins.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub writes_all: bool,
+    pub expires_last_write_wins: bool,
     /// The number of partitions.
     pub partitions: u32,
     /// The number of shards of each node.
@@ -197,6 +206,9 @@ pub struct ClientPlan {
     /// the `cart` workload has volleys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volley_every_ms: Option<NonZeroU64>,
+    /// The range of the quorums that operations ask for; with `None`, all use their bucket's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quorums: Option<RequestQuorums>,
 }
 
 impl fmt::Display for Fork {
@@ -222,20 +234,10 @@ const PINNED_CLIENTS: u64 = 1;
 impl Scenario {
     /// Returns the simulator settings for this scenario.
     pub fn settings(&self, rules: Rules) -> Settings {
-        let Self { seed, cluster, clients, schedule, .. } = self;
-        let spread = self.spread();
-        let name = BucketName::new(OTHER_BUCKET).expect("a valid name");
-        let is_used = |bucket: &Bucket| {
-            cluster.uses_other && bucket.name.as_str() == clients.workload.bucket()
-        };
-        let buckets = |n| clients.workload.buckets(n, spread).into_iter();
-        let other = match buckets(cluster.other_n).find(is_used) {
-            Some(of_workload) => Bucket { name, ..of_workload },
-            None => Bucket::new(name, Kind::Register, cluster.other_n),
-        };
+        let Self { seed, cluster, schedule, .. } = self;
         let mut settings = Settings {
             zones: (0..schedule.nodes).map(|node| node % schedule.zones).collect(),
-            buckets: buckets(cluster.n).chain([other]).collect(),
+            buckets: self.buckets(),
             partitions: Partitions::new(cluster.partitions).unwrap_or(Partitions::DEFAULT),
             shards: cluster.shards.max(1),
             shards_vary: cluster.shards_vary,
@@ -255,16 +257,6 @@ impl Scenario {
             cold_values_per_s: cluster.cold_values_per_s.unwrap_or(0),
             ..Settings::new(*seed, schedule.nodes)
         };
-        if cluster.adversary.is_some_and(|adversary| adversary.expires) {
-            settings.buckets.extend([Kind::Cart, Kind::Register].map(|kind| {
-                let name = BucketName::new(&format!("expiring-{kind}")).expect("a valid name");
-                let expire_after_s = Bucket::MIN_EXPIRE_AFTER_S.try_into().ok();
-                Bucket { expire_after_s, ..Bucket::new(name, kind, cluster.n) }
-            }));
-        }
-        for bucket in settings.buckets.iter_mut().filter(|_| cluster.writes_all) {
-            (bucket.w, bucket.strict_w, bucket.r, bucket.strict_r) = (bucket.n, bucket.n, 1, 1);
-        }
         let core = &mut settings.core;
         core.rules = rules;
         core.fallbacks = cluster.fallbacks;
@@ -334,32 +326,43 @@ impl Scenario {
         }
     }
 
-    /// Returns the spread of the workloads' buckets. Zones count wherever there are several, so
-    /// that scenarios also cover the clusters in which an operator has to ask for that.
-    fn spread(&self) -> Spread {
-        if self.schedule.zones > 1 { Spread::Zone } else { Spread::Node }
-    }
-
-    /// Whether write availability can be checked. That requires fallbacks, no adversary (whose
-    /// faults are not in the history), and majority quorums, which the checker assumes.
+    /// Whether write availability can be checked. That requires fallbacks, and no adversary, whose
+    /// faults are not in the history.
     pub(super) fn must_be_writable(&self) -> bool {
-        self.cluster.fallbacks && self.cluster.adversary.is_none() && !self.cluster.writes_all
+        self.cluster.fallbacks && self.cluster.adversary.is_none()
     }
 
-    /// Returns the quorums by which write availability is judged, if it is. Allows for members that
-    /// have left, which can leave a key with fewer than N owners.
+    /// Returns the quorums by which write availability is judged, if it is: the largest that a
+    /// request may need. Allows for members that have left, which can leave a key with fewer than N
+    /// owners.
+    ///
+    /// Guarantees: "By default a write needs any W reachable nodes"
     pub(super) fn quorums(&self) -> Option<Quorums> {
-        let Self { cluster, schedule, .. } = self;
+        let Self { cluster, schedule, clients, .. } = self;
         let costs = schedule.faults.iter().map(|planned| planned.fault.cost());
         let shrinking = costs.filter(|cost| cost.leaves.is_some() && cost.joins.is_none());
         let left = if schedule.quiet_at_ms.is_empty() { 0 } else { shrinking.count() };
         let members = schedule.nodes.saturating_sub(left).max(MIN_MEMBERS);
-        let n = if cluster.uses_other { cluster.other_n } else { cluster.n };
-        let spare = members.min(n.into()).checked_sub(majority(n).into())?;
-        let plan = self.plan();
+        let owners = |bucket: &Bucket| members.min(bucket.n.into());
+        let asked = clients.quorums.map_or(0, |quorums| quorums.max);
+        let mut buckets = self.buckets();
+        buckets.retain(|bucket| self.is_used(bucket));
+        let largest = |quorum: fn(&Bucket) -> u8| {
+            buckets.iter().map(|bucket| quorum(bucket).max(asked.min(bucket.n))).max()
+        };
         let fallback_after = Duration::from_millis(cluster.fallback_after_ms.into());
-        let may_miss = plan.quorums(fallback_after)?.may_miss?.min(spare);
-        let mut quorums = CampaignPlan { n, ..plan }.quorums(fallback_after)?;
+        let plan = CampaignPlan { r: largest(|of| of.r), w: largest(|of| of.w), ..self.plan() };
+        let mut quorums = plan.quorums(fallback_after)?;
+        let mut may_miss = usize::MAX;
+        for bucket in &buckets {
+            let reads = if quorums.has_registers { bucket.r.max(bucket.strict_r) } else { 0 };
+            let needed = bucket.w.max(bucket.strict_w).max(reads).max(asked.min(bucket.n));
+            let domains = match bucket.spread {
+                Spread::Node => owners(bucket),
+                Spread::Zone => owners(bucket).min(schedule.zones),
+            };
+            may_miss = may_miss.min(domains.checked_sub(needed.into())?);
+        }
         quorums.may_miss = Some(may_miss);
         // Lost messages and slow fsyncs are not in the history. One of them can fail a register
         // put, and a few can fail a write that has spent its time on finding fallbacks.

@@ -8,7 +8,7 @@ use std::num::NonZeroU64;
 use cartwheel_simulator::{Adversary, DiskSpeed, Neighbours, Network, Span};
 
 use super::{
-    Scenario,
+    BucketQuorums, Scenario,
     draw::{EAGER_BYTES, LARGE_CARTS, SHARED_CHANGES},
 };
 use crate::{
@@ -120,12 +120,12 @@ impl Scenario {
             }
             // With a strict read quorum of one, a dead owner must be declared lost.
             1 => {
-                self.cluster.writes_all = true;
+                self.write_to_all_owners();
                 adversary = Adversary { accepts_losses: true, ..Adversary::default() };
                 Some(Fault::Remove(Remove { node, returns: false }))
             }
             _ => {
-                self.cluster.writes_all = true;
+                self.write_to_all_owners();
                 (adversary.starves, adversary.accepts_losses) = (false, rng.chance(0.5));
                 adversary.damage_ppm = rng.between(20_000, 200_000);
                 adversary.change_ppm = rng.between(10_000, 60_000);
@@ -136,6 +136,14 @@ impl Scenario {
         let for_ms = 1_500;
         self.schedule.faults.extend(fault.map(|fault| Planned::new(at_ms, for_ms, fault)));
         self.cluster.adversary = Some(adversary);
+    }
+
+    /// Gives the buckets of a small cluster W = N and R = 1.
+    fn write_to_all_owners(&mut self) {
+        let n = self.cluster.n;
+        let quorums = Some(BucketQuorums { r: 1, w: n, strict_r: 1, strict_w: n });
+        self.cluster.quorums = quorums;
+        self.cluster.other_quorums = quorums;
     }
 
     /// Delays owners in a multi-zone cluster, so that they respond after the fallback timeout.

@@ -7,7 +7,7 @@
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, RestoreId, Spread},
     id::Zone,
-    layout::{Command, Member},
+    layout::{Command, Member, Plan},
     membership::{Disposition, Membership, Staged, StagedChange},
     view::View,
 };
@@ -129,8 +129,11 @@ impl Cluster {
         let dispositions = preview.into_iter().flat_map(|preview| preview.dispositions);
         let refused = dispositions.filter(|(_, why)| matches!(why, Disposition::Refused(_)));
         let mut withdrawn: Vec<u128> = refused.map(|(staged, _)| staged.id).collect();
-        // Two dead joiners can block each other's removal, so withdraw their joins instead.
-        if self.is_adversary_paused && newest.members().iter().filter(is_dead).count() > 1 {
+        // Two dead joiners can block each other's removal, and with a strict quorum of one a single
+        // joiner blocks its own, so withdraw their joins instead.
+        let dead: Vec<_> = newest.members().iter().filter(is_dead).map(|of| of.id).collect();
+        let may_block = dead.len() > 1 || !Plan::below_quorum(newest, &dead).is_empty();
+        if self.is_adversary_paused && may_block {
             let joins = view.change().commands.iter().filter(|staged| {
                 let StagedChange::Change { command, .. } = &staged.change else { return false };
                 matches!(command, Command::Join(member) if is_dead(&member))

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, mem};
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     CopyPage, CopyQuery,
-    bucket::{Bucket, Kind},
+    bucket::{Bucket, Conflict, Kind},
     expiry::{Expiry, ExpiryAction, ExpiryInput, ExpiryTask},
     id::{AddId, NodeId, PutId},
     key::{Key, RecordKey},
@@ -354,7 +354,9 @@ impl Cluster {
             let age_ms = now_ms - write.sent_ms;
             let seen_ms = if write.is_strict { due_ms.max(read.sent_ms) } else { due_ms };
             if !named.contains_key(&write.id) {
-                if write.acknowledged_ms.is_some_and(|at_ms| at_ms < seen_ms) {
+                if write.acknowledged_ms.is_some_and(|at_ms| at_ms < seen_ms)
+                    && !self.may_have_lost(write, *newest_ms)
+                {
                     let why = format!("expired although {:x} had revived the key", write.id);
                     return violation(*newest, why);
                 }
@@ -364,6 +366,16 @@ impl Cluster {
         }
         self.expiries.writes.retain(|_, write| !named.contains_key(&write.id));
         Ok(())
+    }
+
+    /// Returns whether last-write-wins may have discarded `write` for a value with the timestamp
+    /// `winner_ms`. Only a bucket with a period keeps a wrong clock from stamping a put.
+    ///
+    /// Guarantees: "The later timestamp wins"
+    fn may_have_lost(&self, write: &Write, winner_ms: u64) -> bool {
+        let bucket = self.settings.buckets.iter().find(|bucket| bucket.name == write.key.bucket);
+        bucket.is_some_and(|bucket| bucket.conflict == Conflict::LastWriteWins)
+            && (!write.is_protected || write.sent_ms <= winner_ms + MAX_ERROR_MS)
     }
 
     /// Returns the id and the timestamp, in milliseconds, of each entry that `removal` names.

@@ -222,7 +222,7 @@ pub(crate) enum Purpose {
     Client,
     Start,
     Strike,
-    Proposer,
+    Operation,
     Period,
     Neighbours,
     Expiry,
@@ -398,9 +398,9 @@ impl Cluster {
         delay.draw(&mut self.random(Purpose::Client, host as u64))
     }
 
-    /// Returns the random number generator for an atomic-register operation that starts now.
-    pub fn proposer_rng(&mut self) -> Rng {
-        self.random(Purpose::Proposer, 0)
+    /// Returns the random number generator for a client's operation that starts now.
+    pub fn client_rng(&mut self) -> Rng {
+        self.random(Purpose::Operation, 0)
     }
 
     pub(crate) fn random(&mut self, purpose: Purpose, stream: u64) -> Rng {

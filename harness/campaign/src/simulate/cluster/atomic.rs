@@ -10,6 +10,7 @@ use cartwheel_simulator::{
         context::Context,
         id::PutId,
         key::Key,
+        latency::Access,
         request::{Operation, Refusal, Request, Response},
         requests::retry::Failure,
     },
@@ -36,6 +37,10 @@ struct Register<'a> {
     call: &'a Call,
     action: AtomicAction,
     key: Key,
+    /// The quorum of its gets; `None` uses the bucket's default.
+    r: Option<u8>,
+    /// The quorum of its puts.
+    w: Option<u8>,
     /// The context of the latest successful get.
     context: Option<Context>,
     rng: Rng,
@@ -48,12 +53,14 @@ impl SimulatedCluster {
         call: &Call,
         action: AtomicAction,
     ) -> Result<CallResponse, CallError> {
-        let mut rng = self.simulation_mut().proposer_rng();
+        let mut rng = self.simulation_mut().client_rng();
         let is_read = action == AtomicAction::Read;
         let start = if is_read { Proposer::read } else { Proposer::update };
         let proposer = start(ProposerId(rng.bits()), self.proposer_config);
         let key = key_of(&call.bucket, &call.key, self.uses_other);
-        let register = Register { cluster: self, call, action, key, context: None, rng };
+        let r = self.draw_quorum(&key, Access::Read, true);
+        let w = self.draw_quorum(&key, Access::Write, true);
+        let register = Register { cluster: self, call, action, key, r, w, context: None, rng };
         let change = |old: &atomic::Versioned| {
             action.new_value(old.value.as_deref()).map_or(Update::Abort, Update::Set)
         };
@@ -78,7 +85,8 @@ impl Register<'_> {
     async fn send(&self, operation: Operation, timeout: Duration) -> Result<Response, Failure> {
         let is_sloppy = operation.is_read() && self.cluster.proposer_config.has(Mutant::SloppyRead);
         let key = self.key.clone();
-        let request = Request { key, operation, quorum: None, strict: !is_sloppy, timeout_ms: 0 };
+        let quorum = if operation.is_read() { self.r } else { self.w };
+        let request = Request { key, operation, quorum, strict: !is_sloppy, timeout_ms: 0 };
         let response = self
             .cluster
             .attempt(request, self.call.zone, self.call.node, self.call.only, timeout)

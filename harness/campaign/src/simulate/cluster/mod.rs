@@ -36,6 +36,7 @@ use self::{atomic::ProposerTrace, changes::Changes, time::Waiting};
 use crate::{
     cluster::{Call, CallError, CallResponse, Cluster, rolling::Rolling},
     fault::{Fault, NodeNumber, Rejoin, ZoneNumber},
+    simulate::RequestQuorums,
 };
 
 /// The name of the second bucket, which may hold half of the carts.
@@ -54,6 +55,7 @@ pub struct SimulatedCluster {
     sends_probes: bool,
     /// Whether half of the carts are stored in [`OTHER_BUCKET`].
     uses_other: bool,
+    request_quorums: Option<RequestQuorums>,
     proposer_config: cartwheel_atomic::Config,
 }
 
@@ -136,6 +138,7 @@ impl SimulatedCluster {
             state: RefCell::new(State { members, used, ..State::default() }),
             sends_probes: true,
             uses_other: false,
+            request_quorums: None,
             proposer_config: cartwheel_atomic::Config::default(),
         }
     }
@@ -149,6 +152,11 @@ impl SimulatedCluster {
     /// Sets whether the client stores half of the carts in [`OTHER_BUCKET`].
     pub(super) fn set_uses_other(&mut self, uses_other: bool) {
         self.uses_other = uses_other;
+    }
+
+    /// Sets the range of the quorums that the client asks for, in operations that name none.
+    pub(super) fn set_request_quorums(&mut self, quorums: Option<RequestQuorums>) {
+        self.request_quorums = quorums;
     }
 
     /// Sets the configuration of the clients' proposers, which may have a mutant.
