@@ -47,7 +47,9 @@ pub use axum::Router;
 pub use config::{ConfigError, NodeConfig};
 pub use engine::EngineKind;
 pub use error::NodeError;
-pub use node::{EXIT_FAIL_STOP, ExitReason, Expire, Node, OnFailure, Options, run};
+pub use node::{
+    EXIT_FAIL_STOP, EXPIRY_OVERDUE_INTERVALS, ExitReason, Expire, Node, OnFailure, Options, run,
+};
 pub use server::http::{Routes, Site};
 #[doc(hidden)]
 pub use shard::SteppedShard;

@@ -3,6 +3,7 @@
 
 use std::{
     cell::RefCell,
+    collections::BTreeMap,
     error::Error,
     fmt,
     net::SocketAddr,
@@ -14,6 +15,7 @@ use cartwheel_args::{duration_in, format_duration};
 use cartwheel_client::{
     AtomicError, Client, ClientConfig, ConnectOptions, Expired, Options, SYSTEM_BUCKET, Tls, Update,
 };
+use cartwheel_node::EXPIRY_OVERDUE_INTERVALS;
 use cartwheel_protocol::expiry::Expiry;
 use futures::{FutureExt, future::LocalBoxFuture};
 use serde::{Deserialize, Serialize};
@@ -31,8 +33,6 @@ const KEY: &str = "expiry";
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// How long a scheduled run waits for its barrier.
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// The number of intervals without a complete run after which expiry is a problem in `status`.
-const OVERDUE_INTERVALS: u32 = 3;
 
 thread_local! {
     /// The node's own last run. It keeps the schedule while `system` has no quorum, which in a
@@ -71,6 +71,9 @@ pub(crate) struct Args {
 struct LastRun {
     started_s: u64,
     ended_s: u64,
+    /// The period of each expiring bucket, in seconds.
+    #[serde(default)]
+    periods_s: BTreeMap<String, u32>,
     /// The start of the first of the incomplete runs that end with this one.
     incomplete_since_s: Option<u64>,
     /// The name of a member whose clock is slow, and its lag in seconds.
@@ -99,7 +102,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
                 let (done, of) = run.scanned;
                 progress.at(done as u64, of as u64, || format!("removed {} keys", run.removed));
                 match &run.slow_clock {
-                    Some((name, _)) => ControlFlow::Break(format!("{name} has a slow clock")),
+                    Some(_) => ControlFlow::Break("a clock is slow".to_owned()),
                     None => ControlFlow::Continue(()),
                 }
             };
@@ -128,8 +131,8 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     })
 }
 
-/// Starts a run through the node at `address`, if the last one ended `interval` ago. Returns a
-/// problem for `status` if expiry is overdue.
+/// Starts a run through the node at `address`, if the last one ended `interval` ago or a period has
+/// changed since. Returns a problem for `status` if expiry is overdue.
 pub(crate) fn run_if_due(
     address: SocketAddr,
     tls: Option<Tls>,
@@ -143,7 +146,10 @@ pub(crate) fn run_if_due(
             Err(error) => return Some(format!("expiry cannot start: {error}")),
         };
         let previous = LastRun::latest(&client).await;
-        if let Some(last) = previous.as_ref().filter(|last| !last.is_next_due(interval)) {
+        if let Some(last) = &previous
+            && !last.is_next_due(interval)
+            && last.periods_s == periods_s(&client)
+        {
             return last.problem(interval);
         }
         // A slow clock only delays expiry, so a scheduled run still removes what it can.
@@ -169,6 +175,12 @@ fn interval(client: &Client) -> Option<Duration> {
     Expiry::interval(&directory.view, directory.layout().members().first()?.id)
 }
 
+fn periods_s(client: &Client) -> BTreeMap<String, u32> {
+    let Some(directory) = client.directory() else { return BTreeMap::new() };
+    let buckets = directory.buckets();
+    buckets.filter_map(|of| Some((of.name.to_string(), of.expire_after_s?.get()))).collect()
+}
+
 impl LastRun {
     async fn perform(
         client: &Client,
@@ -177,6 +189,7 @@ impl LastRun {
         observe: impl FnMut(&Expired) -> ControlFlow<String>,
     ) -> Self {
         let started_s = now_s();
+        let periods_s = periods_s(client);
         // After a long gap, expiry was off, and earlier failures no longer count.
         let since_s = previous
             .filter(|previous| interval(client).is_some_and(|of| !previous.is_next_overdue(of)))
@@ -186,6 +199,7 @@ impl LastRun {
         let mut run = Self {
             started_s,
             ended_s: now_s(),
+            periods_s,
             incomplete_since_s: None,
             slow_clock: slow_clock.map(|(name, lag)| (name, lag.as_secs())),
             removed,
@@ -230,7 +244,7 @@ impl LastRun {
     /// Describes what holds expiry back, once no run has been complete for three intervals.
     fn problem(&self, interval: Duration) -> Option<String> {
         let incomplete_for = Duration::from_secs(now_s().abs_diff(self.incomplete_since_s?));
-        (incomplete_for >= OVERDUE_INTERVALS * interval)
+        (incomplete_for >= EXPIRY_OVERDUE_INTERVALS * interval)
             .then(|| format!("expiry is overdue: the last run {self}"))
     }
 
@@ -258,8 +272,8 @@ impl fmt::Display for LastRun {
             let lag = format_duration(approximately(*lag_s));
             write!(
                 f,
-                "; keys expire {lag} late because the clock of {name} is that far behind: set it, \
-                 and run `cartwheel expire`"
+                "; the clock of {name} is {lag} behind the others, which delays expiry: \
+                 synchronize all clocks by NTP, and run `cartwheel expire`"
             )?;
         }
         Ok(())
@@ -301,7 +315,7 @@ mod tests {
         };
         assert_eq!(problem(10_000), None);
         let said = problem(10_800).expect("it is overdue");
-        assert!(said.contains("60d late because the clock of n3"), "{said}");
+        assert!(said.contains("the clock of n3 is 60d behind"), "{said}");
     }
 
     #[test]

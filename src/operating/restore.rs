@@ -152,6 +152,10 @@ async fn compare_settings(
         let current = directory.bucket(name).ok_or_else(|| format!("bucket {name} is unknown"))?;
         all.extend(differences(current, saved));
     }
+    // The commands confirm their own losses, so they must not run against another cluster.
+    for command in all.iter_mut().filter_map(|difference| difference.command.as_mut()) {
+        *command = format!("{command} --cluster {:016x}", directory.cluster);
+    }
     Ok(all)
 }
 
@@ -175,10 +179,11 @@ fn report(args: &Args, restored: &Restored, differences: &[Difference]) -> Resul
         };
         output::line(format_args!("bucket {name}: {outcome}"));
     }
-    for Difference { bucket, setting, current, saved, command } in differences {
-        let advice = match command {
-            Some(command) => format!("to change it:\n  {command}"),
-            None => "it cannot be changed".to_owned(),
+    for Difference { bucket, setting, current, saved, command, loss } in differences {
+        let advice = match (command, loss) {
+            (Some(command), Some(loss)) => format!("to change it ({loss}):\n  {command}"),
+            (Some(command), None) => format!("to change it:\n  {command}"),
+            (None, _) => "it cannot be changed".to_owned(),
         };
         output::line(format_args!(
             "bucket {bucket}: {setting} is {current}, but {saved} in the backup; {advice}"

@@ -172,6 +172,9 @@ pub(crate) fn delete(args: &DeleteArgs) -> Result<Exit, Failure> {
         if found.degraded && found.values.is_empty() {
             return Err(degraded_failure("nothing was deleted", found.owners));
         }
+        if found.values.is_empty() {
+            output::note(format_args!("the key has no value in the bucket {}", args.bucket));
+        }
         let deleted = client.delete(&key, &found.context, &options).await.map_err(|error| {
             let mut failure = failure(error);
             if failure.exit == Exit::Unknown {

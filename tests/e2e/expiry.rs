@@ -50,6 +50,12 @@ async fn abandoned_carts_expire_unless_a_member_is_down() {
     let refused = add_aged(&client, "late", 16 * DAY).await;
     assert!(matches!(refused, Err(Error::Refused(Refusal::TooOld(_)))), "{refused:?}");
 
+    add_aged(&client, "recent", 10 * DAY).await.expect("the id is young enough");
+    cluster.run("bucket set carts --expire-after 5d --remove-idle-keys");
+    eventually("a shorter period starts a run", || {
+        cluster.run("list --bucket carts").trim().is_empty()
+    });
+
     cluster.kill(2).await;
     check(&node, &[(&["expire"], 1, "postponed: n3 is unreachable")]);
     check(&node, &[(&["expire", "--show"], 1, "postponed: n3 is unreachable")]);
@@ -79,7 +85,7 @@ async fn slow_clock_fails_the_command_and_becomes_a_problem() {
     let slow = Clock { node: NodeNumber(2), node_s: -60 * 86_400, clients_s: 0, operator_s: 0 };
     assert!(cluster.nodes.begin(2, &slow.into()).await.expect("the clock can be set"));
     cluster.run("bucket set carts --expire-after 1m --remove-idle-keys");
-    check(&node, &[(&["expire"], 1, "60d late because the clock of n3")]);
+    check(&node, &[(&["expire"], 1, "the clock of n3 is 60d behind")]);
     eventually("status reports the clock", || {
         let (code, said) = cartwheel(&["status", "--node", &node]);
         code == 1 && said.contains("expiry is overdue") && said.contains("the clock of n3")

@@ -202,7 +202,8 @@ async fn a_restore_lets_no_key_expire_and_prints_the_settings_that_differ() {
     cluster.run("cart add ann milk --strict");
     change("carts --expire-after 90d --remove-idle-keys");
     let monday = back_up(&cluster, dir.path(), "monday");
-    let sets_period = |name| format!("bucket set {name} --expire-after 90d --remove-idle-keys\n");
+    let sets_period =
+        |name| format!("at once):\n  cartwheel bucket set {name} --expire-after 90d --remove-idle");
 
     let said = cluster.run(&format!("restore {monday} --bucket carts --as copy"));
     assert!(said.contains("bucket copy: expire-after is never, but 90d in the backup"), "{said}");
@@ -215,7 +216,7 @@ async fn a_restore_lets_no_key_expire_and_prints_the_settings_that_differ() {
     change("catalogue -w 2 --accept-loss");
     let said = cluster.run(&merge);
     assert!(said.contains(&sets_period("carts")), "{said}");
-    assert!(said.contains("\n  cartwheel bucket set catalogue -w 3\n"), "{said}");
+    assert!(said.contains("\n  cartwheel bucket set catalogue -w 3 --cluster "), "{said}");
     assert_eq!(said.matches("in the backup").count(), 2, "{said}");
 }
 

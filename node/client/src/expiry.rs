@@ -1,6 +1,11 @@
 //! Expiry: drives a run of the core's [`Expiry`] over RPC (rule E1).
 
-use std::{ops::ControlFlow, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    ops::ControlFlow,
+    sync::Arc,
+    time::{Duration, UNIX_EPOCH},
+};
 
 use cartwheel_protocol::{
     expiry::{Expiry, ExpiryAction, ExpiryInput, ExpiryTask, Postponed},
@@ -20,6 +25,9 @@ use crate::{
     service::Directory,
     values::{Options, Target},
 };
+
+/// The lag from which a clock is reported as slow.
+const MAX_LAG: Duration = Duration::from_secs(60);
 
 /// The progress or the outcome of [`Client::expire`].
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -57,8 +65,9 @@ impl Client {
         };
         let mut run = Expiry::new(Arc::new(directory.view.clone()), Rules::sound());
         let driver = Driver { client: self, directory: &directory, barrier_timeout };
-        let postponed = driver.drive(&mut run, observe).await.err().map(|why| why.to_string());
-        Expired { postponed, ..driver.progress(&run) }
+        let mut expired = Expired::default();
+        let ended = driver.drive(&mut run, &mut expired, observe).await;
+        Expired { postponed: ended.err().map(|why| why.to_string()), ..expired }
     }
 }
 
@@ -72,18 +81,28 @@ struct Driver<'a> {
 }
 
 impl Driver<'_> {
-    /// Performs the run's tasks concurrently. An error cancels them all.
+    /// Performs the run's tasks concurrently, and keeps `expired` up to date. An error cancels all.
     async fn drive(
         &self,
         run: &mut Expiry,
+        expired: &mut Expired,
         mut observe: impl FnMut(&Expired) -> ControlFlow<String>,
     ) -> Result<(), Reason> {
         let perform = async |task: ExpiryTask| (self.perform(&task.action).await, task);
         let first = run.start().map_err(|why| self.describe(why))?;
         let mut running: FuturesUnordered<_> = first.into_iter().map(&perform).collect();
         while let Some((input, task)) = running.next().await {
-            let tasks = run.step(task, input?).map_err(|why| self.describe(why))?;
-            if let ControlFlow::Break(why) = observe(&self.progress(run)) {
+            let input = input?;
+            if let ExpiryInput::Clocks(clocks_ms) = &input {
+                let own_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+                let slow = slow_clock(clocks_ms, own_ms);
+                expired.slow_clock = slow.map(|(node, lag)| (self.name(node), lag));
+            }
+            let tasks = run.step(task, input).map_err(|why| self.describe(why))?;
+            expired.removed = run.removed();
+            expired.scanned = run.progress();
+            expired.skipped = run.skipped().map(|(count, why)| (count, why.to_string()));
+            if let ControlFlow::Break(why) = observe(expired) {
                 return Err(why.into());
             }
             running.extend(tasks.into_iter().map(&perform));
@@ -162,16 +181,6 @@ impl Driver<'_> {
         }
     }
 
-    fn progress(&self, run: &Expiry) -> Expired {
-        Expired {
-            removed: run.removed(),
-            scanned: run.progress(),
-            slow_clock: run.slow_clock().map(|(node, lag)| (self.name(node), lag)),
-            skipped: run.skipped().map(|(count, why)| (count, why.to_string())),
-            postponed: None,
-        }
-    }
-
     fn describe(&self, why: Postponed) -> String {
         match why {
             Postponed::Silent(node) => format!("{} is unreachable", self.name(node)),
@@ -184,10 +193,42 @@ impl Driver<'_> {
     }
 }
 
+/// Returns the slowest member and its lag behind the upper median of all clocks, if that exceeds
+/// [`MAX_LAG`]. The caller's own clock counts too, because two members alone cannot tell a slow
+/// clock from a fast one.
+fn slow_clock(clocks_ms: &BTreeMap<NodeId, u64>, own_ms: u64) -> Option<(NodeId, Duration)> {
+    let (slowest, slowest_ms) = clocks_ms.iter().min_by_key(|(_, clock_ms)| **clock_ms)?;
+    let mut all_ms: Vec<u64> = clocks_ms.values().copied().chain([own_ms]).collect();
+    all_ms.sort_unstable();
+    let lag = Duration::from_millis(all_ms[all_ms.len() / 2] - slowest_ms);
+    (lag > MAX_LAG).then_some((*slowest, lag))
+}
+
 /// Describes how an owner's full disk holds a run back, and the way out.
 fn full_disk(owner: &str) -> String {
     format!(
-        "the disk of {owner} is too full for the writes that it lacks; add space, or take it out \
-         with `cartwheel member leave {owner}` (see \"A disk is full\" in docs/how-to/recovery.md)"
+        "the disk of {owner} is too full for the writes that it lacks; add space, or expire \
+         without that node, as \"A disk is full\" in docs/how-to/recovery.md shows"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_clock_is_named_but_a_fast_one_blames_no_other() {
+        const NOW_MS: u64 = 1_800_000_000_000;
+        let slow = |offsets_s: &[i64]| {
+            let clocks_ms = offsets_s.iter().map(|of| NOW_MS.saturating_add_signed(of * 1_000));
+            let clocks_ms = (0..).map(NodeId).zip(clocks_ms).collect();
+            slow_clock(&clocks_ms, NOW_MS).map(|(node, lag)| (node.0, lag.as_secs()))
+        };
+        assert_eq!(slow(&[0, 0, -61]), Some((2, 61)));
+        assert_eq!(slow(&[0, -900, -901]), Some((2, 901)));
+        assert_eq!(slow(&[0, -900]), Some((1, 900)));
+        for offsets_s in [&[0, 0, -60][..], &[0, 900], &[0, 0, 900], &[900]] {
+            assert_eq!(slow(offsets_s), None, "{offsets_s:?}");
+        }
+    }
 }

@@ -27,7 +27,7 @@ use tokio::{
     task::{JoinError, JoinSet},
 };
 
-pub use self::run::{ExitReason, Expire, run};
+pub use self::run::{EXPIRY_OVERDUE_INTERVALS, ExitReason, Expire, run};
 use crate::{
     config::NodeConfig,
     control::{

@@ -24,6 +24,9 @@ const SAME_SIGNAL: Duration = Duration::from_secs(1);
 /// The interval at which a node checks whether an expiry run is due.
 const CHECK_EXPIRY_EVERY: Duration = Duration::from_secs(10);
 
+/// The number of intervals without a complete expiry run after which `status` reports a problem.
+pub const EXPIRY_OVERDUE_INTERVALS: u32 = 3;
+
 /// Performs an expiry run (rule E1) if one is due, given the node's address, its certificate and
 /// the interval between runs. Returns a problem for `status` if expiry is overdue. A run is a
 /// client of the cluster, so the caller supplies it.
@@ -108,14 +111,26 @@ pub fn run(
 
 /// Calls `expire` periodically, while this node is the one that starts expiry runs.
 async fn schedule_expiry(node: &Node, expire: Expire) -> Infallible {
-    loop {
-        tokio::time::sleep(CHECK_EXPIRY_EVERY).await;
-        let problem = match node.handle.expiry_interval() {
-            Some(interval) => expire(node.address, node.handle.tls.clone(), interval).await,
-            None => None,
-        };
+    let report = |problem: Option<String>| {
         gauge!("cartwheel_expiry_overdue").set(f64::from(u8::from(problem.is_some())));
         node.handle.expiry_problem.send_replace(problem);
+    };
+    loop {
+        tokio::time::sleep(CHECK_EXPIRY_EVERY).await;
+        let Some(interval) = node.handle.expiry_interval() else {
+            report(None);
+            continue;
+        };
+        let mut run = expire(node.address, node.handle.tls.clone(), interval);
+        match tokio::time::timeout(EXPIRY_OVERDUE_INTERVALS * interval, &mut run).await {
+            Ok(problem) => report(problem),
+            Err(_) => {
+                let problem = "expiry is overdue: its run has not finished; `cartwheel wait` \
+                               shows what it may be waiting for";
+                report(Some(problem.to_owned()));
+                report(run.await);
+            }
+        }
     }
 }
 

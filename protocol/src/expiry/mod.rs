@@ -54,8 +54,6 @@ const TIMEOUT_MS: u32 = 5_000;
 const MAX_SCANS: usize = 8;
 /// How long a task waits after it has met an overloaded node.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(200);
-/// The lag behind the other members from which a clock is reported as slow, in milliseconds.
-const MAX_LAG_MS: u64 = 60_000;
 
 /// One run over all expiring buckets of a view.
 ///
@@ -68,7 +66,6 @@ pub struct Expiry {
     rules: Rules,
     /// The slowest member's clock before the barrier, in milliseconds since the Unix epoch.
     slowest_ms: u64,
-    slow_clock: Option<(NodeId, Duration)>,
     /// The next page of each partition that is unfinished and is not being scanned.
     pages: Vec<CopyQuery>,
     /// The number of partitions to scan, counted once per bucket.
@@ -181,7 +178,6 @@ impl Expiry {
             view,
             rules,
             slowest_ms: 0,
-            slow_clock: None,
             partitions: pages.len(),
             pages,
             candidates: Vec::new(),
@@ -271,17 +267,11 @@ impl Expiry {
         self.skipped
     }
 
-    /// Returns the slowest member and its lag, if its clock is more than a minute behind the upper
-    /// median of the members' clocks. Keys then expire late by that lag.
-    pub fn slow_clock(&self) -> Option<(NodeId, Duration)> {
-        self.slow_clock
-    }
-
     /// Fixes the cutoff, then passes the barrier, and then begins to scan.
     fn prepare(&mut self, input: ExpiryInput) -> Result<Vec<ExpiryTask>, Postponed> {
         let reads_clocks_last = self.rules.mutant(Mutant::CutoffAfterBarrier);
         let action = if let ExpiryInput::Clocks(clocks_ms) = input {
-            self.take_clocks(&clocks_ms)?;
+            self.slowest_ms = self.slowest(&clocks_ms)?;
             if reads_clocks_last || self.rules.mutant(Mutant::ExpirySkipsBarrier) {
                 return Ok(self.begin_tasks());
             }
@@ -295,18 +285,13 @@ impl Expiry {
         Ok(vec![ExpiryTask { action, stage: Stage::Preparing }])
     }
 
-    fn take_clocks(&mut self, clocks_ms: &BTreeMap<NodeId, u64>) -> Result<(), Postponed> {
-        let read = |node| clocks_ms.get(&node).map(|ms| (*ms, node)).ok_or(Postponed::Silent(node));
-        let mut clocks = self.members().map(read).collect::<Result<Vec<_>, _>>()?;
+    fn slowest(&self, clocks_ms: &BTreeMap<NodeId, u64>) -> Result<u64, Postponed> {
+        let clock_of = |node| clocks_ms.get(&node).copied().ok_or(Postponed::Silent(node));
+        let mut clocks_ms = self.members().map(clock_of).collect::<Result<Vec<_>, _>>()?;
         if !self.rules.mutant(Mutant::CutoffFromOneClock) {
-            clocks.sort_unstable();
+            clocks_ms.sort_unstable();
         }
-        let (slowest_ms, slowest) = clocks[0];
-        let (median_ms, _) = clocks[clocks.len() / 2];
-        let lag_ms = median_ms.saturating_sub(slowest_ms);
-        self.slowest_ms = slowest_ms;
-        self.slow_clock = (lag_ms > MAX_LAG_MS).then(|| (slowest, Duration::from_millis(lag_ms)));
-        Ok(())
+        Ok(clocks_ms[0])
     }
 
     /// Fills the window with new tasks. It scans only when no candidate waits, which bounds their

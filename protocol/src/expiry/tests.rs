@@ -190,19 +190,6 @@ fn silent_member_postpones_the_run() {
 }
 
 #[test]
-fn slow_clock_is_named_but_a_fast_one_is_not() {
-    let slow_clock = |clock_ms| {
-        let (mut run, task) = started(view(bucket()));
-        let read = |id| (NodeId(id), if id == 3 { clock_ms } else { NOW_MS });
-        run.only(task, ExpiryInput::Clocks((0..5).map(read).collect()));
-        run.slow_clock()
-    };
-    assert_eq!(slow_clock(NOW_MS - YEAR_MS), Some((NodeId(3), Duration::from_millis(YEAR_MS))));
-    assert_eq!(slow_clock(NOW_MS - MAX_LAG_MS), None);
-    assert_eq!(slow_clock(NOW_MS + YEAR_MS), None);
-}
-
-#[test]
 fn bucket_that_is_being_restored_is_skipped() {
     let run = Expiry::new(view(Bucket { restore: RestoreId::new(1), ..bucket() }), Rules::sound());
     assert!(matches!(run.start(), Ok(None)));

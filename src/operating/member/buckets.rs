@@ -4,6 +4,7 @@
 use std::num::NonZeroU32;
 
 use cartwheel_args::duration_in;
+use cartwheel_client::members::{Disposition, Members, StagedSeen};
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
     layout::Command,
@@ -211,17 +212,38 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
 
 /// Returns a bucket as it will be after the change in progress, on which the next change builds.
 async fn newest_definition(name: &str, target: &Target) -> Result<Bucket, Failure> {
+    let members = target.connect().await?.members(target.timeout).await.map_err(failure)?;
+    check_nothing_staged(name, &members)?;
     let directory = target.directory().await?;
     let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
     let next = directory.view.next().and_then(|next| next.bucket(&known.name));
     Ok(next.unwrap_or(known).clone())
 }
 
+/// Refuses to change a bucket that has a staged change. The new one would be judged against
+/// outdated settings, and could undo it.
+pub(super) fn check_nothing_staged(name: &str, members: &Members) -> Result<(), Failure> {
+    let subject = format!("bucket {name} ");
+    let is_pending = |change: &&StagedSeen| {
+        change.text.starts_with(&subject)
+            && !matches!(change.disposition, Disposition::Done | Disposition::Refused)
+    };
+    let Some(StagedSeen { text, .. }) = members.staged.iter().find(is_pending) else {
+        return Ok(());
+    };
+    let why = format!(
+        "nothing was changed: '{text}' is still staged; run `cartwheel wait`, or withdraw it"
+    );
+    Err(Failure::new(Exit::Failed, why))
+}
+
 fn parse_period(text: &str) -> Result<Period, String> {
     if text == "never" {
         return Ok(Period(None));
     }
-    let period = duration_in("1m", "3650d")(text).map_err(|why| format!("{why}, or never"))?;
+    let period = duration_in("1m", "3650d")(text).map_err(|_| {
+        "expected never, or a duration from 1m (one minute) to 3650d, such as 180d".to_owned()
+    })?;
     Ok(Period(NonZeroU32::new(period.as_secs_f64().ceil() as u32)))
 }
 

@@ -128,8 +128,12 @@ fn in_words(period: Duration) -> String {
     let seconds = period.as_secs();
     let units = [("day", 86_400), ("hour", 3_600), ("minute", 60)];
     let whole = units.into_iter().find(|(_, length)| seconds.is_multiple_of(*length));
-    let (unit, length) = whole.unwrap_or(("second", 1));
-    counted(seconds / length, unit)
+    match whole {
+        Some((unit, length)) => counted(seconds / length, unit),
+        // Months and years are not whole minutes.
+        None if seconds >= 86_400 => format!("over {}", counted(seconds / 86_400, "day")),
+        None => counted(seconds, "second"),
+    }
 }
 
 fn counted(number: u64, noun: &str) -> String {
@@ -157,6 +161,7 @@ mod tests {
         let spread = |spread| Command::BucketSpread { name: name(), spread };
         for (bucket, command, expected) in [
             (&never, expiry(86_400), Some("idle for 1 day will")),
+            (&never, expiry(15_780_096), Some("idle for over 182 days will")),
             (&hourly, expiry(90), Some("idle for 90 seconds will")),
             (&hourly, expiry(3_600), None),
             (&hourly, expiry(7_200), None),

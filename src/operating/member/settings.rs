@@ -25,6 +25,8 @@ pub(crate) struct Difference {
     pub(crate) saved: String,
     /// The command line that sets the backup's value; `None` if the setting cannot be changed.
     pub(crate) command: Option<String>,
+    /// What that command would lose, as a sentence.
+    pub(crate) loss: Option<String>,
 }
 
 /// Returns the bucket's value for each of [`COLUMNS`].
@@ -51,12 +53,11 @@ pub(crate) fn differences(current: &Bucket, saved: &Bucket) -> Vec<Difference> {
     let settings = COLUMNS.into_iter().zip(values).skip(1);
     let differing = settings.filter(|(_, (ours, theirs))| ours != theirs);
     let mut differences: Vec<Difference> = differing
-        .map(|(setting, (ours, theirs))| Difference {
-            bucket: current.name.to_string(),
-            setting,
-            command: command_line(current, saved, setting, &theirs),
-            current: ours,
-            saved: theirs,
+        .map(|(setting, (ours, theirs))| {
+            let (command, loss) = command_line(current, saved, setting, &theirs).unzip();
+            let bucket = current.name.to_string();
+            let loss = loss.flatten().map(|loss| loss.what);
+            Difference { bucket, setting, current: ours, saved: theirs, command, loss }
         })
         .collect();
     // The present W may exceed the number of zones, so it changes before it begins to count them.
@@ -67,8 +68,13 @@ pub(crate) fn differences(current: &Bucket, saved: &Bucket) -> Vec<Difference> {
 }
 
 /// Returns the command line that changes `setting` to its saved `value`, with the flag that
-/// confirms its loss.
-fn command_line(current: &Bucket, saved: &Bucket, setting: &str, value: &str) -> Option<String> {
+/// confirms its loss, and that loss.
+fn command_line(
+    current: &Bucket,
+    saved: &Bucket,
+    setting: &str,
+    value: &str,
+) -> Option<(String, Option<Loss>)> {
     let name = current.name.clone();
     let (option, command) = match setting {
         "r" => ("-r", Command::BucketSet { name, r: saved.r, w: current.w }),
@@ -81,8 +87,8 @@ fn command_line(current: &Bucket, saved: &Bucket, setting: &str, value: &str) ->
     };
     let line = format!("cartwheel bucket set {} {option} {value}", current.name);
     Some(match Loss::of_bucket(current, &command) {
-        Some(loss) => format!("{line} {}", loss.flag),
-        None => line,
+        Some(loss) => (format!("{line} {}", loss.flag), Some(loss)),
+        None => (line, None),
     })
 }
 

@@ -53,7 +53,7 @@ pub(super) fn show_plan(
         }
         let counted = [
             (size.thin, "have too few live replicas to change without --accept-loss"),
-            (size.orphaned, "keep no live replica, so their data is lost"),
+            (size.orphaned, "keep none of their live owners"),
         ];
         for (count, what) in counted.iter().filter(|(count, _)| *count > 0) {
             output::line(format!("  {count} partitions {what}"));

@@ -1,5 +1,7 @@
 //! Arguments of member and bucket commands, and the changes that they become.
 
+use cartwheel_client::members::StagedSeen;
+use cartwheel_protocol::bucket::Bucket;
 use clap::Parser as _;
 
 use super::*;
@@ -27,7 +29,7 @@ fn members() -> Members {
         row(3, "n2", None, "joining"),
     ];
     let staged = [0x1f << 120, 0x1e << 120];
-    let change = |id| cartwheel_client::members::StagedSeen { id, ..Default::default() };
+    let change = |id| StagedSeen { id, ..Default::default() };
     Members { rows, staged: staged.map(change).into(), ..Members::default() }
 }
 
@@ -101,4 +103,16 @@ fn change_is_selected_by_an_id_prefix() {
         let refused = change_id(&all, text).expect_err(text);
         assert!(refused.message.contains(why), "{}", refused.message);
     }
+}
+
+#[test]
+fn bucket_with_a_staged_change_cannot_be_changed_again() {
+    let is_allowed = |name, disposition| {
+        let carts = Bucket::built_in().remove(0).name;
+        let text = Command::BucketSet { name: carts, r: 2, w: 3 }.to_string();
+        let staged = vec![StagedSeen { text, disposition, ..StagedSeen::default() }];
+        buckets::check_nothing_staged(name, &Members { staged, ..Members::default() }).is_ok()
+    };
+    assert!(!is_allowed("carts", Disposition::Next));
+    assert!(is_allowed("carts", Disposition::Done) && is_allowed("cart", Disposition::Next));
 }

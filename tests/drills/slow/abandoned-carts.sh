@@ -18,10 +18,11 @@ as_shop --header 'Content-Type: application/json' --fail-early --retry 5 --data 
 # No cart is as old as this period, so only the remedy can remove any.
 cartwheel bucket set carts --expire-after 90d --remove-idle-keys
 fails cartwheel expire >expire.txt
-grep 'the disk of n3 is too full.*member leave n3' expire.txt
+grep 'the disk of n3 is too full' expire.txt
 
 remedy expire-without-node
-[ "$(cartwheel list --bucket carts | grep --count '^abandoned-')" = 0 ]
+cartwheel list --bucket carts >keys.txt
+fails grep --max-count 1 '^abandoned-' keys.txt
 eventually cartwheel status
 cartwheel expire
 check_cluster

@@ -421,7 +421,9 @@ fn target(
         None => State::Missing,
         Some(known) if is_compatible(known, &bucket) => State::Open,
         Some(_) => {
-            let why = format!("bucket {name} already exists with a different definition");
+            let why = format!(
+                "bucket {name} already exists with another kind, conflict rule, N or strict quorum"
+            );
             return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
         }
     };
