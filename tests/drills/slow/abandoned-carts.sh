@@ -4,6 +4,10 @@ source "$(dirname "$0")/../lib.sh"
 [ -n "${CAN_MOUNT-}" ] || skip "mounting a tmpfs needs root"
 mkdir -p data/n3
 mount -t tmpfs -o size=100m tmpfs data/n3
+# A reap takes a round per partition.
+cp -r "$RECIPES" recipes
+RECIPES=$PWD/recipes
+sed --in-place 's/cartwheel init/& --partitions 16/' recipes/bootstrap
 set_up
 
 # One change with 12 additions of 8 KB, whose ids are 40 days old.

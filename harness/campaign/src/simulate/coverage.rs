@@ -93,6 +93,8 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("window::MEMORY_PER_WINDOW", Test("src/queue/tests.rs")),
     ("window::MAX_CARTS", Test("src/queue/tests.rs")),
     ("layout::MAX_MEMBERS", Test("tests/protocol/limits.rs")),
+    ("mod::MAX_SCANS", Test("src/expiry/tests.rs")),
+    ("window::MAX_TASKS", Test("src/expiry/tests.rs")),
 ];
 
 /// The constants that no size is compared with, by prefix: lengths in encodings, the effort of the
