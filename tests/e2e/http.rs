@@ -237,6 +237,15 @@ async fn two_tabs_that_set_a_quantity_agree_and_bad_tokens_and_ids_block_nothing
     let oversized = format!("cartwheel-session: {}", "A".repeat(8_000));
     assert_eq!(ask_with(node, &oversized, "GET", "carts/bo", "").body["session"], "invalid");
 
+    // The fullest token fits through a proxy.
+    let add_sku = |bytes| {
+        let item = json!({ "sku": "s".repeat(bytes) }).to_string();
+        let added = ask_with(node, "", "POST", "carts/di/items", &item);
+        (added.header("cartwheel-session").len(), added.body["session"].clone())
+    };
+    assert_eq!(add_sku(1_465), (1_999, json!("complete")));
+    assert_eq!(add_sku(1_466).1, "truncated");
+
     // An addition under an invalid id stays removable.
     let client =
         Client::connect([cluster.nodes.addresses()[0].to_string()]).await.expect("a client");

@@ -41,13 +41,13 @@ fn removal(prefix: &str, count: usize) -> Vec<CartValue> {
 }
 
 #[test]
-fn a_truncated_token_still_holds_20_changes_of_100_bytes() {
-    assert!(!may_miss(0, additions(19, 100), true));
-    assert!(may_miss(0, additions(20, 1), true));
-    assert!(!may_miss(0, additions(1, 1_900), true));
-    assert!(may_miss(0, additions(1, 1_901), true));
-    assert!(!may_miss(0, removal("b", 118), true));
-    assert!(may_miss(0, removal("b", 119), true));
+fn a_truncated_token_still_holds_10_changes_of_100_bytes() {
+    assert!(!may_miss(0, additions(9, 100), true));
+    assert!(may_miss(0, additions(10, 1), true));
+    assert!(!may_miss(0, additions(1, 900), true));
+    assert!(may_miss(0, additions(1, 901), true));
+    assert!(!may_miss(0, removal("b", 56), true));
+    assert!(may_miss(0, removal("b", 57), true));
 }
 
 #[test]

@@ -136,7 +136,7 @@ impl Client {
 }
 
 impl Cart {
-    /// Returns the session's latest acknowledged changes as an opaque token of at most 3,800
+    /// Returns the session's latest acknowledged changes as an opaque token of at most 2,000
     /// URL-safe characters. It is the token of the HTTP API, and changes with every operation.
     ///
     /// # Errors
@@ -160,7 +160,7 @@ impl Cart {
     }
 
     /// Returns whether the session has dropped its oldest changes, which a read may then miss. It
-    /// holds at least 20 changes of 100 bytes.
+    /// holds at least 10 changes of 100 bytes.
     pub fn is_session_truncated(&self) -> bool {
         self.session().is_truncated()
     }

@@ -21,9 +21,12 @@ use crate::{
     },
 };
 
-/// The maximum length of a token, in bytes. In Base64 that is 3,800 characters, which leaves room
-/// for a name and a signature in a cookie of 4,096.
-pub const MAX_TOKEN_BYTES: usize = 2_850;
+/// The maximum length of a token, in bytes. In Base64 that is 2,000 characters, about half of the
+/// 4 KiB that nginx allows by default for all headers of a response.
+pub const MAX_TOKEN_BYTES: usize = 1_500;
+
+/// The maximum length of a token that is accepted, in bytes. Version 0.3.0 issued such tokens.
+const MAX_RESUMED_BYTES: usize = 2_850;
 
 /// The bytes of a token beside its changes: version, flag, count and checksum.
 const TOKEN_OVERHEAD: usize = 1 + 1 + 2 + 8;
@@ -70,12 +73,13 @@ impl Session {
         format::encode_bound(self, binding)
     }
 
-    /// Resumes a session from the output of [`Session::token`].
+    /// Resumes a session from the output of [`Session::token`]. A longer token of version 0.3.0
+    /// loses its oldest changes.
     ///
     /// # Errors
     /// Fails if the bytes are not a token of this cart, or contain an invalid addition.
     pub fn resume(token: &[u8], binding: Binding) -> Result<Self, InvalidToken> {
-        if token.len() > MAX_TOKEN_BYTES {
+        if token.len() > MAX_RESUMED_BYTES {
             return Err(InvalidToken);
         }
         let decoded: Self = format::decode_bound(token, binding).ok_or(InvalidToken)?;
@@ -118,9 +122,9 @@ impl Session {
 
     /// Lays the session's changes over a read of the cart. `forgotten` is that of the response.
     ///
-    /// The session keeps an addition that the read returned, since the next read may miss it. It
-    /// drops one that another client has cancelled, or may have: if the cart can have forgotten
-    /// that cancellation, the removed item would otherwise return.
+    /// The session keeps an addition or a removal that the read found, since the next read may miss
+    /// it. It drops an addition that another client has cancelled, or may have: if the cart can
+    /// have forgotten that cancellation, the removed item would otherwise return.
     pub fn read(&mut self, cart: &Object, forgotten: Option<AddId>, rules: Rules) -> SessionRead {
         let is_cancelled = |id: AddId| {
             cart.cancelled().binary_search(&id).is_ok()
@@ -305,22 +309,58 @@ mod tests {
     }
 
     #[test]
-    fn token_holds_twenty_settings_of_100_bytes_and_then_drops_the_oldest() {
+    fn removal_that_a_read_has_found_still_hides_the_item_on_a_stale_owner() {
+        let mut session = Session::default();
+        session.acknowledge(&[AddId(1)], &[]);
+        assert_eq!(shown(&mut session, &cart(&[], &[1]), None), [0; 0]);
+        let mut resumed = Session::resume(&session.token(ANN), ANN).expect("its own token");
+        assert_eq!(shown(&mut resumed, &cart(&[1], &[]), None), [0; 0]);
+    }
+
+    #[test]
+    fn token_holds_ten_settings_of_100_bytes_and_then_drops_the_oldest() {
         let line = Line::empty("s".repeat(40), Some("a".repeat(60).into()));
         let mut session = Session::default();
-        for id in 1..=21 {
+        for id in 1..=11 {
             assert!(!session.is_truncated(), "{id}");
             session.acknowledge(&[AddId(100 + id)], &[line.setting(AddId(id), 1_000_000)]);
             assert!(session.token(ANN).len() <= MAX_TOKEN_BYTES);
         }
         let mut resumed = Session::resume(&session.token(ANN), ANN).expect("its own token");
         assert!(resumed.is_truncated());
-        assert_eq!(shown(&mut resumed, &Object::new(), None), Vec::from_iter(2..=21));
+        assert_eq!(shown(&mut resumed, &Object::new(), None), Vec::from_iter(2..=11));
+    }
+
+    #[test]
+    fn token_holds_a_removal_of_92_ids() {
+        for (count, is_truncated) in [(92, false), (93, true)] {
+            let mut session = Session::default();
+            session.acknowledge(&Vec::from_iter((0..count).map(AddId)), &[]);
+            assert_eq!(session.is_truncated(), is_truncated, "{count}");
+        }
+    }
+
+    #[test]
+    fn longer_token_of_an_earlier_release_loses_only_its_oldest_changes() {
+        let token = |first_sku_bytes| {
+            let change = |(id, bytes)| Change {
+                cancel: Vec::new(),
+                add: vec![Addition::new(AddId(id), "s".repeat(bytes), 1)],
+            };
+            let changes = [(1, first_sku_bytes), (2, 700), (3, 700)].map(change).into();
+            Session { changes, ..Session::default() }.token(ANN)
+        };
+        let longest = token(1_370);
+        assert_eq!(longest.len(), 2_850);
+        let mut resumed = Session::resume(&longest, ANN).expect("a token of 0.3.0");
+        assert!(resumed.is_truncated() && resumed.token(ANN).len() <= MAX_TOKEN_BYTES);
+        assert_eq!(shown(&mut resumed, &Object::new(), None), [2, 3]);
+        assert_eq!(Session::resume(&token(1_371), ANN), Err(InvalidToken));
     }
 
     #[test]
     fn repeated_change_is_among_the_latest() {
-        let large = |id| Addition::new(AddId(id), "s".repeat(1_500), 1);
+        let large = |id| Addition::new(AddId(id), "s".repeat(MAX_TOKEN_BYTES / 2), 1);
         let mut session = Session::default();
         session.acknowledge(&[AddId(1)], &[milk(2)]);
         session.acknowledge(&[], &[large(3)]);

@@ -16,10 +16,10 @@ use super::{
 
 /// The size for which a change counts at least.
 ///
-/// Guarantees: "A token holds at least the latest 20 changes of 100 bytes."
+/// Guarantees: "A token holds at least the latest 10 changes of 100 bytes."
 const MIN_CHANGE_BYTES: usize = 100;
 /// The total size of the latest changes that even a truncated token must hold.
-const PROMISED_BYTES: usize = 20 * MIN_CHANGE_BYTES;
+const PROMISED_BYTES: usize = 10 * MIN_CHANGE_BYTES;
 /// The size of a removed id. An addition counts with the length of its SKU and attributes.
 const ID_BYTES: usize = 16;
 /// Guarantees: "A cart keeps the 2,048 newest removed ids"

@@ -158,12 +158,13 @@ impl Scenario {
         cluster.cold_values_per_s = (may_refuse && rng.chance(0.1)).then(|| rng.between(5, 30));
     }
 
-    /// Adds settings and attributes. In a few scenarios, three additions overflow a session token.
+    /// Adds settings and attributes. In a few scenarios, two additions overflow a session token,
+    /// which must still hold the latest.
     fn draw_lines(&mut self, rng: &mut Rng) {
         let clients = &mut self.clients;
         clients.settings = rng.below(70) as u8;
         clients.attributes = rng.below(60) as u8;
-        clients.attribute_bytes = if rng.chance(0.1) { 1_000 } else { 1 };
+        clients.attribute_bytes = if rng.chance(0.1) { 900 } else { 1 };
     }
 
     /// Adds bursts of additions to some scenarios, and lowers the limits of the request queue.
