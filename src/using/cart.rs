@@ -8,7 +8,7 @@ use std::{
 
 use cartwheel_client::{
     AddId, Addition, Cart, CartContents, Client, Error, Line, Written, add_id_text, check_add_id,
-    new_add_id, parse_add_id,
+    new_add_id, normalize_attributes, parse_add_id,
 };
 use cartwheel_http::ShownCart;
 use serde_json::json;
@@ -151,7 +151,7 @@ struct CartFlags {
 struct Item {
     /// Item (stock-keeping unit)
     sku: String,
-    /// Attributes of the item: up to 1KiB of JSON, compared bytewise
+    /// Attributes of the item: up to 1KiB of JSON, compared by value
     #[arg(long, value_name = "JSON")]
     attributes: Option<String>,
 }
@@ -225,7 +225,8 @@ fn parse_item(text: &str) -> Result<(Item, u32), &'static str> {
 
 impl Item {
     fn is(&self, line: &Line) -> bool {
-        *line.sku == self.sku && line.attributes.as_deref() == self.attributes.as_deref()
+        let attributes = self.attributes.as_deref().map(normalize_attributes);
+        *line.sku == self.sku && line.attributes.as_deref() == attributes.as_deref()
     }
 
     /// Returns an addition or a setting of this item under a new id.

@@ -41,7 +41,9 @@ fn lines_are_added_set_removed_and_cleared() {
         json(node, &["cart", "set", "ann", "milk", "3", "--seen", seen]);
         assert_eq!(quantities(node), [3, 1, 4], "concurrent settings do not add up");
         json(node, &["cart", "set", "ann", "milk", "1"]);
-        json(node, &["cart", "remove", "ann", "shirt", "--attributes", MEDIUM]);
+        json(node, &["cart", "set", "ann", "shirt", "2", "--attributes", r#"{"size": "M"}"#]);
+        assert_eq!(quantities(node), [1, 1, 2], "every spelling names the same line");
+        json(node, &["cart", "remove", "ann", "shirt", "--attributes", r#" {"size":"\u004d"}"#]);
         assert_eq!(quantities(node), [1, 1]);
         json(node, &["cart", "clear", "ann"]);
         assert_eq!(quantities(node), [0; 0]);

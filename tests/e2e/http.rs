@@ -7,11 +7,17 @@ use std::{
 };
 
 use cartwheel_client::{
-    AddId, Addition, Client, MAX_VALUE, Options, add_id_text, new_add_id_at, parse_add_id,
+    AddId, Addition, Client, Line, MAX_VALUE, Options, add_id_text, new_add_id, new_add_id_at,
+    parse_add_id,
 };
 use cartwheel_harness::{
     cluster::Cluster,
     fault::{Clock, NodeNumber},
+};
+use cartwheel_protocol::{
+    id::Incarnation,
+    object::{Entry, Object},
+    version::{Actor, Dot, VersionVector},
 };
 use serde_json::{Value, json};
 
@@ -256,6 +262,91 @@ async fn two_tabs_that_set_a_quantity_agree_and_bad_tokens_and_ids_block_nothing
     let clear = json!({ "remove": [add_id_text(invalid), milk.body["add_id"]] }).to_string();
     assert_eq!(v1(node, "POST", "carts/bo/changes?strict=true", &clear).0, 200);
     assert_eq!(v1(node, "GET", "carts/bo?strict=true", "").1["items"], json!([]));
+}
+
+/// Stores additions in a new cart without canonicalizing their attributes, as version 0.3.0 did.
+async fn store_verbatim(client: &Client, cart: &str, additions: &[Addition]) {
+    let actor = Actor { incarnation: Incarnation(1), n: 1 };
+    let dot = |counter| Dot { actor, counter };
+    let seen = VersionVector::from_dots([dot(additions.len() as u64)]);
+    let entries = (1..).map(dot).zip(additions.iter().cloned().map(Entry::Addition)).collect();
+    let object = Object::from_parts(seen, entries, Vec::new());
+    let options = Options::bucket("carts").with_quorums(None, Some(3));
+    client.restore(cart.as_bytes(), None, object, &options).await.expect("it is stored");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn attributes_are_compared_by_value_even_if_an_earlier_release_stored_them() {
+    let cluster = TestCluster::start_with_http().await;
+    let node = http(&cluster, 0);
+    let client =
+        Client::connect([cluster.nodes.addresses()[0].to_string()]).await.expect("a client");
+    let shirt = |attributes: &str| Addition {
+        attributes: Some(attributes.into()),
+        ..Addition::new(new_add_id(), "shirt", 1)
+    };
+    let post = |cart: &str, remove: &[AddId], added: &Addition| {
+        let body = format!(
+            r#"{{"remove": {}, "add": [{{"sku": "shirt", "add_id": "{}", "attributes": {},
+                "quantity": {}, "setting": {}}}]}}"#,
+            Value::from_iter(remove.iter().copied().map(add_id_text)),
+            add_id_text(added.add_id),
+            added.attributes.as_deref().unwrap_or("null"),
+            added.quantity,
+            added.is_setting,
+        );
+        let (_, answer) = v1(node, "POST", &format!("carts/{cart}/changes?strict=true"), &body);
+        answer["code"].as_str().map(str::to_owned)
+    };
+    let strict = Options::bucket("carts").strict();
+
+    for (name, stored, respelled, shown, is_valid) in [
+        ("valid", r#"{"b": 1.0, "a": 2}"#, r#"{"a": 2,"b":1e0}"#, r#"{"a":2,"b":1}"#, true),
+        ("invalid", "[ 9007199254740993]", "[9007199254740993 ]", "[9007199254740993]", false),
+    ] {
+        let cart = client.cart_with(name, strict.clone());
+        let only_line = async |quantity: u64| {
+            let lines = cart.show().await.expect("a cart").items;
+            let [line] = <[Line; 1]>::try_from(lines).expect("one line");
+            assert_eq!((line.attributes.as_deref(), line.quantity), (Some(shown), quantity));
+            line
+        };
+        let old = [shirt(stored), shirt(respelled)];
+        let old_ids = [old[0].add_id, old[1].add_id];
+        store_verbatim(&client, name, &old).await;
+        only_line(2).await;
+
+        // A retry is recognized, by itself and in a larger change. Another value is not one.
+        assert_eq!(post(name, &[], &old[0]), None);
+        assert_eq!(post(name, &[new_add_id()], &old[0]), None);
+        let other = Addition { add_id: old[0].add_id, ..shirt("7") };
+        assert_eq!(post(name, &[new_add_id()], &other).as_deref(), Some("add_id_reused"));
+        only_line(2).await;
+
+        // Two tabs set the same quantity.
+        for spelling in [stored, respelled] {
+            let setting = Addition { quantity: 3, is_setting: true, ..shirt(spelling) };
+            assert_eq!(post(name, &old_ids, &setting), None);
+        }
+        cart.set_quantity(&only_line(3).await, 5).await.expect("it is set");
+
+        let refusal = post(name, &[], &shirt(stored));
+        assert_eq!(refusal.as_deref(), (!is_valid).then_some("invalid_request"));
+        let line = only_line(5 + u64::from(is_valid)).await;
+        cart.set_quantity(&line, 0).await.expect("it is removed");
+        assert_eq!(cart.show().await.expect("a cart").items, []);
+    }
+
+    let setting = Addition { is_setting: true, ..shirt(r#"{"a": 1, "a": 2}"#) };
+    assert_eq!(post("new", &[], &setting).as_deref(), Some("invalid_request"));
+
+    // The size limit applies to the canonical form.
+    let cart = client.cart_with("new", strict);
+    let padded = format!("[{}1]", " ".repeat(2_000));
+    cart.add_with_attributes("shirt", &padded, 1).await.expect("it is short enough");
+    let unread = Line::empty("shirt", Some("[1.0]".into()));
+    cart.set_quantity(&unread, 4).await.expect("it replaces the handle's own addition");
+    assert_eq!(v1(node, "GET", "carts/new?strict=true", "").1["items"][0]["quantity"], 4);
 }
 
 #[tokio::test(flavor = "multi_thread")]

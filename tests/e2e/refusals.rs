@@ -69,6 +69,7 @@ fn out_of_bounds_input_is_refused_and_stores_nothing() {
             (&["cart", "change", "k", "--remove", "tea"], 254, "add_id"),
             (&["cart", "add", "k", "milk", "--again", "tea"], 254, "add_id"),
             (&["cart", "add", "k", "milk", "--attributes", "{size"], 254, "not JSON"),
+            (&["cart", "add", "k", "milk", "--attributes", "9007199254740993"], 254, "as a string"),
             (&["cart", "change", "k"], 254, "--remove"),
             (&["cart", "change", "k", "--add", "milk=two"], 254, "SKU[=QUANTITY"),
             (&["put", "k", "v", "--bucket", "orders"], 254, "is atomic"),

@@ -16,10 +16,10 @@ use cartwheel_protocol::{
     rules::Rules,
 };
 use cartwheel_rpc::ids::{add_id_text, new_add_id, new_add_id_above};
-use serde_json::value::RawValue;
 
 use crate::{
     add_id::check_add_id,
+    attributes::{normalize, normalize_all, normalize_attributes},
     client::Client,
     error::Error,
     values::{Context, LocalReplica, Options, Written},
@@ -48,7 +48,7 @@ pub struct Cart {
 /// The contents of a cart, returned by [`Cart::show`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct CartContents {
-    /// The lines, sorted by SKU and attributes.
+    /// The lines, sorted by SKU and [normalized](normalize_attributes) attributes.
     pub items: Vec<Line>,
     /// The ids of the additions in `items` that the store did not return, and the session supplied.
     pub from_session: Vec<AddId>,
@@ -181,9 +181,9 @@ impl Cart {
             with_session
         };
         Ok(CartContents {
-            items: lines(&shown, Rules::sound()),
+            items: normalized_lines(&shown),
             from_session,
-            hidden,
+            hidden: normalize_all(&hidden),
             cancelled: read.object.cancelled().to_vec(),
             context: read.context,
             owners: read.owners,
@@ -198,8 +198,7 @@ impl Cart {
     /// # Errors
     /// Fails like [`Client::get_local`]. It is always safe to retry.
     pub async fn show_local(&self) -> Result<LocalReplica<Vec<Line>>, Error> {
-        let items =
-            |cart: &Object| check_kind(cart).map(|()| lines(cart.additions(), Rules::sound()));
+        let items = |cart: &Object| check_kind(cart).map(|()| normalized_lines(cart.additions()));
         self.client.held(&self.name, Operation::GetLocal, &self.options, items).await
     }
 
@@ -217,11 +216,14 @@ impl Cart {
         self.add_fresh(Addition::new(new_add_id(), sku, quantity)).await
     }
 
-    /// Like [`Cart::add`], for an item with `attributes`: up to 1 KiB of JSON, such as
-    /// `{"size":"M"}`. They are compared bytewise, so always serialize them the same way.
+    /// Like [`Cart::add`], for an item with `attributes`: a JSON value such as `{"size":"M"}`. It
+    /// is stored in the canonical form of RFC 8785, which may have up to 1 KiB, so every spelling
+    /// of a value names the same line.
     ///
     /// # Errors
-    /// See [`Cart::add`]. The cause is [`Error::Invalid`] if the attributes are not JSON.
+    /// See [`Cart::add`]. The cause is [`Error::Invalid`] if the attributes are not JSON, are
+    /// null, are nested more than 32 levels deep, or have a duplicate key, a lone surrogate, or a
+    /// number that a 64-bit float would alter.
     pub async fn add_with_attributes(
         &self,
         sku: &str,
@@ -242,8 +244,10 @@ impl Cart {
     /// # Errors
     /// Fails like [`Cart::change`]. After [`Error::Unknown`], call it again on the same handle.
     pub async fn set_quantity(&self, line: &Line, quantity: u32) -> Result<Option<Written>, Error> {
-        let cancel =
-            self.session().replaced(&line.additions, |added| line.matches(added), Rules::sound());
+        let attributes = line.attributes.as_deref().map(|json| normalize_attributes(json).into());
+        let item = Line::empty(line.sku.clone(), attributes);
+        let seen = normalize_all(&line.additions);
+        let cancel = self.session().replaced(&seen, |added| item.matches(added), Rules::sound());
         let mut add = Vec::from_iter((quantity > 0).then(|| line.setting(new_add_id(), quantity)));
         if cancel.is_empty() && add.is_empty() {
             return Ok(None);
@@ -283,13 +287,13 @@ impl Cart {
     /// with the write, which never waits for it.
     pub async fn add_with_id(&self, addition: &Addition) -> Result<Written, Error> {
         check_add_id(addition.add_id, None)?;
-        let add = std::slice::from_ref(addition);
+        let add = &self.canonicalize(std::slice::from_ref(addition)).await?;
         // Both go to the same node, the check first. If it knows the id, the write changes nothing.
         let check = async { check_reuse(&self.peek_within(self.options.timeout).await, add) };
         let mut is_sent = false;
         let write = async {
             is_sent = true;
-            self.change(&[], add).await
+            self.write(&[], add).await
         };
         let reused = tokio::select! {
             biased;
@@ -301,6 +305,32 @@ impl Cart {
             self.session().refuse(add);
         }
         Err(reused)
+    }
+
+    /// Returns the additions with canonical attributes, as every write sends them.
+    ///
+    /// Version 0.3.0 stored attributes that are now invalid. They are accepted in a setting of such
+    /// a line and in a retry of such an addition. Only invalid attributes cause a read, which has
+    /// no session, because a forged token could vouch for any line.
+    ///
+    /// # Errors
+    /// Fails as [`Cart::add_with_attributes`] describes, or with the error of that read.
+    #[doc(hidden)]
+    pub async fn canonicalize(&self, add: &[Addition]) -> Result<Vec<Addition>, Error> {
+        let (canonical, errors): (Vec<_>, Vec<_>) = add.iter().map(normalize).unzip();
+        if errors.iter().all(Option::is_none) {
+            return Ok(canonical);
+        }
+        let read = self.client.read(&self.name, Operation::Get, &self.options).await?;
+        let lines = normalized_lines(read.object.additions());
+        for (added, error) in canonical.iter().zip(errors) {
+            let Some(error) = error else { continue };
+            let line = lines.iter().find(|line| line.matches(added));
+            if !line.is_some_and(|line| added.is_setting || line.additions.contains(added)) {
+                return Err(error);
+            }
+        }
+        Ok(canonical)
     }
 
     /// Checks the ids of `add` against the coordinator's replica, if that can be read at once.
@@ -341,9 +371,14 @@ impl Cart {
     /// Returns [`Error::Unknown`] if the change was sent but not acknowledged in time. It is
     /// idempotent, so it is safe to retry with the same ids. Returns [`Error::Refused`], and
     /// changes nothing, if any addition is out of range or too old, or the cart would be too full,
-    /// and [`Error::Invalid`] if its attributes are not JSON.
+    /// and [`Error::Invalid`] if its [attributes](Cart::add_with_attributes) are invalid.
     pub async fn change(&self, cancel: &[AddId], add: &[Addition]) -> Result<Written, Error> {
-        add.iter().try_for_each(check_attributes)?;
+        let add = self.canonicalize(add).await?;
+        self.write(cancel, &add).await
+    }
+
+    /// Sends a change whose attributes are canonical, and records its outcome in the session.
+    async fn write(&self, cancel: &[AddId], add: &[Addition]) -> Result<Written, Error> {
         let operation = Operation::Change { cancel: cancel.into(), add: add.into(), context: None };
         self.session().send(add);
         let result = self.client.write(&self.name, operation, &self.options).await;
@@ -387,26 +422,19 @@ fn check_kind(object: &Object) -> Result<(), Error> {
     Err(Error::Refused(Refusal::WrongKind(Kind::Register)))
 }
 
+/// Groups additions into lines by the values of their attributes, however those were spelled.
+fn normalized_lines<'a>(additions: impl IntoIterator<Item = &'a Addition>) -> Vec<Line> {
+    lines(&normalize_all(additions), Rules::sound())
+}
+
 fn check_reuse(stored: &[Addition], add: &[Addition]) -> Result<(), Error> {
     let conflicts = |added: &&Addition| {
-        stored.iter().any(|stored| stored.add_id == added.add_id && stored != *added)
+        let mut with_id = stored.iter().filter(|stored| stored.add_id == added.add_id);
+        with_id.any(|stored| normalize(stored).0 != normalize(added).0)
     };
     let Some(reused) = add.iter().find(conflicts) else { return Ok(()) };
     Err(Error::Invalid(format!(
         "add_id {} belongs to another item or quantity; give each addition a new id",
         add_id_text(reused.add_id)
     )))
-}
-
-fn check_attributes(addition: &Addition) -> Result<(), Error> {
-    let Some(attributes) = &addition.attributes else { return Ok(()) };
-    match serde_json::from_str::<&RawValue>(attributes) {
-        // The HTTP API could not tell such a line from the one without attributes.
-        Ok(json) if json.get() == "null" => {
-            Err(Error::Invalid("the attributes are null; omit them instead".to_owned()))
-        }
-        Ok(json) if json.get().len() == attributes.len() => Ok(()),
-        Ok(_) => Err(Error::Invalid("the attributes begin or end with white space".to_owned())),
-        Err(error) => Err(Error::Invalid(format!("the attributes are not JSON: {error}"))),
-    }
 }

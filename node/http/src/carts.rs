@@ -106,7 +106,7 @@ struct ShownItem<'a> {
     attributes: Option<Attributes<'a>>,
 }
 
-/// Attributes as they are stored. The nodes do not parse them, so a client other than ours may have
+/// The attributes of a line. The nodes do not parse them, so a client other than ours may have
 /// stored any text, which is then shown as a JSON string.
 struct Attributes<'a>(&'a str);
 
@@ -223,6 +223,7 @@ impl<'a> Session<'a> {
         for new in new {
             add.push(new.into_addition(api).await?);
         }
+        let mut add = cart.canonicalize(&add).await?;
         add_ids::check_distinct(remove, &add)?;
         add_ids::check_removable(api, name, options, remove).await?;
         let held = if !has_given_ids {
@@ -344,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn attributes_keep_their_bytes_and_null_means_none() {
+    fn attributes_pass_through_unparsed_and_null_means_none() {
         let odd = r#"{"z": 1.50, "a":"\u00e9", "z":1e400}"#;
         let body = format!(r#"{{"sku": "shirt", "attributes":  {odd} }}"#);
         assert_eq!(attributes_in(&body).as_deref(), Some(odd));

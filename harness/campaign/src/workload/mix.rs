@@ -234,6 +234,7 @@ impl Generator {
         let quantity = self.rng.between(1, 5) as u32;
         let attributes = self.uses(self.mix.attributes).then(|| {
             let size = if self.rng.chance(0.5) { "S" } else { "L" };
+            // The checker compares bytes, so this must be the canonical form that reads return.
             format!(r#"{{"size":"{}"}}"#, size.repeat(self.mix.attribute_bytes))
         });
         Item { add_id, sku, attributes, quantity, is_setting: false }
