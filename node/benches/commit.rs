@@ -19,8 +19,8 @@ use bytes::Bytes;
 use cartwheel_allocator as _;
 use cartwheel_node::{
     EngineKind,
-    committer::{Commit, CommitSender, Committer, Config, ShardId, Watermarks},
-    engine::{self, checksum},
+    committer::{Commit, CommitSender, Committer, Config, ShardId, Watermarks, Write},
+    engine::{self, Replaced, checksum},
 };
 use criterion::{
     BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group, criterion_main,
@@ -54,7 +54,8 @@ impl Writer {
         key.extend_from_slice(&self.shard.0.to_be_bytes());
         key.extend_from_slice(&(self.step % KEYS).to_be_bytes());
         let sealed = checksum::seal(&key, black_box(&self.value));
-        let writes = vec![(Bytes::from(key), Some(sealed))];
+        let replaced = Replaced::AtMost(sealed.len());
+        let writes = vec![Write { key: Bytes::from(key), value: Some(sealed), replaced }];
         self.sender
             .send(Commit { shard: self.shard, step: self.step, writes, dead_bytes: 0 })
             .expect("it runs");

@@ -35,7 +35,7 @@ pub use self::{
     watermark::{Wake, Watermarks},
 };
 use crate::{
-    engine::{Batch, Engine, EngineError, checksum},
+    engine::{Batch, Engine, EngineError, Replaced, checksum},
     sync::Gate,
 };
 
@@ -59,6 +59,25 @@ impl std::fmt::Display for ShardId {
     }
 }
 
+/// A write of one key.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Write {
+    /// The engine's key.
+    pub key: Bytes,
+    /// The new value, or `None` to remove the key.
+    pub value: Option<Bytes>,
+    /// What the writer knows about the old value.
+    pub replaced: Replaced,
+}
+
+impl Write {
+    /// Creates a write that knows nothing about the old value.
+    #[must_use]
+    pub fn new(key: Bytes, value: Option<Bytes>) -> Self {
+        Self { key, value, replaced: Replaced::Unknown }
+    }
+}
+
 /// Writes of one or more consecutive steps of a shard, which become durable atomically.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Commit {
@@ -67,7 +86,7 @@ pub struct Commit {
     /// Number of the last step. A shard numbers its steps from 1 in each incarnation.
     pub step: u64,
     /// The writes, in order. A commit without writes only waits for the fsync of earlier steps.
-    pub writes: Vec<(Bytes, Option<Bytes>)>,
+    pub writes: Vec<Write>,
     /// The [dead bytes](Batch::dead_bytes) of the writes.
     pub dead_bytes: u64,
 }
@@ -75,9 +94,7 @@ pub struct Commit {
 impl Commit {
     /// Size of all keys and values, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let length = |(key, value): &(Bytes, Option<Bytes>)| {
-            key.len() + value.as_ref().map_or(0, Bytes::len)
-        };
+        let length = |write: &Write| write.key.len() + write.value.as_ref().map_or(0, Bytes::len);
         self.writes.iter().map(length).sum()
     }
 }
@@ -246,8 +263,8 @@ pub fn commit_round(
 ) -> Result<Round, EngineError> {
     let mut batch = Batch::new();
     for commit in &mut commits {
-        for (key, value) in commit.writes.drain(..) {
-            batch.write(key, value);
+        for Write { key, value, replaced } in commit.writes.drain(..) {
+            batch.replace(key, value, replaced);
         }
         batch.add_dead_bytes(commit.dead_bytes);
     }
@@ -255,8 +272,9 @@ pub fn commit_round(
     // An empty batch needs no fsync, because all earlier rounds are already durable.
     if !batch.is_empty() {
         let count = watermarks.commits() + 1;
-        let key = Bytes::from_static(COMMITS);
-        batch.write(key, Some(checksum::seal(COMMITS, &count.to_be_bytes())));
+        let sealed = checksum::seal(COMMITS, &count.to_be_bytes());
+        let replaced = Replaced::AtMost(sealed.len());
+        batch.replace(Bytes::from_static(COMMITS), Some(sealed), replaced);
         round.bytes = batch.bytes();
         engine.commit(batch)?;
         watermarks.set_commits(count);

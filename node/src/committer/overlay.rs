@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Commit, ShardId};
+use super::{Commit, ShardId, Write};
 use crate::engine::{Engine, EngineError, Entry};
 
 /// The uncommitted writes of one shard over an [`Engine`].
@@ -25,7 +25,7 @@ pub struct Overlay {
     /// Newest uncommitted write of each key, with its step.
     newest: BTreeMap<Bytes, (u64, Option<Bytes>)>,
     /// Writes since the last commit was taken, in order.
-    writes: Vec<(Bytes, Option<Bytes>)>,
+    writes: Vec<Write>,
     /// Last step and keys of each commit that may not be durable, oldest first.
     untrimmed: VecDeque<(u64, Vec<Bytes>)>,
 }
@@ -101,10 +101,10 @@ impl Overlay {
         Ok(found)
     }
 
-    /// Writes `value` to `key` in the current step. `None` removes the key.
-    pub fn write(&mut self, key: Bytes, value: Option<Bytes>) {
-        self.newest.insert(key.clone(), (self.step, value.clone()));
-        self.writes.push((key, value));
+    /// Adds a write to the current step.
+    pub fn write(&mut self, write: Write) {
+        self.newest.insert(write.key.clone(), (self.step, write.value.clone()));
+        self.writes.push(write);
     }
 
     /// Ends the current step. A step that requests an fsync must be ended even if it has not
@@ -122,7 +122,7 @@ impl Overlay {
             return None;
         }
         let writes: Vec<_> = self.writes.drain(..).collect();
-        self.untrimmed.push_back((step, writes.iter().map(|(key, _)| key.clone()).collect()));
+        self.untrimmed.push_back((step, writes.iter().map(|write| write.key.clone()).collect()));
         Some(Commit { shard: self.shard, step, writes, dead_bytes: 0 })
     }
 
@@ -186,8 +186,8 @@ mod tests {
     fn make_durable(engine: &MemoryEngine, overlay: &mut Overlay) {
         overlay.end_step();
         let mut batch = Batch::new();
-        for (key, value) in overlay.take_commit().expect("a step has ended").writes {
-            batch.write(key, value);
+        for write in overlay.take_commit().expect("a step has ended").writes {
+            batch.write(write.key, write.value);
         }
         engine.commit(batch).expect("a memory commit cannot fail");
     }
@@ -199,16 +199,16 @@ mod tests {
     #[test]
     fn steps_read_their_own_writes_and_share_a_commit_in_order() {
         let (_, mut overlay) = overlay();
-        overlay.write(bytes("k"), Some(bytes("1")));
+        overlay.write(Write::new(bytes("k"), Some(bytes("1"))));
         overlay.end_step();
-        overlay.write(bytes("k"), None);
-        overlay.write(bytes("l"), Some(bytes("2")));
+        overlay.write(Write::new(bytes("k"), None));
+        overlay.write(Write::new(bytes("l"), Some(bytes("2"))));
         assert_eq!(read(&overlay, "k"), None);
         assert_eq!(read(&overlay, "l"), Some(bytes("2")));
         let writes = vec![
-            (bytes("k"), Some(bytes("1"))),
-            (bytes("k"), None),
-            (bytes("l"), Some(bytes("2"))),
+            Write::new(bytes("k"), Some(bytes("1"))),
+            Write::new(bytes("k"), None),
+            Write::new(bytes("l"), Some(bytes("2"))),
         ];
         let commit = |step, writes| Some(Commit { shard: ShardId(3), step, writes, dead_bytes: 0 });
         overlay.end_step();
@@ -222,10 +222,10 @@ mod tests {
     #[test]
     fn trim_keeps_writes_of_later_steps() {
         let (engine, mut overlay) = overlay();
-        overlay.write(bytes("k"), Some(bytes("old")));
-        overlay.write(bytes("l"), Some(bytes("old")));
+        overlay.write(Write::new(bytes("k"), Some(bytes("old"))));
+        overlay.write(Write::new(bytes("l"), Some(bytes("old"))));
         make_durable(&engine, &mut overlay);
-        overlay.write(bytes("k"), None);
+        overlay.write(Write::new(bytes("k"), None));
         overlay.end_step();
         let _waits = overlay.take_commit();
         overlay.trim(1);
@@ -241,15 +241,15 @@ mod tests {
     fn scan_merges_in_key_order_for_any_limit() {
         let (engine, mut overlay) = overlay();
         for key in ["b", "c", "d", "f", "h"] {
-            overlay.write(bytes(key), Some(bytes("engine")));
+            overlay.write(Write::new(bytes(key), Some(bytes("engine"))));
         }
         make_durable(&engine, &mut overlay);
         overlay.trim(1);
         for key in ["a", "c", "e", "i"] {
-            overlay.write(bytes(key), Some(bytes("overlay")));
+            overlay.write(Write::new(bytes(key), Some(bytes("overlay"))));
         }
         for key in ["b", "d", "f", "never there"] {
-            overlay.write(bytes(key), None);
+            overlay.write(Write::new(bytes(key), None));
         }
         let all = [("a", 1), ("c", 1), ("e", 1), ("h", 0), ("i", 1)];
         for (from, until) in [("", None), ("b", None), ("b", Some("h")), ("c", Some("i"))] {

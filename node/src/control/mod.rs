@@ -62,7 +62,7 @@ use self::{
     suspicions::Suspicions,
 };
 use crate::{
-    committer::Commit,
+    committer::{Commit, Write},
     error::NodeError,
     shard::{
         Router, ShardStatus,
@@ -432,11 +432,11 @@ impl Control {
     }
 
     /// Sends a write to the committer, as the writer's next step.
-    fn commit(&mut self, write: (Bytes, Option<Bytes>)) {
+    fn commit(&mut self, (key, value): (Bytes, Option<Bytes>)) {
         let writer = &mut self.parts.writer;
         writer.step += 1;
-        let commit =
-            Commit { shard: writer.shard, step: writer.step, writes: vec![write], dead_bytes: 0 };
+        let writes = vec![Write::new(key, value)];
+        let commit = Commit { shard: writer.shard, step: writer.step, writes, dead_bytes: 0 };
         // Sending fails if the committer has halted the node; the write will never be durable.
         self.has_stopped |= writer.commits.send(commit).is_err();
     }

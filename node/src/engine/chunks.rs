@@ -28,7 +28,7 @@ use super::EngineError;
 
 /// Size at which a value is chunked, in bytes. A leaf of sled's tree has at most 17 entries, and
 /// must stay under a quarter of a segment.
-const CHUNK_THRESHOLD_BYTES: usize = 64 * 1024;
+pub(super) const CHUNK_THRESHOLD_BYTES: usize = 64 * 1024;
 
 /// Chunk size, in bytes. Each of sled's 256 cache shards checks its size only once per 64 accesses,
 /// so with 64 KiB chunks the cache exceeded its limit by half a GiB.

@@ -21,8 +21,8 @@ mod sled;
 mod values;
 
 use std::{
-    collections::BTreeMap,
-    fmt, io,
+    collections::{BTreeMap, btree_map},
+    fmt, io, iter,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -194,11 +194,25 @@ pub type Entry = (Bytes, Result<Bytes, Unreadable>);
 #[error("{0}")]
 pub struct Unreadable(pub String);
 
+/// What a writer knows about the value that its write replaces. Unless both values are known to be
+/// small, a disk engine looks the key up during the commit, to find the old value's chunks.
+///
+/// The order is from the strongest claim to the weakest.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Replaced {
+    /// After all earlier writes, the key is absent or has an intact value of at most this many
+    /// bytes. That value must not begin with the byte 0xff, or fjall may have chunked it despite
+    /// its size. A false claim can leak chunks, but cannot corrupt a value.
+    AtMost(usize),
+    /// Nothing is known, or the value is corrupt.
+    Unknown,
+}
+
 /// Writes of one commit: for each key a value, or `None` to remove the key. A later write of a key
 /// replaces an earlier one.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Batch {
-    writes: BTreeMap<Bytes, Option<Bytes>>,
+    writes: BTreeMap<Bytes, (Option<Bytes>, Replaced)>,
     bytes: usize,
     dead_bytes: u64,
 }
@@ -212,10 +226,24 @@ impl Batch {
 
     /// Writes `value` to `key`, or removes `key`.
     pub fn write(&mut self, key: Bytes, value: Option<Bytes>) {
-        let key_bytes = key.len();
-        self.bytes += key_bytes + value.as_ref().map_or(0, Bytes::len);
-        if let Some(replaced) = self.writes.insert(key, value) {
-            self.bytes -= key_bytes + replaced.as_ref().map_or(0, Bytes::len);
+        self.replace(key, value, Replaced::Unknown);
+    }
+
+    /// Like [`Self::write`], for a writer that may know what it replaces. Several writes of a key
+    /// keep their weakest claim, because only the first one describes the engine's value.
+    pub fn replace(&mut self, key: Bytes, value: Option<Bytes>, replaced: Replaced) {
+        self.bytes += value.as_ref().map_or(0, Bytes::len);
+        match self.writes.entry(key) {
+            btree_map::Entry::Vacant(entry) => {
+                self.bytes += entry.key().len();
+                entry.insert((value, replaced));
+            }
+            btree_map::Entry::Occupied(mut entry) => {
+                let (earlier_value, earlier_claim) = entry.get();
+                self.bytes -= earlier_value.as_ref().map_or(0, Bytes::len);
+                let weakest = replaced.max(*earlier_claim);
+                entry.insert((value, weakest));
+            }
         }
     }
 
@@ -245,16 +273,19 @@ impl Batch {
 
     /// Iterates over the writes in key order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&Bytes, Option<&Bytes>)> {
-        self.writes.iter().map(|(key, value)| (key, value.as_ref()))
+        self.writes.iter().map(|(key, (value, _))| (key, value.as_ref()))
     }
 }
 
 impl IntoIterator for Batch {
     type Item = (Bytes, Option<Bytes>);
-    type IntoIter = std::collections::btree_map::IntoIter<Bytes, Option<Bytes>>;
+    type IntoIter = iter::Map<
+        btree_map::IntoIter<Bytes, (Option<Bytes>, Replaced)>,
+        fn((Bytes, (Option<Bytes>, Replaced))) -> Self::Item,
+    >;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.writes.into_iter()
+        self.writes.into_iter().map(|(key, (value, _))| (key, value))
     }
 }
 

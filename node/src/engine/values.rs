@@ -1,15 +1,12 @@
 //! Value storage: small values are stored inline, large ones in [chunks](super::chunks).
 
-use std::sync::{
-    Mutex, PoisonError, RwLock,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::{Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
 
 use super::{
-    Batch, EngineError, Entry, Unreadable,
-    chunks::{self, BATCH_CHUNKS, ChunkIndex, Head, Tags},
+    Batch, EngineError, Entry, Replaced, Unreadable,
+    chunks::{self, BATCH_CHUNKS, CHUNK_THRESHOLD_BYTES, ChunkIndex, Head, Tags},
 };
 
 /// Writes to a tree: for each entry key new bytes, or `None` to remove the entry.
@@ -45,13 +42,11 @@ pub(super) struct Values {
     /// Read-locked while a chunked value is reassembled. A commit acquires the write lock once
     /// before deleting orphaned chunks, to wait for these readers.
     assembling: RwLock<()>,
-    /// Whether the tree may contain chunks. If not, commits skip the lookup of replaced chunks.
-    has_chunks: AtomicBool,
 }
 
 impl Values {
-    /// Removes the chunks that a crash has orphaned. Must be called before any other method.
-    pub(super) fn recover<T: Tree>(&self, tree: &T) -> Result<(), EngineError> {
+    /// Removes the chunks that a crash has orphaned. Must be called when the tree is opened.
+    pub(super) fn recover(tree: &impl Tree) -> Result<(), EngineError> {
         let removed = keys_under(tree, chunks::orphan_marker_key(&[])).try_for_each(|entry_key| {
             Orphans::find(tree, chunks::key_of(&entry_key?))?.remove(tree)
         });
@@ -59,13 +54,10 @@ impl Values {
             // Not fatal: orphans only waste space, and a corrupt store must open for salvage.
             Err(error @ (EngineError::Corrupt(_) | EngineError::Failed(_))) => {
                 tracing::warn!(%error, "cannot remove orphaned chunks; retrying at the next start");
+                Ok(())
             }
-            removed => removed?,
+            removed => removed,
         }
-        // A read error also counts as a chunk, to be safe.
-        let has_chunks = keys_under(tree, vec![T::TAGS.chunks]).next().is_some();
-        self.has_chunks.store(has_chunks, Ordering::Relaxed);
-        Ok(())
     }
 
     /// See [`Engine::read`](super::Engine::read).
@@ -106,10 +98,10 @@ impl Values {
     /// See [`Engine::commit`](super::Engine::commit).
     pub(super) fn commit(&self, tree: &impl Tree, batch: &Batch) -> Result<(), EngineError> {
         let _guard = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut writes = Writes::with_capacity(batch.iter().len());
+        let mut writes = Writes::with_capacity(batch.writes.len());
         let mut orphans = Vec::new();
-        for (key, value) in batch.iter() {
-            orphans.extend(self.add(tree, &mut writes, key, value)?);
+        for (key, (value, replaced)) in &batch.writes {
+            orphans.extend(add(tree, &mut writes, key, value.as_ref(), *replaced)?);
         }
         tree.apply_durably(writes, batch.dead_bytes())?;
         if !orphans.is_empty() {
@@ -137,40 +129,41 @@ impl Values {
             Head::Chunked(index) => index.assemble(key, |chunk| tree.get(chunk)).map(Some),
         }
     }
+}
 
-    /// Appends the new head of `key` to `writes`, and writes any chunks immediately. Returns the
-    /// chunks that applying `writes` will orphan.
-    fn add<T: Tree>(
-        &self,
-        tree: &T,
-        writes: &mut Writes,
-        key: &[u8],
-        value: Option<&Bytes>,
-    ) -> Result<Option<Orphans>, EngineError> {
-        if key.len() > chunks::MAX_KEY_BYTES {
-            return Err(EngineError::Failed(format!("a key of {} bytes is too long", key.len())));
-        }
-        let has_chunks = self.has_chunks.load(Ordering::Relaxed);
-        let before = if has_chunks { replaced_index(tree, key)? } else { None };
-        let (head, after) = match value {
-            Some(value) if T::TAGS.must_chunk(value) => {
-                self.has_chunks.store(true, Ordering::Relaxed);
-                let index = write_chunks(tree, key, value, before.as_ref())?;
-                (Some(index.head().into()), Some(index))
-            }
-            value => (value.map(|value| T::TAGS.inline_head(value)), None),
-        };
-        writes.push((chunks::head_key(key), head));
-        if before.is_none() && after.is_none() {
-            return Ok(None);
-        }
-        writes.push((chunks::orphan_marker_key(key), Some(Bytes::new())));
-        let old =
-            before.iter().flat_map(|index| (0..index.count()).map(|n| index.chunk_key(key, n)));
-        let is_orphan =
-            |chunk: &Vec<u8>| !after.as_ref().is_some_and(|index| index.references(key, chunk));
-        Ok(Some(Orphans { key: key.to_vec(), chunks: old.filter(is_orphan).collect() }))
+/// Appends the new head of `key` to `writes`, and writes any chunks immediately. Returns the
+/// chunks that applying `writes` will orphan.
+fn add<T: Tree>(
+    tree: &T,
+    writes: &mut Writes,
+    key: &[u8],
+    value: Option<&Bytes>,
+    replaced: Replaced,
+) -> Result<Option<Orphans>, EngineError> {
+    if key.len() > chunks::MAX_KEY_BYTES {
+        return Err(EngineError::Failed(format!("a key of {} bytes is too long", key.len())));
     }
+    let to_chunk = value.filter(|value| T::TAGS.must_chunk(value));
+    // Writing chunks never relies on the claim: without the old index it would overwrite live
+    // chunks before the commit.
+    let skips_lookup = to_chunk.is_none() && replaced < Replaced::AtMost(CHUNK_THRESHOLD_BYTES);
+    let before = if skips_lookup { None } else { replaced_index(tree, key)? };
+    let (head, after) = match to_chunk {
+        Some(value) => {
+            let index = write_chunks(tree, key, value, before.as_ref())?;
+            (Some(index.head().into()), Some(index))
+        }
+        None => (value.map(|value| T::TAGS.inline_head(value)), None),
+    };
+    writes.push((chunks::head_key(key), head));
+    if before.is_none() && after.is_none() {
+        return Ok(None);
+    }
+    writes.push((chunks::orphan_marker_key(key), Some(Bytes::new())));
+    let old = before.iter().flat_map(|index| (0..index.count()).map(|n| index.chunk_key(key, n)));
+    let is_orphan =
+        |chunk: &Vec<u8>| !after.as_ref().is_some_and(|index| index.references(key, chunk));
+    Ok(Some(Orphans { key: key.to_vec(), chunks: old.filter(is_orphan).collect() }))
 }
 
 /// Reads the chunk index of `key`; `None` if its head is absent, inline or malformed.
@@ -265,17 +258,25 @@ mod tests {
 
     use super::*;
 
-    /// A tree whose next read can be made to fail.
+    const SMALL: usize = CHUNK_THRESHOLD_BYTES - 1;
+    const LARGE: usize = CHUNK_THRESHOLD_BYTES;
+
+    /// A tree that counts its reads, and whose reads and writes can be made to fail.
     #[derive(Default)]
     struct Flaky {
         entries: RefCell<BTreeMap<Vec<u8>, Vec<u8>>>,
+        /// Whether the next read fails.
         fails: Cell<bool>,
+        reads: Cell<usize>,
+        /// The number of batches that are applied before a crash, if there is one.
+        crashes_after: Cell<Option<usize>>,
     }
 
     impl Tree for Flaky {
         const TAGS: Tags = Tags { chunks: 1, inline: &[0], chunked: &[1] };
 
         fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+            self.reads.set(self.reads.get() + 1);
             if self.fails.take() {
                 return Err(EngineError::Corrupt("a block".into()));
             }
@@ -293,6 +294,10 @@ mod tests {
         }
 
         fn apply(&self, writes: Writes) -> Result<(), EngineError> {
+            if let Some(left) = self.crashes_after.get() {
+                let left = left.checked_sub(1).ok_or(EngineError::Failed("a crash".into()))?;
+                self.crashes_after.set(Some(left));
+            }
             for (key, value) in writes {
                 match value {
                     Some(value) => self.entries.borrow_mut().insert(key, value.into()),
@@ -307,6 +312,77 @@ mod tests {
         }
     }
 
+    /// Returns a batch that writes values of these sizes to `key`, with these claims.
+    fn batch_of(key: &'static str, fill: u8, writes: &[(usize, Replaced)]) -> Batch {
+        let mut batch = Batch::new();
+        for (bytes, replaced) in writes {
+            batch.replace(key.into(), Some(vec![fill; *bytes].into()), *replaced);
+        }
+        batch
+    }
+
+    /// Returns a tree in which the key `k` has a value of ones.
+    fn tree_with(bytes: usize) -> (Flaky, Values) {
+        let tree = Flaky::default();
+        let values = Values::default();
+        values.commit(&tree, &batch_of("k", 1, &[(bytes, Replaced::Unknown)])).expect("it commits");
+        (tree, values)
+    }
+
+    #[test]
+    fn only_small_writes_over_values_known_to_be_small_skip_the_lookup() {
+        use Replaced::{AtMost, Unknown};
+        for (writes, lookups) in [
+            (&[(SMALL, AtMost(0))][..], 0),
+            (&[(1, AtMost(SMALL)), (2, AtMost(1))], 0),
+            (&[(1, AtMost(LARGE))], 1),
+            (&[(1, Unknown)], 1),
+            (&[(LARGE, AtMost(0))], 1),
+            (&[(1, AtMost(LARGE)), (2, AtMost(1))], 1),
+            (&[(1, Unknown), (2, AtMost(1))], 1),
+            (&[(1, AtMost(0)), (2, Unknown)], 1),
+        ] {
+            let (tree, values) = tree_with(LARGE);
+            tree.reads.set(0);
+            values.commit(&tree, &batch_of("other", 2, writes)).expect("it commits");
+            assert_eq!(tree.reads.get(), lookups, "{writes:?}");
+        }
+    }
+
+    #[test]
+    fn crash_in_a_coalesced_batch_leaves_the_old_or_the_new_value_and_no_orphans() {
+        use Replaced::AtMost;
+        // Its chunks take several batches.
+        const HUGE: usize = 10 * LARGE;
+        for writes in [
+            &[(HUGE, AtMost(HUGE)), (1, AtMost(HUGE)), (HUGE, AtMost(1))][..],
+            &[(1, AtMost(HUGE)), (HUGE, AtMost(1))],
+            &[(1, AtMost(HUGE)), (2, AtMost(1))],
+            // A false claim.
+            &[(HUGE, AtMost(0))],
+        ] {
+            let new_bytes = writes[writes.len() - 1].0;
+            let mut outcomes = Vec::new();
+            for applied in 0.. {
+                let (tree, values) = tree_with(HUGE);
+                tree.crashes_after.set(Some(applied));
+                let committed = values.commit(&tree, &batch_of("k", 2, writes));
+                tree.crashes_after.set(None);
+                Values::recover(&tree).expect("the store opens");
+                let read = values.read(&tree, b"k").expect("it is intact").expect("a value");
+                let is_new = read == vec![2; new_bytes];
+                assert!(is_new || read == vec![1; HUGE], "{writes:?}: torn after {applied}");
+                let needed = tree_with(read.len()).0.entries.into_inner().len();
+                assert_eq!(tree.entries.borrow().len(), needed, "{writes:?} after {applied}");
+                outcomes.push(is_new);
+                if committed.is_ok() {
+                    break;
+                }
+            }
+            assert!(outcomes.is_sorted() && outcomes.ends_with(&[true]), "{outcomes:?}");
+        }
+    }
+
     #[test]
     fn transient_read_error_neither_removes_live_chunks_nor_leaks_orphans() {
         let tree = Flaky::default();
@@ -317,7 +393,7 @@ mod tests {
         values.commit(&tree, &batch).expect("it commits");
         tree.entries.borrow_mut().insert(chunks::orphan_marker_key(b"k"), Vec::new());
         tree.fails.set(true);
-        values.recover(&tree).expect("the store opens");
+        Values::recover(&tree).expect("the store opens");
         assert_eq!(values.read(&tree, b"k").expect("the value is intact"), value);
         batch.write("k".into(), None);
         tree.fails.set(true);

@@ -28,8 +28,8 @@ use super::{
     prefetch::RecentReads,
 };
 use crate::{
-    committer::{Commit, Overlay, ShardId},
-    engine::{EngineError, Entry, Unreadable, checksum},
+    committer::{Commit, Overlay, ShardId, Write},
+    engine::{EngineError, Entry, Replaced, Unreadable, checksum},
     store::{RECORDS, engine_key},
 };
 
@@ -201,13 +201,14 @@ impl ShardStorage {
         Partition(next + ahead)
     }
 
-    /// Reads the size of the entry that a write of `key` replaces. Only a write that follows a
-    /// scan, as in a purge, does not find it in the cache.
-    fn replaced_bytes(&self, key: &[u8]) -> usize {
+    /// Reads the size of the entry that a write of `key` replaces, or `None` if it is corrupt. Only
+    /// a repair, or a write that follows a scan as in a purge, does not find it in the cache.
+    fn replaced_bytes(&self, key: &[u8]) -> Option<usize> {
         match self.overlay.read(key) {
-            Ok(sealed) => entry_bytes(key, sealed.as_deref()),
-            // The size is unknown, and the write must still be able to repair the record.
-            Err(EngineError::Corrupt(_)) => 0,
+            Ok(Some(sealed)) if checksum::verify(key, &sealed).is_err() => None,
+            Ok(sealed) => Some(entry_bytes(key, sealed.as_deref())),
+            // The write must still be able to repair the record.
+            Err(EngineError::Corrupt(_)) => None,
             Err(error) => fail_stop(&error),
         }
     }
@@ -337,11 +338,13 @@ impl Storage for ShardStorage {
         }
         let cached = Cached::new(&key, record, size);
         let replaced = self.cache.get_mut().write(key, cached);
-        let replaced = replaced.unwrap_or_else(|| self.replaced_bytes(&bytes));
-        self.dead_bytes += replaced.saturating_sub(size) as u64;
+        let replaced = replaced.or_else(|| self.replaced_bytes(&bytes));
+        self.dead_bytes += replaced.unwrap_or(0).saturating_sub(size) as u64;
         self.written_bytes += size.max(bytes.len());
         self.has_written = true;
-        self.overlay.write(bytes, sealed);
+        // A record begins with its format version, which is not 0xff.
+        let replaced = replaced.map_or(Replaced::Unknown, Replaced::AtMost);
+        self.overlay.write(Write { key: bytes, value: sealed, replaced });
     }
 
     fn scan(
@@ -419,7 +422,7 @@ mod tests {
         storage.end_step();
         let commit = storage.take_commit().expect("a step has ended");
         let mut batch = Batch::new();
-        commit.writes.into_iter().for_each(|(key, value)| batch.write(key, value));
+        commit.writes.into_iter().for_each(|write| batch.write(write.key, write.value));
         engine.commit(batch).expect("commit succeeds");
         storage.trim(commit.step);
     }
@@ -462,6 +465,27 @@ mod tests {
                 storage.end_step();
                 let commit = storage.take_commit().expect("a step has ended");
                 assert_eq!(commit.dead_bytes, dead_bytes, "{read}, {written:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn write_claims_the_size_of_the_previous_write_and_nothing_about_a_corrupt_record() {
+        let at = engine_key(&key(1, "k"));
+        for (cache_bytes, read) in [(0, "k"), (1 << 20, "k"), (0, "other")] {
+            let engine = Arc::new(MemoryEngine::new());
+            let mut batch = Batch::new();
+            batch.write(at.clone(), Some(Bytes::from_static(b"a corrupt record")));
+            engine.commit(batch).expect("memory");
+            let mut storage = storage(&engine, 1).with_cache(cache_bytes);
+            let mut expected = Replaced::Unknown;
+            for written in [Some(record(5)), Some(Record::default()), None, Some(record(6))] {
+                storage.read(&key(1, read));
+                storage.write(key(1, "k"), written);
+                storage.end_step();
+                let write = storage.take_commit().expect("a step has ended").writes.remove(0);
+                assert_eq!(write.replaced, expected, "{cache_bytes}, {read}");
+                expected = Replaced::AtMost(entry_bytes(&at, write.value.as_deref()));
             }
         }
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cartwheel_node::{
-    committer::{Commit, ShardId, Wake, Watermarks, commit_round},
+    committer::{Commit, ShardId, Wake, Watermarks, Write, commit_round},
     engine::{Batch, DiskSpace, Engine, EngineError, Entry},
 };
 use loom::{
@@ -52,7 +52,7 @@ impl Engine for Disk {
 
 fn step(shard: u16, step: u8) -> Commit {
     let key = Bytes::from(vec![b'k', shard as u8]);
-    let writes = vec![(key, Some(Bytes::from(vec![step])))];
+    let writes = vec![Write::new(key, Some(Bytes::from(vec![step])))];
     Commit { shard: ShardId(shard), step: u64::from(step), writes, dead_bytes: 0 }
 }
 
@@ -175,7 +175,7 @@ impl<const MISTAKE: u8> Marks for Broken<MISTAKE> {
     fn round(&self, disk: &Disk, commits: Vec<Commit>) {
         let step = commits.last().unwrap().step;
         let mut batch = Batch::new();
-        for (key, value) in commits.into_iter().flat_map(|commit| commit.writes) {
+        for Write { key, value, .. } in commits.into_iter().flat_map(|commit| commit.writes) {
             batch.write(key, value);
         }
         if MISTAKE != MARK_FIRST {

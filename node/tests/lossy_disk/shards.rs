@@ -14,8 +14,8 @@ use std::{
 use bytes::{Buf, Bytes};
 use cartwheel_node::{
     EngineKind,
-    committer::{CommitSender, Committer, Config, Overlay, ShardId, Watermarks},
-    engine::{self, Engine, Options, Unreadable, checksum},
+    committer::{CommitSender, Committer, Config, Overlay, ShardId, Watermarks, Write},
+    engine::{self, Engine, Options, Replaced, Unreadable, checksum},
 };
 
 use crate::{disk::LossyDisks, random::Random};
@@ -30,7 +30,7 @@ const LIFE_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Contents = BTreeMap<Bytes, Bytes>;
 /// A step's number and its writes.
-type Step = (u64, Vec<(Bytes, Option<Bytes>)>);
+type Step = (u64, Vec<Write>);
 
 /// Expected state of one shard.
 #[derive(Default)]
@@ -127,7 +127,7 @@ impl<'a> Lives<'a> {
                 if step > found && step <= acknowledged[number] && !writes.is_empty() {
                     return Err(format!("{shard} lost step {step}, found {found}"));
                 }
-                for (key, value) in writes.into_iter().filter(|_| step <= found) {
+                for Write { key, value, .. } in writes.into_iter().filter(|_| step <= found) {
                     match value {
                         Some(value) => known.contents.insert(key, value),
                         None => known.contents.remove(&key),
@@ -200,7 +200,8 @@ impl Writer<'_> {
             let step = self.overlay.step();
             for _ in 0..self.random.below(6) {
                 self.write();
-                self.overlay.write(self.step_key.clone(), Some(step.to_be_bytes().to_vec().into()));
+                let number = Some(step.to_be_bytes().to_vec().into());
+                self.overlay.write(Write::new(self.step_key.clone(), number));
             }
             self.overlay.end_step();
             let commit = self.overlay.take_commit().unwrap();
@@ -221,9 +222,10 @@ impl Writer<'_> {
             1..10 => self.random.below(3_000),
             _ => self.random.below(100),
         };
-        let fill = self.random.below(256) as u8;
+        let fill = self.random.below(0xff) as u8;
         let value =
             (self.random.below(5) > 0).then(|| checksum::seal(&key, &vec![fill; size as usize]));
-        self.overlay.write(key.into(), value);
+        let old_bytes = self.overlay.read(&key).unwrap().map_or(0, |old| old.len());
+        self.overlay.write(Write { key: key.into(), value, replaced: Replaced::AtMost(old_bytes) });
     }
 }

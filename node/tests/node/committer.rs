@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_node::{
-    committer::{Commit, Committer, Config, ShardId, Stopped, Watermarks},
+    committer::{Commit, Committer, Config, ShardId, Stopped, Watermarks, Write},
     engine::{Batch, Engine, EngineError, Layer, MemoryEngine},
 };
 
@@ -107,7 +107,8 @@ impl Stage {
 }
 
 fn commit(shard: u16, step: u64, keys: &[&'static str]) -> Commit {
-    let write = |key: &&'static str| (Bytes::from(*key), Some(Bytes::from(step.to_string())));
+    let write =
+        |key: &&'static str| Write::new(Bytes::from(*key), Some(Bytes::from(step.to_string())));
     Commit { shard: ShardId(shard), step, writes: keys.iter().map(write).collect(), dead_bytes: 0 }
 }
 

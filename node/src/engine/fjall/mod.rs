@@ -123,7 +123,7 @@ impl FjallEngine {
         let memtables = Memtables::within(options.cache_bytes).at_most(table_bytes).into();
         let engine =
             Self { compactor, records, db, path, durability, commits, ledger, memtables, values };
-        engine.values.recover(&engine)?;
+        Values::recover(&engine)?;
         Ok(engine)
     }
 

@@ -76,7 +76,7 @@ impl SledEngine {
             ledger,
             values: Values::default(),
         };
-        engine.values.recover(&engine)?;
+        Values::recover(&engine)?;
         Ok(engine)
     }
 }
