@@ -52,6 +52,7 @@ spec:
   template:
     metadata: { labels: { app: cartwheel } }
     spec:
+      # This must be well above the node's --drain (2s), in which it finishes its requests.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true

@@ -1,8 +1,12 @@
 //! The HTTP API for carts and registers, on live nodes.
 
 use std::{
-    io::{Read as _, Write as _},
+    io::{self, BufRead as _, BufReader, Read as _, Write as _},
     net::{SocketAddr, TcpStream},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::UNIX_EPOCH,
 };
 
@@ -19,6 +23,7 @@ use cartwheel_protocol::{
     object::{Entry, Object},
     version::{Actor, Dot, VersionVector},
 };
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::{
@@ -76,9 +81,8 @@ pub(crate) fn exchange(to: SocketAddr, request: &str) -> (u16, Value) {
 }
 
 fn reply(to: SocketAddr, request: &str) -> Reply {
-    let mut stream = TcpStream::connect(to).expect("the node listens");
-    stream.set_read_timeout(Some(MAX_WAIT)).expect("a timeout");
-    stream.write_all(request.as_bytes()).expect("it takes a request");
+    let mut stream = connect(to);
+    stream.get_mut().write_all(request.as_bytes()).expect("it takes a request");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("it answers");
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
@@ -96,6 +100,58 @@ fn ask_with(to: SocketAddr, header: &str, method: &str, path: &str, body: &str) 
 /// Sends a request for a path below `/v1`, without a token.
 fn v1(to: SocketAddr, method: &str, path: &str, body: &str) -> (u16, Value) {
     send(to, method, &format!("/v1/{path}"), "", body)
+}
+
+/// Opens a connection, and sends the head of a request on it. Returns once the node has asked for
+/// the body, so that the request is in flight.
+fn begin_upload(to: SocketAddr, path: &str, body: &str) -> BufReader<TcpStream> {
+    let request = request(to, "PUT", path, "expect: 100-continue\r\n", body);
+    let head = request.strip_suffix(body).expect("the body is last");
+    let mut connection = connect(to);
+    assert_eq!(send_on(&mut connection, head).expect("a response").status, 100);
+    connection
+}
+
+fn connect(to: SocketAddr) -> BufReader<TcpStream> {
+    let stream = TcpStream::connect(to).expect("the node listens");
+    stream.set_read_timeout(Some(MAX_WAIT)).expect("a timeout");
+    BufReader::new(stream)
+}
+
+/// Sends a text on an open connection, and reads one response.
+fn send_on(connection: &mut BufReader<TcpStream>, text: &str) -> io::Result<Reply> {
+    connection.get_mut().write_all(text.as_bytes())?;
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        if connection.read_line(&mut head)? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
+    let mut reply = Reply { status, head, body: Value::Null };
+    if status != 100 {
+        let mut body = vec![0; reply.header("content-length").parse().expect("a number")];
+        connection.read_exact(&mut body)?;
+        reply.body = serde_json::from_slice(&body)?;
+    }
+    Ok(reply)
+}
+
+/// Adds to new carts on a keep-alive connection until it ends. Returns each cart with the status of
+/// its response, if there was one.
+fn shop(to: SocketAddr, shopper: usize, added: &AtomicUsize) -> Vec<(String, Option<u16>)> {
+    let mut connection = connect(to);
+    let mut outcomes = Vec::new();
+    loop {
+        let cart = format!("carts/{shopper}-{}", outcomes.len());
+        let add = request(to, "POST", &format!("/v1/{cart}/items"), "", r#"{"sku": "milk"}"#);
+        let reply = send_on(&mut connection, &add.replace("connection: close\r\n", "")).ok();
+        outcomes.push((cart, reply.as_ref().map(|reply| reply.status)));
+        if reply.is_none_or(|reply| reply.head.contains("connection: close")) {
+            return outcomes;
+        }
+        added.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -392,6 +448,47 @@ async fn one_of_two_checkouts_claims_an_order_and_listings_omit_deleted_ones() {
     }
     keys.sort_by_key(Value::to_string);
     assert_eq!(Value::from(keys), json!(["a", "b", "c", "d", { "base64": "AA==" }]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn graceful_stop_under_load_answers_every_request_that_takes_effect() {
+    const SHOPPERS: usize = 8;
+    let cluster = TestCluster::start_with_http_and(&[("drain", "2m")]).await;
+    let [node, other] = [0, 1].map(|node| http(&cluster, node));
+    let pid = Pid::from_raw(cluster.nodes.pids().await[0] as i32).expect("a process id");
+    let value = "x".repeat(100_000);
+    let mut upload = begin_upload(node, "/v1/buckets/default/keys/upload", &value);
+    let mut pooled = connect(node);
+    let added = Arc::new(AtomicUsize::new(0));
+    let shoppers = Vec::from_iter((0..SHOPPERS).map(|shopper| {
+        let added = added.clone();
+        std::thread::spawn(move || shop(node, shopper, &added))
+    }));
+    eventually("the shoppers are busy", || added.load(Ordering::Relaxed) >= 3 * SHOPPERS);
+    kill_process(pid, Signal::TERM).expect("it runs");
+    let outcomes = shoppers.into_iter().flat_map(|thread| thread.join().expect("no panic"));
+    let outcomes = Vec::from_iter(outcomes);
+
+    // The upload keeps the node draining.
+    assert_eq!(send(node, "GET", "/ready", "", "").0, 503);
+    let late = format!("GET /v1/carts/ann HTTP/1.1\r\nhost: {node}\r\n\r\n");
+    let refusal = send_on(&mut pooled, &late).expect("a response");
+    assert_eq!((refusal.status, refusal.header("connection")), (503, "close"));
+    assert_eq!(refusal.body["code"], "unavailable");
+    let uploaded = send_on(&mut upload, &value).expect("a response");
+    assert_eq!(uploaded.status, 200, "{}", uploaded.body);
+    drop((pooled, upload));
+    let log = || std::fs::read_to_string(cluster.log(0)).expect("a log");
+    eventually("the node has stopped", || log().contains("SIGTERM: "));
+    assert!(log().contains("SIGTERM: drained"), "{}", log());
+
+    let read = v1(other, "GET", "buckets/default/keys/upload?strict=true", "").1;
+    assert!(read["values"][0]["text"] == value, "the upload is stored");
+    for (cart, status) in outcomes.into_iter().filter(|(_, status)| *status != Some(504)) {
+        let (_, read) = v1(other, "GET", &format!("{cart}?strict=true"), "");
+        let items = read["items"].as_array().unwrap_or_else(|| panic!("{cart}: {read}"));
+        assert_eq!(items.len(), usize::from(status == Some(200)), "{cart} after {status:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

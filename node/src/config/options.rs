@@ -168,7 +168,8 @@ node_options! {
         /// Maximum number of client connections on each port. It is lowered to fit the limit of
         /// open files.
         connections: usize = 4_096, Number(1, 1_000_000);
-        /// How long a graceful shutdown waits for requests in flight.
+        /// How long a graceful shutdown waits for requests in flight, HTTP uploads included. Keep
+        /// it well below the supervisor's grace period.
         drain_ms as "drain": u32 = 2_000, Amount(Millis, 0, 10 * MINUTE_MS);
         /// Stop the node when a commit to its disk has been running for this long, or off. Too
         /// short a limit stops nodes whose disks are only slow.

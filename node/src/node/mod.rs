@@ -10,7 +10,10 @@ mod tests;
 
 use std::{
     net::{SocketAddr, TcpListener as StdListener},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -44,7 +47,7 @@ use crate::{
     metrics,
     server::{
         NodeHandle, NodeService, Server,
-        http::{self, Routes},
+        http::{self, Pages, Routes},
         isolation, join,
     },
     shard::{
@@ -70,7 +73,7 @@ use crate::{
 /// Exit code after a storage failure or stall, a panic in a shard, or a halt of the control thread.
 pub const EXIT_FAIL_STOP: i32 = 74;
 /// Interval at which a shutdown checks whether requests are still in flight.
-const DRAIN_CHECK: Duration = Duration::from_millis(5);
+pub(crate) const DRAIN_CHECK: Duration = Duration::from_millis(5);
 
 /// Optional resources and callbacks for [`Node::start`].
 #[derive(Default)]
@@ -94,6 +97,7 @@ pub type OnFailure = Box<dyn Fn(&str) + Send + Sync>;
 pub struct Node {
     handle: Arc<NodeHandle>,
     server: Option<Server>,
+    pages: Arc<Pages>,
     control: Option<std::thread::JoinHandle<()>>,
     shards: Option<Shards>,
     store: Option<Store>,
@@ -201,16 +205,18 @@ impl Node {
         self.handle.status()
     }
 
-    /// Shuts down gracefully: refuses new requests, waits a bounded time for those in flight and
-    /// fsyncs all writes. Returns whether all requests completed, in which case the store is marked
-    /// as cleanly shut down.
+    /// Shuts down gracefully: fails readiness, refuses new requests, waits a bounded time for those
+    /// in flight on both ports, and fsyncs all writes. Returns whether all requests completed. The
+    /// store is marked as cleanly shut down in that case, and also if only HTTP clients were slow.
     ///
     /// # Errors
     /// Fails if the clean-shutdown marker cannot be written. No acknowledged write is lost.
     pub async fn shutdown(mut self) -> Result<bool, NodeError> {
-        self.handle.router.drain();
+        self.handle.is_draining.store(true, Ordering::Relaxed);
         let began = Instant::now();
         let drain = Duration::from_millis(self.config.drain_ms.into());
+        self.pages.shutdown.drain(drain).await;
+        self.handle.router.drain();
         while !self.handle.is_idle() && began.elapsed() < drain {
             tokio::time::sleep(DRAIN_CHECK).await;
         }
@@ -220,13 +226,14 @@ impl Node {
         if let Some(server) = self.server.take() {
             drained &= server.shutdown(DRAIN_CHECK).await;
         }
+        let http_drained = self.pages.shutdown.close().await;
         self.handle.control.notify(ControlEvent::SaveIncarnations);
         let (store, trees) = self.end().await;
         if let Some(store) = store.filter(|_| drained) {
             TreeFile::of(&self.config).write(&store, &trees);
             store.mark_clean(self.handle.incarnation)?;
         }
-        Ok(drained)
+        Ok(drained && http_drained)
     }
 
     /// Stops immediately, which peers see as a crash. Only acknowledged writes are guaranteed to be
@@ -365,6 +372,7 @@ impl Starting {
             fallbacks: config.fallbacks,
             seeds: config.seed.clone(),
             router: router.clone(),
+            is_draining: AtomicBool::new(false),
             snapshot: snapshot_now.clone(),
             clock,
             control: control.clone(),
@@ -407,7 +415,18 @@ impl Starting {
         let shards = Some(shards);
         let store = Some(store);
         let control = Some(thread);
-        Ok(Node { handle, server, control, shards, store, tasks, address, http_address, config })
+        Ok(Node {
+            handle,
+            server,
+            pages,
+            control,
+            shards,
+            store,
+            tasks,
+            address,
+            http_address,
+            config,
+        })
     }
 }
 

@@ -37,7 +37,7 @@ pub type Expire = fn(SocketAddr, Option<Tls>, Duration) -> LocalBoxFuture<'stati
 pub struct ExitReason {
     /// The signal that triggered the shutdown.
     pub signal: &'static str,
-    /// Whether all requests in flight completed.
+    /// Whether all requests in flight completed, and their HTTP responses were flushed.
     pub drained: bool,
 }
 

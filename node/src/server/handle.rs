@@ -1,7 +1,10 @@
 //! Node handle: implements the RPC services, and supplies the data for status and metrics.
 
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -75,6 +78,8 @@ pub(crate) struct NodeHandle {
     pub(crate) fallbacks: bool,
     pub(crate) seeds: Vec<String>,
     pub(crate) router: Arc<Router>,
+    /// Set when a graceful shutdown begins. The router drains later, after the HTTP port.
+    pub(crate) is_draining: AtomicBool,
     pub(crate) snapshot: watch::Receiver<Snapshot>,
     pub(crate) clock: Arc<SharedClock>,
     pub(crate) control: ControlInbox,
@@ -99,7 +104,7 @@ impl NodeHandle {
     }
 
     pub(crate) fn is_draining(&self) -> bool {
-        self.router.is_draining()
+        self.is_draining.load(Ordering::Relaxed)
     }
 
     /// Returns the node's membership status.
@@ -221,6 +226,15 @@ impl NodeHandle {
         self.router.in_flight() == 0 && self.pending() == 0
     }
 
+    /// Executes a client request, even while the HTTP port drains: its requests in flight need the
+    /// node.
+    pub(super) async fn execute(&self, mut request: Request) -> Reply {
+        match self.admit(&mut request) {
+            Ok(()) => self.router.request(request).await,
+            Err(refusal) => Response::Refused(refusal).into(),
+        }
+    }
+
     /// Applies the cluster's time to a write.
     fn admit(&self, request: &mut Request) -> Result<(), Refusal> {
         if request.operation.is_read() {
@@ -308,11 +322,11 @@ impl NodeHandle {
 }
 
 impl NodeService for NodeHandle {
-    async fn handle(&self, mut request: Request) -> Reply {
-        match self.admit(&mut request) {
-            Ok(()) => self.router.request(request).await,
-            Err(refusal) => Response::Refused(refusal).into(),
+    async fn handle(&self, request: Request) -> Reply {
+        if self.is_draining() {
+            return Response::Refused(Refusal::NotReady).into();
         }
+        self.execute(request).await
     }
 
     fn memory(&self) -> &Memory {

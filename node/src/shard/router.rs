@@ -228,11 +228,6 @@ impl Router {
         self.drain.begin();
     }
 
-    /// Returns whether client requests are being refused because of a shutdown.
-    pub(crate) fn is_draining(&self) -> bool {
-        self.drain.has_begun()
-    }
-
     /// Number of requests in flight.
     pub(crate) fn in_flight(&self) -> usize {
         self.drain.in_flight()

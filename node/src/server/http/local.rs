@@ -65,7 +65,7 @@ impl LocalNode for OwnNode {
         let pages = self.pages.clone();
         Box::pin(async move {
             let result = match admitted {
-                Ok((node, _permit)) => Ok(node.handle(request).await),
+                Ok((node, _permit)) => Ok(node.execute(request).await),
                 Err(rejected) => Err(rejected),
             };
             let commit_age = || Some(pages.upgrade()?.serving()?.0.commit_age());

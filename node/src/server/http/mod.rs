@@ -2,12 +2,14 @@
 //! the HTTP API. Connections, header size and request time are bounded.
 
 pub(crate) mod local;
+mod shutdown;
 
 use std::{
     convert::Infallible,
     future::poll_fn,
     net::SocketAddr,
     path::PathBuf,
+    pin::pin,
     sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
     time::Duration,
 };
@@ -36,8 +38,8 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout},
 };
-use tower_service::Service as _;
 
+use self::shutdown::{Admission, Shutdown, Stage};
 use super::{
     Counter, NodeHandle, NodeService, certificate,
     connections::{Connection, Connections},
@@ -69,7 +71,9 @@ const RESPONSE_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of a request's headers, in bytes.
 const HEADER_BYTES: usize = 32 << 10;
 
-/// Starts the HTTP API of a node, and returns its routes and its report on the token file.
+/// Starts the HTTP API of a node, and returns its routes and its report on the token file. A
+/// route must have no effect before it has read the whole body, because a shutdown answers 503
+/// until then.
 pub type Routes = Arc<dyn Fn(Site) -> (Router, watch::Receiver<TokenReport>) + Send + Sync>;
 
 /// The node's settings and handles that are passed to [`Routes`].
@@ -100,6 +104,7 @@ pub(crate) struct Pages {
     wait_reason: Mutex<String>,
     /// Additional routes, installed during startup.
     routes: OnceLock<Router>,
+    pub(crate) shutdown: Shutdown,
 }
 
 impl Pages {
@@ -142,8 +147,8 @@ pub(crate) fn private(pages: &Arc<Pages>) -> Router {
     Router::new().route("/metrics", get(metrics_page)).with_state(Arc::downgrade(pages))
 }
 
-/// Serves HTTP, or HTTPS if `tls` is set, until the task is aborted. Clients can keep `limit`
-/// connections open without being evicted.
+/// Serves HTTP, or HTTPS if `tls` is set, until a shutdown closes the port. Clients can keep
+/// `limit` connections open without being evicted.
 pub(crate) async fn serve(
     listener: TcpListener,
     tls: Option<Tls>,
@@ -155,14 +160,20 @@ pub(crate) async fn serve(
     let serve = |stream, from: SocketAddr, connection| {
         let tls = tls.clone();
         let pages = pages.clone();
+        let open = pages.shutdown.track_connection();
         lend(async move {
+            let _open = open;
             if let Err(error) = serve_connection(stream, tls, &pages, &connection, max_pause).await
             {
                 tracing::debug!(%from, %error, "an HTTP connection ended");
             }
         })
     };
-    match Connections::new("http", limit, spare).accept(&listener, serve).await {}
+    let connections = Connections::new("http", limit, spare);
+    tokio::select! {
+        never = connections.accept(&listener, serve) => match never {},
+        () = pages.shutdown.reached(Stage::Closed) => {}
+    }
 }
 
 /// Serves a connection until it ends, or no request has begun for `max_pause`. That also frees the
@@ -183,9 +194,10 @@ async fn serve_connection(
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_BYTES);
     let request_began = Mutex::new(Instant::now());
     let began = || request_began.lock().unwrap_or_else(PoisonError::into_inner);
+    let admission = Admission::new(&pages.shutdown);
     let service = service_fn(|request| {
         *began() = Instant::now();
-        route(pages, connection, request)
+        route(pages, connection, &admission, request)
     });
     let deadline = || *began() + max_pause;
     let stalled = async {
@@ -193,20 +205,33 @@ async fn serve_connection(
             sleep_until(deadline()).await;
         }
     };
-    let (stream, watchdog) = slow_readers::watch(stream);
+    let (mut stream, watchdog) = slow_readers::watch(stream);
     let memory = || pages.serving().map(|(node, _)| node.memory());
+    let served = async {
+        let mut serving = pin!(http.serve_connection(TokioIo::new(&mut stream), service));
+        tokio::select! {
+            biased;
+            served = &mut serving => return served,
+            () = admission.keep_alive_ended() => serving.as_mut().graceful_shutdown(),
+        }
+        serving.await
+    };
     tokio::select! {
         biased;
-        served = http.serve_connection(TokioIo::new(stream), service) => Ok(served?),
-        () = watchdog.evicted(memory) => Err("the client reads its response too slowly".into()),
-        () = stalled => Err("the client has stalled".into()),
+        served = served => served?,
+        () = watchdog.evicted(memory) => return Err("the client reads too slowly".into()),
+        () = stalled => return Err("the client has stalled".into()),
     }
+    drop(admission);
+    pages.shutdown.discard_input(stream).await;
+    Ok(())
 }
 
 /// Dispatches a request with a timeout, because its body may never arrive.
 async fn route(
     pages: &Pages,
     connection: &Connection,
+    admission: &Admission<'_>,
     request: Request<Incoming>,
 ) -> Result<Response, Infallible> {
     connection.begin_request();
@@ -230,7 +255,7 @@ async fn route(
         let why = "the node does not serve this route yet; /ready says why";
         return Ok(([(RETRY_AFTER, "1")], failure(ErrorCode::Unavailable, why)).into_response());
     };
-    let result = timeout(REQUEST_TIMEOUT, routes.clone().call(request)).await;
+    let result = timeout(REQUEST_TIMEOUT, admission.call(routes, request)).await;
     let why = "the request took too long, and may have taken effect";
     let response = result.unwrap_or_else(|_| Ok(failure(ErrorCode::UnknownOutcome, why)))?;
     connection.end_request(response.status().is_success() || response.status().is_redirection());
