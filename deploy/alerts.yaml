@@ -42,6 +42,30 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: More than 1% of requests miss their quorum. Run `cartwheel status`.
+      - alert: CartwheelHttpErrors
+        expr: |
+          sum without (route, code) (rate(cartwheel_http_responses_total{
+            route=~"/v1/(carts|buckets)/.*", code=~"internal|overloaded|unavailable|unknown_outcome"
+          }[5m]))
+          / sum without (route, code) (rate(cartwheel_http_responses_total{
+            route=~"/v1/(carts|buckets)/.*"
+          }[5m])) > 0.01
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: More than 1% of HTTP requests for data get a 5xx. Run `cartwheel status`.
+      - alert: CartwheelHttpAccessDenied
+        expr: |
+          sum without (route, code) (rate(cartwheel_http_responses_total{
+            route=~"/v1/(carts|buckets)/.*", code=~"unauthorized|forbidden"
+          }[5m]))
+          / sum without (route, code) (rate(cartwheel_http_responses_total{
+            route=~"/v1/(carts|buckets)/.*"
+          }[5m])) > 0.01
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: More than 1% of HTTP requests for data get a 401 or 403. Check the tokens.
       - alert: CartwheelHintsPending
         expr: cartwheel_hints > 0
         for: 1h

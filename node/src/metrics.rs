@@ -53,6 +53,10 @@ pub const METRICS: [MetricGroup; 3] = [
 
 const COUNTERS: &[(&str, &str)] = &[
     ("cartwheel_requests_total", "Client requests answered, by kind and outcome"),
+    (
+        "cartwheel_http_responses_total",
+        "HTTP responses except to probes, by route template (or other) and error code (or ok)",
+    ),
     ("cartwheel_degraded_reads_total", "Sloppy reads answered with too few owners or zones"),
     ("cartwheel_shared_additions_total", "Cart additions acknowledged in a change with others"),
     ("cartwheel_steps_total", "Inputs processed by the protocol state machines"),

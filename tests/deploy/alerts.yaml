@@ -63,6 +63,34 @@ tests:
           - { labels: '{alertname="CartwheelRequestsFailing"}', value: 1 }
           - { labels: '{alertname="CartwheelOverloaded"}', value: 1 }
           - { labels: '{alertname="CartwheelDroppingMessages"}', value: 1 }
+  # A client's own mistakes, scanners and scrapes neither fire an alert nor hide an outage. Each
+  # outage creates its series: 401s after 20 minutes, and 504s after 40.
+  - interval: 1m
+    input_series:
+      - series: 'cartwheel_http_responses_total{route="/v1/carts/{cart}", code="ok"}'
+        values: 0+100x60
+      - series: 'cartwheel_http_responses_total{route="/v1/carts/{cart}", code="invalid_request"}'
+        values: 0+50x60
+      - series: 'cartwheel_http_responses_total{route="other", code="unauthorized"}'
+        values: 0+50x60
+      - series: 'cartwheel_http_responses_total{route="/metrics", code="ok"}'
+        values: 0+10000x60
+      - series: 'cartwheel_http_responses_total{route="/v1/carts/{cart}", code="unauthorized"}'
+        values: _x20 10+10x15 160x25
+      - series: 'cartwheel_http_responses_total{route="/v1/carts/{cart}", code="unknown_outcome"}'
+        values: _x40 10+10x20
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 22m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="CartwheelHttpAccessDenied"}', value: 1 }
+      - expr: *firing
+        eval_time: 50m
+        exp_samples:
+          - { labels: '{alertname="CartwheelHttpErrors"}', value: 1 }
   # Garbage collection completes after one day, and never again.
   - interval: 30m
     input_series:

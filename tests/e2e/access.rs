@@ -45,6 +45,13 @@ fn status(to: SocketAddr, token: &str, method: &str, path: &str, body: &str) -> 
     send(to, method, path, &format!("authorization: Bearer {token}\r\n"), body).0
 }
 
+fn metrics(from: SocketAddr, token: &str) -> String {
+    let authorization = format!("authorization: Bearer {token}\r\n");
+    let (status, body) = send(from, "GET", "/metrics", &authorization, "");
+    assert_eq!(status, 200, "{body}");
+    body.as_str().expect("a text").to_owned()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn token_is_accepted_from_its_creation_until_its_revocation() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -87,6 +94,18 @@ async fn token_is_accepted_from_its_creation_until_its_revocation() {
     slow.write_all(milk.as_bytes()).expect("it takes the body");
     slow.read_exact(&mut line).expect("it responds");
     assert!(line.starts_with(b"HTTP/1.1 401"), "a slow body outlived the revocation");
+
+    assert_eq!(status(web, &reader, "GET", "/v1/nothing", ""), 404);
+    let metrics = metrics(web, &reader);
+    for (route, code) in [
+        ("/v1/carts/{cart}/items", "ok"),
+        ("/v1/carts/{cart}/items", "forbidden"),
+        ("/v1/carts/{cart}/items", "unauthorized"),
+        ("other", "not_found"),
+    ] {
+        let counted = format!("_http_responses_total{{route=\"{route}\",code=\"{code}\"}} 1\n");
+        assert!(metrics.contains(&counted), "{counted}{metrics}");
+    }
 
     for change in [&["set", "system", "-w", "1"][..], &["delete", "system", "--with-all-keys"]] {
         let (code, said) = cartwheel(&[&["bucket"], change, &["--node", &node]].concat());

@@ -136,7 +136,9 @@ pub use values::{Context, Found, LocalReplica, Options, Target, Written};
 #[doc(hidden)]
 pub use {
     barrier::obstacles,
-    cartwheel_rpc::{copies, error_code::ErrorCode, handshake, ids::new_put_id, ports, service},
+    cartwheel_rpc::{
+        copies, error_code::ErrorCode, handshake, http_route, ids::new_put_id, ports, service,
+    },
     connection::{Attempt, Connection},
     listing::{PageMismatch, check_page},
 };

@@ -107,6 +107,14 @@ async fn routes_are_exactly_those_described() {
 }
 
 #[test]
+fn responses_are_counted_by_exactly_the_described_routes() {
+    let description = description();
+    let paths = description["paths"].as_object().expect("there are paths").keys();
+    let counted = cartwheel_client::http_route::ROUTES.into_iter().chain(["/health", "/ready"]);
+    assert_eq!(BTreeSet::from_iter(counted), paths.map(String::as_str).collect());
+}
+
+#[test]
 fn description_and_reference_have_exactly_the_error_codes() {
     let names = Vec::from_iter(ErrorCode::ALL.iter().map(|code| code.name()));
     assert_eq!(description()["components"]["schemas"]["ErrorCode"]["enum"], Json::from(names));

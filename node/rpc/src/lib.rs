@@ -16,6 +16,7 @@ pub mod copies;
 mod directory;
 pub mod error_code;
 pub mod handshake;
+pub mod http_route;
 pub mod ids;
 pub mod members;
 pub mod ports;

@@ -1,6 +1,7 @@
 //! HTTP port: serves `/health`, `/ready`, `/metrics`, and the routes that the caller adds, such as
 //! the HTTP API. Connections, header size and request time are bounded.
 
+mod counters;
 pub(crate) mod local;
 mod shutdown;
 
@@ -15,7 +16,7 @@ use std::{
 };
 
 use axum::{
-    BoxError, Router,
+    BoxError, Extension, Router,
     extract::{Request, State},
     http::{
         Method, StatusCode,
@@ -197,7 +198,7 @@ async fn serve_connection(
     let admission = Admission::new(&pages.shutdown);
     let service = service_fn(|request| {
         *began() = Instant::now();
-        route(pages, connection, &admission, request)
+        counters::count(request, |request| route(pages, connection, &admission, request))
     });
     let deadline = || *began() + max_pause;
     let stalled = async {
@@ -266,7 +267,7 @@ async fn route(
 fn failure(code: ErrorCode, message: &'static str) -> Response {
     let status = StatusCode::from_u16(code.status()).expect("every code has a valid status");
     let body = format!("{{\"code\":\"{}\",\"error\":\"{message}\"}}\n", code.name());
-    (status, [(CONTENT_TYPE, "application/json")], body).into_response()
+    (status, [(CONTENT_TYPE, "application/json")], Extension(code), body).into_response()
 }
 
 /// Periodically drains the metrics recorder's sample buffers.
