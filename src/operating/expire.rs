@@ -2,7 +2,7 @@
 //! runs here too.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::BTreeMap,
     error::Error,
     fmt,
@@ -38,6 +38,8 @@ thread_local! {
     /// The node's own last run. It keeps the schedule while `system` has no quorum, which in a
     /// cluster of one is always.
     static OWN_RUN: RefCell<Option<LastRun>> = const { RefCell::new(None) };
+    /// Whether that run could not be stored.
+    static IS_UNRECORDED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Arguments of `cartwheel expire`.
@@ -155,15 +157,15 @@ pub(crate) fn run_if_due(
         // A slow clock only delays expiry, so a scheduled run still removes what it can.
         let go_on = |_: &Expired| ControlFlow::Continue(());
         let last = LastRun::perform(&client, previous, BARRIER_TIMEOUT, go_on).await;
-        if last.is_complete() {
-            tracing::info!("expiry: {last}");
-        } else {
-            tracing::warn!("expiry: {last}");
+        let was_complete =
+            OWN_RUN.replace(Some(last.clone())).is_none_or(|before| before.is_complete());
+        last.log(was_complete);
+        let stored = last.store(&client).await;
+        match (IS_UNRECORDED.replace(stored.is_err()), stored) {
+            (false, Err(error)) => tracing::warn!(%error, "expiry cannot record its runs"),
+            (true, Ok(())) => tracing::info!("problem ended: expiry cannot record its runs"),
+            (false, Ok(())) | (true, Err(_)) => {}
         }
-        if let Err(error) = last.store(&client).await {
-            tracing::warn!(%error, "expiry cannot record its run");
-        }
-        OWN_RUN.set(Some(last.clone()));
         last.problem(interval)
     }
     .boxed_local()
@@ -239,6 +241,17 @@ impl LastRun {
 
     fn is_complete(&self) -> bool {
         self.postponed.is_none() && self.skipped.is_none() && self.slow_clock.is_none()
+    }
+
+    /// Logs the run. Of consecutive incomplete runs, only the first is a warning.
+    fn log(&self, previous_was_complete: bool) {
+        match (previous_was_complete, self.is_complete()) {
+            (true, true) => tracing::info!("expiry: {self}"),
+            (true, false) => tracing::warn!("expiry: {self}"),
+            (false, true) => tracing::info!("expiry: {self}; runs are complete again"),
+            (false, false) if self.removed > 0 => tracing::info!("expiry: {self}"),
+            (false, false) => tracing::debug!("expiry: {self}"),
+        }
     }
 
     /// Describes what holds expiry back, once no run has been complete for three intervals.

@@ -108,6 +108,11 @@ impl TestCluster {
         self.dir.path().join("nodes").join(format!("{}.log", NodeNumber(node)))
     }
 
+    /// Returns what a node has logged so far.
+    pub(crate) fn read_log(&self, node: usize) -> String {
+        std::fs::read_to_string(self.log(node)).expect("a log")
+    }
+
     /// Runs a command that must succeed at the first node, and returns its output.
     pub(crate) fn run(&self, command: &str) -> String {
         let command = format!("{command} --timeout 60s --node {}", self.nodes.addresses()[0]);

@@ -90,6 +90,9 @@ async fn slow_clock_fails_the_command_and_becomes_a_problem() {
         let (code, said) = cartwheel(&["status", "--node", &node]);
         code == 1 && said.contains("expiry is overdue") && said.contains("the clock of n3")
     });
+    let logs: String = (0..3).map(|node| cluster.read_log(node)).collect();
+    let is_warning = |line: &&str| line.contains("WARN") && line.contains("expiry: removed");
+    assert_eq!(logs.lines().filter(is_warning).count(), 1, "{logs}");
 
     cluster.nodes.end(2).await.expect("the clock can be set");
     eventually("the problem ends", || cartwheel(&["status", "--node", &node]).0 == 0);

@@ -501,7 +501,7 @@ async fn node_with_a_wrong_clock_reports_it_and_mints_and_judges_ids_by_the_clus
         let skew = Clock { node: NodeNumber(0), node_s: days * DAY_S, clients_s: 0, operator_s: 0 };
         cluster.nodes.begin(0, &skew.into()).await.expect("the node restarts");
         eventually("the node warns and serves", || {
-            let log = std::fs::read_to_string(cluster.log(0)).expect("a log");
+            let log = cluster.read_log(0);
             log.contains("far from the cluster's time")
                 && log.matches("the node serves").count() > 1
         });

@@ -23,6 +23,7 @@ mod http;
 mod large_objects;
 mod layouts;
 mod listing;
+mod logs;
 mod members;
 mod quorums;
 mod reaping;

@@ -47,6 +47,9 @@ fn tombstones_are_reaped_unless_a_node_is_down() {
             }
         }
         assert_eq!(freed, 3, "the cart is gone from each owner");
+        let log = cluster.read_log(0);
+        let mut views = log.lines().filter_map(|line| line.split_once(" view=v"));
+        assert!(views.all(|(_, id)| id.matches('.').count() < 2), "a view bump is logged:\n{log}");
         let (code, said) = cartwheel(&["reap", "--show", "--node", &node]);
         assert!(code == 0 && said.contains("n3: done"), "{said}");
 

@@ -130,8 +130,8 @@ fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() 
     );
     let log = fs::read_to_string(latest.join("nodes/n5.log")).expect("a log");
     let count = |words: &str| log.matches(words).count();
-    assert_eq!(count("the disk is short of space"), 2, "once in each run of n5:\n{log}");
-    assert_eq!(count("there is space again"), 1, "{log}");
+    assert_eq!(count("are refused; add space"), 2, "once in each run of n5:\n{log}");
+    assert_eq!(count("problem ended: the disk is short of space"), 1, "{log}");
     let history = fs::read_to_string(latest.join("history.jsonl")).expect("a history");
     assert!(history.contains("short of space"), "the client that asks n5 alone was refused");
     assert!(latest.join("data/n5/store").is_dir(), "what was on the disks is kept");

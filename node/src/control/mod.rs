@@ -13,6 +13,7 @@ mod cluster_time;
 mod dialer;
 mod inbox;
 mod incarnations;
+mod log;
 pub(crate) mod outbound;
 mod reachability;
 mod reaping;
@@ -103,6 +104,8 @@ pub(crate) struct Control {
     reachability: Reachability,
     /// Peers with a conflicting layout, and the epoch of the conflict, so that each is logged once.
     disagreeing: BTreeMap<NodeId, Epoch>,
+    /// The epoch of the last view that was logged.
+    logged_epoch: Option<Epoch>,
     /// When the node began to serve.
     started: Instant,
     /// Time of the last view change.
@@ -129,6 +132,7 @@ impl Control {
             suspicions: Suspicions::new(),
             reachability: Reachability::default(),
             disagreeing: BTreeMap::new(),
+            logged_epoch: None,
             started: Instant::now(),
             changed: Instant::now(),
             is_skewed: false,
@@ -177,6 +181,7 @@ impl Control {
         match event {
             ControlEvent::Evidence(evidence) => self.step(MemberInput::Evidence(evidence)),
             ControlEvent::Connection(evidence) => {
+                self.log_connection(evidence);
                 self.suspicions.connection(evidence);
                 if let Evidence::Opened(node) | Evidence::Closed(node) = evidence {
                     let version = self.parts.dialer.transport.wire_version(node);
@@ -350,6 +355,9 @@ impl Control {
     /// Continues the reap run with the next shard, or records its end.
     fn shard_reaped(&mut self, ended: &ShardRun) {
         let next = self.parts.reaping.shard_ended(ended);
+        if let Some(outcome) = self.parts.reaping.take_outcome() {
+            tracing::info!("{}", self.named(outcome));
+        }
         self.order_reap(next);
         self.save_schedule();
         if self.parts.reaping.state().is_complete() {
@@ -443,7 +451,7 @@ impl Control {
 
     fn adopt(&mut self, view: &Arc<View>) {
         self.changed = Instant::now();
-        tracing::info!(view = %view.id(), layout = %view.layout(), "the node has a new view");
+        self.log_view(view);
         self.parts.dialer.transport.require_wire_version(view.wire_version());
         self.parts.clock.set_view(view);
         self.parts.router.adopt(view);
@@ -452,10 +460,8 @@ impl Control {
 
     fn set_suspected(&mut self, node: NodeId, suspected: bool) {
         let input = Input::Suspect { node, suspected };
-        tracing::info!("{input}");
-        if self.suspicions.changed(node, suspected) {
-            tracing::info!(peer = %node, "the suspicion was false: the connection was never lost");
-        }
+        let was_false = self.suspicions.changed(node, suspected);
+        tracing::debug!(was_false, "{}", self.named(&input));
         self.parts.router.broadcast(&input);
         self.publish();
     }
@@ -466,7 +472,9 @@ impl Control {
         counter!("cartwheel_layout_disagreements_total").increment(1);
         if self.disagreeing.insert(node, epoch) != Some(epoch) {
             tracing::error!(
-                peer = %node, layout = epoch.layout, decree = epoch.decree,
+                peer = self.named(node),
+                layout = epoch.layout,
+                decree = epoch.decree,
                 "the peer has a different layout with the same number: the two binaries lay out \
                  a cluster differently; run one version, and replace one of the nodes by a new one"
             );
@@ -502,9 +510,8 @@ impl Control {
                  requests; after that, a restart with --name, --seed and --join adds it as a new \
                  node"
             ),
-            Standing::NoView | Standing::Joining | Standing::Member => {
-                tracing::info!("this node: {}", now.standing);
-            }
+            Standing::NoView | Standing::Joining => tracing::info!("this node is not a member yet"),
+            Standing::Member => tracing::info!("this node is a member"),
         }
     }
 
@@ -525,7 +532,7 @@ impl Control {
         let checked = staging::check(*me, membership, changes, only_plan, survey)?;
         if !only_plan && let Checked::Allowed { staged, preview } = &checked {
             for staged in staged {
-                tracing::info!(change = %staged, "staged");
+                tracing::info!("staged {}", self.named(staged));
                 self.step(MemberInput::Stage(staged.clone()));
             }
             if let Some(problems) = preview.disk_problems() {

@@ -56,6 +56,10 @@ pub(crate) struct Reaping {
     run: Option<Run>,
     /// The rest of the scheduled run, if it was interrupted, with its `rounds` and `given_up`.
     interrupted: Option<(ReapOrder, u64, u64)>,
+    /// Why that run was interrupted. Retries that end likewise are not logged.
+    obstacle: Option<ReapEnd>,
+    /// The outcome of the last run, until it is logged.
+    outcome: Option<String>,
     begun: u64,
     /// Number of rounds in the current or last run.
     rounds: u64,
@@ -123,6 +127,8 @@ impl Reaping {
             is_unsaved: true,
             run: None,
             interrupted: None,
+            obstacle: None,
+            outcome: None,
             begun: 0,
             rounds: 0,
             given_up: 0,
@@ -203,7 +209,9 @@ impl Reaping {
         (self.rounds, self.given_up, self.end) = (0, 0, None);
         self.begun += 1;
         self.run = Some(Run { order, is_scheduled });
-        tracing::info!(run = self.begun, is_scheduled, "reap run started");
+        if !is_scheduled || self.obstacle.is_none() {
+            tracing::info!(is_scheduled, "reap run {} started", self.begun);
+        }
         order
     }
 
@@ -221,17 +229,25 @@ impl Reaping {
             run.order.run.from = Partition(0);
             return Some(run.order);
         }
+        let is_repeated = run.is_scheduled && self.obstacle == Some(end);
         if let Some(schedule) = self.schedule.filter(|_| run.is_scheduled) {
+            self.obstacle = (end != ReapEnd::Done).then_some(end);
             run.order.run.from = partition;
             self.interrupted =
                 (end != ReapEnd::Done).then_some((run.order, self.rounds, self.given_up));
             self.schedule_next(schedule.every, end);
         }
         (self.run, self.end) = (None, Some(end));
-        let rounds = self.rounds;
-        let given_up = self.given_up;
-        tracing::info!(run = self.begun, %end, rounds, given_up, "reap run finished");
+        let Self { begun, rounds, given_up, .. } = *self;
+        self.outcome = (!is_repeated).then(|| {
+            format!("reap run {begun} finished: {end}; {rounds} rounds, {given_up} pages given up")
+        });
         None
+    }
+
+    /// Returns the outcome of a run that has just ended, for the log.
+    pub(super) fn take_outcome(&mut self) -> Option<String> {
+        self.outcome.take()
     }
 
     /// Returns the reap status in its RPC representation.
@@ -341,6 +357,18 @@ mod tests {
         assert!(next_run(&mut reaping).is_some());
         assert_eq!(reaping.shard_ended(&ended(0, ReapEnd::Done, 0, 0)), None);
         assert!(reaping.take_unsaved_delay().is_some_and(|delay| delay > EVERY / 2));
+    }
+
+    #[test]
+    fn retry_is_logged_only_if_it_ends_differently() {
+        let mut reaping = scheduled(None);
+        let ends = [ReapEnd::Away(3), ReapEnd::Away(3), ReapEnd::Done, ReapEnd::Done];
+        let is_logged = ends.map(|end| {
+            assert!(next_run(&mut reaping).is_some());
+            assert_eq!(reaping.shard_ended(&ended(0, end, 0, 0)), None);
+            reaping.take_outcome().is_some()
+        });
+        assert_eq!(is_logged, [true, false, true, true]);
     }
 
     #[test]

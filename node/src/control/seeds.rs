@@ -32,7 +32,9 @@ pub(crate) async fn watch_seeds(seeds: Vec<String>, identity: Identity, control:
         for seed in targets {
             match identify(&seed, &identity).await {
                 Ok(Welcome { node, run, .. }) => {
-                    silent.remove(&seed);
+                    if silent.remove(&seed) {
+                        tracing::info!(seed, "a seed is available");
+                    }
                     let address = seed.into();
                     control.notify(ControlEvent::Seed(LastSeenIncarnation { node, run, address }));
                 }

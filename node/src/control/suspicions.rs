@@ -49,6 +49,11 @@ impl Suspicions {
         }
     }
 
+    /// Returns whether the last event of a peer's connection was its loss.
+    pub(super) fn is_disconnected(&self, node: NodeId) -> bool {
+        self.lost.contains(&node)
+    }
+
     /// Records the start or end of a suspicion. Returns true if a false suspicion ended.
     pub(super) fn changed(&mut self, node: NodeId, suspected: bool) -> bool {
         if suspected {

@@ -53,8 +53,6 @@ pub(crate) struct Space {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct State {
-    /// Whether a hanging commit has been logged.
-    hangs: bool,
     level: FreeSpace,
     free_bytes: u64,
     reserve_bytes: u64,
@@ -104,7 +102,6 @@ impl Space {
         let headroom_bytes =
             headroom_bytes.unwrap_or(DEFAULT_HEADROOM.min(total_bytes / SMALL_DISK_DIVISOR));
         let state = Mutex::new(State {
-            hangs: false,
             level: FreeSpace::Ample,
             free_bytes,
             reserve_bytes: headroom_bytes,
@@ -117,13 +114,12 @@ impl Space {
         Ok(space)
     }
 
-    /// Checks for low space and stalled commits once per second, until the task is aborted.
+    /// Measures the free space once per second, until the task is aborted.
     pub(crate) async fn watch(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(MEASURE_EVERY);
         let mut measuring: Option<JoinHandle<()>> = None;
         loop {
             ticks.tick().await;
-            self.log_stall();
             // The disk may hang, so measure on a blocking thread, one measurement at a time.
             if measuring.as_ref().is_none_or(JoinHandle::is_finished) {
                 let space = self.clone();
@@ -166,16 +162,13 @@ impl Space {
         } else {
             FreeSpace::Ample
         };
-        *state = State { level, free_bytes, reserve_bytes, failed: false, ..*state };
+        if state.failed {
+            tracing::info!("problem ended: free space cannot be measured");
+        }
+        *state = State { level, free_bytes, reserve_bytes, failed: false };
         self.engine.set_short_of_space(level != FreeSpace::Ample);
         if level == before {
             return;
-        }
-        match (Measured { free_bytes, reserve_bytes, level }).problem() {
-            Some(problem) => tracing::warn!(free_bytes, reserve_bytes, "{problem}"),
-            None => {
-                tracing::info!(free_bytes, reserve_bytes, "there is space again: writes resume");
-            }
         }
         // Notify under the lock, so that the shards receive level changes in order.
         (self.notify)(level);
@@ -184,23 +177,6 @@ impl Space {
     /// Age of the running commit; zero if none is running.
     pub(crate) fn commit_age(&self) -> Duration {
         lock(&self.commit).map_or(Duration::ZERO, |began| began.elapsed())
-    }
-
-    /// Logs the start and the end of a disk stall, once each.
-    fn log_stall(&self) {
-        let age = self.commit_age();
-        let hangs = age >= STALL;
-        if hangs == mem::replace(&mut self.lock().hangs, hangs) {
-            return;
-        }
-        if hangs {
-            tracing::error!(
-                ?age,
-                "the disk has stalled: a commit hangs, and no write is acknowledged"
-            );
-        } else {
-            tracing::info!("the disk is responding again");
-        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -48,7 +48,7 @@ use crate::{
     server::{
         NodeHandle, NodeService, Server,
         http::{self, Pages, Routes},
-        isolation, join,
+        join,
     },
     shard::{
         Router,
@@ -367,6 +367,7 @@ impl Starting {
             change_survey: tokio::sync::Mutex::default(),
             join_problem: watch::Sender::default(),
             expiry_problem: watch::Sender::default(),
+            quorum_check: watch::Sender::default(),
             throttle: throttle.clone(),
             rules: config.rules()?,
             fallbacks: config.fallbacks,
@@ -393,7 +394,6 @@ impl Starting {
             tasks.spawn(join::when_allowed(handle.clone(), me).boxed());
         }
         pages.serve(handle.clone(), server.counter());
-        tasks.spawn(isolation::watch(handle.clone(), server.counter(), identity.address).boxed());
         tasks.spawn(http::upkeep().boxed());
         tasks.spawn(space.watch().boxed());
         tasks.spawn(watch_cache(store.engine.clone(), config.cache_mib()).boxed());

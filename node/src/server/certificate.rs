@@ -1,29 +1,18 @@
-//! Certificate monitoring: logs expiry and reloads, and exports the expiry times as metrics.
+//! Certificate monitoring: logs reloads, and exports the expiry times as metrics.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use cartwheel_rpc::tls::{Expiry, RELOAD_INTERVAL, Tls};
 use metrics::gauge;
 
-/// The interval at which a persistent problem is logged again.
-const REPEAT_EVERY: Duration = Duration::from_secs(60 * 60);
-
-/// Logs each reload and each problem of the certificate, until the task is aborted.
+/// Reloads the certificate's files and logs each change, until the task is aborted.
 pub(crate) async fn watch(tls: Tls) {
     let mut ticks = tokio::time::interval(RELOAD_INTERVAL);
     let mut reloads = 0;
-    let mut logged = Vec::new();
-    let mut logged_at = Instant::now();
     loop {
         ticks.tick().await;
         if std::mem::replace(&mut reloads, tls.reloads()) != reloads {
             tracing::info!("reloaded the certificate files");
-        }
-        let problems = tls.problems();
-        if problems != logged || logged_at.elapsed() >= REPEAT_EVERY {
-            problems.iter().for_each(|problem| tracing::warn!("{problem}"));
-            logged = problems;
-            logged_at = Instant::now();
         }
     }
 }

@@ -5,6 +5,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    collections::BTreeSet,
     time::Duration,
 };
 
@@ -17,6 +18,7 @@ use cartwheel_protocol::{
     request::{Refusal, Request, Response},
     requests::{availability::Connectivity, stall::refuse_forwarded},
     rules::{HAS_MUTANTS, Rules},
+    view::Epoch,
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
@@ -27,7 +29,11 @@ use cartwheel_rpc::{
 };
 use tokio::sync::{Mutex, oneshot, watch};
 
-use super::{NodeService, Overloaded, disks::Estimate};
+use super::{
+    NodeService, Overloaded,
+    disks::Estimate,
+    problems::{Problem, Topic},
+};
 use crate::{
     control::{Checked, ControlEvent, ControlInbox, SharedClock, Snapshot},
     engine::{Engine, EngineKind},
@@ -52,6 +58,13 @@ pub(crate) const VERSION: &str = if HAS_MUTANTS {
 /// Page size at which a backup incurs the full throttling delay of a peer's page request.
 const FULL_PAGE_BYTES: usize = 64 << 10;
 
+/// The result of a dry run of the quorum rules, which visits every partition.
+pub(crate) struct QuorumCheck {
+    epoch: Epoch,
+    unreachable: BTreeSet<NodeId>,
+    missed: Vec<String>,
+}
+
 /// Handle of a running node, shared by its services.
 pub(crate) struct NodeHandle {
     pub(crate) store: StoreId,
@@ -72,6 +85,8 @@ pub(crate) struct NodeHandle {
     pub(crate) join_problem: watch::Sender<Option<String>>,
     /// Why expiry is overdue, if this node starts its runs.
     pub(crate) expiry_problem: watch::Sender<Option<String>>,
+    /// The last check of the quorums, which is valid until its epoch or its peers change.
+    pub(crate) quorum_check: watch::Sender<Option<QuorumCheck>>,
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) rules: Rules,
     /// Whether requests use fallback replicas.
@@ -170,19 +185,44 @@ impl NodeHandle {
         else {
             return Vec::new();
         };
-        let unreachable = &suspected.into_iter().chain(self.peers.unreachable()).collect();
-        let fallbacks = self.fallbacks;
-        let links = Connectivity { me: self.id(), view: &view, unreachable, fallbacks };
+        let epoch = view.id().epoch();
+        let unreachable = suspected.into_iter().chain(self.peers.unreachable()).collect();
+        if let Some(last) = &*self.quorum_check.borrow()
+            && last.epoch == epoch
+            && last.unreachable == unreachable
+        {
+            return last.missed.clone();
+        }
+        let links = Connectivity {
+            me: self.id(),
+            view: &view,
+            unreachable: &unreachable,
+            fallbacks: self.fallbacks,
+        };
         let describe = |(access, kind)| {
             let buckets = links.buckets_without_quorum(access);
             let names: Vec<&str> = buckets.iter().map(|bucket| bucket.name.as_str()).collect();
             (!names.is_empty())
                 .then(|| format!("no {kind} quorum for keys of {}", names.join(", ")))
         };
-        [(Access::Write, "write"), (Access::Read, "read")]
-            .into_iter()
-            .filter_map(describe)
-            .collect()
+        let accesses = [(Access::Write, "write"), (Access::Read, "read")];
+        let missed: Vec<_> = accesses.into_iter().filter_map(describe).collect();
+        let check = QuorumCheck { epoch, unreachable, missed: missed.clone() };
+        self.quorum_check.send_replace(Some(check));
+        missed
+    }
+
+    /// Returns the problems for the node's status and its log.
+    pub(super) fn problems(&self) -> Vec<Problem> {
+        let tokens = self.tokens.as_ref().and_then(|report| report.borrow().problem.clone());
+        let mut problems = Topic::Certificate.problems(self.tls.iter().flat_map(Tls::problems));
+        problems.extend(Topic::Tokens.problems(tokens));
+        problems.extend(Topic::Stall.problems(stall::problem(self.space.commit_age())));
+        problems.extend(Topic::Space.problems(self.space.measured().problem()));
+        problems.extend(Topic::Quorum.problems(self.missed_quorums()));
+        problems.extend(Topic::Join.problems(self.join_problem.borrow().clone()));
+        problems.extend(Topic::Expiry.problems(self.expiry_problem.borrow().clone()));
+        problems
     }
 
     /// Formats the node's view id, followed by its membership status if it is not a member.
@@ -438,8 +478,6 @@ impl NodeService for NodeHandle {
 
     fn status(&self) -> Status {
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
-        let of_certificate = self.tls.iter().flat_map(Tls::problems);
-        let tokens = self.tokens.as_ref().map(|report| report.borrow().clone());
         let history = self.incarnations.history();
         let own = history.runs().iter().map(|run| (run.incarnation.0, self.id().0));
         let peers = self.incarnations.known().into_iter();
@@ -459,15 +497,8 @@ impl NodeService for NodeHandle {
             connected: ids(&self.peers.connected()),
             counts: self.counts(),
             seeds: self.seeds.clone(),
-            tokens: tokens.as_ref().map(|report| report.in_use.clone()),
-            problems: of_certificate
-                .chain(tokens.and_then(|report| report.problem))
-                .chain(stall::problem(self.space.commit_age()))
-                .chain(self.space.measured().problem())
-                .chain(self.missed_quorums())
-                .chain(self.join_problem.borrow().clone())
-                .chain(self.expiry_problem.borrow().clone())
-                .collect(),
+            tokens: self.tokens.as_ref().map(|report| report.borrow().in_use.clone()),
+            problems: self.problems().into_iter().map(|problem| problem.text).collect(),
         }
     }
 }

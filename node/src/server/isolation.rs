@@ -1,6 +1,5 @@
-//! Isolation warning: logs when a member cannot reach any other member, or none reaches it, with
-//! the most likely cause. An isolated node keeps serving, so the problem could otherwise go
-//! unnoticed.
+//! Isolation: detects that a member cannot reach any other member, or none reaches it, and names
+//! the most likely cause. An isolated node keeps serving, so this could otherwise go unnoticed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,12 +8,14 @@ use tokio::time::Instant;
 
 use super::{Counter, NodeHandle};
 
-/// Interval between connectivity checks.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// How long a node must be isolated before it logs a warning, since its peers may be starting.
-const LOG_AFTER: Duration = Duration::from_secs(10);
-/// Interval at which the warning is repeated.
-const LOG_EVERY: Duration = Duration::from_secs(300);
+/// How long a node must be isolated before that is a problem, since its peers may be starting.
+const REPORT_AFTER: Duration = Duration::from_secs(10);
+
+/// Tracks how long the node has been isolated.
+#[derive(Debug, Default)]
+pub(super) struct Isolation {
+    since: Option<Instant>,
+}
 
 /// Connections between this node and the other members.
 #[derive(Debug, Default)]
@@ -32,7 +33,7 @@ struct Connections {
 }
 
 impl Connections {
-    fn of(node: &NodeHandle, server: &Counter, address: &Arc<str>) -> Self {
+    fn of(node: &NodeHandle, server: &Counter) -> Self {
         let snapshot = node.snapshot();
         let view = snapshot.view.filter(|_| snapshot.standing == Standing::Member);
         let members = view.as_deref().map_or(0, |view| view.layout().members().len());
@@ -40,7 +41,7 @@ impl Connections {
             others: members.saturating_sub(1),
             outgoing: node.peers.connected().len(),
             incoming: server.counts().peers,
-            address: address.clone(),
+            address: node.address.clone(),
             connect_errors: node.peers.connect_errors(),
         }
     }
@@ -69,25 +70,14 @@ impl Connections {
     }
 }
 
-/// Logs when the node becomes isolated, and when that ends. `address` is the node's own.
-pub(crate) async fn watch(node: Arc<NodeHandle>, server: Counter, address: Arc<str>) {
-    let mut ticks = tokio::time::interval(CHECK_EVERY);
-    let mut since: Option<Instant> = None;
-    let mut logged: Option<Instant> = None;
-    loop {
-        ticks.tick().await;
-        let Some(isolation) = Connections::of(&node, &server, &address).isolation() else {
-            if logged.take().is_some() {
-                tracing::info!("this node is no longer isolated");
-            }
-            since = None;
-            continue;
+impl Isolation {
+    /// Describes the node's isolation, once every check for [`REPORT_AFTER`] has found it.
+    pub(super) fn check(&mut self, node: &NodeHandle, server: &Counter) -> Option<String> {
+        let Some(isolation) = Connections::of(node, server).isolation() else {
+            self.since = None;
+            return None;
         };
-        let is_due = logged.is_none_or(|at| at.elapsed() >= LOG_EVERY);
-        if since.get_or_insert_with(Instant::now).elapsed() >= LOG_AFTER && is_due {
-            tracing::warn!("{isolation}");
-            logged = Some(Instant::now());
-        }
+        (self.since.get_or_insert_with(Instant::now).elapsed() >= REPORT_AFTER).then_some(isolation)
     }
 }
 

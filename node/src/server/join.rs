@@ -39,7 +39,7 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
                 if checked_namesake.replace(old) != Some(old)
                     && let Err(why) = check(&node, replace.clone()).await
                 {
-                    tracing::warn!("this node asks to replace {old}, although {why}");
+                    tracing::warn!("this node asks to replace {} ({old}), although {why}", me.name);
                 }
                 // Membership ignores this until `old` is dead. If `old` is removed instead, a plain
                 // join needs its own check.
@@ -63,9 +63,7 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
             "waits to join, because {why}; resolve that, or run `cartwheel member join \
              {name}{zone} --force`"
         );
-        if node.join_problem.send_replace(Some(problem.clone())).as_ref() != Some(&problem) {
-            tracing::warn!("this node {problem}");
-        }
+        node.join_problem.send_replace(Some(problem));
         let joined = snapshots.wait_for(|snapshot| snapshot.standing != Standing::Joining);
         // Both outcomes lead to the next check.
         drop(tokio::time::timeout(pause, joined).await);

@@ -15,9 +15,10 @@ pub(crate) mod connections;
 pub(crate) mod disks;
 mod handle;
 pub(crate) mod http;
-pub(crate) mod isolation;
+mod isolation;
 pub(crate) mod join;
 mod peer;
+pub(crate) mod problems;
 mod refusals;
 mod responses;
 #[cfg(test)]

@@ -33,8 +33,17 @@ pub(super) async fn serve<S: NodeService>(
     let link = PeerLink { from, run, format, common, service, assemblers, is_broken: false };
     match link.serve_calls(Acks::over(stream, format)).await {
         Ok(()) => tracing::debug!(peer = %from, "a peer's connection ended"),
-        Err(error) => common.note_broken(Sender::Peer(from), &error),
+        Err(error) => {
+            peer_span(service, from).in_scope(|| common.note_broken(Sender::Peer(from), &error));
+        }
     }
+}
+
+/// Returns a span that adds a member's name to the lines that are logged in it.
+fn peer_span(service: &impl NodeService, peer: NodeId) -> tracing::Span {
+    let directory = service.directory();
+    let member = directory.as_ref().and_then(|directory| directory.view.member(peer));
+    tracing::warn_span!("peer", name = member.map(|member| &*member.name))
 }
 
 /// The RPC handler for one peer connection.
@@ -87,6 +96,7 @@ impl<S: NodeService> PeerLink<'_, S> {
 
     /// Closes the connection after undecodable data, and returns the error for the peer.
     fn broken(&mut self, why: String) -> DeliverError {
+        let _peer = peer_span(self.service, self.from).entered();
         self.common.refusals.note_undecodable(Sender::Peer(self.from), &why);
         self.is_broken = true;
         DeliverError::Undecodable(why)

@@ -5,11 +5,7 @@
 //! each other, and refuses all other connections. Peers that do not respond in time are ignored, so
 //! an isolated node still starts.
 
-use std::{
-    collections::BTreeSet,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
     id::Incarnation,
@@ -46,8 +42,6 @@ use crate::{
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Retry delay while another process is using this node's id.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-/// Interval at which the warning about a duplicate node id is repeated.
-const LOG_EVERY: Duration = Duration::from_secs(30);
 
 /// The incarnations of this node and its peers, as read from the store at startup.
 pub(crate) struct StoredIncarnations {
@@ -142,17 +136,16 @@ impl Claimant {
     async fn wait_until_free(&mut self, pages: &Pages) -> Result<IncarnationHistory, NodeError> {
         let node = self.identity.node;
         let mut past = self.identity.incarnations.history();
-        let mut logged: Option<Instant> = None;
+        let mut logged = None;
         loop {
             let responses = self.query_all().await;
             match self.identity.incarnations.judge(node, &past, &responses) {
                 Claim::Free => return Ok(past),
                 Claim::Held(other) => {
-                    if logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
+                    if logged.replace(other.run.incarnation) != Some(other.run.incarnation) {
                         let why = wait_reason(&self.identity, &other);
                         tracing::warn!("{why}");
                         pages.wait_for(why);
-                        logged = Some(Instant::now());
                     }
                     sleep(RETRY_DELAY).await;
                 }

@@ -29,6 +29,7 @@ use crate::{
         certificate,
         connections::{Connection, Connections, bind},
         http::{self, Pages, Routes, Site, local::OwnNode},
+        problems,
     },
     system::{clock::WallClock, descriptors::Descriptors},
     transport::Limits,
@@ -52,7 +53,7 @@ pub(crate) struct Listeners {
     pub(crate) tls: Option<Tls>,
     /// The state of the token file, once the HTTP API is added.
     pub(crate) tokens: Option<watch::Receiver<TokenReport>>,
-    /// The HTTP server and certificate monitoring tasks.
+    /// The tasks that serve HTTP, reload the certificate and log problems.
     pub(crate) tasks: JoinSet<()>,
 }
 
@@ -66,6 +67,7 @@ impl Listeners {
             tasks.spawn(certificate::watch(tls.clone()).boxed());
         }
         let pages = Arc::new(Pages::default());
+        tasks.spawn(problems::watch(tls.clone(), pages.clone()).boxed());
         let mut http_address = None;
         if let Some(address) = config.http {
             let (socket, address) = listen(None, address, "http")?;

@@ -200,6 +200,12 @@ impl TcpPeers {
         routes.values().filter_map(connect_error).collect()
     }
 
+    /// Returns the last connection error of a peer, if it is disconnected.
+    pub(crate) fn connect_error(&self, peer: NodeId) -> Option<String> {
+        let link = self.routes.borrow().get(&peer).cloned()?;
+        lock(&link.connect_error).clone()
+    }
+
     /// Returns the counters of each peer.
     pub(crate) fn counts(&self) -> Vec<(NodeId, PeerCounts)> {
         self.routes.borrow().iter().map(|(node, link)| (*node, link.counts())).collect()
@@ -305,7 +311,6 @@ impl Dialer {
             };
             *lock(&self.link.connect_error) = Some(closed.to_string());
             if !was_reported || is_behind(&closed) {
-                tracing::info!(peer = %self.node, why = %closed, "no connection");
                 self.events.on_closed(self.node, &closed);
                 was_reported = true;
             }

@@ -243,6 +243,9 @@ impl Shared {
                         self.estimate();
                     }
                 }
+                if was_aborted && step == Step::Idle {
+                    tracing::info!("problem ended: compaction is postponed");
+                }
                 was_aborted = step == Step::Aborted;
             }
             if began >= next_reclaim {

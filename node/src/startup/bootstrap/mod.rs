@@ -51,8 +51,6 @@ const CALLER_TTL: Duration = Duration::from_secs(30);
 const MAX_CALLERS: usize = 16;
 /// Maximum number of queued handshake events.
 const MAX_QUEUED_EVENTS: usize = 64;
-/// Interval at which an unchanged reason for waiting is logged again.
-const LOG_AGAIN: Duration = Duration::from_secs(30);
 
 /// The result of discovery: a cluster to join or to bootstrap.
 pub(crate) struct Discovery {
@@ -98,8 +96,8 @@ struct ClusterWait<'a> {
     pages: &'a Pages,
     /// The address of each member that has connected, and the time of its last connection.
     callers: BTreeMap<String, Instant>,
-    /// The reason for waiting that was logged last, and when.
-    logged: Option<(String, Instant)>,
+    /// The reason for waiting that was logged last.
+    logged: Option<String>,
 }
 
 impl ClusterWait<'_> {
@@ -166,11 +164,9 @@ impl ClusterWait<'_> {
         }
         self.acceptor.keep_waiting(why.clone());
         self.pages.wait_for(why.clone());
-        let is_known =
-            |(logged, at): &(String, Instant)| *logged == why && at.elapsed() < LOG_AGAIN;
-        if !self.logged.as_ref().is_some_and(is_known) {
+        if self.logged.as_ref() != Some(&why) {
             tracing::warn!("{why}");
-            self.logged = Some((why, Instant::now()));
+            self.logged = Some(why);
         }
     }
 
