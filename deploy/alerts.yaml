@@ -19,7 +19,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: The node cannot be scraped. Check its process and its certificate.
+          summary: The node cannot be scraped. Check its process, certificate and access tokens.
       # On a flapping link, every new connection clears the suspicion.
       - alert: CartwheelPeerUnreachable
         expr: cartwheel_suspected > 0 or cartwheel_unreachable_members > 0
@@ -27,7 +27,8 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: The node cannot reach a peer. `cartwheel status` names it.
-      # An unreachable peer counts here only if it costs the node a quorum.
+      # This includes an expired access token that is still in use. An unreachable peer counts only
+      # if it costs the node a quorum.
       - alert: CartwheelNeedsOperator
         expr: cartwheel_problems > 0
         for: 10m
@@ -142,3 +143,14 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: The {{ $labels.certificate }} certificate expires in 2 days or less. Renew it.
+      # The scrape's own token counts too. Once that has expired, only CartwheelNodeDown can fire.
+      - alert: CartwheelTokenExpiresSoon
+        expr: (cartwheel_token_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: An access token expires in 14 days or less. `cartwheel status` names it.
+      - alert: CartwheelTokenExpiryImminent
+        expr: (cartwheel_token_expiry_timestamp_seconds > 0) - time() < 2 * 86400
+        labels: { severity: critical }
+        annotations:
+          summary: An access token expires in 2 days or less. `cartwheel status` names it.

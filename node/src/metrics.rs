@@ -120,6 +120,10 @@ const GAUGES: &[(&str, &str)] = &[
         "cartwheel_certificate_expiry_timestamp_seconds",
         "Unix time at which a certificate expires, by certificate: node or ca",
     ),
+    (
+        "cartwheel_token_expiry_timestamp_seconds",
+        "Unix time at which the next valid access token expires, or 0 if none does",
+    ),
     ("cartwheel_problems", "Problems that need an operator, which `cartwheel status` describes"),
     ("cartwheel_connections", "Open connections from peers and clients"),
     ("cartwheel_suspected", "Suspected peers that are disconnected or silent for 5 s"),

@@ -183,3 +183,25 @@ tests:
         exp_samples:
           - { labels: '{alertname="CartwheelCertificateExpiresSoon"}', value: 1 }
           - { labels: '{alertname="CartwheelCertificateExpiryImminent"}', value: 1 }
+  # A token has two weeks left after 10 minutes. A one-day token is added after 20, and both are
+  # revoked after 30.
+  - interval: 1m
+    input_series:
+      - series: 'cartwheel_token_expiry_timestamp_seconds'
+        values: 1210200x19 86400x9 0x10
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 9m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - { labels: '{alertname="CartwheelTokenExpiresSoon"}', value: 1 }
+      - expr: *firing
+        eval_time: 21m
+        exp_samples:
+          - { labels: '{alertname="CartwheelTokenExpiresSoon"}', value: 1 }
+          - { labels: '{alertname="CartwheelTokenExpiryImminent"}', value: 1 }
+      - expr: *firing
+        eval_time: 31m
+        exp_samples: []

@@ -6,8 +6,10 @@ use std::{
     net::SocketAddr,
     path::Path,
     sync::Arc,
+    time::UNIX_EPOCH,
 };
 
+use cartwheel_http::tokens::{self, Grant, Right};
 use serde_json::Value;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -111,6 +113,44 @@ async fn token_is_accepted_from_its_creation_until_its_revocation() {
         let (code, said) = cartwheel(&[&["bucket"], change, &["--node", &node]].concat());
         assert!(code != 0 && said.contains("is reserved"), "{code}: {said}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn missing_expiring_and_expired_tokens_are_reported_and_leave_the_node_ready() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("tokens.toml");
+    let options = [("tokens", &*file.display().to_string())];
+    let cluster = TestCluster::start_serving_http(1, &options).await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    let web = http(&cluster, 0);
+    let is_reported = |problem: &str| {
+        assert_eq!(status(web, "", "GET", "/ready", ""), 200);
+        cluster.read_log(0).lines().any(|line| line.contains("WARN") && line.contains(problem))
+            && cartwheel(&["status", "--node", &node]).1.contains(problem)
+    };
+    eventually("the node is ready", || status(web, "", "GET", "/ready", "") == 200);
+    eventually("the lack of tokens is reported", || is_reported("no valid access token"));
+
+    let reader = token(&file, &["reader", "--right", "read", "--valid-for", "13d"]);
+    let grant = Grant { right: Right::Write, prefix: String::new() };
+    let expired = tokens::create(&file, "shop", grant, Some(UNIX_EPOCH)).expect("a token");
+    eventually("both tokens are reported", || {
+        assert_eq!(status(web, &expired, "GET", "/v1/carts/ann", ""), 401);
+        is_reported("token reader expires at") && is_reported("token shop is still in use")
+    });
+    let metrics = metrics(web, &reader);
+    let gauge = |name: &str| -> u64 {
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name));
+        value.expect("the gauge").trim().parse().expect("a number")
+    };
+    assert_eq!(gauge("cartwheel_problems "), 2);
+    let now_s = UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs();
+    assert_eq!((gauge("cartwheel_token_expiry_timestamp_seconds ") - now_s).div_ceil(86_400), 13);
+
+    assert_eq!(token_command(&file, &["revoke", "shop"]).0, 0);
+    eventually("the problem ends", || {
+        cluster.read_log(0).contains("problem ended: the access token shop")
+    });
 }
 
 #[test]

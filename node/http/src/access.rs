@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 use crate::{
     response::Failure,
-    tokens::{Grant, Right, Tokens},
+    tokens::{Grant, Right, Tokens, expiry::ExpiredUses},
 };
 
 /// Whom an HTTP port serves.
@@ -28,8 +28,8 @@ pub(crate) enum Access {
         /// Whether the port listens on loopback only.
         is_local: bool,
     },
-    /// The holders of these tokens.
-    Tokens(watch::Receiver<Arc<Tokens>>),
+    /// The holders of these tokens. Uses of expired ones are recorded.
+    Tokens(watch::Receiver<Arc<Tokens>>, Arc<ExpiredUses>),
 }
 
 /// The extractor for what the caller of a request may do.
@@ -38,8 +38,8 @@ pub(crate) type Authenticated = Extension<Grant>;
 impl Access {
     /// Returns what the sender of `headers` may do at `now_s`, in seconds since the Unix epoch.
     pub(crate) fn authenticate(&self, headers: &HeaderMap, now_s: u64) -> Result<Grant, Failure> {
-        let tokens = match self {
-            Self::Tokens(tokens) => tokens.borrow().clone(),
+        let (tokens, expired_uses) = match self {
+            Self::Tokens(tokens, expired_uses) => (tokens.borrow().clone(), expired_uses),
             Self::Open { is_local } => {
                 if *is_local {
                     check_host(text(headers, HOST))?;
@@ -52,7 +52,10 @@ impl Access {
             refused("send an access token as a Bearer token, or as the Basic password")
         })?;
         match tokens.find(&secret) {
-            Some(token) if token.is_expired(now_s) => Err(refused("the access token has expired")),
+            Some(token) if token.is_expired(now_s) => {
+                expired_uses.record(token, now_s);
+                Err(refused("the access token has expired"))
+            }
             Some(token) => Ok(token.grant()),
             None => Err(refused("the access token is not in this node's token file")),
         }

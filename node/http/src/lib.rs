@@ -45,7 +45,7 @@ use self::{
     body::{Bodies, Buffered},
     parameters::Parameters,
     response::Failure,
-    tokens::Right,
+    tokens::{Right, expiry::ExpiredUses},
 };
 
 /// The OpenAPI description of the routes.
@@ -88,10 +88,13 @@ pub fn start(site: Site) -> (Router, watch::Receiver<TokenReport>) {
     let Site { node, local, tls, is_local, needs_tokens, token_file, body_budget_bytes, pages } =
         site;
     let (access, report) = if needs_tokens {
-        let (tokens, report) = tokens::reload::start(token_file);
-        (Access::Tokens(tokens), report)
+        let expired_uses = Arc::<ExpiredUses>::default();
+        let node = local.clone();
+        let now_s = move || time::cluster_time(node.as_deref()).unix_ms / 1_000;
+        let (tokens, report) = tokens::reload::start(token_file, expired_uses.clone(), now_s);
+        (Access::Tokens(tokens, expired_uses), report)
     } else {
-        let report = TokenReport { in_use: "not required".to_owned(), problem: None };
+        let report = TokenReport::new("not required".to_owned());
         (Access::Open { is_local }, watch::channel(report).1)
     };
     let bodies = Bodies::new(body_budget_bytes, local.as_ref());

@@ -3,9 +3,21 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use cartwheel_client::{AddId, ErrorCode, check_add_id, new_add_id_at, service::ClusterTime};
+use cartwheel_client::{
+    AddId, ErrorCode, check_add_id, new_add_id_at,
+    service::{ClusterTime, LocalNode},
+};
 
 use crate::{Api, response::Failure};
+
+/// Returns the cluster's time as the local node knows it, or else this machine's.
+pub(crate) fn cluster_time(local: Option<&dyn LocalNode>) -> ClusterTime {
+    let Some(node) = local else {
+        let unix_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        return ClusterTime { unix_ms, is_agreed: false };
+    };
+    node.cluster_time()
+}
 
 impl Api {
     /// Returns the best estimate of the cluster's time since the Unix epoch.
@@ -31,11 +43,7 @@ impl Api {
     }
 
     fn cluster_time(&self) -> ClusterTime {
-        let Some(node) = &self.local else {
-            let unix_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-            return ClusterTime { unix_ms, is_agreed: false };
-        };
-        node.cluster_time()
+        cluster_time(self.local.as_deref())
     }
 
     async fn await_cluster_time(&self) {

@@ -103,8 +103,17 @@ pub trait LocalNode: fmt::Debug + Send + Sync {
 pub struct TokenReport {
     /// The value for [`Status::tokens`].
     pub in_use: String,
-    /// Why the file on disk is not the one in use, as one of [`Status::problems`].
-    pub problem: Option<String>,
+    /// The part of [`Status::problems`] that concerns the file and its tokens.
+    pub problems: Vec<String>,
+    /// When the next valid token expires, in seconds since the Unix epoch.
+    pub next_expiry_s: Option<u64>,
+}
+
+impl TokenReport {
+    /// Returns a report without problems and without a token that expires.
+    pub fn new(in_use: String) -> Self {
+        Self { in_use, problems: Vec::new(), next_expiry_s: None }
+    }
 }
 
 /// A message, or a fragment of one that is too large for a batch. The fragments of a message are

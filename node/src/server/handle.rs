@@ -214,7 +214,7 @@ impl NodeHandle {
 
     /// Returns the problems for the node's status and its log.
     pub(super) fn problems(&self) -> Vec<Problem> {
-        let tokens = self.tokens.as_ref().and_then(|report| report.borrow().problem.clone());
+        let tokens = self.tokens.iter().flat_map(|report| report.borrow().problems.clone());
         let mut problems = Topic::Certificate.problems(self.tls.iter().flat_map(Tls::problems));
         problems.extend(Topic::Tokens.problems(tokens));
         problems.extend(Topic::Stall.problems(stall::problem(self.space.commit_age())));

@@ -13,6 +13,7 @@
 //!
 //! The hash comes last, so that a truncated copy is invalid instead of losing a restriction.
 
+pub(crate) mod expiry;
 mod file;
 pub(crate) mod reload;
 
@@ -160,8 +161,7 @@ impl Tokens {
 impl Token {
     /// Returns whether the token is refused at `now_s`, in seconds since the Unix epoch.
     pub fn is_expired(&self, now_s: u64) -> bool {
-        let seconds = |Expiry(time)| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        self.expires.is_some_and(|expires| now_s >= seconds(expires))
+        self.expires.is_some_and(|expires| now_s >= expires.unix_s())
     }
 
     pub(crate) fn grant(&self) -> Grant {
@@ -184,6 +184,12 @@ impl Token {
         } else {
             Ok(())
         }
+    }
+}
+
+impl Expiry {
+    fn unix_s(self) -> u64 {
+        self.0.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
     }
 }
 

@@ -1,8 +1,7 @@
-//! Reloading of a node's token file.
+//! Reloading of a node's token file, and the report on it.
 //!
-//! A missing or empty file has no tokens, so every request is refused; one that disappears is also
-//! reported. A file that is unreadable or broken changes nothing and is reported, so that a bad
-//! edit locks no application out.
+//! A missing or empty file has no tokens, so every request is refused. A file that is unreadable or
+//! broken changes nothing, so that a bad edit locks no application out. Both are reported.
 
 use std::{
     path::{Path, PathBuf},
@@ -13,7 +12,7 @@ use std::{
 use cartwheel_client::service::TokenReport;
 use tokio::{sync::watch, task::spawn_blocking, time::sleep};
 
-use super::{TokenError, Tokens, read};
+use super::{TokenError, Tokens, expiry::ExpiredUses, read};
 
 /// The pause between two reads of the file. Comparing modification times instead could miss a
 /// revocation.
@@ -21,47 +20,46 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Publishes the tokens in use, and the report on them.
 struct Publisher {
+    path: Option<PathBuf>,
     tokens: watch::Sender<Arc<Tokens>>,
+    expired_uses: Arc<ExpiredUses>,
     report: watch::Sender<TokenReport>,
 }
 
-/// Reads the file, and keeps reloading it until the receiver of the tokens is dropped.
+/// Reads the file, and keeps reloading it until the receiver of the tokens is dropped. `now_s`
+/// returns the time by which tokens expire, in seconds since the Unix epoch.
 pub(crate) fn start(
     path: Option<PathBuf>,
+    expired_uses: Arc<ExpiredUses>,
+    now_s: impl Fn() -> u64 + Send + 'static,
 ) -> (watch::Receiver<Arc<Tokens>>, watch::Receiver<TokenReport>) {
-    let publisher = Publisher::new();
+    let publisher = Publisher::new(path.clone(), expired_uses);
     let receivers = (publisher.tokens.subscribe(), publisher.report.subscribe());
+    publisher.publish(path.as_deref().map_or_else(|| Ok(Tokens::default()), read), now_s());
     if let Some(path) = path {
-        publisher.publish(read(&path));
-        tokio::spawn(publisher.follow(path.into()));
-    }
-    if receivers.0.borrow().by_hash.is_empty() {
-        warn_of_no_tokens();
+        tokio::spawn(publisher.follow(path.into(), now_s));
     }
     receivers
 }
 
-fn warn_of_no_tokens() {
-    tracing::warn!(
-        "there are no access tokens, so the HTTP port serves only /health and /ready; see \
-         `cartwheel help token`"
-    );
-}
-
 impl Publisher {
-    fn new() -> Self {
-        let tokens = Tokens::default();
-        let report = TokenReport { in_use: tokens.fingerprint(), problem: None };
-        Self { tokens: watch::Sender::new(Arc::new(tokens)), report: watch::Sender::new(report) }
+    fn new(path: Option<PathBuf>, expired_uses: Arc<ExpiredUses>) -> Self {
+        let report = TokenReport::new(Tokens::default().fingerprint());
+        Self {
+            path,
+            tokens: watch::Sender::default(),
+            expired_uses,
+            report: watch::Sender::new(report),
+        }
     }
 
-    async fn follow(self, path: Arc<Path>) {
+    async fn follow(self, path: Arc<Path>, now_s: impl Fn() -> u64) {
         while !self.tokens.is_closed() {
             sleep(RELOAD_INTERVAL).await;
             let path = path.clone();
             // A disk that hangs must not block the threads that serve requests.
             match spawn_blocking(move || read(&path)).await {
-                Ok(result) => self.publish(result),
+                Ok(result) => self.publish(result, now_s()),
                 Err(error) => tracing::debug!(%error, "the token file was not read"),
             }
         }
@@ -69,37 +67,37 @@ impl Publisher {
 
     /// Applies the result of a read. The report follows the tokens, so a fingerprint that `status`
     /// shows is already enforced.
-    fn publish(&self, result: Result<Tokens, TokenError>) {
-        let mut report = TokenReport { problem: None, ..self.report.borrow().clone() };
+    fn publish(&self, result: Result<Tokens, TokenError>, now_s: u64) {
+        let mut report = TokenReport::new(self.report.borrow().in_use.clone());
         let result = match result {
-            Err(error) if error.is_missing() => {
-                let had_file = !self.tokens.borrow().by_hash.is_empty()
-                    || self.report.borrow().problem.is_some();
-                report.problem =
-                    had_file.then(|| format!("cannot load {error}; no token is valid"));
-                Ok(Tokens::default())
-            }
+            Err(error) if error.is_missing() => Ok(Tokens::default()),
             result => result,
         };
         match result {
             Ok(tokens) if tokens == **self.tokens.borrow() => {}
             Ok(tokens) => {
                 report.in_use = tokens.fingerprint();
-                if tokens.by_hash.is_empty() {
-                    warn_of_no_tokens();
-                }
                 self.tokens.send_replace(Arc::new(tokens));
                 tracing::info!(tokens = %report.in_use, "loaded the token file");
             }
             Err(error) => {
                 let kept = &report.in_use;
                 let problem = format!("cannot load {error}; the tokens in use stay: {kept}");
-                if self.report.borrow().problem.as_ref() != Some(&problem) {
-                    tracing::warn!("{problem}");
-                }
-                report.problem = Some(problem);
+                report.problems.push(problem);
             }
         }
+        let tokens = self.tokens.borrow().clone();
+        if !tokens.has_valid(now_s) {
+            let cause = match &self.path {
+                Some(path) => format!("there is no valid access token in {}", path.display()),
+                None => "there is no file of access tokens (--tokens)".to_owned(),
+            };
+            report.problems.push(format!(
+                "{cause}; the HTTP port serves only its probes: see `cartwheel help token`"
+            ));
+        }
+        report.problems.extend(tokens.expiry_problems(&self.expired_uses, now_s));
+        report.next_expiry_s = tokens.next_expiry_s(now_s);
         self.report.send_replace(report);
     }
 }
@@ -118,28 +116,29 @@ mod tests {
         let grant = Grant { right: Right::Read, prefix: String::new() };
         let secret = create(&path, "shop", grant, None).expect("a token");
         let good = fs::read_to_string(&path).expect("a file");
-        let publisher = Publisher::new();
-        for (contents, is_accepted, has_problem) in [
+        let publisher = Publisher::new(Some(path.clone()), Arc::default());
+        for (contents, is_accepted, is_broken) in [
             (None, false, false),
             (Some("[shop"), false, true),
             (Some(&*good), true, false),
             (Some("[shop"), true, true),
             (Some(""), false, false),
             (Some(&*good), true, false),
-            (None, false, true),
-            (None, false, true),
+            (None, false, false),
         ] {
             match contents {
                 Some(text) => fs::write(&path, text).expect("it is written"),
                 None if path.exists() => fs::remove_file(&path).expect("it is removed"),
                 None => {}
             }
-            publisher.publish(read(&path));
+            publisher.publish(read(&path), 0);
             let report = publisher.report.borrow().clone();
             let found = publisher.tokens.borrow().find(&secret).is_some();
             assert_eq!(found, is_accepted, "{contents:?}");
             assert_eq!(report.in_use != "none", is_accepted, "{contents:?}");
-            assert_eq!(report.problem.is_some(), has_problem, "{contents:?}");
+            let reports = |words: &str| report.problems.iter().any(|text| text.contains(words));
+            assert_eq!(reports("cannot load"), is_broken, "{contents:?}");
+            assert_eq!(reports("no valid access token"), !is_accepted, "{contents:?}");
         }
     }
 }

@@ -300,7 +300,11 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     if let Some(tls) = &node.tls {
         certificate::export(tls);
     }
-    gauge!("cartwheel_problems").set(node.status().problems.len() as f64);
+    if let Some(tokens) = &node.tokens {
+        let expiry_s = tokens.borrow().next_expiry_s.unwrap_or(0);
+        gauge!("cartwheel_token_expiry_timestamp_seconds").set(expiry_s as f64);
+    }
+    gauge!("cartwheel_problems").set(node.problems().len() as f64);
     gauge!("cartwheel_unreachable_members").set(node.unreachable_members() as f64);
     gauge!("cartwheel_pending").set(node.pending() as f64);
     gauge!("cartwheel_tree_partitions_left").set(node.trees_left() as f64);
