@@ -3,7 +3,7 @@
 #
 #   cartwheel cert node cartwheel --host cartwheel-api.default.svc --host '*.cartwheel.default.svc'
 #   cartwheel cert admin operator
-#   cartwheel token create shop --prefix carts >shop.token
+#   cartwheel token create shop >shop.token
 #   kubectl create secret generic cartwheel-node --from-file=certs/cartwheel
 #   kubectl create secret generic cartwheel-operator --from-file=certs/operator
 #   kubectl create secret generic cartwheel-tokens --from-file=tokens.toml

@@ -18,7 +18,8 @@ use crate::{
 /// Arguments of `cartwheel token`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  cartwheel token create shop --right write --prefix carts --valid-for 90d
+  cartwheel token create shop --right write --valid-for 90d
+  cartwheel token create reports --right read --prefix carts
   cartwheel token list --file /etc/cartwheel/tokens.toml
   cartwheel token revoke shop
 
