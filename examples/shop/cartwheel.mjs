@@ -10,16 +10,17 @@ import { createHash, randomUUID } from "node:crypto";
 import { readFileSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
-import { json } from "node:stream/consumers";
+import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 
-// The number of its own additions that a Cart remembers, chosen to fit in a cookie.
-const MAX_SENT = 50;
+// The number of its own additions that a Cart remembers, so that they and its session token fit in
+// the 4 KiB of response headers that nginx allows by default.
+const MAX_SENT = 16;
 
 /**
  * A failed request. If `unknown` is true, it may have taken effect, or may still.
  *
- * `code` is the API's error code, or "unreachable". `status` is undefined if there was no response.
+ * `code` is the API's error code, or "unreachable" if no node responded; `status` is then unset.
  * With "add_id_too_old", `floorMs` is the latest timestamp that is refused.
  */
 export class CartwheelError extends Error {
@@ -27,20 +28,6 @@ export class CartwheelError extends Error {
     super(message.startsWith(`${code}: `) ? message : `${code}: ${message}`);
     Object.assign(this, { code, unknown, status, floorMs });
   }
-}
-
-/**
- * Serializes JSON with sorted keys and no spaces, because attributes are compared bytewise.
- *
- * Avoid fractions in attributes: languages print them differently.
- */
-export function canonical(value) {
-  if (Array.isArray(value)) return `[${value.map(canonical).join(",")}]`;
-  if (value === null || typeof value !== "object") return JSON.stringify(value);
-  // The default order of sort() is that of UTF-16, which differs from Python's.
-  const byBytes = (a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b));
-  const keys = Object.keys(value).filter(key => value[key] !== undefined).sort(byBytes);
-  return `{${keys.map(key => `${JSON.stringify(key)}:${canonical(value[key])}`).join(",")}}`;
 }
 
 /** Returns a version 7 UUID with this timestamp. The same arguments give the same id. */
@@ -76,27 +63,30 @@ export class Client {
   /**
    * Returns the `body` and the `headers` of the response, or throws CartwheelError.
    *
-   * It tries each node up to twice, with the same bytes. The request must therefore be idempotent,
-   * as reads, cart changes with ids and conditional writes are.
+   * It tries each node up to twice, with the same bytes. After an unknown outcome it repeats only
+   * reads, cart changes with ids, and conditional writes of atomic registers.
    */
   async request(method, path, body, headers) {
     // The node gives up a little earlier, so that it can still say whether it wrote anything.
     path += `${path.includes("?") ? "&" : "?"}timeout_ms=${Math.round(0.8 * this.timeoutMs)}`;
-    const data = body === undefined ? undefined : canonical(body);
+    const data = JSON.stringify(body);
     headers = { "Content-Type": "application/json", ...this.headers, ...headers };
+    const canRepeat = isIdempotent(method, path, body, headers);
     const deadline = performance.now() + this.deadlineMs;
     const first = this.current;
     let unknown = false;
     for (let attempt = 0; ; attempt++) {
-      // The next request starts at the node where this one ends.
-      this.current = (first + attempt) % this.nodes.length;
+      const index = (first + attempt) % this.nodes.length;
       try {
-        return await this.send(this.nodes[this.current], method, path, data, headers);
+        return await this.send(this.nodes[index], method, path, data, headers);
       } catch (error) {
         // The refusal of a retry says nothing about the attempts before it.
         unknown = error.unknown ||= unknown;
+        // Another node may accept the request. After a 401, it may have a newer token file.
+        if (![undefined, 401, 408].includes(error.status) && error.status < 500) throw error;
+        this.current = (index + 1) % this.nodes.length;
         const isLast = attempt === 2 * this.nodes.length - 1 || performance.now() > deadline;
-        if (isLast || ![undefined, 408, 503, 504].includes(error.status)) throw error;
+        if (isLast || (unknown && !canRepeat)) throw error;
         await sleep(20 * attempt);
       }
     }
@@ -117,12 +107,12 @@ export class Client {
         request.on("socket", socket => socket.once(event, () => (connected = true)));
         request.on("error", reject).end(data);
       });
-      body = await json(response);
+      body = await parse(response, path);
     } catch (error) {
       throw new CartwheelError("unreachable", `${node}: ${error.message}`, connected);
     }
     const status = response.statusCode;
-    if (status < 300) return { body, headers: response.headers };
+    if (status === 200) return { body, headers: response.headers };
     const unknown = status >= 500 && status !== 503;
     throw new CartwheelError(body.code, body.error, unknown, status, body.floor_ms);
   }
@@ -207,10 +197,51 @@ export class Cart {
   }
 }
 
+function isIdempotent(method, path, body, headers) {
+  if (method === "GET") return true;
+  if (path.startsWith("/v1/carts/")) {
+    const additions = body?.sku === undefined ? (body?.add ?? []) : [body];
+    return additions.every(addition => addition.add_id);
+  }
+  return Object.keys(headers).some(name => /^if-(none-)?match$/i.test(name));
+}
+
+/**
+ * Returns the JSON of a node's response. Throws for any other response.
+ *
+ * A proxy can respond with any status, whether or not it has forwarded the request.
+ */
+async function parse(response, path) {
+  const content = await text(response);
+  let body;
+  try {
+    body = JSON.parse(content);
+  } catch {
+    body = null;
+  }
+  const status = response.statusCode;
+  const has = name => Object.hasOwn(body ?? {}, name);
+  let isOurs;
+  if (status !== 200) {
+    isOurs = ["code", "error"].every(name => typeof body?.[name] === "string");
+  } else if (path.startsWith("/v1/carts/")) {
+    isOurs = has("session") && "cartwheel-session" in response.headers;
+  } else {
+    isOurs = ["values", "version", "written", "keys"].some(has);
+  }
+  if (!isOurs) throw new Error(`the response, with status ${status}, is not Cartwheel's`);
+  return body;
+}
+
 function lineKey(line) {
   return digest([line.sku, line.attributes ?? null]).toString("hex", 0, 4);
 }
 
+/** Hashes a JSON value, whatever the order of its keys. */
 function digest(value) {
-  return createHash("sha256").update(canonical(value)).digest();
+  const sortKeys = (_key, part) =>
+    part?.constructor === Object
+      ? Object.fromEntries(Object.keys(part).sort().map(key => [key, part[key]]))
+      : part;
+  return createHash("sha256").update(JSON.stringify(value, sortKeys)).digest();
 }

@@ -18,14 +18,15 @@ import uuid
 from contextlib import closing
 from urllib.parse import quote, urlsplit
 
-# The number of its own additions that a Cart remembers, chosen to fit in a cookie.
-MAX_SENT = 50
+# The number of its own additions that a Cart remembers, so that they and its session token fit in
+# the 4 KiB of response headers that nginx allows by default.
+MAX_SENT = 16
 
 
 class Error(Exception):
     """A failed request. If `unknown` is true, it may have taken effect, or may still.
 
-    `code` is the API's error code, or "unreachable". `status` is None if there was no response.
+    `code` is the API's error code, or "unreachable" if no node responded; `status` is then None.
     With "add_id_too_old", `floor_ms` is the latest timestamp that is refused.
     """
 
@@ -37,12 +38,8 @@ class Error(Exception):
         self.floor_ms = floor_ms
 
 
-def canonical(value):
-    """Serializes JSON with sorted keys and no spaces, because attributes are compared bytewise.
-
-    Avoid fractions in attributes: languages print them differently.
-    """
-    return json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
+def to_json(value, sort_keys=False):
+    return json.dumps(value, sort_keys=sort_keys, separators=(",", ":"), ensure_ascii=False)
 
 
 def now_ms():
@@ -80,26 +77,30 @@ class Client:
     def request(self, method, path, body=None, headers=None):
         """Returns the JSON and the headers of the response, or raises Error.
 
-        It tries each node up to twice, with the same bytes. The request must therefore be
-        idempotent, as reads, cart changes with ids and conditional writes are.
+        It tries each node up to twice, with the same bytes. After an unknown outcome it repeats
+        only reads, cart changes with ids, and conditional writes of atomic registers.
         """
         # The node gives up a little earlier, so that it can still say whether it wrote anything.
         path += f"{'&' if '?' in path else '?'}timeout_ms={round(800 * self.timeout)}"
-        data = None if body is None else canonical(body).encode()
+        data = None if body is None else to_json(body).encode()
         headers = {"Content-Type": "application/json", **self.headers, **(headers or {})}
+        is_idempotent = _is_idempotent(method, path, body, headers)
         deadline = time.monotonic() + self.deadline
         first = self.current
         unknown = False
         for attempt in range(2 * len(self.nodes)):
-            # The next request starts at the node where this one ends.
-            index = self.current = (first + attempt) % len(self.nodes)
+            index = (first + attempt) % len(self.nodes)
             try:
                 return self.send(self.nodes[index], method, path, data, headers)
             except Error as error:
                 # The refusal of a retry says nothing about the attempts before it.
                 unknown = error.unknown = unknown or error.unknown
+                # Another node may accept the request. After a 401, it may have a newer token file.
+                if error.status not in (None, 401, 408) and error.status < 500:
+                    raise
+                self.current = (index + 1) % len(self.nodes)
                 is_last = attempt == 2 * len(self.nodes) - 1 or time.monotonic() > deadline
-                if is_last or error.status not in (None, 408, 503, 504):
+                if is_last or (unknown and not is_idempotent):
                     raise
                 time.sleep(0.02 * attempt)
 
@@ -117,10 +118,10 @@ class Client:
                 connected = True
                 link.request(method, path, data, headers)
                 response = link.getresponse()
-                body = json.load(response)
+                body = _parse(response, path)
         except (OSError, ValueError, http.client.HTTPException) as error:
             raise Error("unreachable", f"{node}: {error}", unknown=connected) from error
-        if response.status < 300:
+        if response.status == 200:
             return body, response.headers
         unknown = response.status >= 500 and response.status != 503
         raise Error(body["code"], body["error"], unknown, response.status, body.get("floor_ms"))
@@ -204,14 +205,46 @@ class Cart:
         return body
 
 
+def _is_idempotent(method, path, body, headers):
+    if method == "GET":
+        return True
+    if path.startswith("/v1/carts/"):
+        additions = [body] if body and "sku" in body else (body or {}).get("add", [])
+        return all(addition.get("add_id") for addition in additions)
+    return any(name.lower() in ("if-match", "if-none-match") for name in headers)
+
+
+def _parse(response, path):
+    """Returns the JSON of a node's response. Raises ValueError for any other response.
+
+    A proxy can respond with any status, whether or not it has forwarded the request.
+    """
+    try:
+        body = json.load(response)
+    except ValueError:
+        body = None
+    fields = body.keys() if isinstance(body, dict) else set()
+    if response.status != 200:
+        is_ours = fields and all(isinstance(body.get(name), str) for name in ("code", "error"))
+    elif path.startswith("/v1/carts/"):
+        is_ours = "session" in fields and "Cartwheel-Session" in response.headers
+    else:
+        is_ours = fields & {"values", "version", "written", "keys"}
+    if not is_ours:
+        raise ValueError(f"the response, with status {response.status}, is not Cartwheel's")
+    return body
+
+
 def _addition(sku, quantity, attributes):
     addition = {"sku": sku, "quantity": quantity}
     return addition if attributes is None else {**addition, "attributes": attributes}
 
 
 def _line_key(line):
-    return _digest([line["sku"], line.get("attributes")])[:4].hex()
+    # A node returns the attribute 1.0 as 1, and both must give the same key.
+    item = json.loads(to_json([line["sku"], line.get("attributes")]), parse_int=float)
+    return _digest(item)[:4].hex()
 
 
 def _digest(value):
-    return hashlib.sha256(canonical(value).encode()).digest()
+    return hashlib.sha256(to_json(value, sort_keys=True).encode()).digest()

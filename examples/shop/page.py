@@ -3,6 +3,7 @@
 import secrets
 from base64 import b64encode
 from collections import namedtuple
+from dataclasses import dataclass, field
 from hashlib import sha256
 from html import escape
 from pathlib import Path
@@ -32,8 +33,7 @@ CATALOGUE = {
 NOTICES = {
     "outdated": "That page was out of date. Please check your cart, and try again.",
     "changed": "Your cart has changed, or is still syncing. Please check it, and try again.",
-    "unmerged": "We could not bring in your guest cart yet. It is kept until you log out.",
-    "abandoned": "You are logged out, but we could not save your guest cart.",
+    "ordered": "You had already placed the order below, so we placed no other. Check your cart.",
     "removed": "That item has since been removed or changed. Add it again if you want another.",
     "full": "Your cart is full.",
     "degraded": "Your cart may be incomplete: some of our servers are unreachable. "
@@ -57,8 +57,20 @@ POLICY = (
 )
 
 
-def render(visitor, contents, order, can_order, notice):
-    """Returns the page. `contents` is a read of the cart, or None if that failed."""
+@dataclass
+class View:
+    """What the page shows of a visitor's carts."""
+
+    contents: dict | None = None  # A read of the cart, or None if that failed.
+    pending: list = field(default_factory=list)  # The lines of guest carts that await their merge.
+    order: dict | None = None  # The latest order that is known.
+    degraded: bool = False
+    can_order: bool = False
+
+
+def render(visitor, view, notice):
+    """Returns the page."""
+    contents = view.contents
 
     def form(action, body, **fields):
         if "line" in fields:
@@ -71,17 +83,17 @@ def render(visitor, contents, order, can_order, notice):
         account = form("/login", """<input name="user" aria-label="Name" placeholder="your name"
             required pattern="[a-z]{1,20}" title="Lowercase letters" autocapitalize="none">
             <button>Log in</button>""")
-    notices = [notice, (contents["degraded"] and "degraded") if contents else "unreadable"]
+    notices = [notice, (view.degraded and "degraded") if contents else "unreadable"]
     messages = [f'<p role="alert">{NOTICES[key]}</p>' for key in notices if key in NOTICES]
-    if visitor.guest:
-        messages.append(form("/merge", "<button>Bring in my guest cart</button>"))
-    if order:
+    if order := view.order:
         ordered = "".join(f"<br>{line['quantity']} × {title(line)}" for line in order["items"])
         messages.append(f'<p role="status">Thank you for order {order["number"]}:{ordered}</p>')
     if contents and contents["items"]:
-        messages.append(cart(form, contents, visitor.user, order, can_order))
-    elif contents and not contents["degraded"]:
+        messages.append(cart(form, view, visitor.user))
+    elif contents and not view.degraded and not view.pending:
         messages.append('<p class="hint">Your cart is empty.</p>')
+    if view.pending:
+        messages.append(pending(view.pending))
     products = "".join(product(form, sku) for sku in CATALOGUE)
     return document(account, f"""<section class="products">{products}</section>
       <section class="cart"><h2>Your cart</h2>{"".join(messages)}</section>
@@ -123,10 +135,10 @@ def product(form, sku):
     </article>"""
 
 
-def cart(form, contents, user, order, can_order):
-    lines = contents["items"]
-    if can_order:
-        fields = {"shown": " ".join(add_ids(contents)), "last_order": number(order)}
+def cart(form, view, user):
+    lines = view.contents["items"]
+    if view.can_order:
+        fields = {"shown": " ".join(add_ids(view.contents)), "last_order": number(view.order)}
         checkout = form("/checkout", '<button class="primary">Check out</button>', **fields)
     elif user:
         checkout = '<p class="hint">Checkout will be back shortly.</p>'
@@ -134,6 +146,18 @@ def cart(form, contents, user, order, can_order):
         checkout = '<p class="hint">Log in to check out. Your cart comes with you.</p>'
     return f"""<ul>{"".join(row(form, line) for line in lines)}</ul>
       <h3>Total <span>{money(sum(map(price, lines)))}</span></h3>{checkout}"""
+
+
+def pending(lines):
+    rows = "".join(
+        f"<li><h3>{line['quantity']} × {title(line)}<span>{money(price(line))}</span></h3></li>"
+        for line in lines
+    )
+    return f"""<section class="pending" aria-label="From before you logged in">
+      <h2>From before you logged in</h2>
+      <p class="hint">These items are saved in your account. You can change and order them once we
+        have moved them into your cart.</p>
+      <ul>{rows}</ul></section>"""
 
 
 def row(form, line):

@@ -2,16 +2,23 @@
 
 Each takes items out of a cart exactly once. It first claims them in an atomic register, and then
 acts on the stored claim, so it is safe to repeat after any failure and to run concurrently.
+
+Atomic registers need consensus, for which a page must not wait. A page instead reads the account's
+*notes*, which name its guest carts and its latest order.
 """
 
 import json
 from urllib.parse import quote
 
-from cartwheel import Cart, Error, derive_id, now_ms
+from cartwheel import Cart, Error, derive_id, now_ms, to_json
 
 REGISTERS = "/v1/buckets/orders/keys/"
 # The number of ids in one removal, chosen to fit in the 64 KiB of a request.
 MAX_REMOVED = 1000
+# A note is a SKU, and has its limit.
+MAX_NOTE_BYTES = 8192
+# For how long a merged guest cart is checked for additions that hinted handoff delivers late.
+RECHECK_MS = 7 * 86_400_000
 
 
 class CartChanged(Exception):
@@ -24,21 +31,82 @@ def checkout(cart, shown, last_shown):
     `last_shown` is the number of the last order that the shopper saw, or 0. If there is a later
     one, it finishes and returns that one instead.
     """
-    order = last_claim(cart)
+    last = finish_last_order(cart, last_shown)
+    if number(last) > last_shown:
+        return last
+    order = claim(cart, number(last) + 1, shown)
     if order:
-        clear(cart, order)
-    if number(order) == last_shown and (order := claim(cart, shown, order)):
-        clear(cart, order)
+        finish(cart, order)
     return order
+
+
+def finish_last_order(cart, hint=None):
+    """Finishes and returns the cart's latest order, or None. The earlier ones are finished.
+
+    The search starts at the order with the number `hint`, by default that of the notes.
+    """
+    if hint is None:
+        hint = number(noted_order(read_notes(cart)))
+    last = get(cart.client, claim_key(cart, hint)) if hint else None
+    while found := get(cart.client, claim_key(cart, number(last) + 1)):
+        last = found
+    if last:
+        finish(cart, last)
+    return last
+
+
+def finish(cart, order):
+    """Removes an order's items from the cart, and notes the order unless a later one is noted."""
+    clear(cart, order)
+    notes = read_notes(cart)
+    if number(noted_order(notes)) < order["number"]:
+        fields = "sku", "attributes", "quantity"
+        items = [{field: line.get(field) for field in fields} for line in order["items"]]
+        note = {"kind": "order", "number": order["number"], "items": items}
+        if len(to_json(note).encode()) > MAX_NOTE_BYTES:
+            note["items"] = []
+        write_note(cart, note, replaced=of_kind(notes, "order"))
+
+
+def noted_order(notes):
+    """Returns a summary of the latest order in the notes, or None. It can be out of date."""
+    return max(of_kind(notes, "order"), key=number, default=None)
+
+
+def bind(guest, account):
+    """Notes that a guest cart, which gets no further changes, is to be merged into an account."""
+    write_note(account, {"kind": "pending", "guest": guest.name, "session": guest.session})
+
+
+def pending_guests(account, notes):
+    """Returns the guest carts that are bound to an account and not yet merged."""
+    sessions = {note["guest"]: note["session"] for note in of_kind(notes, "pending")}
+    return [Cart(account.client, name, session) for name, session in sessions.items()]
+
+
+def merge_guests(account):
+    """Merges every guest cart that is bound to an account, and then raises the first failure."""
+    notes = read_notes(account)
+    failures = []
+    for note in of_kind(notes, "pending") + of_kind(notes, "merged"):
+        try:
+            merge(Cart(account.client, note["guest"], note["session"]), account)
+            if note["kind"] == "pending":
+                merged = {"kind": "merged", "guest": note["guest"], "session": note["session"]}
+                write_note(account, {**merged, "unix_ms": now_ms()}, replaced=[note])
+            elif now_ms() - note["unix_ms"] > RECHECK_MS:
+                notes_cart(account).change(remove=note["add_ids"])
+        except (Error, CartChanged) as error:
+            failures.append(error)
+    if failures:
+        raise failures[0]
 
 
 def merge(guest, account):
     """Moves the contents of a guest cart, which gets no further changes, to the account's cart."""
-    login = last_claim(guest)
-    while True:
-        shown = add_ids(guest.read())
-        if not (login and add_ids(login) & shown):
-            login = claim(guest, shown, login, account=account.name)
+    login = None
+    while (contents := guest.read())["items"] or contents["degraded"]:
+        login = claim(guest, number(login) + 1, add_ids(contents), account=account.name)
         if not login:
             return
         # If a login under another name has claimed the items, they belong to that account.
@@ -46,29 +114,42 @@ def merge(guest, account):
         target = account if is_ours else Cart(account.client, login["account"])
         for line in login["items"]:
             for addition in counted(line):
-                copy(target, line, addition, login["unix_ms"])
+                copy(guest, target, line, addition, login["unix_ms"])
         clear(guest, login)
 
 
-def last_claim(cart):
-    """Returns the cart's latest claim, or None. The earlier ones are finished."""
-    last = None
-    while found := get(cart.client, f"{cart.name}/{number(last) + 1}"):
-        last = found
-    return last
+def without_copies(contents, guest_ids):
+    """Returns a read of an account's cart without its copies of these additions of guest carts."""
+    # The first 14 characters of an id are its timestamp.
+    suffixes = {derive_id(0, add_id)[14:] for add_id in guest_ids}
+    items = []
+    for line in contents["items"]:
+        own = [each for each in line["additions"] if each["add_id"][14:] not in suffixes]
+        if own:
+            rest = {**line, "additions": own, "add_ids": [each["add_id"] for each in own]}
+            items.append({**rest, "quantity": sum(each["quantity"] for each in counted(rest))})
+    return {**contents, "items": items}
 
 
-def claim(cart, shown, last, **fields):
-    """Returns the claim after `last`. If there is none, it claims the ids `shown`, if any."""
-    new = {"number": number(last) + 1, "unix_ms": now_ms(), **fields}
-    key = f"{cart.name}/{new['number']}"
+def claim(cart, position, shown, **fields):
+    """Returns the claim with the number `position`. If there is none, it claims the ids `shown`.
+
+    It returns None if there is neither a claim nor anything to claim.
+    """
+    key = claim_key(cart, position)
     # The cart is read first: if a rival has already cleared it, that rival's claim is found.
     stored = cart.read(strict=True)
     if found := get(cart.client, key):
         return found
     if add_ids(stored) != set(shown):
-        raise CartChanged
-    return put_once(cart.client, key, {**new, "items": stored["items"]}) if shown else None
+        raise CartChanged(f"the owners of {cart.name} store other additions than were shown")
+    new = {"number": position, "unix_ms": now_ms(), "items": stored["items"], **fields}
+    return put_once(cart.client, key, new) if shown else None
+
+
+def claim_key(cart, position):
+    # A key has no slash, because a proxy may decode %2F.
+    return f"{cart.name}.{position}"
 
 
 def number(claimed):
@@ -89,7 +170,7 @@ def counted(line):
     return plain + sorted(settings, key=lambda setting: setting["quantity"])[-1:]
 
 
-def copy(account, line, addition, login_ms):
+def copy(guest, account, line, addition, login_ms):
     """Copies one of the guest's additions, as a plain addition with a derived id."""
     add_id = derive_id(login_ms, addition["add_id"])
     item = {field: line[field] for field in ("sku", "attributes") if field in line}
@@ -100,14 +181,37 @@ def copy(account, line, addition, login_ms):
         # If a recent time is too old, this machine's clock is wrong, and another would not help.
         if error.code != "add_id_too_old" or now_ms() - login_ms < 60_000:
             raise
-        # The merge was interrupted long ago. If it had not made this copy, agree on a new time.
-        if add_id not in add_ids(account.read(strict=True)):
-            copy(account, line, addition, put_once(account.client, add_id, now_ms()))
+        # The claim is old. If its merge was interrupted before this copy, agree on a new time.
+        is_unfinished = addition["add_id"] in add_ids(guest.read(strict=True))
+        if is_unfinished and add_id not in add_ids(account.read(strict=True)):
+            copy(guest, account, line, addition, put_once(account.client, add_id, now_ms()))
 
 
 def add_ids(contents):
     """Returns the ids of all additions in a read or a claim."""
     return {add_id for line in contents["items"] for add_id in line["add_ids"]}
+
+
+def notes_cart(account):
+    """Returns the cart whose SKUs are an account's notes: a cart is an always writable set."""
+    return Cart(account.client, f"notes-{account.name}")
+
+
+def read_notes(account):
+    """Returns a sloppy read of an account's notes."""
+    return notes_cart(account).read()
+
+
+def of_kind(notes, kind):
+    """Returns the notes of one kind in a read, each with its `add_ids`."""
+    parsed = [{**json.loads(line["sku"]), "add_ids": line["add_ids"]} for line in notes["items"]]
+    return [note for note in parsed if note["kind"] == kind]
+
+
+def write_note(account, note, replaced=()):
+    """Atomically adds a note and removes the notes `replaced`."""
+    ids = [add_id for old in replaced for add_id in old["add_ids"]]
+    notes_cart(account).set_quantity({"sku": to_json(note), "add_ids": ids}, 1)
 
 
 def get(client, key):

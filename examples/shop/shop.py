@@ -11,18 +11,24 @@ import json
 import os
 import re
 import secrets
+import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
 from urllib.parse import parse_qsl, urlsplit
 
 import page
 import recipes
-from cartwheel import Cart, Client, Error, derive_id
+from cartwheel import Cart, Client, Error, derive_id, to_json
 
 SECRET = os.environb.get(b"SHOP_SECRET") or secrets.token_bytes(32)
 MAX_FORM_BYTES = 100_000
 HTML = {"Content-Type": "text/html; charset=utf-8"}
+# The pauses before the attempts of a background task, in seconds.
+BACKOFF = [0, 1, 2, 4, 8, 15, 30, 60, 120, 240]
+# For how many seconds a login lets its merge run, so that the next page normally shows one cart.
+MERGE_HEAD_START = 1
 
 
 def sign(purpose, text):
@@ -35,12 +41,36 @@ def verify(purpose, signed):
     return text if hmac.compare_digest(sign(purpose, text).encode(), signed.encode()) else None
 
 
+def in_background(recipe, cart, pauses):
+    """Starts and returns a thread that runs `recipe(cart)` after each pause, until it succeeds.
+
+    Nothing is lost if it gives up or the process ends: the account's next login starts it again.
+    """
+
+    def run():
+        for pause in pauses:
+            time.sleep(pause)
+            try:
+                recipe(Cart(cart.client, cart.name))
+                return
+            except (Error, recipes.CartChanged) as error:
+                print(f"{recipe.__name__} failed for {cart.name}: {error}", flush=True)
+
+    thread = Thread(target=run, name=f"background {cart.name}", daemon=True)
+    thread.start()
+    return thread
+
+
+class AlreadyOrdered(Exception):
+    """A checkout found an order that its page did not show, with other items."""
+
+
 class AlreadyRemoved(Exception):
     """A form was submitted again after its addition had been removed."""
 
 
 class Visitor:
-    """One browser: its user, its cart, and a guest cart that still has to be merged."""
+    """One browser: its user and its cart."""
 
     def __init__(self, client, cookies):
         self.client = client
@@ -49,34 +79,45 @@ class Visitor:
         self.csrf = state.get("csrf") or secrets.token_hex(16)
         name = state.get("cart") or f"guest-{secrets.token_hex(16)}"
         self.cart = Cart(client, name, cookies.get("session"), state.get("sent"))
-        self.guest = state.get("guest") and Cart(client, state["guest"], cookies.get("guest"))
 
     def cookies(self):
-        """Returns the state to save. A session token can fill a cookie, so each has its own."""
-        state = {"user": self.user, "csrf": self.csrf, "guest": self.guest and self.guest.name}
+        """Returns the state to save. With the other headers it must fit in 4 KiB: see MAX_SENT."""
+        state = {"user": self.user, "csrf": self.csrf}
         state.update(cart=self.cart.name, sent=self.cart.sent)
-        compact = json.dumps(state, separators=(",", ":"))
         return {
-            "visitor": urlsafe_b64encode(compact.encode()).decode(),
+            "visitor": urlsafe_b64encode(to_json(state).encode()).decode(),
             "session": self.cart.session,
-            "guest": self.guest and self.guest.session,
         }
 
     def show(self, notice):
-        contents = order = None
-        can_order = False
+        """Returns the page. It makes only sloppy reads: the notes, pending guests, and the cart."""
+        view = page.View()
+        # A merge copies before it removes, so in this order of reads no item is missed.
+        notes = self.user and self.read(recipes.notes_cart(self.cart), view)
+        guests = recipes.pending_guests(self.cart, notes) if notes else []
+        reads = [self.read(guest, view) for guest in guests]
+        view.pending = [line for read in reads if read for line in read["items"]]
+        view.order = notes and recipes.noted_order(notes)
+        if contents := self.read(self.cart, view):
+            # Until a merge is complete, nobody may change or order its copies.
+            guest_ids = recipes.add_ids({"items": view.pending})
+            view.contents = recipes.without_copies(contents, guest_ids)
+            has_copies = recipes.add_ids(contents) != recipes.add_ids(view.contents)
+            view.can_order = bool(notes) and all(reads) and not (has_copies or contents["degraded"])
+        if guests:
+            in_background(recipes.merge_guests, self.cart, pauses=[0])
+        return page.render(self, view, notice)
+
+    def read(self, cart, view):
+        """Returns a read of a cart, or None. Marks the view if the read may lack something."""
         try:
-            contents = self.cart.read()
-            if self.user and not contents["degraded"]:
-                # A checkout that failed may have placed its order, so finish it and show it.
-                order = recipes.last_claim(self.cart)
-                if order and recipes.add_ids(order) & recipes.add_ids(contents):
-                    recipes.clear(self.cart, order)
-                    contents = self.cart.read()
-                can_order = True
+            contents = cart.read()
         except Error as error:
-            print(f"cannot read {self.cart.name}: {error}", flush=True)
-        return page.render(self, contents, order, can_order, notice)
+            print(f"cannot read {cart.name}: {error}", flush=True)
+            view.degraded = True
+            return None
+        view.degraded |= contents["degraded"]
+        return contents
 
     def sign_line(self, line):
         """Returns a form field, signed so that a visitor cannot invent a product or an id."""
@@ -103,30 +144,33 @@ class Visitor:
     def checkout(self, form):
         if not self.user:
             raise ValueError("log in first")
-        recipes.checkout(self.cart, form["shown"].split(), int(form["last_order"]))
+        shown = set(form["shown"].split())
+        try:
+            order = recipes.checkout(self.cart, shown, int(form["last_order"]))
+        except Error:
+            # The order may have been placed. Once it is finished, the page shows it.
+            in_background(recipes.finish_last_order, self.cart, BACKOFF)
+            raise
+        if order and recipes.add_ids(order) != shown:
+            raise AlreadyOrdered
 
     def log_in(self, form):
         # A real shop checks a password here.
         if self.user or not re.fullmatch("[a-z]{1,20}", form["user"]):
             raise ValueError("log out first, and use a name of 1 to 20 lowercase letters")
+        account = Cart(self.client, f"user-{form['user']}")
+        # From here on the store knows whose the guest cart is, whatever happens to this browser.
+        recipes.bind(self.cart, account)
         self.user = form["user"]
-        self.guest = self.cart
-        self.switch_to(Cart(self.client, f"user-{self.user}"))
-        self.merge(form)
+        self.switch_to(account)
+        in_background(recipes.finish_last_order, account, BACKOFF)
+        in_background(recipes.merge_guests, account, BACKOFF).join(MERGE_HEAD_START)
 
-    def merge(self, _form):
-        # After a failure the guest cart stays in the cookies, and the page offers to try again.
-        if self.guest:
-            recipes.merge(self.guest, self.cart)
-            self.guest = None
-
-    def log_out(self, form):
-        try:
-            self.merge(form)
-        finally:
-            # A pending guest cart may be partly copied, so it must never be edited again.
-            self.switch_to(Cart(self.client, f"guest-{secrets.token_hex(16)}"))
-            self.user = self.guest = None
+    def log_out(self, _form):
+        if not self.user:
+            raise ValueError("log in first")
+        self.user = None
+        self.switch_to(Cart(self.client, f"guest-{secrets.token_hex(16)}"))
 
     def switch_to(self, cart):
         self.cart = cart
@@ -139,7 +183,6 @@ ACTIONS = {
     "/set": Visitor.set_quantity,
     "/checkout": Visitor.checkout,
     "/login": Visitor.log_in,
-    "/merge": Visitor.merge,
     "/logout": Visitor.log_out,
 }
 
@@ -166,17 +209,15 @@ class Handler(BaseHTTPRequestHandler):
             location = "/"
         except (KeyError, TypeError, ValueError, OverflowError) as error:
             return self.send_error(400, explain=f"Invalid form: {error!r}")
+        except AlreadyOrdered:
+            location = "/?notice=ordered"
         except AlreadyRemoved:
             location = "/?notice=removed"
         except recipes.CartChanged:
             location = "/?notice=changed"
         except Error as error:
             self.log_error("%s", error)
-            if self.path in ("/login", "/merge"):
-                location = "/?notice=unmerged"
-            elif self.path == "/logout":
-                location = "/?notice=abandoned"
-            elif error.code == "add_id_too_old":
+            if error.code == "add_id_too_old":
                 location = "/?notice=outdated"
             elif error.code == "cart_full":
                 location = "/?notice=full"

@@ -3,11 +3,12 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
+import http from "node:http";
 import { createServer } from "node:net";
 import { test } from "node:test";
 import * as cartwheel from "../../examples/shop/cartwheel.mjs";
 
-const { Cart, CartwheelError, Client, canonical, deriveId, newId } = cartwheel;
+const { Cart, CartwheelError, Client, deriveId, newId } = cartwheel;
 const nodes = process.env.NODES.split(" ");
 const access = { token: process.env.TOKEN, caFile: "certs/ca.crt" };
 const client = new Client(nodes, { ...access, timeoutMs: 10_000 });
@@ -29,25 +30,83 @@ function lossy() {
   return faulty;
 }
 
-test("attributes, derived ids and lines are those of the Python client", async () => {
-  const attributes = { z: [null, { b: true, a: -2 }], 10: 'é"\n', 9: "", "😀": 1, "\uffee": 2 };
+/** Starts a server that gives every request the same response. Returns its URL and its count. */
+async function stub(t, status, body) {
+  const node = { requests: 0 };
+  const server = http.createServer((request, response) => {
+    node.requests++;
+    request.resume().on("end", () => response.writeHead(status).end(body));
+  });
+  t.after(() => server.close());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return Object.assign(node, { url: `http://127.0.0.1:${server.address().port}` });
+}
+
+const refusal = code => JSON.stringify({ code, error: "injected" });
+
+test("derived ids and lines are those of the Python client", async () => {
+  const attributes = { z: [null, { b: true, a: "😀" }], y: 'é"\n' };
   const cart = new Cart(client, `cart/${newId()}`);
   await cart.add("shirt", 1, attributes);
   const program = `
 import json, os, sys
-from cartwheel import Cart, Client, canonical, derive_id
+from cartwheel import Cart, Client, derive_id
 name, attributes = json.load(sys.stdin)
 cart = Cart(Client(os.environ["NODES"].split(), os.environ["TOKEN"], "certs/ca.crt"), name)
 cart.add("shirt", 2, attributes)
 cart.set_quantity(cart.read()["items"][0], 3)
-add_id = derive_id(2**41, "é", attributes)
-print(json.dumps([canonical(attributes), add_id, *cart.sent.values()]))`;
+print(json.dumps([derive_id(2**41, "é", attributes), *cart.sent.values()]))`;
   const input = JSON.stringify([cart.name, attributes]);
   const python = JSON.parse(execFileSync("python3", ["-X", "utf8", "-c", program], { input }));
   const id = deriveId(2 ** 41, "é", attributes);
   assert.deepEqual(await stored(cart), [3]);
   await cart.setQuantity((await cart.read()).items[0], 4);
-  assert.deepEqual(python, [canonical(attributes), id, ...Object.values(cart.sent)]);
+  assert.deepEqual(python, [id, ...Object.values(cart.sent)]);
+});
+
+test("failover from a refusing node, at which the next request does not start", async t => {
+  const refusals = { 401: "unauthorized", 500: "internal", 503: "unavailable" };
+  for (const [status, code] of Object.entries(refusals)) {
+    const node = await stub(t, Number(status), refusal(code));
+    const cart = new Cart(new Client([node.url, ...nodes], access), newId());
+    await cart.add("milk");
+    await cart.add("milk");
+    assert.deepEqual([await stored(cart), node.requests], [[2], 1]);
+  }
+});
+
+test("a proxy's response is an unknown outcome, despite a later refusal", async t => {
+  const refusing = await stub(t, 400, refusal("cart_full"));
+  for (const status of [200, 302, 404, 503]) {
+    for (const body of ["<html>", "null", "[]", '{"error":"busy"}', '{"version":1}']) {
+      const proxy = await stub(t, status, body);
+      const add = (...urls) => new Cart(new Client(urls), "ann").add("milk");
+      await assert.rejects(add(proxy.url), { code: "unreachable", unknown: true });
+      await assert.rejects(add(proxy.url, refusing.url), { code: "cart_full", unknown: true });
+    }
+  }
+});
+
+test("only an idempotent request is repeated after an unknown outcome", async t => {
+  const [key, cart] = ["/v1/buckets/b/keys/k", "/v1/carts/ann"];
+  const [plain, withId] = [{ sku: "tea" }, { sku: "tea", add_id: newId() }];
+  const requests = [
+    [2, "GET", key],
+    [2, "PUT", key, 1, { "If-None-Match": "*" }],
+    [2, "DELETE", key, undefined, { "if-match": '"1"' }],
+    [2, "POST", `${cart}/items`, withId],
+    [2, "POST", `${cart}/changes`, { remove: [newId()] }],
+    [1, "PUT", key, 1],
+    [1, "POST", `${cart}/items`, plain],
+    [1, "POST", `${cart}/changes`, { add: [withId, plain] }],
+  ];
+  for (const [attempts, ...request] of requests) {
+    const lost = await stub(t, 504, refusal("unknown_outcome"));
+    const draining = await stub(t, 503, refusal("unavailable"));
+    await assert.rejects(new Client([lost.url]).request(...request), { unknown: true });
+    await assert.rejects(new Client([draining.url]).request(...request), { unknown: false });
+    assert.deepEqual([lost.requests, draining.requests], [attempts, 2], request.join(" "));
+  }
 });
 
 test("an error names its code once", () => {

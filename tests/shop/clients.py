@@ -1,31 +1,42 @@
 """The Python client, the recipes and the shop, against the cluster that tests/shop/run starts."""
 
+import json
 import os
 import random
 import re
 import socket
 import string
 import subprocess
+import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from html import unescape
-from http.server import ThreadingHTTPServer
-from itertools import count
-from threading import Thread
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import count, product
 from unittest.mock import patch
-from urllib.error import HTTPError
-from urllib.parse import urlencode, urljoin
-from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
 import shop
-from cartwheel import Cart, Client, Error, new_id, now_ms
-from recipes import CartChanged, add_ids, checkout, get, merge
+from browser import Browser
+from cartwheel import MAX_SENT, Cart, Client, Error, new_id, now_ms
+from recipes import (
+    CartChanged,
+    add_ids,
+    bind,
+    checkout,
+    claim_key,
+    get,
+    merge,
+    merge_guests,
+    noted_order,
+    notes_cart,
+    read_notes,
+)
 
 NODES = os.environ["NODES"].split()
 ACCESS = {"token": os.environ["TOKEN"], "ca_file": "certs/ca.crt"}
 CLIENT = Client(NODES, **ACCESS, timeout=10)
 DAY_MS = 86_400_000
+MAX_SESSION_CHARACTERS = 2048
 
 
 class Crash(Exception):
@@ -84,6 +95,18 @@ def is_change(_node, _method, path, *_rest):
     return "/changes" in path
 
 
+def is_atomic(_node, _method, path, *_rest):
+    return "/buckets/orders/" in path
+
+
+def is_change_of(prefix):
+    return lambda _node, _method, path, *_rest: re.match(f"/v1/carts/{prefix}.*/changes", path)
+
+
+def refusal(code):
+    return json.dumps({"code": code, "error": "injected"})
+
+
 def new_cart(**items):
     cart = Cart(CLIENT, f"cart/{new_id()}")
     if items:
@@ -130,6 +153,35 @@ class Case(unittest.TestCase):
             yield raised
         self.assertEqual((raised.exception.code, raised.exception.unknown), (code, unknown))
 
+    def serve(self, handler):
+        """Starts an HTTP server for the rest of the test."""
+        quiet = patch.object(handler, "log_message")
+        quiet.start()
+        self.addCleanup(quiet.stop)
+        server = ThreadingHTTPServer(("127.0.0.1", 0), handler)
+        server.url = f"http://127.0.0.1:{server.server_port}"
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        return server
+
+    def stub(self, status, body):
+        """Starts a server that gives every request the same response, and counts them."""
+
+        class Handler(BaseHTTPRequestHandler):
+            def respond(self):
+                self.server.requests += 1
+                self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                self.send_response(status)
+                self.end_headers()
+                self.wfile.write(body.encode())
+
+            do_GET = do_POST = do_PUT = do_DELETE = respond
+
+        server = self.serve(Handler)
+        server.requests = 0
+        return server
+
 
 class Requests(Case):
     def test_token_and_ca_are_required(self):
@@ -148,6 +200,45 @@ class Requests(Case):
             cart = Cart(Client(urls + NODES, **ACCESS, timeout=1), new_id())
             cart.add("milk")
         self.assertEqual(stored(cart), {"milk": 1})
+
+    def test_failover_from_a_refusing_node_at_which_the_next_request_does_not_start(self):
+        for status, code in (401, "unauthorized"), (500, "internal"), (503, "unavailable"):
+            node = self.stub(status, refusal(code))
+            cart = Cart(Client([node.url, *NODES], **ACCESS), new_id())
+            for _ in range(2):
+                cart.add("milk")
+            self.assertEqual((stored(cart), node.requests), ({"milk": 2}, 1))
+
+    def test_response_of_a_proxy_is_an_unknown_outcome_despite_a_later_refusal(self):
+        refusing = self.stub(400, refusal("cart_full"))
+        bodies = "<html>", "null", "[]", '{"error":"busy"}', '{"version":1}'
+        for status, body in product([200, 302, 404, 503], bodies):
+            proxy = self.stub(status, body)
+            with self.fails("unreachable", unknown=True):
+                Cart(Client([proxy.url]), "ann").add("milk")
+            with self.fails("cart_full", unknown=True):
+                Cart(Client([proxy.url, refusing.url]), "ann").add("milk")
+
+    def test_only_an_idempotent_request_is_repeated_after_an_unknown_outcome(self):
+        key = "/v1/buckets/b/keys/k"
+        cart = "/v1/carts/ann"
+        for attempts, *request in [
+            (2, "GET", key),
+            (2, "PUT", key, 1, {"If-None-Match": "*"}),
+            (2, "DELETE", key, None, {"if-match": '"1"'}),
+            (2, "POST", f"{cart}/items", addition("tea", 1)),
+            (2, "POST", f"{cart}/changes", {"remove": [new_id()]}),
+            (1, "PUT", key, 1),
+            (1, "POST", f"{cart}/items", {"sku": "tea"}),
+            (1, "POST", f"{cart}/changes", {"add": [addition("tea", 1), {"sku": "tea"}]}),
+        ]:
+            lost = self.stub(504, refusal("unknown_outcome"))
+            draining = self.stub(503, refusal("unavailable"))
+            with self.fails("unknown_outcome", unknown=True):
+                Client([lost.url]).request(*request)
+            with self.fails("unavailable"):
+                Client([draining.url]).request(*request)
+            self.assertEqual((lost.requests, draining.requests), (attempts, 2), request)
 
     def test_error_names_its_code_once(self):
         for message in "no quorum", "unavailable: no quorum":
@@ -219,6 +310,14 @@ class Quantities(Case):
         delayed[0]()
         self.assertEqual(stored(cart), {"milk": 5, "tea": 1})
 
+    def test_setting_cancels_an_unknown_addition_with_another_spelling_of_its_attributes(self):
+        cart = through(lose_response, is_change, new_cart())
+        with self.fails("unknown_outcome", unknown=True):
+            cart.add("tea", 1, {"b": 1.0, "a": 2})
+        cart.client = CLIENT
+        cart.set_quantity({"sku": "tea", "attributes": {"a": 2, "b": 1}, "add_ids": []}, 0)
+        self.assertEqual(stored(cart), {})
+
 
 class Checkout(Case):
     def test_concurrent_checkouts_place_one_order(self):
@@ -227,7 +326,7 @@ class Checkout(Case):
         carts = [Cart(CLIENT, cart.name) for _ in range(3)]
         with ThreadPoolExecutor() as pool:
             orders = list(pool.map(checkout, carts, 3 * [shown], 3 * [0]))
-        self.assertEqual(orders, 3 * [get(CLIENT, f"{cart.name}/1")])
+        self.assertEqual(orders, 3 * [get(CLIENT, claim_key(cart, 1))])
         self.assertEqual(quantities(orders[0]), {"milk": 2})
         self.assertEqual(stored(cart), {})
 
@@ -257,7 +356,7 @@ class Checkout(Case):
             checkout(through(crash, is_change, cart), add_ids(cart.read()), 0)
         cart.set_quantity(cart.read()["items"][0], 3)
         self.assertEqual(quantities(checkout(cart, add_ids(cart.read()), 0)), {"tea": 2})
-        self.assertIsNone(get(CLIENT, f"{cart.name}/2"))
+        self.assertIsNone(get(CLIENT, claim_key(cart, 2)))
 
     def test_nothing_is_ordered_unless_the_owners_store_what_was_shown(self):
         cart = new_cart(milk=2, tea=1)
@@ -265,7 +364,26 @@ class Checkout(Case):
         for shown in ids[:1], [*ids, new_id()]:
             with self.assertRaises(CartChanged):
                 checkout(cart, shown, 0)
-        self.assertIsNone(get(CLIENT, f"{cart.name}/1"))
+        self.assertIsNone(get(CLIENT, claim_key(cart, 1)))
+
+    def test_wrong_hint_neither_repeats_nor_skips_an_order(self):
+        cart = new_cart()
+        for last_shown, expected in (0, 1), (1, 2), (0, 2), (9, 3):
+            cart.change(add=[addition("tea", 1)], strict=True)
+            order = checkout(cart, add_ids(cart.read()), last_shown)
+            self.assertEqual(order["number"], expected)
+        self.assertEqual((quantities(order), stored(cart)), ({"tea": 2}, {}))
+
+    def test_no_path_has_an_encoded_slash(self):
+        cart = through(crash, lambda *request: "%2F" in request[2], Cart(CLIENT, new_id()))
+        cart.change(add=[addition("tea", 1)], strict=True)
+        self.assertEqual(checkout(cart, add_ids(cart.read()), 0)["number"], 1)
+
+    def test_order_that_exceeds_a_note_is_noted_without_its_items(self):
+        cart = new_cart(**{"x" * 8192: 1})
+        checkout(cart, add_ids(cart.read()), 0)
+        noted = noted_order(read_notes(cart))
+        self.assertEqual((noted["number"], noted["items"]), (1, []))
 
 
 class Merge(Case):
@@ -288,10 +406,31 @@ class Merge(Case):
     def test_merge_is_repeated_after_a_fault_at_any_step(self):
         for fault, nth in every_fault():
             guest, account = new_cart(milk=2, tea=1), new_cart(milk=1)
+            bind(guest, account)
             with suppress(Crash):
-                merge(through(fault, nth, guest), through(fault, nth, account))
-            merge(guest, account)
+                merge_guests(through(fault, nth, account))
+            merge_guests(account)
             self.assertEqual((stored(guest), stored(account)), ({}, {"milk": 3, "tea": 1}))
+
+    def test_addition_that_arrives_after_the_merge_is_merged_before_the_guest_is_forgotten(self):
+        guest, account = new_cart(milk=2), new_cart()
+        bind(guest, account)
+        for _ in range(2):
+            merge_guests(account)
+        guest.change(add=[addition("milk", 1)], strict=True)
+        with patch("recipes.RECHECK_MS", -DAY_MS):
+            merge_guests(account)
+        self.assertEqual((stored(account), stored(notes_cart(account))), ({"milk": 3}, {}))
+
+    def test_unavailable_guest_cart_does_not_hold_up_the_others(self):
+        guests = [Cart(CLIENT, f"{prefix}-{new_id()}") for prefix in "abc"]
+        account = new_cart()
+        for guest in guests:
+            guest.change(add=[addition("tea", 1)], strict=True)
+            bind(guest, account)
+        with self.fails("unavailable"):
+            merge_guests(through(refuse, lambda *request: "/b-" in request[2], account))
+        self.assertEqual(stored(account), {"tea": 2})
 
     def test_claimed_items_go_to_one_account(self):
         guest, first, second = new_cart(milk=2), new_cart(), new_cart()
@@ -305,8 +444,17 @@ class Merge(Case):
             guest, account = new_cart(milk=2, tea=1), new_cart()
             with self.assertRaises(Crash):
                 merge(guest, through(crash, Nth(1), account))
+            finished, buyer = new_cart(milk=2), new_cart()
+            merge(finished, buyer)
         self.assertEqual(stored(account), {"milk": 2})
+        checkout(buyer, add_ids(buyer.read()), 0)
         refuse_ids_older_than(3)
+
+        # A late addition makes the merge go through the finished claim again.
+        finished.change(add=[addition("tea", 1)], strict=True)
+        merge(finished, buyer)
+        self.assertEqual(stored(buyer), {"tea": 1})
+
         with self.assertRaises(Crash):
             merge(through(crash, is_change, guest), account)
         merge(guest, account)
@@ -323,108 +471,213 @@ class Merge(Case):
 
 
 class Shop(Case):
-    """One browser, which submits the forms of the shop's pages."""
+    """The shop, and one browser."""
 
     def setUp(self):
-        quiet = patch.object(shop.Handler, "log_message")
-        quiet.start()
-        self.addCleanup(quiet.stop)
-        self.server = ThreadingHTTPServer(("127.0.0.1", 0), shop.Handler)
+        # Tests retry a background task themselves, unless they set other pauses.
+        for setting in patch("shop.BACKOFF", [0]), patch("shop.MERGE_HEAD_START", None):
+            setting.start()
+            self.addCleanup(setting.stop)
+        self.addCleanup(self.await_background)
+        self.server = self.serve(shop.Handler)
         self.server.client = CLIENT
-        Thread(target=self.server.serve_forever).start()
-        self.addCleanup(self.server.server_close)
-        self.addCleanup(self.server.shutdown)
-        self.browser = build_opener(ProxyHandler({}), HTTPCookieProcessor())
         self.user = "".join(random.choices(string.ascii_lowercase, k=20))
         self.account = Cart(CLIENT, f"user-{self.user}")
-        self.url = f"http://127.0.0.1:{self.server.server_port}"
-        self.open("/")
+        self.browser = Browser(self.server.url)
 
-    def open(self, path, data=None):
-        try:
-            response = self.browser.open(urljoin(self.url, path), data, timeout=60)
-        except HTTPError as error:
-            response = error
-        with response:
-            self.url, self.html = response.url, response.read().decode()
-            return response.status
+    def await_background(self):
+        for thread in threading.enumerate():
+            if thread.name.startswith("background"):
+                thread.join()
 
-    def form(self, action, containing=""):
-        forms = re.findall(f'action="{action}">(.*?)</form>', self.html, re.DOTALL)
-        form = next(form for form in forms if containing in form)
-        fields = re.findall(r'"hidden" name="(\w+)" value="(.*?)"', form)
-        return {name: unescape(value) for name, value in fields}
+    def log_in(self, browser=None):
+        (browser or self.browser).submit("/login", user=self.user)
+        self.await_background()
 
-    def submit(self, action, containing="", **fields):
-        return self.open(action, urlencode({**self.form(action, containing), **fields}).encode())
+    def add(self, sku):
+        self.browser.submit("/add", f'"{sku}"')
+
+    def pending(self, browser=None):
+        """Returns the lines that the page shows as not yet merged."""
+        section = (browser or self.browser).html.partition('<section class="pending"')[2]
+        self.assertNotIn("<form", section)
+        return re.findall("<li><h3>(.*?)<span>", section)
 
     @contextmanager
     def faulty(self, fault, is_hit=is_change):
         with patch.object(self.server, "client", through(fault, is_hit, self.account).client):
             yield
 
-    def test_failed_checkout_is_finished_and_shown_by_the_next_page(self):
-        self.submit("/login", user=self.user)
-        self.submit("/add", '"tea"')
-        with self.faulty(refuse):
-            self.submit("/checkout")
-            self.open("/")
-            self.assertIn("1:<br>1 × Green tea", self.html)
-            self.assertNotIn("/checkout", self.html)
-        self.open("/")
-        self.assertIn("1:<br>1 × Green tea", self.html)
+    def test_page_makes_two_sloppy_reads_whatever_the_history(self):
+        for _ in range(3):
+            self.add("tea")
+            self.log_in()
+            self.browser.submit("/checkout")
+            self.browser.submit("/logout")
+        self.log_in()
+        self.add("milk")
+        paths = []
+        with self.faulty(crash, lambda *request: paths.append(request[2].partition("?timeout")[0])):
+            self.browser.open("/")
+        self.assertEqual(paths, [notes_cart(self.account).path, self.account.path])
+        self.assertIn("order 3:<br>1 × Green tea", self.browser.html)
+
+    def test_pages_and_logout_do_not_wait_for_consensus_and_the_merge_needs_no_click(self):
+        is_healed = threading.Event()
+        self.addCleanup(is_healed.set)
+
+        def hang(_send):
+            is_healed.wait()
+            raise Error("unavailable", "injected", status=503)
+
+        self.add("tea")
+        with (
+            patch("shop.BACKOFF", [0, 0]),
+            patch("shop.MERGE_HEAD_START", 0),
+            self.faulty(hang, lambda *request: is_atomic(*request) and not is_healed.is_set()),
+        ):
+            self.server.client.deadline = 0
+            self.browser.submit("/login", user=self.user)
+            self.assertEqual(self.pending(), ["1 × Green tea"])
+            self.browser.submit("/logout")
+        self.assertIn("Your cart is empty", self.browser.html)
+        is_healed.set()
+        self.await_background()
+        self.assertEqual(stored(self.account), {"tea": 1})
+
+    def test_pending_guest_carts_follow_their_account_to_another_browser(self):
+        with self.faulty(refuse, is_atomic):
+            for sku in "tea", "milk":
+                self.add(sku)
+                self.log_in()
+                self.browser.submit("/logout")
+            self.browser.submit("/login", user="somebody")
+            self.assertEqual(self.pending(), [])
+            tablet = Browser(self.server.url)
+            self.log_in(tablet)
+            self.assertCountEqual(self.pending(tablet), ["1 × Green tea", "1 × Oat milk"])
+        tablet.open("/")
+        self.await_background()
+        self.assertEqual(stored(self.account), {"tea": 1, "milk": 1})
+
+    def test_pending_guest_cart_does_not_block_an_order_and_is_not_in_it(self):
+        self.add("tea")
+        with self.faulty(refuse, lambda *request: "/keys/guest" in request[2]):
+            self.log_in()
+            self.add("milk")
+            self.browser.submit("/checkout")
+        self.assertIn("order 1:<br>1 × Oat milk</p>", self.browser.html)
+        self.assertEqual(self.pending(), ["1 × Green tea"])
+
+    def test_copies_of_an_unfinished_merge_cannot_be_changed_or_ordered(self):
+        self.account.change(add=[addition("tea", 5)], strict=True)
+        self.add("tea")
+        self.add("milk")
+        with self.faulty(refuse, is_change_of("guest")):
+            self.log_in()
+        self.assertEqual(stored(self.account), {"tea": 6, "milk": 1})
+        self.assertCountEqual(self.pending(), ["1 × Green tea", "1 × Oat milk"])
+        self.assertEqual(re.findall(r'name="quantity" value="(\d+)" min', self.browser.html), ["5"])
+        self.assertEqual(self.browser.forms("/checkout"), [])
+        self.browser.submit("/set", quantity=0)
+        self.await_background()
+        self.assertEqual(stored(self.account), {"tea": 1, "milk": 1})
+
+    def test_login_fails_unless_the_guest_cart_is_bound(self):
+        self.add("tea")
+        with self.faulty(refuse, is_change_of("notes")):
+            self.assertEqual(self.browser.submit("/login", user=self.user), 503)
+        self.browser.open("/")
+        self.assertIn("Quantity of Green tea", self.browser.html)
+        self.log_in()
+        self.assertEqual(stored(self.account), {"tea": 1})
+
+    def test_form_of_a_guest_cart_is_outdated_after_login_and_logout(self):
+        [outdated] = self.browser.forms("/add", '"milk"')
+        self.log_in()
+        self.browser.submit("/logout")
+        self.browser.open("/add", outdated)
+        self.assertIn("out of date", self.browser.html)
+        self.assertIn("Your cart is empty", self.browser.html)
+
+    def test_failed_checkout_is_finished_in_the_background(self):
+        self.log_in()
+        self.add("tea")
+        first = Nth(0)
+        with self.faulty(refuse, lambda *request: is_change(*request) and first()):
+            self.server.client.deadline = 0
+            self.assertEqual(self.browser.submit("/checkout"), 503)
+        self.await_background()
+        self.browser.open("/")
+        self.assertIn("order 1:<br>1 × Green tea", self.browser.html)
         self.assertEqual(stored(self.account), {})
 
-    def test_logout_finishes_a_failed_merge(self):
-        self.submit("/add", '"tea"')
+    def test_checkout_reports_an_order_that_its_page_did_not_show(self):
+        self.log_in()
+        self.add("tea")
         with self.faulty(refuse):
-            self.submit("/login", user=self.user)
-        self.submit("/logout")
-        self.assertIn("Your cart is empty", self.html)
-        self.assertEqual(stored(self.account), {"tea": 1})
+            self.browser.submit("/checkout")
+            self.await_background()
+        self.browser.open("/")
+        self.add("milk")
+        self.browser.submit("/checkout")
+        self.assertIn("already placed", self.browser.html)
+        self.assertIn("order 1:<br>1 × Green tea</p>", self.browser.html)
+        self.assertEqual(stored(self.account), {"milk": 1})
 
-    def test_logout_never_returns_to_a_claimed_guest_cart(self):
-        self.submit("/add", '"tea"')
-        with self.faulty(refuse, lambda *request: re.search("guest.*/changes", request[2])):
-            self.submit("/login", user=self.user)
-            outdated = self.form("/add", '"milk"')
-            self.submit("/logout")
-        self.assertIn("could not save your guest cart", self.html)
-        self.open("/add", urlencode(outdated).encode())
-        self.assertIn("Your cart is empty", self.html)
-        self.submit("/login", user=self.user)
-        self.assertEqual(stored(self.account), {"tea": 1})
+    def test_fullest_response_fits_in_the_default_header_buffer_of_nginx(self):
+        def fill(visitor, _form=None):
+            # A guest cart has the longest name, but no user.
+            visitor.user = self.user
+            visitor.cart.sent = {new_id(): "0" * 8 for _ in range(MAX_SENT)}
+            visitor.cart.session = "A" * MAX_SESSION_CHARACTERS
+            return ""
+
+        with (
+            patch.object(shop.Visitor, "show", fill),
+            socket.create_connection(self.server.server_address) as link,
+        ):
+            link.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            headers = link.makefile("rb").read()
+        self.assertEqual(headers.count(b"Set-Cookie"), 2)
+        # This leaves room for a Location, and for Secure on each cookie.
+        self.assertLess(len(headers), 4096 - 100)
+
+    def test_cart_remembers_no_more_than_fits_in_a_cookie(self):
+        for n in range(MAX_SENT + 1):
+            self.account.set_quantity({"sku": f"{n}", "add_ids": []}, 1)
+        self.assertEqual([len(key) for key in self.account.sent.values()], MAX_SENT * [8])
 
     def test_unconfirmed_addition_counts_once_and_its_url_does_not_affect_later_ones(self):
-        self.submit("/login", user=self.user)
+        self.log_in()
         with self.faulty(lose_response):
-            self.submit("/add", '"tea"')
-        url = self.url
-        self.submit("/add", '"tea"')
+            self.add("tea")
+        url = self.browser.url
+        self.add("tea")
         self.assertEqual(stored(self.account), {"tea": 1})
-        self.open(url)
-        self.submit("/add", '"tea"')
+        self.browser.open(url)
+        self.add("tea")
         self.assertEqual(stored(self.account), {"tea": 2})
 
     def test_repeated_form_of_a_removed_addition_gets_a_notice(self):
-        form = self.form("/add", '"milk"')
+        [form] = self.browser.forms("/add", '"milk"')
         for _ in range(2):
-            self.open("/add", urlencode(form).encode())
-            self.assertNotIn('<p role="alert"', self.html)
-        self.submit("/set", quantity=0)
-        self.open("/add", urlencode(form).encode())
-        self.assertIn("has since been removed", self.html)
-        self.open("/add", urlencode({**form, "nonce": "another"}).encode())
-        self.assertIn("Quantity of Oat milk", self.html)
+            self.browser.open("/add", form)
+            self.assertNotIn('<p role="alert"', self.browser.html)
+        self.browser.submit("/set", quantity=0)
+        self.browser.open("/add", form)
+        self.assertIn("has since been removed", self.browser.html)
+        self.browser.open("/add", {**form, "nonce": "another"})
+        self.assertIn("Quantity of Oat milk", self.browser.html)
 
     def test_forged_line_is_refused(self):
-        self.submit("/login", user=self.user)
-        self.submit("/add", '"tea"')
-        line = self.form("/set")["line"]
+        self.log_in()
+        self.add("tea")
+        line = self.browser.forms("/set")[0]["line"]
         [add_id] = add_ids(self.account.read())
         for forged in line.replace("tea", "gold"), line.replace(add_id, new_id()):
-            self.open("/")
-            self.assertEqual(self.submit("/set", line=forged, quantity=5), 400)
+            self.browser.open("/")
+            self.assertEqual(self.browser.submit("/set", line=forged, quantity=5), 400)
         self.assertEqual(stored(self.account), {"tea": 1})
 
 

@@ -180,18 +180,23 @@ const cart = { "Linen shirt (M)": 1, "Oat milk": 4, "Green tea": 1, "Wool socks 
 await shows(cart, incomplete);
 await picture("three-down");
 
-step("a login on a tablet succeeds meanwhile, and its guest cart is merged after healing");
+step("a login on a tablet succeeds meanwhile, and its guest cart is merged after logout");
 const tablet = await browser.newPage();
 tablet.setDefaultTimeout(60_000);
 await tablet.goto(shop);
 await press("Add Green tea", tablet);
 await logIn(tablet);
 await tablet.getByText("Hello, zoe").waitFor();
-await tablet.getByText("We could not bring in your guest cart yet").waitFor();
+const pending = tablet.getByRole("region", { name: "From before you logged in" });
+// A degraded read can miss the note that names the guest cart.
+await eventually(async () => {
+  await tablet.reload();
+  assert.match((await pending.allInnerTexts()).join(), /1 × Green tea/);
+});
+assert.equal(await pending.getByRole("button").count(), 0);
 await picture("merge-pending", tablet);
+await press("Log out", tablet);
 for (const name of owners) await put(`faults/${name}`, "heal");
-await settles();
-await press("Bring in my guest cart", tablet);
 cart["Green tea"] = 2;
 await settlesOn(cart);
 

@@ -1,0 +1,42 @@
+"""A browser without JavaScript, for the tests of the shop."""
+
+import re
+from html import unescape
+from urllib.error import HTTPError
+from urllib.parse import urlencode, urljoin
+from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
+
+
+class Browser:
+    """Keeps cookies, follows redirects, and submits the forms of its current page."""
+
+    def __init__(self, url):
+        self.opener = build_opener(ProxyHandler({}), HTTPCookieProcessor())
+        self.url = url
+        self.open("/")
+
+    def open(self, path, form=None):
+        """Loads a page, with POST if there is a form, and returns the status."""
+        data = form and urlencode(form).encode()
+        try:
+            response = self.opener.open(urljoin(self.url, path), data, timeout=120)
+        except HTTPError as error:
+            response = error
+        with response:
+            self.url = response.url
+            self.html = response.read().decode()
+            return response.status
+
+    def forms(self, action, containing=""):
+        """Returns the hidden fields of each matching form."""
+        forms = re.findall(f'action="{action}">(.*?)</form>', self.html, re.DOTALL)
+        fields = re.compile(r'"hidden" name="(\w+)" value="(.*?)"')
+        return [
+            {name: unescape(value) for name, value in fields.findall(form)}
+            for form in forms
+            if containing in form
+        ]
+
+    def submit(self, action, containing="", **fields):
+        """Submits the first matching form, and returns the status."""
+        return self.open(action, {**self.forms(action, containing)[0], **fields})
