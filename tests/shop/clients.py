@@ -475,7 +475,8 @@ class Shop(Case):
 
     def setUp(self):
         # Tests retry a background task themselves, unless they set other pauses.
-        for setting in patch("shop.BACKOFF", [0]), patch("shop.MERGE_HEAD_START", None):
+        settings = patch("shop.BACKOFF", [0]), patch("shop.MERGE_HEAD_START", None)
+        for setting in *settings, patch("shop.print"):
             setting.start()
             self.addCleanup(setting.stop)
         self.addCleanup(self.await_background)
