@@ -117,9 +117,9 @@ def start_shop(stack):
         print("skipped: nginx is not installed, so the shoppers use no proxy")
     nodes = start_nginx(stack, nginx, NODES.values()) if nginx else NODES.values()
     [port] = free_ports(1)
-    log = stack.enter_context(Path("shop.log").open("w"))
     command = [sys.executable, "-m", "shop", "--port", str(port), *nodes]
-    stack.enter_context(running(command, stdout=log, stderr=log))
+    with open("shop.log", "w") as log:
+        stack.enter_context(running(command, stdout=log, stderr=log))
     eventually(lambda: socket.create_connection(("127.0.0.1", port)).close())
     url = f"http://127.0.0.1:{port}"
     return start_nginx(stack, nginx, [url])[0] if nginx else url
