@@ -214,11 +214,12 @@ class Shopper(Browser):
 def kill_nodes(rng):
     deadline = time.monotonic() + FAULT_SECONDS
     while time.monotonic() < deadline:
-        time.sleep(rng.uniform(1, 3))
-        victims = rng.sample(list(NODES), rng.choice([1, 2, 2, 3]))
+        time.sleep(rng.uniform(2, 4))
+        victims = rng.sample(list(NODES), rng.choice([2, 3]))
         for name in victims:
             dev(f"/dev/faults/{name}", "kill")
-        time.sleep(rng.uniform(2, 5))
+        # The outage outlasts the client's retries, so that merges and checkouts fail.
+        time.sleep(rng.uniform(8, 12))
         for name in victims:
             dev(f"/dev/faults/{name}", "heal")
 
