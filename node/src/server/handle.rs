@@ -1,11 +1,11 @@
 //! Node handle: implements the RPC services, and supplies the data for status and metrics.
 
 use std::{
+    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    collections::BTreeSet,
     time::Duration,
 };
 
