@@ -10,8 +10,8 @@ use super::{Token, Tokens};
 /// How long before its expiry a token is reported, in seconds. The file does not say when a token
 /// was created, so this cannot be a share of its lifetime.
 const NOTICE_S: u64 = 14 * 24 * 60 * 60;
-/// How long an expired token is reported after a client has last sent it, in seconds. It exceeds
-/// the delay of the alert on a node's problems.
+/// How long a token is reported after it has expired, or has last been sent since, in seconds. It
+/// exceeds the delay of the alert on a node's problems.
 const IN_USE_FOR_S: u64 = 15 * 60;
 
 /// When each expired token was last sent, by its hash, in seconds since the Unix epoch.
@@ -41,7 +41,8 @@ impl Tokens {
         expiries.map(|expires| expires.unix_s()).filter(|expires_s| *expires_s > now_s).min()
     }
 
-    /// Returns a sentence on the expired tokens that are in use, and one on those that expire soon.
+    /// Returns a sentence each on the tokens that are used after their expiry, have just expired,
+    /// and expire soon.
     pub(super) fn expiry_problems(&self, uses: &ExpiredUses, now_s: u64) -> Vec<String> {
         let mut uses = uses.lock();
         uses.retain(|_, used_s| now_s.abs_diff(*used_s) < IN_USE_FOR_S);
@@ -49,11 +50,19 @@ impl Tokens {
             |token| token.is_expired(now_s) && uses.contains_key(&token.sha256),
             "is still in use, but expired at",
         );
+        let just_expired = self.describe(
+            |token| {
+                token.is_expired(now_s)
+                    && !token.is_expired(now_s.saturating_sub(IN_USE_FOR_S))
+                    && !uses.contains_key(&token.sha256)
+            },
+            "expired at",
+        );
         let expiring = self.describe(
             |token| !token.is_expired(now_s) && token.is_expired(now_s + NOTICE_S),
             "expires at",
         );
-        in_use.into_iter().chain(expiring).collect()
+        in_use.into_iter().chain(just_expired).chain(expiring).collect()
     }
 
     /// Names the selected token that expires first, and counts the others.
@@ -105,8 +114,10 @@ mod tests {
         assert_eq!(tokens.next_expiry_s(90 * DAY_S - 1), Some(90 * DAY_S));
         assert_eq!(tokens.next_expiry_s(90 * DAY_S), Some(100 * DAY_S));
 
-        let late_s = 100 * DAY_S;
-        assert!(tokens.has_valid(late_s - 1) && !tokens.has_valid(late_s));
+        assert!(tokens.has_valid(100 * DAY_S - 1) && !tokens.has_valid(100 * DAY_S));
+        assert!(problems(100 * DAY_S).contains("later expired at"));
+
+        let late_s = 100 * DAY_S + IN_USE_FOR_S;
         assert_eq!(problems(late_s), "");
         uses.record(tokens.find(&shop).expect("it is known"), late_s);
         assert!(problems(late_s + IN_USE_FOR_S - 1).contains("shop is still in use"));
