@@ -30,6 +30,7 @@ CATALOGUE = {
         "M24 9h16v7l6 10v29H18V26l6-10zM24 16h16M18 26h28M32 34q-9 13 0 13t0-13z",
     ),
 }
+MAX_QUANTITY = 9999
 NOTICES = {
     "outdated": "That page was out of date. Please check your cart, and try again.",
     "changed": "Your cart has changed, or is still syncing. Please check it, and try again.",
@@ -163,8 +164,8 @@ def pending(lines):
 def row(form, line):
     name = title(line)
     is_syncing = any(addition["from_session"] for addition in line["additions"])
-    update = f"""<input type="number" name="quantity" value="{line["quantity"]}" min="0" max="9999"
-        required aria-label="Quantity of {name}">
+    update = f"""<input type="number" name="quantity" value="{line["quantity"]}" min="0"
+        max="{MAX_QUANTITY}" required aria-label="Quantity of {name}">
         <button aria-label="Update {name}">Update</button>"""
     remove = f'<button class="link" aria-label="Remove {name}">Remove</button>'
     # A change names the ids that this page shows, so it spares whatever is added later.

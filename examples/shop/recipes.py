@@ -13,7 +13,7 @@ from urllib.parse import quote
 from cartwheel import Cart, Error, derive_id, now_ms, to_json
 
 REGISTERS = "/v1/buckets/orders/keys/"
-# The number of ids in one removal, chosen to fit in the 64 KiB of a request.
+# The number of ids in one removal. A change may have at most 2,048.
 MAX_REMOVED = 1000
 # A note is a SKU, and has its limit.
 MAX_NOTE_BYTES = 8192
@@ -100,6 +100,8 @@ def merge_guests(account):
             failures.append(error)
     if failures:
         raise failures[0]
+    if notes["degraded"]:
+        raise Error("unavailable", f"too few owners have returned the notes of {account.name}")
 
 
 def merge(guest, account):
@@ -178,6 +180,10 @@ def copy(guest, account, line, addition, login_ms):
     try:
         account.change(add=[item], strict=True)
     except Error as error:
+        if error.code == "invalid_request" and not isinstance(item.get("attributes", ""), str):
+            # Version 0.3.0 stored attributes that are now refused. They are kept as a string.
+            line = {**line, "attributes": json.dumps(line["attributes"])}
+            return copy(guest, account, line, addition, login_ms)
         # If a recent time is too old, this machine's clock is wrong, and another would not help.
         if error.code != "add_id_too_old" or now_ms() - login_ms < 60_000:
             raise

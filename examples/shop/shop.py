@@ -29,6 +29,8 @@ HTML = {"Content-Type": "text/html; charset=utf-8"}
 BACKOFF = [0, 1, 2, 4, 8, 15, 30, 60, 120, 240]
 # For how many seconds a login lets its merge run, so that the next page normally shows one cart.
 MERGE_HEAD_START = 1
+# The pauses before a login looks again for additions that another tab had in flight, in seconds.
+RECHECK = [10, 30, 120]
 
 
 def sign(purpose, text):
@@ -67,6 +69,10 @@ class AlreadyOrdered(Exception):
 
 class AlreadyRemoved(Exception):
     """A form was submitted again after its addition had been removed."""
+
+
+class AlreadyMerged(Exception):
+    """A guest's form shows a line that is no longer in her cart."""
 
 
 class Visitor:
@@ -139,7 +145,20 @@ class Visitor:
         line = verify(f"line {self.csrf}", form["line"])
         if not line:
             raise ValueError("the line is not from this visitor's page")
-        self.cart.set_quantity(json.loads(line), int(form["quantity"]))
+        line = json.loads(line)
+        quantity = int(form["quantity"])
+        if not 0 <= quantity <= page.MAX_QUANTITY:
+            raise ValueError(f"a quantity is from 0 to {page.MAX_QUANTITY}")
+        if quantity and not self.user and self.is_gone(line):
+            # A login that seemed to fail may have merged it, and a setting would count on top.
+            raise AlreadyMerged
+        self.cart.set_quantity(line, quantity)
+
+    def is_gone(self, line):
+        """Returns whether a read shows that the cart has none of a line's additions any more."""
+        view = page.View()
+        contents = self.read(self.cart, view)
+        return not view.degraded and recipes.add_ids(contents).isdisjoint(line["add_ids"])
 
     def checkout(self, form):
         if not self.user:
@@ -160,10 +179,17 @@ class Visitor:
             raise ValueError("log out first, and use a name of 1 to 20 lowercase letters")
         account = Cart(self.client, f"user-{form['user']}")
         # From here on the store knows whose the guest cart is, whatever happens to this browser.
-        recipes.bind(self.cart, account)
+        try:
+            recipes.bind(self.cart, account)
+        except Error as error:
+            if error.code == "cart_full":
+                # This drops the old notes, so that a later login has room.
+                in_background(recipes.merge_guests, account, pauses=[0])
+            raise
         self.user = form["user"]
         self.switch_to(account)
         in_background(recipes.finish_last_order, account, BACKOFF)
+        in_background(recipes.merge_guests, account, RECHECK)
         in_background(recipes.merge_guests, account, BACKOFF).join(MERGE_HEAD_START)
 
     def log_out(self, _form):
@@ -213,6 +239,8 @@ class Handler(BaseHTTPRequestHandler):
             location = "/?notice=ordered"
         except AlreadyRemoved:
             location = "/?notice=removed"
+        except AlreadyMerged:
+            location = "/?notice=outdated"
         except recipes.CartChanged:
             location = "/?notice=changed"
         except Error as error:

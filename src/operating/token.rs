@@ -47,7 +47,8 @@ enum Action {
         /// carts [default: all buckets, the metrics and the console]
         #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
         prefix: Option<String>,
-        /// Time until the token expires, such as 90d [default: never]
+        /// Time until the token expires, such as 90d. `status` is not healthy during its last 14
+        /// days [default: never]
         #[arg(long, value_name = "DURATION", value_parser = duration_in("1s", "36500d"))]
         valid_for: Option<Duration>,
     },

@@ -432,6 +432,17 @@ class Merge(Case):
             merge_guests(through(refuse, lambda *request: "/b-" in request[2], account))
         self.assertEqual(stored(account), {"tea": 2})
 
+    def test_attributes_that_are_no_longer_accepted_are_copied_as_a_string(self):
+        def reject(_send):
+            raise Error("invalid_request", "injected", status=400)
+
+        guest, account = new_cart(), new_cart()
+        guest.change(add=[addition("shirt", 2, attributes={"id": 7})], strict=True)
+        is_old = lambda *request: is_change(*request) and b'{"id":7}' in request[3]
+        merge(guest, through(reject, is_old, account))
+        self.assertEqual((stored(guest), stored(account)), ({}, {"shirt": 2}))
+        self.assertEqual(account.read()["items"][0]["attributes"], '{"id": 7}')
+
     def test_claimed_items_go_to_one_account(self):
         guest, first, second = new_cart(milk=2), new_cart(), new_cart()
         with self.assertRaises(Crash):
@@ -476,7 +487,7 @@ class Shop(Case):
     def setUp(self):
         # Tests retry a background task themselves, unless they set other pauses.
         settings = patch("shop.BACKOFF", [0]), patch("shop.MERGE_HEAD_START", None)
-        for setting in *settings, patch("shop.print"):
+        for setting in *settings, patch("shop.RECHECK", []), patch("shop.print"):
             setting.start()
             self.addCleanup(setting.stop)
         self.addCleanup(self.await_background)
@@ -592,6 +603,37 @@ class Shop(Case):
         self.assertIn("Quantity of Green tea", self.browser.html)
         self.log_in()
         self.assertEqual(stored(self.account), {"tea": 1})
+
+    def test_line_that_an_unconfirmed_login_has_merged_cannot_be_set_again(self):
+        self.add("tea")
+        form = self.browser.forms("/set")[0]
+        with self.faulty(lose_response, is_change_of("notes")):
+            self.assertEqual(self.browser.submit("/login", user=self.user), 503)
+        self.log_in(Browser(self.server.url))
+        self.browser.open("/set", {**form, "quantity": 3})
+        self.assertIn("out of date", self.browser.html)
+        self.log_in()
+        self.assertEqual(stored(self.account), {"tea": 1})
+
+    def test_addition_in_flight_during_a_login_is_merged_without_a_click(self):
+        has_arrived = threading.Event()
+        self.addCleanup(has_arrived.set)
+
+        def pauses():
+            has_arrived.wait()
+            yield 0
+
+        self.add("tea")
+        with patch("shop.RECHECK", pauses()), patch("recipes.bind", wraps=bind) as bound:
+            self.browser.submit("/login", user=self.user)
+        bound.call_args.args[0].change(add=[addition("milk", 1)], strict=True)
+        has_arrived.set()
+        self.await_background()
+        self.assertEqual(stored(self.account), {"tea": 1, "milk": 1})
+
+    def test_quantity_out_of_range_is_a_bad_request(self):
+        self.add("tea")
+        self.assertEqual(self.browser.submit("/set", quantity=-1), 400)
 
     def test_form_of_a_guest_cart_is_outdated_after_login_and_logout(self):
         [outdated] = self.browser.forms("/add", '"milk"')

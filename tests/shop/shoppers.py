@@ -257,7 +257,9 @@ def main():
                 is_over.set()
         for run in runs:
             run.result()
-        print(dict(sorted(sum((shopper.tally for shopper in shoppers), Counter()).items())))
+        tally = sum((shopper.tally for shopper in shoppers), Counter())
+        print(dict(sorted(tally.items())))
+        assert tally["/add"] and tally["/login"], "the shoppers have achieved nothing"
 
         eventually(assert_settled)
         for shopper in shoppers:
