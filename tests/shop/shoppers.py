@@ -143,6 +143,7 @@ class Shopper(Browser):
         # Each setting has a new, larger quantity, which identifies it even after a merge.
         self.quantities = count(100)
         self.settings = {}  # The latest quantity of each size.
+        self.checkout_forms = []  # That of the latest page that had one, as in an open tab.
         self.tally = Counter()
 
     def confirm(self, action, form):
@@ -173,8 +174,8 @@ class Shopper(Browser):
 
     def check_out(self):
         """Tries once, and walks away from a failure."""
-        if self.forms("/checkout"):
-            status = self.submit("/checkout")
+        for form in self.checkout_forms:
+            status = self.open("/checkout", form)
             assert status in (200, 503), (status, self.html)
             self.tally["/checkout" if status == 200 else "failed checkouts"] += 1
         assert self.open("/") == 200, self.html
@@ -184,11 +185,23 @@ class Shopper(Browser):
             self.confirm("/login", {**forms[0], "user": self.user})
         else:
             self.confirm("/logout", self.forms("/logout")[0])
+            self.checkout_forms = []
+
+    def await_checkout_form(self):
+        assert self.open("/") == 200 and self.forms("/checkout"), self.html
+        self.checkout_forms = self.forms("/checkout")
+
+    def prepare(self):
+        """Logs in with an item, so that the run begins with concurrent checkouts."""
+        self.add()
+        self.log_in_or_out()
+        eventually(self.await_checkout_form)
 
     def shop(self, is_over):
-        self.add()
+        self.check_out()
         actions = [self.add, self.edit, self.check_out, self.log_in_or_out]
         while not is_over.wait(self.rng.uniform(0, 0.4)):
+            self.checkout_forms = self.forms("/checkout") or self.checkout_forms
             self.rng.choices(actions, weights=[4, 2, 2, 2])[0]()
             self.tally["pages with a pending cart"] += 'class="pending"' in self.html
         # A guest cart belongs to no account.
@@ -248,6 +261,8 @@ def main():
     with ExitStack() as stack:
         url = start_shop(stack)
         shoppers = [Shopper(url, user, edited) for user in USERS for edited in EDITED]
+        for shopper in shoppers:
+            shopper.prepare()
         is_over = Event()
         with ThreadPoolExecutor(len(shoppers)) as pool:
             runs = [pool.submit(shopper.shop, is_over) for shopper in shoppers]
@@ -259,7 +274,7 @@ def main():
             run.result()
         tally = sum((shopper.tally for shopper in shoppers), Counter())
         print(dict(sorted(tally.items())))
-        assert tally["/add"] and tally["/login"], "the shoppers have achieved nothing"
+        assert tally["/checkout"] + tally["failed checkouts"], "nobody has tried to check out"
 
         eventually(assert_settled)
         for shopper in shoppers:
