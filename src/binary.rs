@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cartwheel_protocol::rules::{Mutant, Rules};
+use cartwheel_protocol::mutants::{self, Mutant};
 
 use crate::exit::Failure;
 
@@ -19,5 +19,5 @@ pub(crate) fn check_mutant(name: Option<&str>) -> Result<(), Failure> {
         let names: Vec<&str> = Mutant::ALL.iter().map(|mutant| mutant.name()).collect();
         Failure::arguments(cartwheel_args::unknown_name("mutant", name, &names))
     })?;
-    Rules::with_mutant(Some(mutant)).map(|_| ()).map_err(Failure::arguments)
+    mutants::require(Some(mutant)).map(|_| ()).map_err(Failure::arguments)
 }

@@ -1,6 +1,6 @@
-//! Architecture checks: dependencies between crates, the `mutants` feature, unreachable files,
-//! opaque protocol messages, hand-written `Hash` implementations, the stages of the workflows, and
-//! the guarantees that the checkers' excuses quote.
+//! Architecture checks: dependencies between crates, the `mutants` feature and the form of mutants,
+//! unreachable files, opaque protocol messages, hand-written `Hash` implementations, the stages of
+//! the workflows, and the guarantees that the checkers' excuses quote.
 //!
 //! Each check is a function over text with a test of its own; one test runs them all on the tree.
 
@@ -181,15 +181,16 @@ fn check_reached(sources: &[Source]) -> Vec<Complaint> {
     complaints
 }
 
+/// The condition of the feature `mutants`. It is split, so that this file does not find itself.
+const FEATURE: &str = concat!("feature = ", "\"mutants\"");
+
 /// What mutants add to tests is of use only where CI runs them in a build with mutants; what
 /// they take away (`not(…)`) is run without.
 fn check_mutants_are_run(source: &Source, script: &str) -> Vec<Complaint> {
-    // Split, so that this file does not find itself.
-    let needle = concat!("feature = ", "\"mutants\"");
     let inside = source.path.split_once("tests/");
     let Some((_, inside)) = inside.filter(|(up, _)| up.is_empty() || up.ends_with('/')) else {
         let compact: String = source.text.split_whitespace().collect();
-        let gate = format!("#[cfg({})]", needle.replace(' ', ""));
+        let gate = format!("#[cfg({})]", FEATURE.replace(' ', ""));
         if compact.contains(&format!("{gate}#[test]"))
             || compact.contains(&format!("#[test]{gate}"))
         {
@@ -200,11 +201,165 @@ fn check_mutants_are_run(source: &Source, script: &str) -> Vec<Complaint> {
     let target = inside.split('/').next().unwrap_or(inside).trim_end_matches(".rs");
     let runs = script.split_whitespace().collect::<Vec<_>>();
     let is_run = runs.windows(2).any(|pair| pair == ["--test", target]);
-    let adds = source.text.replace(&format!("not({needle})"), "").contains(needle);
+    let adds = source.text.replace(&format!("not({FEATURE})"), "").contains(FEATURE);
     if !adds || is_run {
         return Vec::new();
     }
     vec![format!("{}: CI does not run it with mutants: --test {target}", source.path)]
+}
+
+/// The file that declares the mutants of the core and implements `mutant!`.
+const MUTANTS: &str = "protocol/src/mutants.rs";
+/// The maximum number of lines of code in a `mutant!`, not counting its name.
+const MAX_MUTANT_LINES: usize = 2;
+/// The places in the core where a mutant is a condition, because a statement would read worse. Each
+/// is a file and the name of the mutant.
+const MUTANT_CONDITIONS: &[(&str, &str)] = &[];
+/// The maximum length of [`MUTANT_CONDITIONS`].
+const MAX_MUTANT_CONDITIONS: usize = 20;
+/// The files that newcomers read first, in which every mutant is a statement.
+const WITHOUT_CONDITIONS: [&str; 3] = ["/put.rs", "/get.rs", "/object.rs"];
+
+/// Whether a file belongs to the core, apart from [`MUTANTS`].
+fn is_core(source: &Source) -> bool {
+    source.path.starts_with("protocol/src/") && source.path != MUTANTS
+}
+
+/// Returns the lines of a file that are not comments, trimmed, with their numbers.
+fn code_lines(source: &Source) -> Vec<(usize, &str)> {
+    let lines = (1..).zip(source.text.lines().map(str::trim));
+    lines.filter(|(_, line)| !line.starts_with("//")).collect()
+}
+
+/// Returns the text of every `mutant!` in a file, from the beginning of its first line to the end
+/// of its last, with the number of the first.
+fn mutant_statements(source: &Source) -> Vec<(usize, String)> {
+    let lines = code_lines(source);
+    let mut statements = Vec::new();
+    for (at, (number, first)) in lines.iter().enumerate() {
+        if !first.contains("mutant!") {
+            continue;
+        }
+        let mut text = String::new();
+        for (_, line) in &lines[at..] {
+            text.push_str(line);
+            text.push('\n');
+            if text.matches('(').count() <= text.matches(')').count() {
+                break;
+            }
+        }
+        statements.push((*number, text));
+    }
+    statements
+}
+
+/// Returns the name in every `Mutant::Name.is_enabled()` of a file.
+fn mutant_conditions(source: &Source) -> Vec<String> {
+    let code: String = code_lines(source).into_iter().map(|(_, line)| line).collect();
+    let calls = code.match_indices(".is_enabled()");
+    let receivers = calls.filter_map(|(at, _)| code[..at].rsplit([':', ' ', '(', '!']).next());
+    receivers.map(str::to_owned).collect()
+}
+
+/// In the core, a mutant is a short statement that a reader can skip. Longer code is in a module
+/// `mutants`, and nothing else depends on the feature.
+fn check_form_of_mutants(source: &Source) -> Vec<Complaint> {
+    if !is_core(source) {
+        return Vec::new();
+    }
+    let mut complaints = Vec::new();
+    let mut complain = |number: usize, what: &str| {
+        complaints.push(format!("{}:{number}: {what}", source.path));
+    };
+    for (number, text) in mutant_statements(source) {
+        let body = text.split_once(',').map_or("", |(_, body)| body);
+        let body = body.lines().filter(|line| line.contains(char::is_alphanumeric));
+        if !text.starts_with("mutant!(") || !text.ends_with(");\n") {
+            complain(number, "mutant! must be a whole statement on lines of its own");
+        } else if body.count() > MAX_MUTANT_LINES {
+            complain(number, "this mutant is too long; move its code to `mod mutants`");
+        }
+    }
+    let gate = format!("#[cfg({FEATURE})]");
+    let lines = code_lines(source);
+    for (at, (number, line)) in lines.iter().enumerate() {
+        let next = lines.get(at + 1).map(|(_, next)| *next);
+        let is_module = *line == gate && next == Some("mod mutants {");
+        if (line.contains(FEATURE) && !is_module) || line.contains("HAS_MUTANTS") {
+            complain(*number, "only `mod mutants` may depend on the feature; use mutant!");
+        }
+    }
+    complaints
+}
+
+/// The mutants that are conditions in the core are exactly the `allowed` ones, and those are few.
+fn check_mutant_conditions(sources: &[Source], allowed: &[(&str, &str)]) -> Vec<Complaint> {
+    let mut complaints = Vec::new();
+    let mut unused = allowed.to_vec();
+    for source in sources.iter().filter(|source| is_core(source)) {
+        let path = source.path.as_str();
+        let may_have_any = !WITHOUT_CONDITIONS.iter().any(|file| path.ends_with(file));
+        for name in mutant_conditions(source) {
+            let listed = unused.iter().position(|(file, of)| *file == path && *of == name);
+            let is_listed = listed.map(|at| unused.remove(at)).is_some();
+            if !is_listed || !may_have_any {
+                complaints.push(format!("{path}: {name} is a condition; use mutant!"));
+            }
+        }
+    }
+    for (path, name) in unused {
+        complaints.push(format!("{path} has no condition {name}; remove it from the exceptions"));
+    }
+    if allowed.len() > MAX_MUTANT_CONDITIONS {
+        complaints.push(format!("at most {MAX_MUTANT_CONDITIONS} mutants may be conditions"));
+    }
+    complaints
+}
+
+/// Every mutant has a statement in the core, or a condition there or in a driver.
+fn check_mutants_have_sites(sources: &[Source]) -> Vec<Complaint> {
+    let mut declared = Vec::new();
+    let mut sites = BTreeSet::new();
+    for source in sources.iter().filter(|source| source.path.contains("src/")) {
+        if source.path == MUTANTS {
+            let lines = source.text.lines().skip_while(|line| *line != "mutants! {");
+            let lines = lines.take_while(|line| *line != "}").map(str::trim);
+            let entries = lines.filter(|line| !line.starts_with("//"));
+            declared.extend(entries.filter_map(|line| Some(line.split_once(" = ")?.0)));
+            continue;
+        }
+        sites.extend(mutant_conditions(source));
+        for (_, text) in mutant_statements(source) {
+            sites.extend(text.split(['(', ',']).nth(1).map(|name| name.trim().to_owned()));
+        }
+    }
+    if declared.is_empty() {
+        return vec![format!("{MUTANTS} declares no mutants")];
+    }
+    let missing = declared.into_iter().filter(|name| !sites.contains(*name));
+    missing.map(|name| format!("the mutant {name} changes nothing; add a mutant!")).collect()
+}
+
+/// The core links `std` only in tests, and in the part of [`MUTANTS`] that needs the feature.
+fn check_core_links_no_std(source: &Source) -> Vec<Complaint> {
+    if !source.path.starts_with("protocol/src/") || source.path.contains("/tests") {
+        return Vec::new();
+    }
+    let gate = format!("#[cfg({FEATURE})]");
+    let mut is_exempt = false;
+    let mut previous = "";
+    let mut complaints = Vec::new();
+    for line in source.text.lines() {
+        // Each item of the file is exempt or not as a whole, depending on its attribute.
+        if line.starts_with(char::is_alphabetic) {
+            is_exempt = previous == "#[cfg(test)]" || (source.path == MUTANTS && previous == gate);
+        }
+        if line.trim() == "extern crate std;" && !is_exempt {
+            complaints.push(format!("{}: the core must not link std", source.path));
+        }
+        previous = line;
+    }
+    complaints
 }
 
 /// The public workflows list stages by name, so each must list every stage of its script.
@@ -302,9 +457,13 @@ fn the_tree_is_tidy() {
     let guarantees = read(GUARANTEES);
     for source in &sources {
         complaints.extend(check_mutants_are_run(source, &script));
+        complaints.extend(check_form_of_mutants(source));
+        complaints.extend(check_core_links_no_std(source));
         complaints.extend(check_drivers_name_no_message(source));
         complaints.extend(check_excuses_quote_guarantees(source, &guarantees));
     }
+    complaints.extend(check_mutant_conditions(&sources, MUTANT_CONDITIONS));
+    complaints.extend(check_mutants_have_sites(&sources));
     complaints.extend(check_one_manual_hash(&sources));
     complaints.extend(check_reached(&sources));
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
@@ -401,6 +560,66 @@ fn a_test_of_mutants_that_is_not_run_is_found() {
     assert_eq!(check_mutants_are_run(&source("tests/e2e/command.rs", without), script).len(), 0);
     let both = format!("{without}{gated}");
     assert_eq!(check_mutants_are_run(&source("tests/e2e/command.rs", &both), script).len(), 1);
+}
+
+#[test]
+fn a_mutant_that_is_not_a_short_statement_is_found() {
+    let complaints = |text: &str| check_form_of_mutants(&source("protocol/src/a.rs", text)).len();
+    assert_eq!(complaints("    mutant!(A, let a = f(1));\n// see mutant!(A)\n"), 0);
+    assert_eq!(complaints("mutant!(\nA,\nif a {\nreturn;\n}\n);\nb();\n"), 0);
+    assert_eq!(complaints("mutant!(\nA,\nif a {\nb();\nreturn;\n}\n);\n"), 1);
+    assert_eq!(complaints("None => mutant!(A, return),\n"), 1);
+    assert_eq!(complaints("a(); mutant!(A, return);\n"), 1);
+    assert_eq!(complaints("mutant!(A, return)\n"), 1);
+}
+
+#[test]
+fn core_code_that_depends_on_the_feature_is_found() {
+    let complaints = |path, text: &str| check_form_of_mutants(&source(path, text)).len();
+    let function = format!("#[cfg({FEATURE})]\nfn broken() {{}}\n");
+    let module = format!("#[cfg({FEATURE})]\nmod mutants {{\n}}\n");
+    assert_eq!(complaints("protocol/src/a.rs", &function), 1);
+    assert_eq!(complaints("protocol/src/a.rs", "if HAS_MUTANTS {\n"), 1);
+    assert_eq!(complaints("protocol/src/a.rs", &module), 0);
+    assert_eq!(complaints(MUTANTS, &function), 0);
+}
+
+#[test]
+fn a_mutant_condition_that_is_not_allowed_is_found() {
+    let complaints = |path, count: usize, listed: usize| {
+        let sources = [source(path, &"if !Mutant::A.is_enabled() {}\n".repeat(count))];
+        check_mutant_conditions(&sources, &vec![(path, "A"); listed]).len()
+    };
+    assert_eq!(complaints("protocol/src/a.rs", 20, 20), 0);
+    assert_eq!(complaints("protocol/src/a.rs", 2, 1), 1);
+    assert_eq!(complaints("protocol/src/a.rs", 0, 1), 1);
+    assert_eq!(complaints("protocol/src/a.rs", 21, 21), 1);
+    assert_eq!(complaints("protocol/src/requests/put.rs", 1, 1), 1);
+    assert_eq!(complaints("model/src/a.rs", 1, 0), 0);
+}
+
+#[test]
+fn a_mutant_without_a_site_is_found() {
+    let tree = [
+        source(MUTANTS, "mutants! {\n    /// D = 1.\n    A = 1,\n    B = 2,\n    C = 3,\n}\n"),
+        source("protocol/src/a.rs", "mutant!(\n    A,\n    return\n);\n// mutant!(C, return);\n"),
+        source("model/src/a.rs", "if Mutant::B.is_enabled() {}\ncaught(Mutant::C);\n"),
+    ];
+    assert_eq!(check_mutants_have_sites(&tree), ["the mutant C changes nothing; add a mutant!"]);
+    assert_eq!(check_mutants_have_sites(&tree[1..]).len(), 1);
+}
+
+#[test]
+fn std_in_the_core_is_found() {
+    let complaints = |path, attribute: &str| {
+        let text = format!("{attribute}\nmod a {{\n    extern crate std;\n}}\n");
+        check_core_links_no_std(&source(path, &text)).len()
+    };
+    let gate = format!("#[cfg({FEATURE})]");
+    assert_eq!(complaints(MUTANTS, &gate), 0);
+    assert_eq!(complaints(MUTANTS, ""), 1);
+    assert_eq!(complaints("protocol/src/a.rs", &gate), 1);
+    assert_eq!(complaints("protocol/src/a.rs", "#[cfg(test)]"), 0);
 }
 
 #[test]

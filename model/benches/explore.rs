@@ -7,7 +7,6 @@ use cartwheel_model::{
     presets::Preset,
     world::World,
 };
-use cartwheel_protocol::rules::Rules;
 use criterion::{BatchSize, Criterion, SamplingMode, criterion_group, criterion_main};
 
 fn explore(criterion: &mut Criterion) {
@@ -16,7 +15,7 @@ fn explore(criterion: &mut Criterion) {
     for name in ["owners-crash", "suspect-differently"] {
         group.bench_function(name, |bencher| {
             let plan = &Preset::named(name).expect("a preset of that name").plan;
-            bencher.iter(|| exhaust(plan, Rules::sound(), Limits::default(), 1, &mut |_, _| true));
+            bencher.iter(|| exhaust(plan, None, Limits::default(), 1, &mut |_, _| true));
         });
     }
     group.finish();
@@ -26,7 +25,7 @@ fn step(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("world");
     group.bench_function("every first step", |bencher| {
         let preset = Preset::named("owners-crash").expect("a preset of that name");
-        let start = World::new(preset.world(), Rules::sound());
+        let start = World::new(preset.world(), None);
         let actions = start.enabled();
         let worlds = || vec![start.clone(); actions.len()];
         let step = |mut worlds: Vec<World>| {

@@ -3,7 +3,7 @@
 
 use std::{fmt, hash::Hash, sync::Arc};
 
-use cartwheel_protocol::rules::Rules;
+use cartwheel_protocol::mutants::Mutant;
 use stateright::Model;
 
 use crate::{
@@ -64,16 +64,16 @@ impl<S: State> Model for ClusterModel<S> {
 }
 
 impl WorldModel {
-    /// Returns the model of a plan whose replicas follow `rules`.
-    pub fn new(plan: &WorldPlan, rules: Rules) -> Self {
-        Self { start: World::new(plan, rules), monitor: None }
+    /// Returns the model of a plan whose replicas run `mutant`, or the correct protocol.
+    pub fn new(plan: &WorldPlan, mutant: Option<Mutant>) -> Self {
+        Self { start: World::new(plan, mutant), monitor: None }
     }
 }
 
 impl DecreeModel {
-    /// Returns the model of a plan whose members follow `rules`.
-    pub fn new(plan: &DecreePlan, rules: Rules) -> Self {
-        Self { start: Cluster::new(plan, rules), monitor: None }
+    /// Returns the model of a plan whose members run `mutant`, or the correct protocol.
+    pub fn new(plan: &DecreePlan, mutant: Option<Mutant>) -> Self {
+        Self { start: Cluster::new(plan, mutant), monitor: None }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Mutants: the property that catches each of them, and the preset in which it does.
 
-use cartwheel_protocol::rules::Mutant;
+use cartwheel_protocol::mutants::Mutant;
 
 use crate::{presets::Preset, property::Property};
 

@@ -10,7 +10,6 @@ use crate::{
         limits::MAX_KEY,
         request::{Operation, Refusal, Request, Response},
     },
-    rules::Mutant,
     step::FreeSpace,
     versions::object::Object,
 };
@@ -44,12 +43,13 @@ pub(crate) fn admit<S: Storage>(
     }
     // A peer in an older view must not take a purged record for "not found" (T1).
     let is_deleted = body.key().is_some_and(|key| env.view.is_deleted(&key.bucket));
-    if is_deleted && !is_forwarding && !env.mutant(Mutant::DeletedBucketServes) {
+    mutant!(DeletedBucketServes, let is_deleted = false);
+    if is_deleted && !is_forwarding {
         env.send(from.node, partition, Body::Outdated);
         return false;
     }
-    let is_older = env.view.is_fenced(from.view) && body.carries_object();
-    if is_older && !env.mutant(Mutant::ReapTakesOlderObjects) {
+    if env.view.is_fenced(from.view) && body.carries_object() {
+        mutant!(ReapTakesOlderObjects, return true);
         // The object predates a reap round and could resurrect deleted data (T1).
         env.send(from.node, partition, Body::Outdated);
         return false;
@@ -60,8 +60,10 @@ pub(crate) fn admit<S: Storage>(
 /// Returns whether to compare or merge one of a peer's offers, as [`admit`] does for a message
 /// about a single key.
 pub(crate) fn accepts_offer<S>(env: &Env<'_, S>, key: &RecordKey) -> bool {
-    let is_served =
-        |bucket: &Bucket| !bucket.is_deleted() || env.mutant(Mutant::DeletedBucketServes);
+    let is_served = |bucket: &Bucket| {
+        mutant!(DeletedBucketServes, return true);
+        !bucket.is_deleted()
+    };
     belongs_to(env, key.partition, &key.key) && env.bucket(key).is_some_and(is_served)
 }
 

@@ -1,6 +1,6 @@
 //! Configuration of a replica: timeouts, page sizes and limits.
 
-use crate::{bucket::Bucket, id::ClusterId, requests::limits::MAX_SIBLINGS, rules::Rules};
+use crate::{bucket::Bucket, id::ClusterId, requests::limits::MAX_SIBLINGS};
 
 /// A replica's settings, which are immutable while it runs.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -128,8 +128,6 @@ pub struct Config {
     /// Size of the window in which large carts take turns: the total size of the carts in running
     /// changes, in bytes. It grows in proportion to round trips above 10 ms.
     pub window_bytes: usize,
-    /// The protocol rules in force: all of them, unless a mutant is enabled.
-    pub rules: Rules,
 }
 
 impl Config {
@@ -185,7 +183,6 @@ impl Config {
             max_running_bytes: 2 << 20,
             max_waiting: 1_000,
             window_bytes: 512 << 10,
-            rules: Rules::sound(),
         }
     }
 

@@ -24,7 +24,6 @@ use crate::{
         reply_to::{Receiver, ReplyTo},
         request::Response,
     },
-    rules::Mutant,
     step::{Effect, Effects, FreeSpace, Report, SyncToken, Timer},
     versions::object::MergePolicy,
 };
@@ -54,14 +53,8 @@ pub(crate) struct Env<'a, S> {
 }
 
 impl<'a, S> Env<'a, S> {
-    /// Returns whether `mutant` is enabled; always `false` in a normal build.
-    #[inline(always)]
-    pub(crate) fn mutant(&self, mutant: Mutant) -> bool {
-        self.config.rules.mutant(mutant)
-    }
-
     pub(crate) fn merge_policy(&self, bucket: &Bucket) -> MergePolicy {
-        MergePolicy::of(bucket, self.config.rules)
+        MergePolicy::of(bucket)
     }
 
     /// Returns the record's bucket. It may be unknown if the key came from a peer with a newer
@@ -120,7 +113,6 @@ impl<'a, S> Env<'a, S> {
 
     pub(crate) fn message(&self, partition: Partition, body: Body) -> Message {
         invariant!(
-            self.config.rules,
             body.wire_version() <= self.view.wire_version(),
             "a message is sent only if the cluster uses its wire version (U1)"
         );
@@ -129,7 +121,9 @@ impl<'a, S> Env<'a, S> {
 
     pub(crate) fn send(&mut self, to: NodeId, partition: Partition, body: Body) {
         debug_assert_ne!(to, self.me, "a replica never sends to itself");
-        let message = self.message(partition, body.leave_out(self.config.rules));
+        mutant!(ReplicaWithoutCancelled, let body = mutants::put_without_cancelled(body));
+        mutant!(HintWithoutCancelled, let body = mutants::handoff_without_cancelled(body));
+        let message = self.message(partition, body);
         self.effects.push(Effect::Send { to, message });
     }
 
@@ -145,17 +139,9 @@ impl<'a, S> Env<'a, S> {
     }
 
     /// Sends an acknowledgement after this step's fsync, even if the step changed nothing (D1).
-    pub(crate) fn acknowledge(&mut self, to: NodeId, message: Message, changed: bool) {
-        if self.acknowledges_at_once(changed) {
-            self.effects.push(Effect::Send { to, message });
-        } else {
-            self.effects.push(Effect::Sync(SyncToken::Acknowledge { to, message }));
-        }
-    }
-
-    /// Returns whether a mutant of rule D1 acknowledges without waiting for the fsync.
-    pub(crate) fn acknowledges_at_once(&self, changed: bool) -> bool {
-        self.mutant(Mutant::AckBeforeSync) || (!changed && self.mutant(Mutant::AckUnchangedAtOnce))
+    pub(crate) fn acknowledge(&mut self, to: NodeId, message: Message) {
+        mutant!(AckBeforeSync, return self.effects.push(Effect::Send { to, message }));
+        self.effects.push(Effect::Sync(SyncToken::Acknowledge { to, message }));
     }
 
     pub(crate) fn set_timer(&mut self, timer: Timer, after_ms: u32) {
@@ -191,5 +177,41 @@ impl<'a, S> Env<'a, S> {
         if has_trees && self.trees.queue(partition) {
             self.set_timer(Timer::Trees, 0);
         }
+    }
+}
+
+#[cfg(feature = "mutants")]
+mod mutants {
+    //! Omitting the cancelled add_ids looks safe, since their entries are gone anyway, and saves up
+    //! to 32 KB per message. But a retried addition may exist at another owner under a different
+    //! dot, and only its add_id shows that it was cancelled (C1).
+    //!
+    //! Read repair, anti-entropy and catch-up have no such mutant: their data also arrives by other
+    //! paths, so the omission would only delay convergence.
+
+    use alloc::sync::Arc;
+
+    use super::*;
+    use crate::id::AddId;
+
+    const ALL: Option<AddId> = Some(AddId(u128::MAX));
+
+    /// `replica-without-cancelled`: strips the cancelled add_ids from a replicated write.
+    pub(super) fn put_without_cancelled(mut body: Body) -> Body {
+        if let Body::Put { object, .. } = &mut body {
+            *object = object.reaped(ALL, &[]);
+        }
+        body
+    }
+
+    /// `hint-without-cancelled`: strips the cancelled add_ids from handed-off hints.
+    pub(super) fn handoff_without_cancelled(mut body: Body) -> Body {
+        if let Body::Handoff { offers } = &mut body {
+            let offers = Arc::make_mut(offers).iter_mut();
+            for object in offers.filter_map(|offer| offer.object.as_mut()) {
+                *object = object.reaped(ALL, &[]);
+            }
+        }
+        body
     }
 }

@@ -6,11 +6,11 @@
 //!
 //! A named mutant turns the assertions off, because it must violate the property declared for it.
 
-/// Panics if `condition` is false, unless `rules` run a mutant. For cheap safety conditions.
+/// Panics if `condition` is false, unless a mutant is enabled. For cheap safety conditions.
 macro_rules! invariant {
-    ($rules:expr, $condition:expr, $statement:literal $(,)?) => {
+    ($condition:expr, $statement:literal $(,)?) => {
         assert!(
-            $rules.broken().is_some() || $condition,
+            $crate::mutants::enabled().is_some() || $condition,
             concat!("invariant violated: ", $statement)
         )
     };
@@ -37,12 +37,11 @@ pub(crate) fn are_distinct<T, K: Eq>(items: &[T], key: impl Fn(&T) -> K) -> bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rules::Rules;
 
     #[test]
     #[should_panic(expected = "invariant violated: keys are distinct")]
     fn violated_invariant_panics() {
-        invariant!(Rules::sound(), are_distinct(&[1, 2, 3], |n| *n), "numbers are distinct");
-        invariant!(Rules::sound(), are_distinct(&[1, 2, 3], |n| n % 2), "keys are distinct");
+        invariant!(are_distinct(&[1, 2, 3], |n| *n), "numbers are distinct");
+        invariant!(are_distinct(&[1, 2, 3], |n| n % 2), "keys are distinct");
     }
 }

@@ -10,7 +10,7 @@ use cartwheel_campaign::{
 };
 use cartwheel_simulator::{
     Property,
-    protocol::rules::{HAS_MUTANTS, Mutant, Rules},
+    protocol::mutants::{HAS_MUTANTS, Mutant},
 };
 
 #[test]
@@ -22,12 +22,11 @@ fn saved_scenarios_pass_and_catch_their_mutants() {
         let path = file.expect("it can be listed").path();
         let text = fs::read_to_string(&path).expect("it can be read");
         let scenario: Scenario = serde_json::from_str(&text).expect("a scenario");
-        let sound = play(&scenario, Rules::sound()).failure;
+        let sound = play(&scenario, None).failure;
         assert_eq!(sound, None, "{}", path.display());
         let name = path.file_stem().map(|name| name.to_string_lossy()).unwrap_or_default();
         if let Some(mutant) = Mutant::named(&name).filter(|_| HAS_MUTANTS) {
-            let rules = Rules::with_mutant(Some(mutant)).expect("there are mutants");
-            if play(&scenario, rules).failure.is_none() {
+            if play(&scenario, Some(mutant)).failure.is_none() {
                 undetected.push(name.into_owned());
             }
         }
@@ -42,13 +41,12 @@ fn saved_scenarios_pass_and_catch_their_mutants() {
 #[test]
 fn seeds_with_noisy_neighbours_catch_mutants_of_the_request_queue() {
     for mutant in Mutant::ALL.iter().filter(|mutant| HAS_MUTANTS && mutant.rule() == "O2") {
-        let rules = Rules::with_mutant(Some(*mutant)).expect("there are mutants");
         let writes_all =
             |of: &Scenario| of.cluster.neighbours.is_some_and(|of| of.writes_all_ppm > 0);
         let mut scenarios = (0..200).map(Scenario::draw).filter(writes_all);
-        let caught = scenarios.find(|scenario| play(scenario, rules).failure.is_some());
+        let caught = scenarios.find(|scenario| play(scenario, Some(*mutant)).failure.is_some());
         let caught = caught.unwrap_or_else(|| panic!("no seed catches {mutant}"));
-        assert_eq!(play(&caught, Rules::sound()).failure, None, "seed {}", caught.seed);
+        assert_eq!(play(&caught, None).failure, None, "seed {}", caught.seed);
     }
 }
 
@@ -58,10 +56,10 @@ fn seeds_catch_anti_entropy_that_never_compares_busy_trees() {
     if !HAS_MUTANTS {
         return;
     }
-    let rules = Rules::with_mutant(Some(Mutant::BusyTreesWaitForEver)).expect("there are mutants");
+    let mutant = Some(Mutant::BusyTreesWaitForEver);
     let defers = |of: &Scenario| of.cluster.anti_entropy_busy_ms.is_some();
     let failure =
-        (0..20).map(Scenario::draw).filter(defers).find_map(|of| play(&of, rules).failure);
+        (0..20).map(Scenario::draw).filter(defers).find_map(|of| play(&of, mutant).failure);
     let kind = failure.map(|failure| failure.kind);
     assert_eq!(kind, Some(Kind::Violation(Property::BusyTreesAreRepaired)));
 }
@@ -71,7 +69,7 @@ fn seeds_catch_anti_entropy_that_never_compares_busy_trees() {
 fn seeds_with_expiry_remove_keys_concurrently() {
     let expires = |of: &Scenario| of.cluster.adversary.is_some_and(|of| of.expires);
     let scenario = (0..200).map(Scenario::draw).find(expires).expect("a seed has expiry");
-    let played = play(&scenario, Rules::sound());
+    let played = play(&scenario, None);
     assert_eq!(played.failure, None, "seed {}", scenario.seed);
     assert!(played.counts.expired_concurrently > 0, "seed {}", scenario.seed);
 }
@@ -80,10 +78,10 @@ fn seeds_with_expiry_remove_keys_concurrently() {
 #[test]
 fn seeds_with_three_nodes_out_of_service_catch_clients_that_do_not_fail_over() {
     for mutant in Mutant::ALL.iter().filter(|mutant| HAS_MUTANTS && mutant.rule() == "O3") {
-        let rules = Rules::with_mutant(Some(*mutant)).expect("there are mutants");
         let has_three_out = |of: &Scenario| of.schedule.faults.len() == 3 && of.clients.carts == 8;
         let scenarios = (0..1_000).map(Scenario::draw).filter(has_three_out);
-        let kind = scenarios.filter_map(|of| play(&of, rules).failure).map(|of| of.kind).next();
+        let kind =
+            scenarios.filter_map(|of| play(&of, Some(*mutant)).failure).map(|of| of.kind).next();
         assert_eq!(kind, Some(Kind::Refused), "{mutant}");
     }
 }
@@ -97,10 +95,9 @@ fn seeds_with_settings_catch_mutants_of_lines() {
         if !HAS_MUTANTS {
             return;
         }
-        let rules = Rules::with_mutant(Some(mutant)).expect("there are mutants");
         let scenarios =
             (0..100).map(Scenario::draw).filter(|of| of.clients.workload == Workload::Cart);
-        let mut failures = scenarios.filter_map(|of| play(&of, rules).failure);
+        let mut failures = scenarios.filter_map(|of| play(&of, Some(mutant)).failure);
         assert_eq!(
             failures.next().map(|failure| failure.kind),
             Some(Kind::Misreported),
@@ -117,9 +114,9 @@ fn seeds_with_degraded_reads_catch_dishonest_ones() {
     let is_reachable =
         |mutant: &&Mutant| mutant.rule() == "Q4" && **mutant != Mutant::WaitingReadTimesOut;
     for mutant in Mutant::ALL.iter().filter(|_| HAS_MUTANTS).filter(is_reachable) {
-        let rules = Rules::with_mutant(Some(*mutant)).expect("there are mutants");
         let scenarios = (0..100).map(Scenario::draw);
-        let kind = scenarios.filter_map(|of| play(&of, rules).failure).map(|of| of.kind).next();
+        let kind =
+            scenarios.filter_map(|of| play(&of, Some(*mutant)).failure).map(|of| of.kind).next();
         assert_eq!(kind, Some(Kind::Violation(Property::ReadsAreHonest)), "{mutant}");
     }
 }

@@ -15,7 +15,7 @@ use cartwheel_simulator::{
     Cluster as Simulation, Settings,
     protocol::{
         key::Partitions,
-        rules::{Mutant, Rules},
+        mutants::{self, Mutant},
     },
 };
 
@@ -149,7 +149,7 @@ fn settings(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<Settings
             "mutant" => {
                 let mutant = Mutant::named(&value)
                     .with_context(|| format!("simulated nodes do not support mutant {value}"))?;
-                core.rules = Rules::with_mutant(Some(mutant))?;
+                settings.mutant = mutants::require(Some(mutant))?;
             }
             "fallbacks" => core.fallbacks = matches!(value.as_str(), "on" | "true"),
             "fallback-after" => core.fallback_after_ms = millis()?,

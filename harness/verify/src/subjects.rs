@@ -100,7 +100,6 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
             "src/record.rs",
             "src/records.rs",
             "src/replica.rs",
-            "src/rules.rs",
             "src/step.rs",
         ],
     ),

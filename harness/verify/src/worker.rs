@@ -25,7 +25,6 @@ use cartwheel_model::{
     property::Behaviour,
     reduction::Reductions,
 };
-use cartwheel_protocol::rules::Rules;
 
 use crate::{
     job::{Catalogue, Job, Outcome, PresetText, Record, Reply, Request, VERSION},
@@ -163,7 +162,7 @@ fn run(job: &Job, record: Record, within: Duration) -> anyhow::Result<Outcome> {
         let preset = read(text)?;
         let report = explore(job, &preset, behaviour.as_mut(), within);
         if let Some(behaviour) = &behaviour {
-            outcome.description = described_step(&preset.plan, Rules::sound(), behaviour);
+            outcome.description = described_step(&preset.plan, None, behaviour);
         }
         if let (Job::Exhaust { max_states, .. }, Some(report)) = (job, &report) {
             is_whole = !matches!(report.verdict, Verdict::Incomplete(_));
@@ -180,7 +179,7 @@ fn run(job: &Job, record: Record, within: Duration) -> anyhow::Result<Outcome> {
             Verdict::Complete | Verdict::Incomplete(_) => None,
         })
     } else {
-        let played = play_recorded(&scenario_of(job), Rules::sound(), behaviour);
+        let played = play_recorded(&scenario_of(job), None, behaviour);
         behaviour = played.behaviour;
         if let Some(behaviour) = &behaviour {
             outcome.description.clone_from(&behaviour.description);
@@ -228,7 +227,6 @@ fn explore(
     within: Duration,
 ) -> Option<Report> {
     let plan = &preset.plan;
-    let rules = Rules::sound();
     match job {
         Job::Exhaust { max_states, .. } => {
             let mut reported = 0;
@@ -240,13 +238,13 @@ fn explore(
                 true
             };
             let limits = limits(*max_states, within);
-            Some(exhaust_recorded(plan, rules, limits, behaviour, &mut on_progress))
+            Some(exhaust_recorded(plan, None, limits, behaviour, &mut on_progress))
         }
         Job::Walk { seed, steps, .. } => {
-            Some(random_walks_recorded(plan, rules, *seed, *steps, behaviour))
+            Some(random_walks_recorded(plan, None, *seed, *steps, behaviour))
         }
         Job::Path { indices, .. } => {
-            record_path(plan, rules, indices, behaviour?);
+            record_path(plan, None, indices, behaviour?);
             None
         }
         Job::Simulate { .. } | Job::Replay(_) | Job::Atomic(_) => {
@@ -281,21 +279,20 @@ fn doubt(preset: &Preset, report: &Report) -> Option<String> {
 }
 
 fn explain_preset(job: &Job, directory: &Path) -> anyhow::Result<Reply> {
-    let rules = Rules::sound();
     let text = job.preset().context("the job has no preset")?;
     let limits = limits(u64::MAX, SHRINK_WITHIN);
     let mut out = String::new();
     let (preset, report) = if let Job::Walk { seed, steps, .. } = job
         && Preset::named(&text.name).is_none()
     {
-        let (preset, report) = shrunk(read(text)?, rules, *seed, *steps, limits);
+        let (preset, report) = shrunk(read(text)?, None, *seed, *steps, limits);
         let file = directory.join(format!("{}-shrunk.preset", preset.name));
         fs::write(&file, preset.to_string()).with_context(|| file.display().to_string())?;
         out = format!("Shrunk to {}:\n\n{preset}", file.display());
         (Preset::find(&file.to_string_lossy(), &[]).map_err(anyhow::Error::msg)?, report)
     } else {
         let preset = Preset::find(&text.name, &text.settings).map_err(anyhow::Error::msg)?;
-        let mut report = shortest(&preset.plan, rules, limits);
+        let mut report = shortest(&preset.plan, None, limits);
         if !matches!(report.verdict, Verdict::Violated(_)) {
             report = explore(job, &preset, None, Duration::MAX).context("no search")?;
         }
@@ -310,11 +307,10 @@ fn explain_preset(job: &Job, directory: &Path) -> anyhow::Result<Reply> {
 }
 
 fn explain_simulation(seed: Seed, directory: &Path) -> anyhow::Result<Reply> {
-    let rules = Rules::sound();
     let mut scenario = seed.scenario();
-    let played = play(&scenario, rules);
+    let played = play(&scenario, None);
     let mut failure = played.failure.clone().context("the violation did not recur")?;
-    if let Some(mut shrinking) = Shrinking::begin(&scenario, &played, rules, SHRINK_WITHIN) {
+    if let Some(mut shrinking) = Shrinking::begin(&scenario, &played, None, SHRINK_WITHIN) {
         shrinking.run();
         scenario = shrinking.scenario;
         failure = shrinking.failure;
@@ -322,7 +318,7 @@ fn explain_simulation(seed: Seed, directory: &Path) -> anyhow::Result<Reply> {
     let file = directory.join(format!("seed-{}.json", seed.number));
     let json = serde_json::to_string_pretty(&scenario)? + "\n";
     fs::write(&file, json).with_context(|| file.display().to_string())?;
-    let story = simulate::explain(&scenario, &failure, rules);
+    let story = simulate::explain(&scenario, &failure, None);
     let text = format!("Shrunk to {}:\n\n{story}", file.display());
     Ok(Reply::Explained { text, job: Job::Replay(Box::new(scenario)) })
 }

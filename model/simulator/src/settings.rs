@@ -4,6 +4,7 @@ use std::{fmt, num::NonZeroU64, time::Duration};
 
 use cartwheel_protocol::{
     Config, bucket::Bucket, id::ClusterId, key::Partitions, membership::MemberConfig,
+    mutants::Mutant,
 };
 use serde::{Deserialize, Serialize};
 
@@ -170,8 +171,10 @@ pub struct Settings {
     pub shards: u16,
     /// Whether a crashed node restarts with a random number of shards, from one to three.
     pub shards_vary: bool,
-    /// The configuration of every replica, including the enabled protocol rules.
+    /// The configuration of every replica.
     pub core: Config,
+    /// The mutant that the nodes run, if any. It needs a build with the feature `mutants`.
+    pub mutant: Option<Mutant>,
     /// Whether nodes and clients measure latency, as real ones do. If not, timers stay at their
     /// floors and all owners count as equally near.
     pub measures_latency: bool,
@@ -278,6 +281,7 @@ impl Settings {
             shards_vary: false,
             // Small enough that the backup check covers pagination.
             core: Config { backup_page: 4, ..Config::new(ClusterId(1)) },
+            mutant: None,
             measures_latency: true,
             gossip_every_ms: 1_000,
             suspect_after: 10,

@@ -54,7 +54,7 @@ impl World {
         }
         let set = settings.iter().map(|task| u64::from(task.quantity)).max().unwrap_or(0);
         let expected = set + plain.iter().map(|task| u64::from(task.quantity)).sum::<u64>();
-        let actual: u64 = lines(shown, self.setup.config.rules).iter().map(|of| of.quantity).sum();
+        let actual: u64 = lines(shown).iter().map(|of| of.quantity).sum();
         if actual != expected {
             let why = format!(
                 "The read {op} shows {} with a quantity of {actual} instead of {expected}.",

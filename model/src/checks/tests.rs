@@ -11,7 +11,6 @@ use cartwheel_protocol::{
     reap_page::Reaped,
     record::{HintTargets, Record, Storage as _, Stored},
     request::{Refusal, Response},
-    rules::Rules,
     version::{Actor, Dot, VersionVector},
     view::View,
 };
@@ -56,7 +55,7 @@ fn requested(kind: Kind, tasks: &[Task]) -> World {
     let plan = tasks
         .iter()
         .fold(WorldPlan::new(2, 0, kind), |plan, task| plan.client(Script::new([task.clone()])));
-    let mut world = World::new(&plan, Rules::sound());
+    let mut world = World::new(&plan, None);
     for client in 0..tasks.len() as u8 {
         world.apply(Action::Invoke { client, at: 0 }, &mut ());
     }
@@ -210,7 +209,7 @@ fn a_cancelled_addition_that_is_back_is_detected() {
 fn an_undeliverable_hint_is_detected() {
     let put = Task::new(TaskKind::Put, &[1]).strict();
     let plan = WorldPlan::new(1, 2, Kind::Register).client(Script::new([put])).suspects(1, 0);
-    let mut world = World::new(&plan, Rules::sound());
+    let mut world = World::new(&plan, None);
     world.apply(Action::Invoke { client: 0, at: 1 }, &mut ());
     run_to_end(&mut world);
     assert_eq!(world.violation(), None, "the owner would take it");
@@ -228,7 +227,7 @@ fn an_undeliverable_hint_is_detected() {
 #[test]
 fn divergent_owners_with_equal_trees_are_detected() {
     let plan = WorldPlan::new(2, 0, Kind::Register).trees();
-    let mut world = World::new(&plan, Rules::sound());
+    let mut world = World::new(&plan, None);
     run_to_end(&mut world);
     assert!(!world.breaks(Property::OwnersConverge));
     // Write the record without updating the Merkle tree.
@@ -245,7 +244,7 @@ fn divergent_owners_with_equal_trees_are_detected() {
 fn an_unrepaired_corrupt_record_is_detected() {
     let plan =
         WorldPlan::new(2, 0, Kind::Register).client(Script::new([put()])).may(Budget::Raise, 1);
-    let mut world = World::new(&plan, Rules::sound());
+    let mut world = World::new(&plan, None);
     world.apply(Action::Invoke { client: 0, at: 0 }, &mut ());
     run_to_end(&mut world);
     let key = world.setup().keys[0].clone();
@@ -322,7 +321,7 @@ fn owners_that_differ_when_quiet_are_detected() {
 #[test]
 fn too_many_cancelled_ids_are_detected() {
     let plan = WorldPlan::new(2, 0, Kind::Cart).cancelled_bound(1);
-    let mut world = World::new(&plan, Rules::sound());
+    let mut world = World::new(&plan, None);
     store(&mut world, object(Vec::new(), &[AddId(1)]));
     assert_ne!(world.violation(), Some(Property::LimitsHold));
     store(&mut world, object(Vec::new(), &[AddId(1), AddId(2)]));
@@ -346,7 +345,7 @@ fn a_second_reply_and_a_missing_one_are_detected() {
     assert_eq!(world.violation(), Some(Property::OneReplyPerRequest));
 
     let plan = WorldPlan::new(2, 0, Kind::Register).client(Script::new([put()]));
-    let mut silent = World::new(&plan, Rules::sound());
+    let mut silent = World::new(&plan, None);
     silent.apply(Action::Invoke { client: 0, at: 0 }, &mut ());
     assert_eq!(silent.violation(), None);
     silent.hosts[0].make_mut().timers.clear();
@@ -359,7 +358,7 @@ fn acknowledged_by_one(required: &[Property]) -> World {
     let mut plan = WorldPlan::new(2, 0, Kind::Register).client(Script::new(tasks));
     plan.quorums = Quorums { r: 1, w: 1 };
     plan.required = required.to_vec();
-    let mut world = World::new(&plan.may(Budget::Wipe, 1), Rules::sound());
+    let mut world = World::new(&plan.may(Budget::Wipe, 1), None);
     world.apply(Action::Invoke { client: 0, at: 0 }, &mut ());
     world
 }
@@ -454,7 +453,7 @@ fn a_response_that_differs_from_the_record_is_detected() {
 fn a_new_offer_that_differs_from_the_record_is_detected() {
     for eager_bytes in ["eager-bytes=1", "eager-bytes=255"] {
         let preset = Preset::find("hint-beside-records", &[eager_bytes.into()]).expect("a preset");
-        let mut world = World::new(preset.world(), Rules::sound());
+        let mut world = World::new(preset.world(), None);
         world.apply(Action::Invoke { client: 0, at: 1 }, &mut ());
         let input = Input::Timeout(Timer::Handoff);
         let effects = effects_of(&world, &input);
@@ -468,7 +467,7 @@ fn a_new_offer_that_differs_from_the_record_is_detected() {
 #[test]
 fn an_owner_that_stands_in_for_another_owner_is_detected() {
     let plan = WorldPlan::new(3, 1, Kind::Register).client(Script::new([put()]));
-    let mut world = World::new(&plan, Rules::sound());
+    let mut world = World::new(&plan, None);
     let mut request = FirstInput(None);
     world.apply(Action::Invoke { client: 0, at: 0 }, &mut request);
     let request = request.0.expect("the coordinator gets the request");

@@ -9,7 +9,7 @@ use std::{
 };
 
 use cartwheel_atomic::Mutant;
-use cartwheel_protocol::rules::NoMutants;
+use cartwheel_protocol::mutants::NoMutants;
 use clap::Args;
 
 use super::{Error, Outcome};

@@ -8,7 +8,7 @@ use std::{
     time::Instant,
 };
 
-use cartwheel_protocol::rules::{HAS_MUTANTS, Mutant, coverage};
+use cartwheel_protocol::mutants::{HAS_MUTANTS, Mutant, coverage};
 
 use super::{
     Check, Error, Outcome,
@@ -59,7 +59,7 @@ impl Check {
         if self.presets.is_empty() {
             all.sort_by_key(|scenario| scenario.preset.states.unwrap_or(u64::MAX));
         }
-        match all.first().map(Scenario::rules) {
+        match all.first().map(Scenario::checked_mutant) {
             Some(Err(no_mutants)) => Err(no_mutants.to_string()),
             Some(Ok(_)) | None => Ok(all),
         }
@@ -351,7 +351,7 @@ pub(super) fn check_mutants(check: &Check, out: &mut dyn Write) -> Result<Outcom
     let scenario =
         |caught: &Caught| Scenario { preset: caught.preset().clone(), mutant: Some(caught.mutant) };
     let scenarios: Vec<Scenario> = Caught::all().map(scenario).collect();
-    scenarios.first().map(Scenario::rules).transpose()?;
+    scenarios.first().map(Scenario::checked_mutant).transpose()?;
     let mut worst = Outcome::Holds;
     let mut missed = scenarios.len();
     let rows = Table::begin(&scenarios, out)?;

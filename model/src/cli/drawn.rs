@@ -12,7 +12,7 @@ use std::{
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
-use cartwheel_protocol::rules::{Mutant, Rules};
+use cartwheel_protocol::mutants::{self, Mutant};
 
 use super::{Check, Error, Outcome, check::write_details, mutant_named};
 use crate::{
@@ -63,7 +63,7 @@ pub(super) fn check_drawn(
     out: &mut dyn Write,
 ) -> Result<Outcome, Error> {
     let mutant = check.mutant.as_deref().map(mutant_named).transpose()?;
-    Rules::with_mutant(mutant)?;
+    mutants::require(mutant)?;
     let violation = explore(check, batch, mutant, out)?;
     let (verdict, outcome) = match (&violation, mutant) {
         (Some(_), Some(_)) => ("the mutant is caught", Outcome::Holds),
@@ -87,8 +87,7 @@ pub(super) fn explore(
     writeln!(out, "\nRandom paths through {count} drawn presets (--drawn {count} --seed {seed})")?;
     out.flush()?;
     let begun = Instant::now();
-    let rules = Rules::with_mutant(mutant).expect("the arguments were checked");
-    let found = first_violation(check.jobs, Batch { seed, count }, rules);
+    let found = first_violation(check.jobs, Batch { seed, count }, mutant);
     let elapsed = begun.elapsed();
     let Some(found) = found else {
         writeln!(out, "{elapsed:.1?}, no violation on the sampled paths")?;
@@ -99,7 +98,7 @@ pub(super) fn explore(
     let file = save(check, &found)?.name;
     writeln!(out, "saved {file}; shrinking it to the lines that matter:\n")?;
     out.flush()?;
-    let (preset, report) = shrunk(found, rules, 0, STEPS, check.limits());
+    let (preset, report) = shrunk(found, mutant, 0, STEPS, check.limits());
     write!(out, "{preset}")?;
     let scenario = Scenario { preset: save(check, &preset)?, mutant };
     write_details(check, &scenario, &report, out)?;
@@ -110,7 +109,7 @@ pub(super) fn explore(
 }
 
 /// The first preset of a batch that violates a property.
-fn first_violation(jobs: usize, batch: Batch, rules: Rules) -> Option<Preset> {
+fn first_violation(jobs: usize, batch: Batch, mutant: Option<Mutant>) -> Option<Preset> {
     let next = AtomicU64::new(0);
     let found = Mutex::new(None::<(u64, Preset)>);
     let explore = || {
@@ -120,7 +119,7 @@ fn first_violation(jobs: usize, batch: Batch, rules: Rules) -> Option<Preset> {
                 return;
             }
             let preset = draw(batch.seed, number);
-            let Verdict::Violated(_) = walk(&preset, rules, 0, STEPS).verdict else { continue };
+            let Verdict::Violated(_) = walk(&preset, mutant, 0, STEPS).verdict else { continue };
             // Those before it are explored already, or being explored.
             next.store(batch.count, Ordering::Relaxed);
             let mut first = found.lock().expect("nobody panics while holding it");
@@ -135,8 +134,8 @@ fn first_violation(jobs: usize, batch: Batch, rules: Rules) -> Option<Preset> {
 }
 
 /// Random paths through a preset. If the core panics, the message has its text.
-fn walk(preset: &Preset, rules: Rules, seed: u64, steps: u64) -> Report {
-    let explore = || random_walks(&preset.plan, rules, seed, steps);
+fn walk(preset: &Preset, mutant: Option<Mutant>, seed: u64, steps: u64) -> Report {
+    let explore = || random_walks(&preset.plan, mutant, seed, steps);
     let report = catch_unwind(AssertUnwindSafe(explore));
     report.unwrap_or_else(|_| panic!("the core panicked in this preset:\n{preset}"))
 }
@@ -145,7 +144,7 @@ fn walk(preset: &Preset, rules: Rules, seed: u64, steps: u64) -> Report {
 /// The report has the shortest trace if that is found within `limits`, and otherwise a random one.
 pub fn shrunk(
     preset: Preset,
-    rules: Rules,
+    mutant: Option<Mutant>,
     seed: u64,
     steps: u64,
     limits: Limits,
@@ -155,14 +154,14 @@ pub fn shrunk(
         Verdict::Violated(found) => Some(found.property),
         Verdict::Complete | Verdict::Incomplete(_) => None,
     };
-    let property = violated(&walk(&preset, rules, seed, steps));
-    let mut fails = |preset: &Preset| violated(&walk(preset, rules, seed, steps)) == property;
+    let property = violated(&walk(&preset, mutant, seed, steps));
+    let mut fails = |preset: &Preset| violated(&walk(preset, mutant, seed, steps)) == property;
     let preset = shrink(preset, &mut fails);
     let limits = Limits { states: SEARCHED_STATES, ..limits };
-    let nearest = shortest(&preset.plan, rules, limits);
+    let nearest = shortest(&preset.plan, mutant, limits);
     let report = match nearest.verdict {
         Verdict::Violated(_) => nearest,
-        Verdict::Complete | Verdict::Incomplete(_) => walk(&preset, rules, seed, steps),
+        Verdict::Complete | Verdict::Incomplete(_) => walk(&preset, mutant, seed, steps),
     };
     (preset, report)
 }

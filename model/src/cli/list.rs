@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use cartwheel_protocol::{id::NodeId, layout::Layout, rules::Rules};
+use cartwheel_protocol::{id::NodeId, layout::Layout};
 use clap::Args;
 
 use super::{Error, Outcome, atomic};
@@ -94,7 +94,7 @@ pub(super) fn show(args: &ShowArgs, out: &mut dyn Write) -> Result<Outcome, Erro
     let preset = Preset::find(&args.preset, &[])?;
     writeln!(out, "{}", preset.text().trim_end())?;
     if let Plan::World(plan) = &preset.plan {
-        let setup = Setup::new(plan, Rules::sound());
+        let setup = Setup::new(plan, None);
         let decreed = setup.decreed_views.iter().filter_map(|number| setup.view(*number).next());
         for layout in [setup.view(0).layout()].into_iter().chain(decreed) {
             write_layout(&setup, layout, out)?;

@@ -94,7 +94,7 @@ fn explore(
     is_over: &AtomicBool,
     events: &Sender<RunEvent>,
 ) -> Report {
-    let rules = scenario.rules().expect("the arguments were checked");
+    let mutant = scenario.mutant;
     let mut reported_at = Duration::ZERO;
     let mut on_progress = |states, elapsed| {
         if elapsed >= reported_at + PROGRESS_INTERVAL {
@@ -106,17 +106,17 @@ fn explore(
     let plan = &scenario.preset.plan;
     let limits = check.limits_of(scenario);
     if let Some(steps) = check.steps {
-        return random_walks(plan, rules, check.seed(), steps);
+        return random_walks(plan, mutant, check.seed(), steps);
     }
-    if scenario.mutant.is_some() {
-        return shortest(plan, rules, limits);
+    if mutant.is_some() {
+        return shortest(plan, mutant, limits);
     }
-    let mut report = exhaust(plan, rules, limits, check.threads, &mut on_progress);
+    let mut report = exhaust(plan, mutant, limits, check.threads, &mut on_progress);
     if let Verdict::Violated(found) = &report.verdict {
         check.is_violated.store(true, Ordering::SeqCst);
         drop(events.send(RunEvent::Found { at, found: found.clone() }));
         // A depth-first trace is long, so a shorter one is worth a second search.
-        let nearest = shortest(plan, rules, limits);
+        let nearest = shortest(plan, mutant, limits);
         if matches!(nearest.verdict, Verdict::Violated(_)) {
             report.verdict = nearest.verdict;
         }

@@ -88,15 +88,13 @@ fn escaped(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_protocol::rules::Rules;
-
     use super::*;
     use crate::presets::Preset;
 
     #[test]
     fn a_message_becomes_an_arrow() {
         let preset = Preset::all().first().expect("there are presets");
-        let start = World::new(preset.world(), Rules::sound());
+        let start = World::new(preset.world(), None);
         let mut world = start.clone();
         let mut actions = Vec::new();
         while !matches!(actions.last(), Some(Action::Deliver(_))) {

@@ -62,6 +62,7 @@ const PREDICATES: &[(Property, Facts)] = &[
 
 /// Explains the property that the world after these actions violates.
 pub(super) fn explain(start: &World, actions: &[Action], property: Property) -> Explanation {
+    let _guard = start.enable_mutant();
     let mut end = start.clone();
     actions.iter().for_each(|action| end.apply(*action, &mut ()));
     let mut why = facts(&end, property);

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use cartwheel_protocol::rules::{Mutant, NoMutants, Rules};
+use cartwheel_protocol::mutants::{self, Mutant, NoMutants};
 
 use crate::{
     counterexample::{Counterexample, Step},
@@ -65,9 +65,9 @@ pub enum ReplayError {
 }
 
 impl Scenario {
-    /// The rules that replicas follow. Fails for a mutant in a build without mutants.
-    pub fn rules(&self) -> Result<Rules, NoMutants> {
-        Rules::with_mutant(self.mutant)
+    /// Returns the mutant that replicas run, if any. Fails if this build cannot run it.
+    pub fn checked_mutant(&self) -> Result<Option<Mutant>, NoMutants> {
+        mutants::require(self.mutant)
     }
 }
 
@@ -170,8 +170,8 @@ impl Replay {
 
     /// Calls `apply` for each action, and returns the final world.
     fn follow(&self, apply: &mut dyn FnMut(&mut World, Action)) -> Result<World, ReplayError> {
-        let rules = self.scenario.rules().map_err(|NoMutants| ReplayError::NoMutants)?;
-        let mut world = World::new(self.scenario.preset.world(), rules);
+        let mutant = self.scenario.checked_mutant().map_err(|NoMutants| ReplayError::NoMutants)?;
+        let mut world = World::new(self.scenario.preset.world(), mutant);
         for (at, line) in &self.actions {
             let Some(action) = world.named(line) else {
                 let enabled = world.enabled().into_iter().map(|action| world.line(action));
@@ -245,7 +245,7 @@ mod tests {
     fn every_line_names_one_enabled_action() {
         for preset in Preset::all() {
             let Plan::World(plan) = &preset.plan else { continue };
-            let mut world = World::new(plan, Rules::sound());
+            let mut world = World::new(plan, None);
             for step in 0..30_usize {
                 let enabled = world.enabled();
                 let mut lines: Vec<String> = enabled.iter().map(|a| world.line(*a)).collect();

@@ -33,6 +33,7 @@ impl Cluster {
     /// Whether a property is violated.
     pub fn breaks(&self, property: Property) -> bool {
         use Property::{GossipIsEnough, VotesCanEnd, WantedViewsCome};
+        let _guard = self.enable_mutant();
         let needs_gossip = matches!(property, GossipIsEnough | WantedViewsCome | VotesCanEnd);
         self.ghost.violated() == Some(property)
             || self.violation_in_state(property).is_some()
@@ -74,6 +75,7 @@ impl Cluster {
 
     /// States the facts that violate a property, or returns `None` if it holds.
     pub(crate) fn why(&self, property: Property) -> Option<String> {
+        let _guard = self.enable_mutant();
         let in_step = self.ghost.why().filter(|_| self.ghost.violated() == Some(property));
         let after_gossip = || self.gossip_and_check().filter(|(found, _)| *found == property);
         in_step

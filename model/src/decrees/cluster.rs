@@ -11,7 +11,7 @@ use cartwheel_protocol::{
         MemberEffect, MemberInput, MemberMessage, MemberTimer, Membership, PersistentState,
         nodes_to_catch_up,
     },
-    rules::Rules,
+    mutants::{self, Mutant},
     view::{View, ViewId},
 };
 
@@ -45,8 +45,9 @@ pub struct Cluster {
 
 impl Cluster {
     /// Returns the initial state: every member is up and knows that all have the first view.
-    pub fn new(plan: &DecreePlan, rules: Rules) -> Self {
-        let setup = plan.setup(rules);
+    pub fn new(plan: &DecreePlan, mutant: Option<Mutant>) -> Self {
+        let setup = plan.setup(mutant);
+        let _guard = mutants::enable(mutant);
         let host = |_: &NodeId| Hashed::new(Host::new(PersistentState::new(setup.view.clone())));
         let mut cluster = Self {
             hosts: setup.nodes.iter().map(host).collect(),
@@ -90,6 +91,12 @@ impl Cluster {
         &self.setup
     }
 
+    /// Enables this cluster's mutant until the guard is dropped. The checkers have their own
+    /// threads, so every method through which they reach the core begins with this.
+    pub(super) fn enable_mutant(&self) -> mutants::Guard {
+        mutants::enable(self.setup.mutant)
+    }
+
     /// Whether the plan applies a reduction.
     fn reduces(&self, reduction: Reduction) -> bool {
         self.setup.reductions.has(reduction)
@@ -121,6 +128,7 @@ impl Cluster {
     ///
     /// If the event is not enabled, or if the core panics.
     pub fn apply(&mut self, event: Event, observer: &mut dyn Observer) {
+        let _guard = self.enable_mutant();
         match event {
             Event::Deliver(index) => self.deliver(usize::from(index), observer),
             Event::Sync(at) => self.sync(usize::from(at), observer),

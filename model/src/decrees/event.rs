@@ -35,6 +35,7 @@ pub enum Event {
 impl Cluster {
     /// Lists the enabled events in a fixed order.
     pub fn list(&self, events: &mut Vec<Event>) {
+        let _guard = self.enable_mutant();
         for (index, packet) in self.packets().iter().enumerate() {
             if self.host(packet.to).is_up() {
                 events.push(Event::Deliver(index as u16));

@@ -8,9 +8,9 @@ use cartwheel_protocol::{
     key::{Key, Partition, Partitions},
     layout::{Command, Layout, Member},
     membership::{MemberConfig, Staged, StagedChange},
+    mutants::Mutant,
     object::Digest,
     reap_page::{ReapPage, ReapScope, Reapable},
-    rules::Rules,
     view::View,
 };
 
@@ -60,6 +60,8 @@ pub struct DecreePlan {
 pub(super) struct DecreeSetup {
     pub(super) nodes: Vec<NodeId>,
     pub(super) configs: Vec<Arc<MemberConfig>>,
+    /// The mutant that the members run, if any.
+    pub(super) mutant: Option<Mutant>,
     pub(super) view: Arc<View>,
     pub(super) changes: Vec<StagedAt>,
     pub(super) reports: bool,
@@ -120,7 +122,7 @@ impl DecreePlan {
         self
     }
 
-    pub(super) fn setup(&self, rules: Rules) -> DecreeSetup {
+    pub(super) fn setup(&self, mutant: Option<Mutant>) -> DecreeSetup {
         let nodes: Vec<NodeId> = (1..=u64::from(self.members)).map(NodeId).collect();
         let name = BucketName::new("b").expect("a valid bucket name");
         let bucket = Bucket::new(name.clone(), Kind::Register, self.owners);
@@ -134,11 +136,7 @@ impl DecreePlan {
         let layout = Layout::form(members, partitions, [bucket]).expect("the layout forms");
         let config = |node: &NodeId| {
             let Member { name, address, .. } = member(*node);
-            Arc::new(MemberConfig {
-                rules,
-                shards: self.shards,
-                ..MemberConfig::new(&name, &address)
-            })
+            Arc::new(MemberConfig { shards: self.shards, ..MemberConfig::new(&name, &address) })
         };
         let change = |(number, at): (usize, &u8)| {
             let command = Command::Weight(nodes[0], number as u32 + 2);
@@ -147,6 +145,7 @@ impl DecreePlan {
         };
         DecreeSetup {
             configs: nodes.iter().map(config).collect(),
+            mutant,
             view: Arc::new(View::new(Arc::new(layout))),
             changes: self.changes.iter().enumerate().map(change).collect(),
             reports: self.reports,

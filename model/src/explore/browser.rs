@@ -10,7 +10,7 @@
 
 use std::{fmt, net::SocketAddr};
 
-use cartwheel_protocol::rules::Rules;
+use cartwheel_protocol::mutants::Mutant;
 use stateright::{Model, Path};
 
 use crate::{
@@ -21,10 +21,10 @@ use crate::{
 };
 
 /// Serves the Explorer for a plan until the process ends.
-pub fn serve(plan: &Plan, rules: Rules, address: SocketAddr) {
+pub fn serve(plan: &Plan, mutant: Option<Mutant>, address: SocketAddr) {
     match plan {
-        Plan::World(plan) => drop(Labelled(World::new(plan, rules)).checker().serve(address)),
-        Plan::Decrees(plan) => drop(Labelled(Cluster::new(plan, rules)).checker().serve(address)),
+        Plan::World(plan) => drop(Labelled(World::new(plan, mutant)).checker().serve(address)),
+        Plan::Decrees(plan) => drop(Labelled(Cluster::new(plan, mutant)).checker().serve(address)),
     }
 }
 
@@ -108,7 +108,7 @@ mod tests {
     #[test]
     fn actions_steps_and_states_have_the_notation_of_traces() {
         let preset = Preset::named("lost-disk").expect("an example");
-        let model = Labelled(World::new(preset.world(), Rules::sound()));
+        let model = Labelled(World::new(preset.world(), None));
         let start = model.init_states().remove(0);
         let (action, next) = model.next_steps(&start).remove(0);
         assert_eq!(model.format_action(&action), "client 1 sends c1.1 (put) to n1");
@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn the_one_property_fails_in_a_state_that_names_the_violation() {
         let preset = Preset::named("sloppy-stale-read").expect("an example");
-        let model = Labelled(World::new(preset.world(), Rules::sound()));
+        let model = Labelled(World::new(preset.world(), None));
         let path = model.checker().spawn_bfs().join().assert_any_discovery("every property holds");
         let state = format!("{:?}", path.last_state());
         assert!(state.contains("violated: every read sees acknowledged writes\n"), "{state}");

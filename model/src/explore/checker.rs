@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_protocol::rules::Rules;
+use cartwheel_protocol::mutants::Mutant;
 use stateright::{Checker, HasDiscoveries, Model};
 
 use super::{Limits, Report, STATE_LIMIT, Verdict};
@@ -42,36 +42,36 @@ enum Search {
 /// Checks every reachable state of a plan depth-first, up to the first violation.
 pub fn exhaust(
     plan: &Plan,
-    rules: Rules,
+    mutant: Option<Mutant>,
     limits: Limits,
     threads: usize,
     on_progress: OnProgress<'_>,
 ) -> Report {
     let search = Search::DepthFirst { threads: threads.max(1) };
-    check_plan(plan, rules, search, limits, None, on_progress)
+    check_plan(plan, mutant, search, limits, None, on_progress)
 }
 
 /// Like [`exhaust`] on one thread, and records every step in `behaviour` if there is one.
 pub fn exhaust_recorded(
     plan: &Plan,
-    rules: Rules,
+    mutant: Option<Mutant>,
     limits: Limits,
     behaviour: Option<&mut Behaviour>,
     on_progress: OnProgress<'_>,
 ) -> Report {
-    check_plan(plan, rules, Search::DepthFirst { threads: 1 }, limits, behaviour, on_progress)
+    check_plan(plan, mutant, Search::DepthFirst { threads: 1 }, limits, behaviour, on_progress)
 }
 
 /// Searches breadth-first for the shortest trace that violates a property. This needs far more
 /// memory per state than [`exhaust`].
-pub fn shortest(plan: &Plan, rules: Rules, limits: Limits) -> Report {
-    check_plan(plan, rules, Search::BreadthFirst, limits, None, &mut |_, _| true)
+pub fn shortest(plan: &Plan, mutant: Option<Mutant>, limits: Limits) -> Report {
+    check_plan(plan, mutant, Search::BreadthFirst, limits, None, &mut |_, _| true)
 }
 
 /// Not generic, so that stateright's checkers are compiled in this crate only.
 fn check_plan(
     plan: &Plan,
-    rules: Rules,
+    mutant: Option<Mutant>,
     search: Search,
     limits: Limits,
     behaviour: Option<&mut Behaviour>,
@@ -80,8 +80,8 @@ fn check_plan(
     let monitor = &Arc::new(Monitor::new(limits.states, behaviour.as_deref().cloned()));
     let run = Run { monitor, limits, started: Instant::now(), on_progress };
     let report = match plan {
-        Plan::World(plan) => check(&World::new(plan, rules), search, run),
-        Plan::Decrees(plan) => check(&Cluster::new(plan, rules), search, run),
+        Plan::World(plan) => check(&World::new(plan, mutant), search, run),
+        Plan::Decrees(plan) => check(&Cluster::new(plan, mutant), search, run),
     };
     if let Some((behaviour, recorded)) = behaviour.zip(monitor.behaviour.as_ref()) {
         *behaviour = std::mem::take(&mut recorded.lock().expect("a panic ends the run"));

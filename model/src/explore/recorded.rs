@@ -1,15 +1,20 @@
 //! Recording of a model's steps as a [`Behaviour`], which `cargo verify` compares between builds.
 
-use cartwheel_protocol::rules::Rules;
+use cartwheel_protocol::mutants::Mutant;
 
 use crate::{decrees::Cluster, model::State, presets::Plan, property::Behaviour, world::World};
 
 /// Records the path that takes, in each state, the enabled action with the next of these indices.
 /// The path ends early where there is no such action.
-pub fn record_path(plan: &Plan, rules: Rules, indices: &[usize], behaviour: &mut Behaviour) {
+pub fn record_path(
+    plan: &Plan,
+    mutant: Option<Mutant>,
+    indices: &[usize],
+    behaviour: &mut Behaviour,
+) {
     match plan {
-        Plan::World(plan) => follow(World::new(plan, rules), indices, behaviour),
-        Plan::Decrees(plan) => follow(Cluster::new(plan, rules), indices, behaviour),
+        Plan::World(plan) => follow(World::new(plan, mutant), indices, behaviour),
+        Plan::Decrees(plan) => follow(Cluster::new(plan, mutant), indices, behaviour),
     }
 }
 
@@ -24,10 +29,10 @@ fn follow<S: State>(mut state: S, indices: &[usize], behaviour: &mut Behaviour) 
 }
 
 /// Returns the described step of a recording, with nodes named as in counterexamples.
-pub fn described_step(plan: &Plan, rules: Rules, behaviour: &Behaviour) -> Vec<String> {
+pub fn described_step(plan: &Plan, mutant: Option<Mutant>, behaviour: &Behaviour) -> Vec<String> {
     match plan {
         Plan::World(plan) if !behaviour.description.is_empty() => {
-            let world = World::new(plan, rules);
+            let world = World::new(plan, mutant);
             behaviour.description.iter().map(|line| world.setup().renamed(line)).collect()
         }
         Plan::World(_) | Plan::Decrees(_) => behaviour.description.clone(),

@@ -8,7 +8,7 @@ use std::{
     time::Instant,
 };
 
-use cartwheel_protocol::rules::Rules;
+use cartwheel_protocol::mutants::Mutant;
 use rand::{RngExt, SeedableRng, rngs::Xoshiro256PlusPlus};
 
 use super::{Report, Verdict};
@@ -31,8 +31,8 @@ const UNIFORM_PERCENT: u32 = 10;
 /// On each path every action has a random priority, so some messages and faults come at once and
 /// others after everything else (Burckhardt et al., *A Randomized Scheduler with Probabilistic
 /// Guarantees of Finding Bugs*, 2010). Uniform choices would rarely delay a message for long.
-pub fn random_walks(plan: &Plan, rules: Rules, seed: u64, steps: u64) -> Report {
-    random_walks_recorded(plan, rules, seed, steps, None)
+pub fn random_walks(plan: &Plan, mutant: Option<Mutant>, seed: u64, steps: u64) -> Report {
+    random_walks_recorded(plan, mutant, seed, steps, None)
 }
 
 /// Like [`random_walks`], and records every step in `behaviour` if there is one.
@@ -41,14 +41,14 @@ pub fn random_walks(plan: &Plan, rules: Rules, seed: u64, steps: u64) -> Report 
 /// hashes. Two builds of the core therefore take the same paths as long as they behave alike.
 pub fn random_walks_recorded(
     plan: &Plan,
-    rules: Rules,
+    mutant: Option<Mutant>,
     seed: u64,
     steps: u64,
     behaviour: Option<&mut Behaviour>,
 ) -> Report {
     match plan {
-        Plan::World(plan) => walk(&World::new(plan, rules), seed, steps, behaviour),
-        Plan::Decrees(plan) => walk(&Cluster::new(plan, rules), seed, steps, behaviour),
+        Plan::World(plan) => walk(&World::new(plan, mutant), seed, steps, behaviour),
+        Plan::Decrees(plan) => walk(&Cluster::new(plan, mutant), seed, steps, behaviour),
     }
 }
 

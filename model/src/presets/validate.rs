@@ -3,7 +3,7 @@
 
 use std::mem;
 
-use cartwheel_protocol::{bucket::Kind, rules::Rules};
+use cartwheel_protocol::bucket::Kind;
 
 use super::{ErrorMessage, Plan, read::Line, tasks::Words};
 use crate::{
@@ -290,7 +290,7 @@ fn check_layouts(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
 fn check_warm_up(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
     let Some(op) = plan.begins_after else { return Ok(()) };
     let why = format!("{op} cannot finish: it waits for another client or a node that is away");
-    lines.ensure(World::new(plan, Rules::sound()).is_over(op), &["begins-after"], &why)
+    lines.ensure(World::new(plan, None).is_over(op), &["begins-after"], &why)
 }
 
 fn check_voters(plan: &DecreePlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use cartwheel_protocol::rules::{HAS_MUTANTS, Mutant};
+use cartwheel_protocol::mutants::{HAS_MUTANTS, Mutant};
 
 use crate::mutants::{Caught, SIMULATED};
 

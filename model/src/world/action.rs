@@ -3,7 +3,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use cartwheel_protocol::{FreeSpace, Timer};
+use cartwheel_protocol::{FreeSpace, Timer, mutants::Mutant};
 
 use crate::{
     budget::Budget,
@@ -212,6 +212,7 @@ impl World {
 
     /// Appends the actions of [`World::enabled`].
     pub fn list(&self, actions: &mut Vec<Action>) {
+        let _guard = self.enable_mutant();
         self.list_clients(actions);
         self.list_messages(actions);
         for (at, host) in self.hosts.iter().enumerate() {
@@ -304,7 +305,7 @@ impl World {
         if !host.is_up() && self.network.packets().iter().any(|p| p.from == self.node(node)) {
             actions.push(Action::DropSent(node));
         }
-        let comes_back = !host.is_lost || !self.setup.config.rules.wiped_disk_is_new();
+        let comes_back = !host.is_lost || Mutant::WipedDiskKeepsIdentity.is_enabled();
         if !host.is_up() && comes_back {
             actions.push(Action::Restart(node));
         }

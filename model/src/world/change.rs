@@ -8,7 +8,8 @@
 use std::sync::Arc;
 
 use cartwheel_protocol::{
-    Compared, Input, Report, Timer, bucket::Spread, membership::may_finish, view::View,
+    Compared, Input, Report, Timer, bucket::Spread, membership::may_finish, mutants::Mutant,
+    view::View,
 };
 
 use crate::{
@@ -123,7 +124,7 @@ impl World {
                 None => {
                     let must = &self.setup.must_catch_up[usize::from(self.newest_number())];
                     let progress = |node| self.hosts[self.setup.index(node)].progress;
-                    may_finish(view, must, progress, self.setup.config.rules)
+                    may_finish(view, must, progress)
                 }
             }
     }
@@ -191,7 +192,7 @@ impl World {
 
     /// A node saves a newer view, and its shards adopt it.
     pub(crate) fn adopt(&mut self, at: usize, number: u8, observer: &mut dyn Observer) {
-        let saves = self.setup.config.rules.saves_views();
+        let saves = !Mutant::ViewNotPersisted.is_enabled();
         let view = self.view(number).clone();
         let host = self.hosts[at].make_mut();
         if saves || host.saved_view.is_none() {

@@ -7,7 +7,6 @@ use cartwheel_protocol::{
     Config, FreeSpace, Replica, Timer,
     id::{Incarnation, NodeId},
     membership::{IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, Progress, Run},
-    rules::Rules,
     view::ViewId,
 };
 
@@ -124,7 +123,7 @@ impl Host {
     ///
     /// Peers remember how far the store had advanced. If the snapshot is older than that, the node
     /// cannot rejoin (I3).
-    pub(crate) fn put_back(&mut self, rules: Rules) -> bool {
+    pub(crate) fn put_back(&mut self) -> bool {
         self.crash(0);
         let Some(copy) = self.copy.take() else { return false };
         let is_behind = (&copy.disk, copy.saved_view) != (&self.disk, self.saved_view);
@@ -137,7 +136,7 @@ impl Host {
         };
         let mut known: LastSeenIncarnations =
             [told(0), told(is_behind.into())].into_iter().collect();
-        if known.take(NodeId(1), "", &past, rules).is_ok() {
+        if known.take(NodeId(1), "", &past).is_ok() {
             (self.disk, self.saved_view) = (copy.disk, copy.saved_view);
         } else {
             self.wipe();

@@ -30,7 +30,7 @@ use cartwheel_protocol::{
     Effect, Input, Message, ReapRun, Timer,
     id::{AddId, NodeId},
     latency::Latency,
-    rules::Rules,
+    mutants::{self, Mutant},
 };
 
 use self::{
@@ -77,8 +77,9 @@ pub struct World {
 
 impl World {
     /// Returns the initial state: every node is up and has its view.
-    pub fn new(plan: &WorldPlan, rules: Rules) -> Self {
-        let setup = Setup::new(plan, rules);
+    pub fn new(plan: &WorldPlan, mutant: Option<Mutant>) -> Self {
+        let setup = Setup::new(plan, mutant);
+        let _guard = mutants::enable(mutant);
         let mut world = Self {
             hosts: setup.nodes.iter().map(|_| Hashed::new(Host::new())).collect(),
             network: Hashed::new(Network::default()),
@@ -139,6 +140,12 @@ impl World {
         self.left.left(kind)
     }
 
+    /// Enables this world's mutant until the guard is dropped. The checkers have their own threads,
+    /// so every method through which they reach the core begins with this.
+    pub(crate) fn enable_mutant(&self) -> mutants::Guard {
+        mutants::enable(self.setup.mutant)
+    }
+
     /// Whether the plan applies a reduction.
     fn reduces(&self, reduction: Reduction) -> bool {
         self.setup.plan.reductions.has(reduction)
@@ -155,6 +162,7 @@ impl World {
     ///
     /// If the action is not among [`World::enabled`], or if the core panics.
     pub fn apply(&mut self, action: Action, observer: &mut dyn Observer) {
+        let _guard = self.enable_mutant();
         match action {
             Action::Invoke { client, at } => self.invoke(client, at, observer),
             Action::Retry { client, at } => {
@@ -342,8 +350,7 @@ impl World {
     /// Restores a node's disk snapshot, losing all later writes.
     fn put_back(&mut self, at: usize, observer: &mut dyn Observer) {
         self.crash(at, 0, observer);
-        let rules = self.setup.config.rules;
-        let is_behind = self.hosts[at].make_mut().put_back(rules);
+        let is_behind = self.hosts[at].make_mut().put_back();
         if is_behind {
             observer.note(Witness::RolledBack);
             self.check_rolled_back(at, observer);
@@ -403,6 +410,7 @@ impl World {
 
     /// Returns a node's turn, without applying it.
     fn turn(&self, at: usize, cause: &Cause) -> Rc<Turn> {
+        let _guard = self.enable_mutant();
         let view = self.view_of(at).map(|view| &**view);
         Turn::memoized(&self.setup, &self.hosts[at], view, cause, self.is_safe(at))
     }

@@ -96,7 +96,7 @@ impl World {
         may_begin.then(|| {
             let clock = |node| clock_ms(self.setup.plan.slow_clock, self.setup.index(node));
             let clocks_ms = view.listed().into_iter().map(clock).collect();
-            let floor = allowed_floor(request.floor, clocks_ms, 0, self.setup.config.rules);
+            let floor = allowed_floor(request.floor, clocks_ms, 0);
             view.reaping(self.setup.nodes[at], request.page.clone(), floor)
         })
     }

@@ -35,7 +35,7 @@ impl World {
         let seen = client.shown.iter().filter_map(|add_id| Op::of(add_id.0));
         let seen: Vec<_> = seen.map(|of| self.addition(of)).collect();
         let line = Line::empty(self.addition(op).sku, None);
-        state.session.replaced(&seen, |added| line.matches(added), self.setup.config.rules).into()
+        state.session.replaced(&seen, |added| line.matches(added)).into()
     }
 
     /// Tells the client's session, if it has one, how its current task ended.
@@ -71,13 +71,12 @@ impl World {
         cart: &Object,
         forgotten: Option<AddId>,
     ) -> Option<SessionRead> {
-        let rules = self.setup.config.rules;
         self.clients[usize::from(op.client)].session.as_ref()?;
         let binding = Binding::new(self.setup.config.cluster, &self.record_key(op).key);
         let session = &mut self.session_mut(op)?.session;
         let mut resumed = Session::resume(&session.token(binding), binding).expect("its own token");
-        let read = session.read(cart, forgotten, rules);
-        assert_eq!(resumed.read(cart, forgotten, rules), read, "a token holds its session (C3)");
+        let read = session.read(cart, forgotten);
+        assert_eq!(resumed.read(cart, forgotten), read, "a token holds its session (C3)");
         Some(read)
     }
 

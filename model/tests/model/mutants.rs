@@ -15,7 +15,7 @@ use cartwheel_model::{
     presets::{Plan, Preset},
     property::Property,
 };
-use cartwheel_protocol::rules::{Mutant, Rules};
+use cartwheel_protocol::mutants::Mutant;
 use stateright::{Checker, Model};
 
 fn limits() -> Limits {
@@ -23,8 +23,8 @@ fn limits() -> Limits {
     Limits { states: 5_000_000, ..Limits::default() }
 }
 
-fn nearest(plan: &Plan, rules: Rules) -> Report {
-    shortest(plan, rules, limits())
+fn nearest(plan: &Plan, mutant: Option<Mutant>) -> Report {
+    shortest(plan, mutant, limits())
 }
 
 /// Writes the replay of a mutant's shortest trace.
@@ -46,7 +46,7 @@ fn regenerate(entry: &Caught, report: &Report) {
 fn every_mutant_is_caught_as_declared() {
     let regenerates = std::env::var_os("UPDATE_GOLDENFILES").is_some();
     let caught = |entry: &Caught| {
-        let report = nearest(&entry.preset().plan, Rules::without(entry.mutant));
+        let report = nearest(&entry.preset().plan, Some(entry.mutant));
         if regenerates {
             regenerate(entry, &report);
         }
@@ -70,8 +70,8 @@ fn every_mutant_is_caught_as_declared() {
 #[test]
 fn the_depth_first_search_catches_every_mutant() {
     let holds = |entry: &&Caught| {
-        let rules = Rules::without(entry.mutant);
-        let verdict = exhaust(&entry.preset().plan, rules, limits(), 1, &mut |_, _| true).verdict;
+        let mutant = Some(entry.mutant);
+        let verdict = exhaust(&entry.preset().plan, mutant, limits(), 1, &mut |_, _| true).verdict;
         !matches!(verdict, Verdict::Violated(_))
     };
     let missed: Vec<String> =
@@ -84,7 +84,7 @@ fn a_message_that_is_never_resent_is_missed_only_if_messages_are_lost() {
     for mutant in [Mutant::HintSentOnce, Mutant::ExchangeWaitsForEver] {
         let plan = Caught::of(mutant).expect("it is in the table").preset().world().clone();
         let plan = Plan::World(Box::new(plan.may(Budget::Drop, 0)));
-        let verdict = nearest(&plan, Rules::without(mutant)).verdict;
+        let verdict = nearest(&plan, Some(mutant)).verdict;
         assert!(matches!(verdict, Verdict::Complete), "{mutant}: {verdict:?}");
     }
 }
@@ -93,7 +93,7 @@ fn a_message_that_is_never_resent_is_missed_only_if_messages_are_lost() {
 #[test]
 fn a_change_that_is_merged_across_a_gap_loses_an_acknowledged_addition() {
     let plan = Preset::named("delta-gap").expect("a preset").world().clone().may(Budget::Drop, 0);
-    let model = WorldModel::new(&plan, Rules::without(Mutant::ChangeIgnoresGaps));
+    let model = WorldModel::new(&plan, Some(Mutant::ChangeIgnoresGaps));
     let checker = model.checker().spawn_bfs().join();
     checker.assert_any_discovery(Property::NoAcknowledgedWriteIsLost.name());
 }

@@ -6,7 +6,6 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
     key::RecordKey,
     object::{MergePolicy, Object},
-    rules::Rules,
 };
 
 /// How the objects of each bucket merge.
@@ -19,8 +18,7 @@ pub(crate) type Merged = BTreeMap<RecordKey, Object>;
 impl Merger {
     /// The merger for these buckets.
     pub(crate) fn new(buckets: &[Bucket]) -> Self {
-        let policy =
-            |bucket: &Bucket| (bucket.name.clone(), MergePolicy::of(bucket, Rules::sound()));
+        let policy = |bucket: &Bucket| (bucket.name.clone(), MergePolicy::of(bucket));
         Self(buckets.iter().map(policy).collect())
     }
 

@@ -9,7 +9,6 @@ use cartwheel_protocol::{
     object::{Entry, Object},
     request::{Operation, Refusal, Request, Response},
     requests::retry::{Ambiguity, Candidate, DIRECTORY_MAX_AGE, GRACE, HEDGE_DELAY, Policy},
-    rules::Rules,
 };
 use cartwheel_rpc::ids::new_put_id;
 use futures::{FutureExt, future::BoxFuture};
@@ -355,7 +354,6 @@ impl Client {
             hedge_delay: self.config.hedge_delay,
             grace: self.config.grace,
             is_single: matches!(options.target, Target::Only(_)),
-            rules: Rules::sound(),
         };
         attempts::execute(&self.routes, request, options.target, policy).boxed()
     }

@@ -12,7 +12,6 @@ use cartwheel_protocol::{
     id::NodeId,
     request::{Refusal, Request, Response},
     requests::retry::Ambiguity,
-    rules::Rules,
 };
 use cartwheel_rpc::copies::CopyError;
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
@@ -63,7 +62,7 @@ impl Client {
             Ok(directory) => directory,
             Err(why) => return Expired { postponed: Some(why.to_string()), ..Expired::default() },
         };
-        let mut run = Expiry::new(Arc::new(directory.view.clone()), Rules::sound());
+        let mut run = Expiry::new(Arc::new(directory.view.clone()));
         let driver = Driver { client: self, directory: &directory, barrier_timeout };
         let mut expired = Expired::default();
         let ended = driver.drive(&mut run, &mut expired, observe).await;

@@ -57,7 +57,7 @@ impl NodeConfig {
 
     /// Validates constraints that involve several options, the build or the operating system.
     fn check_together(&self) -> Result<(), ConfigError> {
-        self.rules()?;
+        self.core_mutant()?;
         self.certificate()?;
         if self.cache_mib() > self.memory_mib / 2 {
             let size = |mib: u64| format_size(mib << 20);

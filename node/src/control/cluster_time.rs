@@ -12,7 +12,6 @@ use cartwheel_protocol::{
     id::{Incarnation, NodeId},
     membership::{ClusterClock, ClusterTime, LocalTime, MemberMessage, Stamp, Stamped},
     request::{Operation, Refusal, Request},
-    rules::Rules,
     view::View,
 };
 use metrics::gauge;
@@ -57,16 +56,11 @@ impl SharedClock {
 
     /// Stamps a client's request, and checks it against the cluster's time (rule E1). This is the
     /// only place where a clock enters stored values.
-    pub(crate) fn admit(
-        &self,
-        request: &mut Request,
-        bucket: &Bucket,
-        rules: Rules,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn admit(&self, request: &mut Request, bucket: &Bucket) -> Result<(), Refusal> {
         if let Operation::Put { time_us, .. } = &mut request.operation {
             *time_us = u64::try_from(self.wall.since_1970().as_micros()).unwrap_or(u64::MAX);
         }
-        expiry::admit(request, bucket, &self.clock.borrow(), self.local(), rules)
+        expiry::admit(request, bucket, &self.clock.borrow(), self.local())
     }
 
     pub(super) fn set_view(&self, view: &View) {

@@ -15,9 +15,9 @@ use cartwheel_protocol::{
     id::{AddId, ClusterId, Incarnation, NodeId},
     latency::Access,
     membership::{LastSeenIncarnation, Stamped},
+    mutants::{self, HAS_MUTANTS},
     request::{Refusal, Request, Response},
     requests::{availability::Connectivity, stall::refuse_forwarded},
-    rules::{HAS_MUTANTS, Rules},
     view::Epoch,
 };
 use cartwheel_rpc::{
@@ -88,7 +88,6 @@ pub(crate) struct NodeHandle {
     /// The last check of the quorums, which is valid until its epoch or its peers change.
     pub(crate) quorum_check: watch::Sender<Option<QuorumCheck>>,
     pub(crate) throttle: Arc<Throttle>,
-    pub(crate) rules: Rules,
     /// Whether requests use fallback replicas.
     pub(crate) fallbacks: bool,
     pub(crate) seeds: Vec<String>,
@@ -283,7 +282,7 @@ impl NodeHandle {
         let view = self.snapshot.borrow().view.clone().ok_or(Refusal::NotReady)?;
         // A shard may adopt a new bucket a moment earlier, and must not store an unstamped put.
         let bucket = view.bucket(&request.key.bucket).ok_or(Refusal::UnknownBucket)?;
-        self.clock.admit(request, bucket, self.rules)
+        self.clock.admit(request, bucket)
     }
 
     /// Returns the interval at which this node starts expiry runs, if it does.
@@ -492,7 +491,7 @@ impl NodeService for NodeHandle {
             view: self.view_text(),
             engine: self.engine_kind.to_string(),
             is_draining: self.is_draining(),
-            mutant: self.rules.broken().map(|mutant| mutant.name().to_owned()),
+            mutant: mutants::enabled().map(|mutant| mutant.name().to_owned()),
             suspected: ids(&self.snapshot().suspected),
             connected: ids(&self.peers.connected()),
             counts: self.counts(),

@@ -52,7 +52,7 @@ impl SteppedShard {
     pub fn new(id: NodeId, engine: Arc<dyn Engine>, view: &Arc<View>) -> Self {
         // The defaults of these two depend on the machine.
         let config = NodeConfig { shards: 1, memory_mib: 1 << 10, ..NodeConfig::default() };
-        let core = config.core(ClusterId(1)).expect("the defaults are valid");
+        let core = config.core(ClusterId(1));
         let memory = Arc::new(Memory::from_config(&config));
         let (inbox, receiver) = inbox(config.message_queue, config.message_queue, &memory);
         let woken = inbox.clone();

@@ -13,7 +13,6 @@ use cartwheel_protocol::{
         Claim, IdentityResponse, IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations,
         Run, judge,
     },
-    rules::Rules,
 };
 use cartwheel_rpc::{
     handshake::{Hello, HelloResponse, Kind},
@@ -99,13 +98,12 @@ pub(crate) struct Incarnations {
     /// The durable commit count that is announced to peers.
     commits: AtomicU64,
     known: RwLock<LastSeenIncarnations>,
-    rules: Rules,
 }
 
 impl Incarnations {
-    pub(crate) fn new(past: IncarnationHistory, known: LastSeenIncarnations, rules: Rules) -> Self {
+    pub(crate) fn new(past: IncarnationHistory, known: LastSeenIncarnations) -> Self {
         let commits = AtomicU64::new(past.last().commits);
-        Self { past, commits, known: RwLock::new(known), rules }
+        Self { past, commits, known: RwLock::new(known) }
     }
 
     /// Returns the store's incarnation history with the current commit count.
@@ -115,7 +113,7 @@ impl Incarnations {
 
     /// Returns whether the store's history now includes `known` and all of its commits.
     pub(crate) fn holds(&self, known: &Run) -> bool {
-        self.history().holds(known, self.rules)
+        self.history().holds(known)
     }
 
     /// Updates the durable commit count. Must be called before the count is gossiped.
@@ -130,12 +128,12 @@ impl Incarnations {
         past: &IncarnationHistory,
         responses: &[IdentityResponse],
     ) -> Claim {
-        judge(node, past, responses, self.rules)
+        judge(node, past, responses)
     }
 
     /// Returns a copy with the store's incarnation history replaced by `past`.
     pub(crate) fn with_history(&self, past: IncarnationHistory) -> Self {
-        Self::new(past, self.read().clone(), self.rules)
+        Self::new(past, self.read().clone())
     }
 
     /// Returns the last seen incarnation of a peer.
@@ -162,7 +160,7 @@ impl Incarnations {
         address: &str,
         past: &IncarnationHistory,
     ) -> Result<(), LastSeenIncarnation> {
-        self.write().take(node, address, past, self.rules)
+        self.write().take(node, address, past)
     }
 
     /// Returns whether a newer incarnation of `node` has been seen.

@@ -20,7 +20,6 @@ use cartwheel_protocol::{
         Run, Stamped,
     },
     request::{Operation, Request},
-    rules::Rules,
 };
 use cartwheel_rpc::{
     connect::ConnectionError,
@@ -242,8 +241,7 @@ async fn gossip_overtaking_the_hello_is_not_a_rollback() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address: Arc<str> = listener.local_addr().unwrap().to_string().into();
     let past = IncarnationHistory::default().begin(Incarnation(1), 70);
-    let incarnations =
-        Arc::new(Incarnations::new(past, LastSeenIncarnations::default(), Rules::sound()));
+    let incarnations = Arc::new(Incarnations::new(past, LastSeenIncarnations::default()));
     let dialer = Dialer {
         node: node_id(0),
         identity: Identity {

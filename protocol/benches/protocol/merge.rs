@@ -6,7 +6,6 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind},
     key::Key,
     object::MergePolicy,
-    rules::Rules,
 };
 use criterion::{BenchmarkId, Criterion, Throughput};
 
@@ -18,7 +17,7 @@ const SIBLINGS: [u64; 4] = [1, 4, 16, 64];
 fn policy(kind: Kind) -> MergePolicy {
     let name = BucketName::new("bench").expect("a valid name");
     let bucket = Bucket { conflict: Conflict::Siblings, ..Bucket::new(name, kind, 3) };
-    MergePolicy::of(&bucket, Rules::sound())
+    MergePolicy::of(&bucket)
 }
 
 fn merge_carts(c: &mut Criterion) {

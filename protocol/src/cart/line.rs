@@ -2,11 +2,7 @@
 
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
-use crate::{
-    id::AddId,
-    rules::{Mutant, Rules},
-    versions::object::Addition,
-};
+use crate::{id::AddId, versions::object::Addition};
 
 /// The live additions of one SKU with the same attributes.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -41,34 +37,30 @@ impl Line {
 }
 
 /// Groups additions with distinct ids into lines, sorted by SKU and attributes.
-pub fn lines<'a>(additions: impl IntoIterator<Item = &'a Addition>, rules: Rules) -> Vec<Line> {
+pub fn lines<'a>(additions: impl IntoIterator<Item = &'a Addition>) -> Vec<Line> {
     let mut grouped: BTreeMap<_, Vec<Addition>> = BTreeMap::new();
     for added in additions {
         grouped.entry((&added.sku, &added.attributes)).or_default().push(added.clone());
     }
     let line = |((sku, attributes), mut additions): ((&Arc<str>, &Option<_>), Vec<Addition>)| {
         additions.sort_unstable_by_key(|added| added.add_id);
-        let quantity = quantity(&additions, rules);
+        let quantity = quantity(&additions);
         Line { sku: sku.clone(), attributes: attributes.clone(), quantity, additions }
     };
     grouped.into_iter().map(line).collect()
 }
 
 /// Settings that are live together were concurrent, since a setting cancels those that it saw.
-fn quantity(additions: &[Addition], rules: Rules) -> u64 {
+fn quantity(additions: &[Addition]) -> u64 {
     let quantities = |is_setting: bool| {
         let of_kind = additions.iter().filter(move |added| added.is_setting == is_setting);
         of_kind.map(|added| u64::from(added.quantity))
     };
-    let set = if rules.mutant(Mutant::SettingsAddUp) {
-        quantities(true).sum()
-    } else {
-        quantities(true).max().unwrap_or(0)
-    };
-    if set > 0 && rules.mutant(Mutant::SettingHidesAdditions) {
-        return set;
-    }
-    set + quantities(false).sum::<u64>()
+    let set = quantities(true).max().unwrap_or(0);
+    mutant!(SettingsAddUp, let set = quantities(true).sum::<u64>());
+    let added: u64 = quantities(false).sum();
+    mutant!(SettingHidesAdditions, let added = if set > 0 { 0 } else { added });
+    set + added
 }
 
 #[cfg(test)]
@@ -76,7 +68,7 @@ mod tests {
     use super::*;
 
     fn quantities(additions: &[Addition]) -> Vec<u64> {
-        lines(additions, Rules::sound()).iter().map(|line| line.quantity).collect()
+        lines(additions).iter().map(|line| line.quantity).collect()
     }
 
     #[test]

@@ -6,7 +6,6 @@ use crate::{
     id::AddId,
     membership::{ClusterClock, LocalTime},
     requests::request::{Operation, Refusal, Request},
-    rules::{Mutant, Rules},
 };
 
 /// Checks a client's request against the cluster's time (K1), at the node that receives it.
@@ -23,7 +22,6 @@ pub fn admit(
     bucket: &Bucket,
     clock: &ClusterClock,
     now: LocalTime,
-    rules: Rules,
 ) -> Result<(), Refusal> {
     let is_too_old = |time_ms: u64, now_ms: u64| {
         let age_ms = u128::from(now_ms.saturating_sub(time_ms));
@@ -33,9 +31,9 @@ pub fn admit(
         (Operation::Put { time_us, .. }, period) => {
             if period.is_some() || clock.time(now).is_agreed {
                 let latest_ms = clock.latest_ms(now).ok_or(Refusal::NotReady)?;
-                if latest_ms.abs_diff(now.wall_ms) > ClusterClock::TOLERANCE_MS
-                    && !rules.mutant(Mutant::OwnClockStamps)
-                {
+                let is_contradicted = latest_ms.abs_diff(now.wall_ms) > ClusterClock::TOLERANCE_MS;
+                mutant!(OwnClockStamps, let is_contradicted = false);
+                if is_contradicted {
                     *time_us = latest_ms.saturating_mul(1_000);
                 }
             }
@@ -44,7 +42,9 @@ pub fn admit(
         (Operation::Change { add, .. }, Some(_)) => {
             let Some(oldest) = add.iter().map(|added| added.add_id).min() else { return Ok(()) };
             let latest_ms = clock.latest_ms(now).ok_or(Refusal::NotReady)?;
-            if is_too_old(oldest.time_ms(), latest_ms) && !rules.mutant(Mutant::OldIdsAccepted) {
+            let has_old_id = is_too_old(oldest.time_ms(), latest_ms);
+            mutant!(OldIdsAccepted, let has_old_id = false);
+            if has_old_id {
                 // A client retries just above the id in the refusal. The limit itself would have
                 // moved on by then.
                 let too_old = Refusal::TooOld(AddId::first_at(latest_ms));

@@ -36,11 +36,10 @@ use crate::{
     layout::view::{View, ViewId},
     repair::copies::{CopyPage, CopyQuery},
     requests::request::{Operation, Refusal, Request, Response},
-    rules::{Mutant, Rules},
     versions::{
         context::Context,
         object::{Entry, Object},
-        version::{Dot, VersionVector},
+        version::Dot,
     },
 };
 
@@ -63,7 +62,6 @@ const OVERLOAD_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug)]
 pub struct Expiry {
     view: Arc<View>,
-    rules: Rules,
     /// The slowest member's clock before the barrier, in milliseconds since the Unix epoch.
     slowest_ms: u64,
     /// The next page of each partition that is unfinished and is not being scanned.
@@ -163,7 +161,7 @@ impl Expiry {
 
     /// Creates a run. It skips the buckets that are closed for a restore, because their keys may
     /// still lack their newest entries.
-    pub fn new(view: Arc<View>, rules: Rules) -> Self {
+    pub fn new(view: Arc<View>) -> Self {
         let expires = |bucket: &&Bucket| bucket.expire_after_s.is_some() && !bucket.is_closed();
         let mut pages = Vec::new();
         for bucket in view.layout().buckets().iter().filter(expires) {
@@ -176,7 +174,6 @@ impl Expiry {
         }
         Self {
             view,
-            rules,
             slowest_ms: 0,
             partitions: pages.len(),
             pages,
@@ -196,11 +193,8 @@ impl Expiry {
         if self.view.next().is_some() {
             return Err(Postponed::LayoutChanged);
         }
-        let action = if self.rules.mutant(Mutant::CutoffAfterBarrier) {
-            ExpiryAction::PassBarrier
-        } else {
-            ExpiryAction::ReadClocks(self.members().collect())
-        };
+        let action = ExpiryAction::ReadClocks(self.members().collect());
+        mutant!(CutoffAfterBarrier, let action = ExpiryAction::PassBarrier);
         Ok((self.partitions > 0).then_some(ExpiryTask { action, stage: Stage::Preparing }))
     }
 
@@ -269,29 +263,21 @@ impl Expiry {
 
     /// Fixes the cutoff, then passes the barrier, and then begins to scan.
     fn prepare(&mut self, input: ExpiryInput) -> Result<Vec<ExpiryTask>, Postponed> {
-        let reads_clocks_last = self.rules.mutant(Mutant::CutoffAfterBarrier);
-        let action = if let ExpiryInput::Clocks(clocks_ms) = input {
-            self.slowest_ms = self.slowest(&clocks_ms)?;
-            if reads_clocks_last || self.rules.mutant(Mutant::ExpirySkipsBarrier) {
-                return Ok(self.begin_tasks());
-            }
-            ExpiryAction::PassBarrier
-        } else if reads_clocks_last {
-            ExpiryAction::ReadClocks(self.members().collect())
-        } else {
+        mutant!(CutoffAfterBarrier, return mutants::read_clocks_last(self, input));
+        let ExpiryInput::Clocks(clocks_ms) = input else {
             assert!(matches!(input, ExpiryInput::BarrierPassed), "the driver skipped the barrier");
             return Ok(self.begin_tasks());
         };
-        Ok(vec![ExpiryTask { action, stage: Stage::Preparing }])
+        self.slowest_ms = self.slowest(&clocks_ms)?;
+        mutant!(ExpirySkipsBarrier, return Ok(self.begin_tasks()));
+        Ok(vec![ExpiryTask { action: ExpiryAction::PassBarrier, stage: Stage::Preparing }])
     }
 
     fn slowest(&self, clocks_ms: &BTreeMap<NodeId, u64>) -> Result<u64, Postponed> {
         let clock_of = |node| clocks_ms.get(&node).copied().ok_or(Postponed::Silent(node));
-        let mut clocks_ms = self.members().map(clock_of).collect::<Result<Vec<_>, _>>()?;
-        if !self.rules.mutant(Mutant::CutoffFromOneClock) {
-            clocks_ms.sort_unstable();
-        }
-        Ok(clocks_ms[0])
+        let clocks_ms = self.members().map(clock_of).collect::<Result<Vec<_>, _>>()?;
+        mutant!(CutoffFromOneClock, return Ok(clocks_ms[0]));
+        Ok(clocks_ms.into_iter().min().expect("a layout has members"))
     }
 
     /// Fills the window with new tasks. It scans only when no candidate waits, which bounds their
@@ -334,14 +320,16 @@ impl Expiry {
     }
 
     fn read(&self, key: Key) -> ExpiryTask {
-        let strict = !self.rules.mutant(Mutant::ExpiryReadsSloppily);
-        let action = ExpiryAction::Read(Request { strict, ..request(key.clone(), Operation::Get) });
-        ExpiryTask { action, stage: Stage::Reading(key) }
+        let get = request(key.clone(), Operation::Get);
+        mutant!(ExpiryReadsSloppily, let get = Request { strict: false, ..get });
+        ExpiryTask { action: ExpiryAction::Read(get), stage: Stage::Reading(key) }
     }
 
     /// Goes on to the check of the layout, unless the read shows that the key is in use.
     fn judge(&self, key: Key, object: &Object, context: Context) -> Option<ExpiryTask> {
-        if !self.has_expired(&key, object) && !self.rules.mutant(Mutant::ExpiryTrustsScan) {
+        let has_expired = self.has_expired(&key, object);
+        mutant!(ExpiryTrustsScan, let has_expired = true);
+        if !has_expired {
             return None;
         }
         let action = ExpiryAction::ReadView(self.first_owner(&key));
@@ -350,8 +338,9 @@ impl Expiry {
 
     /// Sends a removal, if `view` shows that the layout is unchanged.
     fn remove(&self, removal: Removal, view: ViewId) -> Result<ExpiryTask, Postponed> {
-        if view.epoch() != self.view.id().epoch() && !self.rules.mutant(Mutant::ExpiryIgnoresLayout)
-        {
+        let has_changed = view.epoch() != self.view.id().epoch();
+        mutant!(ExpiryIgnoresLayout, let has_changed = false);
+        if has_changed {
             return Err(Postponed::LayoutChanged);
         }
         let owner = self.first_owner(&removal.request.key);
@@ -387,12 +376,12 @@ impl Expiry {
 
     /// Returns whether the object has live entries, and none is newer than the cutoff.
     fn has_expired(&self, key: &Key, object: &Object) -> bool {
-        let times_ms = object.entries().iter().map(|(_, entry)| match entry {
+        let time_ms = |(_, entry): &(Dot, Entry)| match entry {
             Entry::Value(value) => value.time_us / 1_000,
             Entry::Addition(added) => added.add_id.time_ms(),
-        });
-        let by_oldest = self.rules.mutant(Mutant::ExpiryJudgesOldest);
-        let newest_ms = if by_oldest { times_ms.min() } else { times_ms.max() };
+        };
+        let newest_ms = object.entries().iter().map(time_ms).max();
+        mutant!(ExpiryJudgesOldest, let newest_ms = object.entries().iter().map(time_ms).min());
         let age_ms = newest_ms.and_then(|newest_ms| self.slowest_ms.checked_sub(newest_ms));
         let period = self.bucket(&key.bucket).expire_after();
         age_ms.zip(period).is_some_and(|(age_ms, period)| Duration::from_millis(age_ms) >= period)
@@ -400,12 +389,8 @@ impl Expiry {
 
     /// Returns the removal of what a read has returned. A merge can leave a cart with more
     /// additions than one change may cancel. It then loses the oldest, and is read again.
-    fn plan_removal(&self, key: Key, object: &Object, mut context: Context) -> Removal {
-        if self.rules.mutant(Mutant::ExpiryRemovesUnread) {
-            let next = |dot: &Dot| Dot { counter: dot.counter + 1, ..*dot };
-            let seen = VersionVector::from_dots(context.seen().dots().iter().map(next));
-            context = Context::new(context.binding(), seen);
-        }
+    fn plan_removal(&self, key: Key, object: &Object, context: Context) -> Removal {
+        mutant!(ExpiryRemovesUnread, let context = mutants::cover_next_writes(&context));
         let bucket = self.bucket(&key.bucket);
         let additions = object.additions();
         let max_cancels = bucket.cancelled_bound as usize;
@@ -449,3 +434,29 @@ impl fmt::Display for Postponed {
 }
 
 impl core::error::Error for Postponed {}
+
+#[cfg(feature = "mutants")]
+mod mutants {
+    use super::*;
+    use crate::versions::version::VersionVector;
+
+    /// `cutoff-after-barrier`: reads the clocks once the barrier is passed, and then scans.
+    pub(super) fn read_clocks_last(
+        run: &mut Expiry,
+        input: ExpiryInput,
+    ) -> Result<Vec<ExpiryTask>, Postponed> {
+        let ExpiryInput::Clocks(clocks_ms) = input else {
+            let action = ExpiryAction::ReadClocks(run.members().collect());
+            return Ok(vec![ExpiryTask { action, stage: Stage::Preparing }]);
+        };
+        run.slowest_ms = run.slowest(&clocks_ms)?;
+        Ok(run.begin_tasks())
+    }
+
+    /// `expiry-removes-unread`: returns a context that also covers each actor's next write.
+    pub(super) fn cover_next_writes(context: &Context) -> Context {
+        let next = |dot: &Dot| Dot { counter: dot.counter + 1, ..*dot };
+        let seen = VersionVector::from_dots(context.seen().dots().iter().map(next));
+        Context::new(context.binding(), seen)
+    }
+}

@@ -10,7 +10,11 @@ use crate::{
     key::Partitions,
     layout::{Layout, Member},
     membership::{ClusterClock, LocalTime, MemberMessage, Stamp},
-    versions::{context::Binding, object::Addition, version::Actor},
+    versions::{
+        context::Binding,
+        object::Addition,
+        version::{Actor, VersionVector},
+    },
 };
 
 const NOW_MS: u64 = 1_800_000_000_000;
@@ -91,7 +95,7 @@ fn refused(refusal: Refusal) -> ExpiryInput {
 }
 
 fn started(view: Arc<View>) -> (Expiry, ExpiryTask) {
-    let run = Expiry::new(view, Rules::sound());
+    let run = Expiry::new(view);
     let task = run.start().expect("the layout is stable").expect("a bucket expires");
     (run, task)
 }
@@ -161,7 +165,7 @@ impl Receiver {
     fn admit(&self, operation: Operation) -> Result<Operation, Refusal> {
         let mut request =
             Request { key: key(), operation, quorum: None, strict: false, timeout_ms: 1 };
-        admit(&mut request, &bucket(), &self.clock, self.now, Rules::sound())?;
+        admit(&mut request, &bucket(), &self.clock, self.now)?;
         Ok(request.operation)
     }
 
@@ -191,7 +195,7 @@ fn silent_member_postpones_the_run() {
 
 #[test]
 fn bucket_that_is_being_restored_is_skipped() {
-    let run = Expiry::new(view(Bucket { restore: RestoreId::new(1), ..bucket() }), Rules::sound());
+    let run = Expiry::new(view(Bucket { restore: RestoreId::new(1), ..bucket() }));
     assert!(matches!(run.start(), Ok(None)));
 }
 

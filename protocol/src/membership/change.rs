@@ -10,7 +10,6 @@ use crate::{
         view::{Change, View, ViewId},
     },
     membership::decree::Decree,
-    rules::{Mutant, Rules},
 };
 
 /// A node's self-reported progress. It remains valid even if the node later fails.
@@ -126,26 +125,17 @@ pub fn nodes_to_catch_up(view: &View) -> Vec<NodeId> {
 ///
 /// `must` is the result of [`nodes_to_catch_up`], and `progress` returns a node's last reported
 /// progress.
-pub fn may_finish(
-    view: &View,
-    must: &[NodeId],
-    progress: impl Fn(NodeId) -> Progress,
-    rules: Rules,
-) -> bool {
+pub fn may_finish(view: &View, must: &[NodeId], progress: impl Fn(NodeId) -> Progress) -> bool {
     let epoch = view.id().epoch();
     let has_caught_up = |node: &NodeId| {
         let caught_up = progress(*node).caught_up;
-        if rules.mutant(Mutant::AmendKeepsProgress) {
-            return caught_up.is_some_and(|seen| seen.layout >= epoch.layout);
-        }
+        mutant!(AmendKeepsProgress, return caught_up.is_some_and(|it| it.layout >= epoch.layout));
         caught_up.is_some_and(|seen| seen.epoch() >= epoch)
     };
     if view.next().is_none() || !must.iter().all(has_caught_up) {
         return false;
     }
-    if rules.mutant(Mutant::FinishUnseen) {
-        return true;
-    }
+    mutant!(FinishUnseen, return true);
     let has_adopted_epoch = |node: &NodeId| {
         view.is_declared_lost(*node)
             || progress(*node).view.is_some_and(|seen| seen.epoch() >= epoch)

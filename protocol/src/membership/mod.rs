@@ -31,8 +31,6 @@ mod settled;
 
 mod cluster_clock;
 mod machine;
-#[cfg(feature = "mutants")]
-mod mutants;
 
 pub use self::{
     change::{Progress, may_finish, nodes_to_catch_up, outcome},

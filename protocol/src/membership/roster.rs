@@ -10,13 +10,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{
-    id::NodeId,
-    layout::view::ViewId,
-    membership::runs::Run,
-    rules::{Mutant, Rules},
-    serde_fields::fixed,
-};
+use crate::{id::NodeId, layout::view::ViewId, membership::runs::Run, serde_fields::fixed};
 
 /// A node's membership status. It only advances, and the id of a removed node is never reused.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
@@ -132,11 +126,8 @@ impl Row {
     }
 
     /// Merges `other` into this row, keeping the newer value of each field.
-    fn merge(&mut self, other: &Self, rules: Rules) -> RowChanges {
-        if rules.mutant(Mutant::GossipOverwritesNewer) {
-            #[cfg(feature = "mutants")]
-            return self.overwrite(other);
-        }
+    fn merge(&mut self, other: &Self) -> RowChanges {
+        mutant!(GossipOverwritesNewer, return mutants::overwrite(self, other));
         let before = self.clone();
         self.heartbeat = self.heartbeat.max(other.heartbeat);
         self.status = self.status.max(other.status);
@@ -173,9 +164,9 @@ impl Roster {
         self.0.entry(row.node).or_insert(row);
     }
 
-    pub(crate) fn merge(&mut self, row: &Row, rules: Rules) -> RowChanges {
+    pub(crate) fn merge(&mut self, row: &Row) -> RowChanges {
         match self.0.get_mut(&row.node) {
-            Some(known) => known.merge(row, rules),
+            Some(known) => known.merge(row),
             None => {
                 self.0.insert(row.node, row.clone());
                 RowChanges { heartbeat: true, label: true }
@@ -227,5 +218,17 @@ impl fmt::Display for Row {
         write!(f, "{} {}", self.node, self.status)?;
         self.view.iter().try_for_each(|view| write!(f, " {view}"))?;
         self.caught_up.iter().try_for_each(|view| write!(f, " caught up in {view}"))
+    }
+}
+
+#[cfg(feature = "mutants")]
+mod mutants {
+    use super::*;
+
+    /// `gossip-overwrites-newer`: replaces the node's row with the one from gossip.
+    pub(super) fn overwrite(row: &mut Row, other: &Row) -> RowChanges {
+        let before = core::mem::replace(row, other.clone());
+        let heartbeat = before.heartbeat != row.heartbeat;
+        RowChanges { heartbeat, label: before.label != row.label }
     }
 }

@@ -6,7 +6,6 @@
 mod content;
 mod delta;
 mod kinds;
-mod mutants;
 
 use alloc::{sync::Arc, vec, vec::Vec};
 use core::fmt;

@@ -48,7 +48,6 @@ use crate::{
     id::AddId,
     object::Addition,
     request::{Operation, Refusal, Request, Response},
-    rules::Mutant,
 };
 
 /// The most waiting requests that start in one turn. Each causes several inputs, so more would let
@@ -162,7 +161,7 @@ impl<C> RequestQueue<C> {
         if is_abandoned(&call.client) {
             return None;
         }
-        let id = LaneId::of(&call.request, self.config.rules);
+        let id = LaneId::of(&call.request);
         if self.shares.is_used_up(&id, self.config.max_pending.saturating_sub(self.running.len())) {
             self.shed.push(call);
             return None;
@@ -260,17 +259,19 @@ impl<C> RequestQueue<C> {
             unreachable!("a lane with running requests is kept");
         };
         entry.get_mut().end(is_overtaken);
-        let rules = self.config.rules;
-        if let Response::Refused(refusal) = response
-            && (refusal.is_definite() || rules.mutant(Mutant::UnknownOutcomeIsSplit))
-            && !refusal.is_node_specific()
-        {
-            self.yielding.push(entry.key().clone());
-            let lane = entry.get_mut();
-            lane.is_yielding = true;
-            if count > 1 && !rules.mutant(Mutant::RefusalAnswersAll) {
-                for call in calls.by_ref().rev() {
-                    self.waiting_bytes += lane.insert(0, call, count.div_ceil(2));
+        if let Response::Refused(refusal) = response {
+            let is_definite = refusal.is_definite();
+            mutant!(UnknownOutcomeIsSplit, let is_definite = true);
+            if is_definite && !refusal.is_node_specific() {
+                self.yielding.push(entry.key().clone());
+                let lane = entry.get_mut();
+                lane.is_yielding = true;
+                let must_split = count > 1;
+                mutant!(RefusalAnswersAll, let must_split = false);
+                if must_split {
+                    for call in calls.by_ref().rev() {
+                        self.waiting_bytes += lane.insert(0, call, count.div_ceil(2));
+                    }
                 }
             }
         }
@@ -370,10 +371,8 @@ impl<C> RequestQueue<C> {
         self.shares.enter(&lane);
         let running = Running { lane, first, others, is_probe, is_overtaken: false };
         if !running.others.is_empty() {
-            let mut add: Vec<Addition> = running.additions().cloned().collect();
-            if self.config.rules.mutant(Mutant::SharedChangeDropsAddition) {
-                add.pop();
-            }
+            let add: Vec<Addition> = running.additions().cloned().collect();
+            mutant!(SharedChangeDropsAddition, let add = add[..add.len() - 1].to_vec());
             let add = add.into();
             request.operation = Operation::Change { cancel: [].into(), add, context: None };
         }

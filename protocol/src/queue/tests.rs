@@ -8,7 +8,7 @@ use super::{
     window::{LEASE, MEMORY_PER_WINDOW, MIN_CHANGES},
     *,
 };
-use crate::{bucket::BucketName, id::ClusterId, key::Key, limits::MAX_ADDITIONS, rules::Rules};
+use crate::{bucket::BucketName, id::ClusterId, key::Key, limits::MAX_ADDITIONS};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const LATE: Duration = TARGET_DELAY.saturating_mul(2);
@@ -233,7 +233,7 @@ fn window_grows_with_distance_within_its_memory() {
         (ms(80), little_memory, 8),
     ] {
         let mut window = Window::new(Arc::new(Config { max_object_bytes, ..base.clone() }));
-        let lane = LaneId::of(&add([1]), Rules::sound());
+        let lane = LaneId::of(&add([1]));
         let now = Duration::ZERO;
         for number in 0..64 {
             window.enter(number, &lane, cart_bytes, now);
@@ -259,8 +259,8 @@ fn quorums_and_buckets_take_turns_together_unless_one_is_stalled() {
     let key = Key::new(BucketName::new("lists").expect("a name"), *b"large9");
     for other in [Request { quorum: Some(2), ..large.clone() }, Request { key, ..large }] {
         let mut node = Fixture::with_large_carts(30);
-        node.queue.window.enter(0, &LaneId::of(&other, Rules::sound()), 0, node.now);
-        node.queue.window.leave(0, &LaneId::of(&other, Rules::sound()), Some(Duration::ZERO));
+        node.queue.window.enter(0, &LaneId::of(&other), 0, node.now);
+        node.queue.window.leave(0, &LaneId::of(&other), Some(Duration::ZERO));
         assert!(node.admit(other.clone()).is_none(), "the full window is shared");
         assert!(node.start_due().is_none());
         // No change succeeds, so the first group stalls, and fills a window again.
@@ -404,8 +404,7 @@ fn only_distinct_acknowledged_additions_count_as_shared() {
 #[test]
 fn carts_that_were_large_long_ago_are_forgotten() {
     let mut window = Window::new(Fixture::new().config);
-    let lane =
-        |cart| LaneId::of(&request(&format!("large{cart}"), add([1]).operation), Rules::sound());
+    let lane = |cart| LaneId::of(&request(&format!("large{cart}"), add([1]).operation));
     for cart in 0..=2 * window::MAX_CARTS {
         assert_eq!(window.is_large(&lane(0)), cart > 0);
         window.enter(1, &lane(cart), 1, TIMEOUT);

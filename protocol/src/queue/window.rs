@@ -22,7 +22,7 @@ use alloc::{
 use core::{mem, ptr, time::Duration};
 
 use super::{Call, LaneId, shedder::Shedder};
-use crate::{bucket::BucketName, config::Config, request::OperationKind, rules::Mutant};
+use crate::{bucket::BucketName, config::Config, request::OperationKind};
 
 /// The number of changes that fit however large their carts are.
 pub(super) const MIN_CHANGES: usize = 4;
@@ -163,12 +163,12 @@ impl Window {
 
     /// Returns the groups that take turns with `own`, including itself. `None` is a new group.
     fn rivals(&self, own: Option<&Group>, now: Duration) -> impl Iterator<Item = &Group> {
-        let is_stalled = move |group: &Group| {
-            group.is_stalled(now) && !self.config.rules.mutant(Mutant::QuorumsShareWindow)
-        };
-        self.groups.iter().filter(move |other| match own {
-            Some(own) if is_stalled(own) => ptr::eq(own, *other),
-            Some(_) | None => !is_stalled(other),
+        self.groups.iter().filter(move |other| {
+            mutant!(QuorumsShareWindow, return true);
+            match own {
+                Some(own) if own.is_stalled(now) => ptr::eq(own, *other),
+                Some(_) | None => !other.is_stalled(now),
+            }
         })
     }
 

@@ -19,7 +19,6 @@ use crate::{
         hint_targets,
         pages::{self, MAX_READ, MIN_READ, PageLimit},
     },
-    rules::Mutant,
     versions::object::Digest,
 };
 
@@ -153,9 +152,7 @@ pub(super) fn adopt<S>(env: &mut Env<'_, S>, is_bump: bool) {
 /// Adjusts the counts before a record is replaced by `after`.
 pub(crate) fn update<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey, after: Option<&Record>) {
     let Some(bucket) = env.bucket(key).filter(|bucket| !env.owns(key, bucket)) else { return };
-    if env.mutant(Mutant::HintNotIndexed) && after.is_some() {
-        return;
-    }
+    mutant!(HintNotIndexed, if after.is_some() => return);
     let targets = |record| hint_targets::at_non_owner(env, key, bucket.n, record);
     let before = env.storage.read(key);
     let removed = if let Stored::Found(record) = &before { targets(record) } else { Vec::new() };
@@ -251,10 +248,17 @@ pub(super) fn read_page<S: Storage>(
 
 /// Whether the node owns the partition's keys in every bucket, so that no record in it is a hint.
 fn owns_all<S>(env: &Env<'_, S>, partition: Partition) -> bool {
-    if env.mutant(Mutant::HandoffSkipsOwned) {
-        let mut sizes = env.view.layout().sizes().into_iter();
-        return sizes.any(|n| env.view.owns(env.me, partition, n));
-    }
+    mutant!(HandoffSkipsOwned, return mutants::owns_any(env, partition));
     let min_n = env.view.layout().buckets().iter().map(|bucket| bucket.n).min();
     min_n.is_some_and(|n| env.view.owns(env.me, partition, n))
+}
+
+#[cfg(feature = "mutants")]
+mod mutants {
+    use super::*;
+
+    /// `handoff-skips-owned`: returns whether the node owns the partition's keys in any bucket.
+    pub(super) fn owns_any<S>(env: &Env<'_, S>, partition: Partition) -> bool {
+        env.view.layout().sizes().into_iter().any(|n| env.view.owns(env.me, partition, n))
+    }
 }

@@ -238,7 +238,6 @@ mod tests {
         bucket::{Bucket, Kind},
         id::{Incarnation, PutId},
         record::Record,
-        rules::Rules,
         versions::{
             object::{MergePolicy, Object, Value},
             version::{Actor, Dot, VersionVector},
@@ -256,7 +255,7 @@ mod tests {
         let record = |number: usize| {
             let dot = Dot { actor: Actor { incarnation: Incarnation(1), n: 1 }, counter: 1 };
             let value = Value { put_id: PutId(1), time_us: 0, bytes: vec![7; bytes].into() };
-            let policy = MergePolicy::of(bucket, Rules::sound());
+            let policy = MergePolicy::of(bucket);
             let object = Object::new().put(policy, &VersionVector::default(), dot, value);
             let key = Key::new(bucket.name.clone(), format!("k{number:02}").as_bytes());
             let partition = Partition(u32::from(number + 1 == KEYS));

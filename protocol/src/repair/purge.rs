@@ -13,14 +13,14 @@ use crate::{
     record::{Storage, Stored},
     records,
     repair::pages,
-    rules::{Mutant, Rules},
     step::{Effect, Freed, Report},
 };
 
 /// Returns the buckets whose deletion can no longer be aborted.
-pub(crate) fn deleted_buckets(view: &View, rules: Rules) -> impl Iterator<Item = &Bucket> {
-    let unfinished = view.next().filter(|_| rules.mutant(Mutant::PurgeBeforeFinish));
-    unfinished.unwrap_or(view.layout()).buckets().iter().filter(|bucket| bucket.is_deleted())
+pub(crate) fn deleted_buckets(view: &View) -> impl Iterator<Item = &Bucket> {
+    let layout = view.layout();
+    mutant!(PurgeBeforeFinish, let layout = view.next().unwrap_or(layout));
+    layout.buckets().iter().filter(|bucket| bucket.is_deleted())
 }
 
 /// Drops one page of records, beginning with `from`. Returns the start of the next page, if any.
@@ -32,7 +32,7 @@ pub(super) fn drop_page<S: Storage>(env: &mut Env<'_, S>, from: RecordKey) -> Op
         let found = next.take().and_then(|from| env.storage.scan(&from, None, 1).pop());
         let Some((key, stored)) = found else { break };
         read_bytes += pages::size_of(&stored);
-        if deleted_buckets(env.view, env.config.rules).any(|of| of.name == key.key.bucket) {
+        if deleted_buckets(env.view).any(|of| of.name == key.key.bucket) {
             if let Stored::Found(record) = records::inspect(env, &key, stored) {
                 freed.add(&key.key, &record.object, None);
                 records::write(env, &key, &record.object, None);
@@ -54,7 +54,7 @@ pub(super) fn drop_page<S: Storage>(env: &mut Env<'_, S>, from: RecordKey) -> Op
 
 /// Returns the first position after `key`'s bucket at which a deleted bucket may have a record.
 fn skip_live_buckets<S>(env: &Env<'_, S>, key: &RecordKey) -> Option<RecordKey> {
-    let names = || deleted_buckets(env.view, env.config.rules).map(|bucket| &bucket.name);
+    let names = || deleted_buckets(env.view).map(|bucket| &bucket.name);
     let (partition, name) = match names().filter(|name| **name > key.key.bucket).min() {
         Some(name) => (key.partition, name),
         None => (Partition(key.partition.0 + 1), names().min()?),

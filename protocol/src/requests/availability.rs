@@ -21,7 +21,6 @@ use crate::{
         put::Put,
         validate::{Placement, default_quorum},
     },
-    rules::Rules,
     versions::object::Object,
 };
 
@@ -79,41 +78,39 @@ impl<'a> Connectivity<'a> {
 
     fn can_write(&self, placement: Placement<'_>) -> bool {
         let Self { view, .. } = self;
-        let rules = Rules::sound();
         let sender = |node| Sender { node, view: view.id() };
         let strict = placement.bucket.is_atomic;
         let fallbacks = self.reachable_fallbacks(&placement);
         let mut put = Put::new(placement, Object::new(), view, strict);
         for owner in put.missing().filter(|owner| self.reaches(*owner)).collect::<Vec<_>>() {
-            put.count(sender(owner), owner, view, rules);
+            put.count(sender(owner), owner, view);
         }
         for fallback in fallbacks {
-            if put.has_quorum(view, rules) {
+            if put.has_quorum(view) {
                 break;
             }
-            if let Some(&slot) = put.slots_needing_fallback(view, rules).first() {
+            if let Some(&slot) = put.slots_needing_fallback(view).first() {
                 put.add_fallback(slot, fallback);
-                put.count(sender(fallback), slot, view, rules);
+                put.count(sender(fallback), slot, view);
             }
         }
-        put.has_quorum(view, rules)
+        put.has_quorum(view)
     }
 
     fn can_read(&self, placement: Placement<'_>) -> bool {
         let Self { view, .. } = self;
-        let rules = Rules::sound();
         let strict = placement.bucket.is_atomic;
         let fallbacks = self.reachable_fallbacks(&placement);
-        let mut get = Get::new(placement, view, strict, false, rules);
+        let mut get = Get::new(placement, view, strict, false);
         for owner in get.missing_owners().filter(|owner| self.reaches(*owner)).collect::<Vec<_>>() {
-            get.count(owner, ReadResult::Absent, view.id(), rules);
+            get.count(owner, ReadResult::Absent, view.id());
         }
         for fallback in fallbacks {
-            if get.has_quorum() || !get.asks_fallbacks(rules) {
+            if get.has_quorum() || strict {
                 break;
             }
             get.add_fallback(fallback);
-            get.count(fallback, ReadResult::Absent, view.id(), rules);
+            get.count(fallback, ReadResult::Absent, view.id());
         }
         get.has_quorum()
     }

@@ -23,7 +23,6 @@ use crate::{
         sizes::Sizes,
         validate::Placement,
     },
-    rules::Mutant,
     step::Timer,
 };
 
@@ -142,7 +141,9 @@ impl Forwards {
         let forwarded = self.table.get(&id)?;
         env.report_silence(forwarded.to);
         let operation = &forwarded.request.operation;
-        if !operation.is_repeatable() && !env.mutant(Mutant::RecoordinateOnForward) {
+        let is_repeatable = operation.is_repeatable();
+        mutant!(RecoordinateOnForward, let is_repeatable = true);
+        if !is_repeatable {
             return None;
         }
         if !env.config.fallbacks && !operation.is_read() {
@@ -151,9 +152,9 @@ impl Forwards {
         }
         let Forwarded { reply_to, request, quorum, .. } = self.remove(id)?;
         env.cancel_timer(Timer::Deadline(id));
-        let is_as_new = env.mutant(Mutant::TakenBackIsAsNew);
-        let reply_to = if is_as_new { reply_to } else { reply_to.maybe_started(quorum) };
-        Some(TakenBack { caller: Caller { id, reply_to }, request })
+        let caller = Caller { id, reply_to: reply_to.maybe_started(quorum) };
+        mutant!(TakenBackIsAsNew, let caller = Caller { id, reply_to });
+        Some(TakenBack { caller, request })
     }
 
     /// Cancels a forwarded read without replying.

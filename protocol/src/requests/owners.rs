@@ -1,9 +1,6 @@
 //! The rule by which sloppy reads and writes follow a change of their key's owners (rule L4).
 
-use crate::{
-    id::NodeId,
-    rules::{Mutant, Rules},
-};
+use crate::id::NodeId;
 
 /// Whether a sloppy request must restart because the key's owners are now `owners`.
 ///
@@ -14,12 +11,9 @@ pub(crate) fn are_outdated(
     mut awaited: impl Iterator<Item = NodeId>,
     is_known: impl Fn(NodeId) -> bool,
     owners: &[NodeId],
-    rules: Rules,
 ) -> bool {
-    if rules.mutant(Mutant::FormerOwnerAwaited) {
-        return false;
-    }
+    mutant!(FormerOwnerAwaited, return false);
     let has_new_owner = owners.iter().any(|owner| !is_known(*owner));
-    awaited.any(|node| !owners.contains(&node))
-        || (has_new_owner && !rules.mutant(Mutant::NewOwnerNotAsked))
+    mutant!(NewOwnerNotAsked, let has_new_owner = false);
+    has_new_owner || awaited.any(|node| !owners.contains(&node))
 }

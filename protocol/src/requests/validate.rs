@@ -9,7 +9,6 @@ use crate::{
         limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
         request::{Operation, Refusal, Request},
     },
-    rules::Mutant,
     versions::{
         context::Binding,
         object::{Addition, Object},
@@ -31,9 +30,9 @@ pub(crate) fn quorum_of(
     check_open(&request.operation, bucket)?;
     check_operation(&request.operation, bucket)?;
     let binding = || Binding::new(config.cluster, &request.key);
-    if request.operation.context().is_some_and(|context| !context.is_bound_to(binding()))
-        && !config.rules.mutant(Mutant::AcceptForeignContext)
-    {
+    let context = request.operation.context();
+    mutant!(AcceptForeignContext, let context = None);
+    if context.is_some_and(|context| !context.is_bound_to(binding())) {
         return Err(Refusal::ForeignContext);
     }
     check_quorum(request, bucket)

@@ -9,7 +9,6 @@ use cartwheel_protocol::{
         Contacts, LastSeenIncarnation, MemberConfig, MemberEffect, MemberInput, MemberMessage,
         Membership, PersistentState, Row, Run,
     },
-    rules::Rules,
 };
 use cartwheel_simulator::scripted::members::{Members, ROUGH, SOUND, bucket, change, with_seeds};
 
@@ -25,8 +24,8 @@ fn is_one_cluster(cluster: &Members) -> bool {
 /// the stale addresses in the layout and stayed isolated.
 #[test]
 fn cluster_reconnects_through_seeds_after_all_addresses_change() {
-    with_seeds(0..20, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 5, bucket(2, 2));
+    with_seeds(0..20, |seed| {
+        let mut cluster = Members::new(seed, 5, bucket(2, 2));
         cluster.set_network(ROUGH);
         cluster.run(3_000)?;
         (1..=5).for_each(|node| cluster.crash(node));
@@ -47,8 +46,8 @@ fn cluster_reconnects_through_seeds_after_all_addresses_change() {
 
 #[test]
 fn node_without_seeds_is_found_at_its_new_address() {
-    with_seeds(0..20, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 5, bucket(2, 2));
+    with_seeds(0..20, |seed| {
+        let mut cluster = Members::new(seed, 5, bucket(2, 2));
         for _ in 0..2 {
             cluster.run(2_000)?;
             cluster.crash(4);
@@ -61,8 +60,8 @@ fn node_without_seeds_is_found_at_its_new_address() {
 
 #[test]
 fn address_change_during_a_partition_reaches_the_layout() {
-    with_seeds(0..20, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 5, bucket(2, 2));
+    with_seeds(0..20, |seed| {
+        let mut cluster = Members::new(seed, 5, bucket(2, 2));
         let before = cluster.member(4).address;
         cluster.cut(&[4, 5]);
         cluster.crash(4);
@@ -89,7 +88,7 @@ fn last_seen(start: u64, address: &str) -> LastSeenIncarnation {
 }
 
 fn node_in_a_cluster() -> Membership {
-    let cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
+    let cluster = Members::new(0, 3, bucket(2, 2));
     let config = MemberConfig { run: run(3), ..MemberConfig::new("n1", "host1:7400") };
     let mut node = Membership::new(NodeId(1), config);
     let saved = PersistentState::new(cluster.view(1).expect("a view").clone());

@@ -11,7 +11,6 @@ use cartwheel_protocol::{
         MemberTimer, Membership, PersistentState, Proposal, Vote,
     },
     reap_page::Reaped,
-    rules::Rules,
     view::{View, ViewBump, ViewId},
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change};
@@ -24,7 +23,7 @@ pub(crate) fn step(membership: &mut Membership, input: MemberInput) -> Vec<Membe
 
 /// Starts n1 of a three-member cluster, and returns it with its view.
 pub(crate) fn first_of_three() -> (Membership, Arc<View>) {
-    let cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
+    let cluster = Members::new(0, 3, bucket(2, 2));
     let view = cluster.view(1).expect("a view").clone();
     let config = MemberConfig { shards: 2, ..MemberConfig::new("n1", "host:1") };
     let mut node = Membership::new(NodeId(1), config);

@@ -12,7 +12,6 @@ use cartwheel_protocol::{
     layout::{Command, Member, PartitionCount},
     membership::{Decree, Disposition, Evidence, Staged, StagedChange, Status, outcome},
     reap_page::Reaped,
-    rules::Rules,
     view::{View, ViewId},
 };
 use cartwheel_simulator::scripted::members::{Members, ROUGH, SOUND, bucket, change, with_seeds};
@@ -22,8 +21,8 @@ const SEEDS: std::ops::Range<u64> = 0..40;
 /// periods.
 const LONG: u64 = 60_000;
 
-fn cluster(seed: u64, rules: Rules, members: u64) -> Members {
-    let mut cluster = Members::new(seed, rules, members, bucket(2, 2));
+fn cluster(seed: u64, members: u64) -> Members {
+    let mut cluster = Members::new(seed, members, bucket(2, 2));
     cluster.set_network(ROUGH);
     cluster
 }
@@ -42,8 +41,8 @@ fn withdraw(id: u128, of: u128) -> Staged {
 
 #[test]
 fn a_joiner_that_knows_one_seed_becomes_a_member() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 1 + seed % 4);
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = cluster(seed, 1 + seed % 4);
         cluster.add_joiner(9, &[1]);
         cluster.wait(LONG, "n9 is a member", |c| c.is_member(9) && c.is_settled())?;
         assert_eq!(cluster.status(1, 9), Some(Status::Up));
@@ -53,8 +52,8 @@ fn a_joiner_that_knows_one_seed_becomes_a_member() {
 
 #[test]
 fn a_flood_of_withdrawals_does_not_evict_the_change_that_is_decided_with_them() {
-    with_seeds(0..3, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 3);
+    with_seeds(0..3, |seed| {
+        let mut cluster = cluster(seed, 3);
         cluster.stage(1, change(1, 1, Command::Weight(NodeId(1), 3)));
         for id in 100..300 {
             cluster.stage(1, withdraw(id, 2));
@@ -68,8 +67,8 @@ fn a_flood_of_withdrawals_does_not_evict_the_change_that_is_decided_with_them() 
 
 #[test]
 fn concurrent_joins_both_complete() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 3);
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = cluster(seed, 3);
         cluster.add_joiner(8, &[1]);
         cluster.add_joiner(9, &[2]);
         cluster.wait(LONG, "n8 and n9 are members", |c| {
@@ -80,8 +79,8 @@ fn concurrent_joins_both_complete() {
 
 #[test]
 fn a_node_that_leaves_drains_and_is_forgotten() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 4);
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = cluster(seed, 4);
         cluster.stage(2, change(1, 1, Command::Leave(NodeId(3))));
         cluster.wait(LONG, "n3 is removed", |c| {
             [1, 2, 3, 4].iter().all(|n| c.status(*n, 3) == Some(Status::Removed)) && c.is_settled()
@@ -94,8 +93,8 @@ fn a_node_that_leaves_drains_and_is_forgotten() {
 
 #[test]
 fn a_node_that_leaves_is_listed_until_it_has_drained() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 4);
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = cluster(seed, 4);
         cluster.stuck.insert(3);
         cluster.stage(2, change(1, 1, Command::Leave(NodeId(3))));
         let is_out = |c: &Members| c.is_settled() && !c.is_member(3);
@@ -112,8 +111,8 @@ fn a_node_that_leaves_is_listed_until_it_has_drained() {
 
 #[test]
 fn empty_node_replaces_a_dead_member_with_the_same_name() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 3);
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = cluster(seed, 3);
         cluster.crash(2);
         let replacement = Member { id: NodeId(22), ..cluster.member(2) };
         cluster.add_as(replacement, &[1]);
@@ -125,8 +124,8 @@ fn empty_node_replaces_a_dead_member_with_the_same_name() {
 }
 
 /// Creates three members and a joining node, n22, that has the same name as n2.
-fn with_duplicate_name(seed: u64, rules: Rules) -> Members {
-    let mut cluster = cluster(seed, rules, 3);
+fn with_duplicate_name(seed: u64) -> Members {
+    let mut cluster = cluster(seed, 3);
     cluster.set_network(SOUND);
     let replacement = Member { id: NodeId(22), ..cluster.member(2) };
     cluster.add_as(replacement, &[1]);
@@ -135,8 +134,8 @@ fn with_duplicate_name(seed: u64, rules: Rules) -> Members {
 
 #[test]
 fn duplicate_name_does_not_evict_a_live_member() {
-    with_seeds(0..10, |seed, rules| {
-        let mut cluster = with_duplicate_name(seed, rules);
+    with_seeds(0..10, |seed| {
+        let mut cluster = with_duplicate_name(seed);
         cluster.run(20_000)?;
         assert_eq!(cluster.members(1), set([1, 2, 3]));
         assert_eq!(cluster.status(1, 22), Some(Status::Joining), "it is shown as waiting");
@@ -147,8 +146,8 @@ fn duplicate_name_does_not_evict_a_live_member() {
 /// Every node can reach n2 except n22, which would replace it.
 #[test]
 fn live_member_is_not_evicted_by_a_joiner_that_cannot_reach_it() {
-    with_seeds(0..10, |seed, rules| {
-        let mut cluster = with_duplicate_name(seed, rules);
+    with_seeds(0..10, |seed| {
+        let mut cluster = with_duplicate_name(seed);
         cluster.wait(LONG, "n22 has a view", |c| c.view(22).is_some())?;
         for _ in 0..200 {
             // Messages from n2 still arrive and clear the suspicion, so inject it repeatedly.
@@ -165,8 +164,8 @@ fn live_member_is_not_evicted_by_a_joiner_that_cannot_reach_it() {
 /// After the partition heals, that change must wait for as long as the member is alive.
 #[test]
 fn member_suspected_only_by_an_isolated_joiner_is_not_evicted() {
-    with_seeds(0..10, |seed, rules| {
-        let mut cluster = with_duplicate_name(seed, rules);
+    with_seeds(0..10, |seed| {
+        let mut cluster = with_duplicate_name(seed);
         cluster.wait(LONG, "n22 has a view", |c| c.view(22).is_some())?;
         cluster.cut(&[22]);
         let has_staged = |c: &Members, node: u64| {
@@ -191,8 +190,8 @@ fn member_suspected_only_by_an_isolated_joiner_is_not_evicted() {
 /// With Ws = 1 every owner may hold the only strict copy, so one dead owner blocks the change.
 #[test]
 fn a_dead_owner_blocks_its_removal_until_the_loss_is_accepted() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 3, bucket(3, 1));
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = Members::new(seed, 3, bucket(3, 1));
         cluster.set_network(ROUGH);
         cluster.crash(2);
         // Let n2's in-flight messages arrive, since they would clear the suspicion.
@@ -221,8 +220,8 @@ fn a_dead_owner_blocks_its_removal_until_the_loss_is_accepted() {
 #[test]
 fn node_that_crashes_while_leaving_can_be_declared_lost() {
     let named = AtomicU64::new(0);
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 4, bucket(1, 3));
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = Members::new(seed, 4, bucket(1, 3));
         cluster.stage(1, change(1, 1, Command::Leave(NodeId(2))));
         cluster.wait(LONG, "the change has begun", |c| {
             c.view(1).is_some_and(|view| view.next().is_some())
@@ -253,12 +252,12 @@ fn node_that_crashes_while_leaving_can_be_declared_lost() {
 /// cancel the command that removes the node.
 #[test]
 fn declaring_a_loss_does_not_alter_the_next_layout() {
-    let new = Members::new(0, Rules::sound(), 4, bucket(1, 3)).member(9);
+    let new = Members::new(0, 4, bucket(1, 3)).member(9);
     let replace = change(1, 1, Command::Replace { old: NodeId(2), new });
     let leave = change(1, 1, Command::Leave(NodeId(2)));
     let loss = accepting(2, Command::Remove(NodeId(2)));
     for first in [replace, leave] {
-        let before = Members::new(0, Rules::sound(), 4, bucket(1, 3));
+        let before = Members::new(0, 4, bucket(1, 3));
         let view = before.view(1).expect("a view").clone();
         let joint = |view: &View, commands: &[Staged]| {
             let commands = commands.into();
@@ -279,8 +278,8 @@ fn declaring_a_loss_does_not_alter_the_next_layout() {
 /// A loss declaration has no effect if it is withdrawn before a decree applies it.
 #[test]
 fn withdrawn_loss_declaration_is_not_applied() {
-    with_seeds(0..10, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 4, bucket(1, 3));
+    with_seeds(0..10, |seed| {
+        let mut cluster = Members::new(seed, 4, bucket(1, 3));
         cluster.stage(1, change(1, 1, Command::Leave(NodeId(2))));
         cluster.wait(LONG, "the change has begun", |c| {
             c.view(1).is_some_and(|view| view.next().is_some())
@@ -297,8 +296,8 @@ fn withdrawn_loss_declaration_is_not_applied() {
 
 #[test]
 fn a_dead_owner_that_comes_back_unblocks_its_removal() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 4, bucket(3, 1));
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = Members::new(seed, 4, bucket(3, 1));
         cluster.crash(2);
         cluster.stage(1, change(1, 1, Command::Remove(NodeId(2))));
         cluster.run(3_000)?;
@@ -311,8 +310,8 @@ fn a_dead_owner_that_comes_back_unblocks_its_removal() {
 
 #[test]
 fn changes_from_both_sides_of_a_partition_apply_after_healing() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 5);
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = cluster(seed, 5);
         cluster.cut(&[4, 5]);
         cluster.stage(1, change(1, 1, Command::Weight(NodeId(1), 3)));
         cluster.stage(4, change(2, 1, Command::Weight(NodeId(4), 5)));
@@ -331,8 +330,8 @@ fn changes_from_both_sides_of_a_partition_apply_after_healing() {
 
 #[test]
 fn interrupted_change_resumes_after_a_full_restart() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 3);
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = cluster(seed, 3);
         cluster.add_joiner(9, &[1]);
         cluster.wait(LONG, "the change has begun", |c| {
             c.view(2).is_some_and(|view| view.next().is_some())
@@ -346,8 +345,8 @@ fn interrupted_change_resumes_after_a_full_restart() {
 #[test]
 fn join_of_a_crashed_node_can_be_withdrawn() {
     let withdrawn = AtomicU64::new(0);
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 3);
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = cluster(seed, 3);
         cluster.add_joiner(9, &[1]);
         cluster.wait(LONG, "the change has begun", |c| {
             c.view(1).is_some_and(|view| view.next().is_some())
@@ -373,8 +372,8 @@ fn join_of_a_crashed_node_can_be_withdrawn() {
 
 #[test]
 fn removing_a_dead_node_amends_the_change_that_it_blocks() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 4);
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = cluster(seed, 4);
         cluster.stuck.insert(2);
         cluster.stuck.insert(4);
         cluster.stage(1, change(1, 1, Command::Leave(NodeId(3))));
@@ -393,8 +392,8 @@ fn removing_a_dead_node_amends_the_change_that_it_blocks() {
 
 #[test]
 fn returning_removed_node_adopts_the_newest_view_and_drains() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 4);
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = cluster(seed, 4);
         cluster.crash(4);
         cluster.stage(1, change(1, 1, Command::Remove(NodeId(4))));
         cluster.wait(LONG, "n4 is removed", |c| c.is_settled() && !c.members(1).contains(&4))?;
@@ -413,8 +412,8 @@ fn returning_removed_node_adopts_the_newest_view_and_drains() {
 
 #[test]
 fn forgotten_node_does_not_rejoin_after_a_restart() {
-    with_seeds(0..10, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 3);
+    with_seeds(0..10, |seed| {
+        let mut cluster = cluster(seed, 3);
         cluster.add_joiner(9, &[1]);
         cluster.wait(LONG, "n9 is a member", |c| c.is_member(9) && c.is_settled())?;
         cluster.stage(1, change(1, 2, Command::Leave(NodeId(9))));
@@ -431,8 +430,8 @@ fn forgotten_node_does_not_rejoin_after_a_restart() {
 
 #[test]
 fn change_withdrawn_before_its_decree_is_never_applied() {
-    with_seeds(SEEDS, |seed, rules| {
-        let mut cluster = cluster(seed, rules, 3);
+    with_seeds(SEEDS, |seed| {
+        let mut cluster = cluster(seed, 3);
         cluster.cut(&[1]);
         cluster.stage(1, change(1, 1, Command::Leave(NodeId(2))));
         cluster.stage(1, withdraw(2, 1));
@@ -448,7 +447,7 @@ fn change_withdrawn_before_its_decree_is_never_applied() {
 /// `address`. If `moves`, n9 then changes its address; if `has_compared`, it completes
 /// anti-entropy.
 fn is_forgotten(address: &str, moves: bool, has_compared: bool) -> Result<bool, String> {
-    let mut cluster = Members::new(3, Rules::sound(), 4, bucket(2, 2));
+    let mut cluster = Members::new(3, 4, bucket(2, 2));
     cluster.crash(2);
     let new = Member { id: NodeId(9), address: address.into(), ..cluster.member(2) };
     cluster.add_as(new, &[1]);

@@ -33,8 +33,8 @@ fn page() -> Arc<ReapPage> {
 fn floor_is_at_most_the_slowest_clock_minus_the_minimum_age() {
     const HOUR_MS: u64 = 3_600_000;
     let floor_at = |c: &Members, node| c.view(node).and_then(|view| view.reaped().floor);
-    with_seeds(0..20, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+    with_seeds(0..20, |seed| {
+        let mut cluster = Members::new(seed, 3, bucket(2, 2));
         for (node, hours) in [(1, 20), (2, 20), (3, 10)] {
             cluster.set_clock(node, hours * HOUR_MS);
         }

@@ -11,7 +11,6 @@ use cartwheel_protocol::{
         MemberInput, MemberMessage, MemberTimer, Membership, PersistentState, Proposal, Row, Run,
         Staged, StagedChange, Status, Vote,
     },
-    rules::Rules,
     view::View,
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change, network, with_seeds};
@@ -28,7 +27,7 @@ fn step(membership: &mut Membership, input: MemberInput) -> Vec<MemberEffect> {
 
 /// Returns a three-node view and the joint view that applies `staged` to it.
 fn views(staged: &Staged) -> (Arc<View>, Arc<View>) {
-    let cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
+    let cluster = Members::new(0, 3, bucket(2, 2));
     let view = cluster.view(1).expect("a view").clone();
     let StagedChange::Change { command, .. } = &staged.change else { panic!("expected a command") };
     let next: Layout =
@@ -77,13 +76,15 @@ fn orphaned_vote_is_completed_after_its_proposer_crashes() {
 #[cfg(feature = "mutants")]
 #[test]
 fn mutant_that_ignores_orphaned_votes_is_caught() {
-    let rules = Rules::without(cartwheel_protocol::rules::Mutant::VoteNotDue);
-    let why = (0..1_000).find_map(|seed| finish_forgotten_vote(seed, rules).err());
+    use cartwheel_protocol::mutants::{Mutant, enable};
+
+    let _guard = enable(Some(Mutant::VoteNotDue));
+    let why = (0..1_000).find_map(|seed| finish_forgotten_vote(seed).err());
     assert!(why.as_ref().is_some_and(|why| why.contains("no vote is left")), "{why:?}");
 }
 
-fn finish_forgotten_vote(seed: u64, rules: Rules) -> Result<(), String> {
-    let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+fn finish_forgotten_vote(seed: u64) -> Result<(), String> {
+    let mut cluster = Members::new(seed, 3, bucket(2, 2));
     let has_voted =
         |c: &Members, node: u64| c.saved(node).is_some_and(|saved| saved.accepted.is_some());
     cluster.run(2_000)?;
@@ -100,8 +101,8 @@ fn finish_forgotten_vote(seed: u64, rules: Rules) -> Result<(), String> {
 /// the backoff.
 #[test]
 fn slow_links_do_not_keep_a_decree_from_being_decided() {
-    with_seeds(0..10, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+    with_seeds(0..10, |seed| {
+        let mut cluster = Members::new(seed, 3, bucket(2, 2));
         cluster.set_network(network(0, 0, 250));
         cluster.stage(1, change(1, 1, Command::Weight(NodeId(2), 5)));
         cluster.wait(LONG, "the change is done", |c| {
@@ -114,8 +115,8 @@ fn slow_links_do_not_keep_a_decree_from_being_decided() {
 /// no votes, and was proposed forever.
 #[test]
 fn commands_that_depend_on_a_withdrawn_join_are_dropped() {
-    with_seeds(0..10, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+    with_seeds(0..10, |seed| {
+        let mut cluster = Members::new(seed, 3, bucket(2, 2));
         let member = cluster.member(9);
         cluster.stage(1, change(1, 1, Command::Join(member)));
         cluster.stage(1, change(2, 1, Command::Weight(NodeId(9), 5)));
@@ -132,7 +133,7 @@ fn commands_that_depend_on_a_withdrawn_join_are_dropped() {
 /// A no-op change stayed staged, and visible to operators, until another change was proposed.
 #[test]
 fn no_op_change_is_not_staged() {
-    let mut cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
+    let mut cluster = Members::new(0, 3, bucket(2, 2));
     let member = cluster.member(2);
     for (id, command) in [
         Command::Weight(NodeId(1), 1),
@@ -155,7 +156,7 @@ fn no_op_change_is_not_staged() {
 /// An invalid change was silently discarded when other changes were settled.
 #[test]
 fn refused_change_stays_staged_with_its_reason() {
-    let mut cluster = Members::with_zones(0, Rules::sound(), 3, bucket(2, 2), 3);
+    let mut cluster = Members::with_zones(0, 3, bucket(2, 2), 3);
     let leave = change(1, 1, Command::Leave(NodeId(3)));
     cluster.stage(1, leave.clone());
     cluster.stage(1, change(2, 1, Command::Weight(NodeId(1), 2)));
@@ -178,8 +179,8 @@ fn refused_change_stays_staged_with_its_reason() {
 /// exchange.
 #[test]
 fn restarted_node_recovers_its_progress_from_gossip() {
-    with_seeds(0..10, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+    with_seeds(0..10, |seed| {
+        let mut cluster = Members::new(seed, 3, bucket(2, 2));
         cluster.add_joiner(9, &[1]);
         cluster.wait(LONG, "n9 is a member", |c| c.is_member(9) && c.is_settled())?;
         cluster.run(1_000)?;
@@ -199,8 +200,8 @@ fn restarted_node_recovers_its_progress_from_gossip() {
 /// heartbeats.
 #[test]
 fn peer_that_stops_responding_after_connecting_is_suspected_again() {
-    with_seeds(0..10, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+    with_seeds(0..10, |seed| {
+        let mut cluster = Members::new(seed, 3, bucket(2, 2));
         cluster.cut(&[3]);
         let suspects = |c: &Members| c.membership(1).suspected().contains(&NodeId(3));
         cluster.wait(10_000, "n3 is suspected", suspects)?;
@@ -215,8 +216,8 @@ fn peer_that_stops_responding_after_connecting_is_suspected_again() {
 /// it had stored as a fallback.
 #[test]
 fn live_joiner_drains_when_its_join_is_withdrawn() {
-    with_seeds(0..10, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+    with_seeds(0..10, |seed| {
+        let mut cluster = Members::new(seed, 3, bucket(2, 2));
         cluster.stuck.insert(9);
         cluster.add_joiner(9, &[1]);
         cluster.wait(LONG, "the join is in progress", |c| {
@@ -236,8 +237,8 @@ fn live_joiner_drains_when_its_join_is_withdrawn() {
 /// never ran, so the cluster never converged.
 #[test]
 fn mutual_suspicion_between_idle_nodes_clears() {
-    with_seeds(0..20, |seed, rules| {
-        let mut cluster = Members::new(seed, rules, 7, bucket(2, 2));
+    with_seeds(0..20, |seed| {
+        let mut cluster = Members::new(seed, 7, bucket(2, 2));
         cluster.run(5_000)?;
         let silent = |node| Evidence::Silent(NodeId(node));
         cluster.notice(1, silent(3));

@@ -9,7 +9,6 @@ use cartwheel_protocol::{
         Decree, Disposition, Evidence, MemberConfig, MemberInput, Membership, PersistentState,
         Staged, StagedChange, outcome,
     },
-    rules::Rules,
     view::{Change, View},
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change};
@@ -25,7 +24,7 @@ fn unforced(id: u128, command: Command) -> Staged {
 
 #[test]
 fn two_leaves_that_are_each_allowed_do_not_shrink_the_cluster_below_its_quorums() {
-    let cluster = Members::new(0, Rules::sound(), 3, bucket(2, 2));
+    let cluster = Members::new(0, 3, bucket(2, 2));
     let dispositions = |changes: &[Staged]| -> Vec<Disposition> {
         let preview = cluster.membership(1).preview(changes).expect("the node has a view");
         preview.dispositions.into_iter().map(|(_, disposition)| disposition).collect()
@@ -48,7 +47,7 @@ fn two_leaves_that_are_each_allowed_do_not_shrink_the_cluster_below_its_quorums(
 
 /// Creates five members: n2 and n4 in one zone, and the rest in another.
 fn in_two_zones() -> Members {
-    Members::with_zones(0, Rules::sound(), 5, bucket(2, 2), 2)
+    Members::with_zones(0, 5, bucket(2, 2), 2)
 }
 
 #[test]

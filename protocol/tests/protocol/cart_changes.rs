@@ -8,7 +8,6 @@ use cartwheel_protocol::{
     object::{Addition, MergePolicy, Object},
     record::Stored,
     request::Operation,
-    rules::Rules,
 };
 use cartwheel_simulator::scripted::{NodeEffect, Replicas, Setup};
 use proptest::{
@@ -41,12 +40,10 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// Checks that an owner that acknowledges a write stores what a merge of the coordinator's whole
 /// object would have given, and that the owners end up equal without any repair.
-fn agrees_with_whole_objects(rules: Rules, steps: &[Step]) -> TestCaseResult {
-    let mut setup = Setup { nodes: 3, ..Setup::default() };
-    setup.config.rules = rules;
-    let mut cluster = Replicas::new(&setup);
+fn agrees_with_whole_objects(steps: &[Step]) -> TestCaseResult {
+    let mut cluster = Replicas::new(&Setup { nodes: 3, ..Setup::default() });
     let cart = cluster.view.place(key("carts", "c"));
-    let policy = MergePolicy::of(cluster.view.bucket(&cart.key.bucket).expect("a bucket"), rules);
+    let policy = MergePolicy::of(cluster.view.bucket(&cart.key.bucket).expect("a bucket"));
     let object_at = |cluster: &Replicas, node| match cluster.stored(node, &cart) {
         Stored::Found(record) => record.object,
         Stored::Absent | Stored::Corrupt => Object::new(),
@@ -86,21 +83,21 @@ fn agrees_with_whole_objects(rules: Rules, steps: &[Step]) -> TestCaseResult {
 }
 
 /// Searches for steps after which changes and whole objects disagree.
-fn search(rules: Rules, config: ProptestConfig) -> Result<(), String> {
+fn search(config: ProptestConfig) -> Result<(), String> {
     let mut runner = TestRunner::new(ProptestConfig { failure_persistence: None, ..config });
-    let run = |steps: Vec<Step>| agrees_with_whole_objects(rules, &steps);
+    let run = |steps: Vec<Step>| agrees_with_whole_objects(&steps);
     runner.run(&vec(step(), 1..80), run).map_err(|error| error.to_string())
 }
 
 #[test]
 fn changes_in_any_order_and_with_duplicates_agree_with_whole_objects() {
-    assert_eq!(search(Rules::sound(), ProptestConfig::default()), Ok(()));
+    assert_eq!(search(ProptestConfig::default()), Ok(()));
 }
 
 #[cfg(feature = "mutants")]
 #[test]
 fn mutants_of_changes_disagree_with_whole_objects() {
-    use cartwheel_protocol::rules::Mutant;
+    use cartwheel_protocol::mutants::{Mutant, enable};
 
     for mutant in [
         Mutant::ChangeIgnoresGaps,
@@ -109,6 +106,7 @@ fn mutants_of_changes_disagree_with_whole_objects() {
         Mutant::RemovalTakesNoDot,
     ] {
         let config = ProptestConfig { cases: 2_000, max_shrink_iters: 0, ..Default::default() };
-        assert!(search(Rules::without(mutant), config).is_err(), "{mutant} passes");
+        let _guard = enable(Some(mutant));
+        assert!(search(config).is_err(), "{mutant} passes");
     }
 }

@@ -1,7 +1,7 @@
 //! Laws of the merge, checked on states that replicas can reach (C1, V4, V5).
 //!
-//! Each law is a function of a history and of the rules. With the cargo feature `mutants` the same
-//! law is shown to reject a core that breaks a rule.
+//! Each law is a function of a history. With the cargo feature `mutants` the same law is shown to
+//! reject a core that breaks a rule.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +11,6 @@ use std::{
 use cartwheel_protocol::{
     id::{AddId, Incarnation, PutId},
     object::{Addition, Entry, MergePolicy, Object, Value},
-    rules::Rules,
     version::{Actor, Dot, VersionVector},
 };
 use proptest::{
@@ -28,7 +27,7 @@ const WIDE: u32 = 64;
 const NARROW: u32 = 2;
 
 /// A property that is checked against one history.
-type Law = fn(Shape, Rules, &[Step]) -> TestCaseResult;
+type Law = fn(Shape, &[Step]) -> TestCaseResult;
 
 fn live(object: &Object) -> BTreeMap<Dot, Entry> {
     object.entries().iter().cloned().collect()
@@ -77,8 +76,8 @@ fn sample(world: &World) -> Vec<Object> {
 }
 
 /// The merge is idempotent, commutative and associative, and loses no dot.
-fn is_a_join(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    let world = World::after(shape, rules, history);
+fn is_a_join(shape: Shape, history: &[Step]) -> TestCaseResult {
+    let world = World::after(shape, history);
     let merge = |a: &Object, b: &Object| a.merge(b, world.policy);
     let states = sample(&world);
     for a in &states {
@@ -100,8 +99,8 @@ fn is_a_join(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
 }
 
 /// The merge is monotone: `a ≤ b` implies `merge(a, c) ≤ merge(b, c)`.
-fn is_monotone(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    let world = World::after(shape, rules, history);
+fn is_monotone(shape: Shape, history: &[Step]) -> TestCaseResult {
+    let world = World::after(shape, history);
     let merge = |a: &Object, b: &Object| a.merge(b, world.policy);
     let states = sample(&world);
     for a in &states {
@@ -117,8 +116,8 @@ fn is_monotone(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
 }
 
 /// The merge agrees with the reference implementation.
-fn follows_its_definition(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    let world = World::after(shape, rules, history);
+fn follows_its_definition(shape: Shape, history: &[Step]) -> TestCaseResult {
+    let world = World::after(shape, history);
     let bound = if let Shape::Cart(bound) = shape { bound as usize } else { usize::MAX };
     let states = sample(&world);
     for a in &states {
@@ -131,8 +130,8 @@ fn follows_its_definition(shape: Shape, rules: Rules, history: &[Step]) -> TestC
 }
 
 /// When all copies are merged, the live dots are those that no context of a write covers.
-fn drops_what_contexts_cover(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    let world = World::after(shape, rules, history);
+fn drops_what_contexts_cover(shape: Shape, history: &[Step]) -> TestCaseResult {
+    let world = World::after(shape, history);
     let left: BTreeSet<Dot> = live(&world.merged()).into_keys().collect();
     let made = world.made.iter().copied();
     let expected: BTreeSet<Dot> = made.filter(|dot| !world.used.covers(*dot)).collect();
@@ -141,8 +140,8 @@ fn drops_what_contexts_cover(shape: Shape, rules: Rules, history: &[Step]) -> Te
 }
 
 /// The merge of all replicas contains exactly the additions that were never cancelled.
-fn shows_what_was_not_cancelled(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    let world = World::after(shape, rules, history);
+fn shows_what_was_not_cancelled(shape: Shape, history: &[Step]) -> TestCaseResult {
+    let world = World::after(shape, history);
     let expected: BTreeSet<AddId> = world.added.difference(&world.cancelled).copied().collect();
     prop_assert_eq!(live_add_ids(&world.merged()), expected);
     Ok(())
@@ -150,8 +149,8 @@ fn shows_what_was_not_cancelled(shape: Shape, rules: Rules, history: &[Step]) ->
 
 /// The merge of all replicas contains every addition that was never cancelled. Cancelled ones may
 /// reappear once the bound on cancelled ids is exceeded.
-fn loses_nothing(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    let world = World::after(shape, rules, history);
+fn loses_nothing(shape: Shape, history: &[Step]) -> TestCaseResult {
+    let world = World::after(shape, history);
     let live_add_ids = live_add_ids(&world.merged());
     for add_id in world.added.difference(&world.cancelled) {
         prop_assert!(live_add_ids.contains(add_id), "{} is lost", add_id);
@@ -160,8 +159,8 @@ fn loses_nothing(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult
 }
 
 /// Replicas that merge each other's states converge to a fixed point.
-fn converges(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    let world = World::after(shape, rules, history);
+fn converges(shape: Shape, history: &[Step]) -> TestCaseResult {
+    let world = World::after(shape, history);
     let mut copies = world.copies();
     // A merge makes no entry that a later merge removes, so a few rounds are enough.
     for _ in 0..4 {
@@ -178,12 +177,8 @@ fn converges(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
 }
 
 /// A merge drops every addition that either side has cancelled, even if the bound evicts its id.
-fn drops_what_either_side_cancelled(
-    shape: Shape,
-    rules: Rules,
-    history: &[Step],
-) -> TestCaseResult {
-    let world = World::after(shape, rules, history);
+fn drops_what_either_side_cancelled(shape: Shape, history: &[Step]) -> TestCaseResult {
+    let world = World::after(shape, history);
     let states = sample(&world);
     for a in &states {
         for b in &states {
@@ -197,8 +192,8 @@ fn drops_what_either_side_cancelled(
 }
 
 /// A put removes exactly the entries that its context covers, and adds its own.
-fn puts_exactly(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    each_write(shape, rules, history, |policy, before, other| {
+fn puts_exactly(shape: Shape, history: &[Step]) -> TestCaseResult {
+    each_write(shape, history, |policy, before, other| {
         let context = other.seen();
         let fresh = fresh_dot(before, other);
         let value = Value { put_id: PutId(99), time_us: 99, bytes: Arc::from(*b"new") };
@@ -216,8 +211,8 @@ fn puts_exactly(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult 
 }
 
 /// A cart change removes exactly the listed additions, remembers their ids, and adds its own entry.
-fn changes_exactly(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    each_write(shape, rules, history, |policy, before, other| {
+fn changes_exactly(shape: Shape, history: &[Step]) -> TestCaseResult {
+    each_write(shape, history, |policy, before, other| {
         // Some of these are in the cart, and some are not.
         let named: Vec<AddId> =
             live_add_ids(other).into_iter().step_by(2).chain([AddId(77)]).collect();
@@ -240,11 +235,10 @@ fn changes_exactly(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResu
 /// Calls `check` for each pair of sampled states: the one written to, and the one the client read.
 fn each_write(
     shape: Shape,
-    rules: Rules,
     history: &[Step],
     check: impl Fn(MergePolicy, &Object, &Object) -> TestCaseResult,
 ) -> TestCaseResult {
-    let world = World::after(shape, rules, history);
+    let world = World::after(shape, history);
     let states = sample(&world);
     states.iter().try_for_each(|before| {
         states.iter().try_for_each(|other| check(world.policy, before, other))
@@ -259,8 +253,8 @@ fn fresh_dot(a: &Object, b: &Object) -> Dot {
 }
 
 /// A last-write-wins register converges to the latest put. The higher put id breaks ties.
-fn ends_with_the_latest(shape: Shape, rules: Rules, history: &[Step]) -> TestCaseResult {
-    let world = World::after(shape, rules, history);
+fn ends_with_the_latest(shape: Shape, history: &[Step]) -> TestCaseResult {
+    let world = World::after(shape, history);
     let merged = world.merged();
     let values = merged.values();
     let left: Vec<_> = values.iter().map(|value| (value.time_us, value.put_id)).collect();
@@ -270,15 +264,15 @@ fn ends_with_the_latest(shape: Shape, rules: Rules, history: &[Step]) -> TestCas
 }
 
 /// Searches for a history that violates `law`. With `losses`, replicas may roll back.
-fn search(law: Law, shape: Shape, losses: bool, rules: Rules) -> Result<(), String> {
+fn search(law: Law, shape: Shape, losses: bool) -> Result<(), String> {
     let config = ProptestConfig { cases: 1_000, failure_persistence: None, ..Default::default() };
     let mut runner = TestRunner::new(config);
-    let run = |history: Vec<Step>| -> Result<(), TestCaseError> { law(shape, rules, &history) };
+    let run = |history: Vec<Step>| -> Result<(), TestCaseError> { law(shape, &history) };
     runner.run(&shape.histories(losses), run).map_err(|error| error.to_string())
 }
 
 fn holds(law: Law, shape: Shape, losses: bool) {
-    if let Err(why) = search(law, shape, losses, Rules::sound()) {
+    if let Err(why) = search(law, shape, losses) {
         panic!("{why}");
     }
 }
@@ -337,7 +331,7 @@ proptest! {
     /// Histories have too few ids for long runs that only one side has.
     #[test]
     fn cancelled_ids_merge_as_sets(lists in [0..64_u128, 0..64].map(|ids| vec(ids, 0..48))) {
-        let policy = World::after(Shape::Cart(WIDE), Rules::sound(), &[]).policy;
+        let policy = World::after(Shape::Cart(WIDE), &[]).policy;
         let [a, b] = lists.map(|ids| {
             let cancelled = ids.into_iter().map(AddId).collect();
             Object::from_parts(VersionVector::default(), Vec::new(), cancelled)
@@ -351,12 +345,13 @@ proptest! {
 /// Negative controls: the laws must reject mutants of the core.
 #[cfg(feature = "mutants")]
 mod mutants {
-    use cartwheel_protocol::rules::Mutant;
+    use cartwheel_protocol::mutants::{Mutant, enable};
 
     use super::*;
 
     fn rejects(law: Law, shape: Shape, mutant: Mutant) {
-        let verdict = search(law, shape, false, Rules::without(mutant));
+        let _guard = enable(Some(mutant));
+        let verdict = search(law, shape, false);
         assert!(verdict.is_err(), "{mutant} passes");
     }
 
@@ -391,7 +386,7 @@ mod mutants {
 #[test]
 fn a_reused_dot_breaks_the_merge() {
     let history = [Step::Put { at: 0, context: None, put_id: 1, time_us: 1 }];
-    let world = World::after(Shape::Register, Rules::sound(), &history);
+    let world = World::after(Shape::Register, &history);
     let a = world.merged();
     let (dot, _) = a.entries()[0].clone();
     let value = Value { put_id: PutId(2), time_us: 2, bytes: Arc::from(*b"other") };

@@ -1,4 +1,5 @@
 //! The core needs only `alloc`, so none of its dependencies may have the `std` feature enabled.
+//! Only the feature `mutants` links `std`, which `tests/tidy.rs` checks.
 //!
 //! `cargo tree` looks at the package alone, because a build of the whole workspace unifies features
 //! and would hide or invent one. Procedural macros run in the compiler and are left out.

@@ -7,7 +7,6 @@ use cartwheel_protocol::{
     id::{AddId, ClusterId, Incarnation, PutId},
     key::Key,
     object::{Entry, Object, Value},
-    rules::Rules,
     version::{Actor, Dot, VersionVector},
 };
 use proptest::{collection::vec, prelude::*};
@@ -156,7 +155,7 @@ proptest! {
     ) {
         let here = key("default", "k");
         for (shape, history) in [(Shape::Register, register), (Shape::Cart(4), cart)] {
-            let world = World::after(shape, Rules::sound(), &history);
+            let world = World::after(shape, &history);
             for a in &world.states {
                 prop_assert_ne!(a.digest(&here), a.digest(&key("default", "k2")));
                 for b in &world.states {

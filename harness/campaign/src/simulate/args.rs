@@ -15,7 +15,7 @@ use std::{
 use anyhow::Context as _;
 use cartwheel_simulator::{
     REPLICATION_PATHS,
-    protocol::rules::{Mutant, Rules},
+    protocol::mutants::{self, Mutant},
 };
 use uuid::Uuid;
 
@@ -124,26 +124,26 @@ fn parse_shard(text: &str) -> Result<(u64, u64), String> {
 /// # Errors
 /// Fails if the mutant is unknown or not compiled in, or a scenario cannot be loaded.
 pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
-    let rules = args.rules()?;
+    let mutant = args.checked_mutant()?;
     if args.mutants {
-        return args.kill(rules);
+        return args.kill(mutant);
     }
     if let Some(path) = &args.replay {
         let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
         let scenario: Scenario =
             serde_json::from_str(&text).with_context(|| path.display().to_string())?;
         scenario.validate().with_context(|| path.display().to_string())?;
-        return Ok(args.play_one(&scenario, rules));
+        return Ok(args.play_one(&scenario, mutant));
     }
     if let Some(number) = args.seed {
-        return Ok(args.play_one(&Seed { number, future: args.future }.scenario(), rules));
+        return Ok(args.play_one(&Seed { number, future: args.future }.scenario(), mutant));
     }
     let seeds = args.seeds.clone().map_or_else(fresh_seeds, |SeedRange(seeds)| seeds);
     let jobs = args.jobs.map_or_else(processors, usize::from);
     say(&format!("seeds from {}, {jobs} at a time", seeds.start));
     let shard = args.shard;
     let within = args.time_limit;
-    let batch = Batch { seeds, shard, jobs, within, stop: args.stop.clone(), rules };
+    let batch = Batch { seeds, shard, jobs, within, stop: args.stop.clone(), mutant };
     let mut progress = Progress::new(args.time_limit);
     let mut reported = 0;
     let summary = play_batch(&batch, |summary| {
@@ -165,7 +165,7 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     let uncovered = if args.must_cover { summary.uncovered() } else { Vec::new() };
     uncovered.iter().for_each(|cell| say(&format!("never seen: {cell}")));
     if let Some((seed, _)) = summary.failures.first() {
-        args.play_one(&seed.scenario(), rules);
+        args.play_one(&seed.scenario(), mutant);
         return Ok(1);
     }
     let is_unfinished = left.is_some() || summary.clusters == 0 || args.stop.is_requested();
@@ -183,7 +183,7 @@ fn processors() -> usize {
 }
 
 impl SimulateArgs {
-    fn rules(&self) -> anyhow::Result<Rules> {
+    fn checked_mutant(&self) -> anyhow::Result<Option<Mutant>> {
         let mutant = match &self.mutant {
             None => None,
             Some(name) => Some(Mutant::named(name).with_context(|| {
@@ -191,13 +191,13 @@ impl SimulateArgs {
                 cartwheel_args::unknown_name("mutant", name, &names)
             })?),
         };
-        Ok(Rules::with_mutant(mutant)?)
+        Ok(mutants::require(mutant)?)
     }
 
     /// Runs the mutants and prints the table of results.
-    fn kill(&self, rules: Rules) -> anyhow::Result<u8> {
-        Rules::with_mutant(Mutant::ALL.first().copied())?;
-        let mutants = rules.broken().map_or_else(|| Mutant::ALL.to_vec(), |one| vec![one]);
+    fn kill(&self, mutant: Option<Mutant>) -> anyhow::Result<u8> {
+        mutants::require(Mutant::ALL.first().copied())?;
+        let mutants = mutant.map_or_else(|| Mutant::ALL.to_vec(), |one| vec![one]);
         let jobs = self.jobs.map_or_else(processors, usize::from);
         say(TABLE_HEADER);
         let is_unsaved = AtomicBool::new(false);
@@ -224,8 +224,8 @@ impl SimulateArgs {
     }
 
     /// Runs one scenario. If it fails, saves, shrinks and explains it. Returns the exit code.
-    fn play_one(&self, scenario: &Scenario, rules: Rules) -> u8 {
-        let played = play(scenario, rules);
+    fn play_one(&self, scenario: &Scenario, mutant: Option<Mutant>) -> u8 {
+        let played = play(scenario, mutant);
         let number = scenario.seed;
         let future = scenario.future;
         let seed = Seed { number, future };
@@ -241,9 +241,9 @@ impl SimulateArgs {
         let command = self.rerun_command(seed);
         say(&format!("{command} fails after {lasted:.1} s ({})", failure.kind.name()));
         self.save_failed(scenario);
-        let (smallest, failure) = shrink(scenario, &played, failure, rules);
+        let (smallest, failure) = shrink(scenario, &played, failure, mutant);
         let saved = self.save_failed(&smallest);
-        say(explain(&smallest, &failure, rules).trim_end());
+        say(explain(&smallest, &failure, mutant).trim_end());
         if let Some(path) = saved {
             let mutant = self.with_mutant();
             say(&format!("  again    cartwheel simulate --replay {}{mutant}", path.display()));
@@ -277,9 +277,9 @@ fn shrink(
     scenario: &Scenario,
     played: &Played,
     failure: &Failure,
-    rules: Rules,
+    mutant: Option<Mutant>,
 ) -> (Scenario, Failure) {
-    let Some(mut shrinking) = Shrinking::begin(scenario, played, rules, SHRINK_TIMEOUT) else {
+    let Some(mut shrinking) = Shrinking::begin(scenario, played, mutant, SHRINK_TIMEOUT) else {
         return (scenario.clone(), failure.clone());
     };
     let before = shrinking.actions();

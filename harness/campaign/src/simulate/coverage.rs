@@ -23,7 +23,6 @@ use cartwheel_simulator::{
         cart::MAX_TOKEN_BYTES,
         membership::MemberInput,
         request::Request,
-        rules::Rules,
     },
 };
 
@@ -151,7 +150,7 @@ fn seeds_produce_every_variant_and_cross_every_threshold() {
     for seed in FIRST_SEEDS.iter().copied().chain(0..MAX_SEEDS) {
         let mut scenario = Scenario::draw(seed);
         scenario.cluster.tries_outages = false;
-        let played = play_with(&scenario, scenario.settings(Rules::sound()), |cluster| {
+        let played = play_with(&scenario, scenario.settings(None), |cluster| {
             cluster.simulation_mut().observe(|value| SEEN.with_borrow_mut(|seen| seen.add(value)));
         });
         assert_eq!(played.failure, None, "cartwheel simulate --seeds {seed}..{}", seed + 1);
@@ -202,7 +201,7 @@ fn every_configurable_size_is_varied() {
     for field in fields.filter_map(|field| field.strip_suffix(": usize,")) {
         let name = field.replace('_', "-");
         let is_varied = |seed| {
-            let mut drawn = Scenario::draw(seed).settings(Rules::sound()).core;
+            let mut drawn = Scenario::draw(seed).settings(None).core;
             let mut default = cartwheel_simulator::protocol::Config::new(drawn.cluster);
             drawn.limit_mut(&name) != default.limit_mut(&name)
         };
@@ -297,7 +296,7 @@ fn every_option_of_a_request_is_varied() {
     scenario.schedule.time_limit_ms = 2_000;
     scenario.schedule.faults.clear();
     scenario.schedule.quiet_at_ms.clear();
-    let played = play_with(&scenario, scenario.settings(Rules::sound()), |cluster| {
+    let played = play_with(&scenario, scenario.settings(None), |cluster| {
         cluster.simulation_mut().observe(|value| {
             if let Observed::Input(Input::Request { request, .. }) = value {
                 REQUESTS.with_borrow_mut(|requests| requests.push(request.clone()));

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use cartwheel_simulator::{Property, protocol::rules::Rules};
+use cartwheel_simulator::{Property, protocol::mutants::Mutant};
 
 use super::{Failure, Kind, Scenario, play::play_watching};
 
@@ -13,7 +13,7 @@ const MAX_LINES: usize = 30;
 const MAX_COLUMNS: usize = 2_000;
 
 /// Returns the failure report of a scenario.
-pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
+pub fn explain(scenario: &Scenario, failure: &Failure, mutant: Option<Mutant>) -> String {
     let mut report = String::new();
     let mut line = |head: &str, text: &str| {
         let rest = if text.chars().nth(MAX_COLUMNS).is_some() { "…" } else { "" };
@@ -26,7 +26,7 @@ pub fn explain(scenario: &Scenario, failure: &Failure, rules: Rules) -> String {
     } else {
         line("", failure.kind.meaning());
     }
-    let played = play_watching(scenario, rules, failure.subject.clone());
+    let played = play_watching(scenario, mutant, failure.subject.clone());
     if !played.entry_events.is_empty() {
         let skipped = played.entry_events.len().saturating_sub(MAX_LINES);
         let which = if skipped == 0 { "every step" } else { "the last steps" };

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_simulator::protocol::rules::{Mutant, Rules};
+use cartwheel_simulator::protocol::mutants::Mutant;
 
 use super::{Failure, Scenario, Shrinking, play, save_as};
 
@@ -45,8 +45,7 @@ pub fn kill_all(
                 loop {
                     let next = left.lock().unwrap_or_else(PoisonError::into_inner).next();
                     let Some(mutant) = next else { return };
-                    let Ok(rules) = Rules::with_mutant(Some(*mutant)) else { return };
-                    let kill = kill(*mutant, rules, max);
+                    let kill = kill(*mutant, max);
                     on_progress(&kill);
                     kills.lock().unwrap_or_else(PoisonError::into_inner).push(kill);
                 }
@@ -58,14 +57,14 @@ pub fn kill_all(
     kills
 }
 
-fn kill(mutant: Mutant, rules: Rules, max: u64) -> Kill {
+fn kill(mutant: Mutant, max: u64) -> Kill {
     let mut seed_counts = Vec::new();
     let mut first = None;
     for batch in 0..BATCHES {
         let seeds = batch * BATCH_STRIDE..batch * BATCH_STRIDE + max;
         let found = seeds.clone().find_map(|seed| {
             let scenario = Scenario::draw(seed);
-            let played = play(&scenario, rules);
+            let played = play(&scenario, Some(mutant));
             played.failure.is_some().then_some((scenario, played))
         });
         seed_counts.push(found.as_ref().map_or(max, |(found, _)| found.seed - seeds.start + 1));
@@ -76,10 +75,11 @@ fn kill(mutant: Mutant, rules: Rules, max: u64) -> Kill {
     }
     seed_counts.sort_unstable();
     let smallest = first.and_then(|(scenario, played)| {
-        let shrunk = Shrinking::begin(&scenario, &played, rules, SHRINK_TIMEOUT).map(|mut all| {
-            all.run();
-            (all.scenario, all.failure)
-        });
+        let shrunk =
+            Shrinking::begin(&scenario, &played, Some(mutant), SHRINK_TIMEOUT).map(|mut all| {
+                all.run();
+                (all.scenario, all.failure)
+            });
         shrunk.or_else(|| Some((scenario, played.failure?)))
     });
     Kill { mutant, seeds: seed_counts.get(seed_counts.len() / 2).copied(), smallest }

@@ -12,7 +12,7 @@ use cartwheel_checker::{
 };
 use cartwheel_simulator::{
     Behaviour, Cluster as Simulation, Counts, EntryEvent, Property, Settings, Subject,
-    protocol::rules::Rules, with_node_names,
+    protocol::mutants::Mutant, with_node_names,
 };
 
 use super::{Scenario, subject};
@@ -108,21 +108,29 @@ pub enum Kind {
 const MIN_ACKNOWLEDGED: u64 = 20;
 
 /// Runs a scenario.
-pub fn play(scenario: &Scenario, rules: Rules) -> Played {
-    play_with(scenario, scenario.settings(rules), |_| {})
+pub fn play(scenario: &Scenario, mutant: Option<Mutant>) -> Played {
+    play_with(scenario, scenario.settings(mutant), |_| {})
 }
 
 /// Runs a scenario and traces one entry, or membership if there is no `subject`.
-pub fn play_watching(scenario: &Scenario, rules: Rules, subject: Option<Subject>) -> Played {
-    play_with(scenario, scenario.settings(rules), |cluster| match subject {
+pub fn play_watching(
+    scenario: &Scenario,
+    mutant: Option<Mutant>,
+    subject: Option<Subject>,
+) -> Played {
+    play_with(scenario, scenario.settings(mutant), |cluster| match subject {
         Some(subject) => cluster.watch(subject),
         None => cluster.simulation_mut().watch_members(),
     })
 }
 
 /// Runs a scenario and records every step in `behaviour`, if given.
-pub fn play_recorded(scenario: &Scenario, rules: Rules, behaviour: Option<Behaviour>) -> Played {
-    play_with(scenario, scenario.settings(rules), |cluster| {
+pub fn play_recorded(
+    scenario: &Scenario,
+    mutant: Option<Mutant>,
+    behaviour: Option<Behaviour>,
+) -> Played {
+    play_with(scenario, scenario.settings(mutant), |cluster| {
         if let Some(behaviour) = behaviour {
             cluster.simulation_mut().record(behaviour);
         }
@@ -131,7 +139,7 @@ pub fn play_recorded(scenario: &Scenario, rules: Rules, behaviour: Option<Behavi
 
 /// Runs a scenario on correct nodes, with proposers that may have a mutant.
 pub fn play_with_proposers(scenario: &Scenario, config: cartwheel_atomic::Config) -> Played {
-    let settings = scenario.settings(Rules::sound());
+    let settings = scenario.settings(None);
     play_with(scenario, settings, |cluster| cluster.set_proposer_config(config))
 }
 

@@ -10,7 +10,7 @@ use cartwheel_simulator::{
         MAX_TREE_DEPTH,
         bucket::{Bucket, Spread},
         key::Partitions,
-        rules::Rules,
+        mutants::Mutant,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -233,7 +233,7 @@ const PINNED_CLIENTS: u64 = 1;
 
 impl Scenario {
     /// Returns the simulator settings for this scenario.
-    pub fn settings(&self, rules: Rules) -> Settings {
+    pub fn settings(&self, mutant: Option<Mutant>) -> Settings {
         let Self { seed, cluster, schedule, .. } = self;
         let mut settings = Settings {
             zones: (0..schedule.nodes).map(|node| node % schedule.zones).collect(),
@@ -255,10 +255,10 @@ impl Scenario {
             adversary: cluster.adversary,
             neighbours: cluster.neighbours,
             cold_values_per_s: cluster.cold_values_per_s.unwrap_or(0),
+            mutant,
             ..Settings::new(*seed, schedule.nodes)
         };
         let core = &mut settings.core;
-        core.rules = rules;
         core.fallbacks = cluster.fallbacks;
         core.fallback_after_ms = cluster.fallback_after_ms;
         core.retransmit_doublings = cluster.retransmit_doublings;

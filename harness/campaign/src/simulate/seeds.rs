@@ -18,7 +18,7 @@ use std::{
 
 use cartwheel_simulator::{
     Counts, REPLICATION_PATHS,
-    protocol::{ReplicationPath, rules::Rules},
+    protocol::{ReplicationPath, mutants::Mutant},
 };
 
 use super::{Failure, Fork, Kind, Played, Scenario, play};
@@ -41,8 +41,8 @@ pub struct Batch {
     pub within: Duration,
     /// The signal after which no more seeds are started.
     pub stop: Stop,
-    /// The protocol rules, possibly with a mutant.
-    pub rules: Rules,
+    /// The mutant that the nodes run, if any.
+    pub mutant: Option<Mutant>,
 }
 
 /// The aggregated results of a batch.
@@ -134,7 +134,7 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
                         return;
                     }
                     let seed = Seed { number: seed, future: None };
-                    let result = play_seed(seed, batch.rules);
+                    let result = play_seed(seed, batch.mutant);
                     let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
                     let rare = seen.rare(&result.moments);
                     drop(seen);
@@ -143,7 +143,7 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
                     for number in 1..=FORKS {
                         let Some(from_us) = rare else { break };
                         let future = Some(Fork { from_us, number });
-                        let _ = sender.send(play_seed(Seed { future, ..seed }, batch.rules));
+                        let _ = sender.send(play_seed(Seed { future, ..seed }, batch.mutant));
                     }
                 }
             });
@@ -161,9 +161,9 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
     summary
 }
 
-fn play_seed(seed: Seed, rules: Rules) -> Result {
+fn play_seed(seed: Seed, mutant: Option<Mutant>) -> Result {
     let Played { lasted, counts, faults, covered, moments, failure, .. } =
-        play(&seed.scenario(), rules);
+        play(&seed.scenario(), mutant);
     Result { seed, lasted, counts, faults, covered, moments, failure }
 }
 

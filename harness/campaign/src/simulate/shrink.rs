@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_simulator::protocol::rules::Rules;
+use cartwheel_simulator::protocol::mutants::Mutant;
 
 use super::{Failure, Kind, Played, Scenario, play};
 
@@ -21,7 +21,7 @@ pub struct Shrinking {
     pub failure: Failure,
     /// The number of candidate scenarios tried.
     pub played: u64,
-    rules: Rules,
+    mutant: Option<Mutant>,
     deadline: Instant,
 }
 
@@ -31,13 +31,13 @@ impl Shrinking {
     pub fn begin(
         scenario: &Scenario,
         played: &Played,
-        rules: Rules,
+        mutant: Option<Mutant>,
         timeout: Duration,
     ) -> Option<Self> {
         let failure = played.failure.clone()?;
         let deadline = Instant::now() + timeout;
         let scenario = scenario.clone();
-        let mut shrinking = Self { scenario, failure, played: 0, rules, deadline };
+        let mut shrinking = Self { scenario, failure, played: 0, mutant, deadline };
         let given = shrinking.scenario.with_history(&played.history.to_events());
         shrinking.try_scenario(given).then_some(shrinking)
     }
@@ -73,7 +73,7 @@ impl Shrinking {
             return false;
         }
         self.played += 1;
-        let failure = play(&smaller, self.rules).failure;
+        let failure = play(&smaller, self.mutant).failure;
         let is_same = failure.as_ref().is_some_and(|failure| failure.is_like(&self.failure));
         if let Some(failure) = failure.filter(|_| is_same) {
             (self.scenario, self.failure) = (smaller, failure);

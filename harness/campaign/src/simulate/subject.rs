@@ -1,10 +1,7 @@
 //! Failure subjects: which entry to trace for a failure, and until when.
 
 use cartwheel_checker::{Event, EventType, Value, cart::CartValue, cas_register::Violation};
-use cartwheel_simulator::{
-    Subject,
-    protocol::{key::RecordKey, rules::Rules},
-};
+use cartwheel_simulator::{Subject, protocol::key::RecordKey};
 
 use super::Scenario;
 use crate::{cluster::cart::parse_add_id, simulate::cluster::key_of, workload::Workload};
@@ -12,7 +9,7 @@ use crate::{cluster::cart::parse_add_id, simulate::cluster::key_of, workload::Wo
 /// Traces a whole cart. The entry id 0 matches nothing, so only the key's steps are recorded.
 pub(super) fn of_cart(scenario: &Scenario, cart: &str) -> Subject {
     let key = key_of(scenario.clients.workload.bucket(), cart, scenario.cluster.uses_other);
-    let partition = scenario.settings(Rules::sound()).partitions.of(&key);
+    let partition = scenario.settings(None).partitions.of(&key);
     Subject { key: RecordKey { partition, key }, entry: 0, until_us: u64::MAX }
 }
 

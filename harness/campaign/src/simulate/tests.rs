@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use cartwheel_checker::{Verdict, cas_register};
-use cartwheel_simulator::{Network, Span, protocol::rules::Rules};
+use cartwheel_simulator::{Network, Span};
 
 use super::*;
 use crate::{
@@ -25,7 +25,7 @@ fn the_first_seeds_pass() {
         jobs: 2,
         within: Duration::from_secs(600),
         stop: Stop::default(),
-        rules: Rules::sound(),
+        mutant: None,
     };
     let summary = play_batch(&batch, |_| {});
     assert_eq!(summary.clusters, SEEDS);
@@ -36,7 +36,7 @@ fn the_first_seeds_pass() {
     // Partitions that stall connections are too rare for the first seeds.
     let stalls = |fault: &Fault| fault.condition().link_fault.cut == Some(Connections::Stall);
     let scenario = first_scenario(|it| it.schedule.faults.iter().any(|it| stalls(&it.fault)));
-    let played = play(&scenario, Rules::sound());
+    let played = play(&scenario, None);
     assert_eq!(played.failure, None, "seed {}", scenario.seed);
     assert!(played.counts.held > 0, "seed {}: {:?}", scenario.seed, played.counts);
     let mut faults = summary.faults;
@@ -48,8 +48,8 @@ fn the_first_seeds_pass() {
 fn sharded_batches_run_each_seed_once() {
     let play = |shard| {
         let within = Duration::from_secs(600);
-        let rules = Rules::sound();
-        let batch = Batch { seeds: 0..3, shard, jobs: 1, within, stop: Stop::default(), rules };
+        let batch =
+            Batch { seeds: 0..3, shard, jobs: 1, within, stop: Stop::default(), mutant: None };
         play_batch(&batch, |_| {}).clusters
     };
     assert_eq!([play((0, 2)), play((1, 2))], [2, 1]);
@@ -64,7 +64,7 @@ fn stopped_batch_says_where_its_shard_continues() {
         jobs: 1,
         within: Duration::from_secs(600),
         stop: stop.clone(),
-        rules: Rules::sound(),
+        mutant: None,
     };
     let summary = play_batch(&batch, |_| stop.request());
     assert_eq!(summary.left, Some(5 + 3 * summary.clusters..1_000_000));
@@ -73,18 +73,18 @@ fn stopped_batch_says_where_its_shard_continues() {
 #[test]
 fn same_seed_gives_same_run() {
     let scenario = Scenario::draw(3);
-    let one = play(&scenario, Rules::sound());
-    let other = play(&scenario, Rules::sound());
+    let one = play(&scenario, None);
+    let other = play(&scenario, None);
     assert_eq!((one.trace, one.history.to_events()), (other.trace, other.history.to_events()));
     assert_eq!(one.history.check(), cartwheel_checker::cart::check(&one.history.to_events()));
-    assert_ne!(one.trace, play(&Scenario::draw(4), Rules::sound()).trace);
+    assert_ne!(one.trace, play(&Scenario::draw(4), None).trace);
 }
 
 /// Clients that waited at a quiet point used to resume in random order.
 #[test]
 fn a_run_with_a_quiet_point_is_deterministic() {
     let scenario = first_scenario(|it| !it.schedule.quiet_at_ms.is_empty());
-    assert_eq!(play(&scenario, Rules::sound()).trace, play(&scenario, Rules::sound()).trace);
+    assert_eq!(play(&scenario, None).trace, play(&scenario, None).trace);
 }
 
 /// Regression test: periodic reaps kept starting while the driver waited for quiescence.
@@ -92,7 +92,7 @@ fn a_run_with_a_quiet_point_is_deterministic() {
 fn quiet_point_is_reached_despite_frequent_reaps() {
     let scenario = Scenario::draw_scheduled(1749);
     assert!(scenario.cluster.reaping.is_some() && !scenario.schedule.quiet_at_ms.is_empty());
-    assert_eq!(play(&scenario, Rules::sound()).failure, None);
+    assert_eq!(play(&scenario, None).failure, None);
 }
 
 #[test]
@@ -123,11 +123,11 @@ fn a_lost_addition_is_detected_shrunk_explained_and_replayed() {
     scenario.schedule.time_limit_ms = 2_000;
     scenario.schedule.faults.clear();
     scenario.schedule.quiet_at_ms.clear();
-    let played = play(&scenario, Rules::sound());
+    let played = play(&scenario, None);
     let failure = played.failure.as_ref().expect("the last write wins");
     assert_eq!(failure.kind, Kind::Lost, "{failure}");
     let within = Duration::from_secs(60);
-    let mut shrinking = Shrinking::begin(&scenario, &played, Rules::sound(), within)
+    let mut shrinking = Shrinking::begin(&scenario, &played, None, within)
         .expect("it fails with the recorded operations");
     let before = shrinking.actions();
     shrinking.run();
@@ -135,7 +135,7 @@ fn a_lost_addition_is_detected_shrunk_explained_and_replayed() {
     let text = serde_json::to_string(&shrinking.scenario).expect("the scenario serializes");
     let read: Scenario = serde_json::from_str(&text).expect("the scenario parses");
     assert_eq!(read, shrinking.scenario);
-    let report = explain(&read, &shrinking.failure, Rules::sound());
+    let report = explain(&read, &shrinking.failure, None);
     assert!(report.contains("stores it") && report.contains("adds"), "{report}");
 }
 
@@ -155,7 +155,7 @@ fn every_eighth_seed_uses_registers_unless_losses_are_accepted() {
 #[test]
 fn atomic_registers_are_linearizable_and_their_run_is_deterministic() {
     let scenario = Scenario::draw(7);
-    let played = play(&scenario, Rules::sound());
+    let played = play(&scenario, None);
     assert_eq!(played.failure, None);
     let events = played.history.to_events();
     let check = cas_register::check(&events);
@@ -163,7 +163,7 @@ fn atomic_registers_are_linearizable_and_their_run_is_deterministic() {
     assert!(check.ops["cas"].ok_count > 0 && check.condition_failed_count > 0, "{check:?}");
 
     let subject = subject::of_cart(&scenario, &Workload::register_name(0));
-    let watched = play_watching(&scenario, Rules::sound(), Some(subject));
+    let watched = play_watching(&scenario, None, Some(subject));
     assert_eq!((watched.trace, watched.history.to_events()), (played.trace, events));
     let steps = watched.proposer_steps;
     assert!(steps.iter().any(|step| step.contains("read: get returns {promised")), "{steps:#?}");
@@ -174,7 +174,7 @@ fn atomic_registers_are_linearizable_and_their_run_is_deterministic() {
 fn the_adversary_stays_paused_during_the_final_reads_of_registers() {
     let scenario = Scenario::draw(1719);
     assert!(scenario.clients.workload.is_cas() && scenario.cluster.adversary.is_some());
-    assert_eq!(play(&scenario, Rules::sound()).failure, None);
+    assert_eq!(play(&scenario, None).failure, None);
 }
 
 /// The control: plain gets and puts are not linearizable.
@@ -190,10 +190,10 @@ fn a_sloppy_register_is_detected_shrunk_explained_and_replayed() {
     scenario.schedule.time_limit_ms = 2_000;
     scenario.schedule.faults.clear();
     scenario.schedule.quiet_at_ms.clear();
-    let played = play(&scenario, Rules::sound());
+    let played = play(&scenario, None);
     assert_eq!(played.failure.as_ref().map(|failure| failure.kind), Some(Kind::Nonlinearizable));
     let within = Duration::from_secs(60);
-    let mut shrinking = Shrinking::begin(&scenario, &played, Rules::sound(), within)
+    let mut shrinking = Shrinking::begin(&scenario, &played, None, within)
         .expect("it fails with the recorded operations");
     let before = shrinking.actions();
     shrinking.run();
@@ -202,12 +202,12 @@ fn a_sloppy_register_is_detected_shrunk_explained_and_replayed() {
     let text = serde_json::to_string(&shrinking.scenario).expect("the scenario serializes");
     let mut read: Scenario = serde_json::from_str(&text).expect("the scenario parses");
     read.validate().expect("its operations are on registers");
-    assert_eq!(play(&read, Rules::sound()).failure.as_ref(), Some(&shrinking.failure));
-    let report = explain(&read, &shrinking.failure, Rules::sound());
+    assert_eq!(play(&read, None).failure.as_ref(), Some(&shrinking.failure));
+    let report = explain(&read, &shrinking.failure, None);
     assert!(report.contains("invokes write") && report.contains("its record is now"), "{report}");
 
     read.clients.workload = Workload::CasRegister;
-    assert_eq!(play(&read, Rules::sound()).failure, None);
+    assert_eq!(play(&read, None).failure, None);
     read.clients.workload = Workload::Cart;
     assert!(read.validate().is_err_and(|error| error.to_string().contains("only a cart")));
 }
@@ -217,8 +217,8 @@ fn a_run_that_is_watched_without_an_entry_traces_its_views() {
     // In this scenario a node leaves.
     let text = include_str!("../../../../model/simulator/seeds/first-shard-reports.json");
     let scenario: Scenario = serde_json::from_str(text).expect("a saved scenario");
-    let plain = play(&scenario, Rules::sound());
-    let watched = play_watching(&scenario, Rules::sound(), None);
+    let plain = play(&scenario, None);
+    let watched = play_watching(&scenario, None, None);
     assert_eq!(watched.trace, plain.trace, "tracing does not change the run");
     assert_eq!(plain.member_steps, [""; 0]);
     let steps = watched.member_steps;

@@ -47,6 +47,7 @@ pub(super) const RELEASE_AT_REAP: f64 = 0.2;
 impl Cluster {
     /// Pauses the adversary until a client writes again.
     pub fn pause_adversary(&mut self) {
+        let _guard = self.enable_mutant();
         if std::mem::replace(&mut self.is_adversary_paused, true)
             || self.settings.adversary.is_none()
         {
@@ -71,6 +72,7 @@ impl Cluster {
     /// Makes the adversary's next pause permanent, since the final reads of atomic registers also
     /// write, and upgrades every node for good.
     pub fn retire_adversary(&mut self) {
+        let _guard = self.enable_mutant();
         self.may_adversary_resume = false;
         (0..self.hosts.len()).for_each(|host| self.upgrade(host));
     }

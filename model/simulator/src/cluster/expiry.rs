@@ -236,7 +236,7 @@ impl Cluster {
     }
 
     fn start_run(&self) -> Option<Run> {
-        let expiry = Expiry::new(self.newest_view()?.clone(), self.settings.core.rules);
+        let expiry = Expiry::new(self.newest_view()?.clone());
         let workers = vec![Worker::new(expiry.start().ok()??)];
         Some(Run { expiry, workers, reads: BTreeMap::new() })
     }

@@ -37,6 +37,7 @@ use cartwheel_protocol::{
     key::Partitions,
     layout::{Layout, LayoutError, Member},
     membership::{MemberEffect, MemberInput, MemberTimer, PersistentState, Stamped},
+    mutants,
     record::Stored,
     request::{Refusal, Request, Response},
     shard_of,
@@ -244,7 +245,11 @@ impl Cluster {
         let zones = settings.zones.iter().enumerate();
         let members: Vec<Member> = zones.map(|(host, zone)| member(host, 0, *zone)).collect();
         let partitions: Partitions = settings.partitions;
-        let layout = Layout::form(members.clone(), partitions, settings.buckets.clone())?;
+        let layout = {
+            // Only the model checks the mutants of the first layout.
+            let _guard = mutants::enable(None);
+            Layout::form(members.clone(), partitions, settings.buckets.clone())?
+        };
         let view = View::new(Arc::new(layout));
         let saved = Arc::new(PersistentState::new(Arc::new(view)));
         let hosts = members.into_iter().zip(&settings.zones).map(|(member, zone)| {
@@ -300,6 +305,12 @@ impl Cluster {
         })
     }
 
+    /// Enables the mutant of the settings until the guard is dropped. Every public method that
+    /// reaches the core begins with this, and so must a simulated client.
+    pub fn enable_mutant(&self) -> mutants::Guard {
+        mutants::enable(self.settings.mutant)
+    }
+
     /// The virtual time since the cluster was bootstrapped, in microseconds.
     pub fn now_us(&self) -> u64 {
         self.now_us
@@ -343,6 +354,7 @@ impl Cluster {
     /// Handles events until a client request completes, a property is violated or `until_us` is
     /// reached. Time does not advance until the caller has collected all request outcomes.
     pub fn run_until(&mut self, until_us: u64) {
+        let _guard = self.enable_mutant();
         while self.outcomes.is_empty() && self.violation.is_none() {
             let Some(event) = self.advance(until_us) else { return };
             self.handle(event);

@@ -41,6 +41,7 @@ impl Cluster {
         id: u128,
         change: StagedChange,
     ) -> Result<(), String> {
+        let _guard = self.enable_mutant();
         let process =
             self.hosts[host].process.as_ref().filter(|_| self.hosts[host].is_responsive());
         let membership = &process.ok_or("the node does not answer")?.membership;
@@ -71,6 +72,7 @@ impl Cluster {
 
     /// Starts garbage collection on `host`. Returns whether it started.
     pub fn reap(&mut self, host: usize, run: ReapRun) -> bool {
+        let _guard = self.enable_mutant();
         let me = self.hosts[host].id();
         if !self.hosts[host].is_responsive() {
             return false;

@@ -63,9 +63,8 @@ impl Cluster {
     /// (rule I3). Returns whether the connection is established.
     fn handshake(&mut self, from: usize, to: usize) -> bool {
         let dialer = self.announcement(from);
-        let rules = self.settings.core.rules;
         let past = self.hosts[from].disk.past.with_commits(dialer.run.commits);
-        let taken = self.hosts[to].disk.known.take(dialer.node, &dialer.address, &past, rules);
+        let taken = self.hosts[to].disk.known.take(dialer.node, &dialer.address, &past);
         if let Err(newer) = taken {
             self.displaced(from, &newer);
             return false;

@@ -39,6 +39,7 @@ impl Cluster {
 
     /// Returns one status line per node: its view, staged changes, connections and suspected peers.
     pub fn describe(&self) -> Vec<String> {
+        let _guard = self.enable_mutant();
         self.hosts.iter().map(describe).collect()
     }
 

@@ -11,7 +11,6 @@ use cartwheel_protocol::{
     membership::{Staged, StagedChange},
     object::Digest,
     reap_page::{ReapPage, ReapScope, Reapable},
-    rules::Rules,
 };
 use cartwheel_simulator::scripted::{
     members::{Members, ROUGH, SOUND, bucket, change, network, with_seeds},
@@ -19,9 +18,9 @@ use cartwheel_simulator::scripted::{
 };
 
 /// Injects random faults and changes for a few seconds, then heals the cluster.
-pub(crate) fn walk(seed: u64, rules: Rules) -> Result<(), String> {
+pub(crate) fn walk(seed: u64) -> Result<(), String> {
     let members = 3 + seed % 3;
-    let mut cluster = Members::new(seed, rules, members, bucket(2, 2));
+    let mut cluster = Members::new(seed, members, bucket(2, 2));
     cluster.set_network(network(20, 10, 20 << (seed % 4)));
     let mut changes = 0;
     for _ in 0..30 {
@@ -69,8 +68,8 @@ fn members_agree_on_views() {
 }
 
 /// With W = 3 and R = 1 a change must be seen by all owners before it finishes.
-pub(crate) fn walk_read_one(seed: u64, rules: Rules) -> Result<(), String> {
-    let mut cluster = Members::new(seed, rules, 4, bucket(1, 3));
+pub(crate) fn walk_read_one(seed: u64) -> Result<(), String> {
+    let mut cluster = Members::new(seed, 4, bucket(1, 3));
     cluster.set_network(ROUGH);
     for id in 1..=4 {
         let slow = cluster.random.below(4) + 1;
@@ -91,8 +90,8 @@ fn a_change_finishes_when_owners_have_seen_it() {
 
 /// Joins two nodes, of which one never catches up, and withdraws that join mid-change. Returns
 /// whether the change was amended; with some seeds the joins end up in separate changes.
-pub(crate) fn walk_amended(seed: u64, rules: Rules) -> Result<bool, String> {
-    let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+pub(crate) fn walk_amended(seed: u64) -> Result<bool, String> {
+    let mut cluster = Members::new(seed, 3, bucket(2, 2));
     cluster.set_network(ROUGH);
     cluster.stuck.insert(9);
     cluster.add_joiner(8, &[1]);
@@ -114,8 +113,8 @@ pub(crate) fn walk_amended(seed: u64, rules: Rules) -> Result<bool, String> {
 fn amendment_restarts_catch_up() {
     let seeds = seeds(60);
     let amended = Cell::new(0);
-    with_seeds(seeds.clone(), |seed, rules| {
-        amended.set(amended.get() + u64::from(walk_amended(seed, rules)?));
+    with_seeds(seeds.clone(), |seed| {
+        amended.set(amended.get() + u64::from(walk_amended(seed)?));
         Ok(())
     });
     let amended = amended.into_inner();
@@ -124,9 +123,9 @@ fn amendment_restarts_catch_up() {
 }
 
 /// Bumps views at random times, concurrently with decrees and crashes.
-fn walk_bumped(seed: u64, rules: Rules) -> Result<(), String> {
+fn walk_bumped(seed: u64) -> Result<(), String> {
     let members = 3 + seed % 3;
-    let mut cluster = Members::new(seed, rules, members, bucket(2, 2));
+    let mut cluster = Members::new(seed, members, bucket(2, 2));
     cluster.set_network(network(20, 10, 20 << (seed % 4)));
     let mut changes = 0;
     for _ in 0..60 {
@@ -150,9 +149,9 @@ fn members_agree_despite_view_bumps() {
 
 /// Starts reap rounds and bumps views at random times, concurrently with decrees and crashes.
 /// Returns the number of rounds in which all nodes were fit.
-pub(crate) fn walk_reaped(seed: u64, rules: Rules) -> Result<u64, String> {
+pub(crate) fn walk_reaped(seed: u64) -> Result<u64, String> {
     let members = 3 + seed % 3;
-    let mut cluster = Members::new(seed, rules, members, bucket(2, 2));
+    let mut cluster = Members::new(seed, members, bucket(2, 2));
     cluster.set_network(network(5, 10, 10 << (seed % 4)));
     let mut changes = 0;
     for _ in 0..80 {
@@ -176,8 +175,8 @@ pub(crate) fn walk_reaped(seed: u64, rules: Rules) -> Result<u64, String> {
 #[test]
 fn no_view_forgets_a_completed_reap_round() {
     let completed = Cell::new(0);
-    with_seeds(seeds(300), |seed, rules| {
-        completed.set(completed.get() + walk_reaped(seed, rules)?);
+    with_seeds(seeds(300), |seed| {
+        completed.set(completed.get() + walk_reaped(seed)?);
         Ok(())
     });
     assert!(completed.get() > 0, "rounds are completed");
@@ -185,8 +184,8 @@ fn no_view_forgets_a_completed_reap_round() {
 
 /// Competing proposers: all members stage changes concurrently, and restart or bump the view while
 /// they vote. The other walks hit this race with only one seed in hundreds.
-pub(crate) fn walk_rivals(seed: u64, rules: Rules) -> Result<(), String> {
-    let mut cluster = Members::new(seed, rules, 3, bucket(2, 2));
+pub(crate) fn walk_rivals(seed: u64) -> Result<(), String> {
+    let mut cluster = Members::new(seed, 3, bucket(2, 2));
     cluster.set_network(network(20, 10, 20 << (seed % 3)));
     for id in 0..100 {
         let node = 1 + id % 3;

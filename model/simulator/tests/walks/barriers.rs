@@ -1,6 +1,6 @@
 //! Barriers complete under traffic, but only once the owners have every earlier write (rule B1).
 
-use cartwheel_protocol::{FreeSpace, rules::Rules};
+use cartwheel_protocol::{FreeSpace, mutants::Mutant};
 use cartwheel_simulator::{
     Cluster, Settings,
     scripted::requests::{add_milk, key, sloppy},
@@ -21,9 +21,8 @@ fn shop(cluster: &mut Cluster, seconds: u64) -> u64 {
 }
 
 /// Returns a cluster in which only fallbacks have the cart, because its owners' disks are full.
-fn with_full_owners(rules: Rules) -> Cluster {
-    let mut settings = Settings { shards: 2, runs_barriers: true, ..Settings::new(1, 5) };
-    settings.core.rules = rules;
+fn with_full_owners(mutant: Option<Mutant>) -> Cluster {
+    let settings = Settings { shards: 2, runs_barriers: true, mutant, ..Settings::new(1, 5) };
     let mut cluster = Cluster::new(settings).expect("the layout forms");
     cluster.run_until(1_000_000);
     let view = cluster.newest_view().expect("the nodes run").clone();
@@ -36,7 +35,7 @@ fn with_full_owners(rules: Rules) -> Cluster {
 
 #[test]
 fn barriers_wait_for_full_owners_and_then_complete_under_traffic() {
-    let mut cluster = with_full_owners(Rules::sound());
+    let mut cluster = with_full_owners(None);
     assert_eq!(shop(&mut cluster, 1), 0);
     (0..5).for_each(|host| cluster.set_full(host, false));
     assert!(shop(&mut cluster, 4) >= 4);
@@ -47,10 +46,9 @@ fn barriers_wait_for_full_owners_and_then_complete_under_traffic() {
 #[test]
 fn a_barrier_that_completes_too_early_is_detected() {
     use cartwheel_properties::Property;
-    use cartwheel_protocol::rules::Mutant;
 
     for mutant in [Mutant::BarrierSkipsHints, Mutant::BarrierIgnoresAcks] {
-        let cluster = with_full_owners(Rules::without(mutant));
+        let cluster = with_full_owners(Some(mutant));
         let violated = cluster.violation().map(|violation| violation.property);
         assert_eq!(violated, Some(Property::BarriersHold), "{mutant}");
     }

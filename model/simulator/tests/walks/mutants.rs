@@ -1,15 +1,15 @@
 //! Mutants: for each disabled membership rule, some seed must find a violation.
 
 use cartwheel_properties::Property;
-use cartwheel_protocol::rules::{Mutant, Rules};
+use cartwheel_protocol::mutants::{self, Mutant};
 
 use crate::agreement::{walk, walk_amended, walk_read_one, walk_reaped, walk_rivals};
 
 /// Asserts that some seed makes the mutant violate `property`.
-fn assert_detected(mutant: Mutant, property: &str, run: impl Fn(u64, Rules) -> Result<(), String>) {
+fn assert_detected(mutant: Mutant, property: &str, run: impl Fn(u64) -> Result<(), String>) {
     const SEEDS: u64 = 1_000;
-    let rules = Rules::without(mutant);
-    let seen = (0..SEEDS).find_map(|seed| Some((seed, run(seed, rules).err()?)));
+    let _guard = mutants::enable(Some(mutant));
+    let seen = (0..SEEDS).find_map(|seed| Some((seed, run(seed).err()?)));
     let (seed, why) = seen.unwrap_or_else(|| panic!("{mutant} survives {SEEDS} seeds"));
     assert!(why.contains(property), "{mutant}, seed {seed}: {why}");
     assert!(why.contains(" adopts "), "{mutant}, seed {seed} has no event log: {why}");
@@ -42,7 +42,7 @@ fn gossip_that_overwrites_newer_state_is_detected() {
 
 #[test]
 fn amendment_that_keeps_progress_is_detected() {
-    let run = |seed, rules| walk_amended(seed, rules).map(|_| ());
+    let run = |seed| walk_amended(seed).map(|_| ());
     assert_detected(Mutant::AmendKeepsProgress, Property::ChangesWaitForShards.name(), run);
 }
 
@@ -53,12 +53,12 @@ fn change_finished_without_a_quorum_is_detected() {
 
 #[test]
 fn reaping_with_a_pending_vote_is_detected() {
-    let run = |seed, rules| walk_reaped(seed, rules).map(|_| ());
+    let run = |seed| walk_reaped(seed).map(|_| ());
     assert_detected(Mutant::VoterIsFit, Property::RoundsAreKept.name(), run);
 }
 
 #[test]
 fn decree_that_forgets_a_reap_round_is_detected() {
-    let run = |seed, rules| walk_reaped(seed, rules).map(|_| ());
+    let run = |seed| walk_reaped(seed).map(|_| ());
     assert_detected(Mutant::DecreeForgetsRound, Property::RoundsAreKept.name(), run);
 }

@@ -8,7 +8,7 @@ use cartwheel_protocol::{
     id::{ClusterId, NodeId},
     key::{Key, Partition, RecordKey},
     membership::nodes_to_catch_up,
-    rules::Rules,
+    mutants::Mutant,
     view::{View, ViewId},
 };
 
@@ -33,6 +33,8 @@ pub struct Setup {
     pub(crate) must_catch_up: Vec<Vec<NodeId>>,
     /// The configuration of every replica.
     pub(crate) config: Arc<Config>,
+    /// The mutant that replicas and clients run, if any.
+    pub(crate) mutant: Option<Mutant>,
     /// The bucket of all keys.
     pub(crate) bucket: Bucket,
     /// The keys, each with its partition.
@@ -77,14 +79,14 @@ pub(crate) fn other_bucket(plan: &WorldPlan, name: &str) -> Bucket {
 }
 
 impl Setup {
-    /// The setup of a plan whose replicas follow these rules.
-    pub fn new(plan: &WorldPlan, rules: Rules) -> Self {
+    /// The setup of a plan whose replicas run `mutant`, or the correct protocol.
+    pub fn new(plan: &WorldPlan, mutant: Option<Mutant>) -> Self {
         let bucket = bucket(plan);
         let Ring { nodes, partitions, views: mut decreed } =
             Ring::choose(plan).expect("the plan was checked");
-        // The ids are chosen under sound rules, so that the search cannot avoid a mutant. If the
-        // core itself refuses the mutant's layout, no node ever sees it.
-        if let Ok(view) = first_view(plan, &nodes, rules) {
+        // The ids are chosen without the mutant, so that the search cannot avoid it. If the core
+        // itself refuses the mutant's layout, no node ever sees it.
+        if let Ok(view) = first_view(plan, &nodes, mutant) {
             decreed[0] = Arc::new(view);
         }
         let views = with_bumps(&decreed, &nodes, plan.budgets.left(Budget::Raise));
@@ -108,13 +110,13 @@ impl Setup {
         }
         config.backup_page = config.backup_page.min(config.handoff_page).min(2);
         config.clock_entries = plan.clock_entries.map(usize::from);
-        config.rules = rules;
         Self {
             plan: plan.clone(),
             must_catch_up: views.all.iter().map(|view| nodes_to_catch_up(view)).collect(),
             views: views.all,
             decreed_views: views.decreed,
             config: Arc::new(config),
+            mutant,
             bucket,
             keys,
             other_keys,
@@ -230,7 +232,7 @@ mod tests {
 
     #[test]
     fn nodes_are_named_by_their_place() {
-        let setup = Setup::new(&WorldPlan::new(2, 1, Kind::Register), Rules::sound());
+        let setup = Setup::new(&WorldPlan::new(2, 1, Kind::Register), None);
         let [first, _, last] = setup.nodes[..] else { panic!("there are three") };
         let text = format!("{first}→{last} in flight {}", Incarnation(last.0 * 16 + 2));
         assert_eq!(setup.renamed(&text), "n1→n3 in flight i32");
@@ -239,7 +241,7 @@ mod tests {
     #[test]
     fn every_partition_has_enough_keys() {
         let plan = WorldPlan { partitions: 4, ..WorldPlan::new(3, 1, Kind::Register) };
-        let view = &Setup::new(&plan, Rules::sound()).views[0];
+        let view = &Setup::new(&plan, None).views[0];
         for bucket in [bucket(&plan), other_bucket(&plan, "a")] {
             for partition in view.partitions().iter() {
                 assert!(keys_in(view, &bucket.name, &[partition; 3]).is_sorted_by(|a, b| a < b));
@@ -250,7 +252,7 @@ mod tests {
     #[test]
     fn nodes_are_in_preference_list_order() {
         for (owners, others) in [(1, 1), (2, 1), (3, 0), (3, 1), (2, 2)] {
-            let setup = Setup::new(&WorldPlan::new(owners, others, Kind::Register), Rules::sound());
+            let setup = Setup::new(&WorldPlan::new(owners, others, Kind::Register), None);
             let owned = setup.views[0].owners(setup.keys[0].partition, owners);
             assert_eq!(owned, &setup.nodes[..usize::from(owners)]);
             assert_eq!(setup.nodes.len(), usize::from(owners + others));

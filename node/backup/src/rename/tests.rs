@@ -4,7 +4,6 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
     id::PutId,
     object::{MergePolicy, Value},
-    rules::Rules,
 };
 
 use super::*;
@@ -12,7 +11,7 @@ use crate::samples::{cart, dot, register};
 
 fn policy(kind: Kind) -> MergePolicy {
     let bucket = Bucket::new(BucketName::new("new").expect("a name"), kind, 3);
-    MergePolicy::of(&bucket, Rules::sound())
+    MergePolicy::of(&bucket)
 }
 
 fn renamed(object: &Object) -> Vec<Object> {

@@ -16,7 +16,6 @@ use cartwheel_protocol::{
     id::NodeId,
     key::{Key, Partition},
     object::{MergePolicy, Object},
-    rules::Rules,
     view::View,
 };
 
@@ -111,7 +110,7 @@ impl<'a> Tally<'a> {
     pub(super) fn into_page(self) -> KeyPage {
         let pages: Vec<CopyPage> = self.pages.into_values().collect();
         let next = CopyPage::common_end(&pages);
-        let policy = MergePolicy::of(self.bucket, Rules::sound());
+        let policy = MergePolicy::of(self.bucket);
         let mut merged: BTreeMap<&Key, Object> = BTreeMap::new();
         for (key, object) in pages.iter().flat_map(|page| &page.copies) {
             let known = merged.entry(key).or_default();

@@ -23,7 +23,6 @@ use cartwheel_protocol::{
     membership::{IncarnationHistory, LastSeenIncarnation},
     object::Object,
     record::Record,
-    rules::Rules,
     view::View,
 };
 
@@ -138,7 +137,7 @@ impl Salvage {
         let node = self.node().map(|(id, _)| id);
         let known = peers.into_iter().flat_map(|peer| &peer.runs).flat_map(|runs| &runs.known);
         let mut known = known.filter(|known| Some(known.node) == node);
-        if known.any(|known| !runs.own.holds(&known.run, Rules::sound())) {
+        if known.any(|known| !runs.own.holds(&known.run)) {
             return Some("it was rolled back: another store remembers a later state".to_owned());
         }
         let corrupt = self.corrupt.get();

@@ -22,7 +22,6 @@ use crate::{
         layout::{Layout, LayoutHash, sizes_of},
         step::assignments::{AssignableNode, Assignments},
     },
-    rules::{Mutant, Rules},
 };
 
 /// How thoroughly a step places replicas.
@@ -48,19 +47,6 @@ impl Layout {
         partitions: Partitions,
         buckets: impl IntoIterator<Item = Bucket>,
     ) -> Result<Self, LayoutError> {
-        Self::form_with_rules(members, partitions, buckets, Rules::sound())
-    }
-
-    /// Like [`Layout::form`], with rules that may include a mutant.
-    ///
-    /// # Errors
-    /// Those of [`Layout::form`].
-    pub fn form_with_rules(
-        members: impl IntoIterator<Item = Member>,
-        partitions: Partitions,
-        buckets: impl IntoIterator<Item = Bucket>,
-        rules: Rules,
-    ) -> Result<Self, LayoutError> {
         let empty = Self {
             number: 0,
             hash: LayoutHash(0),
@@ -79,7 +65,8 @@ impl Layout {
         for member in members {
             draft.join(member)?;
         }
-        let layout = draft.finish(&empty, Placement::Balanced, rules)?;
+        let layout = draft.finish(&empty, Placement::Balanced)?;
+        mutant!(OwnerListedTwice, let layout = mutants::list_owner_twice(layout));
         layout.check_zones(&empty)?;
         Ok(layout)
     }
@@ -114,7 +101,7 @@ impl Layout {
         for command in commands {
             draft.apply(command)?;
         }
-        draft.finish(self, placement, Rules::sound())
+        draft.finish(self, placement)
     }
 
     /// Checks that the owners span as many zones as `before` had (up to `n`), and as many as each
@@ -322,12 +309,7 @@ impl Draft {
     }
 
     /// Assigns all replicas (P1).
-    fn finish(
-        self,
-        before: &Layout,
-        placement: Placement,
-        rules: Rules,
-    ) -> Result<Layout, LayoutError> {
+    fn finish(self, before: &Layout, placement: Placement) -> Result<Layout, LayoutError> {
         if self.members.is_empty() {
             return Err(LayoutError::NoMembers);
         }
@@ -339,7 +321,9 @@ impl Draft {
         }
         let members: Vec<Member> = self.members.into_values().collect();
         let buckets: Vec<Bucket> = self.buckets.into_values().collect();
-        let mut table = empty_assignments(&members, before.partitions, &sizes_of(&buckets), rules);
+        let sizes = sizes_of(&buckets);
+        let mut table = empty_assignments(&members, before.partitions, &sizes);
+        mutant!(PlacementIgnoresZones, mutants::merge_zones(&mut table, &members, &sizes, before));
         keep_assignments(&mut table, &members, before, &self.successors);
         let is_new = |(_, member): &(usize, &Member)| !self.successors.contains_key(&member.id);
         let newcomers = members.iter().enumerate().filter(is_new).map(|(at, _)| at as u16);
@@ -357,11 +341,7 @@ impl Draft {
             }
         }
         let width = table.width();
-        let mut owners = table.into_rows();
-        if rules.mutant(Mutant::OwnerListedTwice) {
-            let end = owners.len();
-            owners[end - 1] = owners[end - width];
-        }
+        let owners = table.into_rows();
         let layout = Layout {
             number: before.number + 1,
             hash: LayoutHash(0),
@@ -382,18 +362,10 @@ fn check_weight(id: NodeId, weight: u32) -> Result<(), LayoutError> {
 }
 
 /// Creates an empty assignment table for these members.
-fn empty_assignments(
-    members: &[Member],
-    partitions: Partitions,
-    sizes: &[u8],
-    rules: Rules,
-) -> Assignments {
+fn empty_assignments(members: &[Member], partitions: Partitions, sizes: &[u8]) -> Assignments {
     let mut zones: Vec<&Zone> = members.iter().map(|member| &member.zone).collect();
     zones.sort_unstable();
     zones.dedup();
-    if rules.mutant(Mutant::PlacementIgnoresZones) {
-        zones.drain(..zones.len() - 1);
-    }
     let nodes = members.iter().map(|member| AssignableNode {
         id: member.id,
         weight: member.weight,
@@ -422,6 +394,33 @@ fn keep_assignments(
         let stay = stay.enumerate().filter_map(|(rank, node)| Some((rank, node?)));
         for (place, (rank, node)) in stay.enumerate() {
             table.assign(partition.0, if shrinks { place } else { rank }, node);
+        }
+    }
+}
+
+#[cfg(feature = "mutants")]
+mod mutants {
+    use super::*;
+
+    /// `owner-listed-twice`: makes the last partition's first owner its last owner too.
+    pub(super) fn list_owner_twice(layout: Layout) -> Layout {
+        let mut owners = layout.owners.to_vec();
+        let end = owners.len();
+        owners[end - 1] = owners[end - usize::from(layout.width)];
+        Layout { owners: owners.into(), ..layout }.with_hash()
+    }
+
+    /// `placement-ignores-zones`: at bootstrap, puts all members of the empty table in one zone.
+    pub(super) fn merge_zones(
+        table: &mut Assignments,
+        members: &[Member],
+        sizes: &[u8],
+        before: &Layout,
+    ) {
+        if before.members.is_empty() {
+            let node = |it: &Member| AssignableNode { id: it.id, weight: it.weight, zone: 0 };
+            let nodes: Vec<AssignableNode> = members.iter().map(node).collect();
+            *table = Assignments::new(&nodes, 1, before.partitions.count(), sizes);
         }
     }
 }

@@ -35,7 +35,6 @@ use crate::{
         machine::{Membership, clocks::ReapRequest},
         step::MemberEffects,
     },
-    rules::Mutant,
 };
 
 impl Membership {
@@ -50,10 +49,11 @@ impl Membership {
         let Some(newest) = self.newest().cloned() else { return };
         if self.bump_requested_for < Some(newest.id()) {
             self.bump_requested_for = None;
-        } else if !self.has_bumped
-            && newest.is_member(self.me)
-            && !(newest.next().is_some() && self.config.rules.mutant(Mutant::RaiseWaitsForChange))
-        {
+            return;
+        }
+        let may_bump = !self.has_bumped && newest.is_member(self.me);
+        mutant!(RaiseWaitsForChange, let may_bump = may_bump && newest.next().is_none());
+        if may_bump {
             self.has_bumped = true;
             self.bump_requested_for = None;
             self.adopt(Arc::new(newest.bumped(self.me)), effects);
@@ -82,7 +82,8 @@ impl Membership {
     /// and is therefore ineligible for the round.
     pub(super) fn for_shards(&self, view: Arc<View>) -> Arc<View> {
         let is_unfit = view.page().is_some() && self.has_voted();
-        if !is_unfit || self.config.rules.mutant(Mutant::VoterIsFit) {
+        mutant!(VoterIsFit, let is_unfit = false);
+        if !is_unfit {
             return view;
         }
         Arc::new(view.without_page())
@@ -93,7 +94,7 @@ impl Membership {
         let Decree::Joint { reaped: proposed, .. } = decree else { return false };
         let Reaped { fence, floor } =
             self.newest().map(|newest| newest.reaped()).unwrap_or_default();
-        let falls_short = proposed.fence < fence || proposed.floor < floor;
-        falls_short && !self.config.rules.mutant(Mutant::DecreeForgetsRound)
+        mutant!(DecreeForgetsRound, return false);
+        proposed.fence < fence || proposed.floor < floor
     }
 }

@@ -19,7 +19,6 @@ use crate::{
         message::MemberMessage,
         step::{MemberEffect, MemberEffects},
     },
-    rules::{Mutant, Rules},
 };
 
 /// The clocks that were read in this period, and the reap round that waits for them.
@@ -48,16 +47,11 @@ pub(super) struct ReapRequest {
 /// # Panics
 ///
 /// If there is no clock.
-pub fn allowed_floor(
-    wanted: Option<AddId>,
-    mut clocks_ms: Vec<u64>,
-    min_age_ms: u64,
-    rules: Rules,
-) -> Option<AddId> {
-    clocks_ms.sort_unstable();
-    let slowest = if rules.mutant(Mutant::FloorFromMedianClock) { clocks_ms.len() / 2 } else { 0 };
-    let age_ms = if rules.mutant(Mutant::FloorIgnoresAge) { 0 } else { min_age_ms };
-    let limit_ms = clocks_ms[slowest].saturating_sub(age_ms);
+pub fn allowed_floor(wanted: Option<AddId>, clocks_ms: Vec<u64>, min_age_ms: u64) -> Option<AddId> {
+    let slowest_ms = *clocks_ms.iter().min().expect("a view lists at least one node");
+    mutant!(FloorFromMedianClock, let slowest_ms = mutants::median(clocks_ms));
+    mutant!(FloorIgnoresAge, let min_age_ms = 0);
+    let limit_ms = slowest_ms.saturating_sub(min_age_ms);
     wanted.map(|floor| if floor.time_ms() > limit_ms { AddId::first_at(limit_ms) } else { floor })
 }
 
@@ -90,17 +84,17 @@ impl Membership {
         view: &View,
         effects: &mut MemberEffects,
     ) -> Option<ReapRequest> {
-        let rules = self.config.rules;
         let floor_ms = round.floor.map_or(0, AddId::time_ms);
-        if floor_ms == 0 || rules.mutant(Mutant::FloorWithoutClock) {
+        if floor_ms == 0 {
             return Some(round);
         }
+        mutant!(FloorWithoutClock, return Some(round));
         let listed = view.listed();
         let is_unknown = |node: &NodeId| !self.clocks.known.contains_key(node);
         let unknown: Vec<NodeId> = listed.iter().copied().filter(is_unknown).collect();
         if unknown.is_empty() {
             let clocks_ms = listed.iter().map(|node| self.clocks.known[node]).collect();
-            round.floor = allowed_floor(round.floor, clocks_ms, round.min_age_ms, rules);
+            round.floor = allowed_floor(round.floor, clocks_ms, round.min_age_ms);
             return Some(round);
         }
         self.clocks.wanted = Some(round);
@@ -131,5 +125,16 @@ impl Membership {
         {
             self.reap(round, effects);
         }
+    }
+}
+
+#[cfg(feature = "mutants")]
+mod mutants {
+    use super::*;
+
+    /// `floor-from-median-clock`: returns the median of the clocks.
+    pub(super) fn median(mut clocks_ms: Vec<u64>) -> u64 {
+        clocks_ms.sort_unstable();
+        clocks_ms[clocks_ms.len() / 2]
     }
 }

@@ -16,7 +16,6 @@ use crate::{
         runs::LastSeenIncarnation,
         step::{Choice, MemberEffect, MemberEffects, MemberTimer},
     },
-    rules::Mutant,
 };
 
 /// The number of periods between gossip exchanges with a seed, which reunite the cluster after a
@@ -92,10 +91,8 @@ impl Membership {
         wants: Option<GossipDigest>,
         effects: &mut MemberEffects,
     ) {
-        let (beats, mut rows) = self.roster.updates_for(&theirs.row_digests);
-        if self.config.rules.mutant(Mutant::GossipWithoutProgress) {
-            rows.clear();
-        }
+        let (beats, rows) = self.roster.updates_for(&theirs.row_digests);
+        mutant!(GossipWithoutProgress, let rows = Vec::new());
         let is_lacking = |staged: &&Staged| theirs.staged.binary_search(&staged.id).is_err();
         let readable = self.staged.values().filter(|staged| self.may_gossip(to, staged));
         let staged: Arc<[Staged]> = readable.filter(is_lacking).cloned().collect();
@@ -135,7 +132,7 @@ impl Membership {
                 self.merge_own_row(row, effects);
                 continue;
             }
-            let changes = self.roster.merge(row, self.config.rules);
+            let changes = self.roster.merge(row);
             has_moved |= changes.label;
             if changes.heartbeat {
                 self.observe_heartbeat(row.node, effects);

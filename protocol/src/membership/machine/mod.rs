@@ -38,7 +38,6 @@ use crate::{
             PersistentState,
         },
     },
-    rules::{Mutant, Rules},
 };
 
 /// The settings of a node's membership. They do not change while the node runs.
@@ -60,8 +59,6 @@ pub struct MemberConfig {
     pub run: Run,
     /// The wire versions that the node supports (U1).
     pub formats: Formats,
-    /// The protocol rules in force; a mutant disables one.
-    pub rules: Rules,
 }
 
 /// A node's membership state machine. Only its [`PersistentState`] survives a crash.
@@ -133,7 +130,6 @@ impl MemberConfig {
             address: address.into(),
             run: Run::UNKNOWN,
             formats: Formats::SUPPORTED,
-            rules: Rules::sound(),
         }
     }
 }
@@ -202,8 +198,6 @@ impl Membership {
             }
             MemberInput::Seed(node) => self.add_seed(node, effects),
             MemberInput::Met(last_seen) => self.record_handshake(last_seen, effects),
-            MemberInput::WireVersion { version: None, .. }
-                if self.config.rules.mutant(Mutant::UpgradeTrustsClosed) => {}
             MemberInput::WireVersion { node, version } => self.set_wire_version(node, version),
             MemberInput::Commits(commits) => {
                 if let Some(row) = self.roster.row_mut(self.me) {
@@ -221,31 +215,25 @@ impl Membership {
 
     /// Asserts the invariants after a step. `view` and `promised` are the values before the step.
     fn assert_invariants(&self, view: Option<ViewId>, promised: Ballot) {
-        let rules = self.config.rules;
         let acceptor = &self.acceptor;
-        invariant!(rules, self.view_id() >= view, "a node never returns to an older view (L1)");
+        invariant!(self.view_id() >= view, "a node never returns to an older view (L1)");
         invariant!(
-            rules,
             self.epoch() != view.map(ViewId::epoch) || acceptor.promised >= promised,
             "a promise holds until its decree is decided (L3)"
         );
         debug_invariant!(
-            rules,
             acceptor.accepted.as_ref().is_none_or(|vote| vote.ballot <= acceptor.promised),
             "a vote implies a promise for its ballot (L3)"
         );
         debug_invariant!(
-            rules,
             self.adopting.as_ref().is_none_or(|adopting| Some(adopting.id()) > self.view_id()),
             "only a newer view is being saved (L1)"
         );
         debug_invariant!(
-            rules,
             self.proposer.as_ref().is_none_or(|mine| mine.ballot <= acceptor.promised),
             "a proposer has promised its own ballot (L3)"
         );
         debug_invariant!(
-            rules,
             self.proposer.is_none() || self.will_propose,
             "a timer is set to retry a proposal"
         );

@@ -12,7 +12,6 @@ use crate::{
         message::MemberMessage,
         step::{MemberEffect, MemberEffects},
     },
-    rules::Mutant,
     step::Report,
 };
 
@@ -67,9 +66,7 @@ impl Membership {
     fn update_own_row(&mut self, effects: &mut MemberEffects) {
         let least = |of: fn(&ShardReport) -> Option<ViewId>| {
             let reports = self.shards.iter().map(of);
-            if self.config.rules.mutant(Mutant::FirstShardReports) {
-                return reports.max().flatten();
-            }
+            mutant!(FirstShardReports, return reports.max().flatten());
             reports.min().flatten()
         };
         let view = least(|shard| shard.view);

@@ -46,7 +46,6 @@ use crate::{
         },
         pages::{self, KeyPage, KeyPageReply, PageLimit, PartitionPage},
     },
-    rules::Mutant,
     step::{Compared, Timer},
     versions::object::Digest,
 };
@@ -204,11 +203,10 @@ impl AntiEntropy {
         if has_page {
             pages::pause(env, Timer::AntiEntropy, config.anti_entropy_every_ms, moved);
         } else if !self.sent.is_empty() || self.open.is_some() {
-            if !env.mutant(Mutant::ExchangeWaitsForEver) {
-                let timeout_ms =
-                    config.anti_entropy_timeout_ms.saturating_mul(1 << self.backoff_exponent);
-                env.set_timer(Timer::AntiEntropy, timeout_ms);
-            }
+            mutant!(ExchangeWaitsForEver, return);
+            let timeout_ms =
+                config.anti_entropy_timeout_ms.saturating_mul(1 << self.backoff_exponent);
+            env.set_timer(Timer::AntiEntropy, timeout_ms);
         } else if self.open.is_none() && self.differing.is_empty() && self.last.is_none() {
             pages::pause(env, Timer::AntiEntropy, config.anti_entropy_rest_ms, moved);
         } else {
@@ -400,7 +398,7 @@ impl AntiEntropy {
             moved += object.size_hint();
             let key = RecordKey { partition, key: key.clone() };
             match records::merge(env, &key, object, None) {
-                Merged::Held { .. } | Merged::UnknownBucket | Merged::NoSpace => {}
+                Merged::Held | Merged::UnknownBucket | Merged::NoSpace => {}
             }
         }
         for key in reply.wanted.iter() {
@@ -433,7 +431,8 @@ fn defer_while_busy<S>(env: &mut Env<'_, S>, pair: Pair) {
     if period_ms == 0 || !env.view.layout().draining().is_empty() {
         return;
     }
-    if env.trees.busy.insert(pair) && !env.mutant(Mutant::BusyTreesWaitForEver) {
+    if env.trees.busy.insert(pair) {
+        mutant!(BusyTreesWaitForEver, return);
         env.set_timer(Timer::BusyTrees, period_ms);
     }
 }

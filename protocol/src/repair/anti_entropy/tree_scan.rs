@@ -25,7 +25,7 @@ const PAGE_GAP_MS: u32 = 1;
 
 /// Returns the assignment of trees to nodes in the current view.
 pub(crate) fn owners<'a, S>(env: &Env<'a, S>) -> TreeOwners<'a> {
-    TreeOwners { view: env.view, me: env.me, rules: env.config.rules }
+    TreeOwners { view: env.view, me: env.me }
 }
 
 /// Starts building the trees that a new view assigns to this node. `is_first` is true for the first
@@ -60,7 +60,7 @@ pub(crate) fn scan_page<S: Storage>(env: &mut Env<'_, S>) {
             (Stored::Found(record), Some(n)) => Some(Scanned { n, object: record.object }),
             (Stored::Found(_) | Stored::Absent | Stored::Corrupt, _) => None,
         };
-        if !env.trees.add_scanned(key, env.config.tree_depth, found, env.config.rules) {
+        if !env.trees.add_scanned(key, env.config.tree_depth, found) {
             // The record's partition is not being scanned; the next page seeks to a queued one.
             break;
         }

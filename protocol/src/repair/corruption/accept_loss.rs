@@ -25,7 +25,6 @@ use crate::{
         reply_to::Caller,
         request::{Refusal, Response},
     },
-    rules::Mutant,
     step::{Effect, SyncToken, Timer},
 };
 
@@ -59,9 +58,10 @@ pub(crate) fn drop_mark_if_due<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey
             end(env, id, Response::Refused(Refusal::NotCorrupt));
             continue;
         };
-        let needs_bump = env.view.id() <= found && !env.mutant(Mutant::RecoverWithoutRaise);
+        let needs_bump = !corruption::is_newer(env.view.id(), found);
         let all_responded = count_responses(env, id, &others) == others.len();
-        if !needs_bump && (all_responded || env.mutant(Mutant::LossAcceptedUnread)) {
+        mutant!(LossAcceptedUnread, let all_responded = true);
+        if !needs_bump && all_responded {
             drop_mark(env, id, key, record);
         }
     }

@@ -14,7 +14,6 @@ use crate::{
     invariants::debug_invariant,
     key::{Partition, RecordKey},
     layout::view::Epoch,
-    rules::Rules,
 };
 
 /// A bounded table of the records that are marked as corrupt.
@@ -51,9 +50,8 @@ impl Default for Phase {
 
 impl Marks {
     /// Asserts the invariants that hold between steps.
-    pub(crate) fn assert_invariants(&self, rules: Rules) {
+    pub(crate) fn assert_invariants(&self) {
         debug_invariant!(
-            rules,
             self.timer_is_set || (self.known.is_empty() && !self.has_more()),
             "a timer is set while a corrupt record may need repair (W1)"
         );

@@ -36,7 +36,6 @@ use crate::{
     record::{Record, Storage, Stored},
     records,
     repair::pages,
-    rules::Mutant,
     step::{Effect, Report, Timer},
     versions::object::Object,
 };
@@ -91,7 +90,8 @@ pub(crate) fn repair_some<S: Storage>(env: &mut Env<'_, S>) {
     for key in marks {
         request_copies(env, &key);
     }
-    let again = env.marks.len() > 0 && !env.mutant(Mutant::MarkAskedOnce);
+    let again = env.marks.len() > 0;
+    mutant!(MarkAskedOnce, let again = false);
     if env.marks.is_searching() {
         env.marks.arm_timer();
         env.pause(Timer::Recover, PAGE_GAP_MS);
@@ -145,15 +145,14 @@ pub(crate) fn marked<'a, S: Storage>(env: &mut Env<'a, S>, key: &RecordKey) -> O
     };
     let owners = env.view.owners(key.partition, bucket.n);
     let is_lost = |owner: NodeId| {
-        env.view.is_declared_lost(owner) && !env.mutant(Mutant::RecoverAwaitsTheLost)
+        mutant!(RecoverAwaitsTheLost, return false);
+        env.view.is_declared_lost(owner)
     };
     let others = owners.iter().copied().filter(|owner| *owner != env.me && !is_lost(*owner));
-    let mut others: Vec<NodeId> = others.collect();
+    let others: Vec<NodeId> = others.collect();
     let full_quorum = (owners.len() + 1).saturating_sub(bucket.strict_w.into()).max(1);
     let quorum = full_quorum.min(others.len());
-    if env.mutant(Mutant::RepairFromFallback) {
-        others.extend(env.view.fallbacks(key.partition, bucket.n));
-    }
+    mutant!(RepairFromFallback, let others = mutants::with_fallbacks(env, key, bucket, others));
     Some(Marked { record, found, bucket, others, quorum })
 }
 
@@ -161,7 +160,7 @@ pub(crate) fn marked<'a, S: Storage>(env: &mut Env<'a, S>, key: &RecordKey) -> O
 /// found, requests a view bump instead.
 pub(crate) fn request_copies<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey) {
     let Some(Marked { found, others, .. }) = marked(env, key) else { return };
-    if env.view.id() <= found && !env.mutant(Mutant::RecoverWithoutRaise) {
+    if !is_newer(env.view.id(), found) {
         env.marks.want_view();
         return env.effects.push(Effect::Report(Report::Corrupt(found)));
     }
@@ -197,15 +196,17 @@ pub(crate) fn merge_copy<S: Storage>(
     }
     let before = record.object.clone();
     let object = before.merge(copy, env.merge_policy(bucket));
-    if is_corrupt && !env.mutant(Mutant::DamagedSourceCounts) {
-        if object != before && !env.mutant(Mutant::LossIgnoresLaterWrites) {
+    mutant!(DamagedSourceCounts, let is_corrupt = false);
+    if is_corrupt {
+        if object != before {
+            mutant!(LossIgnoresLaterWrites, return accept_loss::add_lost(env, from.node, key));
             records::write(env, key, &before, Some(Record { object, ..record }));
         }
         return accept_loss::add_lost(env, from.node, key);
     }
     env.marks.remember(key, env.loss_requests.awaits(key), env.config.max_marks);
     let Some(merged) = env.marks.add_merged(key, from.node) else { return };
-    let quorum = if env.mutant(Mutant::RecoverFromOne) { quorum.min(1) } else { quorum };
+    mutant!(RecoverFromOne, let quorum = quorum.min(1));
     let is_repaired = merged >= quorum;
     let corrupt = record.corrupt.filter(|_| !is_repaired);
     if is_repaired {
@@ -219,9 +220,31 @@ pub(crate) fn merge_copy<S: Storage>(
 /// sender's and the local view must both be newer than `found`, and in the same epoch.
 fn counts<S>(env: &Env<'_, S>, from: Sender, found: ViewId) -> bool {
     let mine = env.view.id();
-    let needs_bump = mine <= found && !env.mutant(Mutant::RecoverWithoutRaise);
-    let is_stale = from.view <= found
-        && !env.mutant(Mutant::RecoverWithoutRaise)
-        && !env.mutant(Mutant::RecoverCountsOlderView);
-    !needs_bump && !is_stale && from.view.epoch() == mine.epoch()
+    if !is_newer(mine, found) || from.view.epoch() != mine.epoch() {
+        return false;
+    }
+    mutant!(RecoverCountsOlderView, return true);
+    is_newer(from.view, found)
+}
+
+/// Returns whether `view` is newer than `found`, the view in which the corruption was detected.
+fn is_newer(view: ViewId, found: ViewId) -> bool {
+    mutant!(RecoverWithoutRaise, return true);
+    view > found
+}
+
+#[cfg(feature = "mutants")]
+mod mutants {
+    use super::*;
+
+    /// `repair-from-fallback`: adds the key's fallbacks to the sources of its repair.
+    pub(super) fn with_fallbacks<S>(
+        env: &Env<'_, S>,
+        key: &RecordKey,
+        bucket: &Bucket,
+        mut sources: Vec<NodeId>,
+    ) -> Vec<NodeId> {
+        sources.extend(env.view.fallbacks(key.partition, bucket.n));
+        sources
+    }
 }

@@ -17,7 +17,6 @@ use crate::{
         get::Get,
         put::{Put, WriteDelta},
     },
-    rules::Mutant,
     step::Timer,
     versions::delta::Delta,
 };
@@ -89,13 +88,9 @@ pub(super) fn send_to_missing<S: Storage>(env: &mut Env<'_, S>, id: RequestId, p
 /// acknowledgement frees its fallback for another slot.
 pub(super) fn retransmit<S: Storage>(env: &mut Env<'_, S>, id: RequestId, put: &Put) {
     send_to_missing(env, id, put);
-    if env.mutant(Mutant::FallbackAskedOnce) {
-        return;
-    }
+    mutant!(FallbackAskedOnce, return);
     let replaced = put.replaced().map(|owner| (owner, owner)).collect::<Vec<_>>();
-    for (owner, node) in
-        replaced.into_iter().chain(put.silent_fallbacks(env.view, env.config.rules))
-    {
+    for (owner, node) in replaced.into_iter().chain(put.silent_fallbacks(env.view)) {
         if node != env.me {
             send_put(env, node, owner, id, put);
         }

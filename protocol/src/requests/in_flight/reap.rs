@@ -13,8 +13,10 @@ use crate::{
     message::ReadResult,
     record::Storage,
     records,
-    requests::request::{Refusal, Response},
-    rules::Mutant,
+    requests::{
+        put::Put,
+        request::{Refusal, Response},
+    },
     step::Timer,
 };
 
@@ -41,23 +43,9 @@ impl InFlight {
     fn restart_puts<S: Storage>(&mut self, env: &mut Env<'_, S>) -> Vec<RequestId> {
         let mut ended = Vec::new();
         for (id, (_, put)) in &mut self.puts {
-            if is_deleted(env, &put.key) {
+            if is_deleted(env, &put.key) || !reload_object(env, put) {
                 ended.push(*id);
                 continue;
-            }
-            match records::read_result(env, &put.key) {
-                _ if env.mutant(Mutant::ReapKeepsWritesInMemory) => {}
-                ReadResult::Found(object)
-                    if includes(env, &object, put) || env.mutant(Mutant::ReapSwapsWrite) =>
-                {
-                    put.replace_object(object);
-                }
-                // The record has since been handed off or corrupted. Its current contents may come
-                // from nodes that never saw the write.
-                ReadResult::Found(_) | ReadResult::Absent | ReadResult::Corrupt => {
-                    ended.push(*id);
-                    continue;
-                }
             }
             if put.is_strict() && !put.replied {
                 // `adopt` restarts strict writes and resends them to all owners, as after any view
@@ -74,9 +62,7 @@ impl InFlight {
     fn restart_gets<S: Storage>(&mut self, env: &mut Env<'_, S>) -> Vec<RequestId> {
         let mut ended = Vec::new();
         for (id, (_, get)) in &mut self.gets {
-            if env.mutant(Mutant::ReapKeepsReadsInMemory) {
-                continue;
-            }
+            mutant!(ReapKeepsReadsInMemory, continue);
             if get.replied || is_deleted(env, &get.key) {
                 ended.push(*id);
                 continue;
@@ -85,7 +71,7 @@ impl InFlight {
                 continue;
             }
             get.clear_results();
-            get.count(env.me, records::read_result(env, &get.key), env.view.id(), env.config.rules);
+            get.count(env.me, records::read_result(env, &get.key), env.view.id());
             ask_missing_owners(env, *id, get);
             ask_silent_fallbacks(env, *id, get);
         }
@@ -98,7 +84,7 @@ impl InFlight {
         if let Some((reply_to, put)) = self.puts.remove(&id)
             && !put.replied
         {
-            let response = put.response(env.me, env.view, env.config.rules);
+            let response = put.response(env.me, env.view);
             env.reply(reply_to, &put.key, response);
         }
         if let Some((reply_to, mut get)) = self.gets.remove(&id)
@@ -114,7 +100,23 @@ impl InFlight {
     }
 }
 
+/// Replaces a put's object with the stored one, and returns whether that includes the write. A
+/// record that was handed off or corrupted in the meantime may since have been written by nodes
+/// that never saw it.
+fn reload_object<S: Storage>(env: &mut Env<'_, S>, put: &mut Put) -> bool {
+    let stored = records::read_result(env, &put.key);
+    mutant!(ReapKeepsWritesInMemory, return true);
+    let ReadResult::Found(object) = stored else { return false };
+    let has_write = includes(env, &object, put);
+    mutant!(ReapSwapsWrite, let has_write = true);
+    if has_write {
+        put.replace_object(object);
+    }
+    has_write
+}
+
 /// Whether the key's bucket is deleted, so that its records are purged.
 fn is_deleted<S>(env: &Env<'_, S>, key: &RecordKey) -> bool {
-    env.view.is_deleted(&key.key.bucket) && !env.mutant(Mutant::DeletedBucketServes)
+    mutant!(DeletedBucketServes, return false);
+    env.view.is_deleted(&key.key.bucket)
 }

@@ -9,7 +9,6 @@ use crate::{
     id::PutId,
     key::Key,
     request::{Operation, Refusal, Request, Response},
-    rules::Rules,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,13 +61,8 @@ impl Routing for Client {
 fn begin(operation: Operation) -> Attempts<u8> {
     let key = Key::new(BucketName::new("b").expect("a valid name"), *b"k");
     let request = Request { key, operation, quorum: None, strict: false, timeout_ms: 0 };
-    let policy = Policy {
-        timeout: TIMEOUT,
-        hedge_delay: HEDGE_DELAY,
-        grace: GRACE,
-        is_single: false,
-        rules: Rules::sound(),
-    };
+    let policy =
+        Policy { timeout: TIMEOUT, hedge_delay: HEDGE_DELAY, grace: GRACE, is_single: false };
     Attempts::new(request, policy, Duration::ZERO)
 }
 

@@ -11,7 +11,6 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind},
     id::{AddId, Incarnation, PutId},
     object::{Addition, MergePolicy, Object, Value},
-    rules::Rules,
     version::{Actor, Dot, VersionVector},
 };
 use proptest::{collection::vec, prelude::*, sample::Index};
@@ -114,22 +113,22 @@ impl Shape {
         prop_oneof![4 => write, 4 => merge, 1 => forget, losing => lose].boxed()
     }
 
-    fn policy(self, rules: Rules) -> MergePolicy {
+    fn policy(self) -> MergePolicy {
         let name = BucketName::new("history").expect("a valid name");
         let (kind, conflict, cancelled_bound) = match self {
             Self::Register => (Kind::Register, Conflict::Siblings, 64),
             Self::Latest => (Kind::Register, Conflict::LastWriteWins, 64),
             Self::Cart(bound) => (Kind::Cart, Conflict::Siblings, bound),
         };
-        MergePolicy::of(&Bucket { conflict, cancelled_bound, ..Bucket::new(name, kind, 3) }, rules)
+        MergePolicy::of(&Bucket { conflict, cancelled_bound, ..Bucket::new(name, kind, 3) })
     }
 }
 
 impl World {
     /// Returns the state after executing `history`.
-    pub(crate) fn after(shape: Shape, rules: Rules, history: &[Step]) -> Self {
+    pub(crate) fn after(shape: Shape, history: &[Step]) -> Self {
         let mut world = Self {
-            policy: shape.policy(rules),
+            policy: shape.policy(),
             copies: vec![Copy::default(); COPIES],
             states: vec![Object::new()],
             opened: 0,

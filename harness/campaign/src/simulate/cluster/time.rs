@@ -66,6 +66,7 @@ impl SimulatedCluster {
     /// Runs `work` to completion while advancing the simulation. Returns `None` if a property is
     /// violated first.
     pub fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let _guard = self.simulation().enable_mutant();
         let woken = Arc::new(Woken(AtomicBool::new(true)));
         let waker = Waker::from(woken.clone());
         let mut context = Context::from_waker(&waker);

@@ -18,7 +18,6 @@ impl Cluster {
     pub(crate) fn judge_store(&self, host: usize, store: &Disk) -> Result<Claim, Violation> {
         let at = &self.hosts[host];
         let name = &at.member.name;
-        let rules = self.settings.core.rules;
         let violation =
             |why| Violation { property: Property::OnlyCurrentStoresServe, about: None, why };
         let past = store.past.begin(Incarnation(u64::MAX), store.commits);
@@ -31,7 +30,7 @@ impl Cluster {
             let knows = peer.disk.known.last(at.id()).cloned();
             heard.push(IdentityResponse { from: self.announcement(index), waits: false, knows });
             is_behind |= knows_more(peer);
-            let handshake = peer.disk.known.clone().take(at.id(), &at.member.address, &past, rules);
+            let handshake = peer.disk.known.clone().take(at.id(), &at.member.address, &past);
             if handshake.is_ok() == knows_more(peer) {
                 let (does, lacks) =
                     if handshake.is_ok() { ("accepts", "commits") } else { ("refuses", "nothing") };
@@ -41,7 +40,7 @@ impl Cluster {
                 )));
             }
         }
-        let claim = judge(at.id(), &past, &heard, rules);
+        let claim = judge(at.id(), &past, &heard);
         let verdict = match claim {
             Claim::Held(_) => "in use",
             Claim::Behind(_) => "behind",

@@ -97,6 +97,7 @@ impl Cluster {
     /// Records that the cluster is quiet, which resets the count of lost disks, and checks
     /// convergence, its cost, and repair under further writes.
     pub fn note_quiet(&mut self) {
+        let _guard = self.enable_mutant();
         // The final reads must not wait behind the redundant pages that a slow link still queues.
         if !self.may_adversary_resume {
             self.set_network(crate::Network { bytes_per_s: None, ..self.settings.network });

@@ -20,7 +20,7 @@ use cartwheel_protocol::{
         Evidence, MemberEffect, MemberInput, MemberMessage, Membership, PersistentState, Staged,
         StagedChange, Status, nodes_to_catch_up,
     },
-    rules::Rules,
+    mutants,
     view::{View, ViewId},
 };
 
@@ -59,13 +59,14 @@ pub struct Members {
 
 impl Members {
     /// Starts a cluster of nodes 1 to `members` in layout 1, on a reliable network.
-    pub fn new(seed: u64, rules: Rules, members: u64, bucket: Bucket) -> Self {
-        Self::with_zones(seed, rules, members, bucket, 1)
+    pub fn new(seed: u64, members: u64, bucket: Bucket) -> Self {
+        Self::with_zones(seed, members, bucket, 1)
     }
 
     /// A cluster whose nodes are spread over `zones` zones.
-    pub fn with_zones(seed: u64, rules: Rules, members: u64, bucket: Bucket, zones: u64) -> Self {
+    pub fn with_zones(seed: u64, members: u64, bucket: Bucket, zones: u64) -> Self {
         let mut settings = Settings {
+            mutant: mutants::enabled(),
             zones: (1..=members).map(|node| (node % zones) as usize).collect(),
             buckets: vec![bucket],
             partitions: Partitions::new(4).expect("a power of two"),
@@ -74,7 +75,7 @@ impl Members {
             network: SOUND,
             ..Settings::new(seed, 0)
         };
-        (settings.core.rules, settings.disk.sync_us) = (rules, Span::new(1_000, 8_000));
+        settings.disk.sync_us = Span::new(1_000, 8_000);
         let cluster = Cluster::bootstrap(settings, Part::Membership(Vec::new())).expect("it forms");
         let (stuck, nodes, reports, log) = Default::default();
         let mut all = Self { random: Rng::new(seed), stuck, cluster, zones, nodes, reports, log };
@@ -397,9 +398,9 @@ pub fn change(id: u128, base: u64, command: Command) -> Staged {
 }
 
 /// Runs `test` with each seed, and panics on the first failure.
-pub fn with_seeds(seeds: Range<u64>, test: impl Fn(u64, Rules) -> Result<(), String>) {
+pub fn with_seeds(seeds: Range<u64>, test: impl Fn(u64) -> Result<(), String>) {
     for seed in seeds {
-        if let Err(why) = test(seed, Rules::sound()) {
+        if let Err(why) = test(seed) {
             panic!("seed {seed}: {why}");
         }
     }

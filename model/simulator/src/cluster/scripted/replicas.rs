@@ -7,6 +7,7 @@ use cartwheel_protocol::{
     id::{AddId, Incarnation, NodeId},
     key::RecordKey,
     layout::Command,
+    mutants,
     reap_page::ReapPage,
     record::Stored,
     request::{Request, Response},
@@ -92,6 +93,7 @@ impl Replicas {
     }
 
     fn bootstrap(view: Arc<View>, settings: Settings, is_timed: bool) -> Self {
+        let settings = Settings { mutant: mutants::enabled(), ..settings };
         let cluster =
             Cluster::bootstrap(settings, Part::Shards(Vec::new())).expect("a valid layout");
         let (net, replies, nodes) = Default::default();
