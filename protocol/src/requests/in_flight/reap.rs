@@ -4,7 +4,9 @@
 use alloc::vec::Vec;
 
 use super::{
-    InFlight, ask_missing_owners, ask_silent_fallbacks, cancel_owner_wait, includes, retransmit,
+    InFlight,
+    reads::{ask_missing_owners, ask_silent_fallbacks, cancel_owner_wait, count_own_copy},
+    writes::{includes, retransmit},
 };
 use crate::{
     env::Env,
@@ -17,7 +19,6 @@ use crate::{
         put::Put,
         request::{Refusal, Response},
     },
-    step::Timer,
 };
 
 impl InFlight {
@@ -71,7 +72,7 @@ impl InFlight {
                 continue;
             }
             get.clear_results();
-            get.count(env.me, records::read_result(env, &get.key), env.view.id());
+            count_own_copy(env, get);
             ask_missing_owners(env, *id, get);
             ask_silent_fallbacks(env, *id, get);
         }
@@ -93,10 +94,7 @@ impl InFlight {
             cancel_owner_wait(env, id, &mut get);
             env.reply(reply_to, &get.key, Response::Refused(Refusal::UnknownBucket));
         }
-        self.sizes.remove(id);
-        self.forget_reply(id);
-        env.cancel_timer(Timer::Fallback(id));
-        env.cancel_timer(Timer::Deadline(id));
+        self.release(env, id);
     }
 }
 
