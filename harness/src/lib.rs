@@ -1,16 +1,15 @@
 //! The test harness for real nodes: fault-injection campaigns, benchmarks and development clusters.
 //!
 //! A [`cluster`] is a set of `cartwheel serve` processes on this machine, and the links between
-//! them pass through a fault-injecting TCP [`proxy`]. [`campaign`] runs the workloads, nemeses and
-//! driver of [`cartwheel_campaign`] against it, as Jepsen would, and writes a [`report`].
+//! them pass through a fault-injecting TCP [`proxy`]. The [`runner`] runs the workloads, nemeses
+//! and driver of [`cartwheel_campaign`] against it, as Jepsen would, and writes a [`report`].
 //! [`mod@bench`] measures such a cluster, and [`dev`] keeps one running for interactive use.
 //!
-//! The modules import downwards: `campaign` uses `cluster` and `report`, which know neither it nor
+//! The modules import downwards: `runner` uses `cluster` and `report`, which know neither it nor
 //! each other.
 
 pub mod backend;
 pub mod bench;
-pub mod campaign;
 pub mod cluster;
 mod crowd;
 pub mod dev;
@@ -20,6 +19,7 @@ mod orphans;
 pub mod proxy;
 pub mod report;
 mod run_dir;
+pub mod runner;
 pub mod runtime;
 mod stall;
 mod words;

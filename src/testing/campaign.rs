@@ -1,7 +1,7 @@
 //! `cartwheel campaign`: runs a workload against a live cluster under a seeded fault schedule, and
 //! checks the history.
 
-use cartwheel_harness::campaign::{self, CampaignArgs};
+use cartwheel_harness::runner::{self, CampaignArgs};
 
 use crate::{
     binary,
@@ -18,7 +18,7 @@ pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
     }
     serve::check_node_options(&args.node_options())?;
     let args = args.clone().with_command_line(std::env::args_os()).map_err(Failure::arguments)?;
-    let outcome = campaign::run(&args, &binary::path()?);
+    let outcome = runner::run(&args, &binary::path()?);
     let exit = Exit::of_code(outcome.exit_code);
     match outcome.error {
         Some(error) => Err(Failure::new(exit, error)),

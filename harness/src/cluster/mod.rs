@@ -6,5 +6,5 @@ mod quiet;
 pub mod running;
 pub mod third_party;
 
-pub use cartwheel_campaign::cluster::*;
+pub use cartwheel_campaign::cluster_api::*;
 pub use quiet::wait_until_quiet;

@@ -18,7 +18,7 @@ use cartwheel_checker::cart::Item;
 use futures::stream::{self, StreamExt as _};
 
 use crate::{
-    cluster::{Action, LocalCopy},
+    cluster_api::{Action, LocalCopy},
     driver::{
         Campaign,
         final_phase::{CHECK_EVERY, FINAL_TRIES, MAX_NAMED},

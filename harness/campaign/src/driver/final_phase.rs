@@ -7,7 +7,7 @@ use cartwheel_checker::cart::CartValue;
 use futures::future::join_all;
 
 use crate::{
-    cluster::CallError,
+    cluster_api::CallError,
     driver::{Campaign, Clients, final_reads::Health, plan::majority},
     fault::NodeNumber,
     rng::Rng,

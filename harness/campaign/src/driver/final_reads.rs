@@ -12,7 +12,7 @@ use cartwheel_checker::cart::CartValue;
 use futures::future::join_all;
 
 use crate::{
-    cluster::{Action, Call},
+    cluster_api::{Action, Call},
     driver::{
         Campaign, FinalPhase,
         convergence::{Copies, ItemHash, Survey},

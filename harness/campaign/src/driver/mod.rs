@@ -52,7 +52,7 @@ use self::{
     worker::{Shared, Worker},
 };
 use crate::{
-    cluster::Cluster,
+    cluster_api::Cluster,
     history::Recorder,
     workload::{Carts, VersionCounts, Workload},
 };

@@ -10,7 +10,7 @@ use cartwheel_checker::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::AtomicAction, driver::bursts::FIRST_PROCESS, fault::NodeNumber, workload::Workload,
+    cluster_api::AtomicAction, driver::bursts::FIRST_PROCESS, fault::NodeNumber, workload::Workload,
 };
 
 /// One client operation on a register or a cart. With neither `cancel` nor `add`, a cart is read.

@@ -11,7 +11,7 @@ use cartwheel_checker::{
 };
 
 use crate::{
-    cluster::{Action, AtomicAction, CallError, CallResponse},
+    cluster_api::{Action, AtomicAction, CallError, CallResponse},
     driver::{Campaign, final_phase::MAX_NAMED},
     fault::NodeNumber,
     history::Invocation,

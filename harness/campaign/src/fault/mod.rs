@@ -14,7 +14,7 @@ mod describe;
 mod names;
 mod nemesis;
 
-mod cluster;
+mod cluster_wide;
 mod disk;
 mod network;
 mod process;
@@ -24,7 +24,7 @@ mod tests;
 
 use std::{fmt, str::FromStr};
 
-pub use cluster::reap::OLDER_THAN as REAP_OLDER_THAN;
+pub use cluster_wide::reap::OLDER_THAN as REAP_OLDER_THAN;
 pub use command::CommandFault;
 pub use describe::{Condition, Cost, Events, LinkFault};
 pub use disk::corrupt::Corruption;
@@ -42,14 +42,14 @@ nemeses! {
     KILL in process::kill: Kill;
     PAUSE in process::pause: Pause;
     PARTITION in network::partition: Partition;
-    MEMBERSHIP in cluster::membership: Join, Leave, Remove, Replace, Weight;
+    MEMBERSHIP in cluster_wide::membership: Join, Leave, Remove, Replace, Weight;
     WIPE in disk::wipe: Wipe;
     ROLLING_RESTART in process::rolling_restart: RollingRestart;
-    ZONE in cluster::zone: ZoneCut, ZoneKill;
-    ZONE_DESTROY in cluster::zone_destroy: ZoneDestroy;
+    ZONE in cluster_wide::zone: ZoneCut, ZoneKill;
+    ZONE_DESTROY in cluster_wide::zone_destroy: ZoneDestroy;
     DISK_FULL in disk::disk_full: DiskFull;
     CORRUPT in disk::corrupt: Corrupt;
-    REAP in cluster::reap: Reap;
+    REAP in cluster_wide::reap: Reap;
     SLOW in network::slow: Slow;
     LOSS in network::loss: Loss;
     CLIENT_CUT in network::client_cut: ClientCut;
@@ -60,7 +60,7 @@ nemeses! {
     ROLLBACK in disk::rollback: Rollback;
     UPGRADE in process::upgrade: Upgrade;
     POWER in disk::power: Power;
-    OVERLOAD in cluster::overload: Overload;
+    OVERLOAD in cluster_wide::overload: Overload;
     WAIT in disk::wait: Wait;
 }
 

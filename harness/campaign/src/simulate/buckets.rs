@@ -7,7 +7,7 @@ use cartwheel_simulator::protocol::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Scenario, cluster::OTHER_BUCKET};
+use super::{Scenario, simulated_cluster::OTHER_BUCKET};
 use crate::{driver::majority, fault::Cost, rng::Rng, schedule::MIN_MEMBERS};
 
 /// The replication factors to choose from.

@@ -26,7 +26,7 @@ use cartwheel_simulator::{
     },
 };
 
-use super::{Scenario, cluster::OTHER_BUCKET, play::play_with};
+use super::{Scenario, play::play_with, simulated_cluster::OTHER_BUCKET};
 use crate::{driver::majority, rng::Rng, workload::Workload};
 
 /// The number of seeds that must produce everything.

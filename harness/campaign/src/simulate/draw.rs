@@ -17,7 +17,7 @@ use crate::{
     fault::{NEMESES, Need, Nemesis, Wait},
     rng::Rng,
     schedule::{Planned, Schedule, ScheduleParams},
-    simulate::cluster::Reaping,
+    simulate::simulated_cluster::Reaping,
     workload::Workload,
 };
 

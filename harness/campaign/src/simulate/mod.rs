@@ -7,7 +7,6 @@
 
 mod args;
 mod buckets;
-mod cluster;
 mod draw;
 mod explain;
 mod mutants;
@@ -15,19 +14,20 @@ mod play;
 mod scenario;
 mod seeds;
 mod shrink;
+mod simulated_cluster;
 mod subject;
 mod targeted;
 
 use args::save_as;
 pub use args::{SeedRange, SimulateArgs, run};
 pub use buckets::{BucketQuorums, RequestQuorums};
-pub use cluster::{Covered, Moments, Reaping, SimulatedCluster};
 pub use explain::explain;
 pub use mutants::{Kill, kill_all};
 pub use play::{Failure, Kind, Played, play, play_recorded, play_watching, play_with_proposers};
 pub use scenario::{ClientPlan, ClusterPlan, Fork, Scenario};
 pub use seeds::{Batch, Seed, Summary, play_batch};
 pub use shrink::{Shrinking, drop_parts};
+pub use simulated_cluster::{Covered, Moments, Reaping, SimulatedCluster};
 
 #[cfg(test)]
 mod coverage;

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     driver::{CampaignPlan, PlannedOperation},
     schedule::{MIN_MEMBERS, Schedule},
-    simulate::{BucketQuorums, RequestQuorums, cluster::Reaping},
+    simulate::{BucketQuorums, RequestQuorums, simulated_cluster::Reaping},
     workload::{Mix, Workload},
 };
 

@@ -15,7 +15,7 @@ use crate::{
     fault::{DiskFull, Fault, Kill, Leave, NEMESES, NodeNumber, Pause, Remove},
     rng::Rng,
     schedule::{Planned, Schedule, ScheduleParams},
-    simulate::cluster::Reaping,
+    simulate::simulated_cluster::Reaping,
     workload::Workload,
 };
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use cartwheel_checker::cart::{CartValue, Item};
 
 use crate::{
-    cluster::{Action, CallError, CallResponse, Cluster},
+    cluster_api::{Action, CallError, CallResponse, Cluster},
     workload::{CallOptions, VersionCounts, unexpected},
 };
 

@@ -8,7 +8,7 @@
 //! No value is written twice to a key, so a stale read cannot match by chance.
 
 use crate::{
-    cluster::{Action, AtomicAction, CallError, CallResponse, Cluster},
+    cluster_api::{Action, AtomicAction, CallError, CallResponse, Cluster},
     rng::Rng,
     workload::{CallOptions, unexpected},
 };

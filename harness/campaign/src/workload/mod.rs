@@ -23,7 +23,7 @@ pub use mix::{Generator, Mix, Operation};
 pub use versions::VersionCounts;
 
 use crate::{
-    cluster::{Action, Call, CallError, CallResponse, Cluster, LocalCopy},
+    cluster_api::{Action, Call, CallError, CallResponse, Cluster, LocalCopy},
     fault::{NodeNumber, ZoneNumber},
 };
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cartwheel_checker::cart::{CartValue, Item};
 
 use crate::{
-    cluster::{
+    cluster_api::{
         Action, CallError,
         fake::{FakeCluster, Flaws},
     },

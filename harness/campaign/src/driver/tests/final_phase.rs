@@ -3,7 +3,7 @@
 use cartwheel_checker::writable::{Stall, Writable};
 
 use super::*;
-use crate::{cluster::Cluster as _, driver::LOW_DISK};
+use crate::{cluster_api::Cluster as _, driver::LOW_DISK};
 
 const N2: NodeNumber = NodeNumber(1);
 /// Repair intervals below and above the plan's `quiet_within`.

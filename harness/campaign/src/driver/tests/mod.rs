@@ -8,7 +8,7 @@ use cartwheel_checker::{Verdict, cas_register, writable::Quorums};
 use cartwheel_simulator::{Cluster as Simulation, Settings, ZoneLatency, protocol::bucket::Spread};
 
 use crate::{
-    cluster::fake::{FakeCluster, Flaws},
+    cluster_api::fake::{FakeCluster, Flaws},
     driver::{
         Campaign, CampaignPlan, Check, Ending, Gate, Judged, Record, Results, Run, Setup, Stop,
     },

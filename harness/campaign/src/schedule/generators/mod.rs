@@ -1,6 +1,6 @@
 //! Fault generators: one function per nemesis, which draws a fault for a given time.
 
-mod cluster;
+mod cluster_wide;
 mod disk;
 mod network;
 mod process;
@@ -30,12 +30,12 @@ const GENERATORS: &[(&Nemesis, Generator)] = &[
     (Nemesis::CLONE, disk::clone),
     (Nemesis::ROLLBACK, disk::rollback),
     (Nemesis::POWER, disk::power),
-    (Nemesis::MEMBERSHIP, cluster::membership),
-    (Nemesis::ZONE, cluster::zone),
-    (Nemesis::ZONE_DESTROY, cluster::zone_destroy),
-    (Nemesis::REAP, cluster::reap),
-    (Nemesis::OVERLOAD, cluster::overload),
-    (Nemesis::WAIT, cluster::wait),
+    (Nemesis::MEMBERSHIP, cluster_wide::membership),
+    (Nemesis::ZONE, cluster_wide::zone),
+    (Nemesis::ZONE_DESTROY, cluster_wide::zone_destroy),
+    (Nemesis::REAP, cluster_wide::reap),
+    (Nemesis::OVERLOAD, cluster_wide::overload),
+    (Nemesis::WAIT, cluster_wide::wait),
 ];
 
 /// Generates a fault of this nemesis for the given time, in milliseconds since the workload

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::CallError;
+use crate::cluster_api::CallError;
 
 /// An operation that must be linearizable.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]

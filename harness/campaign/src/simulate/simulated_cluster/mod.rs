@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use self::{atomic::ProposerTrace, changes::Changes, time::Waiting};
 use crate::{
-    cluster::{Call, CallError, CallResponse, Cluster, rolling::Rolling},
+    cluster_api::{Call, CallError, CallResponse, Cluster, rolling::Rolling},
     fault::{Fault, NodeNumber, Rejoin, ZoneNumber},
     simulate::RequestQuorums,
 };

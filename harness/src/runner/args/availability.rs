@@ -11,7 +11,7 @@ use super::{BadArguments, CampaignArgs};
 
 impl CampaignArgs {
     /// Returns how the history of a campaign with this plan is judged.
-    pub(in crate::campaign) fn setup(&self, plan: &CampaignPlan) -> Setup {
+    pub(in crate::runner) fn setup(&self, plan: &CampaignPlan) -> Setup {
         Setup { require: self.require, ..Setup::new(plan, self.quorums(plan)) }
     }
 

@@ -25,7 +25,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 
 use super::{SimulatedCluster, key_of};
 use crate::{
-    cluster::{
+    cluster_api::{
         Action, Call, CallError, CallResponse, Cluster as _, LocalCopy,
         cart::{parse_change, to_item, to_line},
     },

@@ -1,5 +1,5 @@
-//! `cartwheel campaign`: parses the flags, starts the cluster, runs the driver and writes the
-//! results.
+//! The runner behind `cartwheel campaign`: parses the flags, starts the cluster, runs the driver
+//! and writes the results.
 //!
 //! The seed is printed first, and the history is on disk before it is checked. On ctrl-c, a node
 //! that fails to restart or an error in the harness, the nodes are still stopped and the results so

@@ -3,7 +3,7 @@ use std::time::Duration;
 use cartwheel_simulator::{Settings, ZoneLatency};
 
 use super::*;
-use crate::cluster::Action;
+use crate::cluster_api::Action;
 
 fn cluster(seed: u64) -> SimulatedCluster {
     SimulatedCluster::new(Simulation::new(Settings::new(seed, 5)).expect("the layout forms"))

@@ -11,7 +11,7 @@ use cartwheel_simulator::{
 };
 
 use super::{Role, SimulatedCluster};
-use crate::{cluster::Cluster as _, fault::NodeNumber};
+use crate::{cluster_api::Cluster as _, fault::NodeNumber};
 
 /// The time between two attempts to stage a change.
 const STAGE_EVERY: Duration = Duration::from_secs(1);

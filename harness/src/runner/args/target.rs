@@ -14,7 +14,7 @@ use crate::{
 
 impl CampaignArgs {
     /// Returns the arguments with the defaults of a target file.
-    pub(in crate::campaign) fn with_target_applied(&self, file: &TargetFile) -> Self {
+    pub(in crate::runner) fn with_target_applied(&self, file: &TargetFile) -> Self {
         let mut args = self.clone();
         if !self.typed.contains("--workload") {
             args.workload = file.workloads()[0];
@@ -79,7 +79,7 @@ impl CampaignArgs {
     }
 
     /// Whether the user-defined faults leave the other nemeses too little time for long faults.
-    pub(in crate::campaign) fn commands_displace_long_faults(
+    pub(in crate::runner) fn commands_displace_long_faults(
         &self,
         seed: u64,
     ) -> Result<bool, BadArguments> {

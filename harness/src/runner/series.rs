@@ -177,7 +177,7 @@ mod tests {
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-    use crate::campaign::{context::RunContext, run_one};
+    use crate::runner::{context::RunContext, run_one};
 
     fn parse(store: &Path, flags: &str) -> CampaignArgs {
         let command = CampaignArgs::augment_args(Command::new("campaign")).no_binary_name(true);

@@ -2,7 +2,7 @@
 
 use clap::Parser;
 
-use crate::{campaign::args::CampaignArgs, fault::Fault, schedule::Schedule};
+use crate::{fault::Fault, runner::args::CampaignArgs, schedule::Schedule};
 
 #[derive(Debug, Parser)]
 struct Command {

@@ -9,14 +9,14 @@ use crate::schedule::Schedule;
 
 impl CampaignArgs {
     /// Returns the arguments with the values of the schedule file, if there is one.
-    pub(in crate::campaign) fn with_schedule_applied(&self) -> Result<Self, BadArguments> {
+    pub(in crate::runner) fn with_schedule_applied(&self) -> Result<Self, BadArguments> {
         let Some(path) = &self.schedule else { return Ok(self.clone()) };
         read(path).and_then(|file| self.with_cluster_of(&file)).map_err(|why| unusable(path, &why))
     }
 
     /// Returns the arguments with a schedule's nemeses, and with its seed, nodes, zones and time
     /// limit unless flags set them.
-    pub(in crate::campaign) fn with_cluster_of(&self, schedule: &Schedule) -> anyhow::Result<Self> {
+    pub(in crate::runner) fn with_cluster_of(&self, schedule: &Schedule) -> anyhow::Result<Self> {
         let count = |field: &str, count: usize, max: u16| {
             ensure!((1..=max.into()).contains(&count), "{field} is {count}; expected 1 to {max}");
             Ok(count as u16)

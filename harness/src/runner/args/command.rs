@@ -18,7 +18,7 @@ const TARGET_FLAGS: [&str; 3] = ["nodes", "workload", "nemesis"];
 
 /// The part of the command line that is repeated as it was typed.
 #[derive(Clone, Debug, Default)]
-pub(in crate::campaign) struct Typed {
+pub(in crate::runner) struct Typed {
     /// The binary's name or relative path. An absolute path would not work on another machine.
     binary: Option<String>,
     words: Vec<String>,
@@ -28,7 +28,7 @@ pub(in crate::campaign) struct Typed {
 
 impl Typed {
     /// Whether this flag was given with a value other than its default.
-    pub(in crate::campaign) fn contains(&self, flag: &str) -> bool {
+    pub(in crate::runner) fn contains(&self, flag: &str) -> bool {
         self.words.iter().any(|word| word == flag)
     }
 }

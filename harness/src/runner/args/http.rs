@@ -18,7 +18,7 @@ impl CampaignArgs {
     }
 
     /// Returns a line that says why no client uses the HTTP API, if the user can expect some to.
-    pub(in crate::campaign) fn http_notice(&self) -> Option<String> {
+    pub(in crate::runner) fn http_notice(&self) -> Option<String> {
         let is_expected = self.http_fraction.map_or(!self.running.against.is_empty(), |f| f > 0.0);
         let why = self.http_obstacle().filter(|_| is_expected)?;
         Some(format!("no client uses HTTP, because {why}"))

@@ -18,7 +18,7 @@ use cartwheel_simulator::{
 
 use super::{SimulatedCluster, key_of};
 use crate::{
-    cluster::{AtomicAction, Call, CallError, CallResponse, Cluster as _},
+    cluster_api::{AtomicAction, Call, CallError, CallResponse, Cluster as _},
     rng::Rng,
 };
 

@@ -14,7 +14,7 @@ use cartwheel_simulator::{
 
 use super::{Reaping, Role, SimulatedCluster};
 use crate::{
-    cluster::{
+    cluster_api::{
         Cluster as _,
         rolling::{Job, Next, Rolling},
     },

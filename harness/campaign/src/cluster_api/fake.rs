@@ -11,7 +11,7 @@ use cartwheel_checker::cart::Item;
 use futures::future::LocalBoxFuture;
 
 use crate::{
-    cluster::{Action, AtomicAction, Call, CallError, CallResponse, Cluster, LocalCopy},
+    cluster_api::{Action, AtomicAction, Call, CallError, CallResponse, Cluster, LocalCopy},
     fault::{Fault, NodeNumber},
 };
 
