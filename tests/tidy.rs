@@ -21,9 +21,9 @@ type Complaint = String;
 
 /// Allowed dependencies between crates (ARCHITECTURE.md):
 /// `model, simulator → properties → protocol ← rpc ← client, node`, `http, backup → client`,
-/// `campaign → checker, simulator`, `harness → campaign, client` and those two, the command → all.
-/// `campaign, client, model → atomic`, which like the checker depends on none of ours. Whatever
-/// parses user input may use `args`.
+/// `simulate → campaign, simulator`, `campaign → checker`, `harness → client` and those four, the
+/// command → all. `simulate, client, model → atomic`, which like the checker depends on none of
+/// ours. Whatever parses user input may use `args`.
 const ARROWS: &[(&str, &[&str])] = &[
     ("args", &[]),
     ("protocol", &[]),
@@ -37,9 +37,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node", &["args", "protocol", "rpc"]),
     ("http", &["client"]),
     ("backup", &["client", "protocol"]),
-    ("campaign", &["args", "atomic", "checker", "simulator"]),
-    ("harness", &["args", "campaign", "checker", "client", "simulator"]),
-    ("verify", &["args", "campaign", "model", "protocol"]),
+    ("campaign", &["args", "checker", "simulator"]),
+    ("simulate", &["args", "atomic", "campaign", "checker", "simulator"]),
+    ("harness", &["args", "campaign", "checker", "client", "simulate", "simulator"]),
+    ("verify", &["args", "model", "protocol", "simulate"]),
 ];
 
 /// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client and

@@ -6,8 +6,9 @@
 use std::{fs, ops::Range};
 
 use anyhow::Context as _;
-use cartwheel_campaign::{driver::Totals, simulate::SeedRange};
+use cartwheel_campaign::driver::Totals;
 use cartwheel_checker::Verdict;
+use cartwheel_simulate::SeedRange;
 use quick_junit::{Report, TestSuite};
 
 use super::{

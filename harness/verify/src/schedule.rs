@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_campaign::simulate::Fork;
+use cartwheel_simulate::Fork;
 
 use crate::{
     job::{Catalogue, Job, PresetText},

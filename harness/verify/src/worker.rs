@@ -11,7 +11,6 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use cartwheel_campaign::simulate::{self, Seed, Shrinking, play, play_recorded};
 use cartwheel_model::{
     atomic,
     cli::{fast_variants, growth_limit, shrunk, write_counterexample},
@@ -25,6 +24,7 @@ use cartwheel_model::{
     property::Behaviour,
     reduction::Reductions,
 };
+use cartwheel_simulate::{Seed, Shrinking, play, play_recorded};
 
 use crate::{
     job::{Catalogue, Job, Outcome, PresetText, Record, Reply, Request, VERSION},
@@ -253,7 +253,7 @@ fn explore(
     }
 }
 
-fn scenario_of(job: &Job) -> simulate::Scenario {
+fn scenario_of(job: &Job) -> cartwheel_simulate::Scenario {
     match job {
         Job::Simulate { seed, future } => Seed { number: *seed, future: *future }.scenario(),
         Job::Replay(scenario) => (**scenario).clone(),
@@ -318,7 +318,7 @@ fn explain_simulation(seed: Seed, directory: &Path) -> anyhow::Result<Reply> {
     let file = directory.join(format!("seed-{}.json", seed.number));
     let json = serde_json::to_string_pretty(&scenario)? + "\n";
     fs::write(&file, json).with_context(|| file.display().to_string())?;
-    let story = simulate::explain(&scenario, &failure, None);
+    let story = cartwheel_simulate::explain(&scenario, &failure, None);
     let text = format!("Shrunk to {}:\n\n{story}", file.display());
     Ok(Reply::Explained { text, job: Job::Replay(Box::new(scenario)) })
 }

@@ -45,7 +45,10 @@ pub fn to_line(line: &cart::Line) -> Line {
 }
 
 /// Parses an `add_id` from its UUID form in a history.
-pub(crate) fn parse_add_id(text: &str) -> Result<AddId, CallError> {
+///
+/// # Errors
+/// Fails if it is not a UUID.
+pub fn parse_add_id(text: &str) -> Result<AddId, CallError> {
     let invalid = |_| CallError::new(true, format!("{text} is not a valid add_id"));
     Uuid::parse_str(text).map(|uuid| AddId(uuid.as_u128())).map_err(invalid)
 }

@@ -132,6 +132,16 @@ impl Fault {
     pub(crate) fn can_aim(&self) -> bool {
         self.aimed_at(NodeNumber(0)).is_some()
     }
+
+    /// Returns the member that this fault permanently removes or replaces.
+    pub fn taken_out(&self) -> Option<NodeNumber> {
+        let (Self::Remove(Remove { node, returns: false })
+        | Self::Replace(Replace { old: node, .. })) = self
+        else {
+            return None;
+        };
+        Some(*node)
+    }
 }
 
 impl fmt::Display for Fault {

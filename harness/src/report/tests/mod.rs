@@ -6,7 +6,6 @@ use std::{
 use cartwheel_campaign::{
     driver::{Check, Ending, FinalPhase, Judged, Record, Required, Run, SlaResults, TraceStep},
     fault::{Kill, NodeNumber},
-    simulate::Scenario,
 };
 use cartwheel_checker::{
     Event, EventType, HistoryWriter, Verdict,
@@ -14,6 +13,7 @@ use cartwheel_checker::{
     cas_register::{self, CONDITION_FAILED},
     writable::Writable,
 };
+use cartwheel_simulate::Scenario;
 
 use super::{property::Status, summary::MAX_LINES, *};
 

@@ -6,7 +6,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use cartwheel_campaign::simulate::drop_parts;
+use cartwheel_simulate::drop_parts;
 
 use crate::schedule::{Planned, Schedule};
 

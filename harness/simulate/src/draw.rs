@@ -17,7 +17,7 @@ use crate::{
     fault::{NEMESES, Need, Nemesis, Wait},
     rng::Rng,
     schedule::{Planned, Schedule, ScheduleParams},
-    simulate::simulated_cluster::Reaping,
+    simulated_cluster::Reaping,
     workload::Workload,
 };
 

@@ -5,7 +5,7 @@ use std::{
     process::ExitCode,
 };
 
-use cartwheel_campaign::simulate::{self, SimulateArgs};
+use cartwheel_simulate::SimulateArgs;
 use clap::Parser;
 
 /// Exit code for unusable arguments. Clap's own code, 2, means an unknown verdict here.
@@ -22,7 +22,7 @@ struct Cli {
 fn main() -> ExitCode {
     // If an error cannot be printed, the exit code still reports it.
     let code = match Cli::try_parse() {
-        Ok(cli) => simulate::run(&cli.args).unwrap_or_else(|error| {
+        Ok(cli) => cartwheel_simulate::run(&cli.args).unwrap_or_else(|error| {
             let _ = writeln!(io::stderr(), "error: {error:#}");
             BAD_ARGUMENTS
         }),

@@ -19,7 +19,7 @@ use super::{Scenario, subject};
 use crate::{
     driver::{Campaign, Gate, Stop},
     history::{History, Recorder},
-    simulate::simulated_cluster::{Covered, Moments, SimulatedCluster},
+    simulated_cluster::{Covered, Moments, SimulatedCluster},
     workload::Workload,
 };
 

@@ -34,9 +34,9 @@ use serde::{Deserialize, Serialize};
 
 use self::{atomic::ProposerTrace, changes::Changes, time::Waiting};
 use crate::{
+    RequestQuorums,
     cluster_api::{Call, CallError, CallResponse, Cluster, rolling::Rolling},
     fault::{Fault, NodeNumber, Rejoin, ZoneNumber},
-    simulate::RequestQuorums,
 };
 
 /// The name of the second bucket, which may hold half of the carts.

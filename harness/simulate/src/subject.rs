@@ -4,9 +4,7 @@ use cartwheel_checker::{Event, EventType, Value, cart::CartValue, cas_register::
 use cartwheel_simulator::{Subject, protocol::key::RecordKey};
 
 use super::Scenario;
-use crate::{
-    cluster_api::cart::parse_add_id, simulate::simulated_cluster::key_of, workload::Workload,
-};
+use crate::{cluster_api::cart::parse_add_id, simulated_cluster::key_of, workload::Workload};
 
 /// Traces a whole cart. The entry id 0 matches nothing, so only the key's steps are recorded.
 pub(super) fn of_cart(scenario: &Scenario, cart: &str) -> Subject {

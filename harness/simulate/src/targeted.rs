@@ -15,7 +15,7 @@ use crate::{
     fault::{DiskFull, Fault, Kill, Leave, NEMESES, NodeNumber, Pause, Remove},
     rng::Rng,
     schedule::{Planned, Schedule, ScheduleParams},
-    simulate::simulated_cluster::Reaping,
+    simulated_cluster::Reaping,
     workload::Workload,
 };
 

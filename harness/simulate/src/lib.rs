@@ -4,6 +4,14 @@
 //! schedule. [`play()`] runs the ordinary campaign driver on a [`SimulatedCluster`] in virtual
 //! time. A failing scenario is minimized by [`Shrinking`], described by [`explain()`] and saved as
 //! JSON. Every eighth seed runs the `cas-register` workload instead of carts.
+//!
+//! This crate depends on neither the node nor the client library, so its binary rebuilds quickly
+//! after a change to the protocol:
+//!
+//! ```text
+//! cargo run --release -p cartwheel-simulate -- --seeds 1..100
+//! cargo run --release -p cartwheel-simulate --features mutants -- --mutant ack-before-sync
+//! ```
 
 mod args;
 mod buckets;
@@ -18,6 +26,8 @@ mod simulated_cluster;
 mod subject;
 mod targeted;
 
+use cartwheel_campaign::{cluster_api, driver, fault, history, progress, rng, schedule, workload};
+
 use args::save_as;
 pub use args::{SeedRange, SimulateArgs, run};
 pub use buckets::{BucketQuorums, RequestQuorums};
@@ -31,5 +41,7 @@ pub use simulated_cluster::{Covered, Moments, Reaping, SimulatedCluster};
 
 #[cfg(test)]
 mod coverage;
+#[cfg(test)]
+mod driver_tests;
 #[cfg(test)]
 mod tests;

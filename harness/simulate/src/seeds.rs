@@ -25,7 +25,7 @@ use super::{Failure, Fork, Kind, Played, Scenario, play};
 use crate::{
     driver::Stop,
     fault::{NEMESES, Need},
-    simulate::simulated_cluster::{Covered, Moments},
+    simulated_cluster::{Covered, Moments},
 };
 
 /// A batch of seeds to run.

@@ -16,9 +16,10 @@ use cartwheel_simulator::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    BucketQuorums, RequestQuorums,
     driver::{CampaignPlan, PlannedOperation},
     schedule::{MIN_MEMBERS, Schedule},
-    simulate::{BucketQuorums, RequestQuorums, simulated_cluster::Reaping},
+    simulated_cluster::Reaping,
     workload::{Mix, Workload},
 };
 

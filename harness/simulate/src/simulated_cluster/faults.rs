@@ -25,18 +25,6 @@ use crate::{
     schedule::MIN_MEMBERS,
 };
 
-impl Fault {
-    /// Returns the member that this fault permanently removes or replaces.
-    pub(in crate::simulate) fn taken_out(&self) -> Option<NodeNumber> {
-        let (Self::Remove(Remove { node, returns: false })
-        | Self::Replace(Replace { old: node, .. })) = self
-        else {
-            return None;
-        };
-        Some(*node)
-    }
-}
-
 impl SimulatedCluster {
     /// Starts a fault, unless its preconditions are not met. Returns whether it had any effect.
     pub(super) fn begin_fault(&self, id: usize, fault: &Fault) -> bool {

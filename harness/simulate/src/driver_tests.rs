@@ -1,0 +1,200 @@
+//! Tests of the campaign driver that need real replication or exact times: availability, bursts,
+//! the `wait` nemesis and SLAs.
+
+use std::time::Duration;
+
+use cartwheel_checker::Verdict;
+use cartwheel_simulator::{Cluster as Simulation, Settings, ZoneLatency, protocol::bucket::Spread};
+
+use crate::{
+    SimulatedCluster,
+    driver::{Campaign, CampaignPlan, Ending, Gate, Judged, Record, Results, Setup, Stop},
+    fault::{Fault, Kill, NodeNumber, Pause, Wait},
+    history::Recorder,
+    schedule::{Planned, Schedule},
+    workload::{Mix, Workload},
+};
+
+/// Returns the plan of a short campaign on five nodes. Each fault comes with its start time, in
+/// milliseconds.
+fn plan_of(faults: &[(u64, Fault)]) -> CampaignPlan {
+    let planned = |(at_ms, fault): &(u64, Fault)| Planned::new(*at_ms, 100, fault.clone());
+    let faults = faults.iter().map(planned).collect();
+    let quiet_at_ms = Vec::new();
+    let schedule =
+        Schedule { seed: 1, nodes: 5, zones: 1, time_limit_ms: 700, faults, quiet_at_ms };
+    CampaignPlan {
+        seed: 1,
+        workload: Workload::Cart,
+        concurrency: 4,
+        rate: 100.0,
+        sla: None,
+        time_limit: Duration::from_millis(700),
+        mix: Mix::default(),
+        has_strict_clients: true,
+        drops_tokens: false,
+        pinned_clients: 1,
+        http_clients: 0,
+        carts: 3,
+        cart_size: 20,
+        volley_every: None,
+        operations: None,
+        n: 3,
+        r: None,
+        w: None,
+        spread: Spread::Node,
+        zone_latency: ZoneLatency::default(),
+        timeout: Duration::from_secs(1),
+        quiet_within: Duration::from_secs(60),
+        repair_interval: None,
+        nemeses: schedule.nemeses(),
+        min_additions: 5,
+        awaited_additions: 0,
+        schedule,
+    }
+}
+
+/// Runs four seconds of one pinned client with an SLA on a simulated cluster.
+fn campaign_with_sla(sla: &str, faults: Vec<Planned>) -> Results {
+    let mut plan = CampaignPlan {
+        sla: Some(sla.parse().expect("an SLA")),
+        concurrency: 1,
+        time_limit: Duration::from_secs(4),
+        timeout: Duration::from_millis(800),
+        ..plan_of(&[])
+    };
+    plan.schedule.faults = faults;
+    simulated(&plan, true)
+}
+
+/// Runs a campaign on five simulated nodes, with or without sloppy quorums.
+fn simulated(plan: &CampaignPlan, fallbacks: bool) -> Results {
+    let mut settings =
+        Settings { buckets: plan.workload.buckets(3, plan.spread), ..Settings::new(1, 5) };
+    settings.core.fallbacks = fallbacks;
+    let quorums = plan.quorums(Duration::from_millis(settings.core.fallback_after_ms.into()));
+    let epoch = Duration::from_micros(settings.epoch_us);
+    let cluster = SimulatedCluster::new(Simulation::new(settings).expect("a layout"));
+    let recorder = Recorder::in_memory();
+    Setup::new(plan, quorums.ok_or_else(|| "no quorums".to_owned())).record(&recorder);
+    let campaign = Campaign {
+        cluster: &cluster,
+        plan,
+        recorder: &recorder,
+        stop: &Stop::default(),
+        gate: &Gate::default(),
+        epoch,
+    };
+    let run = cluster.run(campaign.drive()).expect("no invariant is violated");
+    Ending::new(plan, &run).record(&recorder);
+    let history = recorder.into_history();
+    let judged = Judged::new(history.check(), Record::new(history.outline().map(Ok)));
+    Results::new(plan, run, judged, "again".to_owned())
+}
+
+#[test]
+fn with_three_nodes_down_only_a_cluster_with_fallbacks_is_writable() {
+    let kills = [2, 3, 4].map(|node| (0, Kill { node: NodeNumber(node) }.into()));
+    let mut plan = CampaignPlan { mix: Mix { adds: 1.0, ..Mix::default() }, ..plan_of(&kills) };
+    plan.schedule.faults.iter_mut().for_each(|planned| planned.for_ms = 3_000);
+    let found =
+        |fallbacks| simulated(&plan, fallbacks).judged.always_writable.expect("it was checked");
+    let with_fallbacks = found(true);
+    assert!(with_fallbacks.judged_count > 0 && with_fallbacks.refused_count == 0);
+    assert_eq!(found(false).verdict(), Verdict::Invalid);
+}
+
+#[test]
+fn volleys_are_recorded_and_an_overload_adds_a_bounded_number() {
+    let run = |faults: &[(u64, Fault)]| {
+        let mut plan = CampaignPlan {
+            rate: 20.0,
+            mix: Mix { adds: 0.0, removes: 0.0, ..Mix::default() },
+            volley_every: Some(Duration::from_secs(1)),
+            time_limit: Duration::from_secs(2),
+            ..plan_of(faults)
+        };
+        plan.schedule.faults.iter_mut().for_each(|planned| planned.for_ms = 1_000);
+        let results = simulated(&plan, true);
+        assert!(results.shared_count > Some(0), "no addition was in a shared change");
+        let check = results.judged.check;
+        assert_eq!((check.lost_count, check.phantom_count), (Some(0), 0));
+        check.due_count
+    };
+    assert_eq!(run(&[]), 2 * 16);
+    let overload = r#"{"kind": "overload", "carts": 1, "per_s": 20000}"#;
+    assert_eq!(run(&[(0, serde_json::from_str(overload).expect("a fault"))]), (2 + 32) * 16);
+}
+
+/// Runs the schedule of the control of `wait` on simulated nodes, after applying `edit` to it.
+fn campaign_with_wait(mix: Mix, edit: impl FnOnce(&mut Vec<Planned>, &mut Wait)) -> Results {
+    let control = include_str!("../../../tests/controls/skip-wait.json");
+    let mut schedule: Schedule = serde_json::from_str(control).expect("a schedule");
+    let mut others = Vec::new();
+    let Fault::Wait(wait) = &mut schedule.faults[0].fault else { panic!("{schedule:?}") };
+    edit(&mut others, wait);
+    schedule.faults.append(&mut others);
+    let plan = CampaignPlan {
+        concurrency: 10,
+        mix,
+        time_limit: Duration::from_millis(schedule.time_limit_ms),
+        timeout: Duration::from_secs(2),
+        quiet_within: Duration::from_secs(20),
+        nemeses: schedule.nemeses(),
+        schedule,
+        ..plan_of(&[])
+    };
+    simulated(&plan, true)
+}
+
+#[test]
+fn two_destroyed_disks_cost_additions_only_without_the_barrier() {
+    let Results { judged: Judged { check, .. }, faults, .. } =
+        campaign_with_wait(Mix::default(), |_, wait| wait.skips_barrier = false);
+    assert_eq!((check.valid, faults["wait"]), (Verdict::Valid, 1), "{check:?}");
+    assert!(check.excused.is_some_and(|it| it.write_count > 0), "there was no traffic");
+    // The simulator would stop at the first resurrection, before the final reads.
+    let control =
+        campaign_with_wait(Mix { removes: 0.0, ..Mix::default() }, |_, _| {}).judged.check;
+    assert!(control.lost_count > Some(0), "{control:?}");
+}
+
+#[test]
+fn a_wait_that_does_not_succeed_destroys_nothing_and_is_unknown() {
+    let Results { judged: Judged { check, ending: Ending { missing, .. }, .. }, faults, .. } =
+        campaign_with_wait(Mix { adds: 0.1, ..Mix::default() }, |others, wait| {
+            wait.skips_barrier = false;
+            others.push(Planned::new(4_000, 2_000, Kill { node: NodeNumber(4) }.into()));
+        });
+    assert_eq!((check.valid, check.excused, faults["wait"]), (Verdict::Unknown, None, 0));
+    assert_eq!(faults.get("replaces-completed"), None);
+    assert!(missing[0].contains("did not succeed, so no disk was destroyed"), "{missing:?}");
+}
+
+#[test]
+fn a_paused_node_misses_the_sla_with_every_request_that_was_due_meanwhile() {
+    let healthy = campaign_with_sla("p99<300ms", Vec::new());
+    assert_eq!(healthy.judged.check.valid, Verdict::Valid, "{:?}", healthy.judged.check.error);
+    let fault = Pause { node: NodeNumber(0) }.into();
+    let paused = campaign_with_sla("p99<300ms", vec![Planned::new(1_000, 2_000, fault)]);
+    // The checker would report an error if two concurrent requests shared a process.
+    assert_eq!(paused.judged.check.error, None);
+    assert_eq!(
+        (paused.judged.check.valid, paused.judged.check.lost_count),
+        (Verdict::Invalid, Some(0))
+    );
+    let sla = paused.judged.ending.sla.expect("it was judged");
+    assert_eq!(sla.request_count, healthy.judged.ending.sla.expect("it was judged").request_count);
+    // All but the last 300 ms of the pause cause misses. A closed loop would have had two or three.
+    assert!((160..=180).contains(&(sla.failed_count + sla.slow_count)), "{sla:?}");
+    assert!(sla.failed_count > 0 && sla.slow_count > 0, "{sla:?}");
+}
+
+#[test]
+fn an_undecided_sla_leaves_the_other_checks_conclusive() {
+    let results = campaign_with_sla("p99.9<300ms", Vec::new());
+    assert!(
+        results.judged.undecided().is_some_and(|error| error.contains("at least 1000 requests"))
+    );
+    assert_eq!((results.judged.check.valid, results.judged.check.error), (Verdict::Unknown, None));
+}
