@@ -21,23 +21,24 @@ type Complaint = String;
 
 /// Allowed dependencies between crates (ARCHITECTURE.md):
 /// `model, simulator → properties → protocol ← rpc ← client, node`, `http, backup → client`,
-/// `simulate → campaign, simulator`, `campaign → checker`, `harness → client` and those four, the
-/// command → all. `simulate, client, model → atomic`, which like the checker depends on none of
-/// ours. Whatever parses user input may use `args`.
+/// `simulate → campaign, simulator → environment`, `campaign → checker, protocol`,
+/// `harness → simulate, campaign, client`, the command → all. `simulate, client, model → atomic`,
+/// which like the checker depends on none of ours. Whatever parses user input may use `args`.
 const ARROWS: &[(&str, &[&str])] = &[
     ("args", &[]),
     ("protocol", &[]),
     ("atomic", &[]),
     ("checker", &[]),
+    ("environment", &[]),
     ("properties", &["protocol"]),
     ("model", &["args", "atomic", "properties", "protocol"]),
-    ("simulator", &["properties", "protocol"]),
+    ("simulator", &["environment", "properties", "protocol"]),
     ("rpc", &["protocol"]),
     ("client", &["atomic", "protocol", "rpc"]),
     ("node", &["args", "protocol", "rpc"]),
     ("http", &["client"]),
     ("backup", &["client", "protocol"]),
-    ("campaign", &["args", "checker", "simulator"]),
+    ("campaign", &["args", "checker", "environment", "protocol"]),
     ("simulate", &["args", "atomic", "campaign", "checker", "simulator"]),
     ("harness", &["args", "campaign", "checker", "client", "simulate", "simulator"]),
     ("verify", &["args", "model", "protocol", "simulate"]),

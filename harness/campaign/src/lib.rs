@@ -16,4 +16,4 @@ pub mod progress;
 pub mod schedule;
 pub mod workload;
 
-pub use cartwheel_simulator::rng;
+pub use cartwheel_environment::rng;

@@ -46,9 +46,9 @@ mod cluster;
 mod disk;
 mod event;
 mod host;
-pub mod rng;
 mod settings;
 
+pub use cartwheel_environment::{ZoneLatency, rng};
 pub use cartwheel_properties::{Behaviour, Property, Violation};
 /// The protocol core, re-exported for code that drives a cluster.
 pub use cartwheel_protocol as protocol;
@@ -61,4 +61,4 @@ pub use cluster::{
 pub use event::RequestOutcome;
 pub use host::with_node_names;
 pub use rng::Rng;
-pub use settings::{Adversary, DiskSpeed, Neighbours, Network, Settings, Span, ZoneLatency};
+pub use settings::{Adversary, DiskSpeed, Neighbours, Network, Settings, Span};

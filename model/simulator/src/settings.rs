@@ -1,6 +1,6 @@
 //! Settings of a simulated cluster.
 
-use std::{fmt, num::NonZeroU64, time::Duration};
+use std::{fmt, num::NonZeroU64};
 
 use cartwheel_protocol::{
     Config, bucket::Bucket, id::ClusterId, key::Partitions, membership::MemberConfig,
@@ -8,7 +8,7 @@ use cartwheel_protocol::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::rng::Rng;
+use crate::{ZoneLatency, rng::Rng};
 
 /// An inclusive range.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -40,13 +40,6 @@ pub struct Network {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_s: Option<NonZeroU64>,
 }
-
-/// The standing round-trip times between zones, in milliseconds; none by default.
-///
-/// The pairs are in the order z1–z2, z1–z3, z2–z3, z1–z4 and so on. A shorter list repeats, so a
-/// single value applies to all pairs.
-#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
-pub struct ZoneLatency(pub Vec<u32>);
 
 /// The fsync latency of the disks.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -233,32 +226,6 @@ impl Network {
         late_us: Span::new(0, 0),
         bytes_per_s: None,
     };
-}
-
-impl ZoneLatency {
-    /// Returns the number of pairs among this many zones.
-    pub fn pairs(zones: usize) -> usize {
-        zones * zones.saturating_sub(1) / 2
-    }
-
-    /// Returns whether no link is delayed.
-    pub fn is_zero(&self) -> bool {
-        self.max_round_trip().is_zero()
-    }
-
-    /// Returns the round-trip time between the two most distant zones.
-    pub fn max_round_trip(&self) -> Duration {
-        Duration::from_millis(self.0.iter().copied().max().unwrap_or(0).into())
-    }
-
-    /// Returns the one-way delay between the zones with these indices.
-    pub fn one_way(&self, from: usize, to: usize) -> Duration {
-        if from == to || self.0.is_empty() {
-            return Duration::ZERO;
-        }
-        let pair = Self::pairs(from.max(to)) + from.min(to);
-        Duration::from_millis(self.0[pair % self.0.len()].into()) / 2
-    }
 }
 
 impl DiskSpeed {

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use cartwheel_checker::writable::{Quorums, SloppyQuorum};
-use cartwheel_simulator::{
-    ZoneLatency,
-    protocol::{
-        bucket::Spread,
-        latency::{fallback_delay, hedge_delay},
-        requests::retry::HEDGE_DELAY,
-    },
+use cartwheel_environment::ZoneLatency;
+use cartwheel_protocol::{
+    bucket::Spread,
+    latency::{fallback_delay, hedge_delay},
+    requests::retry::HEDGE_DELAY,
 };
 
 use crate::{

@@ -15,7 +15,7 @@ mod versions;
 use std::{fmt, str::FromStr, time::Duration};
 
 use cartwheel_checker::cart::{CartValue, Item, Shown};
-use cartwheel_simulator::protocol::bucket::{Bucket, BucketName, Conflict, Kind, Spread};
+use cartwheel_protocol::bucket::{Bucket, BucketName, Conflict, Kind, Spread};
 use serde::{Deserialize, Serialize};
 
 pub use carts::Carts;

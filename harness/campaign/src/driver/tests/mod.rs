@@ -5,7 +5,8 @@ mod final_phase;
 use std::time::Duration;
 
 use cartwheel_checker::{Verdict, cas_register, writable::Quorums};
-use cartwheel_simulator::{ZoneLatency, protocol::bucket::Spread};
+use cartwheel_environment::ZoneLatency;
+use cartwheel_protocol::bucket::Spread;
 
 use crate::{
     cluster_api::fake::{FakeCluster, Flaws},
