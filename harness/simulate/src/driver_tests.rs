@@ -8,7 +8,7 @@ use cartwheel_simulator::{Cluster as Simulation, Settings, ZoneLatency, protocol
 
 use crate::{
     SimulatedCluster,
-    driver::{Campaign, CampaignPlan, Ending, Gate, Judged, Record, Results, Setup, Stop},
+    driver::{CampaignPlan, Ending, Judged, Judgement, Results, Setup, Stop},
     fault::{Fault, Kill, NodeNumber, Pause, Wait},
     history::Recorder,
     schedule::{Planned, Schedule},
@@ -73,23 +73,15 @@ fn simulated(plan: &CampaignPlan, fallbacks: bool) -> Results {
         Settings { buckets: plan.workload.buckets(3, plan.spread), ..Settings::new(1, 5) };
     settings.core.fallbacks = fallbacks;
     let quorums = plan.quorums(Duration::from_millis(settings.core.fallback_after_ms.into()));
-    let epoch = Duration::from_micros(settings.epoch_us);
     let cluster = SimulatedCluster::new(Simulation::new(settings).expect("a layout"));
     let recorder = Recorder::in_memory();
     Setup::new(plan, quorums.ok_or_else(|| "no quorums".to_owned())).record(&recorder);
-    let campaign = Campaign {
-        cluster: &cluster,
-        plan,
-        recorder: &recorder,
-        stop: &Stop::default(),
-        gate: &Gate::default(),
-        epoch,
-    };
-    let run = cluster.run(campaign.drive()).expect("no invariant is violated");
+    let run = cluster.drive(plan, &recorder, &Stop::default()).expect("no invariant is violated");
     Ending::new(plan, &run).record(&recorder);
-    let history = recorder.into_history();
-    let judged = Judged::new(history.check(), Record::new(history.outline().map(Ok)));
-    Results::new(plan, run, judged, "again".to_owned())
+    let Judgement::Carts(judged) = Judgement::of(&recorder.into_history()) else {
+        panic!("the workload has carts");
+    };
+    Results::new(plan, run, *judged, "again".to_owned())
 }
 
 #[test]

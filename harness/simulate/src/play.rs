@@ -1,4 +1,8 @@
 //! Runs one scenario and classifies its failure, if any.
+//!
+//! The history gets the same [`Judgement`] as that of any campaign. This module only picks the
+//! first finding that the scenario does not allow. Unlike a campaign, one seed need not show much:
+//! it passes even if a nemesis never acted, or too few writes had to succeed.
 
 use std::{
     fmt,
@@ -7,8 +11,8 @@ use std::{
 };
 
 use cartwheel_checker::{
-    Event, EventType, Value, Verdict, cas_register,
-    writable::{self, ErrorKind, STALL, Stall},
+    Event, EventType, Value, Verdict, cart, cas_register,
+    writable::{self, ErrorKind, Stall, Writable},
 };
 use cartwheel_simulator::{
     Behaviour, Cluster as Simulation, Counts, EntryEvent, Property, Settings, Subject,
@@ -17,7 +21,8 @@ use cartwheel_simulator::{
 
 use super::{Scenario, subject};
 use crate::{
-    driver::{Campaign, Gate, Stop},
+    cluster_api::Cluster as _,
+    driver::{Ending, Judged, Judgement, Setup, Stop},
     history::{History, Recorder},
     simulated_cluster::{Covered, Moments, SimulatedCluster},
     workload::Workload,
@@ -148,7 +153,6 @@ pub(super) fn play_with(
     settings: Settings,
     prepare: impl FnOnce(&mut SimulatedCluster),
 ) -> Played {
-    let epoch = Duration::from_micros(settings.epoch_us);
     let simulation = Simulation::new(settings).expect("the scenario has a valid layout");
     let mut cluster = SimulatedCluster::new(simulation);
     prepare(&mut cluster);
@@ -157,10 +161,15 @@ pub(super) fn play_with(
     cluster.set_reaping(scenario.cluster.reaping);
     let recorder = Recorder::in_memory();
     let plan = &scenario.plan();
-    let stop = &Stop::default();
-    let gate = &Gate::default();
-    let campaign = Campaign { cluster: &cluster, plan, recorder: &recorder, stop, gate, epoch };
-    let run = catch_unwind(AssertUnwindSafe(|| cluster.run(campaign.drive())));
+    let workload = Some(plan.workload);
+    Setup { workload, quorums: scenario.quorums(), ..Setup::default() }.record(&recorder);
+    let run = catch_unwind(AssertUnwindSafe(|| cluster.drive(plan, &recorder, &Stop::default())));
+    if let Ok(Some(run)) = &run {
+        record_slow_view_changes(scenario, &cluster, &recorder);
+        let missing = run.final_phase.missing.clone();
+        let unexpected_errors = cluster.simulation().unexpected_errors().to_vec();
+        Ending { missing, unexpected_errors, ..Ending::default() }.record(&recorder);
+    }
     let history = recorder.into_history();
     let mut faults = Vec::new();
     let failure = match run {
@@ -172,13 +181,7 @@ pub(super) fn play_with(
         Ok(None) => violation(&cluster),
         Ok(Some(run)) => {
             faults = run.faults.into_iter().collect();
-            let missing = &run.final_phase.missing;
-            let failure = if plan.workload.is_cas() {
-                judge_registers(scenario, &history, missing)
-            } else {
-                judge_carts(scenario, &history, &slow_view_changes(scenario, &cluster), missing)
-            };
-            failure.or_else(|| unexpected_error(&cluster))
+            first_finding(scenario, &history)
         }
     };
     let simulation = cluster.simulation();
@@ -223,29 +226,50 @@ fn violation(cluster: &SimulatedCluster) -> Option<Failure> {
     Some(Failure { kind, what: violation.to_string(), subject })
 }
 
-fn unexpected_error(cluster: &SimulatedCluster) -> Option<Failure> {
-    let simulation = cluster.simulation();
-    Some(Failure::new(Kind::UnexpectedError, simulation.unexpected_errors().first()?))
+/// Judges a complete history, and returns its most serious finding.
+fn first_finding(scenario: &Scenario, history: &History) -> Option<Failure> {
+    match Judgement::of(history) {
+        Judgement::Carts(judged) => cart_anomaly(scenario, history, &judged.check)
+            .or_else(|| refused_write(scenario, judged.always_writable.as_ref()?))
+            .or_else(|| unclassified_violation(scenario, &judged))
+            .or_else(|| no_convergence(&judged))
+            .or_else(|| idle_carts(scenario, history, &judged.check))
+            .or_else(|| unexpected_error(&judged.ending)),
+        Judgement::Registers(judged) => register_anomaly(scenario, &judged.check)
+            .or_else(|| no_convergence(&judged))
+            .or_else(|| unexpected_error(&judged.ending))
+            .or_else(|| idle_registers(scenario, &judged.check)),
+    }
 }
 
-fn judge_registers(scenario: &Scenario, history: &History, missing: &[String]) -> Option<Failure> {
-    let check = cas_register::check(&history.to_events());
+fn unexpected_error(ending: &Ending) -> Option<Failure> {
+    Some(Failure::new(Kind::UnexpectedError, ending.unexpected_errors.first()?))
+}
+
+/// Returns why the final phase did not complete. A seed need not prove a recovery from overload.
+fn no_convergence<C>(judged: &Judged<C>) -> Option<Failure> {
+    let doubt = judged.always_writable.as_ref().and_then(Writable::recovery_doubt);
+    let missing = judged.ending.missing.iter().map(String::as_str);
+    let missing: Vec<_> = missing.filter(|why| Some(*why) != doubt).collect();
+    (!missing.is_empty()).then(|| Failure::new(Kind::Endless, missing.join("; ")))
+}
+
+fn register_anomaly(scenario: &Scenario, check: &cas_register::Results) -> Option<Failure> {
     if let Some(violation) = check.violations.first() {
         let subject = subject::of_register(scenario, violation);
         return Some(Failure { kind: Kind::Nonlinearizable, what: describe(violation), subject });
     }
     // A key count of zero means that the checker could not parse the history.
     let is_malformed = check.key_count == 0 && scenario.operations.is_none();
-    if is_malformed || !check.undecided_keys.is_empty() {
-        return Some(Failure::new(Kind::Undecided, check.error.unwrap_or_default()));
-    }
-    if !missing.is_empty() {
-        return Some(Failure::new(Kind::Endless, missing.join("; ")));
-    }
+    let is_undecided = is_malformed || !check.undecided_keys.is_empty();
+    is_undecided.then(|| Failure::new(Kind::Undecided, check.error.clone().unwrap_or_default()))
+}
+
+fn idle_registers(scenario: &Scenario, check: &cas_register::Results) -> Option<Failure> {
     // Faults may leave no strict quorum (A6), and shrinking may leave no write.
     // Guarantees: "they refuse requests without a quorum of owners"
     let is_undisturbed = scenario.schedule.faults.is_empty() && scenario.must_be_writable();
-    let idle = check.error.filter(|_| is_undisturbed && scenario.operations.is_none());
+    let idle = check.error.as_ref().filter(|_| is_undisturbed && scenario.operations.is_none());
     idle.map(|why| Failure::new(Kind::Idle, why))
 }
 
@@ -260,29 +284,23 @@ fn describe(violation: &cas_register::Violation) -> String {
     format!("{request} {outcome} at {seconds:.3} s, but register {key} could only hold {values}")
 }
 
-/// Returns a stall event for each moment at which a node with a slow disk adopted other layouts,
+/// Records a stall for each moment at which a node with a slow disk adopted other layouts,
 /// which excuses the writes that were in flight. Their timeout allows for their own slow fsyncs,
 /// but not for those of a new view too, after which they count again (rules L1, L2).
 ///
 /// Guarantees: "or because of a slow disk, counts as unreachable"
-fn slow_view_changes(scenario: &Scenario, cluster: &SimulatedCluster) -> Vec<Event> {
+fn record_slow_view_changes(scenario: &Scenario, cluster: &SimulatedCluster, recorder: &Recorder) {
     if scenario.cluster.disk.is_none() {
-        return Vec::new();
+        return;
     }
-    let stall = |at_us: &u64| {
+    let now = cluster.now();
+    for at_us in cluster.simulation().layout_changes_us() {
         let at_ns = *at_us as i64 * 1_000;
-        Event::nemesis(STALL, Stall { from: at_ns, to: at_ns, cause: "view-change".to_owned() })
-    };
-    cluster.simulation().layout_changes_us().iter().map(stall).collect()
+        recorder.stall(now, Stall { from: at_ns, to: at_ns, cause: "view-change".to_owned() });
+    }
 }
 
-fn judge_carts(
-    scenario: &Scenario,
-    history: &History,
-    stalls: &[Event],
-    missing: &[String],
-) -> Option<Failure> {
-    let check = history.check();
+fn cart_anomaly(scenario: &Scenario, history: &History, check: &cart::Results) -> Option<Failure> {
     let diverged: Vec<String> = check.diverged.iter().map(|cart| cart.cart.clone()).collect();
     let found = [
         (Kind::Lost, check.lost.len() as u64, &check.lost),
@@ -295,47 +313,53 @@ fn judge_carts(
         (Kind::Unseen, check.unseen_count, &check.unseen),
         (Kind::Misreported, check.misreported_count, &check.misreported),
     ];
-    // In the paper's carts removed additions may come back (§4.4): siblings are merged by union.
-    // Guarantees: "Concurrent puts to a register are all kept, as siblings."
-    let is_allowed =
-        |kind| kind == Kind::Resurrected && scenario.clients.workload != Workload::Cart;
-    let mut found = found.into_iter().filter(|(kind, _, _)| !is_allowed(*kind));
-    if let Some((kind, count, list)) = found.find(|(_, count, _)| *count > 0) {
-        let first = list.first().cloned().unwrap_or_default();
-        let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
-        let subject = if kind == Kind::Diverged {
-            Some(subject::of_cart(scenario, &first))
-        } else if kind == Kind::Denied {
-            subject::of_refusal(scenario, &history.to_events(), &first)
-        } else if kind == Kind::Stale {
-            subject::of_stale_read(scenario, &history.to_events(), &first)
-        } else {
-            subject::of_addition(scenario, &history.to_events(), &first)
-        };
-        return Some(Failure { kind, what: format!("{first}{others}"), subject });
-    }
-    if check.valid == Verdict::Invalid && !is_allowed(Kind::Resurrected) {
-        return Some(Failure::new(Kind::Stale, check.error.unwrap_or_default()));
-    }
-    let plan = scenario.plan();
+    let is_allowed = |kind| kind == Kind::Resurrected && may_resurrect(scenario);
+    let (kind, count, list) =
+        found.into_iter().find(|(kind, count, _)| *count > 0 && !is_allowed(*kind))?;
+    let first = list.first().cloned().unwrap_or_default();
+    let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+    let subject = if kind == Kind::Diverged {
+        Some(subject::of_cart(scenario, &first))
+    } else if kind == Kind::Denied {
+        subject::of_refusal(scenario, &history.to_events(), &first)
+    } else if kind == Kind::Stale {
+        subject::of_stale_read(scenario, &history.to_events(), &first)
+    } else {
+        subject::of_addition(scenario, &history.to_events(), &first)
+    };
+    Some(Failure { kind, what: format!("{first}{others}"), subject })
+}
+
+/// Whether removed additions may come back. In the paper's carts they do (§4.4), because siblings
+/// are merged by union.
+///
+/// Guarantees: "Concurrent puts to a register are all kept, as siblings."
+fn may_resurrect(scenario: &Scenario) -> bool {
+    scenario.clients.workload != Workload::Cart
+}
+
+fn refused_write(scenario: &Scenario, found: &Writable) -> Option<Failure> {
     // If the reap age is below the timeout, a retry may rightly be refused as too old (rule T1).
+    let timeout_ms = scenario.plan().timeout.as_millis();
     let reaps = scenario.cluster.reaping;
-    let is_in_time =
-        reaps.is_none_or(|reaps| u128::from(reaps.older_than_ms) >= plan.timeout.as_millis());
-    if let Some(quorums) = scenario.quorums() {
-        let found = writable::check(history.outline().chain(stalls), &quorums);
-        let is_wrong = |refused: &&writable::Refused| is_in_time || !may_be_too_old(refused);
-        if let Some(first) = found.refused.iter().find(is_wrong) {
-            let why = first.error.as_ref().map(ToString::to_string).unwrap_or_default();
-            let refused = found.refused_count;
-            let judged = found.judged_count;
-            let what = format!("{refused} of {judged} writes; #{}: {why}", first.index);
-            return Some(Failure::new(Kind::Refused, what));
-        }
-    }
-    if !missing.is_empty() {
-        return Some(Failure::new(Kind::Endless, missing.join("; ")));
-    }
+    let is_in_time = reaps.is_none_or(|reaps| u128::from(reaps.older_than_ms) >= timeout_ms);
+    let first = found.refused.iter().find(|refused| is_in_time || !may_be_too_old(refused))?;
+    let why = first.error.as_ref().map(ToString::to_string).unwrap_or_default();
+    let refused = found.refused_count;
+    let judged = found.judged_count;
+    let what = format!("{refused} of {judged} writes; #{}: {why}", first.index);
+    Some(Failure::new(Kind::Refused, what))
+}
+
+/// Keeps an invalid history from passing because its anomaly has no [`Kind`].
+fn unclassified_violation(scenario: &Scenario, judged: &Judged) -> Option<Failure> {
+    let has_refusals = judged.always_writable.as_ref().is_some_and(|found| found.refused_count > 0);
+    let is_explained = has_refusals || may_resurrect(scenario);
+    (judged.check.valid == Verdict::Invalid && !is_explained)
+        .then(|| Failure::new(Kind::Stale, judged.check.error.clone().unwrap_or_default()))
+}
+
+fn idle_carts(scenario: &Scenario, history: &History, check: &cart::Results) -> Option<Failure> {
     let acknowledged = check.acknowledged_count;
     let attempts = check.attempt_count;
     let unsent = history.outline().filter(|event| reached_no_node(event)).count() as u64;

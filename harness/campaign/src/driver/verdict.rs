@@ -1,20 +1,20 @@
 //! The verdict of a campaign, computed from its history alone.
 //!
 //! The history begins with a [`Setup`] and ends with an [`Ending`], which contain whatever the
-//! operations and faults do not show. A campaign and a later check of its history both get their
-//! verdict from [`Judged::new`], so they cannot disagree.
+//! operations and faults do not show. A campaign, a later check of its history and a seed of
+//! `cartwheel simulate` all get their findings from [`Judged::new`], so they cannot disagree.
 
 use std::{borrow::Borrow, path::Path};
 
 use cartwheel_checker::{
-    Event, Process, ReadError, Verdict, cart, read_events,
+    Event, Process, ReadError, Verdict, cart, cas_register, read_events,
     writable::{self, Quorums, Writable},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     driver::{CampaignPlan, Check, Run, SlaResults, Totals, evidence},
-    history::Recorder,
+    history::{History, Recorder},
     workload::Workload,
 };
 
@@ -97,6 +97,15 @@ pub struct Judged<C = cart::Results> {
     pub ending: Ending,
     /// The property that had to be judged.
     pub require: Option<Required>,
+}
+
+/// The verdict on an in-memory history, by the checker that its workload calls for.
+#[derive(Debug)]
+pub enum Judgement {
+    /// The workload has carts.
+    Carts(Box<Judged<cart::Results>>),
+    /// The workload has registers.
+    Registers(Box<Judged<cas_register::Results>>),
 }
 
 impl Setup {
@@ -247,6 +256,27 @@ impl<C: Check> Judged<C> {
         let required = self.not_judged().filter(|_| self.require.is_some());
         let required = required.map(|why| format!("--require availability, but {why}"));
         required.or_else(|| self.ending.sla.as_ref()?.error.clone())
+    }
+}
+
+impl Judgement {
+    /// Judges a history that begins with a [`Setup`] and ends with an [`Ending`].
+    pub fn of(history: &History) -> Self {
+        let record = Record::new(history.outline().map(Ok));
+        if record.setup.workload.is_some_and(Workload::is_cas) {
+            let check = cas_register::check(&history.to_events());
+            Self::Registers(Box::new(Judged::new(check, record)))
+        } else {
+            Self::Carts(Box::new(Judged::new(history.check(), record)))
+        }
+    }
+
+    /// Returns the overall verdict.
+    pub fn verdict(&self) -> Verdict {
+        match self {
+            Self::Carts(judged) => judged.check.valid,
+            Self::Registers(judged) => judged.check.valid,
+        }
     }
 }
 

@@ -16,7 +16,11 @@ use cartwheel_simulator::{RequestOutcome, protocol::request::Request};
 use futures::future::{Either, select};
 
 use super::SimulatedCluster;
-use crate::fault::ZoneNumber;
+use crate::{
+    driver::{Campaign, CampaignPlan, Gate, Run, Stop},
+    fault::ZoneNumber,
+    history::Recorder,
+};
 
 /// How far the simulation advances at a time when no timer is pending.
 const IDLE: Duration = Duration::from_secs(1);
@@ -63,9 +67,17 @@ impl Wake for Woken {
 }
 
 impl SimulatedCluster {
+    /// Runs a campaign in virtual time. Returns `None` if a property is violated before its end.
+    pub fn drive(&self, plan: &CampaignPlan, recorder: &Recorder, stop: &Stop) -> Option<Run> {
+        let epoch = Duration::from_micros(self.simulation().settings().epoch_us);
+        let gate = &Gate::default();
+        let campaign = Campaign { cluster: self, plan, recorder, stop, gate, epoch };
+        self.run(campaign.drive())
+    }
+
     /// Runs `work` to completion while advancing the simulation. Returns `None` if a property is
     /// violated first.
-    pub fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let _guard = self.simulation().enable_mutant();
         let woken = Arc::new(Woken(AtomicBool::new(true)));
         let waker = Waker::from(woken.clone());
