@@ -1,19 +1,18 @@
 //! The faults of a history, from the events of its nemesis. Explanations use these instead of a
-//! campaign's schedule, so that `cartwheel check` gives the same ones.
+//! campaign's schedule, so that `cartwheel check` gives the same ones. The checker pairs the
+//! events, and this module describes the faults.
 
 use std::{collections::BTreeMap, fmt};
 
 use cartwheel_campaign::fault::NodeNumber;
 use cartwheel_checker::{
     Event, Value,
-    cart::{DESTROY_DISKS, START_WAIT},
-    writable::{STALL, is_known_fault},
+    cart::DESTROY_DISKS,
+    writable::pairing::{always_ends, can_end, ended_by, is_fault_event},
 };
 
 use crate::words::listed;
 
-/// Nemesis events that neither begin nor end a fault.
-const NOT_FAULTS: [&str; 4] = ["quiet", "waits-for", START_WAIT, STALL];
 /// The nouns for the events whose names do not make one.
 const NOUNS: [(&str, &str); 11] = [
     ("power-off", "power loss"),
@@ -58,32 +57,23 @@ impl Faults {
     /// after it takes effect. A fault begins at the second record, because a node may acknowledge
     /// writes until then.
     pub(super) fn observe(&mut self, event: Event) {
-        let Event { f, value, time, .. } = event;
-        if NOT_FAULTS.contains(&f.as_str()) {
+        let Event { f, value, time, .. } = &event;
+        if !is_fault_event(f) {
             return;
         }
         // Jepsen's first record names no nodes yet.
         let is_repeated = self.previous.take().is_some_and(|(previous, first)| {
-            previous == f && (first == value || matches!(first, Value::Nil | Value::Keyword(_)))
+            previous == *f && (first == *value || matches!(first, Value::Nil | Value::Keyword(_)))
         });
         self.previous = (!is_repeated).then(|| (f.clone(), value.clone()));
-        let stopped = f.strip_prefix("stop");
-        let ends = |fault: &Fault| {
-            let begin = &fault.begin.0;
-            f == "heal"
-                || is_known_fault(begin, &f)
-                || stopped.is_some() && stopped == begin.strip_prefix("start")
-        };
-        if f != "heal" && stopped.is_none() && !self.all.iter().any(ends) {
+        let is_end = always_ends(f) || self.all.iter().any(|fault| can_end(&fault.begin.0, f));
+        if !is_end {
             self.all.pop_if(|_| is_repeated);
-            self.all.push(Fault::new(f, value, time));
+            self.all.push(Fault::new(event.f, event.value, event.time));
         } else if !is_repeated {
-            // An event that names none of the active faults ends all of its kind.
-            let active = self.all.iter_mut().filter(|fault| fault.to_ns.is_none() && ends(fault));
-            let (named, rest): (Vec<_>, Vec<_>) = active.partition(|fault| fault.begin.1 == value);
-            let ended = named.into_iter().next().map_or(rest, |first| vec![first]);
-            for fault in ended {
-                fault.to_ns = Some(time);
+            let active = self.all.iter_mut().filter(|fault| fault.to_ns.is_none());
+            for fault in ended_by(&event, active, |fault| (&fault.begin.0, &fault.begin.1)) {
+                fault.to_ns = Some(*time);
             }
         }
     }

@@ -5,9 +5,12 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::{OVERLOAD_RECOVERY_NS, RECONNECT_NS, RECOVERY_NS};
+use super::{
+    OVERLOAD_RECOVERY_NS, RECONNECT_NS, RECOVERY_NS,
+    pairing::{HEAL, ended_by, is_fault_event},
+};
 use crate::{
-    cart::{DESTROY_DISKS, START_WAIT, STOP_WAIT},
+    cart::{DESTROY_DISKS, STOP_WAIT},
     history::{Event, Value},
 };
 
@@ -159,25 +162,25 @@ impl Faults {
         let f = event.f.as_str();
         match f {
             ZONE_GONE => self.zone_gone_since = Some(event.time),
-            ZONE_REPLACED | "heal" => self.zone_gone_since = None,
+            ZONE_REPLACED | HEAL => self.zone_gone_since = None,
             _ => {}
         }
         if f == "quiet" && event.value == Value::Text("reached".into()) {
             self.end_all(event.time, |fault| fault.lasts);
             self.moved.values_mut().for_each(|until| *until = event.time.min(*until));
-        } else if f == "heal" {
+        } else if f == HEAL {
             self.end_all(event.time, |fault| !fault.lasts);
-        } else if matches!(f, "quiet" | "waits-for" | START_WAIT) {
-            // These events neither start nor end a fault.
+        } else if !is_fault_event(f) {
+            // The event only reports progress.
         } else if let Some((begin, _)) = PERSISTENT.iter().find(|(_, later)| *later == f) {
             for fault in self.recent.iter_mut().filter(|fault| fault.f == *begin) {
                 fault.followed_up.get_or_insert(event.time);
             }
-        } else if let Some((begin, _)) = TRANSIENT.iter().find(|(_, end)| *end == f) {
-            // Each end event matches one start event, because equal faults may overlap. The nemesis
-            // records both twice, before and after it acts.
-            let mut active = self.recent.iter_mut().filter(|fault| fault.ended.is_none());
-            if let Some(fault) = active.find(|it| it.f == *begin && it.value == event.value) {
+        } else if TRANSIENT.iter().any(|(_, end)| *end == f) {
+            // The nemesis records each event twice, before and after it acts. Each record counts
+            // as a fault here, so a disturbance lasts from the first record to the last.
+            let active = self.recent.iter_mut().filter(|fault| fault.ended.is_none());
+            for fault in ended_by(event, active, |fault| (&fault.f, &fault.value)) {
                 fault.ended = Some(event.time);
             }
         } else {

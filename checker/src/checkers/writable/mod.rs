@@ -25,6 +25,7 @@ mod excuses;
 mod faults;
 mod kinds;
 mod log;
+pub mod pairing;
 mod quorums;
 mod results;
 #[cfg(test)]
