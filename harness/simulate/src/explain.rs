@@ -76,13 +76,13 @@ fn is_false_claim(kind: Kind) -> bool {
     matches!(
         kind,
         Kind::Violation(
-            Property::AcknowledgementsAreTrue
-                | Property::AnswersAreTrue
-                | Property::DrainedIsEmpty
+            Property::AcksMatchDisk
+                | Property::ResponsesMatchStorage
+                | Property::DrainedNodesAreEmpty
                 | Property::BackupsAreComplete
-                | Property::CaughtUpHoldsStrictWrites
-                | Property::VerdictsAreTrue
-                | Property::FloorsBind
+                | Property::CatchUpIncludesStrictWrites
+                | Property::ReapVerdictsMatchDisk
+                | Property::ReapFloorsAreEnforced
         )
     )
 }

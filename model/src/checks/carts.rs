@@ -65,7 +65,7 @@ impl World {
         if let Some((setting, left)) = self.unreplaced(&Vec::from_iter(shown), observer) {
             let why =
                 format!("The read {op} shows {setting} beside {left}, which it must replace.");
-            self.ghost.make_mut().violate(Property::SettingsReplace, why);
+            self.ghost.make_mut().violate(Property::SettingsReplaceAdditions, why);
         }
     }
 
@@ -94,7 +94,7 @@ impl World {
         let ops = || live.iter().filter_map(|added| Op::of(added.add_id.0));
         let mut settings = ops().filter_map(|op| self.ghost.write(op)).filter(|w| w.replaces != 0);
         settings.find_map(|setting| {
-            observer.exercise(Property::SettingsReplace.into());
+            observer.exercise(Property::SettingsReplaceAdditions.into());
             let is_left = |of: &Op| {
                 setting.replaces & of.bit() != 0
                     && !self.ghost.may_be_evicted(self.setup.plan.add_id(*of))

@@ -39,7 +39,10 @@ impl World {
         let (is_true, property) = match *response {
             Response::Found { owners, fallbacks, .. } => {
                 let is_enough = owners + fallbacks >= self.read_quorum(op);
-                (is_enough && !(self.is_strict(op) && fallbacks > 0), Property::AnswersAreTrue)
+                (
+                    is_enough && !(self.is_strict(op) && fallbacks > 0),
+                    Property::ResponsesMatchStorage,
+                )
             }
             Response::Written { slots, nodes, zones } => {
                 let all_zones = (0..self.hosts.len()).map(|at| self.setup.plan.zone(at));
@@ -55,7 +58,7 @@ impl World {
                 // Only the coordinator may hold a copy without filling a slot.
                 let is_true = (slots..=slots + 1).contains(&nodes)
                     && (usize::from(least)..=most).contains(&zones.into());
-                (is_true, Property::AcknowledgementsAreTrue)
+                (is_true, Property::AcksMatchDisk)
             }
             Response::Held { .. } | Response::Refused(_) => return,
         };
@@ -86,7 +89,7 @@ impl World {
                 "{} acknowledges {op} because {} fills a slot, but that node's disk lacks it.",
                 self.setup.nodes[at], self.setup.nodes[holder]
             );
-            self.ghost.make_mut().violate(Property::AcknowledgementsAreTrue, why);
+            self.ghost.make_mut().violate(Property::AcksMatchDisk, why);
         }
     }
 
@@ -131,7 +134,7 @@ impl World {
             if !is_due || !self.hosts[at].disk.durable_cell(key).is_none_or(Cell::is_intact) {
                 return false;
             }
-            observer.exercise(Property::CaughtUpHoldsStrictWrites.into());
+            observer.exercise(Property::CatchUpIncludesStrictWrites.into());
             self.count_holders(*op, |other| other == at) == 0
                 && self.count_holders(*op, is_next) < self.write_quorum(*op).into()
         };
@@ -140,7 +143,7 @@ impl World {
             promised.map(|write| write.op).filter(|op| self.is_strict(*op)).find(is_missing);
         if let Some(op) = missing {
             let why = format!("{node} reports that it has caught up, and its disk lacks {op}.");
-            self.ghost.make_mut().violate(Property::CaughtUpHoldsStrictWrites, why);
+            self.ghost.make_mut().violate(Property::CatchUpIncludesStrictWrites, why);
         }
     }
 
@@ -166,7 +169,7 @@ impl World {
         if let Some(key) = self.setup.keys.iter().find(lacks) {
             let node = self.setup.nodes[at];
             let why = format!("{node} finds its tree equal to that of {with}, but {key} differs.");
-            self.ghost.make_mut().violate(Property::AnswersAreTrue, why);
+            self.ghost.make_mut().violate(Property::ResponsesMatchStorage, why);
         }
     }
 
@@ -178,7 +181,7 @@ impl World {
         {
             let node = self.setup.nodes[at];
             let why = format!("{node} has reported that it is drained, and stores {key} again.");
-            self.ghost.make_mut().violate(Property::DrainedIsEmpty, why);
+            self.ghost.make_mut().violate(Property::DrainedNodesAreEmpty, why);
         }
     }
 
@@ -200,7 +203,7 @@ impl World {
         let wanted = slow.map_or(wanted, |slow| wanted.min(Some(AddId::first_at(slow.time_ms))));
         if round.reaped().floor < before.max(wanted) {
             let why = format!("The floor of {} is lower than its reap rounds need.", round.id());
-            self.ghost.make_mut().violate(Property::FloorsBind, why);
+            self.ghost.make_mut().violate(Property::ReapFloorsAreEnforced, why);
         }
     }
 }

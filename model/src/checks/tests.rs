@@ -132,10 +132,10 @@ fn a_value_that_no_client_wrote_is_detected() {
     let mut world = requested(Kind::Register, &[put()]);
     assert_eq!(shown(&mut world, 0, &object(vec![(dot(1), value(0))], &[])), None);
     let strange = object(vec![(dot(1), value(3))], &[]);
-    assert_eq!(shown(&mut world, 0, &strange), Some(Property::NothingFromNowhere));
+    assert_eq!(shown(&mut world, 0, &strange), Some(Property::NoPhantomValues));
     let mut world = requested(Kind::Register, &[put()]);
     store(&mut world, strange);
-    assert_eq!(world.violation(), Some(Property::NothingFromNowhere));
+    assert_eq!(world.violation(), Some(Property::NoPhantomValues));
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_dot_that_names_a_second_value_is_detected() {
     store(&mut world, object(vec![(dot(1), value(0))], &[]));
     assert_eq!(world.violation(), None);
     store(&mut world, object(vec![(dot(1), value(1))], &[]));
-    assert_eq!(world.violation(), Some(Property::DotNamesOneValue));
+    assert_eq!(world.violation(), Some(Property::DotsAreUnique));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn an_addition_in_two_forms_is_detected() {
     let twice = |second| object(vec![(dot(1), addition(0, 1)), (dot(2), second)], &[]);
     assert_eq!(shown(&mut world, 0, &twice(addition(0, 1))), None);
     let in_two_forms = twice(addition(0, 2));
-    assert_eq!(shown(&mut world, 0, &in_two_forms), Some(Property::AddShownOnce));
+    assert_eq!(shown(&mut world, 0, &in_two_forms), Some(Property::NoDuplicateAdditions));
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn an_undeliverable_hint_is_detected() {
     // A non-owner may accept the hint, but that does not complete the handoff.
     record.hint_targets = HintTargets::new(view, [world.setup().nodes[2]]);
     write_at(&mut world, 1, key, record);
-    assert_eq!(world.violation(), Some(Property::HintsCanEnd));
+    assert_eq!(world.violation(), Some(Property::HintedHandoffCompletes));
 }
 
 #[test]
@@ -229,15 +229,18 @@ fn divergent_owners_with_equal_trees_are_detected() {
     let plan = WorldPlan::new(2, 0, Kind::Register).trees();
     let mut world = World::new(&plan, None);
     run_to_end(&mut world);
-    assert!(!world.breaks(Property::OwnersConverge));
+    assert!(!world.breaks(Property::AntiEntropyConverges));
     // Write the record without updating the Merkle tree.
     store(&mut world, object(Vec::new(), &[AddId(1)]));
-    assert!(world.breaks(Property::OwnersConverge));
+    assert!(world.breaks(Property::AntiEntropyConverges));
     assert!(world.breaks(Property::EqualTreesMeanEqualCopies));
     world.left = world.left.with(Budget::Crash, 1);
     world.apply(Action::Crash { node: 0, keep: 0 }, &mut ());
     run_to_end(&mut world);
-    assert!(!world.breaks(Property::OwnersConverge), "a tree that is built again has the record");
+    assert!(
+        !world.breaks(Property::AntiEntropyConverges),
+        "a tree that is built again has the record"
+    );
 }
 
 #[test]
@@ -253,9 +256,9 @@ fn an_unrepaired_corrupt_record_is_detected() {
     world.ghost.make_mut().lose(1);
     assert_eq!(world.violation(), None, "the scan after the start is still to come");
     world.hosts[0].make_mut().timers.clear();
-    assert_eq!(world.violation(), Some(Property::RepairCanEnd));
+    assert_eq!(world.violation(), Some(Property::RepairCompletes));
     world.hosts[1].make_mut().wipe();
-    assert!(!world.breaks(Property::RepairCanEnd), "there is nothing to recover it from");
+    assert!(!world.breaks(Property::RepairCompletes), "there is nothing to recover it from");
 }
 
 #[test]
@@ -267,7 +270,7 @@ fn a_fully_replicated_write_without_a_reply_is_detected() {
     assert_eq!(world.violation(), None, "the other owner has not answered");
     store_at(&mut world, 1, record.object);
     *world.network.make_mut() = Network::default();
-    assert_eq!(world.violation(), Some(Property::HeldIsAcknowledged));
+    assert_eq!(world.violation(), Some(Property::ReplicatedWritesAreAcked));
 }
 
 #[test]
@@ -279,7 +282,7 @@ fn a_stalled_request_is_detected() {
     *world.network.make_mut() = Network::default();
     assert_eq!(world.violation(), None, "the other owner is asked again after a while");
     world.hosts[0].make_mut().timers.retain(|timer| matches!(timer, Timer::Deadline(_)));
-    assert_eq!(world.violation(), Some(Property::QuorumsAreFound));
+    assert_eq!(world.violation(), Some(Property::LiveQuorumAnswers));
     world.hosts[1].make_mut().wipe();
     assert_eq!(world.violation(), None, "too few live");
 }
@@ -315,7 +318,7 @@ fn every_property_has_a_world_that_breaks_it() {
 fn owners_that_differ_when_quiet_are_detected() {
     let mut world = done(Kind::Register, &[]);
     store(&mut world, object(Vec::new(), &[AddId(1)]));
-    assert_eq!(world.violation(), Some(Property::OwnersAreEqualWhenQuiet));
+    assert_eq!(world.violation(), Some(Property::QuiescentReplicasAgree));
 }
 
 #[test]
@@ -413,7 +416,7 @@ fn effects_of(world: &World, input: &Input) -> Vec<Effect> {
 fn an_acknowledgement_of_a_write_that_is_not_stored_is_detected() {
     let mut world = requested(Kind::Register, &[put()]);
     let (input, effects) = answered(&world);
-    assert_eq!(claimed(&world, &input, &effects), Some(Property::AcknowledgementsAreTrue));
+    assert_eq!(claimed(&world, &input, &effects), Some(Property::AcksMatchDisk));
     world.apply(Action::Deliver(0), &mut ());
     assert_eq!(claimed(&world, &input, &effects), None);
 }
@@ -428,7 +431,7 @@ fn a_slot_that_its_holder_never_filled_is_detected() {
     excused.apply(Action::Deliver(0), &mut ());
     assert_eq!(excused.violation(), None, "it may have held the write before it lost its disk");
     world.apply(Action::Deliver(0), &mut ());
-    assert_eq!(world.violation(), Some(Property::AcknowledgementsAreTrue));
+    assert_eq!(world.violation(), Some(Property::AcksMatchDisk));
 }
 
 #[test]
@@ -436,7 +439,7 @@ fn impossible_counts_are_detected() {
     for (nodes, zones) in [(1, 1), (4, 1), (2, 2)] {
         let mut world = requested(Kind::Register, &[put()]);
         world.check_counts(0, op(0), &Response::Written { slots: 2, nodes, zones });
-        assert_eq!(world.violation(), Some(Property::AcknowledgementsAreTrue));
+        assert_eq!(world.violation(), Some(Property::AcksMatchDisk));
     }
 }
 
@@ -446,7 +449,7 @@ fn a_response_that_differs_from_the_record_is_detected() {
     let (input, effects) = answered(&world);
     assert_eq!(claimed(&world, &input, &effects), None);
     store_at(&mut world, 1, object(Vec::new(), &[AddId(1)]));
-    assert_eq!(claimed(&world, &input, &effects), Some(Property::AnswersAreTrue));
+    assert_eq!(claimed(&world, &input, &effects), Some(Property::ResponsesMatchStorage));
 }
 
 #[test]
@@ -460,7 +463,7 @@ fn a_new_offer_that_differs_from_the_record_is_detected() {
         assert_eq!(claimed(&world, &input, &effects), None);
         store_at(&mut world, 1, object(Vec::new(), &[AddId(1)]));
         assert_eq!(claimed(&world, &input, &[]), None, "the number of hints is the same");
-        assert_eq!(claimed(&world, &input, &effects), Some(Property::AnswersAreTrue));
+        assert_eq!(claimed(&world, &input, &effects), Some(Property::ResponsesMatchStorage));
     }
 }
 
@@ -478,7 +481,7 @@ fn an_owner_that_stands_in_for_another_owner_is_detected() {
         let checked = world.hosts[0].check_claims(&world.setup, world.newest(), &request, &[send]);
         checked.err().map(|violation| violation.property)
     };
-    assert_eq!([1, 2, 3].map(sent_to), [None, Some(Property::PlacementIsAgreed), None]);
+    assert_eq!([1, 2, 3].map(sent_to), [None, Some(Property::NodesAgreeOnPlacement), None]);
 }
 
 /// Keeps the first input that any node handles.
@@ -499,7 +502,7 @@ fn equal_trees_of_unequal_copies_are_detected() {
     assert_eq!(world.violation(), None);
     store(&mut world, object(Vec::new(), &[AddId(1)]));
     world.check_report(0, &equal, &mut ());
-    assert_eq!(world.violation(), Some(Property::AnswersAreTrue));
+    assert_eq!(world.violation(), Some(Property::ResponsesMatchStorage));
 }
 
 /// Returns the property that `node` violates by emitting a report in `view`, in a step that starts
@@ -525,7 +528,7 @@ fn a_drained_node_with_a_record_is_detected() {
         reported(&done(Kind::Register, tasks), NodeId(99), &view, Report::Drained(view.id()))
     };
     assert_eq!(drained(&[]), None);
-    assert_eq!(drained(&[put()]), Some(Property::DrainedIsEmpty));
+    assert_eq!(drained(&[put()]), Some(Property::DrainedNodesAreEmpty));
 }
 
 #[test]
@@ -551,7 +554,7 @@ fn an_addition_at_the_floor_is_detected() {
         reported(&world, world.node(0), &view, Report::Adopted(view.id()))
     };
     assert_eq!(added(world.entry_id(op(0)) - 1), None);
-    assert_eq!(added(world.entry_id(op(0))), Some(Property::FloorsBind));
+    assert_eq!(added(world.entry_id(op(0))), Some(Property::ReapFloorsAreEnforced));
 }
 
 #[test]

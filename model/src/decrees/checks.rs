@@ -32,9 +32,10 @@ impl Cluster {
 
     /// Whether a property is violated.
     pub fn breaks(&self, property: Property) -> bool {
-        use Property::{GossipIsEnough, VotesCanEnd, WantedViewsCome};
+        use Property::{ConsensusTerminates, GossipConverges, ViewBumpsComplete};
         let _guard = self.enable_mutant();
-        let needs_gossip = matches!(property, GossipIsEnough | WantedViewsCome | VotesCanEnd);
+        let needs_gossip =
+            matches!(property, GossipConverges | ViewBumpsComplete | ConsensusTerminates);
         self.ghost.violated() == Some(property)
             || self.violation_in_state(property).is_some()
             || (needs_gossip && self.violated_after_gossip() == Some(property))
@@ -51,24 +52,26 @@ impl Cluster {
         let is_changed =
             || new_views().any(|view| view.id().layout > first.layout && view.next().is_none());
         match property {
-            Property::OneViewANumber => new_views()
+            Property::MembersAgreeOnViews => new_views()
                 .any(|view| new_views().filter(|other| other.id() == view.id()).count() > 1),
-            Property::NobodyGoesBack => new_views().next().is_some(),
-            Property::RoundsAreKept => self.ghost.has_view_after_round(),
-            Property::VotesCanEnd => {
+            Property::ViewsAreMonotonic => new_views().next().is_some(),
+            Property::ViewsKeepReapRounds => self.ghost.has_view_after_round(),
+            Property::ConsensusTerminates => {
                 (self.is_idle() || self.must_gossip())
                     && self.hosts().any(|host| host.saved.accepted.is_some())
             }
-            Property::SettledStaysSettled => is_changed(),
-            Property::GossipIsEnough => self.must_gossip() && self.differing_member().is_some(),
+            Property::ChangesApplyAtMostOnce => is_changed(),
+            Property::GossipConverges => self.must_gossip() && self.differing_member().is_some(),
             Property::ChangesWaitForShards => self.ghost.has_awaited_shards() && is_changed(),
-            Property::ChangesAreSeen => setup.reports && is_changed(),
-            Property::WantedViewsCome => {
+            Property::ChangesReachQuorum => setup.reports && is_changed(),
+            Property::ViewBumpsComplete => {
                 self.must_gossip()
                     && setup.nodes.iter().any(|node| self.ghost.wanted_above(*node).is_some())
             }
-            Property::FloorsAreOfThePast => new_views().any(|view| view.reaped().floor.is_some()),
-            Property::DrainedIsEmpty => setup.shards > 1 && new_views().next().is_some(),
+            Property::ReapFloorsRespectMinAge => {
+                new_views().any(|view| view.reaped().floor.is_some())
+            }
+            Property::DrainedNodesAreEmpty => setup.shards > 1 && new_views().next().is_some(),
             _ => false,
         }
     }
@@ -86,9 +89,9 @@ impl Cluster {
 
     /// Describes how this state violates a property, without looking ahead.
     fn violation_in_state(&self, property: Property) -> Option<String> {
-        if property == Property::VotesCanEnd {
+        if property == Property::ConsensusTerminates {
             self.abandoned_vote()
-        } else if property == Property::SettledStaysSettled {
+        } else if property == Property::ChangesApplyAtMostOnce {
             self.restaged_change()
         } else if property == Property::ChangesWaitForShards {
             self.unreported_progress()
@@ -204,20 +207,20 @@ impl Cluster {
                 format!("{} has the rows [{}]", self.setup().nodes[at], rows.join(", "))
             };
             let why = format!("{LOOKAHEAD}. Afterwards {}, but {}.", knows(0), knows(other));
-            return Some((Property::GossipIsEnough, why));
+            return Some((Property::GossipConverges, why));
         }
         for (node, host) in cluster.members() {
             let view = host.membership.as_ref().and_then(|membership| membership.view());
             if self.ghost.wanted_above(node) >= view.map(|view| view.id()) {
                 let why = format!("{LOOKAHEAD}. A shard of {node} still waits for a newer view.");
-                return Some((Property::WantedViewsCome, why));
+                return Some((Property::ViewBumpsComplete, why));
             }
         }
         (0..ROUNDS).for_each(|_| cluster.propose_everywhere());
         let (node, _) = cluster.members().find(|(_, host)| host.saved.accepted.is_some())?;
         let why =
             format!("{LOOKAHEAD} and propose {ROUNDS} times. The vote of {node} is still open.");
-        Some((Property::VotesCanEnd, why))
+        Some((Property::ConsensusTerminates, why))
     }
 
     /// Checks what an effect of a member claims.
@@ -230,7 +233,7 @@ impl Cluster {
             && let Some(shard) = self.undrained_shard(at, view.id())
         {
             let why = format!("{node} would ask to be forgotten before shard {shard} has drained.");
-            self.ghost.make_mut().violate(Property::DrainedIsEmpty, why);
+            self.ghost.make_mut().violate(Property::DrainedNodesAreEmpty, why);
         }
     }
 
@@ -261,8 +264,11 @@ impl Cluster {
         let before = self.hosts[at].newest_save();
         if self.hosts[at].has_promised() {
             let is_decided = after.view.id().epoch() > before.view.id().epoch();
-            let property =
-                if is_decided { Property::VotesAreLeftBehind } else { Property::BallotsGoUp };
+            let property = if is_decided {
+                Property::VotesExpireWithEpoch
+            } else {
+                Property::BallotsAreMonotonic
+            };
             observer.exercise(property.into());
         }
         if let Some(property) = violated_by(before, after) {
@@ -284,7 +290,7 @@ impl Cluster {
                 "Accept is sent for {ballot}, but only {promised} of {members} members have that \
                  promise on disk."
             );
-            self.ghost.make_mut().violate(Property::BallotsGoUp, why);
+            self.ghost.make_mut().violate(Property::BallotsAreMonotonic, why);
         }
     }
 }

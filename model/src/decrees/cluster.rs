@@ -198,9 +198,9 @@ impl Cluster {
         let rows = |host: &Host| host.membership.as_ref().map(|of| known_rows(of.rows()));
         let before = before.and_then(|host| rows(&host));
         let Some((now, before)) = rows(&self.hosts[at]).zip(before) else { return };
-        observer.exercise(Property::KnowledgeGrows.into());
+        observer.exercise(Property::GossipStateIsMonotonic.into());
         if let Some(why) = lost_knowledge(packet.to, &now, &before) {
-            self.ghost.make_mut().violate(Property::KnowledgeGrows, why);
+            self.ghost.make_mut().violate(Property::GossipStateIsMonotonic, why);
         }
     }
 
@@ -354,7 +354,7 @@ impl Cluster {
     /// Puts a message in flight.
     fn send(&mut self, packet: Packet, observer: &mut dyn Observer) {
         if matches!(packet.message, MemberMessage::Promise(..) | MemberMessage::Accepted(..)) {
-            observer.exercise(Property::AcknowledgementsAreTrue.into());
+            observer.exercise(Property::AcksMatchDisk.into());
         }
         if let MemberMessage::Accept(after, ballot, proposal) = &packet.message {
             self.check_majority(*after, *ballot);
@@ -394,7 +394,7 @@ impl Cluster {
         if self.setup.reports
             && let Some(why) = self.unseen(view)
         {
-            self.ghost.make_mut().violate(Property::ChangesAreSeen, why);
+            self.ghost.make_mut().violate(Property::ChangesReachQuorum, why);
         }
         let slowest_ms = self.setup.slow_clock.map_or(NOW_MS, |slow| slow.time_ms);
         let latest_ms = slowest_ms.saturating_sub(MIN_AGE_MS);

@@ -199,14 +199,14 @@ impl World {
             if !is_owner || !host.disk.durable_cell(key).is_none_or(Cell::is_intact) {
                 return false;
             }
-            observer.exercise(Property::BarriersHold.into());
+            observer.exercise(Property::BarriersCoverEarlierWrites.into());
             self.count_holders(op, |holder| holder == at) == 0
         });
         drop(copies);
         if let Some((op, at)) = missing {
             let owner = self.setup.nodes[at];
             let why = format!("The barrier completes although the disk of {owner} lacks {op}.");
-            self.ghost.make_mut().violate(Property::BarriersHold, why);
+            self.ghost.make_mut().violate(Property::BarriersCoverEarlierWrites, why);
         }
     }
 }

@@ -171,7 +171,7 @@ impl Host {
         let claimed = view.map(|view| {
             let mut exercised = self.check_claims(setup, view, &input, &effects)?;
             if self.reads.check(node, view, &self.disk, &effects)? {
-                exercised |= Property::ReadsAreHonest;
+                exercised |= Property::ReadsWaitOrDegrade;
             }
             Ok(exercised)
         });

@@ -22,7 +22,7 @@ pub fn check_member_effect(
     let is_decided = |after: &ViewId| durable.view.id().epoch() > after.epoch();
     let voted = durable.accepted.as_ref().map(|vote| vote.ballot);
     if let MemberEffect::View(view) = effect {
-        require(durable.view.id() >= view.id(), Property::AcknowledgementsAreTrue, || {
+        require(durable.view.id() >= view.id(), Property::AcksMatchDisk, || {
             format!("{node} installs {} in its shards before it is durable", view.id())
         })?;
     }
@@ -36,7 +36,7 @@ pub fn check_member_effect(
     } else {
         true
     };
-    require(is_true, Property::AcknowledgementsAreTrue, || {
+    require(is_true, Property::AcksMatchDisk, || {
         format!("{node} sends {message}, which differs from what is on its disk")
     })
 }

@@ -86,7 +86,7 @@ pub fn check_hint_count(
     let stored: usize = records.map(targets).sum();
     let counted = replica.hints();
     let is_true = counted == stored || (may_be_corrupted && counted > stored);
-    require(is_true, Property::AnswersAreTrue, || {
+    require(is_true, Property::ResponsesMatchStorage, || {
         format!("{node} counts {counted} hints, and stores {stored}")
     })
 }

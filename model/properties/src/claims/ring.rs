@@ -8,7 +8,7 @@ use cartwheel_protocol::{
 
 use super::require;
 use crate::{
-    Property::{OwnersAreDistinct, OwnersSpanZones, PlacementIsAgreed},
+    Property::{NodesAgreeOnPlacement, OwnersAreDistinct, OwnersSpanZones},
     Violation,
 };
 
@@ -94,7 +94,7 @@ pub(super) fn check_route(
         Some(_) | None => return Ok(()),
     };
     let partition = view.partitions().of(key);
-    require(message.partition() == partition, PlacementIsAgreed, || {
+    require(message.partition() == partition, NodesAgreeOnPlacement, || {
         let used = message.partition().0;
         format!(
             "{from} places {key} in partition {used}, but it hashes to partition {}",
@@ -106,7 +106,7 @@ pub(super) fn check_route(
     let (Some(slot), Some(bucket)) = (slot, view.bucket(&key.bucket)) else { return Ok(()) };
     let owners = view.owners(partition, bucket.n);
     let is_routed = view.owns(slot, partition, bucket.n) && (to == slot || !owners.contains(&to));
-    require(is_routed, PlacementIsAgreed, || {
+    require(is_routed, NodesAgreeOnPlacement, || {
         let owners = names(owners);
         format!("{from} sends {key} to {to} for the slot of {slot}, but its owners are {owners}")
     })

@@ -15,8 +15,8 @@ use cartwheel_protocol::{
 use super::{records_after, require, ring};
 use crate::{
     Property::{
-        AcknowledgementsAreTrue, AnswersAreTrue, DrainedIsEmpty, FloorsBind, PlacementIsAgreed,
-        VerdictsAreTrue,
+        AcksMatchDisk, DrainedNodesAreEmpty, NodesAgreeOnPlacement, ReapFloorsAreEnforced,
+        ReapVerdictsMatchDisk, ResponsesMatchStorage,
     },
     PropertySet, Violation,
 };
@@ -77,10 +77,10 @@ impl<S: Storage> Step<'_, S> {
             if let Effect::Send { message, .. } = effect {
                 match message.content() {
                     Some(Content::Write { .. } | Content::Read(_)) => {
-                        exercised |= PlacementIsAgreed
+                        exercised |= NodesAgreeOnPlacement
                     }
                     Some(Content::WriteHeld { .. } | Content::Receipts(_)) => {
-                        exercised |= AcknowledgementsAreTrue;
+                        exercised |= AcksMatchDisk;
                     }
                     Some(
                         Content::Offers(_)
@@ -88,14 +88,14 @@ impl<S: Storage> Step<'_, S> {
                         | Content::Known(_)
                         | Content::Page { .. },
                     ) => {
-                        exercised |= AnswersAreTrue;
+                        exercised |= ResponsesMatchStorage;
                     }
                     None => {}
                 }
             } else if *effect == Effect::Report(Report::Drained(self.view.id())) {
-                exercised |= DrainedIsEmpty;
+                exercised |= DrainedNodesAreEmpty;
             } else if *effect == Effect::Report(Report::Judged { fit: true }) {
-                exercised |= VerdictsAreTrue;
+                exercised |= ReapVerdictsMatchDisk;
             }
         }
         exercised
@@ -119,7 +119,7 @@ impl<S: Storage> Step<'_, S> {
             // The message was checked in the step that prepared it.
             return Ok(());
         }
-        require(message.view() == self.view.id(), AnswersAreTrue, || {
+        require(message.view() == self.view.id(), ResponsesMatchStorage, || {
             format!("{node} is in {}, and sends {message} in {}", self.view.id(), message.view())
         })?;
         // A verdict that is repeated later describes the storage when the view was adopted.
@@ -134,32 +134,28 @@ impl<S: Storage> Step<'_, S> {
             (Content::WriteHeld { request, slot }, received) => {
                 let Some(Content::Write { request: asked, slot: wanted, key, carried }) = received
                 else {
-                    return require(false, AcknowledgementsAreTrue, mismatch);
+                    return require(false, AcksMatchDisk, mismatch);
                 };
-                require(request == asked && slot == wanted, AcknowledgementsAreTrue, mismatch)?;
+                require(request == asked && slot == wanted, AcksMatchDisk, mismatch)?;
                 self.check_held(message, &place(key), carried, Some(slot), read_record)
             }
             (Content::Receipts(receipts), received) => {
                 let Some(Content::Offers(offers)) = received else {
-                    return require(false, AcknowledgementsAreTrue, mismatch);
+                    return require(false, AcksMatchDisk, mismatch);
                 };
                 let mut held = receipts.iter().filter(|(_, receipt)| *receipt == Receipt::Held);
                 held.try_for_each(|(digest, _)| {
                     let Some(offer) = offers.iter().find(|offer| offer.digest == *digest) else {
-                        return require(false, AcknowledgementsAreTrue, mismatch);
+                        return require(false, AcksMatchDisk, mismatch);
                     };
                     let key = place(&offer.key);
                     if let Some(object) = &offer.object {
-                        require(
-                            *digest == object.digest(&key.key),
-                            AcknowledgementsAreTrue,
-                            mismatch,
-                        )?;
+                        require(*digest == object.digest(&key.key), AcksMatchDisk, mismatch)?;
                         return self.check_held(message, &key, object.into(), None, read_record);
                     }
                     let stored = read_record(&key);
                     let is_equal = object_of(&stored).digest(&key.key) == *digest;
-                    require(is_equal, AcknowledgementsAreTrue, || {
+                    require(is_equal, AcksMatchDisk, || {
                         format!("{node} acknowledges with {message}, and its record is {stored}")
                     })
                 })
@@ -176,16 +172,16 @@ impl<S: Storage> Step<'_, S> {
                     let digest = object_of(&stored).digest(&key.key);
                     unmatched.retain(|known| *known != digest);
                 }
-                require(unmatched.is_empty(), AnswersAreTrue, || {
+                require(unmatched.is_empty(), ResponsesMatchStorage, || {
                     format!("{node} sends {message}, and has no record with one of the digests")
                 })
             }
             (Content::Copy(copy), Some(Content::Read(key))) => {
                 let key = place(key);
-                require(!is_corrupt(&self.storage.read(&key)), AnswersAreTrue, || {
+                require(!is_corrupt(&self.storage.read(&key)), ResponsesMatchStorage, || {
                     format!("{node} sends {message}, and its record is corrupt")
                 })?;
-                require(!self.view.is_deleted(&key.key.bucket), AnswersAreTrue, || {
+                require(!self.view.is_deleted(&key.key.bucket), ResponsesMatchStorage, || {
                     format!("{node} sends {message}, and its bucket is deleted")
                 })?;
                 self.check_copy(message, &key, copy)
@@ -225,11 +221,11 @@ impl<S: Storage> Step<'_, S> {
             format!("{node} acknowledges with {message}, and its {record} is {stored}")
         };
         let Some(bucket) = self.view.bucket(&key.key.bucket) else {
-            return require(false, AcknowledgementsAreTrue, why);
+            return require(false, AcksMatchDisk, why);
         };
         let before = object_of(&self.before(key));
         let is_merged = has_merged(&object_of(&stored), &before, carried, bucket);
-        require(is_merged, AcknowledgementsAreTrue, why)?;
+        require(is_merged, AcksMatchDisk, why)?;
         // A hint without a target list from this view is handed off to all owners.
         let Stored::Found(record) = &stored else { return Ok(()) };
         let Some(targets) =
@@ -243,7 +239,7 @@ impl<S: Storage> Step<'_, S> {
         let slot = slot.filter(|slot| is_same_zone(*slot) && owners().any(|owner| owner == *slot));
         let mut due = owners().filter(|owner| slot.is_none_or(|slot| slot == *owner));
         let is_hinted = self.owns(key) || due.all(|owner| targets.owners.contains(&owner));
-        require(is_hinted, AcknowledgementsAreTrue, why)
+        require(is_hinted, AcksMatchDisk, why)
     }
 
     /// Checks that a new offer is of the stored object. The record may have changed before an offer
@@ -252,13 +248,15 @@ impl<S: Storage> Step<'_, S> {
         let node = self.node;
         let Offer { key, digest, object } = offer;
         let is_intact = object.as_ref().is_none_or(|object| object.digest(key) == *digest);
-        require(is_intact, AnswersAreTrue, || {
+        require(is_intact, ResponsesMatchStorage, || {
             format!("{node} sends {message}, in which an object does not match its digest")
         })?;
         if let Some(Content::Receipts(receipts)) = self.received() {
-            return require(receipts.contains(&(*digest, Receipt::Wanted)), AnswersAreTrue, || {
-                format!("{node} sends {message}, which was not wanted")
-            });
+            return require(
+                receipts.contains(&(*digest, Receipt::Wanted)),
+                ResponsesMatchStorage,
+                || format!("{node} sends {message}, which was not wanted"),
+            );
         }
         if let Input::Timeout(Timer::Transfer(_))
         | Input::Suspect { suspected: false, .. }
@@ -272,7 +270,7 @@ impl<S: Storage> Step<'_, S> {
             || object_of(&stored).digest(&key.key) == *digest,
             |object| *object == object_of(&stored),
         );
-        require(is_stored, AnswersAreTrue, || {
+        require(is_stored, ResponsesMatchStorage, || {
             format!("{node} sends {message}, and its record is {stored}")
         })
     }
@@ -294,7 +292,7 @@ impl<S: Storage> Step<'_, S> {
                 && known.len() == omitted.len()
                 && new.into_iter().eq(sent.entries())
         });
-        require(is_true, AnswersAreTrue, || {
+        require(is_true, ResponsesMatchStorage, || {
             format!("{} sends {message}, and its record is {stored}", self.node)
         })
     }
@@ -319,7 +317,7 @@ impl<S: Storage> Step<'_, S> {
             let is_known = || known.contains(&object.digest(&key));
             let is_sent =
                 !is_corrupt(&stored) && sent.map_or_else(is_known, |sent| *sent == object);
-            require(is_sent, AnswersAreTrue, || {
+            require(is_sent, ResponsesMatchStorage, || {
                 format!("{} sends {message}, and its record of {key} is {stored}", self.node)
             })?;
         }
@@ -334,7 +332,7 @@ impl<S: Storage> Step<'_, S> {
             return Ok(());
         };
         let is_included = copy.object.seen().dots().iter().all(|dot| has_seen(object, *dot));
-        require(is_included, AnswersAreTrue, || {
+        require(is_included, ResponsesMatchStorage, || {
             format!("{} counts the copy {}, but responds {response}", self.node, copy.object)
         })
     }
@@ -344,10 +342,10 @@ impl<S: Storage> Step<'_, S> {
         let why = || format!("{} is in {now}, and reports {report}", self.node);
         match report {
             Report::Adopted(view) | Report::ComparedAll(view) | Report::Reap { view, .. } => {
-                require(*view == now, AnswersAreTrue, why)
+                require(*view == now, ResponsesMatchStorage, why)
             }
             Report::CaughtUp(view) | Report::Corrupt(view) => {
-                require(*view <= now, AnswersAreTrue, why)
+                require(*view <= now, ResponsesMatchStorage, why)
             }
             Report::Drained(view) => self.check_drained(*view),
             Report::Judged { fit: true } => self.check_fit(&|key| self.storage.read(key)),
@@ -368,12 +366,12 @@ impl<S: Storage> Step<'_, S> {
         if view < self.view.id() {
             return Ok(());
         }
-        require(!self.view.is_member(node), DrainedIsEmpty, || {
+        require(!self.view.is_member(node), DrainedNodesAreEmpty, || {
             format!("{node} reports that it has drained in {view}, and is a member")
         })?;
         let first = self.storage.scan(&RecordKey::start_of(Partition(0)), None, 1).pop();
         let Some((key, stored)) = first else { return Ok(()) };
-        require(false, DrainedIsEmpty, || {
+        require(false, DrainedNodesAreEmpty, || {
             format!("{node} reports that it has drained, and stores {} {stored}", key.key)
         })
     }
@@ -383,7 +381,7 @@ impl<S: Storage> Step<'_, S> {
     fn check_fit(&self, read_record: ReadRecord<'_>) -> Result<(), Violation> {
         let node = self.node;
         let Some(page) = self.view.page() else {
-            return require(false, VerdictsAreTrue, || {
+            return require(false, ReapVerdictsMatchDisk, || {
                 format!("{node} claims to be fit in {}, which begins no round", self.view.id())
             });
         };
@@ -395,7 +393,7 @@ impl<S: Storage> Step<'_, S> {
             } else {
                 stored == Stored::Absent
             };
-            require(is_fit, VerdictsAreTrue, || {
+            require(is_fit, ReapVerdictsMatchDisk, || {
                 format!("{node} claims to be fit to reap {item}, and its record is {stored}")
             })
         })
@@ -410,7 +408,7 @@ impl<S: Storage> Step<'_, S> {
             for add_id in object_of(before).cancelled() {
                 require(
                     self.is_refused(*add_id) || is_cancelled(&after, *add_id),
-                    FloorsBind,
+                    ReapFloorsAreEnforced,
                     || format!("{} reaps the cancellation of {add_id} above its floor", self.node),
                 )?;
             }
@@ -435,7 +433,7 @@ impl<S: Storage> Step<'_, S> {
                 && is_own(*dot)
                 && !has_seen(&before, *dot)
             {
-                require(!self.is_refused(added.add_id), FloorsBind, || {
+                require(!self.is_refused(added.add_id), ReapFloorsAreEnforced, || {
                     format!("{} accepts {}, which is not above its floor", self.node, added.add_id)
                 })?;
             }

@@ -69,7 +69,7 @@ impl Ledger {
                     Effect::Made(_) | Effect::Removed(_) => continue,
                 };
                 return Err(Violation {
-                    property: Property::BarriersHold,
+                    property: Property::BarriersCoverEarlierWrites,
                     about: Some((key.clone(), entry)),
                     why: format!("{what} on the disk of its owner {owner} after a later barrier"),
                 });

@@ -42,7 +42,7 @@ impl Ledger {
             let held = self.holders.get(entry).map_or(0, Vec::len);
             if held < counted {
                 return Err(Violation {
-                    property: Property::AcknowledgementsAreTrue,
+                    property: Property::AcksMatchDisk,
                     about: Some((key.clone(), *entry)),
                     why: format!("acknowledged for {counted} nodes, but only {held} stored it"),
                 });

@@ -63,7 +63,7 @@ impl Ledger {
             Some((Effect::Removed(entry), _)) => (*entry, "removed"),
         };
         Err(Violation {
-            property: Property::CaughtUpHoldsStrictWrites,
+            property: Property::CatchUpIncludesStrictWrites,
             about: Some((key.clone(), entry)),
             why: format!("{what} by a strict write, but {} without that write", claim()),
         })

@@ -111,7 +111,7 @@ fn a_response_counts_only_nodes_that_have_held_the_write() {
     ledger.held(NodeId(1), &Stored::Corrupt, &holding(1, 5));
     ledger.held(NodeId(2), &Stored::Absent, &holding(2, 6));
     let violation = ledger.check_holders(1, &WRITTEN).expect_err("n2 holds another write");
-    assert_eq!(violation.property, Property::AcknowledgementsAreTrue);
+    assert_eq!(violation.property, Property::AcksMatchDisk);
     ledger.held(NodeId(3), &Stored::Absent, &holding(1, 5));
     ledger.held(NodeId(3), &holding(1, 5), &Stored::Absent);
     assert_eq!(ledger.check_holders(1, &WRITTEN), Ok(()), "n3 has handed it off");

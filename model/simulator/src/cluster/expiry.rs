@@ -129,7 +129,7 @@ impl Cluster {
         let age_ms = self.wall_clock_ms().saturating_sub(AddId(write.id).time_ms());
         if matches!(refusal, Some(Refusal::TooOld(_))) && age_ms + MAX_ERROR_MS < PERIOD_MS / 2 {
             let why = format!("r{number} was refused as too old at an age of {age_ms} ms");
-            let property = Property::AnswersAreTrue;
+            let property = Property::ResponsesMatchStorage;
             self.record_violation(Err(Violation { property, about: None, why }));
         }
         self.expiries.writes.entry(number).and_modify(|write| write.is_protected = is_protected);

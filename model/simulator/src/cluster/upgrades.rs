@@ -229,7 +229,7 @@ impl Cluster {
 
     fn violates_upgrade(&self, host: usize, what: &str) -> Violation {
         let why = format!("{} {what}", self.hosts[host].member.name);
-        Violation { property: Property::UpgradesWait, about: None, why }
+        Violation { property: Property::UpgradesWaitForEveryNode, about: None, why }
     }
 }
 

@@ -50,6 +50,6 @@ fn a_barrier_that_completes_too_early_is_detected() {
     for mutant in [Mutant::BarrierSkipsHints, Mutant::BarrierIgnoresAcks] {
         let cluster = with_full_owners(Some(mutant));
         let violated = cluster.violation().map(|violation| violation.property);
-        assert_eq!(violated, Some(Property::BarriersHold), "{mutant}");
+        assert_eq!(violated, Some(Property::BarriersCoverEarlierWrites), "{mutant}");
     }
 }

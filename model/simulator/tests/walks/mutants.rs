@@ -17,27 +17,27 @@ fn assert_detected(mutant: Mutant, property: &str, run: impl Fn(u64) -> Result<(
 
 #[test]
 fn conflicting_decrees_are_detected() {
-    assert_detected(Mutant::TwoDecrees, Property::OneViewANumber.name(), walk_rivals);
+    assert_detected(Mutant::TwoDecrees, Property::MembersAgreeOnViews.name(), walk_rivals);
 }
 
 #[test]
 fn forgotten_decree_is_detected() {
-    assert_detected(Mutant::ForgetDecree, Property::OneViewANumber.name(), walk_rivals);
+    assert_detected(Mutant::ForgetDecree, Property::MembersAgreeOnViews.name(), walk_rivals);
 }
 
 #[test]
 fn view_bump_that_forgets_votes_is_detected() {
-    assert_detected(Mutant::RaiseForgetsVotes, Property::OneViewANumber.name(), walk_rivals);
+    assert_detected(Mutant::RaiseForgetsVotes, Property::MembersAgreeOnViews.name(), walk_rivals);
 }
 
 #[test]
 fn unpersisted_view_is_detected() {
-    assert_detected(Mutant::ViewNotPersisted, Property::NobodyGoesBack.name(), walk);
+    assert_detected(Mutant::ViewNotPersisted, Property::ViewsAreMonotonic.name(), walk);
 }
 
 #[test]
 fn gossip_that_overwrites_newer_state_is_detected() {
-    assert_detected(Mutant::GossipOverwritesNewer, Property::KnowledgeGrows.name(), walk);
+    assert_detected(Mutant::GossipOverwritesNewer, Property::GossipStateIsMonotonic.name(), walk);
 }
 
 #[test]
@@ -48,17 +48,17 @@ fn amendment_that_keeps_progress_is_detected() {
 
 #[test]
 fn change_finished_without_a_quorum_is_detected() {
-    assert_detected(Mutant::FinishUnseen, Property::ChangesAreSeen.name(), walk_read_one);
+    assert_detected(Mutant::FinishUnseen, Property::ChangesReachQuorum.name(), walk_read_one);
 }
 
 #[test]
 fn reaping_with_a_pending_vote_is_detected() {
     let run = |seed| walk_reaped(seed).map(|_| ());
-    assert_detected(Mutant::VoterIsFit, Property::RoundsAreKept.name(), run);
+    assert_detected(Mutant::VoterIsFit, Property::ViewsKeepReapRounds.name(), run);
 }
 
 #[test]
 fn decree_that_forgets_a_reap_round_is_detected() {
     let run = |seed| walk_reaped(seed).map(|_| ());
-    assert_detected(Mutant::DecreeForgetsRound, Property::RoundsAreKept.name(), run);
+    assert_detected(Mutant::DecreeForgetsRound, Property::ViewsKeepReapRounds.name(), run);
 }

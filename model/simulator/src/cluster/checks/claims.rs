@@ -101,7 +101,7 @@ impl Cluster {
             replica.equal_exchanges(),
             equal.len()
         );
-        Err(Violation { property: Property::AnswersAreTrue, about: None, why })
+        Err(Violation { property: Property::ResponsesMatchStorage, about: None, why })
     }
 
     /// Checks that a node which asks to be forgotten stores nothing, in any shard (rule H3).
@@ -110,7 +110,7 @@ impl Cluster {
         let Some((key, stored)) = at.disk.records().first_key_value() else { return Ok(()) };
         let name = &at.member.name;
         let why = format!("{name} asks to be forgotten, and still stores {} {stored}", key.key);
-        Err(Violation { property: Property::DrainedIsEmpty, about: None, why })
+        Err(Violation { property: Property::DrainedNodesAreEmpty, about: None, why })
     }
 
     /// Checks that a shard that reports it has caught up durably stores the strict writes of
@@ -200,7 +200,10 @@ mod tests {
         assert_eq!(cluster.violation(), None);
         cluster.hosts[0].process.as_mut().expect("it runs").shards[0].equal.pop_first();
         cluster.run_until(6_000_000);
-        assert_eq!(cluster.violation().map(|of| of.property), Some(Property::AnswersAreTrue));
+        assert_eq!(
+            cluster.violation().map(|of| of.property),
+            Some(Property::ResponsesMatchStorage)
+        );
     }
 
     #[test]
@@ -211,6 +214,6 @@ mod tests {
         let key = RecordKey::start_of(Partition(1));
         cluster.hosts[0].disk.set(key, Stored::Found(Record::default()));
         let violation = cluster.check_drained(0).expect_err("the second shard stores a record");
-        assert_eq!(violation.property, Property::DrainedIsEmpty);
+        assert_eq!(violation.property, Property::DrainedNodesAreEmpty);
     }
 }

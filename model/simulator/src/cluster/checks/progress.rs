@@ -143,7 +143,7 @@ impl Cluster {
             return Ok(());
         }
         let why = format!("{hints} hints cost {reads} reads in {IDLE_INTERVALS} handoff intervals");
-        Err(Violation { property: Property::WaitingHintsAreIdle, about: None, why })
+        Err(Violation { property: Property::WaitingHintsAreNotRead, about: None, why })
     }
 
     /// Ends all faults, except that stopped nodes stay down, as do those with a hung disk.
@@ -223,21 +223,21 @@ impl Cluster {
                 Err(Violation { property, about: None, why })
             };
             let Some(saved) = host.disk.saved().filter(|saved| saved.view.id() >= view.id()) else {
-                return stuck(Property::GossipIsEnough, format!("has not adopted {}", view.id()));
+                return stuck(Property::GossipConverges, format!("has not adopted {}", view.id()));
             };
             if saved.accepted.is_some() && 2 * voters > members.len() {
-                return stuck(Property::VotesCanEnd, "has an undecided vote".to_owned());
+                return stuck(Property::ConsensusTerminates, "has an undecided vote".to_owned());
             }
             for (key, owner) in handoffs(host, view) {
                 if let Some(owner) = self.live(owner) {
                     let what = format!("has not handed {} off to {}", key.key, owner.member.name);
-                    return stuck(Property::HintsCanEnd, what);
+                    return stuck(Property::HintedHandoffCompletes, what);
                 }
             }
             for key in host.disk.records().keys() {
                 if let Some(other) = self.differing_owner(host, key, view) {
                     let what = format!("and {} differ in {}", other.member.name, key.key);
-                    return stuck(Property::OwnersConverge, what);
+                    return stuck(Property::AntiEntropyConverges, what);
                 }
             }
         }
@@ -295,7 +295,7 @@ mod tests {
         let object = Object::from_parts(VersionVector::default(), Vec::new(), vec![AddId(1)]);
         cluster.hosts[0].disk.set(key, Stored::Found(Record { object, ..Record::default() }));
         let violation = cluster.clone().survive_outage(Some(2)).expect_err("n2 lacks the record");
-        assert_eq!(violation.property, Property::OwnersConverge, "{violation}");
+        assert_eq!(violation.property, Property::AntiEntropyConverges, "{violation}");
         cluster.restart(0);
         assert_eq!(cluster.survive_outage(Some(2)), Ok(()));
     }

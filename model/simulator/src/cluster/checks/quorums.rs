@@ -97,7 +97,7 @@ impl Cluster {
             let key = &write.key.key;
             let other = &member.name;
             let why = format!("{name} would never acknowledge {key} if only {other} answered");
-            Err(Violation { property: Property::QuorumsAreFound, about: None, why })
+            Err(Violation { property: Property::LiveQuorumAnswers, about: None, why })
         }))
     }
 }

@@ -40,6 +40,6 @@ impl Cluster {
             return Ok(());
         }
         let why = format!("the response to `{request}` is not true of it: {refusal}");
-        Err(Violation { property: Property::AnswersAreTrue, about: None, why })
+        Err(Violation { property: Property::ResponsesMatchStorage, about: None, why })
     }
 }

@@ -81,7 +81,7 @@ impl Cluster {
             return Ok(());
         };
         let why = format!("{} says that it is fit in {view}, but {reason}", at.member.name);
-        Err(Violation { property: Property::VerdictsAreTrue, about: None, why })
+        Err(Violation { property: Property::ReapVerdictsMatchDisk, about: None, why })
     }
 
     /// Checks that a reaped record was part of a round in which all nodes were fit.
@@ -91,7 +91,7 @@ impl Cluster {
             return Ok(());
         }
         let why = format!("{} is reaped without a round in which all nodes were fit", key.key);
-        Err(Violation { property: Property::VerdictsAreTrue, about: None, why })
+        Err(Violation { property: Property::ReapVerdictsMatchDisk, about: None, why })
     }
 }
 

@@ -149,6 +149,6 @@ impl Cluster {
             return Ok(());
         };
         let why = format!("{what}; {needed} were needed, and {faults} faults excuse {excused}");
-        Err(Violation { property: Property::TransfersAreLean, about: None, why })
+        Err(Violation { property: Property::TransfersSendWhatIsNeeded, about: None, why })
     }
 }

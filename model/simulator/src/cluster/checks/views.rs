@@ -29,7 +29,7 @@ impl Cluster {
         self.decrees.awaits(view, 1);
         self.fit_rounds += u64::from(self.decrees.view_installed(node, view, latest_ms));
         if let Some(why) = unseen.flatten() {
-            self.decrees.violate(Property::ChangesAreSeen, why);
+            self.decrees.violate(Property::ChangesReachQuorum, why);
         }
         self.note_decrees();
     }
@@ -77,7 +77,7 @@ impl Cluster {
     pub(crate) fn check_known(&mut self, host: usize, before: &Known) {
         let node = self.hosts[host].id();
         if let Some(why) = self.known(host).and_then(|now| lost_knowledge(node, &now, before)) {
-            self.decrees.violate(Property::KnowledgeGrows, why);
+            self.decrees.violate(Property::GossipStateIsMonotonic, why);
             self.note_decrees();
         }
     }
