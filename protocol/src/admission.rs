@@ -49,7 +49,7 @@ pub(crate) fn admit<S: Storage>(
         return false;
     }
     if env.view.is_fenced(from.view) && body.carries_object() {
-        mutant!(ReapTakesOlderObjects, return true);
+        mutant!(ReapWithoutFence, return true);
         // The object predates a reap round and could resurrect deleted data (T1).
         env.send(from.node, partition, Body::Outdated);
         return false;

@@ -68,11 +68,11 @@ mutants! {
     /// A key's partition depends on the node that computes it, as with a per-process hash seed.
     HashDependsOnNode = "hash-depends-on-node" of "P2",
     /// A coordinator without a local record restarts its actor's counter at one (Riak's kv679).
-    CounterPerKey = "counter-per-key" of "V1",
+    CounterRestartsAtOne = "counter-restarts-at-one" of "V1",
     /// A coordinator reuses an actor of its previous incarnation.
-    ExtendAfterRestart = "extend-after-restart" of "V1",
+    ReuseActorAfterRestart = "reuse-actor-after-restart" of "V1",
     /// A node recovers its last dot (`own`) from a merged object.
-    ExtendOwnFromMerge = "extend-own-from-merge" of "V1",
+    LastDotFromMerge = "last-dot-from-merge" of "V1",
     /// The additions of one change share a dot.
     AdditionsShareDot = "additions-share-dot" of "V1",
     /// A node uses one counter for all keys, which leaves gaps in version vectors.
@@ -100,15 +100,15 @@ mutants! {
     /// A Merkle leaf hashes an object's version vector but not its live entries.
     DigestWithoutValues = "digest-without-values" of "V5",
     /// An anti-entropy exchange never times out.
-    ExchangeWaitsForEver = "exchange-waits-for-ever" of "V5",
+    ExchangeNeverTimesOut = "exchange-never-times-out" of "V5",
     /// A Merkle tree is not compared again for as long as it is being written.
-    BusyTreesWaitForEver = "busy-trees-wait-for-ever" of "V5",
+    BusyTreesNeverCompared = "busy-trees-never-compared" of "V5",
     /// Version vectors are truncated, lowest actors first, much as the paper drops the oldest
     /// entries.
-    TruncateOldest = "truncate-oldest" of "V6",
+    TruncateVectorClock = "truncate-vector-clock" of "V6",
     /// An owner agrees to prune version-vector entries if it has them too, even if its object
     /// differs.
-    PruneWhenCovered = "prune-when-covered" of "V6",
+    PruneDespiteDivergence = "prune-despite-divergence" of "V6",
     /// A context from another cluster, bucket or key is accepted.
     AcceptForeignContext = "accept-foreign-context" of "V7",
     /// A cancellation removes the local entry but does not record the cancelled add_id.
@@ -120,7 +120,7 @@ mutants! {
     /// A merge skips an addition that is already live under another dot.
     MergeKeepsOneEntry = "merge-keeps-one-entry" of "C1",
     /// A merge trims `cancelled` to its bound before dropping the cancelled entries.
-    CutBeforeDrop = "cut-before-drop" of "C1",
+    TrimCancelledTooEarly = "trim-cancelled-too-early" of "C1",
     /// A change with one known add_id is treated as a retry, and its other additions are skipped.
     KnownIdSkipsOthers = "known-id-skips-others" of "C1",
     /// Concurrent settings of a line's quantity are added up.
@@ -128,27 +128,27 @@ mutants! {
     /// A line with a setting does not count its plain additions.
     SettingHidesAdditions = "setting-hides-additions" of "C2",
     /// A setting does not cancel its client's earlier additions whose outcome is unknown.
-    SettingSparesUnknown = "setting-spares-unknown" of "C2",
+    SettingSkipsTimedOutAdd = "setting-skips-timed-out-add" of "C2",
     /// A session drops an addition as soon as one read has returned it.
     SessionDropsSeen = "session-drops-seen" of "C3",
     /// A session does not hide the additions that it has removed.
-    SessionHidesNone = "session-hides-none" of "C3",
+    SessionShowsRemoved = "session-shows-removed" of "C3",
     /// A session keeps an addition that a read has found cancelled.
     SessionKeepsCancelled = "session-keeps-cancelled" of "C3",
     /// A session keeps additions at or below the reap floor.
     SessionIgnoresFloor = "session-ignores-floor" of "C3",
     /// A read reports the reap floor from when it began, and misses a round that ran meanwhile.
-    FloorPrecedesRead = "floor-precedes-read" of "C3",
+    ReadReportsStaleFloor = "read-reports-stale-floor" of "C3",
     /// A session keeps additions that are older than all in a full list of cancelled ids.
     SessionIgnoresBound = "session-ignores-bound" of "C3",
     /// Acknowledgements are sent before the fsync.
     AckBeforeSync = "ack-before-sync" of "D1",
     /// A write that changes nothing is acknowledged without an fsync.
-    AckUnchangedAtOnce = "ack-unchanged-at-once" of "D1",
+    AckNoopBeforeSync = "ack-noop-before-sync" of "D1",
     /// An offered digest that equals the record's is acknowledged without an fsync.
-    DigestAckedAtOnce = "digest-acked-at-once" of "D1",
+    AckDigestBeforeSync = "ack-digest-before-sync" of "D1",
     /// An acknowledgement also counts for the key's other writes whose version vectors it covers.
-    AckCountsForCovered = "ack-counts-for-covered" of "D1",
+    AckCountsForOtherWrites = "ack-counts-for-other-writes" of "D1",
     /// One fallback stands in for two unresponsive owners, and fills two slots with one copy.
     FallbackTwice = "fallback-twice" of "Q1",
     /// A duplicate acknowledgement counts twice.
@@ -170,19 +170,19 @@ mutants! {
     /// Any handoff acknowledgement deletes the hint, regardless of its digest.
     DeleteHintUnconditionally = "delete-hint-unconditionally" of "H1",
     /// A write that leaves a hint's object unchanged adds no hint target.
-    OwedLeftWhenUnchanged = "owed-left-when-unchanged" of "H1",
+    NoopAddsNoHintTarget = "noop-adds-no-hint-target" of "H1",
     /// A receipt that awaits those of a hint's other targets still counts after a later write.
-    ReceiptOutlivesWrite = "receipt-outlives-write" of "H1",
+    HandoffAckOutlivesWrite = "handoff-ack-outlives-write" of "H1",
     /// An acknowledgement from a non-owner, or from another view, completes a handoff.
-    AnySettles = "any-ack-settles" of "H1",
+    AnyAckCompletesHandoff = "any-ack-completes-handoff" of "H1",
     /// A former owner that is addressed as an owner stores no hint for the write.
-    OwnerAddressOwesNobody = "owner-address-owes-nobody" of "H1",
+    FormerOwnerStoresNoHint = "former-owner-stores-no-hint" of "H1",
     /// Hint targets are not reset after a view change.
-    OwedWithoutView = "owed-without-view" of "H1",
+    HintTargetsOutliveView = "hint-targets-outlive-view" of "H1",
     /// An owner acknowledges a hint that it had no space to store.
     UnstoredHintAcked = "unstored-hint-acked" of "H1",
     /// An owner acknowledges an offered digest if it has any version of the key.
-    AnyDigestIsHeld = "any-digest-is-held" of "H1",
+    AckAnyDigest = "ack-any-digest" of "H1",
     /// Hinted handoff stops for all owners while one of them does not respond.
     DeadOwnerBlocksHints = "dead-owner-blocks-hints" of "H2",
     /// A hint is dropped when it could not be delivered for a while.
@@ -196,7 +196,7 @@ mutants! {
     /// A hint is dropped as soon as one of its targets acknowledges it.
     DropAfterFirstOwnerAcks = "drop-after-first-owner-acks" of "H3",
     /// Anti-entropy includes fallbacks, which then receive records that they do not own.
-    TreesWithFallbacks = "trees-with-fallbacks" of "H3",
+    ExchangeWithFallbacks = "exchange-with-fallbacks" of "H3",
     /// A removed node discards its records instead of handing them off.
     RemovedNodeDiscards = "removed-node-discards" of "H3",
     /// A removed node reports that it has drained before it has counted all its partitions.
@@ -217,21 +217,21 @@ mutants! {
     RecoordinateOnForward = "recoordinate-on-forward" of "F1",
     /// A request that is retried locally after a forwarding timeout may be reported as a definite
     /// failure.
-    TakenBackIsAsNew = "taken-back-is-as-new" of "F1",
+    ForwardTimeoutIsDefinite = "forward-timeout-is-definite" of "F1",
     /// A client sends a register put to another node while an attempt's outcome is unknown.
     ClientRepeatsPut = "client-repeats-put" of "F1",
     /// A client reports a definite failure although an attempt got no response.
-    SilenceIsDefinite = "silence-is-definite" of "F1",
+    ClientTimeoutIsDefinite = "client-timeout-is-definite" of "F1",
     /// A reap round collects verdicts only from owners.
-    ReapWhenAllHoldIt = "reap-when-all-hold-it" of "T1",
+    ReapAsksOnlyOwners = "reap-asks-only-owners" of "T1",
     /// A node computes its reap verdict on request, instead of when it adopts the round's view.
-    ReapFitWhenAsked = "reap-fit-when-asked" of "T1",
+    ReapVerdictOnRequest = "reap-verdict-on-request" of "T1",
     /// In-flight reads keep the responses that they received before a reap round.
     ReapKeepsReadsInMemory = "reap-keeps-reads-in-memory" of "T1",
     /// In-flight writes keep sending their objects from before a reap round.
     ReapKeepsWritesInMemory = "reap-keeps-writes-in-memory" of "T1",
     /// After a reap round begins, a write continues with a stored copy that does not include it.
-    ReapSwapsWrite = "reap-swaps-write" of "T1",
+    ReapDropsPendingWrite = "reap-drops-pending-write" of "T1",
     /// A bucket is purged while its deletion can still be aborted.
     PurgeBeforeFinish = "purge-before-finish" of "T1",
     /// Anti-entropy and catch-up merge objects of a deleted bucket.
@@ -253,34 +253,34 @@ mutants! {
     /// A reap floor may be as late as the slowest clock, whatever the minimum age.
     FloorIgnoresAge = "floor-ignores-age" of "T1",
     /// Objects that were sent before a reap round are accepted.
-    ReapTakesOlderObjects = "reap-takes-older-objects" of "T1",
+    ReapWithoutFence = "reap-without-fence" of "T1",
     /// Pending offers are kept in a new view, so an object from before a reap round may be sent.
     OfferOutlivesView = "offer-outlives-view" of "T1",
     /// A reap verdict counts for any round in the same epoch.
-    VerdictCountsInEra = "verdict-counts-in-era" of "T1",
+    VerdictCountsInEpoch = "verdict-counts-in-epoch" of "T1",
     /// A reap verdict is sent before the records that it refers to are fsynced.
     VerdictBeforeSync = "verdict-before-sync" of "T1",
     /// A node that restarts during a reap round computes a new verdict.
-    RestartJudges = "restart-judges" of "T1",
+    NewVerdictAfterRestart = "new-verdict-after-restart" of "T1",
     /// A node that has voted on the next decree takes part in a reap round.
-    VoterIsFit = "voter-is-fit" of "T1",
+    ReapIgnoresPendingVote = "reap-ignores-pending-vote" of "T1",
     /// An acceptor votes for a decree that does not account for a reap round.
-    DecreeForgetsRound = "decree-forgets-round" of "T1",
+    DecreeIgnoresReapRound = "decree-ignores-reap-round" of "T1",
     /// An owner reaps a record even if it has changed since the round began.
-    ReapsWhatChanged = "reaps-what-changed" of "T1",
+    ReapIgnoresLaterWrites = "reap-ignores-later-writes" of "T1",
     /// Two acknowledgements from the same zone both count in a bucket that is spread over zones.
     CountAcksInOneZone = "count-acks-in-one-zone" of "Q3",
     /// A cross-zone hint targets only one owner, so handoff can leave both copies in one zone.
-    CrossZoneHintOwesOne = "cross-zone-hint-owes-one" of "Q3",
+    CrossZoneHintTargetsOne = "cross-zone-hint-targets-one" of "Q3",
     /// An owner's acknowledgement is ignored once a fallback has filled its slot, even if it would
     /// add a zone.
     LateOwnerIgnored = "late-owner-ignored" of "Q3",
     /// A fallback that adds no new zone keeps its slot, and no other fallback is tried.
-    FilledSlotsStay = "filled-slots-stay" of "Q3",
+    SameZoneFallbackKeepsSlot = "same-zone-fallback-keeps-slot" of "Q3",
     /// A write in flight goes on counting nodes after its bucket has changed to counting zones.
     WriteKeepsOldSpread = "write-keeps-old-spread" of "Q3",
     /// A sloppy read replies as soon as any R nodes have responded.
-    FallbacksEndRead = "fallbacks-end-read" of "Q4",
+    ReadNeverAwaitsOwners = "read-never-awaits-owners" of "Q4",
     /// A sloppy read does not wait for a suspected owner, although that owner is connected.
     ReadSkipsSuspected = "read-skips-suspected" of "Q4",
     /// A sloppy read waits for an owner to which there is no connection.
@@ -298,27 +298,27 @@ mutants! {
     /// The repair of a corrupt record counts fallbacks as if they were owners.
     RepairFromFallback = "repair-from-fallback" of "W1",
     /// A corrupt record reads as "not found".
-    DamagedAnswersNotfound = "damaged-answers-notfound" of "W1",
+    CorruptReadsAsNotfound = "corrupt-reads-as-notfound" of "W1",
     /// A corrupt record is repaired without a view bump.
-    RecoverWithoutRaise = "recover-without-raise" of "W1",
+    RecoverWithoutBump = "recover-without-bump" of "W1",
     /// The repair of a corrupt record counts owners that have not adopted the bumped view.
     RecoverCountsOlderView = "recover-counts-older-view" of "W1",
     /// A corrupt record is repaired from a single owner, regardless of the write quorum.
-    RecoverFromOne = "recover-from-one" of "W1",
+    RecoverFromOneOwner = "recover-from-one-owner" of "W1",
     /// The repair of a corrupt record counts an owner whose replica is also corrupt.
-    DamagedSourceCounts = "damaged-source-counts" of "W1",
+    CorruptSourceCounts = "corrupt-source-counts" of "W1",
     /// Catch-up pages omit corrupt records.
-    PageSkipsDamaged = "page-skips-damaged" of "W1",
+    PageSkipsCorrupt = "page-skips-corrupt" of "W1",
     /// A write to a corrupt record clears its corruption mark.
-    WriteClearsMark = "write-clears-mark" of "W1",
+    WriteClearsCorruption = "write-clears-corruption" of "W1",
     /// Repair requests for a corrupt record are never retried.
-    MarkAskedOnce = "mark-asked-once" of "W1",
+    RecoverNeverRetried = "recover-never-retried" of "W1",
     /// Corruption marks on disk are not scheduled for repair after a restart.
-    RestartForgetsMarks = "restart-forgets-marks" of "W1",
+    RestartForgetsCorruption = "restart-forgets-corruption" of "W1",
     /// The repair of a corrupt record waits for an owner that the operator has declared lost.
-    RecoverAwaitsTheLost = "recover-awaits-the-lost" of "W1",
+    RecoverAwaitsLostOwner = "recover-awaits-lost-owner" of "W1",
     /// The loss of a record is accepted before the other owners' replicas have been merged.
-    LossAcceptedUnread = "loss-accepted-unread" of "W1",
+    AcceptLossBeforeMerge = "accept-loss-before-merge" of "W1",
     /// Accepting a loss ignores the writes that another corrupt replica has stored since.
     LossIgnoresLaterWrites = "loss-ignores-later-writes" of "W1",
     /// Gossip overwrites newer state with older state.
@@ -326,15 +326,15 @@ mutants! {
     /// A node uses a view before persisting it.
     ViewNotPersisted = "view-not-persisted" of "L1",
     /// Strict requests count responses from any view.
-    NoViewMatch = "no-view-match" of "L2",
+    StrictCountsAnyView = "strict-counts-any-view" of "L2",
     /// A strict write counts acknowledgements from an older view.
     StrictWriteCountsOlderView = "strict-write-counts-older-view" of "L2",
     /// A strict write still counts the coordinator's earlier local write after a view change.
-    OwnCopyCountsOn = "own-copy-counts-on" of "L2",
+    LocalAckOutlivesView = "local-ack-outlives-view" of "L2",
     /// A strict request in a joint view needs a quorum only in the old layout.
-    ReadOneLayout = "read-one-layout" of "L2",
+    QuorumInOldLayoutOnly = "quorum-in-old-layout-only" of "L2",
     /// Catch-up counts pages from owners that have not adopted the joint view.
-    UnfencedSync = "unfenced-sync" of "L3",
+    UnfencedCatchUp = "unfenced-catch-up" of "L3",
     /// Catch-up pages omit tombstones.
     PageSkipsTombstones = "page-skips-tombstones" of "L3",
     /// A catch-up page counts although it omits objects that a crash lost after its request.
@@ -342,29 +342,29 @@ mutants! {
     /// A source treats the end of the requester's digests as the end of the partition.
     PageEndsWithDigests = "page-ends-with-digests" of "L3",
     /// A membership change finishes before enough old owners know of it.
-    FinishUnseen = "finish-unseen" of "L3",
+    FinishBeforeAdoption = "finish-before-adoption" of "L3",
     /// A shard reports that it has caught up before the merged pages are durable.
-    ClaimBeforeDurable = "claim-before-durable" of "L3",
+    CaughtUpBeforeSync = "caught-up-before-sync" of "L3",
     /// When a partition's number of owners shrinks, the remaining owners skip catch-up.
-    ClampWithoutShrinkSync = "clamp-without-shrink-sync" of "L3",
+    ShrinkSkipsCatchUp = "shrink-skips-catch-up" of "L3",
     /// Catch-up progress is not reset when a membership change is amended.
     AmendKeepsProgress = "amend-keeps-progress" of "L3",
     /// An owner that is declared lost counts as a completed catch-up source.
-    AcceptLossCountsAsEmpty = "accept-loss-counts-as-empty" of "L3",
+    LostOwnerCountsAsSource = "lost-owner-counts-as-source" of "L3",
     /// An acceptor forgets its promise and its vote.
-    TwoDecrees = "two-decrees" of "L3",
+    AcceptorForgetsVotes = "acceptor-forgets-votes" of "L3",
     /// A view bump discards the Paxos promises and votes for the next decree.
-    RaiseForgetsVotes = "raise-forgets-votes" of "L3",
+    BumpForgetsVotes = "bump-forgets-votes" of "L3",
     /// A node with a persisted vote for an undecided decree does not propose it.
-    VoteNotDue = "vote-not-due" of "L3",
+    PendingVoteNotProposed = "pending-vote-not-proposed" of "L3",
     /// A change finishes when one shard of each node has caught up.
-    FirstShardReports = "first-shard-reports" of "L3",
+    FinishAfterFirstShard = "finish-after-first-shard" of "L3",
     /// Gossip can re-stage a change that has already been applied.
-    SettledForgotten = "settled-forgotten" of "L3",
+    RestageAppliedChange = "restage-applied-change" of "L3",
     /// Gossip carries a node's liveness but not its progress in a membership change.
     GossipWithoutProgress = "gossip-without-progress" of "L3",
     /// The view is never bumped during a membership change.
-    RaiseWaitsForChange = "raise-waits-for-change" of "W1",
+    BumpWaitsForChange = "bump-waits-for-change" of "W1",
     /// A sloppy request keeps waiting for a node that is no longer an owner.
     FormerOwnerAwaited = "former-owner-awaited" of "L4",
     /// A sloppy request never contacts an owner that was added after it began.
@@ -372,13 +372,13 @@ mutants! {
     /// A node votes on a decided decree while it is persisting the resulting view.
     VotesWhileSaving = "votes-while-saving" of "L3",
     /// A node that has adopted a later view votes again on an earlier decree.
-    ForgetDecree = "forget-decree" of "L3",
+    VoteOnEarlierDecree = "vote-on-earlier-decree" of "L3",
     /// A shared change leaves out its last addition, whose client is acknowledged all the same.
     SharedChangeDropsAddition = "shared-change-drops-addition" of "O2",
     /// Additions with different quorums share a change, which has the quorum of the first.
     QuorumsShareChange = "quorums-share-change" of "O2",
     /// A refused shared change is not split, so all its clients get the refusal of one.
-    RefusalAnswersAll = "refusal-answers-all" of "O2",
+    RefusedChangeNotSplit = "refused-change-not-split" of "O2",
     /// A shared change whose outcome is unknown is split, and its additions may then be shed as if
     /// they had had no effect.
     UnknownOutcomeIsSplit = "unknown-outcome-is-split" of "O2",
@@ -399,7 +399,7 @@ mutants! {
     /// An expiry run removes whatever a candidate's read returns, without judging it again.
     ExpiryTrustsScan = "expiry-trusts-scan" of "E1",
     /// A key expires when its oldest entry has reached the period.
-    ExpiryJudgesOldest = "expiry-judges-oldest" of "E1",
+    ExpiryUsesOldestEntry = "expiry-uses-oldest-entry" of "E1",
     /// The context of an expiry's delete also covers each actor's next write.
     ExpiryRemovesUnread = "expiry-removes-unread" of "E1",
     /// An expiry run keeps the period with which it began, although the layout has changed.
@@ -407,7 +407,7 @@ mutants! {
     /// An expiring bucket accepts an add_id of any age.
     OldIdsAccepted = "old-ids-accepted" of "E1",
     /// A put keeps the receiving node's wall clock as its timestamp, however wrong it is.
-    OwnClockStamps = "own-clock-stamps" of "E1",
+    TimestampFromLocalClock = "timestamp-from-local-clock" of "E1",
     /// A replica merges a cart's change although its vector clock does not include the base.
     ChangeIgnoresGaps = "change-ignores-gaps" of "V3",
     /// The base of a change with several additions omits other actors, and so an addition that the
@@ -420,7 +420,7 @@ mutants! {
     /// A command of a newer wire version is proposed although a node is not known to support it.
     UpgradeSkipsCheck = "upgrade-skips-check" of "U1",
     /// A peer's wire version outlives its connection, although the peer may have been rolled back.
-    UpgradeTrustsClosed = "upgrade-trusts-closed" of "U1",
+    UpgradeTrustsStaleVersion = "upgrade-trusts-stale-version" of "U1",
     /// Gossip carries a command of a newer wire version to a peer that may not support it.
     GossipIgnoresVersion = "gossip-ignores-version" of "U1",
 }

@@ -184,7 +184,7 @@ impl Preset {
 pub fn preset_catching(mutant: Mutant) -> &'static Preset {
     let name = match mutant {
         Mutant::NoFinalGet
-        | Mutant::SeenPutCounts
+        | Mutant::UnackedPutCounts
         | Mutant::SloppyRead
         | Mutant::HigherPromiseIgnored
         | Mutant::PromiseDropsValue
@@ -193,7 +193,7 @@ pub fn preset_catching(mutant: Mutant) -> &'static Preset {
         | Mutant::LostRoundIsDefinite
         | Mutant::FailedConditionWritesNothing
         | Mutant::ReadUndecided
-        | Mutant::MarkEarly => "lock-then-read",
+        | Mutant::MarkDecidedEarly => "lock-then-read",
         Mutant::RetryAppliedTwice => "failed-gets",
         Mutant::ForgottenWriteRetried => "forgotten-write",
         Mutant::DeletionDropsRecord => "deletion",

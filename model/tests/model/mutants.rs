@@ -81,7 +81,7 @@ fn the_depth_first_search_catches_every_mutant() {
 
 #[test]
 fn a_message_that_is_never_resent_is_missed_only_if_messages_are_lost() {
-    for mutant in [Mutant::HintSentOnce, Mutant::ExchangeWaitsForEver] {
+    for mutant in [Mutant::HintSentOnce, Mutant::ExchangeNeverTimesOut] {
         let plan = Caught::of(mutant).expect("it is in the table").preset().world().clone();
         let plan = Plan::World(Box::new(plan.may(Budget::Drop, 0)));
         let verdict = nearest(&plan, Some(mutant)).verdict;

@@ -189,7 +189,7 @@ fn flags_are_read_by_the_kind_of_their_option() {
 
 #[test]
 fn a_mutant_needs_a_build_that_has_them() {
-    assert!(refused("mutant = \"nonsense\"").contains("counter-per-key"));
+    assert!(refused("mutant = \"nonsense\"").contains("counter-restarts-at-one"));
     assert_eq!(parse("mutant = \"expire-hints\"").is_ok(), HAS_MUTANTS);
     assert_eq!(parse("mutant = \"skip-fsync\"").is_ok(), HAS_MUTANTS);
 }

@@ -76,7 +76,7 @@ mutants! {
     /// A round ends when its value is acknowledged, without the final get.
     NoFinalGet = "no-final-get" of "A1",
     /// A put that was not acknowledged counts if the next get shows it.
-    SeenPutCounts = "seen-put-counts" of "A1",
+    UnackedPutCounts = "unacked-put-counts" of "A1",
     /// The driver's gets are sloppy, so they can miss acknowledged puts.
     SloppyRead = "sloppy-read" of "A1",
     /// A proposer sends its value although its second get shows a higher promise.
@@ -94,7 +94,7 @@ mutants! {
     /// A read returns the highest accepted value, decided or not.
     ReadUndecided = "read-undecided" of "A2",
     /// A value is marked as decided in the put that proposes it.
-    MarkEarly = "mark-early" of "A2",
+    MarkDecidedEarly = "mark-decided-early" of "A2",
     /// A retry does not look for its own earlier write.
     RetryAppliedTwice = "retry-applied-twice" of "A4",
     /// A write that is too old to be listed counts as not applied.

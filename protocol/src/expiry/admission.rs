@@ -32,7 +32,7 @@ pub fn admit(
             if period.is_some() || clock.time(now).is_agreed {
                 let latest_ms = clock.latest_ms(now).ok_or(Refusal::NotReady)?;
                 let is_contradicted = latest_ms.abs_diff(now.wall_ms) > ClusterClock::TOLERANCE_MS;
-                mutant!(OwnClockStamps, let is_contradicted = false);
+                mutant!(TimestampFromLocalClock, let is_contradicted = false);
                 if is_contradicted {
                     *time_us = latest_ms.saturating_mul(1_000);
                 }

@@ -381,7 +381,7 @@ impl Expiry {
             Entry::Addition(added) => added.add_id.time_ms(),
         };
         let newest_ms = object.entries().iter().map(time_ms).max();
-        mutant!(ExpiryJudgesOldest, let newest_ms = object.entries().iter().map(time_ms).min());
+        mutant!(ExpiryUsesOldestEntry, let newest_ms = object.entries().iter().map(time_ms).min());
         let age_ms = newest_ms.and_then(|newest_ms| self.slowest_ms.checked_sub(newest_ms));
         let period = self.bucket(&key.bucket).expire_after();
         age_ms.zip(period).is_some_and(|(age_ms, period)| Duration::from_millis(age_ms) >= period)

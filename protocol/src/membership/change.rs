@@ -135,7 +135,7 @@ pub fn may_finish(view: &View, must: &[NodeId], progress: impl Fn(NodeId) -> Pro
     if view.next().is_none() || !must.iter().all(has_caught_up) {
         return false;
     }
-    mutant!(FinishUnseen, return true);
+    mutant!(FinishBeforeAdoption, return true);
     let has_adopted_epoch = |node: &NodeId| {
         view.is_declared_lost(*node)
             || progress(*node).view.is_some_and(|seen| seen.epoch() >= epoch)

@@ -267,7 +267,7 @@ impl<C> RequestQueue<C> {
                 let lane = entry.get_mut();
                 lane.is_yielding = true;
                 let must_split = count > 1;
-                mutant!(RefusalAnswersAll, let must_split = false);
+                mutant!(RefusedChangeNotSplit, let must_split = false);
                 if must_split {
                     for call in calls.by_ref().rev() {
                         self.waiting_bytes += lane.insert(0, call, count.div_ceil(2));

@@ -153,7 +153,7 @@ impl Forwards {
         let Forwarded { reply_to, request, quorum, .. } = self.remove(id)?;
         env.cancel_timer(Timer::Deadline(id));
         let caller = Caller { id, reply_to: reply_to.maybe_started(quorum) };
-        mutant!(TakenBackIsAsNew, let caller = Caller { id, reply_to });
+        mutant!(ForwardTimeoutIsDefinite, let caller = Caller { id, reply_to });
         Some(TakenBack { caller, request })
     }
 

@@ -78,7 +78,7 @@ fn orphaned_vote_is_completed_after_its_proposer_crashes() {
 fn mutant_that_ignores_orphaned_votes_is_caught() {
     use cartwheel_protocol::mutants::{Mutant, enable};
 
-    let _guard = enable(Some(Mutant::VoteNotDue));
+    let _guard = enable(Some(Mutant::PendingVoteNotProposed));
     let why = (0..1_000).find_map(|seed| finish_forgotten_vote(seed).err());
     assert!(why.as_ref().is_some_and(|why| why.contains("no vote is left")), "{why:?}");
 }

@@ -370,8 +370,12 @@ mod mutants {
 
     #[test]
     fn cut_before_drop_is_rejected() {
-        rejects(drops_what_either_side_cancelled, Shape::Cart(NARROW), Mutant::CutBeforeDrop);
-        rejects(follows_its_definition, Shape::Cart(NARROW), Mutant::CutBeforeDrop);
+        rejects(
+            drops_what_either_side_cancelled,
+            Shape::Cart(NARROW),
+            Mutant::TrimCancelledTooEarly,
+        );
+        rejects(follows_its_definition, Shape::Cart(NARROW), Mutant::TrimCancelledTooEarly);
     }
 
     #[test]

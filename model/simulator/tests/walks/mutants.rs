@@ -17,17 +17,21 @@ fn assert_detected(mutant: Mutant, property: &str, run: impl Fn(u64) -> Result<(
 
 #[test]
 fn conflicting_decrees_are_detected() {
-    assert_detected(Mutant::TwoDecrees, Property::MembersAgreeOnViews.name(), walk_rivals);
+    assert_detected(
+        Mutant::AcceptorForgetsVotes,
+        Property::MembersAgreeOnViews.name(),
+        walk_rivals,
+    );
 }
 
 #[test]
 fn forgotten_decree_is_detected() {
-    assert_detected(Mutant::ForgetDecree, Property::MembersAgreeOnViews.name(), walk_rivals);
+    assert_detected(Mutant::VoteOnEarlierDecree, Property::MembersAgreeOnViews.name(), walk_rivals);
 }
 
 #[test]
 fn view_bump_that_forgets_votes_is_detected() {
-    assert_detected(Mutant::RaiseForgetsVotes, Property::MembersAgreeOnViews.name(), walk_rivals);
+    assert_detected(Mutant::BumpForgetsVotes, Property::MembersAgreeOnViews.name(), walk_rivals);
 }
 
 #[test]
@@ -48,17 +52,21 @@ fn amendment_that_keeps_progress_is_detected() {
 
 #[test]
 fn change_finished_without_a_quorum_is_detected() {
-    assert_detected(Mutant::FinishUnseen, Property::ChangesReachQuorum.name(), walk_read_one);
+    assert_detected(
+        Mutant::FinishBeforeAdoption,
+        Property::ChangesReachQuorum.name(),
+        walk_read_one,
+    );
 }
 
 #[test]
 fn reaping_with_a_pending_vote_is_detected() {
     let run = |seed| walk_reaped(seed).map(|_| ());
-    assert_detected(Mutant::VoterIsFit, Property::ViewsKeepReapRounds.name(), run);
+    assert_detected(Mutant::ReapIgnoresPendingVote, Property::ViewsKeepReapRounds.name(), run);
 }
 
 #[test]
 fn decree_that_forgets_a_reap_round_is_detected() {
     let run = |seed| walk_reaped(seed).map(|_| ());
-    assert_detected(Mutant::DecreeForgetsRound, Property::ViewsKeepReapRounds.name(), run);
+    assert_detected(Mutant::DecreeIgnoresReapRound, Property::ViewsKeepReapRounds.name(), run);
 }

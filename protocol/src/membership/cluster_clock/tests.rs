@@ -207,7 +207,7 @@ fn every_mutant_fails_a_scenario() {
         (Mutant::OwnClockDecides, one_wrong_clock_never_decides),
         (Mutant::NoQuorum, one_wrong_clock_never_decides),
         (Mutant::DelayedReadingCounts, responses_to_a_paused_process_do_not_count),
-        (Mutant::EchoOfEarlierRunCounts, responses_to_an_earlier_process_do_not_count),
+        (Mutant::OldIncarnationEchoCounts, responses_to_an_earlier_process_do_not_count),
         (Mutant::ReadingsNeverExpire, clocks_that_are_wrong_in_turn_do_not_add_up),
         (Mutant::JumpIgnored, a_suspended_machine_learns_the_time_again),
     ];

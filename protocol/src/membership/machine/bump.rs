@@ -52,7 +52,7 @@ impl Membership {
             return;
         }
         let may_bump = !self.has_bumped && newest.is_member(self.me);
-        mutant!(RaiseWaitsForChange, let may_bump = may_bump && newest.next().is_none());
+        mutant!(BumpWaitsForChange, let may_bump = may_bump && newest.next().is_none());
         if may_bump {
             self.has_bumped = true;
             self.bump_requested_for = None;
@@ -82,7 +82,7 @@ impl Membership {
     /// and is therefore ineligible for the round.
     pub(super) fn for_shards(&self, view: Arc<View>) -> Arc<View> {
         let is_unfit = view.page().is_some() && self.has_voted();
-        mutant!(VoterIsFit, let is_unfit = false);
+        mutant!(ReapIgnoresPendingVote, let is_unfit = false);
         if !is_unfit {
             return view;
         }
@@ -94,7 +94,7 @@ impl Membership {
         let Decree::Joint { reaped: proposed, .. } = decree else { return false };
         let Reaped { fence, floor } =
             self.newest().map(|newest| newest.reaped()).unwrap_or_default();
-        mutant!(DecreeForgetsRound, return false);
+        mutant!(DecreeIgnoresReapRound, return false);
         proposed.fence < fence || proposed.floor < floor
     }
 }

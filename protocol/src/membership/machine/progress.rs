@@ -66,7 +66,7 @@ impl Membership {
     fn update_own_row(&mut self, effects: &mut MemberEffects) {
         let least = |of: fn(&ShardReport) -> Option<ViewId>| {
             let reports = self.shards.iter().map(of);
-            mutant!(FirstShardReports, return reports.max().flatten());
+            mutant!(FinishAfterFirstShard, return reports.max().flatten());
             reports.min().flatten()
         };
         let view = least(|shard| shard.view);

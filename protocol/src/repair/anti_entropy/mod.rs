@@ -203,7 +203,7 @@ impl AntiEntropy {
         if has_page {
             pages::pause(env, Timer::AntiEntropy, config.anti_entropy_every_ms, moved);
         } else if !self.sent.is_empty() || self.open.is_some() {
-            mutant!(ExchangeWaitsForEver, return);
+            mutant!(ExchangeNeverTimesOut, return);
             let timeout_ms =
                 config.anti_entropy_timeout_ms.saturating_mul(1 << self.backoff_exponent);
             env.set_timer(Timer::AntiEntropy, timeout_ms);
@@ -432,7 +432,7 @@ fn defer_while_busy<S>(env: &mut Env<'_, S>, pair: Pair) {
         return;
     }
     if env.trees.busy.insert(pair) {
-        mutant!(BusyTreesWaitForEver, return);
+        mutant!(BusyTreesNeverCompared, return);
         env.set_timer(Timer::BusyTrees, period_ms);
     }
 }

@@ -60,7 +60,7 @@ pub(crate) fn drop_mark_if_due<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey
         };
         let needs_bump = !corruption::is_newer(env.view.id(), found);
         let all_responded = count_responses(env, id, &others) == others.len();
-        mutant!(LossAcceptedUnread, let all_responded = true);
+        mutant!(AcceptLossBeforeMerge, let all_responded = true);
         if !needs_bump && all_responded {
             drop_mark(env, id, key, record);
         }

@@ -91,7 +91,7 @@ pub(crate) fn repair_some<S: Storage>(env: &mut Env<'_, S>) {
         request_copies(env, &key);
     }
     let again = env.marks.len() > 0;
-    mutant!(MarkAskedOnce, let again = false);
+    mutant!(RecoverNeverRetried, let again = false);
     if env.marks.is_searching() {
         env.marks.arm_timer();
         env.pause(Timer::Recover, PAGE_GAP_MS);
@@ -145,7 +145,7 @@ pub(crate) fn marked<'a, S: Storage>(env: &mut Env<'a, S>, key: &RecordKey) -> O
     };
     let owners = env.view.owners(key.partition, bucket.n);
     let is_lost = |owner: NodeId| {
-        mutant!(RecoverAwaitsTheLost, return false);
+        mutant!(RecoverAwaitsLostOwner, return false);
         env.view.is_declared_lost(owner)
     };
     let others = owners.iter().copied().filter(|owner| *owner != env.me && !is_lost(*owner));
@@ -196,7 +196,7 @@ pub(crate) fn merge_copy<S: Storage>(
     }
     let before = record.object.clone();
     let object = before.merge(copy, env.merge_policy(bucket));
-    mutant!(DamagedSourceCounts, let is_corrupt = false);
+    mutant!(CorruptSourceCounts, let is_corrupt = false);
     if is_corrupt {
         if object != before {
             mutant!(LossIgnoresLaterWrites, return accept_loss::add_lost(env, from.node, key));
@@ -206,7 +206,7 @@ pub(crate) fn merge_copy<S: Storage>(
     }
     env.marks.remember(key, env.loss_requests.awaits(key), env.config.max_marks);
     let Some(merged) = env.marks.add_merged(key, from.node) else { return };
-    mutant!(RecoverFromOne, let quorum = quorum.min(1));
+    mutant!(RecoverFromOneOwner, let quorum = quorum.min(1));
     let is_repaired = merged >= quorum;
     let corrupt = record.corrupt.filter(|_| !is_repaired);
     if is_repaired {
@@ -229,7 +229,7 @@ fn counts<S>(env: &Env<'_, S>, from: Sender, found: ViewId) -> bool {
 
 /// Returns whether `view` is newer than `found`, the view in which the corruption was detected.
 fn is_newer(view: ViewId, found: ViewId) -> bool {
-    mutant!(RecoverWithoutRaise, return true);
+    mutant!(RecoverWithoutBump, return true);
     view > found
 }
 

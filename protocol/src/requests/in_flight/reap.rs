@@ -106,7 +106,7 @@ fn reload_object<S: Storage>(env: &mut Env<'_, S>, put: &mut Put) -> bool {
     mutant!(ReapKeepsWritesInMemory, return true);
     let ReadResult::Found(object) = stored else { return false };
     let has_write = includes(env, &object, put);
-    mutant!(ReapSwapsWrite, let has_write = true);
+    mutant!(ReapDropsPendingWrite, let has_write = true);
     if has_write {
         put.replace_object(object);
     }
