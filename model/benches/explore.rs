@@ -12,7 +12,7 @@ use criterion::{BatchSize, Criterion, SamplingMode, criterion_group, criterion_m
 fn explore(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("explore");
     group.sampling_mode(SamplingMode::Flat);
-    for name in ["owners-crash", "suspect-differently"] {
+    for name in ["owners-crash", "mutual-suspicion"] {
         group.bench_function(name, |bencher| {
             let plan = &Preset::named(name).expect("a preset of that name").plan;
             bencher.iter(|| exhaust(plan, None, Limits::default(), 1, &mut |_, _| true));
