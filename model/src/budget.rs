@@ -8,10 +8,10 @@ pub enum Budget {
     Crash,
     /// A disk is lost for good.
     Wipe,
-    /// A disk is copied. The copy may be put back in its place once.
-    Copy,
+    /// A disk is copied, and may be rolled back to that copy once.
+    Rollback,
     /// A record's checksum fails.
-    Damage,
+    Corrupt,
     /// A disk becomes too full for clients' writes, then for merges too, and is then cleared.
     Fill,
     /// A message is delivered and stays in flight.
@@ -27,7 +27,7 @@ pub enum Budget {
     Deadline,
     /// An owner stays silent until a fallback is asked, a forwarded request is given up, or a
     /// barrier's pass asks again.
-    Silence,
+    ReplicaTimeout,
     /// A node looks for hints to hand off, or its offers to a peer time out.
     Handoff,
     /// A node that catches up asks again for missing pages.
@@ -36,8 +36,8 @@ pub enum Budget {
     AntiEntropy,
     /// A node looks for damaged records, and asks other owners for the objects of those it knows.
     Recover,
-    /// A node raises the view.
-    Raise,
+    /// A node bumps the view.
+    ViewBump,
     /// An operator starts reaping at a node, or the node continues.
     Reap,
     /// An operator begins a barrier. Several may run at once.
@@ -57,20 +57,20 @@ impl Budget {
     pub const ALL: [Self; 20] = [
         Self::Crash,
         Self::Wipe,
-        Self::Copy,
-        Self::Damage,
+        Self::Rollback,
+        Self::Corrupt,
         Self::Fill,
         Self::Duplicate,
         Self::Drop,
         Self::Suspect,
         Self::Retry,
         Self::Deadline,
-        Self::Silence,
+        Self::ReplicaTimeout,
         Self::Handoff,
         Self::CatchUp,
         Self::AntiEntropy,
         Self::Recover,
-        Self::Raise,
+        Self::ViewBump,
         Self::Reap,
         Self::Barrier,
         Self::Repoll,
@@ -82,20 +82,20 @@ impl Budget {
         match self {
             Self::Crash => "crash",
             Self::Wipe => "wipe",
-            Self::Copy => "copy",
-            Self::Damage => "damage",
+            Self::Rollback => "rollback",
+            Self::Corrupt => "corrupt",
             Self::Fill => "fill",
             Self::Duplicate => "duplicate",
             Self::Drop => "drop",
             Self::Suspect => "suspect",
             Self::Retry => "retry",
             Self::Deadline => "deadline",
-            Self::Silence => "silence",
+            Self::ReplicaTimeout => "replica-timeout",
             Self::Handoff => "handoff",
             Self::CatchUp => "catch-up",
             Self::AntiEntropy => "anti-entropy",
             Self::Recover => "recover",
-            Self::Raise => "raise",
+            Self::ViewBump => "view-bump",
             Self::Reap => "reap",
             Self::Barrier => "barrier",
             Self::Repoll => "repoll",

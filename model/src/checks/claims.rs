@@ -153,7 +153,7 @@ impl World {
         let partner = self.setup.index(with);
         let has_happened = |kind| self.left(kind) < self.setup.plan.budgets.left(kind);
         if tree.n != self.setup.bucket.n
-            || [Budget::Crash, Budget::Copy, Budget::Reap].into_iter().any(has_happened)
+            || [Budget::Crash, Budget::Rollback, Budget::Reap].into_iter().any(has_happened)
         {
             return;
         }

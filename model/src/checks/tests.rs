@@ -246,7 +246,7 @@ fn divergent_owners_with_equal_trees_are_detected() {
 #[test]
 fn an_unrepaired_corrupt_record_is_detected() {
     let plan =
-        WorldPlan::new(2, 0, Kind::Register).client(Script::new([put()])).may(Budget::Raise, 1);
+        WorldPlan::new(2, 0, Kind::Register).client(Script::new([put()])).may(Budget::ViewBump, 1);
     let mut world = World::new(&plan, None);
     world.apply(Action::Invoke { client: 0, at: 0 }, &mut ());
     run_to_end(&mut world);

@@ -32,14 +32,14 @@ const INCREMENTED_BUDGETS: [&str; 14] = [
     "duplicate",
     "retry",
     "deadline",
-    "silence",
+    "replica-timeout",
     "suspect",
     "handoff",
     "catch-up",
     "anti-entropy",
-    "damage",
+    "corrupt",
     "recover",
-    "raise",
+    "view-bump",
 ];
 /// Settings and limits that few presets have.
 const SETTINGS: [&str; 8] = [

@@ -62,7 +62,7 @@ pub(crate) fn draw(start: &World, actions: &[Action]) -> String {
             | Action::Restart(at)
             | Action::Wipe(at)
             | Action::Copy(at)
-            | Action::PutBack(at)
+            | Action::RollBack(at)
             | Action::Fill(at)
             | Action::Adopt { node: at, .. }
             | Action::Poll { node: at, .. }

@@ -134,7 +134,7 @@ pub(super) fn headline(world: &World, action: Action) -> String {
         Action::Suspect { .. }
         | Action::Trust { .. }
         | Action::Copy(_)
-        | Action::PutBack(_)
+        | Action::RollBack(_)
         | Action::Fill(_)
         | Action::Decree(_)
         | Action::Adopt { .. }
@@ -223,7 +223,7 @@ fn stored(
     let unsynced = if written == durable { "" } else { ", not yet synced" };
     Some(if matches!(action, Action::Crash { node, .. } if usize::from(node) == at) {
         format!("{node} loses its unsynced writes and now has {written}")
-    } else if new.cell(key).is_none() && !matches!(action, Action::Wipe(_) | Action::PutBack(_)) {
+    } else if new.cell(key).is_none() && !matches!(action, Action::Wipe(_) | Action::RollBack(_)) {
         format!("{node} drops its record (was {previous}){unsynced}")
     } else {
         format!("{node} now has {written}{unsynced}")

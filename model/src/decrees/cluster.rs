@@ -140,7 +140,7 @@ impl Cluster {
             }
             Event::Report(at) => self.report(usize::from(at), observer),
             Event::Bump(at) => {
-                self.spend(Budget::Raise);
+                self.spend(Budget::ViewBump);
                 let view = self.hosts[usize::from(at)].membership.as_ref().and_then(|of| of.view());
                 if let Some(view) = view.map(|view| view.id()) {
                     self.ghost.make_mut().wants_above(self.setup.nodes[usize::from(at)], view);
@@ -364,10 +364,10 @@ impl Cluster {
                 voted.is_some() && save.view.id().epoch() == after.epoch()
             };
             if proposal.is_bound {
-                observer.note(Witness::VoteTakenUp);
+                observer.note(Witness::AcceptedDecreeAdopted);
             }
             if self.hosts().any(differs) {
-                observer.note(Witness::Rivals);
+                observer.note(Witness::CompetingDecrees);
             }
         }
         match self.network.binary_search_by(|known| (**known).cmp(&packet)) {

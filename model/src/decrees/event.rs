@@ -56,7 +56,7 @@ impl Cluster {
             if !host.unreported.is_empty() {
                 events.push(Event::Report(node));
             }
-            if self.setup().raising.contains(&node) && self.left(Budget::Raise) > 0 {
+            if self.setup().bumping.contains(&node) && self.left(Budget::ViewBump) > 0 {
                 events.push(Event::Bump(node));
             }
             if self.setup().reaper == Some(node) && self.left(Budget::Reap) > 0 {
@@ -80,7 +80,7 @@ impl Cluster {
             Event::Sync(at) => format!("{} syncs its disk", node(at)),
             Event::Propose(at) => format!("{} proposes", node(at)),
             Event::Report(at) => format!("the shards of {} report", node(at)),
-            Event::Bump(at) => format!("{} raises the view", node(at)),
+            Event::Bump(at) => format!("{} bumps the view", node(at)),
             Event::Reap(at) => format!("{} begins a reap round", node(at)),
             Event::Crash { node: at, keep } => crash_line(node(at), keep),
             Event::Restart(at) => format!("{} restarts", node(at)),

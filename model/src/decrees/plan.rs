@@ -42,7 +42,7 @@ pub struct DecreePlan {
     /// The members that may crash, within the budget.
     pub crashing: Vec<u8>,
     /// The members whose shards may request a view bump, within the budget.
-    pub raising: Vec<u8>,
+    pub bumping: Vec<u8>,
     /// The member whose shard may begin a reap round, within the budget.
     pub reaper: Option<u8>,
     /// The floor that the reap round requests.
@@ -71,7 +71,7 @@ pub(super) struct DecreeSetup {
     /// The budget of proposals.
     pub(super) proposals: u8,
     pub(super) crashing: Vec<u8>,
-    pub(super) raising: Vec<u8>,
+    pub(super) bumping: Vec<u8>,
     pub(super) reaper: Option<u8>,
     pub(super) floor: AddId,
     pub(super) reductions: Reductions,
@@ -99,7 +99,7 @@ impl DecreePlan {
             gossip: false,
             proposing: Vec::new(),
             crashing: Vec::new(),
-            raising: Vec::new(),
+            bumping: Vec::new(),
             reaper: None,
             floor: AddId(1),
             slow_clock: None,
@@ -154,7 +154,7 @@ impl DecreePlan {
             proposing: self.proposing.clone(),
             proposals: self.budgets.left(Budget::Propose),
             crashing: self.crashing.clone(),
-            raising: self.raising.clone(),
+            bumping: self.bumping.clone(),
             reaper: self.reaper,
             floor: self.floor,
             reductions: self.reductions,

@@ -109,7 +109,7 @@ pub enum Witness {
     /// A client was told that the outcome of its request is unknown.
     Unavailable,
     /// A write was acknowledged when all of its slots were filled.
-    SlotsAll,
+    AllSlotsFilled,
     /// Every owner responded to a read after the owners may have diverged.
     ReadRepaired,
     /// Owners compared their trees and repaired a difference.
@@ -145,9 +145,9 @@ pub enum Witness {
     /// The world was quiet after the last task.
     Quiet,
     /// Two competing decrees were put to the vote.
-    Rivals,
+    CompetingDecrees,
     /// A proposer adopted a decree accepted in an earlier ballot.
-    VoteTakenUp,
+    AcceptedDecreeAdopted,
     /// A node crashed after its promise and before its vote.
     VoterCrashed,
     /// A node bumped the view between a promise or vote and the decree.
@@ -209,7 +209,7 @@ impl Witness {
         Self::CartFull,
         Self::DiskFull,
         Self::Unavailable,
-        Self::SlotsAll,
+        Self::AllSlotsFilled,
         Self::ReadRepaired,
         Self::TreesRepaired,
         Self::CaughtUp,
@@ -227,8 +227,8 @@ impl Witness {
         Self::BarrierCompleted,
         Self::BarrierRestarted,
         Self::Quiet,
-        Self::Rivals,
-        Self::VoteTakenUp,
+        Self::CompetingDecrees,
+        Self::AcceptedDecreeAdopted,
         Self::VoterCrashed,
         Self::BumpedDuringVote,
         Self::RoundCompleted,
@@ -251,19 +251,19 @@ impl Witness {
             Self::BaseLacked => "an owner lacks the base of a cart's change",
             Self::ChangeFenced => "a reap round fences a cart's change",
             Self::OwnerAndFallback => "a node is both owner and fallback",
-            Self::CrashLost => "a crash loses a batch",
-            Self::CrashKept => "a crash keeps a batch",
-            Self::CrashDroppedSent => "a crash takes sent messages with it",
+            Self::CrashLost => "a crash loses an unsynced write",
+            Self::CrashKept => "a crash keeps an unsynced write",
+            Self::CrashDroppedSent => "a crash loses messages in flight",
             Self::Restarted => "a node restarts",
             Self::DiskLost => "a disk is lost",
             Self::LostWithDisks => "an acknowledged write is lost with W or more disks",
             Self::LostToLastWrite => "last-write-wins discards an acknowledged write",
-            Self::RolledBack => "a disk is put back to an earlier state",
-            Self::Corrupt => "a record is damaged",
-            Self::ViewBumped => "a view is raised",
-            Self::CorruptionRepaired => "a damaged record is recovered",
+            Self::RolledBack => "a disk is rolled back",
+            Self::Corrupt => "a record is corrupted",
+            Self::ViewBumped => "a view is bumped",
+            Self::CorruptionRepaired => "a corrupt record is repaired",
             Self::RepairedDespiteLoss => {
-                "a damaged record is recovered without an owner that is named as lost"
+                "a corrupt record is repaired without an owner that is declared lost"
             }
             Self::LossAccepted => "the loss of a record is accepted",
             Self::Duplicated => "a message arrives twice",
@@ -289,7 +289,7 @@ impl Witness {
             Self::CartFull => "a full cart refuses an addition",
             Self::DiskFull => "a full disk refuses a write",
             Self::Unavailable => "an outcome is unknown",
-            Self::SlotsAll => "all slots are filled at the reply",
+            Self::AllSlotsFilled => "all slots are filled at the reply",
             Self::ReadRepaired => "a read of every owner follows a loss",
             Self::TreesRepaired => "owners compare trees and repair a difference",
             Self::CaughtUp => "a new owner has caught up",
@@ -307,10 +307,10 @@ impl Witness {
             Self::BarrierCompleted => "a barrier completes",
             Self::BarrierRestarted => "a barrier begins again",
             Self::Quiet => "all is quiet at the end",
-            Self::Rivals => "two decrees are put to the vote",
-            Self::VoteTakenUp => "a vote of a lower ballot is taken up",
+            Self::CompetingDecrees => "two decrees compete",
+            Self::AcceptedDecreeAdopted => "a proposer adopts an accepted decree",
             Self::VoterCrashed => "a node crashes between promise and vote",
-            Self::BumpedDuringVote => "a node that has promised raises the view",
+            Self::BumpedDuringVote => "a node that has promised bumps the view",
             Self::RoundCompleted => "all are fit for a reap round",
         }
     }

@@ -5,7 +5,7 @@
 //! owners: 2
 //! fallbacks: 1
 //! client: put at n1
-//! silence: 1
+//! replica-timeout: 1
 //! handoff: 1
 //! crash: 1
 //! shows: w is met by a fallback

@@ -174,15 +174,15 @@ fn world_plan(lines: &[Line<'_>]) -> Result<WorldPlan, ErrorMessage> {
 /// The keys of the data model besides budgets, for suggestions.
 const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind conflict r w \
                           strict-r strict-w clock-entries cancelled other-owners other-r other-w \
-                          other-keys keys partitions trees slow-disks slow client client-goes-on \
-                          begins-after away decree decreed behind suspects may-suspect lossy \
-                          crashing losing deeper-trees reaper require expect why shows states \
-                          skip-equal distant backup-page catch-up-parallel anti-entropy-batch \
-                          handoff-page first-source first-fallback read-all-one-in max-siblings \
-                          max-cart-entries max-loss-requests tree-page reap-page max-marks \
-                          repair-parallel max-pending max-replied max-object-bytes \
-                          large-object-bytes page-bytes key-owners slow-clock no-reduction session \
-                          eager-bytes";
+                          other-keys keys partitions trees slow-disks slow client client-continues \
+                          begins-after unreachable decree decreed behind suspects may-suspect \
+                          lossy crashing faulty-disks deeper-trees reaper require expect why shows \
+                          states skip-equal distant backup-page catch-up-parallel \
+                          anti-entropy-batch handoff-page first-source first-fallback \
+                          read-all-one-in max-siblings max-cart-entries max-loss-requests \
+                          tree-page reap-page max-marks repair-parallel max-pending max-replied \
+                          max-object-bytes large-object-bytes page-bytes key-owners slow-clock \
+                          no-reduction session eager-bytes";
 
 /// Returns the error for a key that is neither among `keys` nor a budget.
 fn unknown(key: &str, keys: &str) -> ErrorMessage {
@@ -230,19 +230,19 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         "slow-disks" => plan.slow_disks = line.flag()?,
         "slow" => plan.slow = line.nodes()?,
         "begins-after" => plan.begins_after = Some(Words::of(line.value).op()?),
-        "away" => plan.away = line.nodes()?,
+        "unreachable" => plan.unreachable = line.nodes()?,
         "decreed" => plan.decreed = line.number()?,
         "behind" => plan.behind = line.nodes()?,
         "lossy" => plan.lossy = line.nodes()?,
         "crashing" => plan.crashing = line.nodes()?,
-        "losing" => plan.losing = line.nodes()?,
+        "faulty-disks" => plan.faulty_disks = line.nodes()?,
         "distant" => plan.distant = line.nodes()?,
         "deeper-trees" => plan.deeper_trees = line.nodes()?,
         "slow-clock" => plan.slow_clock = Some(slow_clock(line)?),
         "suspects" => plan.suspicions.push(suspicion(line)?),
         "may-suspect" => plan.possible_suspicions.push(suspicion(line)?),
         "client" => plan.clients.push(line.script(ClientKind::Stops)?),
-        "client-goes-on" => plan.clients.push(line.script(ClientKind::GoesOn)?),
+        "client-continues" => plan.clients.push(line.script(ClientKind::Continues)?),
         "session" => plan.clients.push(line.script(ClientKind::Session)?),
         "decree" => plan.decrees.push(decree(line.value)?),
         "reaper" => {
@@ -308,7 +308,7 @@ pub(super) fn spread(name: &str) -> Result<Spread, ErrorMessage> {
 }
 
 /// The keys of the membership model besides budgets, for suggestions.
-const DECREE_KEYS: &str = "voters owners change reports shards gossip proposing crashing raising \
+const DECREE_KEYS: &str = "voters owners change reports shards gossip proposing crashing bumping \
                            reaper floor slow-clock no-reduction why shows states";
 
 /// Parses a membership-model plan.
@@ -338,7 +338,7 @@ fn set_decrees(plan: &mut DecreePlan, line: &Line<'_>) -> Result<bool, ErrorMess
             plan.budgets = plan.budgets.with(Budget::Propose, plan.proposing.len() as u8);
         }
         "crashing" => plan.crashing = line.nodes()?,
-        "raising" => plan.raising = line.nodes()?,
+        "bumping" => plan.bumping = line.nodes()?,
         "reaper" => plan.reaper = line.nodes()?.first().copied(),
         "floor" => plan.floor = AddId::first_at(Words::of(line.value).time_ms()?),
         "slow-clock" => plan.slow_clock = Some(slow_clock(line)?),

@@ -31,10 +31,10 @@ const MAX_RESTARTS: u32 = 14;
 /// Views are numbered with one byte.
 const MAX_VIEWS: usize = 255;
 
-const CLIENT_KEYS: [&str; 3] = ["client", "client-goes-on", "session"];
+const CLIENT_KEYS: [&str; 3] = ["client", "client-continues", "session"];
 /// The keys whose lines accumulate. For any other key the last line wins.
 const REPEATABLE_KEYS: [&str; 7] =
-    ["client", "client-goes-on", "session", "decree", "suspects", "may-suspect", "change"];
+    ["client", "client-continues", "session", "decree", "suspects", "may-suspect", "change"];
 
 /// Checks a plan against the lines that it was read from.
 pub(super) fn validate(plan: &Plan, lines: &[Line<'_>]) -> Result<(), ErrorMessage> {
@@ -95,15 +95,15 @@ fn check_sizes(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
     lines.ensure(plan.others.keys <= MAX_KEYS, &["other-keys"], &why)?;
     lines.ensure([1, 2, 4].contains(&plan.partitions), &["partitions"], "expected 1, 2 or 4")?;
 
-    let restarts = [Budget::Crash, Budget::Wipe, Budget::Copy];
+    let restarts = [Budget::Crash, Budget::Wipe, Budget::Rollback];
     let count: u32 = restarts.iter().map(|kind| u32::from(plan.budgets.left(*kind))).sum();
     let why = format!("crash, wipe and copy may add up to at most {MAX_RESTARTS}");
     lines.ensure(count <= MAX_RESTARTS, &restarts.map(Budget::name), &why)?;
 
-    let bumped = usize::from(plan.budgets.left(Budget::Raise)) * usize::from(nodes);
+    let bumped = usize::from(plan.budgets.left(Budget::ViewBump)) * usize::from(nodes);
     let views = (plan.decrees.len() + 1) * (bumped + 1);
     let why = format!("this allows {views} views, and the limit is {MAX_VIEWS}");
-    lines.ensure(views <= MAX_VIEWS, &["raise", "decree"], &why)
+    lines.ensure(views <= MAX_VIEWS, &["view-bump", "decree"], &why)
 }
 
 /// Refuses a budget that nothing could spend, because its preset would seem to test that event.
@@ -289,7 +289,7 @@ fn check_layouts(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
 
 fn check_warm_up(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
     let Some(op) = plan.begins_after else { return Ok(()) };
-    let why = format!("{op} cannot finish: it waits for another client or a node that is away");
+    let why = format!("{op} cannot finish: it waits for another client or an unreachable node");
     lines.ensure(World::new(plan, None).is_over(op), &["begins-after"], &why)
 }
 

@@ -102,7 +102,7 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     for script in &plan.clients {
         let key = match script.kind {
             ClientKind::Stops => "client",
-            ClientKind::GoesOn => "client-goes-on",
+            ClientKind::Continues => "client-continues",
             ClientKind::Session => "session",
         };
         let tasks: Vec<String> = script.tasks.iter().map(ToString::to_string).collect();
@@ -111,7 +111,7 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if let Some(op) = plan.begins_after {
         writeln!(f, "begins-after: {op}")?;
     }
-    write_nodes("away", &plan.away, f)?;
+    write_nodes("unreachable", &plan.unreachable, f)?;
     for Suspicion { node, other } in &plan.suspicions {
         writeln!(f, "suspects: {}", Nodes(&[*node, *other]))?;
     }
@@ -133,7 +133,7 @@ fn write_places(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     write_nodes("behind", &plan.behind, f)?;
     write_nodes("lossy", &plan.lossy, f)?;
     write_nodes("crashing", &plan.crashing, f)?;
-    write_nodes("losing", &plan.losing, f)?;
+    write_nodes("faulty-disks", &plan.faulty_disks, f)?;
     write_nodes("distant", &plan.distant, f)?;
     write_nodes("deeper-trees", &plan.deeper_trees, f)
 }
@@ -155,7 +155,7 @@ fn write_decrees(plan: &DecreePlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     }
     write_nodes("proposing", &plan.proposing, f)?;
     write_nodes("crashing", &plan.crashing, f)?;
-    write_nodes("raising", &plan.raising, f)?;
+    write_nodes("bumping", &plan.bumping, f)?;
     write_nodes("reaper", plan.reaper.as_slice(), f)?;
     if plan.floor.time_ms() > 0 {
         writeln!(f, "floor: {}", Time(plan.floor.time_ms()))?;

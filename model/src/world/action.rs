@@ -70,7 +70,7 @@ pub enum Action {
     /// A disk is copied.
     Copy(u8),
     /// A disk is restored from its earlier copy.
-    PutBack(u8),
+    RollBack(u8),
     /// The free space of a disk goes to its next level: short, critical, and ample again.
     Fill(u8),
     /// The next planned decree is made; decrees are numbered from one.
@@ -138,7 +138,7 @@ impl World {
             Action::Restart(at) => format!("restart {}", node(at)),
             Action::Wipe(at) => format!("wipe {}", node(at)),
             Action::Copy(at) => format!("copy the disk of {}", node(at)),
-            Action::PutBack(at) => format!("put the copy of {} back", node(at)),
+            Action::RollBack(at) => format!("roll back the disk of {}", node(at)),
             Action::Fill(at) => match self.hosts[usize::from(at)].next_space() {
                 FreeSpace::Short => format!("fill the disk of {}", node(at)),
                 FreeSpace::Critical => format!("fill the disk of {} completely", node(at)),
@@ -152,10 +152,10 @@ impl World {
                 format!("{} adopts {}", node(at), self.view(view).id())
             }
             Action::Reap(at) => format!("{} reaps", node(at)),
-            Action::Bump(at) => format!("{} raises the view", node(at)),
+            Action::Bump(at) => format!("{} bumps the view", node(at)),
             Action::Poll { caller, node, fails } => self.poll_line(caller, node, fails),
             Action::Corrupt { node: at, key } => {
-                format!("damage {} {}", node(at), self.setup().keys[usize::from(key)])
+                format!("corrupt {} {}", node(at), self.setup().keys[usize::from(key)])
             }
         }
     }
@@ -189,7 +189,7 @@ impl World {
             | Action::Restart(_)
             | Action::Wipe(_)
             | Action::Copy(_)
-            | Action::PutBack(_)
+            | Action::RollBack(_)
             | Action::Decree(_)
             | Action::Adopt { .. }
             | Action::Reap(_)
@@ -309,20 +309,20 @@ impl World {
         if !host.is_up() && comes_back {
             actions.push(Action::Restart(node));
         }
-        let may_lose = !host.is_lost && is_among(&self.setup.plan.losing);
+        let may_lose = !host.is_lost && is_among(&self.setup.plan.faulty_disks);
         if may_lose && self.left(Budget::Wipe) > 0 {
             actions.push(Action::Wipe(node));
         }
-        if may_lose && host.copy.is_none() && self.left(Budget::Copy) > 0 {
+        if may_lose && host.copy.is_none() && self.left(Budget::Rollback) > 0 {
             actions.push(Action::Copy(node));
         }
         if host.is_up() && may_lose && self.left(Budget::Fill) > 0 {
             actions.push(Action::Fill(node));
         }
         if host.copy.is_some() && !host.is_lost {
-            actions.push(Action::PutBack(node));
+            actions.push(Action::RollBack(node));
         }
-        if may_lose && self.left(Budget::Damage) > 0 {
+        if may_lose && self.left(Budget::Corrupt) > 0 {
             for (number, key) in self.setup.keys.iter().enumerate() {
                 if host.disk.durable_cell(key).is_some_and(|cell| cell.record().is_some()) {
                     actions.push(Action::Corrupt { node, key: number as u8 });
@@ -335,7 +335,7 @@ impl World {
 /// The budget that a node's timer spends when it fires.
 pub(crate) fn budget_of(host: &Host, timer: Timer) -> Option<Budget> {
     match timer {
-        Timer::Fallback(_) => Some(Budget::Silence),
+        Timer::Fallback(_) => Some(Budget::ReplicaTimeout),
         Timer::Deadline(_) => Some(Budget::Deadline),
         // Each read sets this timer once.
         Timer::OwnerWait(_) => None,
@@ -348,7 +348,7 @@ pub(crate) fn budget_of(host: &Host, timer: Timer) -> Option<Budget> {
         Timer::AntiEntropy | Timer::BusyTrees => Some(Budget::AntiEntropy),
         // This timer is set only until the trees are complete.
         Timer::Trees => None,
-        Timer::Barrier => Some(Budget::Silence),
+        Timer::Barrier => Some(Budget::ReplicaTimeout),
         Timer::Recover => Some(Budget::Recover),
         Timer::Reap => Some(Budget::Reap),
     }

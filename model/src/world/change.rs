@@ -68,7 +68,7 @@ impl World {
             let newer = first.into_iter().flat_map(|first| first..=newest);
             let newer = newer.filter(|view| self.exists(*view));
             actions.extend(newer.map(|view| Action::Adopt { node: at as u8, view }));
-            if self.left(Budget::Raise) > 0 && self.next_bumped_view(at).is_some() {
+            if self.left(Budget::ViewBump) > 0 && self.next_bumped_view(at).is_some() {
                 actions.push(Action::Bump(at as u8));
             }
         }

@@ -123,7 +123,7 @@ impl Host {
     ///
     /// Peers remember how far the store had advanced. If the snapshot is older than that, the node
     /// cannot rejoin (I3).
-    pub(crate) fn put_back(&mut self) -> bool {
+    pub(crate) fn roll_back(&mut self) -> bool {
         self.crash(0);
         let Some(copy) = self.copy.take() else { return false };
         let is_behind = (&copy.disk, copy.saved_view) != (&self.disk, self.saved_view);

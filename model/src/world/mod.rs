@@ -209,7 +209,7 @@ impl World {
                 self.wipe(usize::from(at), observer);
             }
             Action::Copy(at) => self.copy_store(usize::from(at)),
-            Action::PutBack(at) => self.put_back(usize::from(at), observer),
+            Action::RollBack(at) => self.roll_back(usize::from(at), observer),
             Action::Fill(at) => {
                 self.spend(Budget::Fill);
                 let space = self.hosts[usize::from(at)].next_space();
@@ -224,7 +224,7 @@ impl World {
                 self.input(usize::from(at), Input::Reap(ReapRun::up_to(bound)), observer);
             }
             Action::Bump(at) => {
-                self.spend(Budget::Raise);
+                self.spend(Budget::ViewBump);
                 self.bump(usize::from(at), observer);
             }
             Action::Poll { caller, node, fails } => {
@@ -247,12 +247,12 @@ impl World {
     }
 
     fn copy_store(&mut self, at: usize) {
-        self.spend(Budget::Copy);
+        self.spend(Budget::Rollback);
         self.hosts[at].make_mut().copy();
     }
 
     fn corrupt(&mut self, at: usize, key: usize, observer: &mut dyn Observer) {
-        self.spend(Budget::Damage);
+        self.spend(Budget::Corrupt);
         observer.note(Witness::Corrupt);
         let key = self.setup.keys[key].clone();
         self.hosts[at].make_mut().disk.corrupt(&key);
@@ -348,9 +348,9 @@ impl World {
     }
 
     /// Restores a node's disk snapshot, losing all later writes.
-    fn put_back(&mut self, at: usize, observer: &mut dyn Observer) {
+    fn roll_back(&mut self, at: usize, observer: &mut dyn Observer) {
         self.crash(at, 0, observer);
-        let is_behind = self.hosts[at].make_mut().put_back();
+        let is_behind = self.hosts[at].make_mut().roll_back();
         if is_behind {
             observer.note(Witness::RolledBack);
             self.check_rolled_back(at, observer);

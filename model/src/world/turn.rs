@@ -230,7 +230,7 @@ impl Host {
         let durable = &|key: &_| storage.read_durable(key);
         let step = claims::Step { node, view, input, effects, written, storage, durable };
         step.check()?;
-        let may_be_corrupted = setup.plan.budgets.left(Budget::Damage) > 0;
+        let may_be_corrupted = setup.plan.budgets.left(Budget::Corrupt) > 0;
         claims::check_hint_count(replica, view, storage, may_be_corrupted)?;
         let mut exercised = step.exercised();
         if written.is_empty() && storage.is_intact() && !matches!(input, Input::View(_)) {

@@ -39,7 +39,7 @@ fn a_fixed_configuration_passes_and_names_the_property() {
     for (name, settings) in [
         ("lww-loses-a-write", &["conflict=siblings"][..]),
         ("stale-read", &["r=2", "w=2"]),
-        ("sloppy-stale-read", &["silence=0"]),
+        ("sloppy-stale-read", &["replica-timeout=0"]),
         ("lost-disk", &["w=2"]),
         ("clock-truncation", &["clock-entries=2"]),
     ] {

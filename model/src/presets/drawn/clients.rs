@@ -73,7 +73,7 @@ pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
     let who = if has_sessions {
         "session"
     } else if draft.rng.random_ratio(12, 100) {
-        "client-goes-on"
+        "client-continues"
     } else {
         "client"
     };

@@ -44,15 +44,15 @@ const LIMITS: [(&str, u32, &[usize]); 18] = [
 /// Each fault, and the percentage of presets that allow it.
 const FAULTS: [(Budget, u32); 10] = [
     (Budget::Crash, 30),
-    (Budget::Damage, 40),
+    (Budget::Corrupt, 40),
     (Budget::Drop, 30),
     (Budget::Duplicate, 30),
     (Budget::Retry, 40),
-    (Budget::Silence, 35),
+    (Budget::ReplicaTimeout, 35),
     (Budget::Suspect, 30),
     (Budget::Deadline, 15),
     (Budget::Wipe, 8),
-    (Budget::Copy, 4),
+    (Budget::Rollback, 4),
 ];
 
 /// Each kind of background work, and its largest budget. With small pages a pass takes many steps.
@@ -61,7 +61,7 @@ const BACKGROUND: [(Budget, usize); 6] = [
     (Budget::CatchUp, 10),
     (Budget::AntiEntropy, 4),
     (Budget::Recover, 5),
-    (Budget::Raise, 3),
+    (Budget::ViewBump, 3),
     (Budget::Reap, 4),
 ];
 
@@ -197,7 +197,7 @@ impl Draft<'_> {
         if self.chance(25) {
             let last = self.up_to(first_client);
             self.line("begins-after", format!("c1.{last}"));
-            self.maybe(50, "away", Self::node);
+            self.maybe(50, "unreachable", Self::node);
         }
         self.draw_faults();
         self.draw_settings();
@@ -351,7 +351,7 @@ impl Draft<'_> {
             let key = if sets || (has_one_cart && self.chance(40)) {
                 "session"
             } else if self.chance(30) {
-                "client-goes-on"
+                "client-continues"
             } else {
                 "client"
             };
@@ -397,7 +397,8 @@ impl Draft<'_> {
         }
         self.maybe(15, Budget::Fill.name(), |draft| 1 + draft.rng.weighted(&[20, 40, 40]));
         self.maybe(20, "slow-disks", |_| "yes");
-        for (key, percent) in [("losing", 75), ("crashing", 60), ("lossy", 40), ("slow", 50)] {
+        for (key, percent) in [("faulty-disks", 75), ("crashing", 60), ("lossy", 40), ("slow", 50)]
+        {
             self.maybe(percent, key, Self::some_nodes);
         }
         for one in 0..self.nodes {
@@ -442,7 +443,7 @@ impl Draft<'_> {
         self.maybe(20, "gossip", |_| "yes");
         self.maybe(25, "shards", |_| 2);
         self.maybe(100, "propose", |draft| 1 + draft.up_to(4));
-        let events = [("crash", "crashing"), ("raise", "raising"), ("reap", "reaper")];
+        let events = [("crash", "crashing"), ("view-bump", "bumping"), ("reap", "reaper")];
         for (budget, nodes) in events {
             self.maybe(45, budget, |draft| draft.up_to(2));
             self.maybe(100, nodes, Self::some_nodes);

@@ -9,9 +9,9 @@ use super::{Choose, Generator, clients, node, times};
 pub(super) enum Theme {
     Barrier,
     Change,
-    OldCopy,
+    Rollback,
     Crash,
-    Damage,
+    Corrupt,
     Deadline,
     Drop,
     Duplicate,
@@ -23,7 +23,7 @@ pub(super) enum Theme {
     Quorums,
     Reap,
     Retry,
-    Silence,
+    Timeout,
     NonOwners,
     Trees,
     Wipe,
@@ -31,29 +31,29 @@ pub(super) enum Theme {
 }
 
 use Theme::{
-    Barrier, Change, Crash, Damage, Deadline, Drop, Duplicate, Fill, Hints, Late, Limits,
-    NonOwners, OldCopy, Pages, Quorums, Reap, Retry, Silence, Trees, Wipe, Zones,
+    Barrier, Change, Corrupt, Crash, Deadline, Drop, Duplicate, Fill, Hints, Late, Limits,
+    NonOwners, Pages, Quorums, Reap, Retry, Rollback, Timeout, Trees, Wipe, Zones,
 };
 
 /// The main themes, each with its weight and the themes that affect the same records, of which up
 /// to two are added.
 const THEMES: [(usize, Theme, &[Theme]); 13] = [
-    (17, Change, &[Crash, Crash, Pages, Quorums, Hints, Retry, Damage, Reap, Wipe, Trees, Fill]),
-    (13, Reap, &[Retry, Retry, Hints, Crash, Duplicate, Pages, Damage, Change, NonOwners]),
+    (17, Change, &[Crash, Crash, Pages, Quorums, Hints, Retry, Corrupt, Reap, Wipe, Trees, Fill]),
+    (13, Reap, &[Retry, Retry, Hints, Crash, Duplicate, Pages, Corrupt, Change, NonOwners]),
     (
         12,
         Hints,
-        &[Crash, Wipe, Retry, Silence, Change, Reap, Trees, Quorums, Zones, Duplicate, Fill],
+        &[Crash, Wipe, Retry, Timeout, Change, Reap, Trees, Quorums, Zones, Duplicate, Fill],
     ),
-    (10, Damage, &[Crash, Change, Hints, Quorums, Pages, Drop, Retry, Reap, Wipe, Fill]),
-    (10, Trees, &[Wipe, Drop, Crash, Retry, Damage, Pages, Change, Hints, Quorums]),
-    (10, NonOwners, &[Duplicate, Duplicate, Silence, Change, Retry, Fill, Limits, Crash]),
-    (9, Retry, &[Crash, Drop, Hints, Trees, Change, Reap, Duplicate, Deadline, Limits, Damage]),
-    (8, Crash, &[Hints, Retry, Change, Quorums, Trees, Reap, Duplicate, Limits, OldCopy]),
+    (10, Corrupt, &[Crash, Change, Hints, Quorums, Pages, Drop, Retry, Reap, Wipe, Fill]),
+    (10, Trees, &[Wipe, Drop, Crash, Retry, Corrupt, Pages, Change, Hints, Quorums]),
+    (10, NonOwners, &[Duplicate, Duplicate, Timeout, Change, Retry, Fill, Limits, Crash]),
+    (9, Retry, &[Crash, Drop, Hints, Trees, Change, Reap, Duplicate, Deadline, Limits, Corrupt]),
+    (8, Crash, &[Hints, Retry, Change, Quorums, Trees, Reap, Duplicate, Limits, Rollback]),
     (9, Late, &[Retry, Retry, NonOwners, Hints, Crash, Duplicate, Change, Pages, Limits]),
-    (7, Barrier, &[Crash, Crash, Trees, Trees, Hints, Damage, Change, Drop, Reap, Quorums, Fill]),
-    (5, Silence, &[Hints, Crash, Retry, Duplicate, NonOwners, Zones, Quorums, Change]),
-    (4, Pages, &[Change, Trees, Reap, Damage]),
+    (7, Barrier, &[Crash, Crash, Trees, Trees, Hints, Corrupt, Change, Drop, Reap, Quorums, Fill]),
+    (5, Timeout, &[Hints, Crash, Retry, Duplicate, NonOwners, Zones, Quorums, Change]),
+    (4, Pages, &[Change, Trees, Reap, Corrupt]),
     (4, Quorums, &[Wipe, Drop, Deadline, Crash, Zones, Limits]),
 ];
 
@@ -113,7 +113,7 @@ impl<'a> Draft<'a> {
         }
         let has = |theme| themes.contains(&theme);
         let owners = 1 + rng.weighted(&[15, 55, if has(Trees) { 50 } else { 25 }]);
-        let needs_fallback = has(Hints) || has(Silence) || has(NonOwners);
+        let needs_fallback = has(Hints) || has(Timeout) || has(NonOwners);
         Self {
             is_cart: has(Late) || rng.random_ratio(if has(Retry) { 75 } else { 45 }, 100),
             owners,
@@ -229,7 +229,7 @@ impl<'a> Draft<'a> {
             }
         }
         let moves = self.has(Change) && self.rng.random_ratio(40, 100);
-        if self.has(Hints) || self.has(Silence) || self.has(NonOwners) || moves {
+        if self.has(Hints) || self.has(Timeout) || self.has(NonOwners) || moves {
             let count = 1 + self.rng.random_range(0..2);
             self.line("handoff", count);
         }
@@ -251,21 +251,23 @@ impl<'a> Draft<'a> {
         } else if self.rng.random_ratio(8, 100) {
             self.line("slow-disks", "yes");
         }
-        for (theme, budget, count) in [(Wipe, "wipe", 1), (OldCopy, "copy", 1), (Fill, "fill", 3)] {
+        for (theme, budget, count) in
+            [(Wipe, "wipe", 1), (Rollback, "rollback", 1), (Fill, "fill", 3)]
+        {
             if self.has(theme) {
                 self.line(budget, count);
             }
         }
         let mut bumps = rounds;
-        if self.has(Damage) {
+        if self.has(Corrupt) {
             let count = 1 + self.rng.weighted(&[70, 30]);
             bumps += count;
-            self.line("damage", count);
+            self.line("corrupt", count);
             self.line("recover", 2 * count);
         }
-        if self.has(Wipe) || self.has(OldCopy) || self.has(Damage) || self.has(Fill) {
-            let losing = self.rng.random_range(0..all);
-            self.line("losing", node(losing));
+        if self.has(Wipe) || self.has(Rollback) || self.has(Corrupt) || self.has(Fill) {
+            let faulty = self.rng.random_range(0..all);
+            self.line("faulty-disks", node(faulty));
         }
         if self.has(Trees) {
             self.line("trees", "yes");
@@ -283,7 +285,7 @@ impl<'a> Draft<'a> {
             let lossy = self.rng.random_range(0..all);
             self.line("lossy", node(lossy));
         }
-        for (theme, budget) in [(Silence, "silence"), (Retry, "retry")] {
+        for (theme, budget) in [(Timeout, "replica-timeout"), (Retry, "retry")] {
             if self.has(theme) {
                 self.line(budget, 1);
             }
@@ -297,7 +299,7 @@ impl<'a> Draft<'a> {
             self.line(limit, 1);
         }
         if bumps > 0 {
-            self.line("raise", bumps);
+            self.line("view-bump", bumps);
         }
     }
 
@@ -306,7 +308,7 @@ impl<'a> Draft<'a> {
         let count = 1 + self.rng.weighted(&[75, 25]);
         self.line("barrier", count);
         self.line("repoll", 3);
-        self.line("silence", 2);
+        self.line("replica-timeout", 2);
         self.line("handoff", 2);
     }
 
@@ -338,8 +340,8 @@ impl<'a> Draft<'a> {
         if !self.has(Change) && self.rng.random_ratio(50, 100) {
             self.line("begins-after", end_of_first);
             if self.rng.random_ratio(40, 100) {
-                let away = self.rng.random_range(0..self.members());
-                self.line("away", node(away));
+                let unreachable = self.rng.random_range(0..self.members());
+                self.line("unreachable", node(unreachable));
             }
         }
         self.keys + usize::from(has_slow_clock)

@@ -82,7 +82,7 @@ pub struct WorldPlan {
     /// begins, with immediate message delivery and fsync.
     pub(crate) begins_after: Option<Op>,
     /// The nodes that are unreachable during the warm-up.
-    pub(crate) away: Vec<u8>,
+    pub(crate) unreachable: Vec<u8>,
     /// The suspicions that may start and end during the exploration.
     pub(crate) possible_suspicions: Vec<Suspicion>,
     /// The suspicions at the start.
@@ -92,7 +92,7 @@ pub struct WorldPlan {
     /// The nodes that may crash; empty for all.
     pub(crate) crashing: Vec<u8>,
     /// The nodes whose disk may be wiped or corrupted; empty for all.
-    pub(crate) losing: Vec<u8>,
+    pub(crate) faulty_disks: Vec<u8>,
     /// The nodes whose Merkle trees are one level deeper, since the depth is a per-node setting.
     pub(crate) deeper_trees: Vec<u8>,
     /// Whether anti-entropy skips trees that it found equal, as real nodes do. It adds states.
@@ -173,12 +173,12 @@ impl WorldPlan {
             budgets: Budgets::default(),
             reductions: Reductions::default(),
             begins_after: None,
-            away: Vec::new(),
+            unreachable: Vec::new(),
             possible_suspicions: Vec::new(),
             suspicions: Vec::new(),
             lossy: Vec::new(),
             crashing: Vec::new(),
-            losing: Vec::new(),
+            faulty_disks: Vec::new(),
             deeper_trees: Vec::new(),
             skips_equal: false,
             distant: Vec::new(),

@@ -89,7 +89,7 @@ impl Setup {
         if let Ok(view) = first_view(plan, &nodes, mutant) {
             decreed[0] = Arc::new(view);
         }
-        let views = with_bumps(&decreed, &nodes, plan.budgets.left(Budget::Raise));
+        let views = with_bumps(&decreed, &nodes, plan.budgets.left(Budget::ViewBump));
         let keys = keys_in(&decreed[0], &bucket.name, &partitions);
         let other_partitions = vec![partitions[0]; plan.others.keys.into()];
         let other_keys = keys_in(&decreed[0], &other_bucket(plan, "a").name, &other_partitions);

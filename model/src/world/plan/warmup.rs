@@ -20,14 +20,14 @@ impl World {
         }
     }
 
-    /// Delivers all messages but those to nodes that are away, and syncs all disks.
+    /// Delivers all messages but those to unreachable nodes, and syncs all disks.
     fn deliver_and_sync_all(&mut self) {
-        let away = self.setup.plan.away.clone();
+        let unreachable = self.setup.plan.unreachable.clone();
         let may_run = |action: &Action| {
             matches!(action, Action::Deliver(_) | Action::Sync(_) | Action::Fire(_, Timer::Trees))
         };
         loop {
-            for at in &away {
+            for at in &unreachable {
                 let node = self.node(*at);
                 if self.network.packets().iter().any(|packet| packet.to == node) {
                     self.network.make_mut().drop_to(node);
