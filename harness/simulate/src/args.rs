@@ -311,8 +311,10 @@ fn table(summary: &Summary, jobs: usize) -> String {
     let faults: Vec<String> =
         faults.iter().map(|(name, count)| format!("{count} {name}")).collect();
     let faults = if faults.is_empty() { "none".to_owned() } else { faults.join(", ") };
-    let ways =
-        REPLICATION_PATHS.iter().zip(counts.ways).map(|((_, way), count)| format!("{count} {way}"));
+    let ways = REPLICATION_PATHS
+        .iter()
+        .zip(counts.by_path)
+        .map(|((_, way), count)| format!("{count} {way}"));
     let ways = ways.collect::<Vec<_>>().join(", ");
     let kinds = summary.kinds().into_iter().map(|(kind, (count, first))| {
         format!(", {count} × {} (the first at seed {first})", kind.name())

@@ -84,7 +84,7 @@ pub enum Kind {
     /// A cancelled addition reappeared.
     Resurrected,
     /// A read returned a duplicate addition, or one that no client made.
-    Invented,
+    PhantomOrDuplicate,
     /// An addition exists although its write definitely failed.
     Denied,
     /// A strict read missed a strict write.
@@ -104,9 +104,9 @@ pub enum Kind {
     /// A node exited unexpectedly, or two nodes disagree on a layout.
     UnexpectedError,
     /// A liveness failure: the cluster did not converge after the faults ended.
-    Endless,
+    NotConverged,
     /// Too few writes were acknowledged for a meaningful result.
-    Idle,
+    TooFewWrites,
 }
 
 /// The minimum percentage of acknowledged additions, among those that reached a node.
@@ -251,7 +251,7 @@ fn no_convergence<C>(judged: &Judged<C>) -> Option<Failure> {
     let doubt = judged.always_writable.as_ref().and_then(Writable::recovery_doubt);
     let missing = judged.ending.missing.iter().map(String::as_str);
     let missing: Vec<_> = missing.filter(|why| Some(*why) != doubt).collect();
-    (!missing.is_empty()).then(|| Failure::new(Kind::Endless, missing.join("; ")))
+    (!missing.is_empty()).then(|| Failure::new(Kind::NotConverged, missing.join("; ")))
 }
 
 fn register_anomaly(scenario: &Scenario, check: &cas_register::Results) -> Option<Failure> {
@@ -270,7 +270,7 @@ fn idle_registers(scenario: &Scenario, check: &cas_register::Results) -> Option<
     // Guarantees: "they refuse requests without a quorum of owners"
     let is_undisturbed = scenario.schedule.faults.is_empty() && scenario.must_be_writable();
     let idle = check.error.as_ref().filter(|_| is_undisturbed && scenario.operations.is_none());
-    idle.map(|why| Failure::new(Kind::Idle, why))
+    idle.map(|why| Failure::new(Kind::TooFewWrites, why))
 }
 
 /// Returns a sentence like `read 1 succeeded at 2.104 s, but register 3 could only hold 2`.
@@ -305,8 +305,8 @@ fn cart_anomaly(scenario: &Scenario, history: &History, check: &cart::Results) -
     let found = [
         (Kind::Lost, check.lost.len() as u64, &check.lost),
         (Kind::Resurrected, check.resurrected_count, &check.resurrected),
-        (Kind::Invented, check.duplicated_count, &check.duplicated),
-        (Kind::Invented, check.phantom_count, &check.phantom),
+        (Kind::PhantomOrDuplicate, check.duplicated_count, &check.duplicated),
+        (Kind::PhantomOrDuplicate, check.phantom_count, &check.phantom),
         (Kind::Denied, check.denied_count, &check.denied),
         (Kind::Stale, check.stale_strict_count, &check.stale_strict),
         (Kind::Diverged, diverged.len() as u64, &diverged),
@@ -369,7 +369,7 @@ fn idle_carts(scenario: &Scenario, history: &History, check: &cart::Results) -> 
     // a majority of nodes in service, but not any larger quorum.
     let may_lack_quorum = scenario.exceeds_majorities() && !scenario.schedule.faults.is_empty();
     (is_idle && scenario.operations.is_none() && scenario.must_be_writable() && !may_lack_quorum)
-        .then(|| Failure::new(Kind::Idle, format!("{acknowledged} of {sent} additions")))
+        .then(|| Failure::new(Kind::TooFewWrites, format!("{acknowledged} of {sent} additions")))
 }
 
 /// Whether a write may have failed because its `add_id` was too old. The refusal is reported as an
@@ -409,7 +409,7 @@ impl Failure {
             plain.collect::<Vec<_>>().join(" ")
         };
         self.kind == other.kind
-            && (self.kind != Kind::Endless || stuck_reason(self) == stuck_reason(other))
+            && (self.kind != Kind::NotConverged || stuck_reason(self) == stuck_reason(other))
     }
 }
 
@@ -421,7 +421,7 @@ impl Kind {
             Self::Violation(property) => property.meaning(),
             Self::Lost => "An acknowledged addition is lost.",
             Self::Resurrected => "A cancelled addition is back.",
-            Self::Invented => "A read returned a duplicate or phantom addition.",
+            Self::PhantomOrDuplicate => "A read returned a duplicate or phantom addition.",
             Self::Denied => {
                 "An addition exists although its client was told that the write failed."
             }
@@ -435,8 +435,8 @@ impl Kind {
             Self::UnexpectedError => {
                 "A node exited unexpectedly, or two nodes disagree on a layout."
             }
-            Self::Endless => "The cluster did not converge after the faults ended.",
-            Self::Idle => "Too few writes were acknowledged for a meaningful result.",
+            Self::NotConverged => "The cluster did not converge after the faults ended.",
+            Self::TooFewWrites => "Too few writes were acknowledged for a meaningful result.",
         }
     }
 
@@ -447,7 +447,7 @@ impl Kind {
             Self::Violation(property) => property.name(),
             Self::Lost => "lost",
             Self::Resurrected => "resurrected",
-            Self::Invented => "invented",
+            Self::PhantomOrDuplicate => "phantom or duplicate",
             Self::Denied => "denied",
             Self::Stale => "stale",
             Self::Unseen => "unseen",
@@ -456,9 +456,9 @@ impl Kind {
             Self::Undecided => "undecided",
             Self::Diverged => "diverged",
             Self::Refused => "refused",
-            Self::UnexpectedError => "mishap",
-            Self::Endless => "endless",
-            Self::Idle => "idle",
+            Self::UnexpectedError => "unexpected error",
+            Self::NotConverged => "not converged",
+            Self::TooFewWrites => "too few writes",
         }
     }
 }

@@ -31,7 +31,7 @@ impl SimulatedCluster {
         if !self.can_begin(fault) {
             return false;
         }
-        let before = (self.simulation().now_us(), self.simulation().counts().ways);
+        let before = (self.simulation().now_us(), self.simulation().counts().by_path);
         self.state().ways_before.insert(id, before);
         self.state().active.insert(id, fault.clone());
         self.maybe_hang(fault);
@@ -102,7 +102,7 @@ impl SimulatedCluster {
 
     /// Ends a fault, if it is active.
     pub(super) fn end_fault(&self, id: usize) {
-        let ways = self.simulation().counts().ways;
+        let ways = self.simulation().counts().by_path;
         let fault = {
             let mut state = self.state();
             state.rolling.remove(&id);

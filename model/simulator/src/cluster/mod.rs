@@ -165,7 +165,7 @@ pub struct Counts {
     /// Additions that were acknowledged in a change with others (rule O2).
     pub shared_additions: u64,
     /// Messages that delivered copies, by replication path, in the order of [`REPLICATION_PATHS`].
-    pub ways: [u64; REPLICATION_PATHS.len()],
+    pub by_path: [u64; REPLICATION_PATHS.len()],
 }
 
 /// All replication paths, with their display names.
@@ -197,7 +197,7 @@ impl Counts {
             barriers: self.barriers + other.barriers,
             expired_concurrently: self.expired_concurrently + other.expired_concurrently,
             shared_additions: self.shared_additions + other.shared_additions,
-            ways: std::array::from_fn(|way| self.ways[way] + other.ways[way]),
+            by_path: std::array::from_fn(|way| self.by_path[way] + other.by_path[way]),
         }
     }
 }
@@ -519,7 +519,7 @@ impl Cluster {
                 let shard = shard_of(message.partition(), process.shards.len() as u16);
                 if let Some((way, _)) = message.copies(self.hosts[to].id()) {
                     let way = REPLICATION_PATHS.iter().position(|(of, _)| *of == way);
-                    way.into_iter().for_each(|way| self.counts.ways[way] += 1);
+                    way.into_iter().for_each(|way| self.counts.by_path[way] += 1);
                 }
                 let has_cold_copies = self.count_cold_copies(from, to, &message);
                 self.step_shard(to, shard, Input::Message { from, message: *message });
