@@ -23,7 +23,7 @@
 //! * `layout join=n6 leave=n3 remove=n3 replace=n3/n6 forget=n3 [zone=a] [lost=n3]` has the members
 //!   decide on a joint view, or on an amendment of it.
 //! * `finish` completes the layout change.
-//! * `raise n1` makes n1 bump the newest view, which starts its requested reap round, if any.
+//! * `bump n1` makes n1 bump the newest view, which starts its requested reap round, if any.
 //! * `reap n1 [bound=9]` starts reaping at n1, including cancelled add ids up to the bound.
 //! * `wipe n1` loses the node and its disk.
 //! * `suspect n1 n3` and `trust n1 n3` tell n1 whether to suspect n3.
@@ -109,7 +109,7 @@ impl Runner {
                 cluster.finish()?;
                 format!("{}\n", cluster.view.id())
             }
-            "raise" => lines(self.cluster()?.bump(parse_node(args)?)),
+            "bump" => lines(self.cluster()?.bump(parse_node(args)?)),
             "reap" => {
                 let node = parse_node(args)?;
                 let bound = parse_option(args, "bound")?.map(AddId);
