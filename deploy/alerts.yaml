@@ -101,8 +101,8 @@ groups:
           summary: The node refuses writes for lack of disk space. Free or add space.
       - alert: CartwheelCorruptRecords
         expr: |
-          cartwheel_damaged_records_total > 0
-          unless cartwheel_damaged_records_total == cartwheel_damaged_records_total offset 1h
+          cartwheel_corrupt_records_total > 0
+          unless cartwheel_corrupt_records_total == cartwheel_corrupt_records_total offset 1h
         labels: { severity: warning }
         annotations:
           summary: The node found checksum mismatches. Replace its disk.

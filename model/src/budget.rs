@@ -34,7 +34,7 @@ pub enum Budget {
     CatchUp,
     /// An owner begins to compare its tree with another's, or continues.
     AntiEntropy,
-    /// A node looks for damaged records, and asks other owners for the objects of those it knows.
+    /// A node looks for corrupt records, and asks other owners for the objects of those it knows.
     Recover,
     /// A node bumps the view.
     ViewBump,

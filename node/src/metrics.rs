@@ -84,7 +84,7 @@ const COUNTERS: &[(&str, &str)] = &[
         "cartwheel_mistaken_peers_total",
         "Connections closed because the wrong node or an older incarnation answered",
     ),
-    ("cartwheel_damaged_records_total", "Records with a checksum mismatch"),
+    ("cartwheel_corrupt_records_total", "Records with a checksum mismatch"),
     ("cartwheel_exchanges_total", "Anti-entropy exchanges of Merkle trees, by outcome"),
     ("cartwheel_repaired_keys_total", "Keys that anti-entropy found to differ between replicas"),
     ("cartwheel_reap_rounds_total", "Garbage collection rounds completed by this node"),

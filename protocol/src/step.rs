@@ -422,7 +422,7 @@ impl fmt::Display for Report {
             Self::CaughtUp(view) => write!(f, "caught up in {view}"),
             Self::Drained(view) => write!(f, "drained in {view}"),
             Self::ComparedAll(view) => write!(f, "all trees compared in {view}"),
-            Self::Corrupt(view) => write!(f, "damage found in {view}"),
+            Self::Corrupt(view) => write!(f, "corruption found in {view}"),
             Self::Reap { view, page, floor: None, .. } => write!(f, "reap {page} above {view}"),
             Self::Reap { view, page, floor: Some(floor), .. } => {
                 write!(f, "reap {page} above {view}, up to {floor}")

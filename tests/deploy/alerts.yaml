@@ -144,7 +144,7 @@ tests:
   # The first event of a counter fires for an hour, whether or not the counter existed before.
   - interval: 1m
     input_series:
-      - series: 'cartwheel_damaged_records_total'
+      - series: 'cartwheel_corrupt_records_total'
         values: _x10 1x70
       - series: 'cartwheel_layout_disagreements_total'
         values: 0x9 1x70

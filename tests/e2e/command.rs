@@ -283,7 +283,7 @@ fn a_bad_field_of_a_configuration_file_is_named_with_its_value_and_what_is_allow
 }
 
 #[test]
-fn a_damaged_history_is_unknown_and_its_line_is_named() {
+fn a_corrupt_history_is_unknown_and_its_line_is_named() {
     let dir = tempfile::tempdir().expect("a directory");
     let history = dir.path().join("history.jsonl");
     let good = r#"{"index":0,"time":1,"process":0,"type":"invoke","f":"read","value":["c",null]}"#;

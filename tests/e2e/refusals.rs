@@ -97,13 +97,13 @@ fn a_context_of_another_key_is_refused_and_the_value_stays() {
         json(&node, &["put", "two", "2"]);
         let read = json(&node, &["get", "one"]);
         let foreign = read["context"].as_str().expect("a context");
-        let mut damaged = foreign.to_owned();
-        let last = if damaged.ends_with('0') { "1" } else { "0" };
-        damaged.replace_range(damaged.len() - 1.., last);
+        let mut corrupt = foreign.to_owned();
+        let last = if corrupt.ends_with('0') { "1" } else { "0" };
+        corrupt.replace_range(corrupt.len() - 1.., last);
         let rows: &[Row<'_>] = &[
             (&["put", "two", "3", "--context", foreign], 1, "another cluster, bucket or key"),
             (&["delete", "two", "--context", foreign], 1, "another cluster, bucket or key"),
-            (&["put", "one", "3", "--context", &damaged], 254, "corrupt"),
+            (&["put", "one", "3", "--context", &corrupt], 254, "corrupt"),
         ];
         check(&node, rows);
         assert_eq!(json(&node, &["get", "two"])["values"], serde_json::json!(["2"]));

@@ -1,4 +1,4 @@
-//! The verdict of `backup --from-stores`: damaged and absent stores both count against W.
+//! The verdict of `backup --from-stores`: corrupt and absent stores both count against W.
 
 use std::{fs::File, io::Read, os::unix::fs::FileExt, path::Path};
 
@@ -28,7 +28,7 @@ fn corrupt(store: &Path, value: &str) {
 }
 
 #[test]
-fn damaged_and_absent_stores_count_against_w() {
+fn corrupt_and_absent_stores_count_against_w() {
     run(async {
         let dir = tempfile::tempdir().expect("a directory");
         let cluster = TestCluster::start(3).await;
@@ -56,13 +56,14 @@ fn damaged_and_absent_stores_count_against_w() {
         let said = salvage("whole", &stores, 0);
         assert_eq!(said.lines().count(), 1, "a complete backup needs no remark: {said}");
         corrupt(&cluster.store(0), &value(1));
-        let said = salvage("one-damaged", &stores, 0);
-        assert!(said.contains("damaged: n1 ") && said.contains("present W"), "{said}");
-        let said = salvage("one-damaged-one-absent", &stores[..2], 2);
+        let said = salvage("one-corrupt", &stores, 0);
+        assert!(said.contains("corrupt: n1 ") && said.contains("present W"), "{said}");
+        let said = salvage("one-corrupt-one-absent", &stores[..2], 2);
         assert!(said.contains("unavailable: n3 ") && said.contains("may be missing"), "{said}");
         corrupt(&cluster.store(1), &value(3));
         corrupt(&cluster.store(2), &value(5));
-        let said = salvage("all-damaged", &stores, 2);
-        assert_eq!(said.matches("damaged: n").count(), 3, "{said}");
+        let said = salvage("all-corrupt", &stores, 2);
+        let corrupt = said.lines().filter(|line| line.starts_with("corrupt: n"));
+        assert_eq!(corrupt.count(), 3, "{said}");
     });
 }

@@ -141,7 +141,7 @@ fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() 
 #[ignore = "slow: runs a live campaign"]
 fn corrupt_files_lose_nothing() {
     let store = tempfile::tempdir().expect("a directory");
-    let corrupt = |node, damage| json!({ "kind": "corrupt", "node": node, "damage": damage });
+    let corrupt = |node, how| json!({ "kind": "corrupt", "node": node, "corruption": how });
     let flips = |at_ppm: &[u32]| json!({ "how": "flip", "at_ppm": at_ppm, "bit": 3 });
     let cut = json!({ "how": "truncate", "at_ppm": 500_000 });
     let faults = [
@@ -152,7 +152,7 @@ fn corrupt_files_lose_nothing() {
     let plan =
         GivenSchedule { time_limit_s: 12, quiet_at_ms: &[6_000], ..GivenSchedule::new(&faults) };
     let schedule = plan.write(store.path());
-    // A node can go on with damage in sled's files. In fjall's it costs the store, as a wipe does.
+    // A node can survive corruption in sled's files. In fjall's it costs the store, like a wipe.
     let arguments = ["--schedule", &schedule, "--node-option", "engine=sled"];
     let (code, results, said) =
         campaign(store.path(), &[&arguments[..], &RELAXED_TIMEOUTS].concat());
@@ -160,7 +160,7 @@ fn corrupt_files_lose_nothing() {
     assert_eq!(results["quiet-points"], 1, "{said}");
     let faults = &results["faults"];
     assert_eq!((&faults["corrupt"], &faults["kill"]), (&json!(2), &json!(1)), "{said}");
-    // A node that comes upon the damage says so, whether it serves with it or not.
+    // A node that comes upon the corruption says so, whether it serves with it or not.
     let logs = ["n2", "n3"].map(|node| {
         let path = store.path().join(format!("latest/nodes/{node}.log"));
         fs::read_to_string(path).expect("a log")

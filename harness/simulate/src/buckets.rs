@@ -135,7 +135,7 @@ impl Scenario {
         cluster.quorums = Some(bounds.draw(cluster.n, rng));
         cluster.other_quorums = Some(bounds.draw(cluster.other_n, rng));
         cluster.expires_last_write_wins = adversary.expires && rng.chance(0.5);
-        let lowers_w = !bounds.loses_disks && adversary.damage_ppm == 0;
+        let lowers_w = !bounds.loses_disks && adversary.corrupt_ppm == 0;
         let max = rng.between(1, bounds.domains.into()) as u8;
         self.clients.quorums = rng.chance(0.5).then_some(RequestQuorums { max, lowers_w });
     }

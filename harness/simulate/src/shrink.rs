@@ -132,7 +132,7 @@ impl Shrinking {
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.upgrades = false),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.crash_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.unfit_crash_ppm = 0),
-            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.damage_ppm = 0),
+            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.corrupt_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.change_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.jam_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.withhold_ppm = 0),

@@ -39,7 +39,7 @@ impl Scenario {
     /// Corrupts records while strict writes to them are in progress.
     pub(super) fn target_repair(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
-        adversary.damage_ppm = rng.between(5_000, 100_000);
+        adversary.corrupt_ppm = rng.between(5_000, 100_000);
         adversary.change_ppm = sometimes(0.4, 10_000, rng);
         self.cluster.adversary = Some(adversary);
         if rng.chance(0.25) {
@@ -127,7 +127,7 @@ impl Scenario {
             _ => {
                 self.write_to_all_owners();
                 (adversary.starves, adversary.accepts_losses) = (false, rng.chance(0.5));
-                adversary.damage_ppm = rng.between(20_000, 200_000);
+                adversary.corrupt_ppm = rng.between(20_000, 200_000);
                 adversary.change_ppm = rng.between(10_000, 60_000);
                 None
             }

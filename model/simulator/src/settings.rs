@@ -76,7 +76,7 @@ pub struct Adversary {
     pub unfit_crash_ppm: u64,
     /// The probability that a record is corrupted on a running node soon after it was written. This
     /// uses the key's whole fault budget, so it cannot be combined with disk losses.
-    pub damage_ppm: u64,
+    pub corrupt_ppm: u64,
     /// The probability that a client request triggers a change of the receiving node's weight.
     pub change_ppm: u64,
     /// The probability per gossip period that a node gets random operator commands. They may
@@ -115,7 +115,7 @@ impl fmt::Display for Adversary {
             (self.starves, "keeps owners stale"),
             (self.crash_ppm > 0, "crashes nodes that save a view or a vote"),
             (self.unfit_crash_ppm > 0, "crashes nodes that are not fit in a reap round"),
-            (self.damage_ppm > 0, "corrupts records"),
+            (self.corrupt_ppm > 0, "corrupts records"),
             (self.change_ppm > 0, "changes weights"),
             (self.command_ppm > 0, "issues and withdraws operator commands"),
             (self.upgrades, "upgrades and rolls back nodes"),

@@ -38,11 +38,7 @@ pub(crate) fn legend(trace: &str) -> String {
 }
 
 fn rewrite(exact: &str) -> String {
-    let text = rewrite_objects(exact)
-        .replace(" owes n", " as a hint for n")
-        .replace(" owes 0", "")
-        .replace(" damaged, found in", ", marked as corrupt in")
-        .replace("damaged", "corrupt");
+    let text = rewrite_objects(exact).replace(" owes n", " as a hint for n").replace(" owes 0", "");
     let mut rewritten = String::new();
     for word in text.split(' ') {
         let (start, closing) = word.split_at(word.trim_end_matches(CLOSING).len());
@@ -116,7 +112,7 @@ mod tests {
             ("PutOk r1@i11 for n2", "PutOk for n2"),
             ("Handoff b/k #27247b35, and a12.", "Handoff b/k, and c1.2."),
             ("SyncPage q0 n=1 for i22, all", "SyncPage q0 n=1 for n2', all"),
-            ("{seen []} damaged, found in v1.1", "{} [], marked as corrupt in v1.1"),
+            ("{seen []}, marked as corrupt in v1.1", "{} [], marked as corrupt in v1.1"),
             ("if a node (add) does not own it.", "if a node (add) does not own it."),
         ] {
             assert_eq!(rewrite(exact), readable);

@@ -496,7 +496,7 @@ impl World {
             for key in &self.setup.keys {
                 match host.disk.durable_cell(key) {
                     Some(Cell::Sound(record)) => write!(f, " {key} {record}")?,
-                    Some(Cell::Corrupt) => write!(f, " {key} damaged")?,
+                    Some(Cell::Corrupt) => write!(f, " {key} corrupt")?,
                     None => {}
                 }
             }

@@ -119,7 +119,7 @@ async fn scan_partition<N: Nodes>(
             let why = format!("cannot read the buckets on every node: {node} is unreachable");
             return Err(BackupError::Refused(why));
         }
-        if let Some(node) = range.damaged.first() {
+        if let Some(node) = range.corrupt.first() {
             let why = format!("{node} has corrupt records; repeat this once they are repaired");
             return Err(BackupError::Refused(why));
         }

@@ -55,7 +55,7 @@ pub enum Fault {
     Truncated(u64),
     /// A checksum does not fit.
     #[error("corrupt at byte {0}")]
-    Damaged(u64),
+    Corrupt(u64),
     /// The file is sound, and not the one that the backup lists.
     #[error("does not match the entry in backup.json")]
     Other,

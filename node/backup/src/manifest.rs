@@ -34,8 +34,9 @@ pub struct Coverage {
     /// The nodes that were unreachable at some time, or whose stores were absent or unreadable.
     pub unavailable: BTreeSet<String>,
     /// The nodes whose stores were corrupt, truncated or rolled back, each with the reason.
-    pub damaged: BTreeMap<String, String>,
-    /// The largest number of nodes that were unavailable or damaged for the same key range.
+    #[serde(rename = "damaged")] // Format 3 froze this key.
+    pub corrupt: BTreeMap<String, String>,
+    /// The largest number of nodes that were unavailable or corrupt for the same key range.
     pub max_incomplete: usize,
     /// Whether a key range was read while the nodes had different views. A record that moved at
     /// that moment may be missing.

@@ -162,7 +162,7 @@ impl PartReader {
         let content = self.read_content(u64::from(length))?;
         let sum = u64::from_le_bytes(self.read()?);
         if sum != xxh3_64_with_seed(&content, self.frames) {
-            return Err(self.bad(Fault::Damaged(begins)));
+            return Err(self.bad(Fault::Corrupt(begins)));
         }
         self.frames += 1;
         if content.is_empty() {

@@ -19,7 +19,7 @@ pub trait Stores {
     /// The readable records of each store, in key order.
     fn records(&self) -> Vec<impl Iterator<Item = (RecordKey, Object)>>;
 
-    /// Closes the stores after their records were read, and returns which were absent or damaged.
+    /// Closes the stores after their records were read, and returns which were absent or corrupt.
     fn close(self) -> Coverage;
 }
 

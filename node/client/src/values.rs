@@ -206,10 +206,10 @@ mod tests {
         let text = context().to_string();
         assert_eq!(text.parse(), Ok(context()));
         for at in 0..text.len() {
-            let mut damaged = text.clone().into_bytes();
-            damaged[at] = if damaged[at] == b'0' { b'1' } else { b'0' };
-            let damaged = String::from_utf8(damaged).expect("ASCII");
-            assert_eq!(damaged.parse::<Context>(), Err(Error::CorruptContext), "at {at}");
+            let mut corrupt = text.clone().into_bytes();
+            corrupt[at] = if corrupt[at] == b'0' { b'1' } else { b'0' };
+            let corrupt = String::from_utf8(corrupt).expect("ASCII");
+            assert_eq!(corrupt.parse::<Context>(), Err(Error::CorruptContext), "at {at}");
         }
         for text in ["", "0", "zz", "+1"] {
             assert_eq!(text.parse::<Context>(), Err(Error::CorruptContext), "{text:?}");

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::system::durable;
 
-/// Marker file that is written when corruption is detected at runtime.
+/// Marker file that is written when corruption is detected at runtime. Format 3 froze its name.
 const CORRUPT_FILE: &str = "damaged";
 
 /// Returns the directory in which the store `path` is created. A crash may leave it behind.

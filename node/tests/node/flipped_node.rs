@@ -146,24 +146,24 @@ impl World {
         }
         self.restore(EMPTY);
         self.cluster.restart(EMPTY).await.expect("its store is intact");
-        let damaged = self.damaged(&what, &failed).await;
+        let corrupt = self.corrupt_keys(&what, &failed).await;
         if number >= ANYWHERE {
-            assert_eq!(damaged.len(), VALUES, "{what}: each is found, and nothing else");
+            assert_eq!(corrupt.len(), VALUES, "{what}: each is found, and nothing else");
         }
         if failed.load(Ordering::Relaxed) {
             effects.stopped += 1;
-        } else if damaged.is_empty() {
+        } else if corrupt.is_empty() {
             effects.nothing += 1;
         } else {
-            self.repairs(&what, &damaged).await;
-            effects.recovered += damaged.len();
+            self.repairs(&what, &corrupt).await;
+            effects.recovered += corrupt.len();
         }
         self.cluster.kill(EMPTY).await;
         self.cluster.kill(FLIPPED).await;
     }
 
     /// Reads every key strictly, and returns the numbers of the corrupt ones.
-    async fn damaged(&self, what: &str, failed: &AtomicBool) -> Vec<usize> {
+    async fn corrupt_keys(&self, what: &str, failed: &AtomicBool) -> Vec<usize> {
         let began = Instant::now();
         let both = |number: usize| self.cluster.node(number).status().connected.len() == 1;
         while !(failed.load(Ordering::Relaxed) || both(EMPTY) && both(FLIPPED)) {
@@ -175,35 +175,35 @@ impl World {
             let client = clients[number % 2].clone();
             async move { (number, strict_read(&client, number).await) }
         });
-        let mut damaged = Vec::new();
+        let mut corrupt = Vec::new();
         for (number, read) in futures::future::join_all(reads).await {
             match read {
                 Some(values) => assert_eq!(values, [value(number)], "{what}: {}", name(number)),
                 None if failed.load(Ordering::Relaxed) => {}
                 // If the record is not corrupt, the read merely timed out.
-                None if self.is_damaged(number).await => damaged.push(number),
+                None if self.is_corrupt(number).await => corrupt.push(number),
                 None => {
                     let local = clients[1].values(&get_local(&name(number))).await;
                     assert_eq!(local, [value(number)], "{what}: {}", name(number));
                 }
             }
         }
-        damaged
+        corrupt
     }
 
-    async fn is_damaged(&self, number: usize) -> bool {
+    async fn is_corrupt(&self, number: usize) -> bool {
         let client = self.cluster.client(FLIPPED).await;
         client.answer(&get_local(&name(number))).await == Response::Refused(Refusal::Corrupt)
     }
 
     /// Starts the owner with all keys, and waits until the corrupt records are repaired.
-    async fn repairs(&mut self, what: &str, damaged: &[usize]) {
+    async fn repairs(&mut self, what: &str, corrupt: &[usize]) {
         // Restore this node too, or it would refuse its restored peers as rolled back.
         self.restore(COMPLETE);
         self.cluster.restart(COMPLETE).await.expect("its store is intact");
         let client = self.cluster.client(FLIPPED).await;
         let began = Instant::now();
-        for number in damaged {
+        for number in corrupt {
             let local = get_local(&name(*number));
             while client.answer(&local).await == Response::Refused(Refusal::Corrupt) {
                 assert!(began.elapsed() < TIMEOUT, "{what}: {} is not recovered", name(*number));

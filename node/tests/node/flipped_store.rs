@@ -63,7 +63,7 @@ struct Effects {
     /// Cases in which the store did not open.
     refused: usize,
     /// Cases in which a value was reported as corrupt.
-    damaged: usize,
+    corrupt: usize,
     /// Cases in which every value was intact.
     nothing: usize,
 }
@@ -88,7 +88,7 @@ impl Effects {
             Err(EngineError::Corrupt(_)) => {}
             Err(error) => panic!("{what}: {error}"),
         }
-        if reads.contains(&None) { self.damaged += 1 } else { self.nothing += 1 }
+        if reads.contains(&None) { self.corrupt += 1 } else { self.nothing += 1 }
     }
 }
 

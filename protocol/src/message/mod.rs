@@ -516,8 +516,8 @@ impl fmt::Display for Message {
             Body::RecoverOk { key, object, corrupt } => match (corrupt, object.is_new()) {
                 (false, true) => write!(f, "RecoverOk {key} absent"),
                 (false, false) => write!(f, "RecoverOk {key} {object}"),
-                (true, true) => write!(f, "RecoverOk {key} damaged"),
-                (true, false) => write!(f, "RecoverOk {key} damaged, since then {object}"),
+                (true, true) => write!(f, "RecoverOk {key} corrupt"),
+                (true, false) => write!(f, "RecoverOk {key} corrupt, since then {object}"),
             },
             Body::Judge => write!(f, "Judge {}", self.partition),
             Body::JudgeOk { fit, incarnation } => {
@@ -573,7 +573,7 @@ impl fmt::Display for ReadResult {
         match self {
             Self::Absent => f.write_str("absent"),
             Self::Found(object) => object.fmt(f),
-            Self::Corrupt => f.write_str("damaged"),
+            Self::Corrupt => f.write_str("corrupt"),
         }
     }
 }

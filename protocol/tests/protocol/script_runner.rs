@@ -29,7 +29,7 @@
 //! * `suspect n1 n3` and `trust n1 n3` tell n1 whether to suspect n3.
 //! * `disconnect n1 n3` and `connect n1 n3` tell n1 whether it has a connection to n3.
 //! * `space n1 free|short|critical` reports the level of free disk space to n1.
-//! * `damage n1 k` corrupts a record, and `lose n1 k` loses it silently.
+//! * `corrupt n1 k` corrupts a record, and `lose n1 k` loses it silently.
 //! * `trees [n1]` shows the root hashes of the complete Merkle trees.
 //! * `show k [n1]` and `count k [n1]` show what is stored, `network` shows what is in flight, and
 //!   `timers n1` lists the pending timers.
@@ -143,7 +143,7 @@ impl Runner {
                 };
                 lines(self.cluster()?.step(at, Input::Space(space)))
             }
-            "damage" | "lose" => self.corrupt_or_lose_record(name, args)?,
+            "corrupt" | "lose" => self.corrupt_or_lose_record(name, args)?,
             "show" | "count" => self.show_record(name, args)?,
             "trees" => {
                 let nodes = self.one_or_all(args)?;
@@ -302,7 +302,7 @@ impl Runner {
         cluster.overwrite(
             node,
             &key,
-            if name == "damage" { Stored::Corrupt } else { Stored::Absent },
+            if name == "corrupt" { Stored::Corrupt } else { Stored::Absent },
         );
         Ok(String::new())
     }

@@ -27,7 +27,7 @@ use crate::{
 
 A backup reads all reachable nodes, including their hints, while the cluster keeps serving. It
 contains every write that was acknowledged before it started and not removed since, provided that
-fewer than W nodes were unavailable or damaged. After an interruption, the same command starts over.
+fewer than W nodes were unavailable or corrupt. After an interruption, the same command starts over.
 
 If the cluster cannot start, --from-stores reads its data directories, even corrupt ones. It works
 on temporary copies inside the backup directory and never modifies the originals.
@@ -124,7 +124,7 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
             "folder": dir.path(), "id": manifest.id, "cluster": manifest.origin.cluster,
             "began_unix_s": manifest.began_unix_s, "ended_unix_s": manifest.ended_unix_s,
             "buckets": buckets, "records": manifest.records(), "bytes": manifest.bytes(),
-            "unavailable": coverage.unavailable, "damaged": coverage.damaged,
+            "unavailable": coverage.unavailable, "corrupt": coverage.corrupt,
             "closed": coverage.closed,
             "unsettled": coverage.is_unsettled, "min_covered_w": incomplete + 1,
             "buckets_at_risk": at_risk, "may_miss_writes": !at_risk.is_empty(),
@@ -141,8 +141,8 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
     for node in &coverage.unavailable {
         output::line(format!("unavailable: {node}"));
     }
-    for (node, reason) in &coverage.damaged {
-        output::line(format!("damaged: {node}: {reason}"));
+    for (node, reason) in &coverage.corrupt {
+        output::line(format!("corrupt: {node}: {reason}"));
     }
     for bucket in &coverage.closed {
         output::line(format!("closed for a restore: {bucket}"));
@@ -153,7 +153,7 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
         } else if at_risk.iter().all(|name| coverage.closed.contains(*name)) {
             "a restore was unfinished; finish or abort it, and take another backup".to_owned()
         } else {
-            format!("the number of unavailable or damaged nodes ({incomplete}) is at least W")
+            format!("the number of unavailable or corrupt nodes ({incomplete}) is at least W")
         };
         let why = format!(
             "the backup can be restored, but acknowledged writes may be missing from {}: {cause}",

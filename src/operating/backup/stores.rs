@@ -30,7 +30,7 @@ impl Stores for Salvaged {
         self.stores.iter().map(Salvage::records).collect()
     }
 
-    /// Counts every node of the view whose store is absent or damaged. A store that has lost its
+    /// Counts every node of the view whose store is absent or corrupt. A store that has lost its
     /// identity still contributes records, but its node counts as unavailable.
     fn close(self) -> Coverage {
         let mut coverage = Coverage::default();
@@ -44,10 +44,10 @@ impl Stores for Salvaged {
             if own.peek().is_none() {
                 coverage.unavailable.insert(name);
             } else if let Some(reason) = own.find_map(|store| store.corruption(&self.stores)) {
-                coverage.damaged.insert(name, reason);
+                coverage.corrupt.insert(name, reason);
             }
         }
-        coverage.max_incomplete = coverage.unavailable.len() + coverage.damaged.len();
+        coverage.max_incomplete = coverage.unavailable.len() + coverage.corrupt.len();
         coverage
     }
 }

@@ -34,11 +34,14 @@ fn faults_are_written_with_the_nodes_names() {
     assert_eq!(json(&join), r#"{"kind":"join","node":"n6","zone":"z1"}"#);
     let destroy = ZoneDestroy { zone: ZoneNumber(2), nodes: vec![NodeNumber(2)], cut: Vec::new() };
     assert_eq!(Fault::from(destroy).to_string(), "zone-destroy z3 n3");
-    let damage = Corruption::Flip { at_ppm: vec![5, 900_000], bit: 3 };
-    let corrupt = Fault::from(Corrupt { node: NodeNumber(0), damage });
+    let corruption = Corruption::Flip { at_ppm: vec![5, 900_000], bit: 3 };
+    let corrupt = Fault::from(Corrupt { node: NodeNumber(0), corruption });
     assert_eq!(corrupt.to_string(), "corrupt n1 flip 2 bits");
-    let damage = r#"{"how":"flip","at_ppm":[5,900000],"bit":3}"#;
-    assert_eq!(json(&corrupt), format!(r#"{{"kind":"corrupt","node":"n1","damage":{damage}}}"#));
+    let corruption = r#"{"how":"flip","at_ppm":[5,900000],"bit":3}"#;
+    assert_eq!(
+        json(&corrupt),
+        format!(r#"{{"kind":"corrupt","node":"n1","corruption":{corruption}}}"#)
+    );
     let nodes = vec![NodeNumber(1), NodeNumber(0)];
     let reap = Fault::from(Reap { nodes, older_than_s: 20 });
     assert_eq!(reap.to_string(), "reap older than 20 s n2 n1");

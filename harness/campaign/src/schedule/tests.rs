@@ -71,7 +71,7 @@ fn schedules_with_all_nemeses_are_stable() {
     let hash = texts.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
     });
-    assert_eq!(hash, 0x6d1f_4c12_0db0_5e94);
+    assert_eq!(hash, 0x73c8_9dfa_0412_a8f8);
 }
 
 #[test]

@@ -73,7 +73,7 @@ impl SimulatedCluster {
             }
             Fault::Wipe(wipe) => self.wipe(&[wipe.node], wipe.way),
             Fault::Corrupt(corrupt) => {
-                let (at_ppm, to_end) = match &corrupt.damage {
+                let (at_ppm, to_end) = match &corrupt.corruption {
                     Corruption::Flip { at_ppm, .. } => (at_ppm.as_slice(), false),
                     Corruption::Truncate { at_ppm } => (from_ref(at_ppm), true),
                 };

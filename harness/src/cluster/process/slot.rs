@@ -31,8 +31,8 @@ pub struct NodeSlot {
     pub data: PathBuf,
     /// The disk of its own on which the store lies, if there is one.
     pub disk: Option<Disk>,
-    /// Whether its store was damaged or put back, and it is not known yet what became of the node.
-    pub damaged: bool,
+    /// Whether its store was corrupted or rolled back, and the effect on the node is still unknown.
+    pub is_corrupt: bool,
     /// The node's process, running or not.
     pub process: NodeProcess,
     /// The node's role.
@@ -66,7 +66,7 @@ impl NodeSlot {
             http: node.http,
             data: node.data,
             disk: node.disk,
-            damaged: false,
+            is_corrupt: false,
             process,
             role: Role::Serves,
             _proxy: proxy,

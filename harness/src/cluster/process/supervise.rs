@@ -161,7 +161,7 @@ impl ProcessCluster {
     ) -> anyhow::Result<bool> {
         let mut slots = self.slots.lock().await;
         let can_restart =
-            |slot: &&mut NodeSlot| slot.is_in_use() && slot.is_running() && !slot.damaged;
+            |slot: &&mut NodeSlot| slot.is_in_use() && slot.is_running() && !slot.is_corrupt;
         let Some(slot) = slots.get_mut(&node).filter(can_restart) else { return Ok(false) };
         match switch {
             Some((build, _)) if build == slot.process.build() => return Ok(false),
@@ -257,14 +257,14 @@ impl ProcessCluster {
     }
 
     /// The membership changes that are not completed, and the nodes of which it is not known
-    /// yet what became of their damaged stores, in sentences.
+    /// yet what became of their corrupt stores, in sentences.
     pub async fn uncompleted(&self) -> Vec<String> {
         let mut waits = self.changes().waits_for();
         let slots = self.slots.lock().await;
         let drains = slots.values().filter(|slot| slot.role == Role::Drains);
         waits.extend(drains.map(|slot| format!("{} has not drained", slot.number)));
-        let damaged = slots.values().filter(|slot| slot.damaged && slot.is_in_use());
-        waits.extend(damaged.map(|slot| format!("{} has a damaged store", slot.number)));
+        let corrupt = slots.values().filter(|slot| slot.is_corrupt && slot.is_in_use());
+        waits.extend(corrupt.map(|slot| format!("{} has a corrupt store", slot.number)));
         waits
     }
 

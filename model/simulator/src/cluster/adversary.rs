@@ -182,7 +182,7 @@ impl Cluster {
             if view.is_some_and(|view| self.rounds.was_unfit(view.id(), at.id())) {
                 self.maybe_strike(run, adversary.unfit_crash_ppm, Strike::Crash);
             }
-            self.maybe_strike(run, adversary.damage_ppm, Strike::Corrupt(key));
+            self.maybe_strike(run, adversary.corrupt_ppm, Strike::Corrupt(key));
         }
     }
 

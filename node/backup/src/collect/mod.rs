@@ -103,7 +103,7 @@ pub(crate) struct Range {
     /// The nodes that were away.
     pub(crate) away: Vec<String>,
     /// The nodes that reported corrupt records.
-    pub(crate) damaged: Vec<String>,
+    pub(crate) corrupt: Vec<String>,
     /// Whether the nodes went by different views for so long that it was taken as it was.
     pub(crate) is_unsettled: bool,
 }
@@ -113,8 +113,8 @@ impl Range {
     pub(crate) fn add_to(&self, coverage: &mut Coverage) {
         coverage.unavailable.extend(self.away.iter().cloned());
         let with_reason = |node: &String| (node.clone(), "it has corrupt records".to_owned());
-        coverage.damaged.extend(self.damaged.iter().map(with_reason));
-        coverage.max_incomplete = coverage.max_incomplete.max(self.away.len() + self.damaged.len());
+        coverage.corrupt.extend(self.corrupt.iter().map(with_reason));
+        coverage.max_incomplete = coverage.max_incomplete.max(self.away.len() + self.corrupt.len());
         coverage.is_unsettled |= self.is_unsettled;
     }
 }
@@ -176,13 +176,13 @@ impl<N: Nodes> Collector<N> {
             }
             let silent = self.table.iter().filter(|row| row.silence.is_some());
             let away = silent.map(|row| row.node.name.clone()).collect();
-            let is_damaged =
+            let is_corrupt =
                 |id| pages.iter().any(|page| page.node == id && !page.corrupt.is_empty());
-            let damaged = self.table.iter().filter(|row| is_damaged(row.node.id));
-            let damaged = damaged.map(|row| row.node.name.clone()).collect();
+            let corrupt = self.table.iter().filter(|row| is_corrupt(row.node.id));
+            let corrupt = corrupt.map(|row| row.node.name.clone()).collect();
             return Ok(Range {
                 away,
-                damaged,
+                corrupt,
                 is_unsettled,
                 ..merge(query.partition, &pages, merger)
             });

@@ -23,7 +23,7 @@ struct State {
     page: usize,
     silent: Vec<u64>,
     /// The number of corrupt records that each node reports per page.
-    damaged: [usize; 2],
+    corrupt: [usize; 2],
     /// The layout by which each node goes.
     layouts: [u64; 2],
 }
@@ -68,7 +68,7 @@ impl Nodes for Fake {
             listed: vec![NodeId(1), NodeId(2)],
             owned_sizes: u8::from(node.id.0 == 1),
             copies: copies.collect(),
-            corrupt: vec![key(0, "default", "corrupt").key; state.damaged[at]],
+            corrupt: vec![key(0, "default", "corrupt").key; state.corrupt[at]],
             next,
         };
         if let Some(then) = state.then {
@@ -162,15 +162,15 @@ fn a_silent_node_is_waited_for_and_then_named() {
 
 #[test]
 fn nodes_with_corrupt_records_count_like_silent_ones() {
-    for (damaged, silent, incomplete) in
+    for (corrupt, silent, incomplete) in
         [([0, 0], vec![], 0), ([5, 0], vec![], 1), ([1, 1], vec![], 2), ([1, 0], vec![2], 2)]
     {
         let (_, ranges) =
-            read(&mut collector([1, 0], State { damaged, silent, ..State::default() }));
+            read(&mut collector([1, 0], State { corrupt, silent, ..State::default() }));
         let mut coverage = Coverage::default();
         ranges.iter().for_each(|range| range.add_to(&mut coverage));
         assert_eq!(coverage.max_incomplete, incomplete, "{coverage:?}");
-        assert_eq!(coverage.damaged.contains_key("n1"), damaged[0] > 0, "{coverage:?}");
+        assert_eq!(coverage.corrupt.contains_key("n1"), corrupt[0] > 0, "{coverage:?}");
     }
 }
 

@@ -160,7 +160,7 @@ impl BackupDir {
     /// is called with each sound part.
     ///
     /// # Errors
-    /// The first file that is missing, cut short, damaged or another one.
+    /// The first file that is missing, cut short, corrupt or another one.
     pub fn verify(&self, mut on_progress: impl FnMut(&Part)) -> Result<(), BackupError> {
         let mut next = 0;
         for part in &self.manifest.parts {

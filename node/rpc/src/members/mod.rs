@@ -180,7 +180,6 @@ pub struct ShardSeen {
     pub unrepaired: u64,
     /// Whether the scan for corruption after the last start is still running, so that `unrepaired`
     /// may be too low.
-    #[serde(rename = "looks_for_damage")]
     pub is_scanning_for_corruption: bool,
 }
 

@@ -24,7 +24,7 @@ pub struct Corrupt {
     /// The node whose files are corrupted.
     pub node: NodeNumber,
     /// The corruption to apply.
-    pub damage: Corruption,
+    pub corruption: Corruption,
 }
 
 /// A corruption of a data directory. Positions are in parts per million of all written bytes, with
@@ -49,11 +49,11 @@ pub enum Corruption {
 
 impl Describe for Corrupt {
     fn text(&self) -> String {
-        format!("corrupt {} {}", self.node, self.damage)
+        format!("corrupt {} {}", self.node, self.corruption)
     }
 
     fn events(&self) -> Events {
-        let value = vec![self.node.to_string().into(), self.damage.to_string().into()];
+        let value = vec![self.node.to_string().into(), self.corruption.to_string().into()];
         Events::new("corrupt", "start-corrupted", Value::Vector(value))
     }
 

@@ -47,14 +47,14 @@ pub(super) fn corrupt(planner: &mut Planner<'_>, at_ms: u64) -> Option<Generated
     let (node, at_ms) = planner.pick_disk(Nemesis::CORRUPT, at_ms)?;
     planner.members.unsettle(node, at_ms);
     let rng = &mut planner.rng;
-    let damage = if rng.chance(0.75) {
+    let corruption = if rng.chance(0.75) {
         let flips = rng.between(1, MAX_FLIPS);
         let at_ppm = (0..flips).map(|_| rng.below(1_000_000) as u32).collect();
         Corruption::Flip { at_ppm, bit: rng.below(8) as u8 }
     } else {
         Corruption::Truncate { at_ppm: rng.below(1_000_000) as u32 }
     };
-    Some(Generated::new(at_ms, Corrupt { node, damage }))
+    Some(Generated::new(at_ms, Corrupt { node, corruption }))
 }
 
 /// Counts as a lost disk: if the node stops meanwhile, the clone may take over, which leaves the

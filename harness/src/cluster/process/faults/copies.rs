@@ -34,7 +34,7 @@ impl ProcessCluster {
     }
 
     /// Kills a node, puts the copy of its store back and starts it. What becomes of the node is
-    /// found out as for a damaged store.
+    /// found out as for a corrupt store.
     pub(super) async fn roll_back(&self, number: NodeNumber) -> anyhow::Result<()> {
         {
             let mut slots = self.slots.lock().await;
@@ -46,7 +46,7 @@ impl ProcessCluster {
             erase(&slot.data)?;
             let copy = copy_of(&slot.data);
             fs::rename(&copy, &slot.data).with_context(|| copy.display().to_string())?;
-            slot.damaged = true;
+            slot.is_corrupt = true;
         }
         self.start_by_seeds(number, false).await?;
         self.enforce_on_process(number).await.map(|_| ())
@@ -83,7 +83,7 @@ impl ProcessCluster {
         let Some(slot) = slots.get_mut(&number).filter(|slot| slot.is_in_use()) else {
             return Ok(());
         };
-        slot.damaged = true;
+        slot.is_corrupt = true;
         erase(&copy_of(&slot.data))
     }
 }

@@ -18,11 +18,11 @@ const CHUNK: usize = 64 << 10;
 ///
 /// # Errors
 /// A file cannot be read or written.
-pub(super) fn apply(damage: &Corruption, dir: &Path) -> io::Result<Vec<String>> {
+pub(super) fn apply(corruption: &Corruption, dir: &Path) -> io::Result<Vec<String>> {
     let mut files = Vec::new();
     collect(dir, &mut files)?;
     files.sort_unstable();
-    match damage {
+    match corruption {
         Corruption::Flip { at_ppm, bit } => {
             let offsets = at_ppm.iter().filter_map(|at| locate(&files, *at));
             let flipped = offsets.map(|(path, offset)| flip(path, offset, *bit));
@@ -144,8 +144,8 @@ mod tests {
             (300_000, 0, "b/z flipped bit 0 of byte 50"),
             (1_000_000, 9, "b/z flipped bit 1 of byte 50"),
         ] {
-            let damage = Corruption::Flip { at_ppm: vec![at_ppm], bit };
-            let done = apply(&damage, dir.path()).expect("it can be written");
+            let corruption = Corruption::Flip { at_ppm: vec![at_ppm], bit };
+            let done = apply(&corruption, dir.path()).expect("it can be written");
             assert!(done.len() == 1 && done[0].ends_with(said), "{done:?}");
         }
         assert_eq!(read(&dir, "a"), [1, 1, 1, 1, 1, 0b1000_0001, 1, 1, 1, 1]);
@@ -163,10 +163,10 @@ mod tests {
     #[test]
     fn empty_and_zeroed_files_are_left_alone() {
         let empty = tempfile::tempdir().expect("a folder");
-        for damage in
+        for corruption in
             [Corruption::Truncate { at_ppm: 7 }, Corruption::Flip { at_ppm: vec![7], bit: 1 }]
         {
-            assert_eq!(apply(&damage, empty.path()).expect("nothing to read"), [""; 0]);
+            assert_eq!(apply(&corruption, empty.path()).expect("nothing to read"), [""; 0]);
         }
         fs::write(empty.path().join("z"), [0; 10]).expect("a file");
         let flip = Corruption::Flip { at_ppm: vec![0, 500_000], bit: 1 };

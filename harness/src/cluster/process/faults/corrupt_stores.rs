@@ -17,18 +17,18 @@ use crate::{
 
 impl ProcessCluster {
     /// Corrupts the store of a node that is down. Returns whether there was anything to corrupt.
-    pub(super) async fn damage(
+    pub(super) async fn corrupt_store(
         &self,
         number: NodeNumber,
-        damage: &Corruption,
+        corruption: &Corruption,
     ) -> anyhow::Result<bool> {
         let mut slots = self.slots.lock().await;
         let slot = slots.get_mut(&number).context("there is no such slot")?;
-        let done = super::corrupt_files::apply(damage, &slot.data)
+        let done = super::corrupt_files::apply(corruption, &slot.data)
             .with_context(|| slot.data.display().to_string())?;
         done.iter().for_each(|done| tracing::info!("{number}: {done}"));
-        slot.damaged = !done.is_empty();
-        Ok(slot.damaged)
+        slot.is_corrupt = !done.is_empty();
+        Ok(slot.is_corrupt)
     }
 
     /// Lets the node in a slot find the cluster even if it starts with a new store. `joins` says
@@ -49,11 +49,11 @@ impl ProcessCluster {
         Ok(())
     }
 
-    /// Finds out what has become of nodes with damaged stores. Those that ended are replaced.
+    /// Finds out what has become of nodes with corrupt stores. Those that ended are replaced.
     pub(crate) async fn poll_corrupted(&self) -> anyhow::Result<()> {
         let mut found = Vec::new();
         for slot in self.slots.lock().await.values_mut() {
-            if !slot.damaged || !slot.is_in_use() {
+            if !slot.is_corrupt || !slot.is_in_use() {
                 continue;
             }
             let refused = slot.process.poll_unexpected_exit()?;
@@ -67,7 +67,7 @@ impl ProcessCluster {
                 if is_bug(&why) {
                     self.record_unexpected_error(why);
                 } else {
-                    tracing::info!("the damaged store of {number} is refused: {why}");
+                    tracing::info!("the corrupt store of {number} is refused: {why}");
                 }
                 self.wipe(number, Rejoin::Replace).await?;
                 continue;
@@ -76,8 +76,8 @@ impl ProcessCluster {
             if self.check_ready(number, address).await.is_ok()
                 && let Some(slot) = self.slots.lock().await.get_mut(&number)
             {
-                tracing::info!("{number} serves after its store was damaged");
-                slot.damaged = false;
+                tracing::info!("{number} serves after its store was corrupted");
+                slot.is_corrupt = false;
             }
         }
         Ok(())
@@ -108,7 +108,7 @@ impl ProcessCluster {
     }
 }
 
-/// Whether the last log lines of a node tell of a panic that no damage to its store excuses.
+/// Whether the last log lines of a node tell of a panic that no corruption of its store excuses.
 ///
 /// Guarantees: "A corrupt store counts as a lost disk"
 fn is_bug(log_tail: &str) -> bool {

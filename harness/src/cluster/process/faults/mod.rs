@@ -81,7 +81,9 @@ impl ProcessCluster {
             Fault::Wipe(wipe) => self.wipe(wipe.node, wipe.way).await?,
             // The disks are erased when the fault ends.
             Fault::ZoneDestroy(_) => {}
-            Fault::Corrupt(corrupt) => return self.damage(corrupt.node, &corrupt.damage).await,
+            Fault::Corrupt(corrupt) => {
+                return self.corrupt_store(corrupt.node, &corrupt.corruption).await;
+            }
             Fault::Reap(reap) => {
                 let older_than = Duration::from_secs(reap.older_than_s.into());
                 return self.begin_rolling(id, Job::Reap { older_than }, &reap.nodes).await;
@@ -245,7 +247,7 @@ impl ProcessCluster {
         let ahead_ms = self.wrong_clock_ms(of_node);
         {
             let mut slots = self.slots.lock().await;
-            let slot = slots.get_mut(&number).filter(|slot| slot.is_in_use() && !slot.damaged);
+            let slot = slots.get_mut(&number).filter(|slot| slot.is_in_use() && !slot.is_corrupt);
             let Some(slot) = slot else { return Ok(false) };
             if !slot.process.set_clock(ahead_ms) {
                 return Ok(false);
@@ -290,7 +292,7 @@ impl ProcessCluster {
         let slots = self.slots.lock().await;
         let serves = |number: &&NodeNumber| {
             let slot = slots.get(number).filter(|slot| slot.role == Role::Serves);
-            slot.is_some_and(|slot| slot.process.is_up() && !slot.damaged)
+            slot.is_some_and(|slot| slot.process.is_up() && !slot.is_corrupt)
                 && members.contains(number)
         };
         numbers.iter().filter(serves).count()

@@ -92,7 +92,7 @@ impl ProcessCluster {
         let node = Prepared::again(slot, id);
         let origin = Origin::Seeds { addresses: &seeds, joins };
         slot.process = self.spec.process(&node, slot.address, origin);
-        slot.damaged = false;
+        slot.is_corrupt = false;
         Ok(())
     }
 

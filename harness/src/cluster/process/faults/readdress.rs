@@ -17,14 +17,15 @@ impl ProcessCluster {
             let node = self.roster.node(slot.number);
             node.is_some_and(|node| self.changes().awaits_replacement_by(node))
         };
-        let serves =
-            |slot: &NodeSlot| slot.role == Role::Serves && !slot.damaged && !is_replacement(slot);
+        let serves = |slot: &NodeSlot| {
+            slot.role == Role::Serves && !slot.is_corrupt && !is_replacement(slot)
+        };
         let mut moved = Vec::new();
         {
             let mut slots = self.slots.lock().await;
             // A node with an unusable store finds its peers only through its seeds, which are fixed
             // addresses here. If they all moved, it would never learn of its own replacement.
-            if slots.values().any(|slot| slot.damaged && slot.is_in_use()) {
+            if slots.values().any(|slot| slot.is_corrupt && slot.is_in_use()) {
                 return Ok(false);
             }
             for number in nodes {

@@ -44,11 +44,11 @@ async fn corrupt_records_are_repaired_from_other_replicas() {
     assert_eq!(corrupt_all(&cluster, 2), KEYS);
     cluster.restart(2).await.expect("it starts");
 
-    let damaged = cluster.client(2).await;
+    let corrupt = cluster.client(2).await;
     for number in 0..KEYS {
         let name = format!("k{number}");
-        assert_eq!(damaged.values(&strictly(get(&name))).await, [value(number)], "{name}");
-        match damaged.answer(&get_local(&name)).await {
+        assert_eq!(corrupt.values(&strictly(get(&name))).await, [value(number)], "{name}");
+        match corrupt.answer(&get_local(&name)).await {
             Response::Refused(Refusal::Corrupt) => {}
             Response::Held { object, .. } => assert_eq!(object.values().len(), 1, "{name}"),
             other @ (Response::Found { .. } | Response::Written { .. } | Response::Refused(_)) => {
@@ -62,11 +62,11 @@ async fn corrupt_records_are_repaired_from_other_replicas() {
     let began = std::time::Instant::now();
     for number in 0..KEYS {
         let name = format!("k{number}");
-        while damaged.answer(&get_local(&name)).await == Response::Refused(Refusal::Corrupt) {
+        while corrupt.answer(&get_local(&name)).await == Response::Refused(Refusal::Corrupt) {
             assert!(began.elapsed() < TIMEOUT, "{name} is not recovered within {TIMEOUT:?}");
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
-        assert_eq!(damaged.values(&get_local(&name)).await, [value(number)], "{name}");
+        assert_eq!(corrupt.values(&get_local(&name)).await, [value(number)], "{name}");
     }
     cluster.wait_for("nothing is left to recover", |status| is_whole(&status.counts)).await;
     assert_ne!(cluster.node(0).status().view, view, "the view was bumped");
@@ -87,24 +87,24 @@ async fn record_lost_on_most_replicas_recovers_after_accept_loss() {
         assert_eq!(corrupt_all(&cluster, number), 1);
         cluster.restart(number).await.expect("it starts");
     }
-    let damaged = cluster.client(2).await;
+    let corrupt = cluster.client(2).await;
     let marked = Response::Refused(Refusal::Corrupt);
-    assert_eq!(damaged.answer(&get_local("k")).await, marked);
+    assert_eq!(corrupt.answer(&get_local("k")).await, marked);
 
     let impatient = Request { timeout_ms: 1_500, ..accept_loss("k") };
-    let refused = damaged.answer(&impatient).await;
+    let refused = corrupt.answer(&impatient).await;
     let Response::Refused(Refusal::OwnersSilent { answered, owners: 2 }) = refused else {
         panic!("{refused}");
     };
     assert!(answered < 2, "one owner is down");
     cluster.restart(0).await.expect("it starts");
-    let accepted = damaged.answer(&accept_loss("k")).await;
+    let accepted = corrupt.answer(&accept_loss("k")).await;
     let Response::Held { object, .. } = accepted else { panic!("{accepted}") };
     assert_eq!(object.values().len(), 1, "the third owner's value is kept");
-    assert_eq!(damaged.values(&get_local("k")).await, [b"v"]);
+    assert_eq!(corrupt.values(&get_local("k")).await, [b"v"]);
     let is_whole = |counts: &[(String, u64)]| {
         counts.iter().all(|(name, count)| name != "unrepaired" || *count == 0)
     };
     cluster.wait_for("the other owner recovers its copy", |status| is_whole(&status.counts)).await;
-    assert_eq!(damaged.values(&strictly(get("k"))).await, [b"v"]);
+    assert_eq!(corrupt.values(&strictly(get("k"))).await, [b"v"]);
 }
