@@ -244,10 +244,10 @@ pub(super) fn record(world: &World, key: &RecordKey, cell: Option<&Cell>) -> Str
     }
     let Some(record) = cell.and_then(Cell::record) else { return text };
     let mut notes = String::new();
-    if let Some(owed) = &record.hint_targets {
-        notes += &format!(" as a hint for {}", list(owed.owners.iter().map(NodeId::to_string)));
-        if owed.view != world.view(0).id() {
-            notes += &format!(" in {}", owed.view);
+    if let Some(targets) = &record.hint_targets {
+        notes += &format!(" as a hint for {}", list(targets.owners.iter().map(NodeId::to_string)));
+        if targets.view != world.view(0).id() {
+            notes += &format!(" in {}", targets.view);
         }
     }
     if let Some(view) = record.corrupt {

@@ -8,8 +8,7 @@
 //! | `{i11.1:1 a11=milk×1; seen [i11.1:1]}` | `{c1.1} [n1:1]` |
 //! | `i12.1`, the first actor of n1 after a restart | `n1'` |
 //! | `i11.2`, the second actor of n1 | `n1.2` |
-//! | `owes n2` | `as a hint for n2` |
-//! | request ids, digests, a record's own dot | omitted |
+//! | request ids, digests, a record's own dot, `hint targets: 0` | omitted |
 
 use std::fmt;
 
@@ -38,7 +37,9 @@ pub(crate) fn legend(trace: &str) -> String {
 }
 
 fn rewrite(exact: &str) -> String {
-    let text = rewrite_objects(exact).replace(" owes n", " as a hint for n").replace(" owes 0", "");
+    let text = rewrite_objects(exact)
+        .replace(" owes n", " as a hint for n")
+        .replace(", hint targets: 0", "");
     let mut rewritten = String::new();
     for word in text.split(' ') {
         let (start, closing) = word.split_at(word.trim_end_matches(CLOSING).len());
@@ -105,7 +106,7 @@ mod tests {
                 "{c1.1, c2.1} [n1:1 n2':1].",
             ),
             (
-                "{seen [i11.2:1]; cancelled [a11 a12]} owes n2",
+                "{seen [i11.2:1]; cancelled [a11 a12]} as a hint for n2",
                 "{cancelled c1.1, cancelled c1.2} [n1.2:1] as a hint for n2",
             ),
             ("aa4cb8000000000000000000021, a36ee8000000000000000000000", "c2.1, 1h"),

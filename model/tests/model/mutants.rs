@@ -53,7 +53,7 @@ fn every_mutant_is_caught_as_declared() {
         match report.verdict {
             Verdict::Violated(found) if found.property == entry.property => {
                 let trace = found.to_string();
-                let exact = ["seen [", "@i", "i11.", "i12.", "i21.", "=milk", " owes "];
+                let exact = ["seen [", "@i", "i11.", "i12.", "i21.", "=milk", "hint targets:"];
                 let left = exact.iter().find(|notation| trace.contains(**notation))?;
                 Some(format!("{}: the trace has the exact notation `{left}`", entry.mutant))
             }

@@ -294,15 +294,15 @@ impl Client {
         let request = request(key, operation, None, options)?;
         let key = request.key.clone();
         match self.execute(request, options).await? {
-            Response::Held { object, owes } => {
+            Response::Held { object, hint_targets } => {
                 let digest = object.digest(&key).0;
-                let is_stored = owes > 0 || !object.is_new();
+                let is_stored = hint_targets > 0 || !object.is_new();
                 Ok(LocalReplica {
                     content: content(&object)?,
                     clock: object.seen().dots().to_vec(),
                     digest,
                     is_stored,
-                    hint_targets: owes,
+                    hint_targets,
                 })
             }
             other @ (Response::Found { .. } | Response::Written { .. } | Response::Refused(_)) => {

@@ -110,12 +110,12 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
     in_progress.extend(view.next.map(|next| format!("changing to layout {next}")));
     let drains: Vec<_> = view.draining.iter().map(|node| members.name_of(*node)).collect();
     in_progress.extend((!drains.is_empty()).then(|| format!("{} draining", drains.join(", "))));
-    let owed: u64 = answers
+    let pending: u64 = answers
         .iter()
         .filter_map(|(_, answer)| answer.as_ref().ok())
         .map(|(_, members)| sum(members, |shard| shard.hints))
         .sum();
-    in_progress.extend((owed > 0).then(|| format!("{owed} hints pending")));
+    in_progress.extend((pending > 0).then(|| format!("{pending} hints pending")));
     let health = match answers.len() {
         _ if !reasons.is_empty() => format!("not healthy: {}", reasons.join("; ")),
         1 => "healthy: the only node answers".to_owned(),

@@ -188,7 +188,10 @@ fn describe(
         Ok(LocalReplica { content, clock, digest, hint_targets, .. }) => {
             let digest = format!("{digest:032x}");
             let clock = Vec::from_iter(clock.into_iter().map(entry));
-            json!({ "content": content, "clock": clock, "digest": digest, "owes": hint_targets })
+            json!({
+                "content": content, "clock": clock, "digest": digest,
+                "hint_targets": hint_targets,
+            })
         }
         // The socket's error would tell the reader nothing more.
         Err(Error::Unreachable(_)) => json!({ "why": "no answer" }),

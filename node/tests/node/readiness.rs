@@ -146,16 +146,16 @@ async fn hints_are_counted_while_their_owners_are_down() {
     }
     cluster.wait_for("both are suspected", |status| status.suspected.len() == 2).await;
     let writer = cluster.client(0).await;
-    let mut owed = 0;
+    let mut pending = 0;
     for number in 0..40 {
         let key = format!("k{number}");
         writer.write(&put(&key, b"v")).await;
         let owners = directory.owners_of("default", key.as_bytes()).expect("the bucket exists");
-        owed += owners.iter().filter(|owner| dead.contains(&owner.id.0)).count() as u64;
+        pending += owners.iter().filter(|owner| dead.contains(&owner.id.0)).count() as u64;
     }
-    within(&format!("{owed} hints are reported"), async || {
+    within(&format!("{pending} hints are reported"), async || {
         let hints = (0..3).filter_map(|node| cluster.node(node).status().count("hints"));
-        (hints.sum::<u64>() == owed).then_some(())
+        (hints.sum::<u64>() == pending).then_some(())
     })
     .await;
 }

@@ -89,7 +89,7 @@ impl HintIndex {
         self.partitions.get(&partition).into_iter().flat_map(Counts::keys).copied()
     }
 
-    pub(super) fn owed_to(&self, owner: NodeId) -> usize {
+    pub(super) fn count_for(&self, owner: NodeId) -> usize {
         self.totals.get(&owner).copied().unwrap_or(0)
     }
 
@@ -126,7 +126,7 @@ impl HintIndex {
     }
 }
 
-/// Has the partitions counted again in a new view, in which every hint is owed to all owners (H1).
+/// Has the partitions counted again in a new view, in which every hint targets all owners (H1).
 /// A view bump changes no owner, so it concerns only those that hold hints. It lets a running count
 /// finish first, or else the bumps of a reap run would keep it from ever reaching the later ones.
 pub(super) fn adopt<S>(env: &mut Env<'_, S>, is_bump: bool) {

@@ -25,7 +25,7 @@ pub(crate) struct Flaws {
     /// This node's local copy always reads as empty.
     pub(crate) empty_copy: Option<NodeNumber>,
     /// The last node, a non-owner, has a pending handoff.
-    pub(crate) owes: bool,
+    pub(crate) keeps_hints: bool,
     /// The last node, a non-owner, keeps a copy without a pending handoff.
     pub(crate) keeps: bool,
     /// This node's local copy has the same contents as the others, but a different digest.
@@ -153,7 +153,7 @@ impl FakeCluster {
         LocalCopy {
             digest: format!("{shown:?}{version:?}{}", if odd { " and more" } else { "" }),
             is_stored: self.is_owner(call) || (last && self.flaws.keeps),
-            owes: u8::from(last && self.flaws.owes),
+            hint_targets: u8::from(last && self.flaws.keeps_hints),
         }
     }
 

@@ -104,8 +104,11 @@ impl Copies {
     pub(super) fn leftover(&self) -> Option<String> {
         self.answers.iter().find_map(|(node, shown)| {
             let copy = shown.copy.as_ref()?;
-            if copy.owes > 0 {
-                return Some(format!("{node} has a pending handoff to {} owners", copy.owes));
+            if copy.hint_targets > 0 {
+                return Some(format!(
+                    "{node} has a pending handoff to {} owners",
+                    copy.hint_targets
+                ));
             }
             let is_left = copy.is_stored && !self.owners.contains(node);
             is_left.then(|| format!("non-owner {node} still stores a copy"))

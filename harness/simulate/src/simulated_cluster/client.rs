@@ -82,9 +82,13 @@ impl SimulatedCluster {
                 let context = (state.contexts.len() - 1).to_le_bytes().to_vec();
                 register(&object, Some(context), None)
             }
-            Response::Held { object, owes } => {
+            Response::Held { object, hint_targets } => {
                 let digest = object.digest(&key).to_string();
-                let copy = LocalCopy { digest, is_stored: owes > 0 || !object.is_new(), owes };
+                let copy = LocalCopy {
+                    digest,
+                    is_stored: hint_targets > 0 || !object.is_new(),
+                    hint_targets,
+                };
                 if is_cart {
                     let items = object.additions().into_iter().map(to_item).collect();
                     CallResponse::stored_cart(items, Some(copy))

@@ -224,7 +224,7 @@ async fn execute_atomic(
 
 fn own_copy<T>(held: &LocalReplica<T>) -> LocalCopy {
     let digest = format!("{:032x}", held.digest);
-    LocalCopy { digest, is_stored: held.is_stored, owes: held.hint_targets }
+    LocalCopy { digest, is_stored: held.is_stored, hint_targets: held.hint_targets }
 }
 
 fn failed(error: Error) -> CallError {

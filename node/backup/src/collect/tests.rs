@@ -7,7 +7,7 @@ use cartwheel_protocol::{object::Object, view::ViewId};
 use super::*;
 use crate::samples::{buckets, dot, key, register};
 
-/// A cluster of n1, which owns the partition, and n2, which holds what it owes n1.
+/// A cluster of n1, which owns the partition, and n2, which stores hints for n1.
 struct Fake {
     state: RefCell<State>,
     /// The order that the reader begins with.

@@ -124,7 +124,7 @@ async fn setting_does_not_cancel_an_id_that_was_refused_as_reused() {
     let dot = Dot { actor: Actor { incarnation: Incarnation(1), n: 1 }, counter: 1 };
     let entries = vec![(dot, Entry::Addition(tea.clone()))];
     let object = Object::from_parts(VersionVector::from_dots([dot]), entries, Vec::new());
-    cluster.nodes[0].will([Act::Answer(Response::Held { object, owes: 0 }), Act::Silence]);
+    cluster.nodes[0].will([Act::Answer(Response::Held { object, hint_targets: 0 }), Act::Silence]);
     let cart = client.cart_with("k", carts(60_000).at(Target::Only(node_id(0))));
     let reused = cart.add_with_id(&Addition::new(tea.add_id, "milk", 1)).await;
     assert!(matches!(reused, Err(Error::Invalid(_))), "{reused:?}");

@@ -167,7 +167,7 @@ pub struct ShardSeen {
     pub catching_up: u64,
     /// Whether `hints` may be wrong, because partitions are yet to be counted.
     pub is_counting_hints: bool,
-    /// The number of hints that the shard owes: one per record and owner that lacks it.
+    /// The number of hints that the shard must hand off: one per record and owner that lacks it.
     pub hints: u64,
     /// The number of partitions to scan before all Merkle trees are built.
     pub trees_left: u64,

@@ -224,8 +224,8 @@ fn invalid_record_is_rejected() {
     let view = [vec![1, 1, 0], vec![0; 8]].concat();
     let owners = [vec![1], view.clone(), vec![2], vec![7; 16]].concat();
     assert!(reason(decode_record, record(none(), none(), none(), owners)).contains("hint targets"));
-    let owes_nobody = record(none(), none(), none(), [vec![1], view, none()].concat());
-    assert!(reason(decode_record, owes_nobody).contains("no targets"));
+    let without_targets = record(none(), none(), none(), [vec![1], view, none()].concat());
+    assert!(reason(decode_record, without_targets).contains("no targets"));
 }
 
 #[test]

@@ -160,7 +160,7 @@ pub(super) fn responses() -> Vec<(&'static str, Response)> {
     let refused = refusals().into_iter().map(|why| ("response refused", Response::Refused(why)));
     let mut responses = vec![
         ("response found", found),
-        ("response held", Response::Held { object: cart(), owes: 2 }),
+        ("response held", Response::Held { object: cart(), hint_targets: 2 }),
         ("response written", Response::Written { slots: 3, nodes: 4, zones: 2 }),
     ];
     responses.extend(refused);

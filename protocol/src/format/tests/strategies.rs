@@ -215,7 +215,8 @@ pub(super) fn any_response() -> impl Strategy<Value = Response> {
                 forgotten: forgotten.map(AddId),
             }
         }),
-        (any_object(), any::<u8>()).prop_map(|(object, owes)| Response::Held { object, owes }),
+        (any_object(), any::<u8>())
+            .prop_map(|(object, hint_targets)| Response::Held { object, hint_targets }),
         any::<[u8; 3]>().prop_map(|[slots, nodes, zones]| Response::Written {
             slots,
             nodes,
