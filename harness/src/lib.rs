@@ -10,8 +10,8 @@
 
 pub mod backend;
 pub mod bench;
+mod burst;
 pub mod cluster;
-mod crowd;
 pub mod dev;
 mod http;
 mod options;

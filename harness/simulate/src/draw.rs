@@ -172,7 +172,7 @@ impl Scenario {
         if !rng.chance(0.2) {
             return;
         }
-        self.clients.volley_every_ms = NonZeroU64::new(rng.between(300, 1_500));
+        self.clients.burst_every_ms = NonZeroU64::new(rng.between(300, 1_500));
         self.cluster.limits.extend(draw_limits(&[SHARED_CHANGES], rng));
         // On a slow network, the other limits rightly make writes fail.
         if !self.must_be_writable() {
@@ -299,7 +299,7 @@ impl Scenario {
             settings: 0,
             attributes: 0,
             attribute_bytes: 0,
-            volley_every_ms: None,
+            burst_every_ms: None,
             quorums: None,
         };
         let storm = Storm::draw(&mut rng);

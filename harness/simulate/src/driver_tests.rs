@@ -37,7 +37,7 @@ fn plan_of(faults: &[(u64, Fault)]) -> CampaignPlan {
         http_clients: 0,
         carts: 3,
         cart_size: 20,
-        volley_every: None,
+        burst_every: None,
         operations: None,
         n: 3,
         r: None,
@@ -97,12 +97,12 @@ fn with_three_nodes_down_only_a_cluster_with_fallbacks_is_writable() {
 }
 
 #[test]
-fn volleys_are_recorded_and_an_overload_adds_a_bounded_number() {
+fn bursts_are_recorded_and_an_overload_adds_a_bounded_number() {
     let run = |faults: &[(u64, Fault)]| {
         let mut plan = CampaignPlan {
             rate: 20.0,
             mix: Mix { adds: 0.0, removes: 0.0, ..Mix::default() },
-            volley_every: Some(Duration::from_secs(1)),
+            burst_every: Some(Duration::from_secs(1)),
             time_limit: Duration::from_secs(2),
             ..plan_of(faults)
         };

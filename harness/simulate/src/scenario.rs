@@ -203,10 +203,10 @@ pub struct ClientPlan {
     /// The length of the value in those attributes, in bytes.
     #[serde(default)]
     pub attribute_bytes: usize,
-    /// The time between two volleys of simultaneous additions to one cart, in milliseconds. Only
-    /// the `cart` workload has volleys.
+    /// The time between two bursts of simultaneous additions to one cart, in milliseconds. Only
+    /// the `cart` workload has bursts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub volley_every_ms: Option<NonZeroU64>,
+    pub burst_every_ms: Option<NonZeroU64>,
     /// The range of the quorums that operations ask for; with `None`, all use their bucket's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorums: Option<RequestQuorums>,
@@ -309,7 +309,7 @@ impl Scenario {
             http_clients: 0,
             carts: clients.carts,
             cart_size: clients.cart_size,
-            volley_every: clients.volley_every_ms.map(|ms| Duration::from_millis(ms.get())),
+            burst_every: clients.burst_every_ms.map(|ms| Duration::from_millis(ms.get())),
             operations: operations.clone(),
             n: cluster.n,
             r: None,

@@ -140,7 +140,7 @@ impl Shrinking {
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.hangs_disks = false),
             |scenario| scenario.cluster.neighbours = None,
             |scenario| scenario.cluster.cold_values_per_s = None,
-            |scenario| scenario.clients.volley_every_ms = None,
+            |scenario| scenario.clients.burst_every_ms = None,
             |scenario| scenario.clients.quorums = None,
             Scenario::use_majorities,
             |scenario| scenario.cluster.expires_last_write_wins = false,

@@ -9,8 +9,8 @@ use uuid::Uuid;
 
 use crate::{
     bench::{BenchArgs, Operation},
+    burst,
     cluster::{Action, Call, CallResponse, process::SharedClient},
-    crowd,
     rng::Rng,
     workload::CART_BUCKET,
 };
@@ -115,8 +115,8 @@ impl Requests<'_> {
     pub(super) async fn fill_carts(&self) -> anyhow::Result<()> {
         let client = self.client.connect().await?;
         let carts = (0..self.args.keys).map(|key| client.cart(self.name(key)));
-        let items = crowd::items(self.args.items.into());
-        crowd::fill(carts, &items, self.args.removals.into()).await.context("cannot fill the carts")
+        let items = burst::items(self.args.items.into());
+        burst::fill(carts, &items, self.args.removals.into()).await.context("cannot fill the carts")
     }
 
     /// Returns the name of a key. In a running cluster it must not be one of an application's.

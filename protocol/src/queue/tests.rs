@@ -198,7 +198,7 @@ fn full_lane_refuses_only_its_own_requests() {
 }
 
 #[test]
-fn crowd_on_a_full_cart_gets_one_step_per_turn() {
+fn burst_on_a_full_cart_gets_one_step_per_turn() {
     let mut node = Fixture::new();
     let first = node.admit(add([1])).expect("it starts");
     assert_eq!(node.finish(first.number, Response::Refused(Refusal::CartFull(1))), 1);
@@ -343,7 +343,7 @@ fn hot_keys_together_leave_memory_for_others() {
 }
 
 #[test]
-fn crowd_on_a_large_object_is_shed_alone() {
+fn burst_on_a_large_object_is_shed_alone() {
     let mut node = Fixture::new();
     for _ in 0..node.config.max_waiting {
         if let Some(start) = node.admit(replace(2_000)) {

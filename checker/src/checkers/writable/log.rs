@@ -22,7 +22,7 @@ pub(super) struct Log {
     /// The stalls, by start time.
     stalls: Vec<Stall>,
     /// For each register, when the write after its first [`MAX_SIBLINGS`] was invoked.
-    crowded_since: BTreeMap<Option<Value>, i64>,
+    many_siblings_since: BTreeMap<Option<Value>, i64>,
 }
 
 /// One write. Everything but `failure` comes from its invocation.
@@ -97,7 +97,7 @@ impl Log {
         for put in log.writes.iter().filter(|_| quorums.has_registers) {
             let count = puts.entry(put.key()).or_insert(0);
             if *count == MAX_SIBLINGS {
-                log.crowded_since.insert(put.key().clone(), put.invoked);
+                log.many_siblings_since.insert(put.key().clone(), put.invoked);
             }
             *count += 1;
         }
@@ -182,12 +182,12 @@ impl<'a> Replay<'a> {
     pub(super) fn excuses(&mut self, write: &Write, until: i64) -> Vec<Excuse> {
         self.advance(until);
         let Some(during) = self.faults.since(write.invoked) else { return vec![Excuse::NoQuorum] };
-        let crowded_since = self.log.crowded_since.get(write.key());
+        let many_siblings_since = self.log.many_siblings_since.get(write.key());
         let all = [
             (Excuse::NoQuorum, !self.quorums.is_available(write, &self.faults, &during)),
             (Excuse::Overload, during.has_overload),
             (Excuse::ClockSkew, during.has_clock_skew),
-            (Excuse::Siblings, crowded_since.is_some_and(|since| *since <= until)),
+            (Excuse::Siblings, many_siblings_since.is_some_and(|since| *since <= until)),
             (Excuse::Stall, self.log.stall_in(write.invoked, until).is_some()),
         ];
         all.into_iter().filter_map(|(excuse, applies)| applies.then_some(excuse)).collect()

@@ -1,8 +1,8 @@
-//! Bursts: *volleys* of simultaneous additions to one cart, which the node's request queue merges
-//! into shared changes (rule O2).
+//! Bursts: simultaneous additions to one cart, which the node's request queue merges into shared
+//! changes (rule O2).
 //!
 //! Each addition has a fresh id and is recorded like any other, so the checker notices its loss.
-//! Occasional volleys go to the workload's carts. During an `overload` fault, frequent ones go to
+//! Occasional bursts go to the workload's carts. During an `overload` fault, frequent ones go to
 //! carts of their own.
 
 use std::{cell::Cell, time::Duration};
@@ -23,18 +23,18 @@ use crate::{
     workload::Workload,
 };
 
-/// The first process id of volleys. Each addition has its own process.
+/// The first process id of bursts. Each addition has its own process.
 pub(super) const FIRST_PROCESS: u64 = 1_000_000_000;
-/// The number of additions in a volley. A node starts the first four at once, and queues the rest.
-const VOLLEY: u32 = 16;
+/// The number of additions in a burst. A node starts the first four at once, and queues the rest.
+const BURST_SIZE: u32 = 16;
 /// The most additions per second that an `overload` fault records, which bounds the history.
 const MAX_RECORDED_PER_S: u32 = 500;
-/// The number of volleys to one cart of an `overload` fault. It grows large, but never full.
-const VOLLEYS_PER_CART: u64 = 30;
+/// The number of bursts to one cart of an `overload` fault. It grows large, but never full.
+const BURSTS_PER_CART: u64 = 30;
 /// The label of the random stream that chooses carts and quorums.
 const STREAM: u64 = 0x0b02_5750;
 
-/// Sends the volleys of one campaign.
+/// Sends the bursts of one campaign.
 pub(super) struct Bursts<'a> {
     campaign: &'a Campaign<'a>,
     shared: &'a Shared,
@@ -46,7 +46,7 @@ impl<'a> Bursts<'a> {
         Self { campaign, shared, next_process: Cell::new(FIRST_PROCESS) }
     }
 
-    /// Sends volleys until the time limit. `overloads` yields each `overload` fault as it begins,
+    /// Sends bursts until the time limit. `overloads` yields each `overload` fault as it begins,
     /// with its index in the schedule.
     pub(super) async fn run(&self, overloads: UnboundedReceiver<(usize, Overload)>) {
         // Only the built-in cart type has shared changes.
@@ -58,11 +58,11 @@ impl<'a> Bursts<'a> {
 
     async fn occasional(&self) {
         let Campaign { cluster, plan, gate, .. } = *self.campaign;
-        let Some(every) = plan.volley_every else { return };
+        let Some(every) = plan.burst_every else { return };
         let mut rng = Rng::of(plan.seed, STREAM);
         let goes_on = |at| at < self.shared.began + plan.time_limit + gate.paused_for();
         let next = |_| {
-            let cart = self.shared.carts.for_additions(VOLLEY.into(), &mut rng);
+            let cart = self.shared.carts.for_additions(BURST_SIZE.into(), &mut rng);
             (cart, rng.chance(plan.mix.strict))
         };
         self.repeat(cluster.now() + every / 2, every, goes_on, next).await;
@@ -70,17 +70,17 @@ impl<'a> Bursts<'a> {
 
     async fn overload(&self, id: usize, Overload { carts, per_s }: Overload) {
         let Campaign { cluster, recorder, .. } = *self.campaign;
-        let every = Duration::from_secs(VOLLEY.into()) / per_s.get().min(MAX_RECORDED_PER_S);
+        let every = Duration::from_secs(BURST_SIZE.into()) / per_s.get().min(MAX_RECORDED_PER_S);
         let carts = u64::from(carts.get());
-        let next = |volley: u64| {
-            let cart = volley % carts + volley / (carts * VOLLEYS_PER_CART) * carts;
+        let next = |burst: u64| {
+            let cart = burst % carts + burst / (carts * BURSTS_PER_CART) * carts;
             (format!("burst-{id}-{cart}"), false)
         };
         self.repeat(cluster.now(), every, |_| recorder.is_fault_active(id), next).await;
     }
 
-    /// Sends a volley at `first` and then periodically, in an open loop, while `goes_on` holds for
-    /// its time. `next` maps a volley's number to its cart, and to whether it is strict.
+    /// Sends a burst at `first` and then periodically, in an open loop, while `goes_on` holds for
+    /// its time. `next` maps a burst's number to its cart, and to whether it is strict.
     async fn repeat(
         &self,
         first: Duration,
@@ -105,7 +105,7 @@ impl<'a> Bursts<'a> {
         let send = |number| {
             let (cart, strict) = next(number);
             async move {
-                join_all((0..VOLLEY).map(|_| self.add(cart.clone(), strict))).await;
+                join_all((0..BURST_SIZE).map(|_| self.add(cart.clone(), strict))).await;
                 gate.leave();
             }
         };

@@ -56,7 +56,7 @@ fn is_false(value: &bool) -> bool {
 }
 
 impl PlannedOperation {
-    /// Extracts the operations from a history, except the final reads and the volleys, which a
+    /// Extracts the operations from a history, except the final reads and the bursts, which a
     /// replay generates again. The last `pinned_clients` of the `threads` clients do not fail over.
     pub fn of_history(events: &[Event], threads: u64, pinned_clients: u64) -> Vec<Self> {
         let operation = |event: &Event| {

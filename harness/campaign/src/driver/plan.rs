@@ -55,9 +55,9 @@ pub struct CampaignPlan {
     pub carts: usize,
     /// The number of additions to a cart, or of operations on a register, until it is retired.
     pub cart_size: u64,
-    /// The time between two volleys of simultaneous additions to one of these carts; `None` sends
-    /// none. Only the `cart` workload has volleys.
-    pub volley_every: Option<Duration>,
+    /// The time between two bursts of simultaneous additions to one of these carts; `None` sends
+    /// none. Only the `cart` workload has bursts.
+    pub burst_every: Option<Duration>,
     /// The operations to replay; `None` generates random ones.
     pub operations: Option<Vec<PlannedOperation>>,
     /// The replication factor.

@@ -96,7 +96,7 @@ async fn stall_or_overload_does_not_multiply_requests() {
 }
 
 #[tokio::test]
-async fn crowd_is_refused_without_waiting_for_its_timeout() {
+async fn burst_is_refused_without_waiting_for_its_timeout() {
     let cluster = Cluster::start().await;
     cluster.nodes.iter().for_each(|node| node.will((0..10_000).map(|_| Act::Answer(OVERLOADED))));
     let client = client_of(&cluster, HEDGE_DELAY).await;

@@ -24,7 +24,7 @@ const TOKEN: Duration = Duration::from_millis(100);
 /// The number of successes that earn one token.
 const SUCCESSES_PER_TOKEN: u32 = 10;
 /// The maximum number of operations that back off after a refusal for overload. A few callers thus
-/// outlast a shortage, whereas a crowd is refused at once.
+/// outlast a shortage, whereas a burst is refused at once.
 pub(super) const MAX_BACKING_OFF: usize = 64;
 
 /// A client's budget for hedges and retries. `N` identifies a node.

@@ -166,7 +166,7 @@ fn overloaded_non_owner_does_not_block_the_next() {
 }
 
 #[test]
-fn crowd_fails_over_from_one_stalled_disk_without_tokens() {
+fn burst_fails_over_from_one_stalled_disk_without_tokens() {
     let client = Client::default();
     let ask =
         |attempts: &mut Attempts<u8>, reply| match attempts.poll(&client, Duration::ZERO, || 0.5) {
@@ -176,9 +176,9 @@ fn crowd_fails_over_from_one_stalled_disk_without_tokens() {
             }
             Next::Wait(_) | Next::Done(_) => None,
         };
-    let mut crowd: Vec<_> = (0..200).map(|_| begin(put())).collect();
+    let mut burst: Vec<_> = (0..200).map(|_| begin(put())).collect();
     let mut count_at = |node| {
-        let asked = crowd.iter_mut().map(|it| ask(it, refused(Refusal::DiskStalled)));
+        let asked = burst.iter_mut().map(|it| ask(it, refused(Refusal::DiskStalled)));
         asked.filter(|asked| *asked == Some(node)).count()
     };
     assert_eq!([1, 2, 3].map(&mut count_at), [200, 200, MAX_TOKENS as usize]);

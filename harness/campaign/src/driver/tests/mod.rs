@@ -47,7 +47,7 @@ fn plan(workload: Workload) -> CampaignPlan {
         http_clients: 0,
         carts: 3,
         cart_size: 20,
-        volley_every: None,
+        burst_every: None,
         operations: None,
         n: 3,
         r: None,

@@ -1,4 +1,4 @@
-//! The load of the `overload` fault: a crowd with a client, and thus a retry budget, of its own.
+//! The load of the `overload` fault: a burst with a client, and thus a retry budget, of its own.
 //! The campaign's driver sends the additions that the history records.
 
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use futures::{
 };
 use tokio::time::sleep_until;
 
-use crate::{cluster::process::ProcessCluster, crowd::Crowd, fault::Overload};
+use crate::{burst::BurstWriters, cluster::process::ProcessCluster, fault::Overload};
 
 /// The time after which a burst moves to new carts, before a reap can make its ids too old.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
@@ -40,10 +40,10 @@ async fn burst(client: Client, Overload { carts, per_s }: Overload) {
         Some((start, start + RENEW_EVERY))
     });
     let send = |start| {
-        let crowd = Crowd::new(&client, carts.get().into());
+        let writers = BurstWriters::new(&client, carts.get().into());
         async move {
-            let offered = crowd.clone().offer(per_s.get().into(), start, RENEW_EVERY);
-            if let (Err(error), ()) = join(crowd.fill(), offered).await {
+            let offered = writers.clone().offer(per_s.get().into(), start, RENEW_EVERY);
+            if let (Err(error), ()) = join(writers.fill(), offered).await {
                 tracing::info!(%error, "some carts of a burst have stayed small");
             }
         }

@@ -1,4 +1,4 @@
-//! A crowd: open-loop additions to large carts, for the nemesis `overload`.
+//! The unrecorded part of an `overload` burst: open-loop additions to large carts.
 //!
 //! A write to a large cart costs the nodes far more than its sender, so a generator on the nodes'
 //! machine can exceed their capacity. The additions repeat one id, which keeps the carts at one
@@ -30,7 +30,7 @@ const MAX_LAG: Duration = Duration::from_millis(250);
 
 /// The writers of some large carts. Clones share the carts.
 #[derive(Clone)]
-pub(crate) struct Crowd {
+pub(crate) struct BurstWriters {
     carts: Arc<[Cart]>,
     items: Arc<[Addition]>,
 }
@@ -53,10 +53,10 @@ pub(crate) async fn fill(
     stream::iter(carts).map(Ok).try_for_each_concurrent(FILL_CONCURRENCY, change).await
 }
 
-impl Crowd {
+impl BurstWriters {
     /// Chooses `carts` unused carts. No request is made.
     pub(crate) fn new(client: &Client, carts: usize) -> Self {
-        let cart = |_| client.cart(format!("crowd-{:x}", new_add_id().0));
+        let cart = |_| client.cart(format!("burst-{:x}", new_add_id().0));
         Self { carts: (0..carts).map(cart).collect(), items: items(ITEMS).into() }
     }
 
@@ -87,9 +87,9 @@ impl Crowd {
                 ended.expect("an addition does not panic");
             }
             if in_flight.len() < MAX_IN_FLIGHT {
-                let crowd = self.clone();
-                // The crowd is only load, and a cluster under overload refuses much of it.
-                in_flight.spawn(async move { drop(crowd.add(number).await) });
+                let writers = self.clone();
+                // The additions are only load, and an overloaded cluster refuses many of them.
+                in_flight.spawn(async move { drop(writers.add(number).await) });
             }
         }
         in_flight.join_all().await;
