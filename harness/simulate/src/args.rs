@@ -61,7 +61,7 @@ pub struct SimulateArgs {
     pub seed: Option<u64>,
     /// Fork the seed's randomness at a point in time; copy the value from a failure message
     #[arg(long, value_name = "FORK", requires = "seed", help_heading = "Reproducing failures")]
-    pub future: Option<Fork>,
+    pub fork: Option<Fork>,
     /// Replay a saved scenario
     #[arg(long, value_name = "FILE", help_heading = "Reproducing failures")]
     pub replay: Option<PathBuf>,
@@ -136,7 +136,7 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
         return Ok(args.play_one(&scenario, mutant));
     }
     if let Some(number) = args.seed {
-        return Ok(args.play_one(&Seed { number, future: args.future }.scenario(), mutant));
+        return Ok(args.play_one(&Seed { number, fork: args.fork }.scenario(), mutant));
     }
     let seeds = args.seeds.clone().map_or_else(fresh_seeds, |SeedRange(seeds)| seeds);
     let jobs = args.jobs.map_or_else(processors, usize::from);
@@ -227,8 +227,8 @@ impl SimulateArgs {
     fn play_one(&self, scenario: &Scenario, mutant: Option<Mutant>) -> u8 {
         let played = play(scenario, mutant);
         let number = scenario.seed;
-        let future = scenario.future;
-        let seed = Seed { number, future };
+        let fork = scenario.fork;
+        let seed = Seed { number, fork };
         let lasted = played.lasted.as_secs_f64();
         let Some(failure) = &played.failure else {
             let events = played.counts.events;
@@ -246,7 +246,7 @@ impl SimulateArgs {
         say(explain(&smallest, &failure, mutant).trim_end());
         if let Some(path) = saved {
             let mutant = self.with_mutant();
-            say(&format!("  again    cartwheel simulate --replay {}{mutant}", path.display()));
+            say(&format!("  replay   cartwheel simulate --replay {}{mutant}", path.display()));
         }
         1
     }
@@ -321,15 +321,18 @@ fn table(summary: &Summary, jobs: usize) -> String {
     });
     let kinds: String = kinds.collect();
     [
-        format!("  clusters {clusters} in {took:.0} s, {:.0} a second", *clusters as f64 / took),
-        format!("  time     {hours:.1} h simulated, {speed:.0} × real time a thread"),
+        format!("  clusters {clusters} in {took:.0} s, {:.0} per second", *clusters as f64 / took),
+        format!("  time     {hours:.1} h simulated, {speed:.0} × real time per thread"),
         format!("  faults   {faults}"),
         format!(
-            "  messages {} sent, {} lost, {} doubled, {} late, {} held at a cut",
-            counts.sent, counts.lost, counts.twice, counts.late, counts.held
+            "  messages {} sent, {} lost, {} duplicated, {} delayed, {} buffered in partitions",
+            counts.sent, counts.lost, counts.duplicated, counts.late, counts.held
         ),
-        format!("  crashes  have lost {} unsynced steps", counts.steps_lost),
-        format!("  aimed    {} strikes, {} messages jammed", counts.strikes, counts.jammed),
+        format!("  crashes  lost {} unsynced steps", counts.steps_lost),
+        format!(
+            "  targeted {} faults, {} messages dropped or delayed",
+            counts.targeted_faults, counts.blocked
+        ),
         format!("  copies   {ways}"),
         format!("  failures {}{kinds}", failures.len()),
     ]

@@ -149,7 +149,7 @@ fn seeds_produce_every_variant_and_cross_every_threshold() {
     }
     for seed in FIRST_SEEDS.iter().copied().chain(0..MAX_SEEDS) {
         let mut scenario = Scenario::draw(seed);
-        scenario.cluster.tries_outages = false;
+        scenario.cluster.checks_liveness = false;
         let played = play_with(&scenario, scenario.settings(None), |cluster| {
             cluster.simulation_mut().observe(|value| SEEN.with_borrow_mut(|seen| seen.add(value)));
         });
@@ -292,7 +292,7 @@ fn every_option_of_a_request_is_varied() {
             && scenario.cluster.adversary.is_none()
     };
     let mut scenario = (0..1_000).map(Scenario::draw).find(asks).expect("a seed has quorums");
-    scenario.cluster.tries_outages = false;
+    scenario.cluster.checks_liveness = false;
     scenario.schedule.time_limit_ms = 2_000;
     scenario.schedule.faults.clear();
     scenario.schedule.quiet_at_ms.clear();

@@ -309,7 +309,7 @@ impl Scenario {
         let nemeses = storm.map_or(&[][..], Storm::nemeses);
         let max_interval_ms = if storm.is_some() { 600 } else { 2_000 };
         let schedule = draw_schedule(seed, [nodes, zones], n, nemeses, max_interval_ms, &mut rng);
-        Self { seed, future: None, cluster, clients, schedule, operations: None }
+        Self { seed, fork: None, cluster, clients, schedule, operations: None }
     }
 }
 
@@ -339,7 +339,7 @@ impl Storm {
         cluster.network = Some(Network {
             delay_us: Span::new(500, rng.between(5_000, 50_000)),
             lost_ppm: rng.below(20_000),
-            twice_ppm: rng.below(50_000),
+            duplicated_ppm: rng.below(50_000),
             late_ppm: rng.between(20_000, 200_000),
             late_us: Span::new(20_000, rng.between(100_000, 1_000_000)),
             bytes_per_s: None,
@@ -379,11 +379,11 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         partitions: 1 << rng.between(1, 5),
         shards: rng.between(1, 3) as u16,
         shards_vary: rng.chance(0.3),
-        tries_outages: true,
+        checks_liveness: true,
         runs_barriers: false,
         abandons_reaps: false,
         out_of_memory_after_ms: None,
-        encodes: rng.chance(0.1),
+        encodes_messages: rng.chance(0.1),
         gossip_every_ms: rng.between(100, 500) as u32,
         suspect_after: rng.between(3, 10) as u32,
         fallback_after_ms: rng.between(5, 150) as u32,
@@ -407,7 +407,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         network: rng.chance(0.6).then(|| Network {
             delay_us: Span::new(50, rng.between(200, 20_000)),
             lost_ppm: rng.below(50_000),
-            twice_ppm: rng.below(50_000),
+            duplicated_ppm: rng.below(50_000),
             late_ppm: rng.below(20_000),
             late_us: Span::new(10_000, rng.between(20_000, 3_000_000)),
             bytes_per_s: None,

@@ -54,8 +54,8 @@ pub fn explain(scenario: &Scenario, failure: &Failure, mutant: Option<Mutant>) -
     }
     if let Some(adversary) = scenario.cluster.adversary {
         line(
-            "aimed",
-            &format!("{} strikes of an adversary that {adversary}", played.counts.strikes),
+            "targeted",
+            &format!("{} faults from an adversary that {adversary}", played.counts.targeted_faults),
         );
     }
     if let Some(ms) = scenario.cluster.out_of_memory_after_ms {

@@ -32,7 +32,7 @@ pub struct Scenario {
     pub seed: u64,
     /// An optional switch to a different seed during the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub future: Option<Fork>,
+    pub fork: Option<Fork>,
     /// The cluster configuration.
     pub cluster: ClusterPlan,
     /// The workload configuration.
@@ -85,11 +85,11 @@ pub struct ClusterPlan {
     /// Whether nodes restart with a random number of shards.
     pub shards_vary: bool,
     /// Whether messages are encoded and decoded.
-    pub encodes: bool,
+    pub encodes_messages: bool,
     /// Whether clones of the cluster must make progress while a minority stays down, and repair
     /// under continuous writes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub tries_outages: bool,
+    pub checks_liveness: bool,
     /// Whether barriers run all the time, and are checked against the disks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub runs_barriers: bool,
@@ -242,12 +242,12 @@ impl Scenario {
             partitions: Partitions::new(cluster.partitions).unwrap_or(Partitions::DEFAULT),
             shards: cluster.shards.max(1),
             shards_vary: cluster.shards_vary,
-            encodes: cluster.encodes,
-            tries_outages: cluster.tries_outages,
+            encodes_messages: cluster.encodes_messages,
+            checks_liveness: cluster.checks_liveness,
             runs_barriers: cluster.runs_barriers,
             out_of_memory_after_ms: cluster.out_of_memory_after_ms,
             measures_latency: cluster.measures_latency,
-            futures: self.future.iter().map(|future| (future.from_us, future.number)).collect(),
+            forks: self.fork.iter().map(|fork| (fork.from_us, fork.number)).collect(),
             gossip_every_ms: cluster.gossip_every_ms,
             suspect_after: cluster.suspect_after,
             network: cluster.network.unwrap_or(Network::SOUND),
@@ -285,7 +285,7 @@ impl Scenario {
 
     /// Returns the campaign plan for this scenario.
     pub fn plan(&self) -> CampaignPlan {
-        let Self { seed, future: _, cluster, clients, schedule, operations } = self;
+        let Self { seed, fork: _, cluster, clients, schedule, operations } = self;
         CampaignPlan {
             sla: None,
             seed: *seed,

@@ -72,7 +72,7 @@ pub struct Seed {
     /// The seed.
     pub number: u64,
     /// The fork, if any.
-    pub future: Option<Fork>,
+    pub fork: Option<Fork>,
 }
 
 /// A combination is rare if it occurs in at most one in this many runs.
@@ -133,7 +133,7 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
                     if seed >= batch.seeds.end {
                         return;
                     }
-                    let seed = Seed { number: seed, future: None };
+                    let seed = Seed { number: seed, fork: None };
                     let result = play_seed(seed, batch.mutant);
                     let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
                     let rare = seen.rare(&result.moments);
@@ -142,8 +142,8 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
                     let _ = sender.send(result);
                     for number in 1..=FORKS {
                         let Some(from_us) = rare else { break };
-                        let future = Some(Fork { from_us, number });
-                        let _ = sender.send(play_seed(Seed { future, ..seed }, batch.mutant));
+                        let fork = Some(Fork { from_us, number });
+                        let _ = sender.send(play_seed(Seed { fork, ..seed }, batch.mutant));
                     }
                 }
             });
@@ -170,7 +170,7 @@ fn play_seed(seed: Seed, mutant: Option<Mutant>) -> Result {
 impl Seed {
     /// Generates the scenario for this seed.
     pub fn scenario(self) -> Scenario {
-        Scenario { future: self.future, ..Scenario::draw(self.number) }
+        Scenario { fork: self.fork, ..Scenario::draw(self.number) }
     }
 }
 
@@ -178,7 +178,7 @@ impl fmt::Display for Seed {
     /// Formats the arguments of `cartwheel simulate --seed`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.number)?;
-        self.future.iter().try_for_each(|future| write!(f, " --future {future}"))
+        self.fork.iter().try_for_each(|fork| write!(f, " --fork {fork}"))
     }
 }
 

@@ -121,7 +121,7 @@ impl Shrinking {
     /// Tries to simplify the cluster, one setting at a time.
     fn simplify_cluster(&mut self) {
         let simpler: [fn(&mut Scenario); _] = [
-            |scenario| scenario.cluster.tries_outages = false,
+            |scenario| scenario.cluster.checks_liveness = false,
             |scenario| scenario.cluster.runs_barriers = false,
             |scenario| scenario.cluster.abandons_reaps = false,
             |scenario| scenario.cluster.out_of_memory_after_ms = None,
@@ -134,9 +134,11 @@ impl Shrinking {
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.unfit_crash_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.corrupt_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.change_ppm = 0),
-            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.jam_ppm = 0),
+            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.block_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.withhold_ppm = 0),
-            |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.starves = false),
+            |scenario| {
+                scenario.cluster.adversary.iter_mut().for_each(|of| of.keeps_owners_stale = false)
+            },
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.hangs_disks = false),
             |scenario| scenario.cluster.neighbours = None,
             |scenario| scenario.cluster.cold_values_per_s = None,
@@ -150,7 +152,7 @@ impl Shrinking {
             |scenario| scenario.cluster.network.iter_mut().for_each(|of| of.bytes_per_s = None),
             |scenario| scenario.cluster.zone_latency_ms.0.clear(),
             |scenario| scenario.cluster.disk = None,
-            |scenario| scenario.cluster.encodes = false,
+            |scenario| scenario.cluster.encodes_messages = false,
             |scenario| scenario.cluster.shards_vary = false,
             |scenario| scenario.cluster.shards = 1,
             |scenario| scenario.cluster.partitions = 2,

@@ -23,8 +23,8 @@ impl Scenario {
     /// Runs frequent reap rounds, combined with delayed messages, restarts and draining nodes.
     pub(super) fn target_reaping(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
-        adversary.jam_ppm /= 2;
-        adversary.starves = false;
+        adversary.block_ppm /= 2;
+        adversary.keeps_owners_stale = false;
         adversary.crash_ppm = sometimes(0.6, 60_000, rng);
         self.cluster.reaping = Some(Reaping { every_ms: rng.between(50, 300), older_than_ms: 1 });
         self.cluster.partitions = 1;
@@ -66,7 +66,7 @@ impl Scenario {
         self.plan_faults(1, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
         adversary.command_ppm = rng.between(30_000, 300_000);
         adversary.changes_spread = true;
-        adversary.jam_ppm /= 4;
+        adversary.block_ppm /= 4;
         self.cluster.adversary = Some(adversary);
     }
 
@@ -77,7 +77,7 @@ impl Scenario {
         self.plan_faults(1, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
         adversary.upgrades = true;
         adversary.change_ppm = sometimes(0.3, 5_000, rng);
-        adversary.jam_ppm /= 4;
+        adversary.block_ppm /= 4;
         self.cluster.adversary = Some(adversary);
     }
 
@@ -89,7 +89,7 @@ impl Scenario {
         let sync_us = Span::new(5_000, rng.between(10_000, 40_000));
         self.cluster.disk = Some(DiskSpeed { sync_us, ..DiskSpeed::SOUND });
         if let Some(adversary) = &mut self.cluster.adversary {
-            (adversary.jam_ppm, adversary.crash_ppm) = (0, 0);
+            (adversary.block_ppm, adversary.crash_ppm) = (0, 0);
             adversary.withhold_ppm = rng.between(50_000, 300_000);
         }
     }
@@ -126,7 +126,7 @@ impl Scenario {
             }
             _ => {
                 self.write_to_all_owners();
-                (adversary.starves, adversary.accepts_losses) = (false, rng.chance(0.5));
+                (adversary.keeps_owners_stale, adversary.accepts_losses) = (false, rng.chance(0.5));
                 adversary.corrupt_ppm = rng.between(20_000, 200_000);
                 adversary.change_ppm = rng.between(10_000, 60_000);
                 None
@@ -220,7 +220,7 @@ impl Scenario {
 
     /// Expires keys for two periods, amid partitions and a wrong clock, with little other load.
     pub(super) fn with_expiry(mut self, rng: &mut Rng) -> Self {
-        let jams = self.make_small(rng);
+        let adversary = self.make_small(rng);
         let names = ["partition", if rng.chance(0.25) { "kill" } else { "partition" }];
         let params = ScheduleParams {
             nodes: 5,
@@ -234,7 +234,7 @@ impl Scenario {
         };
         self.schedule = Schedule::generate(self.seed, &params);
         let Self { cluster, clients, .. } = &mut self;
-        (cluster.tries_outages, cluster.gossip_every_ms) = (false, 500);
+        (cluster.checks_liveness, cluster.gossip_every_ms) = (false, 500);
         cluster.anti_entropy_rest_ms = 20_000;
         cluster.fallback_after_ms = rng.between(20, 60) as u32;
         cluster.handoff_every_ms = rng.between(1_000, 5_000) as u32;
@@ -242,8 +242,12 @@ impl Scenario {
         cluster.limits.insert("backup-page".to_owned(), rng.between(8, 64) as usize);
         cluster.reaping =
             rng.chance(0.3).then_some(Reaping { every_ms: 20_000, older_than_ms: 60_000 });
-        cluster.adversary =
-            Some(Adversary { expires: true, jam_ppm: jams.jam_ppm / 16, starves: false, ..jams });
+        cluster.adversary = Some(Adversary {
+            expires: true,
+            block_ppm: adversary.block_ppm / 16,
+            keeps_owners_stale: false,
+            ..adversary
+        });
         (clients.concurrency, clients.rate) = (2, 1);
         self
     }
@@ -289,7 +293,7 @@ impl Scenario {
     }
 
     /// Configures a small cluster with short timers and few scheduled faults. Returns an adversary
-    /// that jams messages.
+    /// that blocks messages.
     fn make_small(&mut self, rng: &mut Rng) -> Adversary {
         let nemeses: [&[&str]; 4] = [&[], &["membership"], &["membership"], &["partition"]];
         self.plan_faults(1, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
@@ -302,7 +306,7 @@ impl Scenario {
         cluster.handoff_every_ms = rng.between(200, 1_000) as u32;
         cluster.retry_ms = Some(rng.between(40, 300) as u32);
         let delay_us = Span::new(100, rng.between(500, 5_000));
-        cluster.network = Some(Network { delay_us, twice_ppm: 10_000, ..Network::SOUND });
+        cluster.network = Some(Network { delay_us, duplicated_ppm: 10_000, ..Network::SOUND });
         let slow_ppm = sometimes(0.6, 100_000, rng);
         let slow_us = Span::new(10_000, 200_000);
         cluster.disk = Some(DiskSpeed { slow_ppm, slow_us, ..DiskSpeed::SOUND });
@@ -311,9 +315,9 @@ impl Scenario {
         (clients.carts, clients.cart_size) = (rng.between(1, 4) as usize, rng.between(1, 4));
         (clients.adds, clients.removes, clients.strict) = (55, 10, 90);
         Adversary {
-            jam_us: rng.between(50_000, 1_500_000),
-            jam_ppm: rng.between(50_000, 400_000),
-            starves: rng.chance(0.7),
+            block_us: rng.between(50_000, 1_500_000),
+            block_ppm: rng.between(50_000, 400_000),
+            keeps_owners_stale: rng.chance(0.7),
             ..Adversary::default()
         }
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::verdict::Failure;
 
 /// The version of the protocol, which a worker prints as its first line.
-pub(crate) const VERSION: &str = "cartwheel-verify worker 2";
+pub(crate) const VERSION: &str = "cartwheel-verify worker 3";
 
 /// A preset with its text, so that a baseline explores the same one whatever its own files say.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -32,7 +32,7 @@ pub(crate) enum Job {
     /// The path of a counterexample, as the index of each action among the enabled ones.
     Path { preset: PresetText, indices: Vec<usize> },
     /// The simulated cluster of a seed.
-    Simulate { seed: u64, future: Option<Fork> },
+    Simulate { seed: u64, fork: Option<Fork> },
     /// A shrunk simulated cluster.
     Replay(Box<Scenario>),
     /// Every state of the atomic register's preset of this name. Its steps are not recorded.
@@ -156,8 +156,8 @@ impl fmt::Display for Job {
                 write!(f, "preset {}", preset.name)?;
                 preset.settings.iter().try_for_each(|setting| write!(f, " {setting}"))
             }
-            Self::Simulate { seed, future } => {
-                write!(f, "simulator seed {}", Seed { number: *seed, future: *future })
+            Self::Simulate { seed, fork } => {
+                write!(f, "simulator seed {}", Seed { number: *seed, fork: *fork })
             }
             Self::Replay(scenario) => write!(f, "simulator seed {}, shrunk", scenario.seed),
             Self::Atomic(name) => write!(f, "atomic preset {name}"),

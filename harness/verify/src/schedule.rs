@@ -55,7 +55,7 @@ pub(crate) enum Lane {
     /// Longer random paths through presets that differ.
     DeeperWalks,
     /// Seeds that differ, with other delays and losses from just before the difference.
-    Futures,
+    Forks,
     /// Partial searches of the changed subjects' large presets.
     Probes,
 }
@@ -67,7 +67,7 @@ const LANES: [Lane; 8] = [
     Lane::Drawn,
     Lane::Seeds,
     Lane::DeeperWalks,
-    Lane::Futures,
+    Lane::Forks,
     Lane::Probes,
 ];
 
@@ -101,7 +101,7 @@ pub(crate) struct Schedule {
     /// The finished jobs, each with whether it differs if it was compared.
     finished: Vec<(Job, Option<bool>)>,
     deeper_walks: VecDeque<(PresetText, u64)>,
-    futures: VecDeque<(u64, Fork)>,
+    forks: VecDeque<(u64, Fork)>,
     /// The names of the built-in presets that differ, themselves or in a variant.
     pub(crate) differing_presets: BTreeSet<String>,
     /// The names of the drawn presets that differ.
@@ -133,7 +133,7 @@ impl Schedule {
             last_search_states: 0,
             finished: Vec::new(),
             deeper_walks: VecDeque::new(),
-            futures: VecDeque::new(),
+            forks: VecDeque::new(),
             differing_presets: BTreeSet::new(),
             differing_drawn: Vec::new(),
             differing_seeds: Vec::new(),
@@ -172,7 +172,7 @@ impl Schedule {
                 tally.started <= self.catalogue.all.len() as u64 || !self.has_difference()
             }
             Lane::Drawn | Lane::Seeds => !tally.differs_commonly(),
-            Lane::DeeperWalks | Lane::Futures | Lane::Probes => false,
+            Lane::DeeperWalks | Lane::Forks | Lane::Probes => false,
         }
     }
 
@@ -182,17 +182,17 @@ impl Schedule {
         let is_unaffected = match lane {
             Lane::Searches => self.differing_presets.is_empty(),
             Lane::Walks | Lane::Drawn | Lane::Seeds => tally.differed == 0,
-            Lane::Focus | Lane::DeeperWalks | Lane::Futures | Lane::Probes => false,
+            Lane::Focus | Lane::DeeperWalks | Lane::Forks | Lane::Probes => false,
         };
         let share = match lane {
             Lane::Focus if self.catalogue.focus.is_empty() => 0,
             Lane::Probes if self.catalogue.probes.is_empty() => 0,
             Lane::Searches if self.catalogue.searches.is_empty() => 0,
             Lane::DeeperWalks if self.deeper_walks.is_empty() => 0,
-            Lane::Futures if self.futures.is_empty() => 0,
+            Lane::Forks if self.forks.is_empty() => 0,
             Lane::Walks if tally.started >= self.catalogue.all.len() as u64 => 2,
             Lane::Searches if !self.catalogue.focus.is_empty() => 3,
-            Lane::DeeperWalks | Lane::Futures | Lane::Probes => 4,
+            Lane::DeeperWalks | Lane::Forks | Lane::Probes => 4,
             Lane::Focus | Lane::Searches | Lane::Walks | Lane::Drawn => 6,
             Lane::Seeds if self.favours_seeds => 30,
             Lane::Seeds => 10,
@@ -221,16 +221,16 @@ impl Schedule {
                 Job::Walk { preset, seed: first + number, steps }
             }
             Lane::Drawn => return (lane, Task::Draw(number)),
-            Lane::Seeds => Job::Simulate { seed: first + number, future: None },
+            Lane::Seeds => Job::Simulate { seed: first + number, fork: None },
             Lane::DeeperWalks => {
                 let (preset, steps) = self.deeper_walks.pop_front().expect("the lane is open");
                 self.deeper_walks.push_back((preset.clone(), MAX_STEPS.min(steps * 2)));
                 Job::Walk { preset, seed: first + SEEDS_PER_RUN / 2 + number, steps }
             }
-            Lane::Futures => {
-                let (seed, fork) = self.futures.pop_front().expect("the lane is open");
-                self.futures.push_back((seed, Fork { number: fork.number + 1, ..fork }));
-                Job::Simulate { seed, future: Some(fork) }
+            Lane::Forks => {
+                let (seed, fork) = self.forks.pop_front().expect("the lane is open");
+                self.forks.push_back((seed, Fork { number: fork.number + 1, ..fork }));
+                Job::Simulate { seed, fork: Some(fork) }
             }
         };
         (lane, Task::Run(job))
@@ -279,15 +279,15 @@ impl Schedule {
         self.deeper_walks.push_back((preset.clone(), FIRST_STEPS * 4));
     }
 
-    /// Whether differing seeds are rare enough to be worth more futures than fresh seeds.
-    pub(crate) fn wants_futures(&self) -> bool {
+    /// Whether differing seeds are rare enough to be worth more forks than fresh seeds.
+    pub(crate) fn wants_forks(&self) -> bool {
         let tally = self.tally(Lane::Seeds);
         tally.differed * COMMON < tally.compared
     }
 
-    /// Adds the futures of a seed whose first difference is at this virtual time.
-    pub(crate) fn add_futures(&mut self, seed: u64, from_us: u64) {
-        self.futures.push_front((seed, Fork { from_us, number: 1 }));
+    /// Adds the forks of a seed whose first difference is at this virtual time.
+    pub(crate) fn add_forks(&mut self, seed: u64, from_us: u64) {
+        self.forks.push_front((seed, Fork { from_us, number: 1 }));
     }
 }
 

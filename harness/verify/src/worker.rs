@@ -94,8 +94,8 @@ fn answer(request: Request) -> anyhow::Result<Reply> {
         Request::Explain { job, directory } => {
             fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
             match job {
-                Job::Simulate { seed, future } => {
-                    explain_simulation(Seed { number: seed, future }, &directory)?
+                Job::Simulate { seed, fork } => {
+                    explain_simulation(Seed { number: seed, fork }, &directory)?
                 }
                 Job::Exhaust { .. } | Job::Walk { .. } => explain_preset(&job, &directory)?,
                 Job::Path { .. } | Job::Replay(_) | Job::Atomic(_) => {
@@ -255,7 +255,7 @@ fn explore(
 
 fn scenario_of(job: &Job) -> cartwheel_simulate::Scenario {
     match job {
-        Job::Simulate { seed, future } => Seed { number: *seed, future: *future }.scenario(),
+        Job::Simulate { seed, fork } => Seed { number: *seed, fork: *fork }.scenario(),
         Job::Replay(scenario) => (**scenario).clone(),
         Job::Exhaust { .. } | Job::Walk { .. } | Job::Path { .. } | Job::Atomic(_) => {
             unreachable!("{job} is no simulation")

@@ -44,7 +44,7 @@ fn main() {
 }
 
 fn measure(nodes: usize, partitions: Partitions) -> Vec<Figure> {
-    let mut settings = Settings { partitions, encodes: true, ..Settings::new(1, nodes) };
+    let mut settings = Settings { partitions, encodes_messages: true, ..Settings::new(1, nodes) };
     settings.core.read_all_one_in = Config::NODE_READ_ALL_ONE_IN;
     let mut cluster = Cluster::new(settings).expect("the nodes form a valid layout");
     stagger_timers(&mut cluster);

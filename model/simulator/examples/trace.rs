@@ -22,8 +22,8 @@ use cartwheel_simulator::{
 
 fn main() {
     let seed = env::args().nth(1).map_or(1, |seed| seed.parse().expect("a seed is a number"));
-    let network = Network { lost_ppm: 20_000, twice_ppm: 20_000, ..Network::SOUND };
-    let settings = Settings { network, encodes: true, ..Settings::new(seed, 5) };
+    let network = Network { lost_ppm: 20_000, duplicated_ppm: 20_000, ..Network::SOUND };
+    let settings = Settings { network, encodes_messages: true, ..Settings::new(seed, 5) };
     let mut cluster = Cluster::new(settings).expect("five nodes form a valid layout");
     let mut acknowledged = 0;
 

@@ -30,7 +30,7 @@ pub(crate) enum Event {
     /// A node queries its seeds.
     Seeds { of: Run },
     /// The adversary injects a fault.
-    Strike { of: Run, strike: Strike },
+    Inject { of: Run, fault: TargetedFault },
     /// A client's request arrives.
     Request { to: usize, number: u64, request: Box<Request> },
     /// A client receives the outcome of its request.
@@ -48,7 +48,7 @@ pub(crate) enum Envelope {
 
 /// A fault that the adversary injects.
 #[derive(Clone, Debug)]
-pub(crate) enum Strike {
+pub(crate) enum TargetedFault {
     Crash,
     PowerLoss,
     Corrupt(RecordKey),
@@ -108,7 +108,7 @@ impl Event {
             Self::Seeds { of } => (Some(of.host), 7),
             Self::Request { to, .. } => (Some(*to), 8),
             Self::RequestOutcome { .. } => (None, 9),
-            Self::Strike { .. } => (None, 10),
+            Self::Inject { .. } => (None, 10),
         }
     }
 }

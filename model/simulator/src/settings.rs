@@ -15,9 +15,9 @@ use crate::{ZoneLatency, rng::Rng};
 #[serde(deny_unknown_fields)]
 pub struct Span {
     /// The minimum.
-    pub least: u64,
+    pub min: u64,
     /// The maximum.
-    pub most: u64,
+    pub max: u64,
 }
 
 /// The baseline faults of the network. Probabilities are in parts per million.
@@ -29,7 +29,7 @@ pub struct Network {
     /// The probability that a message is dropped.
     pub lost_ppm: u64,
     /// The probability that a message is duplicated.
-    pub twice_ppm: u64,
+    pub duplicated_ppm: u64,
     /// The probability that a message is delayed by `late_us`.
     pub late_ppm: u64,
     /// Delay of a late message, in microseconds.
@@ -57,18 +57,18 @@ pub struct DiskSpeed {
 #[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Adversary {
-    /// The length of a jam, in microseconds.
-    pub jam_us: u64,
-    /// The probability that one kind of message to one node is *jammed* for a period of `jam_us`:
-    /// dropped, or delayed until the period ends.
-    pub jam_ppm: u64,
+    /// The time for which messages are blocked, in microseconds.
+    pub block_us: u64,
+    /// The probability that one kind of message to one node is *blocked* for a period of
+    /// `block_us`: dropped, or delayed until the period ends.
+    pub block_ppm: u64,
     /// The probability that a message or its duplicate is withheld until its receiver restarts,
     /// adopts a new view or reaps a record. Withholding a catch-up page may also crash the
     /// receiver.
     pub withhold_ppm: u64,
     /// Whether to keep owners stale: most replication messages are dropped or delayed, and all
     /// copies sent by read repair or anti-entropy are dropped.
-    pub starves: bool,
+    pub keeps_owners_stale: bool,
     /// The probability that a node crashes and restarts soon after persisting a view or a vote.
     pub crash_ppm: u64,
     /// The probability that a node that is unfit in the current reap round crashes and restarts
@@ -107,12 +107,12 @@ pub struct Adversary {
 }
 
 impl fmt::Display for Adversary {
-    /// Formats as `jams messages, corrupts records`.
+    /// Formats as `blocks messages, corrupts records`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let faults = [
-            (self.jam_ppm > 0, "jams messages"),
+            (self.block_ppm > 0, "blocks messages"),
             (self.withhold_ppm > 0, "withholds messages"),
-            (self.starves, "keeps owners stale"),
+            (self.keeps_owners_stale, "keeps owners stale"),
             (self.crash_ppm > 0, "crashes nodes that save a view or a vote"),
             (self.unfit_crash_ppm > 0, "crashes nodes that are not fit in a reap round"),
             (self.corrupt_ppm > 0, "corrupts records"),
@@ -153,7 +153,7 @@ pub struct Settings {
     pub seed: u64,
     /// Seed changes as `(time_us, seed)`, in time order. Each replaces the seed from that time on,
     /// so a run can branch after a common prefix.
-    pub futures: Vec<(u64, u64)>,
+    pub forks: Vec<(u64, u64)>,
     /// The zone index of each initial member.
     pub zones: Vec<usize>,
     /// The buckets.
@@ -183,7 +183,7 @@ pub struct Settings {
     pub zone_latency: ZoneLatency,
     /// The disks' latency.
     pub disk: DiskSpeed,
-    /// Faults that are aimed at steps of the protocol.
+    /// Faults that are targeted at steps of the protocol.
     pub adversary: Option<Adversary>,
     /// Load from outside the workload.
     pub neighbours: Option<Neighbours>,
@@ -192,27 +192,27 @@ pub struct Settings {
     pub cold_values_per_s: u64,
     /// Whether clones of the cluster must make progress while a minority stays down, and repair
     /// under continuous writes.
-    pub tries_outages: bool,
+    pub checks_liveness: bool,
     /// Whether barriers run all the time, and are checked against the disks.
     pub runs_barriers: bool,
     /// The time after which a sync that hangs has used up its node's memory, in milliseconds. With
     /// `None` it never does.
     pub out_of_memory_after_ms: Option<u64>,
     /// Whether every message is round-tripped through its wire encoding.
-    pub encodes: bool,
+    pub encodes_messages: bool,
     /// The wall clock at the beginning, in microseconds since 1970.
     pub epoch_us: u64,
 }
 
 impl Span {
-    /// Creates the range `least..=most`.
-    pub const fn new(least: u64, most: u64) -> Self {
-        Self { least, most }
+    /// Creates the range `min..=max`.
+    pub const fn new(min: u64, max: u64) -> Self {
+        Self { min, max }
     }
 
     /// Returns a uniformly random number in the range.
     pub(crate) fn draw(self, rng: &mut Rng) -> u64 {
-        rng.between(self.least, self.most)
+        rng.between(self.min, self.max)
     }
 }
 
@@ -221,7 +221,7 @@ impl Network {
     pub const SOUND: Self = Self {
         delay_us: Span::new(50, 400),
         lost_ppm: 0,
-        twice_ppm: 0,
+        duplicated_ppm: 0,
         late_ppm: 0,
         late_us: Span::new(0, 0),
         bytes_per_s: None,
@@ -240,7 +240,7 @@ impl Settings {
     pub fn new(seed: u64, nodes: usize) -> Self {
         Self {
             seed,
-            futures: Vec::new(),
+            forks: Vec::new(),
             zones: vec![0; nodes],
             buckets: Bucket::built_in(),
             partitions: const { Partitions::new(16).unwrap() },
@@ -259,10 +259,10 @@ impl Settings {
             adversary: None,
             neighbours: None,
             cold_values_per_s: 0,
-            tries_outages: false,
+            checks_liveness: false,
             runs_barriers: false,
             out_of_memory_after_ms: None,
-            encodes: false,
+            encodes_messages: false,
             // 2026-01-01.
             epoch_us: 1_767_225_600_000_000,
         }

@@ -53,14 +53,14 @@ fn settle(cluster: &mut Cluster) {
 fn rough(seed: u64) -> Settings {
     let network = Network {
         lost_ppm: 20_000,
-        twice_ppm: 20_000,
+        duplicated_ppm: 20_000,
         late_ppm: 10_000,
         late_us: Span::new(SECOND / 100, SECOND),
         ..Network::SOUND
     };
     let disk =
         DiskSpeed { slow_ppm: 10_000, slow_us: Span::new(10_000, 300_000), ..DiskSpeed::SOUND };
-    Settings { network, disk, encodes: true, ..Settings::new(seed, 5) }
+    Settings { network, disk, encodes_messages: true, ..Settings::new(seed, 5) }
 }
 
 /// Runs 300 cart additions while one node crashes and another is paused. Returns the trace hash.
@@ -92,7 +92,7 @@ fn play(seed: u64) -> u64 {
         assert!(object.additions().iter().any(|found| found.add_id == add_id), "{add_id} is lost");
     }
     let counts = cluster.counts();
-    assert!(counts.lost > 0 && counts.twice > 0 && counts.late > 0, "{counts:?}");
+    assert!(counts.lost > 0 && counts.duplicated > 0 && counts.late > 0, "{counts:?}");
     assert_eq!(cluster.unexpected_errors(), [""; 0]);
     cluster.trace()
 }

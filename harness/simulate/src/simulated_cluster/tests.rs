@@ -84,7 +84,7 @@ fn distant_reads(measures_latency: bool) -> (u128, u64) {
         zones: vec![0, 1, 2, 0, 1, 2],
         zone_latency: ZoneLatency(vec![70, 200, 130]),
         measures_latency,
-        encodes: true,
+        encodes_messages: true,
         ..Settings::new(1, 6)
     };
     settings.core.read_all_one_in = 0;

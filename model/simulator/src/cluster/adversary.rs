@@ -17,13 +17,13 @@ use cartwheel_protocol::{
 
 use super::{Cluster, Purpose};
 use crate::{
-    event::{Envelope, Event, Run, Strike},
+    event::{Envelope, Event, Run, TargetedFault},
     rng::Rng,
     settings::Adversary,
 };
 
 /// The maximum delay between a step and the fault that it triggers, in microseconds.
-const MAX_STRIKE_DELAY_US: u64 = 20_000;
+const MAX_FAULT_DELAY_US: u64 = 20_000;
 /// One in this many crashes after a vote becomes a cluster-wide power loss.
 const POWER_LOSS_ONE_IN: u64 = 2;
 /// The probability per node and gossip period that a rolling upgrade takes a step.
@@ -92,33 +92,38 @@ impl Cluster {
         self.settings.adversary.filter(|_| !self.is_adversary_paused)
     }
 
-    /// Returns the extra delay of a message in microseconds, or `None` to drop it. A *jam* delays
-    /// or drops one kind of message to one host for a period.
-    pub(crate) fn jam(&mut self, from: usize, to: usize, envelope: &Envelope) -> Option<u64> {
+    /// Returns the extra delay of a message in microseconds, or `None` to drop it. The adversary
+    /// *blocks* one kind of message to one host for a period, in which it is delayed or dropped.
+    pub(crate) fn adversary_delay(
+        &mut self,
+        from: usize,
+        to: usize,
+        envelope: &Envelope,
+    ) -> Option<u64> {
         let Some(adversary) = self.adversary() else { return Some(0) };
         if let Envelope::Shard(message) = envelope
-            && adversary.starves
+            && adversary.keeps_owners_stale
             && let Some((way, _)) = message.copies(self.hosts[to].id())
         {
-            let mut rng = self.random(Purpose::Strike, to as u64);
+            let mut rng = self.random(Purpose::Adversary, to as u64);
             let is_lost = matches!(way, ReplicationPath::Repaired | ReplicationPath::Exchanged);
             if is_lost || (way == ReplicationPath::Replicated && rng.chance(0.7)) {
-                self.counts.jammed += 1;
-                return (!is_lost && rng.chance(0.6)).then(|| rng.below(adversary.jam_us));
+                self.counts.blocked += 1;
+                return (!is_lost && rng.chance(0.6)).then(|| rng.below(adversary.block_us));
             }
         }
-        let jam_us = adversary.jam_us.max(1);
+        let block_us = adversary.block_us.max(1);
         let target = (to as u64) << 8 | kind_of(envelope);
-        // Stagger the periods of different targets, so that their jams partly overlap.
-        let shifted_us = self.now_us + Rng::of(self.settings.seed, target).below(jam_us);
-        let mut rng = Rng::of(self.settings.seed ^ target << 40, shifted_us / jam_us);
-        let is_jammed = rng.below(1_000_000) < adversary.jam_ppm;
+        // Stagger the periods of different targets, so that they partly overlap.
+        let shifted_us = self.now_us + Rng::of(self.settings.seed, target).below(block_us);
+        let mut rng = Rng::of(self.settings.seed ^ target << 40, shifted_us / block_us);
+        let is_blocked = rng.below(1_000_000) < adversary.block_ppm;
         let senders = if rng.chance(0.5) { u64::MAX } else { rng.bits() };
-        if !is_jammed || senders.rotate_right(from as u32) & 1 == 0 {
+        if !is_blocked || senders.rotate_right(from as u32) & 1 == 0 {
             return Some(0);
         }
-        self.counts.jammed += 1;
-        rng.chance(0.5).then(|| jam_us - shifted_us % jam_us)
+        self.counts.blocked += 1;
+        rng.chance(0.5).then(|| block_us - shifted_us % block_us)
     }
 
     /// Sometimes withholds a message or its duplicate; returns whether the original is withheld.
@@ -131,20 +136,21 @@ impl Cluster {
         if chance_ppm == 0 {
             return false;
         }
-        let mut rng = self.random(Purpose::Strike, to as u64);
+        let mut rng = self.random(Purpose::Adversary, to as u64);
         let withheld = self.withheld.entry(to).or_default();
         if rng.below(1_000_000) >= chance_ppm || withheld.len() == MAX_WITHHELD {
             return false;
         }
         withheld.push((sender, envelope.clone()));
-        self.counts.jammed += 1;
+        self.counts.blocked += 1;
         let receiver = &self.hosts[to];
         if let (Envelope::Shard(message), Some(process)) = (envelope, &receiver.process)
             && matches!(message.copies(receiver.id()), Some((ReplicationPath::CaughtUp, _)))
             && receiver.disk.has_tail()
             && rng.chance(0.3)
         {
-            self.events.add(self.now_us, Event::Strike { of: process.run, strike: Strike::Crash });
+            self.events
+                .add(self.now_us, Event::Inject { of: process.run, fault: TargetedFault::Crash });
         }
         !envelope.may_be_duplicated() || rng.chance(0.2)
     }
@@ -152,7 +158,7 @@ impl Cluster {
     /// Releases each message that is withheld from a host with this probability.
     pub(super) fn release_withheld(&mut self, to: usize, probability: f64) {
         let Some(mut withheld) = self.withheld.remove(&to) else { return };
-        let mut rng = self.random(Purpose::Strike, to as u64);
+        let mut rng = self.random(Purpose::Adversary, to as u64);
         let released: Vec<_> = withheld.extract_if(.., |_| rng.chance(probability)).collect();
         for (from, envelope) in released {
             let at_us = self.now_us + rng.below(MAX_RELEASE_DELAY_US);
@@ -162,34 +168,34 @@ impl Cluster {
     }
 
     /// Randomly schedules a crash, power loss or rollback after a node has saved a view or a vote.
-    pub(super) fn maybe_strike_voter(&mut self, run: Run, has_voted: bool) {
+    pub(super) fn maybe_inject_after_vote(&mut self, run: Run, has_voted: bool) {
         let Some(adversary) = self.adversary() else { return };
-        let is_all = has_voted && self.random(Purpose::Strike, 0).below(POWER_LOSS_ONE_IN) == 0;
-        let strike = if is_all { Strike::PowerLoss } else { Strike::Crash };
-        self.maybe_strike(run, adversary.crash_ppm, strike);
+        let is_all = has_voted && self.random(Purpose::Adversary, 0).below(POWER_LOSS_ONE_IN) == 0;
+        let fault = if is_all { TargetedFault::PowerLoss } else { TargetedFault::Crash };
+        self.maybe_inject(run, adversary.crash_ppm, fault);
         if self.has_staged_upgrade(run.host) {
-            self.maybe_strike(run, ROLLBACK_PPM, Strike::RollBack);
+            self.maybe_inject(run, ROLLBACK_PPM, TargetedFault::RollBack);
         }
     }
 
     /// Randomly schedules a crash, or corruption of the record, after a shard has written a record.
-    pub(super) fn maybe_strike_record(&mut self, run: Run) {
+    pub(super) fn maybe_inject_after_write(&mut self, run: Run) {
         let Some(adversary) = self.adversary() else { return };
         let written = self.hosts[run.host].disk.written().next().map(|(key, _, _)| key.clone());
         if let Some(key) = written {
             let at = &self.hosts[run.host];
             let view = at.view_of(key.partition).filter(|_| adversary.unfit_crash_ppm > 0);
             if view.is_some_and(|view| self.rounds.was_unfit(view.id(), at.id())) {
-                self.maybe_strike(run, adversary.unfit_crash_ppm, Strike::Crash);
+                self.maybe_inject(run, adversary.unfit_crash_ppm, TargetedFault::Crash);
             }
-            self.maybe_strike(run, adversary.corrupt_ppm, Strike::Corrupt(key));
+            self.maybe_inject(run, adversary.corrupt_ppm, TargetedFault::Corrupt(key));
         }
     }
 
     /// Randomly schedules a weight change after a node has received a client request.
-    pub(super) fn maybe_strike_layout(&mut self, run: Run) {
+    pub(super) fn maybe_inject_after_request(&mut self, run: Run) {
         let Some(adversary) = self.adversary() else { return };
-        self.maybe_strike(run, adversary.change_ppm, Strike::Change);
+        self.maybe_inject(run, adversary.change_ppm, TargetedFault::Change);
     }
 
     /// Randomly fills or frees a node's disk, sends it a request or advances an upgrade. It is
@@ -217,30 +223,30 @@ impl Cluster {
         }
     }
 
-    fn maybe_strike(&mut self, of: Run, chance_ppm: u64, strike: Strike) {
-        let mut rng = self.random(Purpose::Strike, of.host as u64);
+    fn maybe_inject(&mut self, of: Run, chance_ppm: u64, fault: TargetedFault) {
+        let mut rng = self.random(Purpose::Adversary, of.host as u64);
         if rng.below(1_000_000) < chance_ppm {
-            let at_us = self.now_us + (rng.below(MAX_STRIKE_DELAY_US) >> rng.below(4));
-            self.events.add(at_us, Event::Strike { of, strike });
+            let at_us = self.now_us + (rng.below(MAX_FAULT_DELAY_US) >> rng.below(4));
+            self.events.add(at_us, Event::Inject { of, fault });
         }
     }
 
-    pub(super) fn strike(&mut self, of: Run, strike: &Strike) {
+    pub(super) fn inject(&mut self, of: Run, fault: &TargetedFault) {
         if self.adversary().is_none() || !self.hosts[of.host].is_run(of) {
             return;
         }
-        let struck = match strike {
-            Strike::Crash => self.restart(of.host),
-            Strike::PowerLoss => {
+        let has_acted = match fault {
+            TargetedFault::Crash => self.restart(of.host),
+            TargetedFault::PowerLoss => {
                 self.has_lost_power = true;
                 (0..self.hosts.len()).filter(|host| self.restart(*host)).count() > 0
             }
-            Strike::Corrupt(key) => self.corrupt_record(of.host, key),
+            TargetedFault::Corrupt(key) => self.corrupt_record(of.host, key),
             // A new change would complete, and so hide, a vote left pending by the power loss.
-            Strike::Change => !self.has_lost_power && self.change_weight(of.host),
-            Strike::RollBack => self.maybe_roll_back(of.host, false),
+            TargetedFault::Change => !self.has_lost_power && self.change_weight(of.host),
+            TargetedFault::RollBack => self.maybe_roll_back(of.host, false),
         };
-        self.counts.strikes += u64::from(struck);
+        self.counts.targeted_faults += u64::from(has_acted);
     }
 
     pub(super) fn restart(&mut self, host: usize) -> bool {
@@ -279,18 +285,18 @@ impl Cluster {
         if process.is_none_or(|process| process.membership.staged().next().is_some()) {
             return false;
         }
-        let mut rng = self.random(Purpose::Strike, host as u64);
+        let mut rng = self.random(Purpose::Adversary, host as u64);
         let command = Command::Weight(self.hosts[host].id(), 1 << rng.below(4));
-        self.stage(host, self.strike_id(), command).is_ok()
+        self.stage(host, self.next_change_id(), command).is_ok()
     }
 
     /// Returns the id for the adversary's next staged change.
-    pub(super) fn strike_id(&self) -> u128 {
-        FIRST_CHANGE + u128::from(self.counts.strikes)
+    pub(super) fn next_change_id(&self) -> u128 {
+        FIRST_CHANGE + u128::from(self.counts.targeted_faults)
     }
 }
 
-/// Returns the class of a message. Each class is jammed independently.
+/// Returns the class of a message. Each class is blocked independently.
 fn kind_of(envelope: &Envelope) -> u64 {
     let message = match envelope {
         Envelope::Shard(message) => return 8 + message.kind() as u64,

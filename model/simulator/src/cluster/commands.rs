@@ -36,7 +36,7 @@ impl Cluster {
         let Some(view) = process.membership.view().cloned() else { return };
         let mut changes = self.clean_up(&process.membership, &view, &staged);
         if !self.is_adversary_paused {
-            let mut rng = self.random(Purpose::Strike, host as u64);
+            let mut rng = self.random(Purpose::Adversary, host as u64);
             if rng.below(1_000_000) >= chance_ppm {
                 return;
             }
@@ -54,8 +54,8 @@ impl Cluster {
         for change in changes {
             if staged.iter().all(|staged| staged.change != change || is_withdrawn(staged.id)) {
                 // The node may legitimately refuse a random command.
-                let is_accepted = self.stage_change(host, self.strike_id(), change).is_ok();
-                self.counts.strikes += u64::from(is_accepted);
+                let is_accepted = self.stage_change(host, self.next_change_id(), change).is_ok();
+                self.counts.targeted_faults += u64::from(is_accepted);
             }
         }
     }

@@ -179,8 +179,8 @@ impl Cluster {
         if rng.chance(if is_on { 0.001 } else { 0.03 }) {
             let after_s = bucket.expire_after_s.filter(|_| !is_on);
             let command = Command::BucketExpiry { name: bucket.name, after_s };
-            let is_staged = self.stage(0, self.strike_id(), command).is_ok();
-            self.counts.strikes += u64::from(is_staged);
+            let is_staged = self.stage(0, self.next_change_id(), command).is_ok();
+            self.counts.targeted_faults += u64::from(is_staged);
         }
     }
 

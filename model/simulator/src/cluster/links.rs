@@ -57,9 +57,9 @@ pub(crate) struct Wire {
     last_arrival_us: u64,
 }
 
-/// The work of the nodes. Messages are counted only with [`Settings::encodes`].
+/// The work of the nodes. Messages are counted only with [`Settings::encodes_messages`].
 ///
-/// [`Settings::encodes`]: crate::Settings::encodes
+/// [`Settings::encodes_messages`]: crate::Settings::encodes_messages
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Traffic {
     /// The messages that belong to client requests, except for the deltas of large objects.
@@ -133,8 +133,8 @@ impl Cluster {
             self.counts.lost += 1;
             return;
         }
-        if rng.below(1_000_000) < network.twice_ppm && envelope.may_be_duplicated() {
-            self.counts.twice += 1;
+        if rng.below(1_000_000) < network.duplicated_ppm && envelope.may_be_duplicated() {
+            self.counts.duplicated += 1;
             self.transmit(from, receiver, sender, envelope.clone());
         }
         self.transmit(from, receiver, sender, envelope);
@@ -167,7 +167,7 @@ impl Cluster {
         if self.withhold(to, sender, &envelope) {
             return;
         }
-        let Some(jammed_us) = self.jam(from, to, &envelope) else { return };
+        let Some(blocked_us) = self.adversary_delay(from, to, &envelope) else { return };
         let network = self.settings.network;
         let mut rng = self.random(Purpose::Delay, to as u64);
         delay_us += self.zone_delay_us(self.hosts[from].zone, to);
@@ -180,12 +180,12 @@ impl Cluster {
             delay_us = wire.last_arrival_us - now;
             self.transfers.longest_queue_us = self.transfers.longest_queue_us.max(delay_us);
         }
-        delay_us += jammed_us;
+        delay_us += blocked_us;
         if rng.below(1_000_000) < network.late_ppm {
             self.counts.late += 1;
             delay_us += network.late_us.draw(&mut rng);
         }
-        let envelope = if self.settings.encodes {
+        let envelope = if self.settings.encodes_messages {
             let crosses_zones = self.hosts[from].zone != self.hosts[to].zone;
             envelope.encode_and_decode(self.hosts[to].id(), crosses_zones, &mut self.traffic)
         } else {

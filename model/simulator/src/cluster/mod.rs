@@ -145,17 +145,17 @@ pub struct Counts {
     /// Messages that the network lost.
     pub lost: u64,
     /// Messages that arrived twice.
-    pub twice: u64,
+    pub duplicated: u64,
     /// Messages that got an extra long delay.
     pub late: u64,
     /// Messages buffered on a stalled link.
     pub held: u64,
     /// Messages for which there was no connection.
     pub unconnected: u64,
-    /// Messages that the adversary has jammed or withheld.
-    pub jammed: u64,
+    /// Messages that the adversary has blocked or withheld.
+    pub blocked: u64,
     /// Crashes, corrupt records and membership changes injected by the adversary.
-    pub strikes: u64,
+    pub targeted_faults: u64,
     /// Unsynced steps lost in crashes.
     pub steps_lost: u64,
     /// Barriers that completed and were checked against the disks.
@@ -170,13 +170,13 @@ pub struct Counts {
 
 /// All replication paths, with their display names.
 pub const REPLICATION_PATHS: [(ReplicationPath, &str); 7] = [
-    (ReplicationPath::Replicated, "replicated"),
-    (ReplicationPath::Hinted, "hinted"),
-    (ReplicationPath::HandedOff, "handed off"),
-    (ReplicationPath::Repaired, "repaired"),
-    (ReplicationPath::Exchanged, "exchanged"),
-    (ReplicationPath::CaughtUp, "caught up"),
-    (ReplicationPath::Recovered, "recovered"),
+    (ReplicationPath::Replicated, "replication"),
+    (ReplicationPath::Hinted, "hint"),
+    (ReplicationPath::HandedOff, "handoff"),
+    (ReplicationPath::Repaired, "read repair"),
+    (ReplicationPath::Exchanged, "anti-entropy"),
+    (ReplicationPath::CaughtUp, "catch-up"),
+    (ReplicationPath::Recovered, "corruption repair"),
 ];
 
 impl Counts {
@@ -187,12 +187,12 @@ impl Counts {
             events: self.events + other.events,
             sent: self.sent + other.sent,
             lost: self.lost + other.lost,
-            twice: self.twice + other.twice,
+            duplicated: self.duplicated + other.duplicated,
             late: self.late + other.late,
             held: self.held + other.held,
             unconnected: self.unconnected + other.unconnected,
-            jammed: self.jammed + other.jammed,
-            strikes: self.strikes + other.strikes,
+            blocked: self.blocked + other.blocked,
+            targeted_faults: self.targeted_faults + other.targeted_faults,
             steps_lost: self.steps_lost + other.steps_lost,
             barriers: self.barriers + other.barriers,
             expired_concurrently: self.expired_concurrently + other.expired_concurrently,
@@ -222,7 +222,7 @@ pub(crate) enum Purpose {
     Choice,
     Client,
     Start,
-    Strike,
+    Adversary,
     Operation,
     Period,
     Neighbours,
@@ -425,7 +425,7 @@ impl Cluster {
     }
 
     pub(crate) fn random_at(settings: &Settings, at_us: u64, purpose: Purpose, stream: u64) -> Rng {
-        let other = settings.futures.iter().rfind(|(from_us, _)| at_us >= *from_us);
+        let other = settings.forks.iter().rfind(|(from_us, _)| at_us >= *from_us);
         let seed = other.map_or(settings.seed, |(_, seed)| *seed);
         let moment = Rng::of(seed, at_us).bits();
         Rng::of(moment, ((purpose as u64) << 56) ^ stream)
@@ -479,7 +479,7 @@ impl Cluster {
             Event::Synced { of, step } => self.synced(of, step),
             Event::Dial { of, node } => self.dial(of, node),
             Event::Connection { of, evidence } => self.connection(of, evidence),
-            Event::Strike { of, strike } => self.strike(of, &strike),
+            Event::Inject { of, fault } => self.inject(of, &fault),
             Event::Seeds { of } => self.ask_seeds(of),
             Event::Request { to, number, .. } if self.is_out_of_memory(to) => {
                 let response = Response::Refused(Refusal::Overloaded);

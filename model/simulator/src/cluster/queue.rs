@@ -38,7 +38,7 @@ impl Cluster {
         let shard = shard_of(partition, process.shards.len() as u16);
         process.calls.insert(number, shard);
         let run = process.run;
-        self.maybe_strike_layout(run);
+        self.maybe_inject_after_request(run);
         self.check_request(number, &request);
         let now = Duration::from_micros(self.now_us);
         let Some(process) = &mut self.hosts[to].process else { return };

@@ -45,7 +45,7 @@ impl Cluster {
 
     /// Takes a random step of the upgrade, as an operator who works through the node on `host`.
     pub(super) fn advance_upgrade(&mut self, host: usize) {
-        let mut rng = self.random(Purpose::Strike, host as u64);
+        let mut rng = self.random(Purpose::Adversary, host as u64);
         let old: Vec<usize> =
             (0..self.hosts.len()).filter(|at| self.hosts[*at].has_old_binary).collect();
         let is_unfinished = !self.uses_next_version(host);
@@ -60,8 +60,9 @@ impl Cluster {
             self.upgrade(old);
         }
         if stages {
-            let is_accepted = self.stage(host, self.strike_id(), self.upgrade_command()).is_ok();
-            self.counts.strikes += u64::from(is_accepted);
+            let is_accepted =
+                self.stage(host, self.next_change_id(), self.upgrade_command()).is_ok();
+            self.counts.targeted_faults += u64::from(is_accepted);
         }
     }
 

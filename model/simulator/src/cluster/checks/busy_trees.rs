@@ -27,7 +27,7 @@ const WRITES_PER_REST: u64 = 16;
 impl Cluster {
     /// Checks a quiet cluster, if its nodes defer busy trees and its settings ask for clones.
     pub(super) fn check_busy_trees(&mut self) -> Result<(), Violation> {
-        if !self.settings.tries_outages || self.settings.core.anti_entropy_busy_ms == 0 {
+        if !self.settings.checks_liveness || self.settings.core.anti_entropy_busy_ms == 0 {
             return Ok(());
         }
         let behaviour = self.behaviour.take();

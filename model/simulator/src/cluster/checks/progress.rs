@@ -58,7 +58,7 @@ enum Outage {
 impl Cluster {
     /// Tries an outage early in a run, and whenever a backlog of hints is much longer than before.
     pub(crate) fn maybe_check_progress(&mut self) {
-        if !self.settings.tries_outages || self.now_us < self.outages.next_us {
+        if !self.settings.checks_liveness || self.now_us < self.outages.next_us {
             return;
         }
         self.outages.next_us = self.now_us + POLL_US;
@@ -82,7 +82,7 @@ impl Cluster {
     /// Takes a minority out of service, starting with `first`, and waits for the other nodes.
     fn survive_outage(mut self, first: Option<usize>) -> Result<(), Violation> {
         let began_us = self.now_us;
-        let mut rng = self.random(Purpose::Strike, 0);
+        let mut rng = self.random(Purpose::Adversary, 0);
         self.end_faults();
         let Some(outage) = self.take_out_minority(first, &mut rng) else { return Ok(()) };
         let mut waited_us = POLL_US;
@@ -149,9 +149,9 @@ impl Cluster {
     /// Ends all faults, except that stopped nodes stay down, as do those with a hung disk.
     pub(super) fn end_faults(&mut self) {
         let settings = Arc::make_mut(&mut self.settings);
-        settings.tries_outages = false;
+        settings.checks_liveness = false;
         settings.runs_barriers = false;
-        settings.encodes = false;
+        settings.encodes_messages = false;
         settings.network = Network::SOUND;
         settings.disk = DiskSpeed::SOUND;
         settings.zone_latency = ZoneLatency::default();

@@ -136,8 +136,8 @@ impl Cluster {
     /// Checks the copies that were delivered so far against those that were needed.
     pub(super) fn check_transfers(&self) -> Result<(), Violation> {
         let Transfers { delivered, needed, repeated, faults, .. } = self.transfers;
-        let Counts { lost, twice, late, jammed, strikes, .. } = self.counts;
-        let faults = faults + lost + twice + late + jammed + strikes;
+        let Counts { lost, duplicated, late, blocked, targeted_faults, .. } = self.counts;
+        let faults = faults + lost + duplicated + late + blocked + targeted_faults;
         let page = self.settings.core.page_bytes.div_ceil(VALUE_BYTES) as u64;
         let pages = (1 + faults) * PAGES_PER_FAULT * u64::from(self.settings.shards);
         let excused = MIN_EXCUSED + pages * page;

@@ -380,9 +380,14 @@ impl Members {
 
 /// Returns a network that drops `lost` percent of messages, duplicates `twice` percent, and delays
 /// each by up to `delay_ms`.
-pub const fn network(lost: u64, twice: u64, delay_ms: u64) -> Network {
+pub const fn network(lost: u64, duplicated: u64, delay_ms: u64) -> Network {
     let delay_us = Span::new(1_000, delay_ms * 1_000);
-    Network { delay_us, lost_ppm: lost * 10_000, twice_ppm: twice * 10_000, ..Network::SOUND }
+    Network {
+        delay_us,
+        lost_ppm: lost * 10_000,
+        duplicated_ppm: duplicated * 10_000,
+        ..Network::SOUND
+    }
 }
 
 /// Returns a bucket with N = 3 and the given strict quorums.
