@@ -75,9 +75,9 @@ fn a_live_campaign_on_a_broken_rule_loses_additions_and_says_so() {
     assert!(results["lost-count"].as_u64() > Some(0), "{said}");
     assert!(results["acknowledged-count"].as_u64() > Some(30), "too little was tried: {said}");
     // It says why: which node took an addition in, and which one dropped it.
-    let lives = results["lives"].as_object().expect("lives of what was lost");
-    let life = lives.values().next().and_then(Value::as_array).expect("one trace");
-    assert!(life.iter().any(|step| step["stored"] == true), "{said}");
+    let traces = results["traces"].as_object().expect("traces of what was lost");
+    let trace = traces.values().next().and_then(Value::as_array).expect("one trace");
+    assert!(trace.iter().any(|step| step["stored"] == true), "{said}");
     let simulated = results["simulated"].as_str();
     assert!(simulated.is_some_and(|said| said.contains("--on simulator")), "{said}");
 }

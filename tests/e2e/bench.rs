@@ -49,8 +49,8 @@ fn a_short_benchmark_prints_all_its_figures_as_json() {
 #[ignore = "slow: measures twelve rounds of a second"]
 fn http_api_is_compared_with_the_client_library() {
     for operation in ["update", "cart-add"] {
-        let report = bench(&["--gateway", "--operation", operation, "--time-limit", "1s"]);
-        let sides = report["standings"].as_array().expect("comparisons");
+        let report = bench(&["--http", "--operation", operation, "--time-limit", "1s"]);
+        let sides = report["comparisons"].as_array().expect("comparisons");
         assert!(sides.iter().map(|side| &side["side"]).eq(["cartwheel", "http"]), "{report}");
         for round in sides[1]["rounds"].as_array().expect("rounds") {
             assert!(round["ok-count"].as_u64() > Some(0) && round["failed-count"] == 0, "{round}");

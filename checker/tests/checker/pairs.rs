@@ -215,7 +215,7 @@ fn a_read_that_the_session_corrects_is_still_stale() {
 fn only_additions_that_could_be_judged_are_counted() {
     let counts = |name| {
         let results = check(name);
-        (results.due_count, results.lost_count, results.unknown_count)
+        (results.required_count, results.lost_count, results.unknown_count)
     };
     assert_eq!(counts("lost-dead-node-bad"), (2, Some(1), 1), "the dead node may hold a1");
     assert_eq!(counts("diverged-removal-ok"), (0, Some(0), 0), "a1 was removed");

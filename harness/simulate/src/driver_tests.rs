@@ -108,10 +108,10 @@ fn bursts_are_recorded_and_an_overload_adds_a_bounded_number() {
         };
         plan.schedule.faults.iter_mut().for_each(|planned| planned.for_ms = 1_000);
         let results = simulated(&plan, true);
-        assert!(results.shared_count > Some(0), "no addition was in a shared change");
+        assert!(results.shared_addition_count > Some(0), "no addition was in a shared change");
         let check = results.judged.check;
         assert_eq!((check.lost_count, check.phantom_count), (Some(0), 0));
-        check.due_count
+        check.required_count
     };
     assert_eq!(run(&[]), 2 * 16);
     let overload = r#"{"kind": "overload", "carts": 1, "per_s": 20000}"#;
@@ -153,11 +153,14 @@ fn two_destroyed_disks_cost_additions_only_without_the_barrier() {
 
 #[test]
 fn a_wait_that_does_not_succeed_destroys_nothing_and_is_unknown() {
-    let Results { judged: Judged { check, ending: Ending { missing, .. }, .. }, faults, .. } =
-        campaign_with_wait(Mix { adds: 0.1, ..Mix::default() }, |others, wait| {
-            wait.skips_barrier = false;
-            others.push(Planned::new(4_000, 2_000, Kill { node: NodeNumber(4) }.into()));
-        });
+    let Results {
+        judged: Judged { check, ending: Ending { missing_evidence: missing, .. }, .. },
+        faults,
+        ..
+    } = campaign_with_wait(Mix { adds: 0.1, ..Mix::default() }, |others, wait| {
+        wait.skips_barrier = false;
+        others.push(Planned::new(4_000, 2_000, Kill { node: NodeNumber(4) }.into()));
+    });
     assert_eq!((check.valid, check.excused, faults["wait"]), (Verdict::Unknown, None, 0));
     assert_eq!(faults.get("replaces-completed"), None);
     assert!(missing[0].contains("did not succeed, so no disk was destroyed"), "{missing:?}");

@@ -168,7 +168,8 @@ pub(super) fn play_with(
         record_slow_view_changes(scenario, &cluster, &recorder);
         let missing = run.final_phase.missing.clone();
         let unexpected_errors = cluster.simulation().unexpected_errors().to_vec();
-        Ending { missing, unexpected_errors, ..Ending::default() }.record(&recorder);
+        Ending { missing_evidence: missing, unexpected_errors, ..Ending::default() }
+            .record(&recorder);
     }
     let history = recorder.into_history();
     let mut faults = Vec::new();
@@ -249,7 +250,7 @@ fn unexpected_error(ending: &Ending) -> Option<Failure> {
 /// Returns why the final phase did not complete. A seed need not prove a recovery from overload.
 fn no_convergence<C>(judged: &Judged<C>) -> Option<Failure> {
     let doubt = judged.always_writable.as_ref().and_then(Writable::recovery_doubt);
-    let missing = judged.ending.missing.iter().map(String::as_str);
+    let missing = judged.ending.missing_evidence.iter().map(String::as_str);
     let missing: Vec<_> = missing.filter(|why| Some(*why) != doubt).collect();
     (!missing.is_empty()).then(|| Failure::new(Kind::NotConverged, missing.join("; ")))
 }

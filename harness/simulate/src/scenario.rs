@@ -354,7 +354,7 @@ impl Scenario {
         let fallback_after = Duration::from_millis(cluster.fallback_after_ms.into());
         let plan = CampaignPlan { r: largest(|of| of.r), w: largest(|of| of.w), ..self.plan() };
         let mut quorums = plan.quorums(fallback_after)?;
-        let mut may_miss = usize::MAX;
+        let mut max_unavailable = usize::MAX;
         for bucket in &buckets {
             let reads = if quorums.has_registers { bucket.r.max(bucket.strict_r) } else { 0 };
             let needed = bucket.w.max(bucket.strict_w).max(reads).max(asked.min(bucket.n));
@@ -362,9 +362,9 @@ impl Scenario {
                 Spread::Node => owners(bucket),
                 Spread::Zone => owners(bucket).min(schedule.zones),
             };
-            may_miss = may_miss.min(domains.checked_sub(needed.into())?);
+            max_unavailable = max_unavailable.min(domains.checked_sub(needed.into())?);
         }
-        quorums.may_miss = Some(may_miss);
+        quorums.max_unavailable = Some(max_unavailable);
         // Lost messages and slow fsyncs are not in the history. One of them can fail a register
         // put, and a few can fail a write that has spent its time on finding fallbacks.
         // Guarantees: "A slow or lossy link counts as cut"

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
 
 /// The modes that bring their own data.
-const COMPARISONS: [&str; 3] = ["against_peers", "gateway", "during"];
+const COMPARISONS: [&str; 3] = ["against_peers", "http", "during"];
 
 /// Arguments of `cartwheel bench`.
 #[derive(Args, Clone, Debug)]
@@ -17,7 +17,7 @@ const COMPARISONS: [&str; 3] = ["against_peers", "gateway", "during"];
   cartwheel bench --operation get --clients 64 --time-limit 30s
   cartwheel bench --operation put --rate 2000    # open loop, free of coordinated omission
   cartwheel bench --operation cart-add --keys 2000 --items 50 --removals 50
-  cartwheel bench --against-peers --gateway      # compare with Redis and the HTTP API
+  cartwheel bench --against-peers --http         # compare with Redis and the HTTP API
   cartwheel bench --during kill                  # latency and write gap around a fault
   cartwheel bench --against 127.0.0.1:7400 --json")]
 pub struct BenchArgs {
@@ -101,9 +101,9 @@ pub struct BenchArgs {
     pub against_peers: bool,
     /// Also measure the HTTP API on the same nodes
     #[arg(long, conflicts_with = "against", help_heading = "Comparisons")]
-    pub gateway: bool,
+    pub http: bool,
     #[arg(long, value_name = "NEMESIS", value_parser = during::parse, help_heading = "Comparisons",
-        conflicts_with_all = ["against", "against_peers", "gateway"],
+        conflicts_with_all = ["against", "against_peers", "http"],
         help = format!("Measure before, during and after one fault, for --time-limit each: {}",
             during::supported()))]
     pub(super) during: Option<&'static Nemesis>,

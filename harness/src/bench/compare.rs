@@ -60,7 +60,7 @@ async fn sides<'a>(
 ) -> anyhow::Result<Vec<Side<'a>>> {
     let mut sides =
         vec![Side { name: "cartwheel", pids: ours.pids().await, backend: Backend::Client(ours) }];
-    if let Some(cluster) = ours.own.as_ref().filter(|_| args.gateway) {
+    if let Some(cluster) = ours.own.as_ref().filter(|_| args.http) {
         let all = cluster.members().into_iter().map(|node| cluster.http_address(node));
         let backend = Backend::Http(HttpApi::new(all.collect::<anyhow::Result<_>>()?));
         sides.push(Side { name: "http", pids: ours.pids().await, backend });

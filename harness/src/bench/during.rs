@@ -152,8 +152,8 @@ pub(super) async fn measure(
         Either::Right((error, _)) => Err(error),
     }
     .with_context(|| fault.to_string())?;
-    if let Some(mishap) = cluster.unexpected_errors().first() {
-        bail!("{mishap}");
+    if let Some(error) = cluster.unexpected_errors().first() {
+        bail!("{error}");
     }
 
     let successes = successes.borrow();

@@ -61,7 +61,7 @@ pub fn run(args: &BenchArgs, binary: &Path) -> anyhow::Result<Option<Report>> {
 
 async fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<Report> {
     fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    if args.against_peers || args.gateway {
+    if args.against_peers || args.http {
         let comparisons = compare::measure(args, binary, dir).await?;
         return Ok(Report { comparisons, ..Report::new(args) });
     }
@@ -89,7 +89,7 @@ async fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<
 
 fn cluster_spec(args: &BenchArgs, binary: &Path, dir: &Path) -> ClusterSpec {
     let options = args.node_option.clone();
-    let first_http_port = args.gateway.then_some(0);
+    let first_http_port = args.http.then_some(0);
     ClusterSpec { options, first_http_port, ..ClusterSpec::in_dir(binary, args.nodes.into(), dir) }
 }
 

@@ -21,8 +21,7 @@ pub struct Report {
     pub processors: usize,
     /// One row per operation and number of clients.
     pub rows: Vec<Row>,
-    /// The results of `--against-peers` and `--gateway`.
-    #[serde(rename = "standings")]
+    /// The results of `--against-peers` and `--http`.
     pub comparisons: Vec<Comparison>,
     /// The measurements around the fault of `--during`.
     pub during: Option<FaultReport>,

@@ -216,6 +216,6 @@ async fn serve(
     say("Stopping the cluster.");
     cluster.stop().await;
     interrupts.abort();
-    cluster.unexpected_errors().iter().for_each(|mishap| say(mishap));
+    cluster.unexpected_errors().iter().for_each(|error| say(error));
     Ok(())
 }

@@ -78,7 +78,7 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
     let invalid_items: Vec<_> = invalid_items.map(|(count, noun)| counted(*count, noun)).collect();
     let lost = check.lost.len() as u64;
     let acknowledged = thousands(check.acknowledged_count);
-    let mut kept = not_lost(lost, check.due_count, check.acknowledged_count, is_conclusive);
+    let mut kept = not_lost(lost, check.required_count, check.acknowledged_count, is_conclusive);
     if check.unknown_count > 0 {
         let unknown = thousands(check.unknown_count);
         kept.sentence += &if lost == 0 {
@@ -86,10 +86,10 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
         } else {
             format!(", and possibly {unknown} more")
         };
-    } else if kept.status == Status::Holds && check.due_count < check.acknowledged_count {
-        let due = thousands(check.due_count);
+    } else if kept.status == Status::Holds && check.required_count < check.acknowledged_count {
+        let required = thousands(check.required_count);
         kept.sentence =
-            format!("{}: {due} of {acknowledged} checked, the rest removed", kept.claim);
+            format!("{}: {required} of {acknowledged} checked, the rest removed", kept.claim);
     }
     if let Some(excused) = check.excused {
         kept.sentence += &format!(

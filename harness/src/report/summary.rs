@@ -90,7 +90,7 @@ impl Summary {
         let Finished { results, backend, faults, history } = *campaign;
         let Judged { check, ending, .. } = &results.judged;
         let subject = subject(results, backend);
-        let mut summary = Self::of_judged(&results.judged, subject, history, &results.lives);
+        let mut summary = Self::of_judged(&results.judged, subject, history, &results.traces);
         if backend == Backend::Simulator && ending.violation.is_none() {
             summary.properties.push(property::invariants(false, check.totals().error.is_none()));
         }
@@ -110,7 +110,7 @@ impl Summary {
         summary.facts.extend(availability(check, history));
         summary.facts.extend(statistics.reads());
         summary.facts.extend(over_http(history));
-        summary.facts.extend(results.shared_count.filter(|count| *count > 0).map(shared));
+        summary.facts.extend(results.shared_addition_count.filter(|count| *count > 0).map(shared));
         summary.facts.extend(results.versions.as_ref().and_then(statistics::versions));
         summary.facts.push(("report", page.display().to_string()));
         summary.facts.push(("reproduce", results.command.clone()));
@@ -258,7 +258,7 @@ fn subject(results: &Results<impl Check>, backend: Backend) -> String {
 
 /// Reports how many acknowledged additions each node lacks, if the carts did not converge.
 fn lacking(results: &Results<impl Check>) -> Option<Row> {
-    let nodes = results.lacking.iter().filter(|(_, count)| **count != Some(0));
+    let nodes = results.missing_by_node.iter().filter(|(_, count)| **count != Some(0));
     let nodes = nodes.map(|(node, count)| match count {
         Some(count) => format!("{node} lacks {}", thousands(*count)),
         None => format!("{node} did not answer"),

@@ -317,7 +317,7 @@ mod tests {
         let adapted = |flags, bucket, nodes| {
             let plan = parse(flags).expect("valid flags").plan(1).expect("a plan");
             adapt(&plan, &bucket, nodes, Vec::new())
-                .map(|plan| plan.quorums(plan.timeout)?.may_miss)
+                .map(|plan| plan.quorums(plan.timeout)?.max_unavailable)
                 .ok()
         };
         assert_eq!(adapted("--against a:1", bucket(5, 3), 7), Some(Some(2)));

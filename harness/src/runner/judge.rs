@@ -82,7 +82,9 @@ pub(super) fn check_history(
     let mut record = Record::read(&history);
     // The events that reached the disk may still prove a violation, and so may the lost last one.
     if let Err(error) = written {
-        ending.missing.insert(0, format!("{HISTORY} was not written to the disk: {error}"));
+        ending
+            .missing_evidence
+            .insert(0, format!("{HISTORY} was not written to the disk: {error}"));
         record.ending = ending;
     }
     // The file that was given may be another by then (through store/latest): name the copy of it.
@@ -97,7 +99,7 @@ pub(super) fn check_history(
     let judged = brief::judge(cart::check_file(&history), record, on_violation);
     let mut results = Results::new(plan, run, judged, command);
     if let Some(traces) = &seen.key_traces {
-        results.lives = key_traces::of_anomalies(&results.judged.check, traces);
+        results.traces = key_traces::of_anomalies(&results.judged.check, traces);
     }
     if let Some(reproduce) = seen.reproduce
         && results.judged.check.valid == Verdict::Invalid

@@ -17,10 +17,13 @@ async fn plan(
     client.stage(vec![change], true, TIMEOUT).await.expect("a response")
 }
 
-/// Returns the numbers of orphaned and thin partitions, for the only replication factor in use.
+/// Returns the numbers of orphaned partitions and of those below quorum, for the only replication
+/// factor in use.
 fn figures(preview: &ChangePreview) -> (u32, u32) {
-    let [SizeChange { orphaned, thin, .. }] = preview.sizes[..] else { panic!("{preview:?}") };
-    (orphaned, thin)
+    let [SizeChange { orphaned, below_quorum, .. }] = preview.sizes[..] else {
+        panic!("{preview:?}")
+    };
+    (orphaned, below_quorum)
 }
 
 #[tokio::test]

@@ -121,7 +121,7 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
     let incomplete = coverage.max_incomplete;
     if as_json {
         output::json(&json!({
-            "folder": dir.path(), "id": manifest.id, "cluster": manifest.origin.cluster,
+            "directory": dir.path(), "id": manifest.id, "cluster": manifest.origin.cluster,
             "began_unix_s": manifest.began_unix_s, "ended_unix_s": manifest.ended_unix_s,
             "buckets": buckets, "records": manifest.records(), "bytes": manifest.bytes(),
             "unavailable": coverage.unavailable, "corrupt": coverage.corrupt,

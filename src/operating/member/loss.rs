@@ -85,8 +85,8 @@ impl Loss {
                 let zones = counted(zones.into(), "zone");
                 add(format!("the replicas of a key will span only {zones}"), ACCEPT_LOSS);
             }
-            if skips_handoff && size.thin > 0 {
-                let partitions = counted(size.thin.into(), "partition");
+            if skips_handoff && size.below_quorum > 0 {
+                let partitions = counted(size.below_quorum.into(), "partition");
                 let what =
                     format!("in {partitions}, writes that only dead nodes have will be lost");
                 add(what, ACCEPT_LOSS);
@@ -189,7 +189,7 @@ mod tests {
             n: 3,
             loads: [4, 4, 0].map(load).into(),
             zones_short: vec![(0, 2)],
-            thin: 4,
+            below_quorum: 4,
             ..SizeChange::default()
         };
         let plan = ChangePreview { partitions: 4, sizes: vec![size], ..ChangePreview::default() };

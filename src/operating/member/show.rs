@@ -52,7 +52,7 @@ pub(super) fn show_plan(
             output::line(format!("  {count} partitions span fewer zones than they could{which}"));
         }
         let counted = [
-            (size.thin, "have too few live replicas to change without --accept-loss"),
+            (size.below_quorum, "have too few live replicas to change without --accept-loss"),
             (size.orphaned, "keep none of their live owners"),
         ];
         for (count, what) in counted.iter().filter(|(count, _)| *count > 0) {
@@ -91,7 +91,7 @@ fn plan_json(members: &Members, preview: &ChangePreview, losses: &[Loss]) -> Val
         let short =
             short.map(|(partition, zones)| json!({ "partition": partition, "zones": zones }));
         json!({ "n": size.n, "moves": size.moves,
-            "zones_short": short.collect::<Vec<_>>(), "thin": size.thin,
+            "zones_short": short.collect::<Vec<_>>(), "below_quorum": size.below_quorum,
             "orphaned": size.orphaned, "nodes": loads.collect::<Vec<_>>() })
     });
     let receivers = preview.receivers.iter().map(|receiver| {

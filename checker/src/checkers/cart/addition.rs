@@ -65,12 +65,12 @@ impl Addition {
     /// Guarantees: "It disappears only when a client that has read it removes or replaces it."
     ///
     /// Guarantees: "Its outcome is unknown, and it may appear later."
-    pub(crate) fn is_due(&self) -> bool {
+    pub(crate) fn is_required(&self) -> bool {
         !self.maybe_cancelled && self.open_cancels == 0
     }
 
-    /// Like [`Self::is_due`], but assumes that all in-flight cancellations fail.
-    pub(crate) fn may_be_due(&self) -> bool {
+    /// Like [`Self::is_required`], but assumes that all in-flight cancellations fail.
+    pub(crate) fn may_be_required(&self) -> bool {
         !self.maybe_cancelled
     }
 

@@ -69,7 +69,7 @@ fn was_acknowledged(state: &Addition) -> bool {
 /// Returns whether an addition was acknowledged, cannot have been cancelled, and is in no final
 /// read. It is then either lost or unknown.
 fn is_absent(state: &Addition) -> bool {
-    state.is_acknowledged() && state.is_due() && !state.in_final_read
+    state.is_acknowledged() && state.is_required() && !state.in_final_read
 }
 
 /// Returns the final read that proves an addition lost: it began after the acknowledgement, and
@@ -142,7 +142,7 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
         error,
         attempt_count: count(&checker, |state| state.attempts > 0),
         acknowledged_count,
-        due_count: count(&checker, |state| state.is_acknowledged() && state.is_due()),
+        required_count: count(&checker, |state| state.is_acknowledged() && state.is_required()),
         excused: checker.waits.excused,
         unknown_count,
         lost_count: (!lost.is_empty() || unknown_count == 0).then_some(lost.len() as u64),

@@ -24,11 +24,11 @@ pub struct Results {
     pub acknowledged_count: u64,
     /// Acknowledged additions that cannot have been cancelled and are not excused. Only these can
     /// be lost.
-    pub due_count: u64,
+    pub required_count: u64,
     /// The writes that were allowed to be lost; `None` unless disks were destroyed after a `wait`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub excused: Option<Excused>,
-    /// Due additions that no final read returned, but that an unread node might hold.
+    /// Required additions that no final read returned, but that an unread node might hold.
     pub unknown_count: u64,
     /// The length of `lost`; `None` instead of 0 if any addition is unknown.
     pub lost_count: Option<u64>,

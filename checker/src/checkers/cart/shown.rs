@@ -189,15 +189,17 @@ impl Session {
             let is_dropped = read.spans.is_truncated && bytes > PROMISED_BYTES;
             // Guarantees: "it shows its addition until a read learns that another client has
             // removed it"
-            let due = change.add.filter(|added| cart.additions[*added as usize].may_be_due());
+            let required =
+                change.add.filter(|added| cart.additions[*added as usize].may_be_required());
             let removed = change.cancel.iter().map(|removed| (*removed, false));
-            for (addition, must_show) in removed.chain(due.map(|added| (added, true))) {
+            for (addition, must_show) in removed.chain(required.map(|added| (added, true))) {
                 let is_seen = shown.contains(&addition) == must_show;
                 if is_dropped || (must_show && read.may_have_forgotten(cart, addition)) {
                     is_excused |= !is_seen;
                     continue;
                 }
-                let is_being_removed = must_show && !cart.additions[addition as usize].is_due();
+                let is_being_removed =
+                    must_show && !cart.additions[addition as usize].is_required();
                 is_judged |= !is_being_removed;
                 if is_seen {
                     continue;
@@ -228,8 +230,9 @@ impl ShownRead<'_> {
     /// Guarantees: "it does not supply an addition that is older than all of them"
     fn may_have_forgotten(self, cart: &Cart, addition: u32) -> bool {
         let add_id = cart.add_id(addition);
-        let is_newer_removal =
-            |other: &u32| !cart.additions[*other as usize].is_due() && cart.add_id(*other) > add_id;
+        let is_newer_removal = |other: &u32| {
+            !cart.additions[*other as usize].is_required() && cart.add_id(*other) > add_id
+        };
         let newer_removals = (0..cart.additions.len() as u32).filter(is_newer_removal);
         self.spans.reap_floor.is_some_and(|floor| add_id <= self.batch.text(floor))
             || (cart.additions.len() > KEPT_REMOVALS && newer_removals.count() >= KEPT_REMOVALS)

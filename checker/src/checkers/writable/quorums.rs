@@ -20,7 +20,7 @@ pub struct Quorums {
     /// sloppy; `None` if a key has too few owners for a strict quorum.
     ///
     /// Guarantees: "A *strict* request counts only owners towards its quorum."
-    pub may_miss: Option<usize>,
+    pub max_unavailable: Option<usize>,
     /// The sloppy quorum. With `None`, sloppy writes are judged like strict ones.
     pub sloppy: Option<SloppyQuorum>,
     /// Whether writes are register puts, which cannot fail over once they are sent.
@@ -63,8 +63,9 @@ impl Quorums {
     ) -> bool {
         let contacted = write.contacted;
         let missing = self.disturbed_domains(faults, during);
-        let has_owners = self.may_miss.is_some_and(|may_miss| missing <= may_miss)
-            && contacted.is_none_or(|node| !during.named.contains(&node));
+        let has_owners =
+            self.max_unavailable.is_some_and(|max_unavailable| missing <= max_unavailable)
+                && contacted.is_none_or(|node| !during.named.contains(&node));
         let sloppy = self.sloppy.as_ref().filter(|_| write.client != ClientKind::Strict);
         let can_coordinate =
             |node| sloppy.is_some_and(|quorum| quorum.can_coordinate(node, faults, during));
@@ -90,7 +91,7 @@ impl Quorums {
         *known.get_or_init(|| {
             // Then the owners still have a quorum. The client skips at most its preferred node and
             // one owner, each within a quarter of the timeout.
-            if self.may_miss > Some(0) && quorum.lacks_one_domain(faults, during) {
+            if self.max_unavailable > Some(0) && quorum.lacks_one_domain(faults, during) {
                 return true;
             }
             let members = quorum.members(faults, during);

@@ -14,7 +14,7 @@ use crate::{
 const S: i64 = 1_000_000_000;
 /// Carts with N = 3, W = 2 and a timeout of 2 s, in a cluster whose members are unknown.
 const OWNERS: Quorums =
-    Quorums { timeout_ns: 2 * S, may_miss: Some(1), sloppy: None, has_registers: false };
+    Quorums { timeout_ns: 2 * S, max_unavailable: Some(1), sloppy: None, has_registers: false };
 
 fn add(event_type: EventType, time: i64, node: Option<&str>) -> Event {
     let item = Item::new("a1", "milk", 1);
@@ -66,8 +66,12 @@ fn with(mut event: Event, key: &str, value: impl Into<Value>) -> Event {
     event
 }
 
-fn refused(faults: &[Step], node: Option<&str>, may_miss: usize) -> Writable {
-    check_write(faults, timed_out(node), &Quorums { may_miss: Some(may_miss), ..OWNERS })
+fn refused(faults: &[Step], node: Option<&str>, max_unavailable: usize) -> Writable {
+    check_write(
+        faults,
+        timed_out(node),
+        &Quorums { max_unavailable: Some(max_unavailable), ..OWNERS },
+    )
 }
 
 fn is_violation(faults: &[Step], node: Option<&str>) -> bool {
@@ -381,7 +385,7 @@ fn node_that_is_cut_off_from_clients_counts_only_as_a_replica() {
 
 #[test]
 fn quorum_must_span_zones_and_be_found_in_time() {
-    let quorums = Quorums { may_miss: Some(0), ..cluster(&[0, 1, 0, 1, 0, 1, 0]) };
+    let quorums = Quorums { max_unavailable: Some(0), ..cluster(&[0, 1, 0, 1, 0, 1, 0]) };
     let judged = |nodes| check_write(&[down(nodes)], timed_out(None), &quorums).judged_count;
     assert_eq!(judged("n1 n2 n3 n4"), 1);
     assert_eq!(judged("n2 n4 n6"), 0, "one zone is left");

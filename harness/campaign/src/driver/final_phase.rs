@@ -38,8 +38,8 @@ pub struct FinalPhase {
     /// The number of acknowledged additions that were on fewer nodes than their quorum right after
     /// healing; `None` if that is not known.
     pub under_replicated: Option<u64>,
-    /// See [`Results::lacking`](super::Results::lacking).
-    pub lacking: BTreeMap<NodeNumber, Option<u64>>,
+    /// See [`Results::missing_by_node`](super::Results::missing_by_node).
+    pub missing_by_node: BTreeMap<NodeNumber, Option<u64>>,
 }
 
 impl FinalPhase {

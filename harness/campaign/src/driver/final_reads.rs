@@ -101,7 +101,7 @@ impl Campaign<'_> {
             failed
         });
         missing.extend(join_all(readers).await.into_iter().flatten().take(MAX_NAMED));
-        FinalPhase { missing, quiet_after, lacking, ..FinalPhase::default() }
+        FinalPhase { missing, quiet_after, missing_by_node: lacking, ..FinalPhase::default() }
     }
 
     async fn wait_for_repair(&self, survey: &mut Survey, health: Health) -> Waited {

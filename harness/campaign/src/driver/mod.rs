@@ -104,7 +104,7 @@ pub struct Run {
     pub samples: Samples,
     /// How many versions the reads of registers returned.
     pub versions: VersionCounts,
-    /// See [`Results::shared_count`].
+    /// See [`Results::shared_addition_count`].
     pub shared_additions: Option<u64>,
 }
 

@@ -174,8 +174,8 @@ impl CampaignPlan {
         // With fewer zones than replicas, one owner may be the only one in its zone.
         let owners = nodes.min(self.n.into());
         let domains = if by_zone { owners.min(zones) } else { owners };
-        let may_miss = domains.checked_sub(size.max(majority).into());
+        let max_unavailable = domains.checked_sub(size.max(majority).into());
         let timeout_ns = i64::try_from(self.timeout.as_nanos()).unwrap_or(i64::MAX);
-        Some(Quorums { timeout_ns, may_miss, sloppy: Some(sloppy), has_registers })
+        Some(Quorums { timeout_ns, max_unavailable, sloppy: Some(sloppy), has_registers })
     }
 }

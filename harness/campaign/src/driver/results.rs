@@ -86,7 +86,7 @@ pub struct Results<C = cart::Results> {
     /// The number of additions that the nodes acknowledged as part of a shared change (rule O2).
     /// Hedges and retries count again, and real nodes are only sampled. `None` if it is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub shared_count: Option<u64>,
+    pub shared_addition_count: Option<u64>,
     /// The version of the harness, and of the nodes unless `node_versions` is present.
     pub version: &'static str,
     /// Which binary each node ran, if they did not start on the harness's own.
@@ -116,15 +116,14 @@ pub struct Results<C = cart::Results> {
     /// The number of acknowledged additions that were on fewer nodes than their quorum right after
     /// healing; `None` if it could not be measured, or if disks were lost or members changed. It
     /// does not affect the verdict, which depends on the final reads.
-    #[serde(rename = "thin-count")]
     pub under_replicated_count: Option<u64>,
     /// If the carts did not converge, the number of acknowledged additions that each node lacks in
     /// its replicas; `None` for a node whose replicas could not all be read.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub lacking: BTreeMap<NodeNumber, Option<u64>>,
+    pub missing_by_node: BTreeMap<NodeNumber, Option<u64>>,
     /// Per-node traces of the first anomalous additions, by `add_id`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub lives: AdditionTraces,
+    pub traces: AdditionTraces,
     /// The result of retrying the same flags in the simulator: a command that reproduces the
     /// failure, or the number of seeds tried.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -142,7 +141,7 @@ impl<C> Results<C> {
         Self {
             judged,
             versions: (plan.workload == Workload::PaperCart).then_some(run.versions),
-            shared_count: run.shared_additions,
+            shared_addition_count: run.shared_additions,
             version: env!("CARGO_PKG_VERSION"),
             node_versions: run.node_versions,
             seed: plan.seed,
@@ -159,9 +158,9 @@ impl<C> Results<C> {
                 .collect(),
             quiet_points: run.quiet_points,
             under_replicated_count: run.final_phase.under_replicated,
-            lacking: run.final_phase.lacking,
+            missing_by_node: run.final_phase.missing_by_node,
             quiet_after_ms: run.final_phase.quiet_after.map(millis),
-            lives: AdditionTraces::new(),
+            traces: AdditionTraces::new(),
             simulated: None,
             mutant: None,
             command,

@@ -54,9 +54,8 @@ pub struct Setup {
 #[serde(rename_all = "kebab-case", default, deny_unknown_fields)]
 pub struct Ending {
     /// The reasons why the history is inconclusive.
-    pub missing: Vec<String>,
+    pub missing_evidence: Vec<String>,
     /// Unexpected node exits and errors.
-    #[serde(rename = "mishaps")]
     pub unexpected_errors: Vec<String>,
     /// The property that a step of a simulated cluster has violated.
     pub violation: Option<String>,
@@ -133,7 +132,11 @@ impl Ending {
         if missing.is_empty() {
             missing = evidence::missing_evidence(plan, run);
         }
-        Self { missing, sla: plan.sla.map(|sla| sla.judge(&run.samples)), ..Self::default() }
+        Self {
+            missing_evidence: missing,
+            sla: plan.sla.map(|sla| sla.judge(&run.samples)),
+            ..Self::default()
+        }
     }
 
     /// Records the last event of a history.
@@ -204,7 +207,7 @@ impl<C: Check> Judged<C> {
         if let Some(why) = &record.ending.lost_host {
             record.writable = record.writable.map(|_| Writable::unjudged("a host was lost"));
             record.ending.sla = None;
-            record.ending.missing.insert(0, why.clone());
+            record.ending.missing_evidence.insert(0, why.clone());
         }
         let always_writable = match record.setup.require {
             Some(Required::Availability) => Some(record.availability()),
@@ -215,14 +218,19 @@ impl<C: Check> Judged<C> {
             check.require_fresh_reads();
         }
         let totals = check.totals();
-        if ending.missing.is_empty() {
-            ending.missing.extend(evidence::too_few_additions(&setup, totals.acknowledged));
+        if ending.missing_evidence.is_empty() {
+            ending
+                .missing_evidence
+                .extend(evidence::too_few_additions(&setup, totals.acknowledged));
             let doubt = always_writable.as_ref().and_then(Writable::recovery_doubt);
-            ending.missing.extend(doubt.map(str::to_owned));
+            ending.missing_evidence.extend(doubt.map(str::to_owned));
         }
         // The workload's checker has read the same events, and may have said why it could not.
-        ending.missing.extend(malformed.filter(|error| totals.error.as_ref() != Some(error)));
-        let doubts: Vec<_> = ending.unexpected_errors.iter().chain(&ending.missing).collect();
+        ending
+            .missing_evidence
+            .extend(malformed.filter(|error| totals.error.as_ref() != Some(error)));
+        let doubts: Vec<_> =
+            ending.unexpected_errors.iter().chain(&ending.missing_evidence).collect();
         let mut verdict = totals.verdict;
         if !doubts.is_empty() {
             verdict = verdict.and(Verdict::Unknown);

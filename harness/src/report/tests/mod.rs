@@ -56,7 +56,7 @@ fn results(events: &[Event], missing: &[&str]) -> Results {
 
 fn results_of<C: Check>(check: C, missing: &[&str]) -> Results<C> {
     let missing = missing.iter().map(|why| (*why).to_owned()).collect();
-    let ending = Ending { missing, ..Ending::default() };
+    let ending = Ending { missing_evidence: missing, ..Ending::default() };
     results_with(check, Record { ending, ..Record::default() })
 }
 
@@ -231,7 +231,7 @@ fn a_loss_is_explained_with_names_and_recorded_facts() {
         cause: "Put from n2".to_owned(),
         input: String::new(),
     };
-    results.lives.insert(ADD_ID.to_owned(), vec![dropped]);
+    results.traces.insert(ADD_ID.to_owned(), vec![dropped]);
     let from_trace = "n1 dropped the last copy at 3.000 s (Put from n2).";
     assert_eq!(story(&results).text, format!("{from_history} {from_trace}"));
 }

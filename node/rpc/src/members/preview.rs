@@ -40,7 +40,7 @@ pub struct SizeChange {
     /// The number of partitions that would have no owner believed to be alive.
     pub orphaned: u32,
     /// The number of partitions with too few live owners to be transferred safely.
-    pub thin: u32,
+    pub below_quorum: u32,
 }
 
 /// The number of partition replicas that one node owns before and after a change.
@@ -112,7 +112,7 @@ impl ChangePreview {
                 loads: loads.collect(),
                 zones_short: short.collect(),
                 orphaned: count(&preview.orphaned, size.n),
-                thin: count(&preview.below_quorum, size.n),
+                below_quorum: count(&preview.below_quorum, size.n),
             }
         });
         Self {

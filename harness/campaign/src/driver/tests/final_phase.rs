@@ -45,8 +45,8 @@ async fn replicas_that_only_read_repair_would_fix_are_diverged() {
     assert!(
         results.judged.check.diverged_count > Some(0) && results.under_replicated_count > Some(0)
     );
-    assert_eq!(results.lacking[&NodeNumber(0)], Some(0));
-    assert_eq!(results.lacking[&N2], Some(results.judged.check.due_count));
+    assert_eq!(results.missing_by_node[&NodeNumber(0)], Some(0));
+    assert_eq!(results.missing_by_node[&N2], Some(results.judged.check.required_count));
 }
 
 #[tokio::test]
@@ -157,15 +157,15 @@ async fn additions_that_a_dead_node_of_another_store_might_hold_are_unknown() {
         Flaws { forgets_every: Some(2), dead: Some(N2), black_box: true, ..Flaws::default() };
     let results = judge(flaws, FAST).await;
     assert_unknown(&results, "no copy from n2");
-    assert_eq!((results.judged.check.lost_count, results.lacking[&N2]), (None, None));
-    assert_eq!(results.lacking[&NodeNumber(0)], Some(results.judged.check.unknown_count));
+    assert_eq!((results.judged.check.lost_count, results.missing_by_node[&N2]), (None, None));
+    assert_eq!(results.missing_by_node[&NodeNumber(0)], Some(results.judged.check.unknown_count));
 }
 
 #[tokio::test]
 async fn member_that_takes_no_write_after_healing_is_not_valid() {
     let flaws = Flaws { read_only: Some(NodeNumber(4)), ..Flaws::default() };
     assert_unknown(&judge(flaws, None).await, "n5 took no write");
-    let missing = cas_results(flaws).await.judged.ending.missing;
+    let missing = cas_results(flaws).await.judged.ending.missing_evidence;
     assert!(missing[0].contains("n5 took no write"), "{missing:?}");
 }
 

@@ -76,8 +76,12 @@ async fn campaign_on(cluster: &FakeCluster, workload: Workload, stop: &Stop) -> 
 }
 
 async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> Results {
-    let quorums =
-        Quorums { timeout_ns: 20_000_000, may_miss: Some(1), sloppy: None, has_registers: false };
+    let quorums = Quorums {
+        timeout_ns: 20_000_000,
+        max_unavailable: Some(1),
+        sloppy: None,
+        has_registers: false,
+    };
     let recorder = recorder(&plan, Some(quorums));
     let gate = Gate::default();
     let epoch = Duration::from_secs(1_700_000_000);
@@ -137,9 +141,9 @@ async fn registers_that_refuse_every_cas_are_unknown() {
     let results = cas_results(flaws).await;
     assert_eq!(results.judged.check.valid, Verdict::Unknown);
     assert!(
-        results.judged.ending.missing[0].contains("only 0 cas operations"),
+        results.judged.ending.missing_evidence[0].contains("only 0 cas operations"),
         "{:?}",
-        results.judged.ending.missing
+        results.judged.ending.missing_evidence
     );
 }
 
@@ -154,7 +158,7 @@ async fn a_correct_cluster_is_valid_and_every_fault_is_applied_and_healed() {
     let applied: u64 = NEMESES.iter().map(|nemesis| results.faults[nemesis.name]).sum();
     assert_eq!(applied, cluster.begun.get() as u64);
     assert!(cluster.begun.get() > 0 && cluster.active.borrow().is_empty());
-    assert!(results.judged.ending.missing.is_empty() && results.quiet_after_ms.is_some());
+    assert!(results.judged.ending.missing_evidence.is_empty() && results.quiet_after_ms.is_some());
 }
 
 #[tokio::test]
@@ -239,7 +243,7 @@ async fn results_json_keeps_its_stable_keys() {
         "worst-stale-latency-ms",
         "faults",
         "availability",
-        "thin-count",
+        "under-replicated-count",
         "command",
     ] {
         assert!(json.get(key).is_some(), "{key} is missing in {json}");
@@ -363,7 +367,7 @@ async fn idle_nemesis_makes_the_verdict_unknown() {
     let plan = CampaignPlan { nemeses: Nemesis::DEFAULT.to_vec(), ..plan_of(&[kill], &[]) };
     let results = campaign_of(&cluster, plan, &Stop::default()).await;
     assert_eq!(results.judged.check.valid, Verdict::Unknown);
-    let why = results.judged.ending.missing.join("; ");
+    let why = results.judged.ending.missing_evidence.join("; ");
     assert!(why.contains("pause was asked for and never acted"), "{why}");
     assert!(why.contains("partition was") && !why.contains("kill was"), "{why}");
 }

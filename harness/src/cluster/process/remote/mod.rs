@@ -172,7 +172,7 @@ impl Hosts {
 
 impl ProcessCluster {
     /// Fetches the stores and key traces from remote hosts, after the nodes have stopped. A failure
-    /// is a mishap.
+    /// is an unexpected error.
     pub(super) async fn download(&self) {
         let slots = self.slots.lock().await;
         let remote = slots.values().filter(|slot| slot.host.directory().is_some());
