@@ -37,9 +37,7 @@ pub(crate) fn legend(trace: &str) -> String {
 }
 
 fn rewrite(exact: &str) -> String {
-    let text = rewrite_objects(exact)
-        .replace(" owes n", " as a hint for n")
-        .replace(", hint targets: 0", "");
+    let text = rewrite_objects(exact).replace(", hint targets: 0", "");
     let mut rewritten = String::new();
     for word in text.split(' ') {
         let (start, closing) = word.split_at(word.trim_end_matches(CLOSING).len());
