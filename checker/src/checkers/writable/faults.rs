@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     OVERLOAD_RECOVERY_NS, RECONNECT_NS, RECOVERY_NS,
-    pairing::{HEAL, ended_by, is_fault_event},
+    pairing::{HEAL, is_fault_event, is_pair},
 };
 use crate::{
     cart::{DESTROY_DISKS, STOP_WAIT},
@@ -179,8 +179,8 @@ impl Faults {
         } else if TRANSIENT.iter().any(|(_, end)| *end == f) {
             // The nemesis records each event twice, before and after it acts. Each record counts
             // as a fault here, so a disturbance lasts from the first record to the last.
-            let active = self.recent.iter_mut().filter(|fault| fault.ended.is_none());
-            for fault in ended_by(event, active, |fault| (&fault.f, &fault.value)) {
+            let mut active = self.recent.iter_mut().filter(|fault| fault.ended.is_none());
+            if let Some(fault) = active.find(|fault| is_pair((&fault.f, &fault.value), event)) {
                 fault.ended = Some(event.time);
             }
         } else {

@@ -30,18 +30,24 @@ pub fn can_end(begin: &str, end: &str) -> bool {
         || stopped.is_some() && stopped == begin.strip_prefix("start")
 }
 
+/// Returns whether `end` ends the very fault that began with this name and value.
+pub(super) fn is_pair((begin, value): (&str, &Value), end: &Event) -> bool {
+    can_end(begin, &end.f) && *value == end.value
+}
+
 /// Returns the `active` faults that an event ends. `beginning` returns the name and the value of
 /// the event that began a fault.
 ///
 /// Equal faults may overlap, so the event ends only the oldest fault with its value. If there is
-/// none, it ends all faults of its kind.
+/// none, it ends all faults of its kind. The availability checker does not make that guess, because
+/// it would then require writes of a node that may still be down.
 pub fn ended_by<'a, F>(
     end: &Event,
     active: impl Iterator<Item = &'a mut F>,
     beginning: impl Fn(&F) -> (&str, &Value),
 ) -> Vec<&'a mut F> {
     let mut of_kind: Vec<_> = active.filter(|fault| can_end(beginning(fault).0, &end.f)).collect();
-    match of_kind.iter().position(|fault| *beginning(fault).1 == end.value) {
+    match of_kind.iter().position(|fault| is_pair(beginning(fault), end)) {
         Some(oldest) => vec![of_kind.swap_remove(oldest)],
         None => of_kind,
     }
