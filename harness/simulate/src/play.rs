@@ -232,7 +232,7 @@ fn first_finding(scenario: &Scenario, history: &History) -> Option<Failure> {
     match Judgement::of(history) {
         Judgement::Carts(judged) => cart_anomaly(scenario, history, &judged.check)
             .or_else(|| refused_write(scenario, judged.always_writable.as_ref()?))
-            .or_else(|| unclassified_violation(scenario, &judged))
+            .or_else(|| unclassified_violation(scenario, history, &judged))
             .or_else(|| no_convergence(&judged))
             .or_else(|| idle_carts(scenario, history, &judged.check))
             .or_else(|| unexpected_error(&judged.ending)),
@@ -353,11 +353,18 @@ fn refused_write(scenario: &Scenario, found: &Writable) -> Option<Failure> {
 }
 
 /// Keeps an invalid history from passing because its anomaly has no [`Kind`].
-fn unclassified_violation(scenario: &Scenario, judged: &Judged) -> Option<Failure> {
-    let has_refusals = judged.always_writable.as_ref().is_some_and(|found| found.refused_count > 0);
-    let is_explained = has_refusals || may_resurrect(scenario);
-    (judged.check.valid == Verdict::Invalid && !is_explained)
-        .then(|| Failure::new(Kind::Stale, judged.check.error.clone().unwrap_or_default()))
+fn unclassified_violation(
+    scenario: &Scenario,
+    history: &History,
+    judged: &Judged,
+) -> Option<Failure> {
+    if judged.check.valid != Verdict::Invalid || may_resurrect(scenario) {
+        return None;
+    }
+    // The judgement is also invalid if a write was refused, which the scenario may excuse.
+    let carts = history.check();
+    let why = carts.error.unwrap_or_default();
+    (carts.valid == Verdict::Invalid).then(|| Failure::new(Kind::Stale, why))
 }
 
 fn idle_carts(scenario: &Scenario, history: &History, check: &cart::Results) -> Option<Failure> {
