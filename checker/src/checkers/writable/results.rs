@@ -29,12 +29,12 @@ pub struct Writable {
     pub refused_count: u64,
     /// Details of the first 100 violations.
     pub refused: Vec<Refused>,
-    /// The evidence of recovery from overload; `None` if the history has no burst.
+    /// The evidence of recovery from overload; `None` if the history has no such fault.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after_overload: Option<AfterOverload>,
 }
 
-/// The writes that had a quorum and began when the cluster should have recovered from a burst.
+/// The writes that had a quorum and began when the cluster should have recovered from overload.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct AfterOverload {
@@ -67,7 +67,7 @@ impl Writable {
         Self { not_judged: Some(why.into()), ..Self::default() }
     }
 
-    /// Returns why the history does not show a recovery from its bursts, although it has no
+    /// Returns why the history does not show a recovery from overload, although it has no
     /// violation. A cluster that stays overloaded stalls its own machine, so a stall is no excuse.
     pub fn recovery_doubt(&self) -> Option<&'static str> {
         let after = self.after_overload.filter(|_| self.refused_count == 0)?;
