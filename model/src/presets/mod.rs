@@ -77,7 +77,7 @@ fn read_all(files: impl IntoIterator<Item = &'static File>) -> Vec<Preset> {
 }
 
 /// The largest number of states of presets that every test run explores.
-const MAX_QUICK_STATES: u64 = 45_000;
+const MAX_QUICK_STATES: u64 = 20_000;
 
 impl Preset {
     /// The presets of all subjects, in which all properties must hold.

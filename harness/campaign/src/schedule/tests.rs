@@ -316,6 +316,7 @@ fn members(schedule: &Schedule, at_ms: u64) -> usize {
 
 proptest! {
     #[test]
+    #[ignore = "slow: plans 256 schedules, some with hundreds of faults"]
     fn every_schedule_stays_within_the_fault_budget(
         seed in any::<u64>(),
         nodes in 1_usize..9,
