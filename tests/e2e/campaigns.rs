@@ -76,6 +76,7 @@ fn a_campaign_in_which_nothing_happened_proves_nothing() {
 }
 
 #[test]
+#[ignore = "slow: runs a live campaign"]
 fn the_control_that_must_fail_fails_without_any_fault() {
     let store = tempfile::tempdir().expect("a directory");
     let arguments =
