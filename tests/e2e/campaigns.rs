@@ -87,7 +87,7 @@ fn the_control_that_must_fail_fails_without_any_fault() {
     assert!(results["lost-count"].as_u64() > Some(0), "{said}");
     let verdict = &said[said.find("INVALID").expect("the verdict is printed")..];
     assert!(verdict.lines().count() <= 24, "it does not fit on a terminal:\n{said}");
-    for part in ["✗", "was acknowledged via n", "report.html", "cartwheel campaign --seed 3 "] {
+    for part in ["✗", "for example   client", "report.html", "cartwheel campaign --seed 3 "] {
         assert!(verdict.contains(part), "{part} is missing:\n{said}");
     }
 }
