@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    ClientKind, ErrorKind, Excuse, Quorums, RECOVERY_NS, Refused, STALL, Stall, VIA,
+    ClientKind, ErrorKind, Excuse, Quorums, Refused, STALL, Stall, VIA,
     excuses::MAX_SIBLINGS,
     faults::{Faults, Node, nodes},
     is_http,
@@ -111,8 +111,7 @@ impl Log {
     /// Returns the longest stall that overlaps a period, counting its recovery.
     pub(super) fn stall_in(&self, from: i64, to: i64) -> Option<&Stall> {
         let begun = &self.stalls[..self.stalls.partition_point(|stall| stall.from <= to)];
-        let recent = begun.iter().rev().take_while(|it| from <= it.to.saturating_add(RECOVERY_NS));
-        let overlapping = recent.filter(|stall| from <= stall.recovered());
+        let overlapping = begun.iter().filter(|stall| from <= stall.recovered());
         overlapping.max_by_key(|stall| stall.to.abs_diff(stall.from))
     }
 }

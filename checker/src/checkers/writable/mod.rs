@@ -109,6 +109,18 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>, quorums: &Quo
     found
 }
 
+/// Returns the invocation time of each write, in nanoseconds and in order, and whether [`check`]
+/// judges it.
+pub fn judged(
+    events: impl IntoIterator<Item = impl Borrow<Event>>,
+    quorums: &Quorums,
+) -> Vec<(i64, bool)> {
+    let log = Log::new(events, quorums);
+    let mut replay = Replay::new(&log, quorums);
+    let judge = |write: &Write| (write.invoked, replay.excuses(write, write.deadline).is_empty());
+    log.writes.iter().map(judge).collect()
+}
+
 /// Returns why the judged writes are too few to show availability, if they are.
 fn lack_of_evidence(log: &Log, quorums: &Quorums, judged: u64, writes: u64) -> Option<String> {
     let stalled = stalled_percent(log, quorums);

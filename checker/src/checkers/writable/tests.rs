@@ -120,6 +120,11 @@ fn stall(from_ms: i64, to_ms: i64) -> Step {
 }
 
 #[test]
+fn short_stall_does_not_hide_a_long_one_around_it() {
+    assert!(!is_violation(&[stall(0, 19_000), stall(1_000, 1_200)], None));
+}
+
+#[test]
 fn write_in_a_stall_or_its_recovery_is_not_judged_whatever_its_outcome() {
     for stall in [stall(10_200, 10_900), stall(0, 19_000), stall(7_000, 8_000)] {
         for write in [timed_out(None), add(EventType::Ok, 10 * S + 1, None)] {
