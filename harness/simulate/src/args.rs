@@ -52,8 +52,8 @@ pub struct SimulateArgs {
     /// Run only the I-th of every N seeds, to split a range across N machines
     #[arg(long, value_name = "I/N", default_value = "1/1", value_parser = parse_shard)]
     pub shard: (u64, u64),
-    /// Fail unless every kind of fault coincided with every replication path (needs thousands of
-    /// seeds)
+    /// Fail unless every kind of fault coincided with every replication path, and enough of each
+    /// property was judged (needs thousands of seeds)
     #[arg(long)]
     pub must_cover: bool,
     /// Run one seed; if it fails, shrink and explain the failure
@@ -163,7 +163,7 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     let left = summary.left.as_ref().filter(|_| args.seeds.is_some());
     left.inspect(|left| say(&args.continuation(left)));
     let uncovered = if args.must_cover { summary.uncovered() } else { Vec::new() };
-    uncovered.iter().for_each(|cell| say(&format!("never seen: {cell}")));
+    uncovered.iter().for_each(|gap| say(gap));
     if let Some((seed, _)) = summary.failures.first() {
         args.play_one(&seed.scenario(), mutant);
         return Ok(1);
@@ -304,7 +304,7 @@ pub(super) fn save_as(dir: &Path, name: &str, scenario: &Scenario) -> anyhow::Re
 
 /// Formats the summary of a batch.
 fn table(summary: &Summary, jobs: usize) -> String {
-    let Summary { clusters, lasted, took, counts, faults, failures, .. } = summary;
+    let Summary { clusters, lasted, took, counts, faults, shares, failures, .. } = summary;
     let hours = lasted.as_secs_f64() / 3_600.0;
     let took = took.as_secs_f64();
     let speed = summary.speed(jobs);
@@ -334,6 +334,7 @@ fn table(summary: &Summary, jobs: usize) -> String {
             counts.targeted_faults, counts.blocked
         ),
         format!("  copies   {ways}"),
+        format!("  judged   {}", shares.lines().collect::<Vec<_>>().join("\n           ")),
         format!("  failures {}{kinds}", failures.len()),
     ]
     .join("\n")

@@ -16,7 +16,7 @@ use std::{
 };
 
 use cartwheel_simulator::{
-    Observed,
+    Network, Observed, Span,
     protocol::{
         Effect, Input, MESSAGE_KINDS, Message,
         bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
@@ -32,7 +32,7 @@ use crate::{driver::majority, rng::Rng, workload::Workload};
 /// The number of seeds that must produce everything.
 const MAX_SEEDS: u64 = 600;
 /// The seeds that are tried first, to save time. The test prints what each seed contributes.
-const FIRST_SEEDS: &[u64] = &[172, 141, 114, 76, 53, 50, 45, 36, 16, 14, 10];
+const FIRST_SEEDS: &[u64] = &[172, 267, 186, 162, 141, 128, 114, 83, 79, 74, 55, 36, 27, 17, 10];
 /// The types whose variants must occur, with those of all types nested in them. A response or a
 /// report counts when a shard emits it, because only some of them are passed on as inputs.
 const ROOTS: [&str; 3] = ["Input", "MemberInput", "Stored"];
@@ -205,7 +205,7 @@ fn every_configurable_size_is_varied() {
             let mut default = cartwheel_simulator::protocol::Config::new(drawn.cluster);
             drawn.limit_mut(&name) != default.limit_mut(&name)
         };
-        assert!(is_in_model(&name) || (0..50).any(is_varied), "no generator varies {name}");
+        assert!(is_in_model(&name) || (0..100).any(is_varied), "no generator varies {name}");
     }
 }
 
@@ -293,6 +293,10 @@ fn every_option_of_a_request_is_varied() {
     };
     let mut scenario = (0..1_000).map(Scenario::draw).find(asks).expect("a seed has quorums");
     scenario.cluster.checks_liveness = false;
+    // Late messages cause hedged requests, which have less time left.
+    let late_us = Span::new(200_000, 400_000);
+    scenario.cluster.network = Some(Network { late_ppm: 200_000, late_us, ..Network::SOUND });
+    scenario.clients.strict = 50;
     scenario.schedule.time_limit_ms = 2_000;
     scenario.schedule.faults.clear();
     scenario.schedule.quiet_at_ms.clear();

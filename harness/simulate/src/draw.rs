@@ -46,7 +46,7 @@ pub(super) const EAGER_BYTES: (&str, &[usize]) = ("eager-bytes", &[0, 0, 400, 2_
 const BATCHES: [(&str, &[usize]); 2] =
     [("catch-up-parallel", &[1, 2, 8]), ("anti-entropy-batch", &[3, 8, 64])];
 /// The core's peer selection settings, each with the values to choose from.
-const CHOICES: [(&str, &[usize]); 3] =
+pub(super) const CHOICES: [(&str, &[usize]); 3] =
     [("first-source", &[1, 2]), ("first-fallback", &[1, 2]), ("read-all-one-in", &[2, 4, 16])];
 
 /// Limits on the changes that run at once for one cart, low enough for additions to share them.
@@ -80,6 +80,20 @@ impl Scenario {
     /// Generates a scenario with no other bucket settings than its faults call for.
     pub(super) fn draw_with_usual_buckets(seed: u64) -> Self {
         let mut scenario = Self::draw_scheduled(seed);
+        let mut rng = Rng::of(seed, STREAM + 44);
+        scenario.clients.roams = rng.chance(0.5);
+        // A live campaign always restarts a node to skew its clock.
+        scenario.cluster.clock_restart_ppm = Some(*rng.pick(&[250_000, 1_000_000]).unwrap_or(&0));
+        // These judge what clients see. The faults that are added below would excuse most of it.
+        match rng.below(32) {
+            _ if has_registers(seed) => {}
+            0..=4 => return scenario.with_partitions(&mut rng),
+            5..=7 => return scenario.with_membership_changes(&mut rng),
+            8 | 9 => return scenario.with_lagging_owners(&mut rng),
+            10 => return scenario.with_full_carts(&mut rng),
+            11 => return scenario.with_hot_cart(&mut rng),
+            _ => {}
+        }
         let mut rng = Rng::of(seed, STREAM + 1);
         match rng.below(16) {
             0 | 1 => scenario.target_reaping(&mut rng),
@@ -119,7 +133,7 @@ impl Scenario {
         if scenario.schedule.faults.iter().any(takes_out) && rng.chance(0.5) {
             scenario.cluster.adversary.get_or_insert_default().hangs_disks = true;
         }
-        if seed % REGISTERS_EVERY == REGISTERS_EVERY - 1 && !scenario.accepts_losses() {
+        if has_registers(seed) && !scenario.accepts_losses() {
             scenario.use_registers(&mut Rng::of(seed, STREAM + 3));
         }
         scenario.maybe_separate_zones(&mut Rng::of(seed, STREAM + 5));
@@ -160,7 +174,7 @@ impl Scenario {
 
     /// Adds settings and attributes. In a few scenarios, two additions overflow a session token,
     /// which must still hold the latest.
-    fn draw_lines(&mut self, rng: &mut Rng) {
+    pub(super) fn draw_lines(&mut self, rng: &mut Rng) {
         let clients = &mut self.clients;
         clients.settings = rng.below(70) as u8;
         clients.attributes = rng.below(60) as u8;
@@ -228,7 +242,7 @@ impl Scenario {
     }
 
     /// Puts the zones of half of the scenarios apart, by up to the width of an ocean.
-    fn maybe_separate_zones(&mut self, rng: &mut Rng) {
+    pub(super) fn maybe_separate_zones(&mut self, rng: &mut Rng) {
         if rng.chance(0.5) {
             let max_ms = if rng.chance(0.5) { 20 } else { 150 };
             let pairs = 0..ZoneLatency::pairs(self.schedule.zones);
@@ -270,7 +284,7 @@ impl Scenario {
 
     /// Stores half of the carts in a bucket with a higher N, which tolerates at least as many lost
     /// disks. Single-zone clusters only, because the larger quorum would need all three zones.
-    fn use_second_bucket(&mut self, rng: &mut Rng) {
+    pub(super) fn use_second_bucket(&mut self, rng: &mut Rng) {
         let cluster = &mut self.cluster;
         let has_own_quorums = cluster.quorums.is_some() || cluster.neighbours.is_some();
         if self.schedule.zones == 1 && cluster.n < MAX_N && !has_own_quorums {
@@ -299,6 +313,8 @@ impl Scenario {
             settings: 0,
             attributes: 0,
             attribute_bytes: 0,
+            pinned: 1,
+            roams: false,
             burst_every_ms: None,
             quorums: None,
         };
@@ -356,8 +372,13 @@ impl Storm {
     }
 }
 
+/// Whether a seed runs the `cas-register` workload, if its faults allow that.
+fn has_registers(seed: u64) -> bool {
+    seed % REGISTERS_EVERY == REGISTERS_EVERY - 1
+}
+
 /// Sets each of these limits, with probability one half, to one of its values.
-fn draw_limits(limits: &[(&str, &[usize])], rng: &mut Rng) -> BTreeMap<String, usize> {
+pub(super) fn draw_limits(limits: &[(&str, &[usize])], rng: &mut Rng) -> BTreeMap<String, usize> {
     let draw = |(name, values): &(&str, &[usize])| {
         let value = if rng.chance(0.5) { rng.pick(values) } else { None };
         Some(((*name).to_owned(), *value?))
@@ -383,6 +404,7 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
         runs_barriers: false,
         abandons_reaps: false,
         out_of_memory_after_ms: None,
+        clock_restart_ppm: None,
         encodes_messages: rng.chance(0.1),
         gossip_every_ms: rng.between(100, 500) as u32,
         suspect_after: rng.between(3, 10) as u32,

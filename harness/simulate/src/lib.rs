@@ -14,13 +14,16 @@
 //! ```
 
 mod args;
+mod availability;
 mod buckets;
+mod client_facing;
 mod draw;
 mod explain;
 mod mutants;
 mod play;
 mod scenario;
 mod seeds;
+mod shares;
 mod shrink;
 mod simulated_cluster;
 mod subject;
@@ -36,6 +39,7 @@ pub use mutants::{Kill, kill_all};
 pub use play::{Failure, Kind, Played, play, play_recorded, play_watching, play_with_proposers};
 pub use scenario::{ClientPlan, ClusterPlan, Fork, Scenario};
 pub use seeds::{Batch, Seed, Summary, play_batch};
+pub use shares::Shares;
 pub use shrink::{Shrinking, drop_parts};
 pub use simulated_cluster::{Covered, Moments, Reaping, SimulatedCluster};
 

@@ -8,6 +8,9 @@ use std::{
 use cartwheel_simulate::SimulateArgs;
 use clap::Parser;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Exit code for unusable arguments. Clap's own code, 2, means an unknown verdict here.
 const BAD_ARGUMENTS: u8 = 254;
 

@@ -1,8 +1,9 @@
 //! Runs one scenario and classifies its failure, if any.
 //!
-//! The history gets the same [`Judgement`] as that of any campaign. This module only picks the
-//! first finding that the scenario does not allow. Unlike a campaign, one seed need not show much:
-//! it passes even if a nemesis never acted, or too few writes had to succeed.
+//! The history gets the same [`Judgement`] as that of any campaign, apart from its
+//! [`Availability`]. This module only picks the first finding that the scenario does not allow.
+//! Unlike a campaign, one seed need not show much: it passes even if a nemesis never acted, or too
+//! few writes had to succeed. A batch reports its [`Shares`] instead.
 
 use std::{
     fmt,
@@ -11,17 +12,19 @@ use std::{
 };
 
 use cartwheel_checker::{
-    Event, EventType, Value, Verdict, cart, cas_register,
-    writable::{self, ErrorKind, Stall, Writable},
+    Event, EventType, Value, Verdict, cart, cas_register, writable::ErrorKind,
 };
 use cartwheel_simulator::{
     Behaviour, Cluster as Simulation, Counts, EntryEvent, Property, Settings, Subject,
     protocol::mutants::Mutant, with_node_names,
 };
 
-use super::{Scenario, subject};
+use super::{
+    Scenario, Shares,
+    availability::{Availability, adds},
+    subject,
+};
 use crate::{
-    cluster_api::Cluster as _,
     driver::{Ending, Judged, Judgement, Setup, Stop},
     history::{History, Recorder},
     simulated_cluster::{Covered, Moments, SimulatedCluster},
@@ -37,6 +40,8 @@ pub struct Played {
     pub counts: Counts,
     /// The number of faults that took effect, by nemesis name.
     pub faults: Vec<(&'static str, u64)>,
+    /// How much of each property that has excuses was judged.
+    pub shares: Shares,
     /// The use of each replication path during each nemesis's faults.
     pub covered: Covered,
     /// When each nemesis first coincided with each replication path.
@@ -162,17 +167,18 @@ pub(super) fn play_with(
     let recorder = Recorder::in_memory();
     let plan = &scenario.plan();
     let workload = Some(plan.workload);
-    Setup { workload, quorums: scenario.quorums(), ..Setup::default() }.record(&recorder);
+    Setup { workload, ..Setup::default() }.record(&recorder);
     let run = catch_unwind(AssertUnwindSafe(|| cluster.drive(plan, &recorder, &Stop::default())));
     if let Ok(Some(run)) = &run {
-        record_slow_view_changes(scenario, &cluster, &recorder);
         let missing = run.final_phase.missing.clone();
         let unexpected_errors = cluster.simulation().unexpected_errors().to_vec();
         Ending { missing_evidence: missing, unexpected_errors, ..Ending::default() }
             .record(&recorder);
     }
+    let intervals = recorder.faults();
     let history = recorder.into_history();
     let mut faults = Vec::new();
+    let mut shares = Shares::default();
     let failure = match run {
         Err(panic) => {
             let text = panic.downcast_ref::<String>().cloned();
@@ -182,7 +188,11 @@ pub(super) fn play_with(
         Ok(None) => violation(&cluster),
         Ok(Some(run)) => {
             faults = run.faults.into_iter().collect();
-            first_finding(scenario, &history)
+            let simulation = cluster.simulation();
+            let availability = Availability::of(scenario, &simulation, &history);
+            let judgement = Judgement::of(&history);
+            shares = Shares::of(&availability.writes, &intervals, &judgement, simulation.counts());
+            first_finding(scenario, &history, judgement, availability.refused)
         }
     };
     let simulation = cluster.simulation();
@@ -204,6 +214,7 @@ pub(super) fn play_with(
         failure,
         counts: simulation.counts(),
         faults,
+        shares,
         covered: cluster.covered(),
         moments: cluster.moments(),
         lasted: Duration::from_micros(simulation.now_us()),
@@ -227,12 +238,18 @@ fn violation(cluster: &SimulatedCluster) -> Option<Failure> {
     Some(Failure { kind, what: violation.to_string(), subject })
 }
 
-/// Judges a complete history, and returns its most serious finding.
-fn first_finding(scenario: &Scenario, history: &History) -> Option<Failure> {
-    match Judgement::of(history) {
+/// Returns the most serious finding in a complete history. `refused` describes the writes that
+/// failed although they had to succeed.
+fn first_finding(
+    scenario: &Scenario,
+    history: &History,
+    judgement: Judgement,
+    refused: Option<String>,
+) -> Option<Failure> {
+    match judgement {
         Judgement::Carts(judged) => cart_anomaly(scenario, history, &judged.check)
-            .or_else(|| refused_write(scenario, judged.always_writable.as_ref()?))
-            .or_else(|| unclassified_violation(scenario, history, &judged))
+            .or_else(|| Some(Failure::new(Kind::Refused, refused?)))
+            .or_else(|| unclassified_violation(scenario, &judged.check))
             .or_else(|| no_convergence(&judged))
             .or_else(|| idle_carts(scenario, history, &judged.check))
             .or_else(|| unexpected_error(&judged.ending)),
@@ -247,11 +264,9 @@ fn unexpected_error(ending: &Ending) -> Option<Failure> {
     Some(Failure::new(Kind::UnexpectedError, ending.unexpected_errors.first()?))
 }
 
-/// Returns why the final phase did not complete. A seed need not prove a recovery from overload.
+/// Returns why the final phase did not complete.
 fn no_convergence<C>(judged: &Judged<C>) -> Option<Failure> {
-    let doubt = judged.always_writable.as_ref().and_then(Writable::recovery_doubt);
-    let missing = judged.ending.missing_evidence.iter().map(String::as_str);
-    let missing: Vec<_> = missing.filter(|why| Some(*why) != doubt).collect();
+    let missing = &judged.ending.missing_evidence;
     (!missing.is_empty()).then(|| Failure::new(Kind::NotConverged, missing.join("; ")))
 }
 
@@ -283,22 +298,6 @@ fn describe(violation: &cas_register::Violation) -> String {
     let values = possible_values.iter().map(Value::to_string).collect::<Vec<_>>().join(" or ");
     let request = &operation.request;
     format!("{request} {outcome} at {seconds:.3} s, but register {key} could only hold {values}")
-}
-
-/// Records a stall for each moment at which a node with a slow disk adopted other layouts,
-/// which excuses the writes that were in flight. Their timeout allows for their own slow fsyncs,
-/// but not for those of a new view too, after which they count again (rules L1, L2).
-///
-/// Guarantees: "or because of a slow disk, counts as unreachable"
-fn record_slow_view_changes(scenario: &Scenario, cluster: &SimulatedCluster, recorder: &Recorder) {
-    if scenario.cluster.disk.is_none() {
-        return;
-    }
-    let now = cluster.now();
-    for at_us in cluster.simulation().layout_changes_us() {
-        let at_ns = *at_us as i64 * 1_000;
-        recorder.stall(now, Stall { from: at_ns, to: at_ns, cause: "view-change".to_owned() });
-    }
 }
 
 fn cart_anomaly(scenario: &Scenario, history: &History, check: &cart::Results) -> Option<Failure> {
@@ -339,32 +338,10 @@ fn may_resurrect(scenario: &Scenario) -> bool {
     scenario.clients.workload != Workload::Cart
 }
 
-fn refused_write(scenario: &Scenario, found: &Writable) -> Option<Failure> {
-    // If the reap age is below the timeout, a retry may rightly be refused as too old (rule T1).
-    let timeout_ms = scenario.plan().timeout.as_millis();
-    let reaps = scenario.cluster.reaping;
-    let is_in_time = reaps.is_none_or(|reaps| u128::from(reaps.older_than_ms) >= timeout_ms);
-    let first = found.refused.iter().find(|refused| is_in_time || !may_be_too_old(refused))?;
-    let why = first.error.as_ref().map(ToString::to_string).unwrap_or_default();
-    let refused = found.refused_count;
-    let judged = found.judged_count;
-    let what = format!("{refused} of {judged} writes; #{}: {why}", first.index);
-    Some(Failure::new(Kind::Refused, what))
-}
-
 /// Keeps an invalid history from passing because its anomaly has no [`Kind`].
-fn unclassified_violation(
-    scenario: &Scenario,
-    history: &History,
-    judged: &Judged,
-) -> Option<Failure> {
-    if judged.check.valid != Verdict::Invalid || may_resurrect(scenario) {
-        return None;
-    }
-    // The judgement is also invalid if a write was refused, which the scenario may excuse.
-    let carts = history.check();
-    let why = carts.error.unwrap_or_default();
-    (carts.valid == Verdict::Invalid).then(|| Failure::new(Kind::Stale, why))
+fn unclassified_violation(scenario: &Scenario, check: &cart::Results) -> Option<Failure> {
+    let is_invalid = check.valid == Verdict::Invalid && !may_resurrect(scenario);
+    is_invalid.then(|| Failure::new(Kind::Stale, check.error.clone().unwrap_or_default()))
 }
 
 fn idle_carts(scenario: &Scenario, history: &History, check: &cart::Results) -> Option<Failure> {
@@ -376,20 +353,9 @@ fn idle_carts(scenario: &Scenario, history: &History, check: &cart::Results) -> 
     // Shrinking may leave any number of writes, so check only generated workloads. Schedules leave
     // a majority of nodes in service, but not any larger quorum.
     let may_lack_quorum = scenario.exceeds_majorities() && !scenario.schedule.faults.is_empty();
-    (is_idle && scenario.operations.is_none() && scenario.must_be_writable() && !may_lack_quorum)
+    let may_refuse = may_lack_quorum || scenario.has_full_carts() || !scenario.must_be_writable();
+    (is_idle && scenario.operations.is_none() && !may_refuse)
         .then(|| Failure::new(Kind::TooFewWrites, format!("{acknowledged} of {sent} additions")))
-}
-
-/// Whether a write may have failed because its `add_id` was too old. The refusal is reported as an
-/// unknown outcome if an earlier attempt timed out, since that attempt may have succeeded. The same
-/// happens when a node coordinates a write itself after forwarding it has timed out.
-///
-/// Guarantees: "or older than a reaped removal"
-///
-/// Guarantees: "If an earlier attempt got no answer, the client reports such a refusal as an
-/// unknown outcome."
-fn may_be_too_old(refused: &writable::Refused) -> bool {
-    matches!(refused.error_kind, Some(ErrorKind::TooOld | ErrorKind::Unanswered))
 }
 
 /// Whether the event is an addition that failed without reaching any node. A pinned client produces
@@ -397,7 +363,7 @@ fn may_be_too_old(refused: &writable::Refused) -> bool {
 ///
 /// Guarantees: "A client that never fails over is only as available as its node."
 fn reached_no_node(event: &Event) -> bool {
-    matches!(event.f.as_str(), "add" | "change")
+    adds(event)
         && event.event_type == EventType::Fail
         && ErrorKind::of(event) == Some(ErrorKind::Unreachable)
 }

@@ -3,22 +3,16 @@
 
 use std::{collections::BTreeMap, fmt, num::NonZeroU64, str::FromStr, time::Duration};
 
-use cartwheel_checker::writable::Quorums;
 use cartwheel_simulator::{
     Adversary, DiskSpeed, Neighbours, Network, Settings, ZoneLatency,
-    protocol::{
-        MAX_TREE_DEPTH,
-        bucket::{Bucket, Spread},
-        key::Partitions,
-        mutants::Mutant,
-    },
+    protocol::{MAX_TREE_DEPTH, bucket::Spread, key::Partitions, mutants::Mutant},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
     BucketQuorums, RequestQuorums,
     driver::{CampaignPlan, PlannedOperation},
-    schedule::{MIN_MEMBERS, Schedule},
+    schedule::Schedule,
     simulated_cluster::Reaping,
     workload::{Mix, Workload},
 };
@@ -100,6 +94,10 @@ pub struct ClusterPlan {
     /// this many milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub out_of_memory_after_ms: Option<u64>,
+    /// The probability that a node restarts when its clock is skewed or restored, in parts per
+    /// million; `None` is zero.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_restart_ppm: Option<u64>,
     /// The gossip period, in milliseconds.
     pub gossip_every_ms: u32,
     /// The number of periods without a heartbeat after which a node is suspected.
@@ -164,6 +162,10 @@ fn default_strict() -> u8 {
     30
 }
 
+fn one() -> u64 {
+    1
+}
+
 fn yes() -> bool {
     true
 }
@@ -203,6 +205,13 @@ pub struct ClientPlan {
     /// The length of the value in those attributes, in bytes.
     #[serde(default)]
     pub attribute_bytes: usize,
+    /// The number of clients that are pinned to one node and never fail over.
+    #[serde(default = "one")]
+    pub pinned: u64,
+    /// Whether each client that is not pinned tries the nodes in turn, so that a session meets
+    /// replicas that lack its changes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub roams: bool,
     /// The time between two bursts of simultaneous additions to one cart, in milliseconds. Only
     /// the `cart` workload has bursts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -229,9 +238,6 @@ impl FromStr for Fork {
     }
 }
 
-/// The number of clients that are pinned to one node and never fail over.
-const PINNED_CLIENTS: u64 = 1;
-
 impl Scenario {
     /// Returns the simulator settings for this scenario.
     pub fn settings(&self, mutant: Option<Mutant>) -> Settings {
@@ -246,6 +252,7 @@ impl Scenario {
             checks_liveness: cluster.checks_liveness,
             runs_barriers: cluster.runs_barriers,
             out_of_memory_after_ms: cluster.out_of_memory_after_ms,
+            clock_restart_ppm: cluster.clock_restart_ppm.unwrap_or(0),
             measures_latency: cluster.measures_latency,
             forks: self.fork.iter().map(|fork| (fork.from_us, fork.number)).collect(),
             gossip_every_ms: cluster.gossip_every_ms,
@@ -305,7 +312,8 @@ impl Scenario {
             // A scenario may have only two clients, and its pinned one must issue both kinds.
             has_strict_clients: false,
             drops_tokens: false,
-            pinned_clients: PINNED_CLIENTS,
+            roams: clients.roams,
+            pinned_clients: clients.pinned,
             http_clients: 0,
             carts: clients.carts,
             cart_size: clients.cart_size,
@@ -325,56 +333,6 @@ impl Scenario {
             awaited_additions: 0,
             schedule: schedule.clone(),
         }
-    }
-
-    /// Whether write availability can be checked. That requires fallbacks, and no adversary, whose
-    /// faults are not in the history.
-    pub(super) fn must_be_writable(&self) -> bool {
-        self.cluster.fallbacks && self.cluster.adversary.is_none()
-    }
-
-    /// Returns the quorums by which write availability is judged, if it is: the largest that a
-    /// request may need. Allows for members that have left, which can leave a key with fewer than N
-    /// owners.
-    ///
-    /// Guarantees: "By default a write needs any W reachable nodes"
-    pub(super) fn quorums(&self) -> Option<Quorums> {
-        let Self { cluster, schedule, clients, .. } = self;
-        let costs = schedule.faults.iter().map(|planned| planned.fault.cost());
-        let shrinking = costs.filter(|cost| cost.leaves.is_some() && cost.joins.is_none());
-        let left = if schedule.quiet_at_ms.is_empty() { 0 } else { shrinking.count() };
-        let members = schedule.nodes.saturating_sub(left).max(MIN_MEMBERS);
-        let owners = |bucket: &Bucket| members.min(bucket.n.into());
-        let asked = clients.quorums.map_or(0, |quorums| quorums.max);
-        let mut buckets = self.buckets();
-        buckets.retain(|bucket| self.is_used(bucket));
-        let largest = |quorum: fn(&Bucket) -> u8| {
-            buckets.iter().map(|bucket| quorum(bucket).max(asked.min(bucket.n))).max()
-        };
-        let fallback_after = Duration::from_millis(cluster.fallback_after_ms.into());
-        let plan = CampaignPlan { r: largest(|of| of.r), w: largest(|of| of.w), ..self.plan() };
-        let mut quorums = plan.quorums(fallback_after)?;
-        let mut max_unavailable = usize::MAX;
-        for bucket in &buckets {
-            let reads = if quorums.has_registers { bucket.r.max(bucket.strict_r) } else { 0 };
-            let needed = bucket.w.max(bucket.strict_w).max(reads).max(asked.min(bucket.n));
-            let domains = match bucket.spread {
-                Spread::Node => owners(bucket),
-                Spread::Zone => owners(bucket).min(schedule.zones),
-            };
-            max_unavailable = max_unavailable.min(domains.checked_sub(needed.into())?);
-        }
-        quorums.max_unavailable = Some(max_unavailable);
-        // Lost messages and slow fsyncs are not in the history. One of them can fail a register
-        // put, and a few can fail a write that has spent its time on finding fallbacks.
-        // Guarantees: "A slow or lossy link counts as cut"
-        if cluster.network.is_some() || cluster.disk.is_some() {
-            if quorums.has_registers {
-                return None;
-            }
-            quorums.sloppy = None;
-        }
-        self.must_be_writable().then_some(quorums)
     }
 
     /// Checks a scenario that was read from a file.
@@ -399,7 +357,7 @@ impl Scenario {
     #[must_use]
     pub fn with_history(&self, events: &[cartwheel_checker::Event]) -> Self {
         let operations =
-            PlannedOperation::of_history(events, self.clients.concurrency, PINNED_CLIENTS);
+            PlannedOperation::of_history(events, self.clients.concurrency, self.clients.pinned);
         Self { operations: Some(operations), ..self.clone() }
     }
 }

@@ -21,7 +21,7 @@ use cartwheel_simulator::{
     protocol::{ReplicationPath, mutants::Mutant},
 };
 
-use super::{Failure, Fork, Kind, Played, Scenario, play};
+use super::{Failure, Fork, Kind, Played, Scenario, Shares, play};
 use crate::{
     driver::Stop,
     fault::{NEMESES, Need},
@@ -60,6 +60,8 @@ pub struct Summary {
     pub faults: BTreeMap<&'static str, u64>,
     /// The use of each replication path during each nemesis's faults.
     pub covered: Covered,
+    /// How much of each property that has excuses was judged.
+    pub shares: Shares,
     /// The failing seeds, with their failures.
     pub failures: Vec<(Seed, Failure)>,
     /// The range with which the same shard runs the seeds that were left out, if there are any.
@@ -111,6 +113,7 @@ struct Result {
     faults: Vec<(&'static str, u64)>,
     covered: Covered,
     moments: Moments,
+    shares: Shares,
     failure: Option<Failure>,
 }
 
@@ -162,9 +165,9 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
 }
 
 fn play_seed(seed: Seed, mutant: Option<Mutant>) -> Result {
-    let Played { lasted, counts, faults, covered, moments, failure, .. } =
+    let Played { lasted, counts, faults, covered, moments, shares, failure, .. } =
         play(&seed.scenario(), mutant);
-    Result { seed, lasted, counts, faults, covered, moments, failure }
+    Result { seed, lasted, counts, faults, covered, moments, shares, failure }
 }
 
 impl Seed {
@@ -187,6 +190,7 @@ impl Summary {
         self.clusters += 1;
         self.lasted += result.lasted;
         self.counts = self.counts.and(result.counts);
+        self.shares += result.shares;
         for (name, count) in result.faults {
             *self.faults.entry(name).or_default() += count;
         }
@@ -197,8 +201,8 @@ impl Summary {
         self.failures.extend(result.failure.map(|failure| (result.seed, failure)));
     }
 
-    /// Returns the combinations of nemesis and replication path that never occurred. Small batches
-    /// always miss some.
+    /// Describes the combinations of nemesis and replication path that never occurred, and the
+    /// judged shares that are too low. Small batches always have some.
     pub fn uncovered(&self) -> Vec<String> {
         let nemeses = NEMESES.iter().filter(|nemesis| super::draw::is_drawn(nemesis));
         let nemeses = nemeses.filter(|nemesis| !nemesis.needs(Need::LoopDevices));
@@ -209,9 +213,9 @@ impl Summary {
             let empty = empty.filter(|((way, _), _)| {
                 nemesis.name != "zone-destroy" || *way != ReplicationPath::Recovered
             });
-            empty.map(|((_, way), _)| format!("{way} during {}", nemesis.name))
+            empty.map(|((_, way), _)| format!("never seen: {way} during {}", nemesis.name))
         });
-        cells.collect()
+        cells.chain(self.shares.too_low()).collect()
     }
 
     /// Returns, for each kind of failure, the number of failing seeds and the lowest one.

@@ -125,6 +125,7 @@ impl Shrinking {
             |scenario| scenario.cluster.runs_barriers = false,
             |scenario| scenario.cluster.abandons_reaps = false,
             |scenario| scenario.cluster.out_of_memory_after_ms = None,
+            |scenario| scenario.cluster.clock_restart_ppm = None,
             |scenario| scenario.cluster.adversary = None,
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.fill_ppm = 0),
             |scenario| scenario.cluster.adversary.iter_mut().for_each(|of| of.request_ppm = 0),

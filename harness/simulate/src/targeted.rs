@@ -129,6 +129,10 @@ impl Scenario {
                 (adversary.keeps_owners_stale, adversary.accepts_losses) = (false, rng.chance(0.5));
                 adversary.corrupt_ppm = rng.between(20_000, 200_000);
                 adversary.change_ppm = rng.between(10_000, 60_000);
+                if adversary.accepts_losses && rng.chance(0.5) {
+                    // An isolated owner must refuse to accept a loss.
+                    self.plan_faults(1, &["partition"], rng);
+                }
                 None
             }
         };
@@ -235,6 +239,8 @@ impl Scenario {
         self.schedule = Schedule::generate(self.seed, &params);
         let Self { cluster, clients, .. } = &mut self;
         (cluster.checks_liveness, cluster.gossip_every_ms) = (false, 500);
+        // Every restart makes the run begin again.
+        cluster.clock_restart_ppm = Some(250_000);
         cluster.anti_entropy_rest_ms = 20_000;
         cluster.fallback_after_ms = rng.between(20, 60) as u32;
         cluster.handoff_every_ms = rng.between(1_000, 5_000) as u32;

@@ -13,7 +13,7 @@ pub(crate) const SIMULATOR: &str = "simulator";
 const SUBJECTS: &[(&[&str], &[&str])] = &[
     (&[ATOMIC], &["atomic/src"]),
     (&["barriers"], &["src/repair/barrier"]),
-    (&["carts"], &["src/cart"]),
+    (&["carts", SIMULATOR], &["src/cart"]),
     (&["corruption"], &["src/repair/corruption"]),
     (
         &["garbage-collection"],

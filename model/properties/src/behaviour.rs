@@ -1,5 +1,5 @@
-//! Recorded behaviour: a digest of each step's inputs, effects and writes, for comparing two
-//! builds of the core.
+//! Recorded behaviour: a digest of each step's inputs, effects and writes, and of every result that
+//! goes to a client, for comparing two builds of the core.
 //!
 //! Messages and records enter a digest in their wire or disk encoding, and everything else as text.
 //! A digest therefore does not depend on the core's internal state or on any `Hash` implementation,
@@ -9,14 +9,17 @@ use std::fmt::{self, Write as _};
 
 use cartwheel_protocol::{
     Effect, Input,
+    cart::{Line, SessionRead},
     format::{
         encode_member_message, encode_message, encode_persistent_state, encode_record,
         encode_request, encode_response,
     },
     id::NodeId,
-    key::RecordKey,
+    key::{Key, RecordKey},
     membership::MemberEffect,
     record::Record,
+    request::Response,
+    requests::retry::Failure,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -25,7 +28,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub struct Behaviour {
     /// The digest of each finished step.
     pub steps: Vec<u64>,
-    /// The inputs, effects and writes of the described step, one line each.
+    /// The inputs, effects, writes and results of the described step, one line each.
     pub description: Vec<String>,
     /// The virtual time of the described step, in microseconds; 0 in the model.
     pub described_at_us: u64,
@@ -119,6 +122,52 @@ impl Behaviour {
         }
     }
 
+    /// Records the response to a client's call, which admission or the request queue may have made.
+    pub fn response(&mut self, at: NodeId, number: u64, response: &Response) {
+        self.result(format_args!("{at} answers call {number}: {response}"));
+        self.add(format_args!(""), &encode_response(response));
+    }
+
+    /// Records how a client's attempts at an operation have ended.
+    pub fn outcome(&mut self, key: &Key, outcome: &Result<Response, Failure>) {
+        match outcome {
+            Ok(response) => self.result(format_args!("a client of {key} gets: {response}")),
+            Err(failure) => self.result(format_args!("a client of {key} fails: {failure}")),
+        }
+    }
+
+    /// Records what a session makes of a read.
+    pub fn session_read(&mut self, read: &SessionRead) {
+        let SessionRead { shown, from_session, hidden } = read;
+        self.result(format_args!(
+            "a session shows [{}], supplies [{}] and hides [{}]",
+            list(shown),
+            list(from_session),
+            list(hidden)
+        ));
+    }
+
+    /// Records the token that a client keeps after an operation.
+    pub fn token(&mut self, token: &[u8]) {
+        self.describe(format_args!("the session's token has {} bytes", token.len()));
+        self.add(format_args!("token"), token);
+    }
+
+    /// Records the lines that a client is shown.
+    pub fn lines(&mut self, lines: &[Line]) {
+        for Line { sku, attributes, quantity, additions } in lines {
+            let attributes = attributes.as_deref().unwrap_or_default();
+            let additions = list(additions);
+            self.result(format_args!("a line shows {quantity} × {sku}{attributes} [{additions}]"));
+        }
+    }
+
+    /// Records a result that goes to a client, of which `text` omits nothing.
+    pub fn result(&mut self, text: fmt::Arguments<'_>) {
+        self.describe(text);
+        self.add(text, &[]);
+    }
+
     /// Ends the current step, which happened at this virtual time in microseconds.
     pub fn end_step(&mut self, at_us: u64) {
         if self.is_described() {
@@ -155,4 +204,8 @@ impl Behaviour {
         let digest = xxh3_64_with_seed(self.buffer.as_bytes(), self.digest);
         self.digest = xxh3_64_with_seed(bytes, digest);
     }
+}
+
+fn list(items: &[impl fmt::Display]) -> String {
+    items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

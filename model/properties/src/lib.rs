@@ -12,6 +12,7 @@ mod decrees;
 mod ledger;
 mod property;
 mod set;
+mod share;
 
 pub use behaviour::Behaviour;
 pub use decrees::{
@@ -20,3 +21,4 @@ pub use decrees::{
 pub use ledger::{Copies, EarlierWrites, Ledger, Violation};
 pub use property::Property;
 pub use set::PropertySet;
+pub use share::Share;

@@ -49,7 +49,7 @@ mod host;
 mod settings;
 
 pub use cartwheel_environment::{ZoneLatency, rng};
-pub use cartwheel_properties::{Behaviour, Property, Violation};
+pub use cartwheel_properties::{Behaviour, Property, Share, Violation};
 /// The protocol core, re-exported for code that drives a cluster.
 pub use cartwheel_protocol as protocol;
 pub use cluster::{

@@ -198,6 +198,9 @@ pub struct Settings {
     /// The time after which a sync that hangs has used up its node's memory, in milliseconds. With
     /// `None` it never does.
     pub out_of_memory_after_ms: Option<u64>,
+    /// The probability that a node restarts when its wall clock is set, in parts per million.
+    /// Otherwise the clock jumps while the node runs.
+    pub clock_restart_ppm: u64,
     /// Whether every message is round-tripped through its wire encoding.
     pub encodes_messages: bool,
     /// The wall clock at the beginning, in microseconds since 1970.
@@ -262,6 +265,7 @@ impl Settings {
             checks_liveness: false,
             runs_barriers: false,
             out_of_memory_after_ms: None,
+            clock_restart_ppm: 0,
             encodes_messages: false,
             // 2026-01-01.
             epoch_us: 1_767_225_600_000_000,

@@ -54,7 +54,11 @@ impl World {
         }
         let set = settings.iter().map(|task| u64::from(task.quantity)).max().unwrap_or(0);
         let expected = set + plain.iter().map(|task| u64::from(task.quantity)).sum::<u64>();
-        let actual: u64 = lines(shown).iter().map(|of| of.quantity).sum();
+        let lines = lines(shown);
+        if let Some(behaviour) = observer.behaviour() {
+            behaviour.lines(&lines);
+        }
+        let actual: u64 = lines.iter().map(|of| of.quantity).sum();
         if actual != expected {
             let why = format!(
                 "The read {op} shows {} with a quantity of {actual} instead of {expected}.",
@@ -114,6 +118,10 @@ impl World {
     ) {
         let known_removed = self.learn_removals(op, response, observer);
         if self.is_strict(op) {
+            if !read.shown.iter().eq(response.cart.additions()) {
+                let why = format!("The strict read {op} does not show what the store returned.");
+                self.ghost.make_mut().violate(Property::SessionsSeeOwnChanges, why);
+            }
             return;
         }
         if !read.from_session.is_empty() {

@@ -24,6 +24,11 @@ pub trait Observer {
     /// Called when a membership state machine emits an effect.
     fn member_effect(&mut self, _at: NodeId, _effect: &MemberEffect) {}
 
+    /// Returns the recording of the results that go to clients, if this observer keeps one.
+    fn behaviour(&mut self) -> Option<&mut Behaviour> {
+        None
+    }
+
     /// Called when a witness occurs.
     fn note(&mut self, _witness: Witness) {}
 
@@ -60,6 +65,10 @@ impl Observer for Behaviour {
 
     fn member_effect(&mut self, at: NodeId, effect: &MemberEffect) {
         self.member_effect(at, effect);
+    }
+
+    fn behaviour(&mut self) -> Option<&mut Behaviour> {
+        Some(self)
     }
 }
 

@@ -68,6 +68,10 @@ pub enum Witness {
     Dropped,
     /// Two attempts of one operation were acknowledged.
     RetriedTwice,
+    /// A retry was acknowledged after another attempt had ended with an unknown outcome.
+    RetriedAfterUnknown,
+    /// One path spent every budget.
+    BudgetsSpent,
     /// One entry was coordinated twice.
     TwoDots,
     /// A cancelled addition was missing from a later read.
@@ -158,7 +162,7 @@ pub enum Witness {
 
 impl Witness {
     /// All witnesses, in reporting order.
-    pub const ALL: [Self; 73] = [
+    pub const ALL: [Self; 75] = [
         Self::Acknowledged,
         Self::FallbackCounted,
         Self::Siblings,
@@ -189,6 +193,8 @@ impl Witness {
         Self::Duplicated,
         Self::Dropped,
         Self::RetriedTwice,
+        Self::RetriedAfterUnknown,
+        Self::BudgetsSpent,
         Self::TwoDots,
         Self::Cancelled,
         Self::Replaced,
@@ -269,6 +275,8 @@ impl Witness {
             Self::Duplicated => "a message arrives twice",
             Self::Dropped => "a message is lost",
             Self::RetriedTwice => "both attempts are acknowledged",
+            Self::RetriedAfterUnknown => "a retry succeeds after an unknown outcome",
+            Self::BudgetsSpent => "one path spends every budget",
             Self::TwoDots => "an entry is coordinated twice",
             Self::Cancelled => "a cancelled addition is gone",
             Self::Replaced => "a replaced value is gone",

@@ -163,6 +163,7 @@ impl World {
     /// If the action is not among [`World::enabled`], or if the core panics.
     pub fn apply(&mut self, action: Action, observer: &mut dyn Observer) {
         let _guard = self.enable_mutant();
+        let had_budget = self.left != Budgets::default();
         match action {
             Action::Invoke { client, at } => self.invoke(client, at, observer),
             Action::Retry { client, at } => {
@@ -233,6 +234,9 @@ impl World {
             Action::Corrupt { node, key } => {
                 self.corrupt(usize::from(node), usize::from(key), observer)
             }
+        }
+        if had_budget && self.left == Budgets::default() {
+            observer.note(Witness::BudgetsSpent);
         }
         self.sync_safe_disks(observer);
         self.note_forgettable_cancels();

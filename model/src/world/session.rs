@@ -11,9 +11,12 @@ use cartwheel_protocol::{
     request::Operation,
 };
 
-use crate::world::{
-    World,
-    client::{Op, TaskKind},
+use crate::{
+    observer::Observer,
+    world::{
+        World,
+        client::{Op, TaskKind},
+    },
 };
 
 /// A client's session, with the ghost state that judges it.
@@ -60,7 +63,7 @@ impl World {
         }
     }
 
-    /// Lays the client's session, if it has one, over the cart that its current read returned.
+    /// Returns what the client's session, if it has one, shows of the cart that its read returned.
     ///
     /// # Panics
     ///
@@ -70,13 +73,19 @@ impl World {
         op: Op,
         cart: &Object,
         forgotten: Option<AddId>,
+        observer: &mut dyn Observer,
     ) -> Option<SessionRead> {
         self.clients[usize::from(op.client)].session.as_ref()?;
         let binding = Binding::new(self.setup.config.cluster, &self.record_key(op).key);
+        let strict = self.is_strict(op);
         let session = &mut self.session_mut(op)?.session;
         let mut resumed = Session::resume(&session.token(binding), binding).expect("its own token");
-        let read = session.read(cart, forgotten);
-        assert_eq!(resumed.read(cart, forgotten), read, "a token holds its session (C3)");
+        let read = session.show(cart, forgotten, strict);
+        assert_eq!(resumed.show(cart, forgotten, strict), read, "a token holds its session (C3)");
+        if let Some(behaviour) = observer.behaviour() {
+            behaviour.session_read(&read);
+            behaviour.token(&session.token(binding));
+        }
         Some(read)
     }
 

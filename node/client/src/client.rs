@@ -194,13 +194,8 @@ impl Client {
         value: &[u8],
         options: &Options,
     ) -> Result<Written, Error> {
-        let operation = Operation::Put {
-            context: context.map(|context| context.0.clone()),
-            put_id: new_put_id(),
-            // The coordinator sets its own time.
-            time_us: 0,
-            value: Arc::from(value),
-        };
+        let context = context.map(|context| context.0.clone());
+        let operation = Operation::put(context, new_put_id(), value);
         self.write(key, operation, options).await
     }
 
@@ -221,7 +216,7 @@ impl Client {
         options: &Options,
     ) -> Result<Written, Error> {
         self.refuse_atomic(options).await?;
-        let operation = Operation::Delete { context: Some(context.0.clone()) };
+        let operation = Operation::delete(context.0.clone());
         self.write(key.as_ref(), operation, options).await
     }
 
@@ -365,8 +360,7 @@ fn request(
     quorum: Option<u8>,
     options: &Options,
 ) -> Result<Request, Error> {
-    let key = options.key(key)?;
-    Ok(Request { key, operation, quorum, strict: options.strict, timeout_ms: 0 })
+    Ok(Request::new(options.key(key)?, operation, quorum, options.strict))
 }
 
 fn found(read: Read) -> Result<Found, Error> {

@@ -47,6 +47,8 @@ pub struct CampaignPlan {
     pub has_strict_clients: bool,
     /// Whether clients never present their session tokens: the control of read-your-writes.
     pub drops_tokens: bool,
+    /// Whether every client that is not pinned tries the nodes in turn, as behind a load balancer.
+    pub roams: bool,
     /// The number of clients that are pinned to one node and never fail over.
     pub pinned_clients: u64,
     /// The number of clients that use the HTTP API instead of the client library.

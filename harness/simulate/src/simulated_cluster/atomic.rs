@@ -68,7 +68,7 @@ impl SimulatedCluster {
             let message = cause.map_or("contention".to_owned(), |cause| cause.to_string());
             Err(CallError::new(definite, message))
         };
-        match atomic::drive(register, proposer, change, call.timeout).await {
+        let result = match atomic::drive(register, proposer, change, call.timeout).await {
             Ok(read) if is_read => {
                 AtomicAction::decode(read.value.as_deref()).map(CallResponse::Value)
             }
@@ -77,7 +77,10 @@ impl SimulatedCluster {
             Err(atomic::Failure::Unavailable(cause)) => failed(true, cause),
             Err(atomic::Failure::Rejected(cause)) => failed(true, Some(cause)),
             Err(atomic::Failure::Unknown(cause)) => failed(false, cause),
-        }
+        };
+        self.simulation_mut()
+            .record_result(|behaviour| behaviour.result(format_args!("{action}: {result:?}")));
+        result
     }
 }
 
@@ -86,7 +89,7 @@ impl Register<'_> {
         let is_sloppy = operation.is_read() && self.cluster.proposer_config.has(Mutant::SloppyRead);
         let key = self.key.clone();
         let quorum = if operation.is_read() { self.r } else { self.w };
-        let request = Request { key, operation, quorum, strict: !is_sloppy, timeout_ms: 0 };
+        let request = Request::new(key, operation, quorum, !is_sloppy);
         let response = self
             .cluster
             .attempt(request, self.call.zone, self.call.node, self.call.only, timeout)
@@ -125,12 +128,8 @@ impl Store for Register<'_> {
     }
 
     async fn put(&mut self, record: Record, timeout: Duration) -> Result<(), Failure> {
-        let put = Operation::Put {
-            context: self.context.clone(),
-            put_id: PutId(self.cluster.new_id()),
-            time_us: 0,
-            value: record.encode().into(),
-        };
+        let put_id = PutId(self.cluster.new_id());
+        let put = Operation::put(self.context.clone(), put_id, &record.encode());
         self.trace(format_args!("put sends {record}"));
         self.send(put, timeout).await?;
         self.trace(format_args!("put is acknowledged"));

@@ -1,5 +1,5 @@
-//! The simulated client. It drives the same retry loop ([`Attempts`]) and latency estimator
-//! ([`Coordinators`]) as the client library.
+//! The simulated client. It shares its requests, retry loop ([`Attempts`]), latency estimator
+//! ([`Coordinators`]) and [`Session`] with the client library.
 
 use std::{cell::RefMut, ops::DerefMut, sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use cartwheel_simulator::{
     RequestOutcome,
     protocol::{
         cart::{Session, lines},
-        context::Binding,
+        context::{Binding, Context},
         id::{NodeId, PutId},
         key::Key,
         latency::{Access, Coordinators},
@@ -33,10 +33,8 @@ use crate::{
     workload::CART_BUCKET,
 };
 
-/// About one in this many writes is first sent with another key's context.
+/// About one in this many register writes is first sent with another key's context.
 const FOREIGN_EVERY: u128 = 50;
-/// The jitter of every backoff. The simulated network already spreads the retries.
-const MEAN_JITTER: f64 = 0.5;
 
 impl SimulatedCluster {
     /// Executes one operation as the client library does.
@@ -46,12 +44,10 @@ impl SimulatedCluster {
         }
         let key = key_of(&call.bucket, &call.key, self.uses_other);
         let is_cart = call.bucket == CART_BUCKET;
-        let operation = self.operation(&key, call.action, call.node.is_some())?;
+        let operation = self.operation(call.action)?;
         let strict = call.strict;
         let quorum = call.quorum.or_else(|| self.draw_quorum(&key, Access::of(&operation), strict));
-        let timeout_ms = 0;
-        let request =
-            Request { key: key.clone(), operation: operation.clone(), quorum, strict, timeout_ms };
+        let request = Request::new(key.clone(), operation.clone(), quorum, strict);
         let binding = Binding::new(self.simulation().settings().core.cluster, &key);
         let resumed = call.token.map(|token| Session::resume(&token, binding)).transpose();
         let mut session =
@@ -61,26 +57,27 @@ impl SimulatedCluster {
         }
         let response = self.attempt(request, call.zone, call.node, call.only, call.timeout).await;
         Ok(match response? {
-            Response::Found { object, context, degraded, forgotten, .. } if is_cart => {
-                self.state().seen.insert(key, context);
-                let stored = object.additions();
-                let read = session.read(&object, forgotten);
-                let shown = if strict { stored.clone() } else { read.shown.iter().collect() };
+            Response::Found { object, degraded, forgotten, .. } if is_cart => {
+                let read = session.show(&object, forgotten, strict);
+                let lines = lines(&read.shown);
+                let token = session.token(binding);
+                self.simulation_mut().record_result(|behaviour| {
+                    behaviour.session_read(&read);
+                    behaviour.lines(&lines);
+                    behaviour.token(&token);
+                });
                 let shown = Shown {
-                    lines: lines(shown).iter().map(to_line).collect(),
+                    lines: lines.iter().map(to_line).collect(),
                     is_degraded: degraded,
                     is_truncated: session.is_truncated(),
                 };
-                let items = stored.into_iter().map(to_item).collect();
-                let token = Some(session.token(binding));
-                CallResponse::Cart { items, shown: Some(shown), token, copy: None }
+                let items = object.additions().into_iter().map(to_item).collect();
+                CallResponse::Cart { items, shown: Some(shown), token: Some(token), copy: None }
             }
             Response::Found { object, context, .. } => {
-                let mut state = self.state();
-                state.seen.insert(key, context.clone());
-                state.contexts.push(context);
-                let context = (state.contexts.len() - 1).to_le_bytes().to_vec();
-                register(&object, Some(context), None)
+                let encoded = context.encode();
+                self.state().seen.insert(key, context);
+                register(&object, Some(encoded), None)
             }
             Response::Held { object, hint_targets } => {
                 let digest = object.digest(&key).to_string();
@@ -101,7 +98,9 @@ impl SimulatedCluster {
                     return Ok(CallResponse::Written);
                 };
                 session.acknowledge(&cancel, &add);
-                CallResponse::Changed { token: session.token(binding) }
+                let token = session.token(binding);
+                self.simulation_mut().record_result(|behaviour| behaviour.token(&token));
+                CallResponse::Changed { token }
             }
             Response::Refused(refusal) => return Err(Failure::Refused(refusal).into()),
         })
@@ -116,7 +115,7 @@ impl SimulatedCluster {
         quorums.draw(bucket, access, strict, &mut rng)
     }
 
-    /// Occasionally sends the request with another key's context, which must be refused (rule V7).
+    /// Occasionally sends a register write with another key's context, which must be refused (V7).
     async fn try_foreign_context(
         &self,
         request: &Request,
@@ -134,10 +133,9 @@ impl SimulatedCluster {
         };
         let mut request = request.clone();
         let context = match &mut request.operation {
-            Operation::Put { context, .. }
-            | Operation::Delete { context }
-            | Operation::Change { context, .. } => context,
-            Operation::Get
+            Operation::Put { context, .. } | Operation::Delete { context } => context,
+            Operation::Change { .. }
+            | Operation::Get
             | Operation::GetLocal
             | Operation::AcceptLoss
             | Operation::Restore { .. } => return,
@@ -150,36 +148,23 @@ impl SimulatedCluster {
         }
     }
 
-    /// Converts an action. Only additions without a context can share a change (rule O2), so the
-    /// changes of a cart carry one only if they remove something, or if `has_context` is set.
-    fn operation(
-        &self,
-        key: &Key,
-        action: Action,
-        has_context: bool,
-    ) -> Result<Operation, CallError> {
+    /// Converts an action, with the constructors that the client library uses.
+    fn operation(&self, action: Action) -> Result<Operation, CallError> {
         Ok(match action {
             Action::Read => Operation::Get,
             Action::ReadLocal => Operation::GetLocal,
             Action::Atomic(_) => unreachable!("an atomic action takes several requests"),
             Action::Change { cancel, add } => {
                 let (cancel, add) = parse_change(&cancel, add)?;
-                // Nodes validate the context, but it must not affect the result (rule V4).
-                let has_context = has_context || !cancel.is_empty();
-                let context = self.state().seen.get(key).filter(|_| has_context).cloned();
-                Operation::Change { cancel: cancel.into(), add: add.as_slice().into(), context }
+                Operation::change(&cancel, add.as_slice())
             }
             Action::Put { context, value } => {
-                let place =
-                    context.and_then(|bytes| bytes.try_into().ok()).map(usize::from_le_bytes);
-                let context = place.and_then(|place| self.state().contexts.get(place).cloned());
-                // Delete an empty cart, to exercise tombstones.
-                if value.is_empty() {
-                    return Ok(Operation::Delete { context });
+                let context = context.as_deref().map(Context::decode).transpose();
+                match context.map_err(|error| CallError::new(true, error.to_string()))? {
+                    // Delete an empty cart, to exercise tombstones.
+                    Some(context) if value.is_empty() => Operation::delete(context),
+                    context => Operation::put(context, PutId(self.new_id()), &value),
                 }
-                let put_id = PutId(self.new_id());
-                let value = value.into();
-                Operation::Put { context, put_id, time_us: 0, value }
             }
         })
     }
@@ -196,10 +181,12 @@ impl SimulatedCluster {
         let only = only && node.is_some();
         let routes = Routes { cluster: self, zone, preferred: node, only };
         let policy = Policy { timeout, hedge_delay: HEDGE_DELAY, grace: GRACE, is_single: only };
+        let key = request.key.clone();
         let mut attempts = Attempts::new(request, policy, self.now());
         let mut running = FuturesUnordered::new();
         loop {
-            let ended = match attempts.poll(&routes, self.now(), || MEAN_JITTER) {
+            let jitter = || self.simulation_mut().client_rng().unit();
+            let ended = match attempts.poll(&routes, self.now(), jitter) {
                 Next::Send(attempt) => {
                     running.push(self.send(zone, attempt));
                     continue;
@@ -214,7 +201,11 @@ impl SimulatedCluster {
                     self.by(until, running.next()).await.flatten()
                 }
                 Next::Wait(None) => running.next().await,
-                Next::Done(result) => return result,
+                Next::Done(result) => {
+                    let mut simulation = self.simulation_mut();
+                    simulation.record_result(|behaviour| behaviour.outcome(&key, &result));
+                    return result;
+                }
             };
             if let Some((id, reply)) = ended {
                 attempts.record(&routes, id, reply, self.now());

@@ -107,9 +107,7 @@ struct State {
     budgets: BTreeMap<Option<ZoneNumber>, RetryBudget<NodeNumber>>,
     /// The view whose members each zone's clients have measured.
     measured_views: BTreeMap<Option<ZoneNumber>, ViewId>,
-    /// The contexts returned to clients, which refer to them by index.
-    contexts: Vec<Context>,
-    /// The context of the last read of each key.
+    /// The context of the last read of each register.
     seen: BTreeMap<Key, Context>,
     /// The last allocated id.
     ids: u128,

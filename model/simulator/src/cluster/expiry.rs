@@ -109,7 +109,9 @@ impl Cluster {
         }
         let wrong = usize::from(self.settings.seed.is_multiple_of(3));
         if self.is_adversary_paused {
-            return self.set_clock(wrong, 0);
+            // No restart may disturb a cluster that is expected to become quiet.
+            self.hosts[wrong].clock_ms = 0;
+            return;
         }
         if rng.chance(0.01) {
             let skew_ms = rng.between(0, 4 * PERIOD_MS) as i64 - 2 * PERIOD_MS as i64;

@@ -131,7 +131,7 @@ impl Cluster {
         let mut rng = self.random(Purpose::Message, from as u64);
         if rng.below(1_000_000) < network.lost_ppm {
             self.counts.lost += 1;
-            return;
+            return self.note_delay(0);
         }
         if rng.below(1_000_000) < network.duplicated_ppm && envelope.may_be_duplicated() {
             self.counts.duplicated += 1;
@@ -183,7 +183,9 @@ impl Cluster {
         delay_us += blocked_us;
         if rng.below(1_000_000) < network.late_ppm {
             self.counts.late += 1;
-            delay_us += network.late_us.draw(&mut rng);
+            let late_us = network.late_us.draw(&mut rng);
+            self.note_delay(late_us);
+            delay_us += late_us;
         }
         let envelope = if self.settings.encodes_messages {
             let crosses_zones = self.hosts[from].zone != self.hosts[to].zone;

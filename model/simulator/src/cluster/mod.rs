@@ -30,7 +30,7 @@ use std::{
     sync::Arc,
 };
 
-use cartwheel_properties::{Behaviour, Decrees, Ledger, Violation};
+use cartwheel_properties::{Behaviour, Decrees, Ledger, Share, Violation};
 use cartwheel_protocol::{
     Effect, Input, ReplicationPath,
     id::NodeId,
@@ -56,8 +56,11 @@ use crate::{
     event::{Envelope, Event, Events, RequestOutcome, Run},
     host::{Host, member},
     rng::Rng,
-    settings::Settings,
+    settings::{Settings, Span},
 };
+
+/// Delays that are closer together than this count as one, in microseconds.
+const MIN_DELAY_GAP_US: u64 = 100_000;
 
 /// A simulated cluster.
 ///
@@ -117,6 +120,8 @@ pub struct Cluster {
     pub(crate) adopted: BTreeMap<NodeId, ViewId>,
     /// The times at which a running shard adopted other layouts, in microseconds.
     pub(crate) layout_changes_us: Vec<u64>,
+    /// See [`Cluster::delays_us`].
+    delays_us: Vec<Span>,
     pub(crate) violation: Option<Violation>,
 }
 
@@ -164,6 +169,14 @@ pub struct Counts {
     pub expired_concurrently: u64,
     /// Additions that were acknowledged in a change with others (rule O2).
     pub shared_additions: u64,
+    /// The acknowledged entries; judged unless they may have lost all their disks.
+    pub promises: Share,
+    /// The outages that were due; judged if the cluster could spare a minority.
+    pub outages: Share,
+    /// The clock readings while a clock was wrong; judged if the node's time had to be right.
+    pub clock_readings: Share,
+    /// The runs that moved cold values; judged if they were allowed few redundant copies.
+    pub transfers: Share,
     /// Messages that delivered copies, by replication path, in the order of [`REPLICATION_PATHS`].
     pub by_path: [u64; REPLICATION_PATHS.len()],
 }
@@ -197,6 +210,10 @@ impl Counts {
             barriers: self.barriers + other.barriers,
             expired_concurrently: self.expired_concurrently + other.expired_concurrently,
             shared_additions: self.shared_additions + other.shared_additions,
+            promises: self.promises + other.promises,
+            outages: self.outages + other.outages,
+            clock_readings: self.clock_readings + other.clock_readings,
+            transfers: self.transfers + other.transfers,
             by_path: std::array::from_fn(|way| self.by_path[way] + other.by_path[way]),
         }
     }
@@ -301,6 +318,7 @@ impl Cluster {
             expiries: Expiries::default(),
             adopted: BTreeMap::new(),
             layout_changes_us: Vec::new(),
+            delays_us: Vec::new(),
             violation: None,
         })
     }
@@ -326,6 +344,14 @@ impl Cluster {
         self.behaviour = Some(behaviour);
     }
 
+    /// Records a result that goes to a client as a step of its own, if steps are recorded.
+    pub fn record_result(&mut self, record: impl FnOnce(&mut Behaviour)) {
+        if let Some(behaviour) = &mut self.behaviour {
+            record(behaviour);
+            behaviour.end_step(self.now_us);
+        }
+    }
+
     /// Shows every further input, effect and storage result to `observer`.
     pub fn observe(&mut self, observer: fn(Observed<'_>)) {
         self.observer = Some(observer);
@@ -344,6 +370,23 @@ impl Cluster {
     /// Returns the times at which a running shard adopted other layouts, in microseconds.
     pub fn layout_changes_us(&self) -> &[u64] {
         &self.layout_changes_us
+    }
+
+    /// Returns the periods in which the network lost or delayed a message, or an fsync was slow, in
+    /// microseconds. They are in order, and do not overlap.
+    pub fn delays_us(&self) -> &[Span] {
+        &self.delays_us
+    }
+
+    /// Records such a period, which begins now.
+    fn note_delay(&mut self, length_us: u64) {
+        let until_us = self.now_us + length_us;
+        match self.delays_us.last_mut() {
+            Some(last) if self.now_us <= last.max + MIN_DELAY_GAP_US => {
+                last.max = last.max.max(until_us);
+            }
+            Some(_) | None => self.delays_us.push(Span::new(self.now_us, until_us)),
+        }
     }
 
     /// Returns the unexpected errors so far: node exits and disagreements about the layout.
@@ -551,6 +594,9 @@ impl Cluster {
         if let RequestOutcome::Response(response) = &mut outcome {
             self.blame_stalled_disk(from, response);
             self.observer.iter().for_each(|observe| observe(Observed::Response(response)));
+            if let Some(node) = self.hosts.get(from).map(Host::id) {
+                self.record_result(|behaviour| behaviour.response(node, number, response));
+            }
         }
         let mut at_us = self.now_us + self.client_delay_us(from);
         if let Some(zone) = self.client_zones.remove(&number) {

@@ -50,7 +50,9 @@ const LATE_ADDITIONS: [&str; 5] = [
 ];
 
 /// Operation sequences on one cart, by clients that keep sessions.
-const SESSIONS: [&str; 6] = [
+const SESSIONS: [&str; 8] = [
+    "add, cancel c1.1, get, get",
+    "add | get, cancel-shown, get, get",
     "add, get, get | cancel c1.1",
     "add, add, get, get | get, cancel-shown",
     "add, get, cancel-shown, get | add, get",

@@ -43,6 +43,7 @@ fn plan(workload: Workload) -> CampaignPlan {
         mix: Mix::default(),
         has_strict_clients: true,
         drops_tokens: false,
+        roams: false,
         pinned_clients: 1,
         http_clients: 0,
         carts: 3,

@@ -105,6 +105,8 @@ impl Cluster {
         // Ignore the disks of nodes that have left.
         let disks = Disks { hosts: &self.hosts, must_run: true };
         let checked = self.ledger.quiet(&disks);
+        self.counts.promises = self.ledger.binding_promises();
+        self.counts.transfers = self.judged_transfers();
         let checked = checked.and_then(|()| self.check_owners()).and_then(|()| self.check_trees());
         let checked = checked.and_then(|()| self.check_transfers());
         let checked = checked.and_then(|()| self.check_busy_trees());

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use cartwheel_properties::{Property, Violation, claims::handoff_targets};
+use cartwheel_properties::{Property, Share, Violation, claims::handoff_targets};
 use cartwheel_protocol::{
     FreeSpace,
     id::NodeId,
@@ -74,17 +74,19 @@ impl Cluster {
         let first = backlog.first().and_then(|(_, owner)| self.host_of(*owner));
         self.outages.backlog = Some(backlog.len());
         let behaviour = self.behaviour.take();
-        let checked = self.clone().survive_outage(first);
+        let survived = self.clone().survive_outage(first);
         self.behaviour = behaviour;
-        self.record_violation(checked);
+        self.counts.outages += Share::one(survived != Ok(false));
+        self.record_violation(survived.map(drop));
     }
 
     /// Takes a minority out of service, starting with `first`, and waits for the other nodes.
-    fn survive_outage(mut self, first: Option<usize>) -> Result<(), Violation> {
+    /// Returns whether the cluster could spare one.
+    fn survive_outage(mut self, first: Option<usize>) -> Result<bool, Violation> {
         let began_us = self.now_us;
         let mut rng = self.random(Purpose::Adversary, 0);
         self.end_faults();
-        let Some(outage) = self.take_out_minority(first, &mut rng) else { return Ok(()) };
+        let Some(outage) = self.take_out_minority(first, &mut rng) else { return Ok(false) };
         let mut waited_us = POLL_US;
         let violation = loop {
             self.run_without_clients(began_us + waited_us);
@@ -93,7 +95,7 @@ impl Cluster {
             }
             match self.check_live_nodes() {
                 Ok(()) => match self.check_waiting_hints() {
-                    Ok(()) => return Ok(()),
+                    Ok(()) => return Ok(true),
                     Err(violation) => break violation,
                 },
                 Err(violation) if waited_us >= PATIENCE_US => break violation,
@@ -297,6 +299,6 @@ mod tests {
         let violation = cluster.clone().survive_outage(Some(2)).expect_err("n2 lacks the record");
         assert_eq!(violation.property, Property::AntiEntropyConverges, "{violation}");
         cluster.restart(0);
-        assert_eq!(cluster.survive_outage(Some(2)), Ok(()));
+        assert_eq!(cluster.survive_outage(Some(2)), Ok(true));
     }
 }

@@ -4,11 +4,11 @@
 //! Replicas of a hot key differ all the time, so no number of copies is right for it. The check
 //! therefore writes *cold values*, each once. A copy of one is *needed* if it changes its
 //! receiver's disk. Copies count on delivery, so lost ones cost nothing, and every fault excuses a
-//! few pages of redundant ones.
+//! few pages of redundant ones, up to a multiple of the need.
 
 use std::collections::BTreeSet;
 
-use cartwheel_properties::{Property, Violation};
+use cartwheel_properties::{Property, Share, Violation};
 use cartwheel_protocol::{
     FreeSpace, Message, ReplicationPath,
     bucket::Kind,
@@ -38,6 +38,10 @@ const MAX_COPIES: u64 = 2;
 const REPEATS_ONE_IN: u64 = 10;
 /// The pages per shard that a fault excuses.
 const PAGES_PER_FAULT: u64 = 2;
+/// The most copies that faults excuse per needed one, however many faults there are.
+const MAX_EXCUSED: u64 = 4;
+/// A run counts as judged if it is allowed at most this many copies per needed one.
+const MAX_JUDGED: u64 = 10;
 /// The copies that are excused in any case, since every holder sends a few hints without an offer.
 const MIN_EXCUSED: u64 = 16;
 
@@ -133,14 +137,27 @@ impl Cluster {
         self.transfers.needed += needed.count() as u64;
     }
 
-    /// Checks the copies that were delivered so far against those that were needed.
-    pub(super) fn check_transfers(&self) -> Result<(), Violation> {
-        let Transfers { delivered, needed, repeated, faults, .. } = self.transfers;
+    /// Returns the number of redundant copies that the faults so far excuse.
+    fn excused_copies(&self) -> u64 {
+        let Transfers { needed, faults, .. } = self.transfers;
         let Counts { lost, duplicated, late, blocked, targeted_faults, .. } = self.counts;
         let faults = faults + lost + duplicated + late + blocked + targeted_faults;
         let page = self.settings.core.page_bytes.div_ceil(VALUE_BYTES) as u64;
         let pages = (1 + faults) * PAGES_PER_FAULT * u64::from(self.settings.shards);
-        let excused = MIN_EXCUSED + pages * page;
+        MIN_EXCUSED + (pages * page).min(MAX_EXCUSED * (needed + MIN_EXCUSED))
+    }
+
+    /// Returns this run if it has needed copies. It is judged if it is allowed few others.
+    pub(super) fn judged_transfers(&self) -> Share {
+        let needed = self.transfers.needed;
+        let is_judged = MAX_COPIES * needed + self.excused_copies() <= MAX_JUDGED * needed;
+        (needed > 0).then_some(is_judged).into_iter().collect()
+    }
+
+    /// Checks the copies that were delivered so far against those that were needed.
+    pub(super) fn check_transfers(&self) -> Result<(), Violation> {
+        let Transfers { delivered, needed, repeated, .. } = self.transfers;
+        let excused = self.excused_copies();
         let what = if delivered > MAX_COPIES * needed + excused {
             format!("background transfers delivered {delivered} copies of cold values")
         } else if repeated > needed / REPEATS_ONE_IN + excused {
@@ -148,7 +165,7 @@ impl Cluster {
         } else {
             return Ok(());
         };
-        let why = format!("{what}; {needed} were needed, and {faults} faults excuse {excused}");
+        let why = format!("{what}; {needed} were needed, and faults excuse {excused}");
         Err(Violation { property: Property::TransfersSendWhatIsNeeded, about: None, why })
     }
 }

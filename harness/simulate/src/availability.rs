@@ -1,0 +1,196 @@
+//! Write availability: which writes of a scenario must succeed, and whether they did.
+//!
+//! The history has the scheduled faults, but not the messages that the network loses or delays, nor
+//! slow fsyncs. A write is therefore judged by two rules:
+//!
+//! - With a quorum of owners, a write to a cart must succeed in spite of such delays.
+//! - With any quorum, a write must succeed unless it overlaps one. A single delay can fail a
+//!   register put, and a few can fail a write that has spent its time on finding fallbacks.
+//!
+//! Guarantees: "A slow or lossy link counts as cut"
+
+use std::time::Duration;
+
+use cartwheel_checker::{
+    Event,
+    writable::{self, ErrorKind, Quorums, STALL, Stall},
+};
+use cartwheel_simulator::{
+    Cluster as Simulation, DiskSpeed, Network, Span,
+    protocol::{
+        bucket::{Bucket, Spread},
+        latency::fallback_delay,
+    },
+};
+
+use super::Scenario;
+use crate::{driver::CampaignPlan, history::History, schedule::MIN_MEMBERS};
+
+/// The availability of one run.
+#[derive(Debug, Default)]
+pub(super) struct Availability {
+    /// All writes.
+    pub(super) writes: Vec<Write>,
+    /// A description of the writes that failed without an excuse, if there are any.
+    pub(super) refused: Option<String>,
+}
+
+/// One write, and the rules that required it to succeed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Write {
+    pub(super) invoked: Duration,
+    /// Whether it had to succeed.
+    pub(super) is_judged: bool,
+    /// Whether only the rule for sloppy quorums required that.
+    pub(super) needs_sloppy_rule: bool,
+}
+
+impl Availability {
+    /// Judges the complete history of a run.
+    pub(super) fn of(scenario: &Scenario, simulation: &Simulation, history: &History) -> Self {
+        let Some(quorums) = scenario.quorums() else {
+            return Self { writes: unjudged(history.outline()).collect(), refused: None };
+        };
+        // Guarantees: "Live additions in a cart"
+        let may_overflow = |event: &&Event| scenario.has_full_carts() && adds(event);
+        let events = || history.outline().filter(|event| !may_overflow(event));
+        let view_changes = slow_view_changes(scenario, simulation);
+        let delays = stalls("delay", simulation.delays_us().iter().copied());
+        let with_delays = || events().chain(&view_changes).chain(&delays);
+        let put_delays = if quorums.has_registers { &delays[..] } else { &[] };
+        let owners_events = || events().chain(&view_changes).chain(put_delays);
+        let owners = Quorums { sloppy: None, ..quorums.clone() };
+
+        // If the reap age is below the timeout, a retry may rightly be refused as too old (T1).
+        let timeout_ms = scenario.plan().timeout.as_millis();
+        let reaps = scenario.cluster.reaping;
+        let is_in_time = reaps.is_none_or(|reaps| u128::from(reaps.older_than_ms) >= timeout_ms);
+        let found =
+            [writable::check(owners_events(), &owners), writable::check(with_delays(), &quorums)];
+        let refused = found.iter().find_map(|found| {
+            let first = found.refused.iter().find(|it| is_in_time || !may_be_too_old(it))?;
+            let why = first.error.as_ref().map(ToString::to_string).unwrap_or_default();
+            let writable::Writable { refused_count, judged_count, .. } = found;
+            Some(format!("{refused_count} of {judged_count} writes; #{}: {why}", first.index))
+        });
+
+        let by_owners = writable::judged(owners_events(), &owners);
+        let by_any = writable::judged(with_delays(), &quorums);
+        let writes = by_owners.into_iter().zip(by_any).map(|((invoked_ns, owners), (_, any))| {
+            Write::new(invoked_ns, is_in_time && owners, is_in_time && any)
+        });
+        let additions = unjudged(history.outline().filter(may_overflow));
+        Self { writes: writes.chain(additions).collect(), refused }
+    }
+}
+
+impl Write {
+    fn new(invoked_ns: i64, has_owners: bool, has_any_quorum: bool) -> Self {
+        Self {
+            invoked: Duration::from_nanos(invoked_ns as u64),
+            is_judged: has_owners || has_any_quorum,
+            needs_sloppy_rule: has_any_quorum && !has_owners,
+        }
+    }
+}
+
+impl Scenario {
+    /// Whether write availability can be checked. That requires fallbacks, and no adversary, whose
+    /// faults are not in the history.
+    pub(super) fn must_be_writable(&self) -> bool {
+        self.cluster.fallbacks && self.cluster.adversary.is_none()
+    }
+
+    /// Whether carts reach their limit, which excuses additions but not removals.
+    pub(super) fn has_full_carts(&self) -> bool {
+        self.cluster.limits.contains_key("max-cart-entries")
+    }
+
+    /// Returns the quorums by which write availability is judged, if it is: the largest that a
+    /// request may need. Allows for members that have left, which can leave a key with fewer than N
+    /// owners.
+    ///
+    /// Guarantees: "By default a write needs any W reachable nodes"
+    fn quorums(&self) -> Option<Quorums> {
+        let Self { cluster, schedule, clients, .. } = self;
+        let costs = schedule.faults.iter().map(|planned| planned.fault.cost());
+        let shrinking = costs.filter(|cost| cost.leaves.is_some() && cost.joins.is_none());
+        let left = if schedule.quiet_at_ms.is_empty() { 0 } else { shrinking.count() };
+        let members = schedule.nodes.saturating_sub(left).max(MIN_MEMBERS);
+        let owners = |bucket: &Bucket| members.min(bucket.n.into());
+        let asked = clients.quorums.map_or(0, |quorums| quorums.max);
+        let mut buckets = self.buckets();
+        buckets.retain(|bucket| self.is_used(bucket));
+        let largest = |quorum: fn(&Bucket) -> u8| {
+            buckets.iter().map(|bucket| quorum(bucket).max(asked.min(bucket.n))).max()
+        };
+        let floor = Duration::from_millis(cluster.fallback_after_ms.into());
+        let fallback_after = fallback_delay(self.max_response_time(), floor);
+        let plan = CampaignPlan { r: largest(|of| of.r), w: largest(|of| of.w), ..self.plan() };
+        let mut quorums = plan.quorums(fallback_after)?;
+        let mut max_unavailable = usize::MAX;
+        for bucket in &buckets {
+            let reads = if quorums.has_registers { bucket.r.max(bucket.strict_r) } else { 0 };
+            let needed = bucket.w.max(bucket.strict_w).max(reads).max(asked.min(bucket.n));
+            let domains = match bucket.spread {
+                Spread::Node => owners(bucket),
+                Spread::Zone => owners(bucket).min(schedule.zones),
+            };
+            max_unavailable = max_unavailable.min(domains.checked_sub(needed.into())?);
+        }
+        quorums.max_unavailable = Some(max_unavailable);
+        self.must_be_writable().then_some(quorums)
+    }
+
+    /// Returns the longest time in which a replica acknowledges a write, within a zone and without
+    /// any delay. Its fsync may have to wait for an earlier one.
+    fn max_response_time(&self) -> Duration {
+        let network = self.cluster.network.unwrap_or(Network::SOUND);
+        let disk = self.cluster.disk.unwrap_or(DiskSpeed::SOUND);
+        2 * Duration::from_micros(network.delay_us.max + disk.sync_us.max)
+    }
+}
+
+/// Whether an event belongs to a write that may add an item.
+pub(super) fn adds(event: &Event) -> bool {
+    matches!(event.f.as_str(), "add" | "change")
+}
+
+/// Returns the writes among these events, none of which had to succeed.
+fn unjudged<'a>(events: impl Iterator<Item = &'a Event>) -> impl Iterator<Item = Write> {
+    let no_quorums =
+        Quorums { timeout_ns: 0, max_unavailable: None, sloppy: None, has_registers: false };
+    let writes = writable::judged(events, &no_quorums).into_iter();
+    writes.map(|(invoked_ns, _)| Write::new(invoked_ns, false, false))
+}
+
+/// Returns a stall for each moment at which a node with a slow disk adopted other layouts, which
+/// excuses the writes that were in flight. Their timeout allows for their own slow fsyncs, but not
+/// for those of a new view too, after which they count again (rules L1, L2).
+///
+/// Guarantees: "or because of a slow disk, counts as unreachable"
+fn slow_view_changes(scenario: &Scenario, simulation: &Simulation) -> Vec<Event> {
+    let is_slow = scenario.cluster.disk.is_some_and(|disk| disk.slow_ppm > 0);
+    let times_us = simulation.layout_changes_us().iter().filter(|_| is_slow);
+    stalls("view-change", times_us.map(|at_us| Span::new(*at_us, *at_us)))
+}
+
+fn stalls(cause: &str, periods_us: impl Iterator<Item = Span>) -> Vec<Event> {
+    let stall = |Span { min, max }| {
+        let stall = Stall { from: min as i64 * 1_000, to: max as i64 * 1_000, cause: cause.into() };
+        Event::nemesis(STALL, stall)
+    };
+    periods_us.map(stall).collect()
+}
+
+/// Whether a write may have failed because its `add_id` was too old. The refusal is reported as an
+/// unknown outcome if an earlier attempt timed out, since that attempt may have succeeded. The same
+/// happens when a node coordinates a write itself after forwarding it has timed out.
+///
+/// Guarantees: "or older than a reaped removal"
+///
+/// Guarantees: "If an earlier attempt got no answer, the client reports such a refusal as an
+/// unknown outcome."
+fn may_be_too_old(refused: &writable::Refused) -> bool {
+    matches!(refused.error_kind, Some(ErrorKind::TooOld | ErrorKind::Unanswered))
+}
