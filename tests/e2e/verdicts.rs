@@ -76,7 +76,7 @@ fn simulation_that_leaves_out_seeds_is_unknown() {
 #[test]
 fn interrupted_model_check_is_unknown() {
     let dir = tempfile::tempdir().expect("a directory");
-    let check = start("model check default-cart-large", dir.path());
+    let check = start("model check crash+drop+handoff", dir.path());
     check.until("preset");
     assert_eq!(check.interrupt().1, Some(2));
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::verdict::Failure;
 
 /// The version of the protocol, which a worker prints as its first line.
-pub(crate) const VERSION: &str = "cartwheel-verify worker 3";
+pub(crate) const VERSION: &str = "cartwheel-verify worker 4";
 
 /// A preset with its text, so that a baseline explores the same one whatever its own files say.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -102,6 +102,8 @@ pub(crate) struct Outcome {
     pub(crate) failure: Option<Failure>,
     /// The reason why the search of a preset shows less than it should.
     pub(crate) doubt: Option<String>,
+    /// Whether a built-in preset has far more states than it declares, and so reached its limit.
+    pub(crate) has_outgrown: bool,
     /// Whether the time ran out first.
     pub(crate) is_late: bool,
     /// The digest of all steps. A search that was cut short has none, because the point at which

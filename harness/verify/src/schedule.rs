@@ -13,7 +13,7 @@
 //! ones are as good, and the lane stops paying for comparisons.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
@@ -32,6 +32,8 @@ const MAX_STEPS: u64 = 48_000;
 const DIFFERING_BONUS: u64 = 30;
 /// The size of the largest search that is repeated in the baseline.
 const MAX_COMPARED_STATES: u64 = 50_000;
+/// The factor by which the limit of a search grows each time that its preset has outgrown it.
+const REGROWTH: u64 = 4;
 /// The number of comparisons after which a lane's rate of differences is trusted.
 const MIN_COMPARED: u64 = 12;
 /// Differences are common if one in this many jobs has one.
@@ -108,6 +110,8 @@ pub(crate) struct Schedule {
     pub(crate) differing_drawn: Vec<String>,
     /// The simulator seeds that differ.
     pub(crate) differing_seeds: Vec<String>,
+    /// The presets that have outgrown their declared size, each with whether it was exhausted.
+    pub(crate) outgrown: BTreeMap<String, bool>,
 }
 
 impl Tally {
@@ -137,6 +141,7 @@ impl Schedule {
             differing_presets: BTreeSet::new(),
             differing_drawn: Vec::new(),
             differing_seeds: Vec::new(),
+            outgrown: BTreeMap::new(),
         }
     }
 
@@ -255,9 +260,29 @@ impl Schedule {
         Job::Walk { preset, seed, steps: FIRST_STEPS }
     }
 
+    /// Accounts for a search whose preset has outgrown its limit, and queues it again with a larger
+    /// one. Its state space may have become infinite, so it must not keep a worker to itself.
+    pub(crate) fn search_again(&mut self, lane: Lane, job: &Job, took: Duration) {
+        let Job::Exhaust { preset, max_states } = job else { return };
+        let tally = &mut self.tallies[lane as usize];
+        tally.spent += took;
+        tally.started -= 1;
+        self.outgrown.insert(preset.name.clone(), false);
+        let Catalogue { focus, searches, .. } = &mut self.catalogue;
+        let searches = if lane == Lane::Focus { focus } else { searches };
+        let max_states = max_states.saturating_mul(REGROWTH);
+        searches.push((Job::Exhaust { preset: preset.clone(), max_states }, max_states));
+    }
+
     /// Accounts for a finished job; `differs` is `None` if it was not compared.
     pub(crate) fn finish(&mut self, lane: Lane, job: &Job, took: Duration, differs: Option<bool>) {
         self.finished.push((job.clone(), differs));
+        if let (Job::Exhaust { preset, .. }, Lane::Focus | Lane::Searches) = (job, lane)
+            && preset.settings.is_empty()
+            && let Some(is_exhausted) = self.outgrown.get_mut(&preset.name)
+        {
+            *is_exhausted = true;
+        }
         let tally = &mut self.tallies[lane as usize];
         tally.spent += took;
         tally.longest = tally.longest.max(took);
@@ -336,6 +361,24 @@ mod tests {
         assert_eq!(jobs, ["preset tiny", "preset huge"]);
         assert_eq!(schedule.tally(Lane::Focus).compared, 1);
         assert_eq!(schedule.tally(Lane::Probes).finished, 1);
+    }
+
+    #[test]
+    fn outgrown_preset_is_searched_again_with_a_larger_limit() {
+        let focus = vec![(Job::Exhaust { preset: preset("grown"), max_states: 100 }, 5)];
+        let all = vec![preset("grown")];
+        let mut schedule = Schedule::new(1, Catalogue { all, focus, ..Catalogue::default() }, &[]);
+        let next_search = |schedule: &mut Schedule| match schedule.next() {
+            (Lane::Focus, Task::Run(job)) => job,
+            other => panic!("{other:?}"),
+        };
+        let first = next_search(&mut schedule);
+        schedule.search_again(Lane::Focus, &first, Duration::ZERO);
+        assert_eq!((schedule.outgrown["grown"], schedule.focus_presets()), (false, 1));
+        let second = next_search(&mut schedule);
+        assert!(matches!(second, Job::Exhaust { max_states: 400, .. }), "{second:?}");
+        schedule.finish(Lane::Focus, &second, Duration::ZERO, None);
+        assert_eq!((schedule.outgrown["grown"], schedule.tally(Lane::Focus).finished), (true, 1));
     }
 
     #[test]

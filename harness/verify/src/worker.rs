@@ -133,6 +133,8 @@ fn catalogue(subjects: &[String]) -> Catalogue {
             catalogue.probes.push(search(PROBE_STATES));
         }
     }
+    // These are too large to exhaust here.
+    catalogue.all.extend(Preset::nightly().iter().map(text_of));
     for preset in atomic::PRESETS.iter().filter(|preset| preset.states <= MAX_ATOMIC_STATES) {
         let list = if is_changed(ATOMIC) { &mut catalogue.focus } else { &mut catalogue.searches };
         list.push((Job::Atomic(preset.name.to_owned()), preset.states));
@@ -171,7 +173,8 @@ fn run(job: &Job, record: Record, within: Duration) -> anyhow::Result<Outcome> {
             let limit = growth_limit(&Scenario { preset: preset.clone(), mutant: None });
             let is_probe = limit.is_some_and(|limit| limit > *max_states);
             if text.settings.is_empty() && !is_probe && !outcome.is_late {
-                outcome.doubt = doubt(&preset, report);
+                outcome.has_outgrown = !is_whole && report.states >= *max_states;
+                outcome.doubt = doubt(&preset, report).filter(|_| !outcome.has_outgrown);
             }
         }
         report.and_then(|report| match report.verdict {

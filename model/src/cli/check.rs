@@ -5,13 +5,14 @@ use std::{
     io::{self, Write},
     path::Path,
     process::Command,
+    thread,
     time::Instant,
 };
 
 use cartwheel_protocol::mutants::{HAS_MUTANTS, Mutant, coverage};
 
 use super::{
-    Check, Error, Outcome,
+    Check, Error, Outcome, StatesLine,
     drawn::{self, Batch},
     mutant_named,
     pool::{RunEvent, explore_all},
@@ -93,12 +94,9 @@ impl Check {
         self.presets.is_empty() && !changes
     }
 
-    /// Returns the limits of one run. The [`growth_limit`] quickly stops a preset whose state space
-    /// has become infinite, for example through a new counter.
-    pub(super) fn limits_of(&self, scenario: &Scenario) -> Limits {
-        let limits = self.limits();
-        let states = growth_limit(scenario).map_or(limits.states, |max| max.min(limits.states));
-        Limits { states, ..limits }
+    /// Returns the number of presets to check in parallel.
+    pub(super) fn jobs(&self) -> usize {
+        self.jobs.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from))
     }
 
     pub(super) fn limits(&self) -> Limits {
@@ -125,6 +123,20 @@ pub fn growth_limit(scenario: &Scenario) -> Option<u64> {
     scenario.preset.states.filter(|_| as_it_stands).map(|states| MIN_GROWTH_LIMIT.max(20 * states))
 }
 
+/// Warns if a preset has reached its [`growth_limit`] with `states`, and returns whether it has.
+fn write_growth(scenario: &Scenario, states: u64, out: &mut dyn Write) -> io::Result<bool> {
+    let has_outgrown = growth_limit(scenario).is_some_and(|limit| states >= limit);
+    if let Some(declared) = scenario.preset.states.filter(|_| has_outgrown) {
+        writeln!(
+            out,
+            "  {} has outgrown its {declared} declared states, and may be infinite; if it ends, \
+             --states update records its size",
+            scenario.preset.name
+        )?;
+    }
+    Ok(has_outgrown)
+}
+
 /// Explores the presets that are asked for, until one violates a property.
 pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcome, Error> {
     let scenarios = check.scenarios()?;
@@ -141,6 +153,7 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
     let mut worst = Outcome::Holds;
     let mut explored = 0;
     let mut has_stale_count = false;
+    let mut outgrown = Vec::new();
     let mut violations = Vec::new();
     let mut ticks = Ticks::default();
     let table = Table::begin(&scenarios, out)?;
@@ -150,6 +163,9 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
             RunEvent::Progress { at, states, elapsed } => {
                 let name = &scenarios[at].preset.name;
                 writeln!(out, "  … {name}: {states} states, {elapsed:.0?}")?;
+                if check.states != Some(StatesLine::Update) && !outgrown.contains(&at) {
+                    outgrown.extend(write_growth(&scenarios[at], states, out)?.then_some(at));
+                }
             }
             RunEvent::Found { at, found } => {
                 let scenario = &scenarios[at];
@@ -167,6 +183,9 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
                 worst = worst.max(report::outcome(scenario, &report));
                 table.row(scenario, &report, out)?;
                 write_details(check, scenario, &report, out)?;
+                if check.states != Some(StatesLine::Update) && !outgrown.contains(&at) {
+                    write_growth(scenario, report.states, out)?;
+                }
                 if let (Some(mode), Verdict::Complete) = (check.states, &report.verdict) {
                     has_stale_count |= mode.apply(&scenario.preset, report.states, out)?;
                 }
@@ -239,16 +258,6 @@ pub(super) fn write_details(
     }
     match &report.verdict {
         Verdict::Complete => Ok(()),
-        Verdict::Incomplete(_)
-            if growth_limit(scenario).is_some_and(|max| report.states >= max) =>
-        {
-            let before = scenario.preset.states.unwrap_or_default();
-            writeln!(
-                out,
-                "  the preset declares about {before} states, so a change may have made its state \
-                 space infinite; add --set states=0 to continue anyway"
-            )
-        }
         Verdict::Incomplete(limit) => {
             let advice = match *limit {
                 MEMORY_LIMIT => "; to finish, raise --max-memory",

@@ -87,7 +87,7 @@ pub(super) fn explore(
     writeln!(out, "\nRandom paths through {count} drawn presets (--drawn {count} --seed {seed})")?;
     out.flush()?;
     let begun = Instant::now();
-    let found = first_violation(check.jobs, Batch { seed, count }, mutant);
+    let found = first_violation(check.jobs(), Batch { seed, count }, mutant);
     let elapsed = begun.elapsed();
     let Some(found) = found else {
         writeln!(out, "{elapsed:.1?}, no violation on the sampled paths")?;

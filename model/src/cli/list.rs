@@ -15,9 +15,8 @@ use crate::{
 };
 
 /// The lists besides those of the subjects, each with its description.
-const OTHER_LISTS: [(&str, &str); 4] = [
+const OTHER_LISTS: [(&str, &str); 3] = [
     ("examples", "Presets that fail on purpose, to show a counterexample"),
-    ("nightly", "Presets that take minutes, and are checked only by name"),
     ("mutants", "Deliberate bugs, each with the preset and the property that catch it"),
     ("atomic", "The presets and mutants of `model atomic`"),
 ];
@@ -28,7 +27,7 @@ const NAMES: usize = 24;
 /// The arguments of `list`.
 #[derive(Args, Clone, Debug)]
 pub struct ListArgs {
-    /// A subject, or `examples`, `nightly`, `mutants` or `atomic` [default: list the subjects]
+    /// A subject, or `examples`, `mutants` or `atomic` [default: list the subjects]
     pub subject: Option<String>,
 }
 
@@ -47,12 +46,11 @@ pub(super) fn list(args: &ListArgs, out: &mut dyn Write) -> Result<Outcome, Erro
     match args.subject.as_deref() {
         None => write_subjects(out)?,
         Some("examples") => write_presets(Preset::examples(), out)?,
-        Some("nightly") => write_presets(Preset::nightly(), out)?,
         Some("mutants") => rules::write(out)?,
         Some("atomic") => atomic::list(out)?,
         Some(name) => {
             let subject = Subject::named(name).ok_or_else(|| {
-                let subjects = Subject::all().iter().map(|subject| subject.name);
+                let subjects = Subject::with_nightly().map(|subject| subject.name);
                 let names: Vec<&str> = subjects.chain(OTHER_LISTS.map(|(name, _)| name)).collect();
                 format!("unknown subject `{name}`; {}", suggest_or_list(name, &names))
             })?;
@@ -65,7 +63,7 @@ pub(super) fn list(args: &ListArgs, out: &mut dyn Write) -> Result<Outcome, Erro
 fn write_subjects(out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "Start with the default configuration: cartwheel model check default-cart\n")?;
     writeln!(out, "{:20} presets", "subject")?;
-    for subject in Subject::all() {
+    for subject in Subject::with_nightly() {
         writeln!(out, "{:20} {:>7}  {}", subject.name, subject.presets().count(), subject.about)?;
     }
     writeln!(out, "\n`model check SUBJECT` checks a subject, and `model list SUBJECT` lists its")?;

@@ -1,5 +1,5 @@
 //! The pool that checks `--jobs` presets in parallel. This scales better than several threads on
-//! one preset (`--threads`).
+//! one preset (`--threads`), which get only the cores that are left over.
 
 use std::{
     io,
@@ -56,9 +56,11 @@ pub(super) fn explore_all(
 ) -> io::Result<()> {
     let next = AtomicUsize::new(0);
     let is_over = AtomicBool::new(false);
+    let workers = check.jobs().clamp(1, scenarios.len().max(1));
+    let threads = check.threads.unwrap_or(check.jobs() / workers);
     thread::scope(|scope| {
         let (sender, events) = channel();
-        for _ in 0..check.jobs.clamp(1, scenarios.len().max(1)) {
+        for _ in 0..workers {
             let sender = sender.clone();
             let next = &next;
             let is_over = &is_over;
@@ -66,7 +68,7 @@ pub(super) fn explore_all(
                 while !is_over.load(Ordering::Relaxed) {
                     let at = next.fetch_add(1, Ordering::Relaxed);
                     let Some(scenario) = scenarios.get(at) else { return };
-                    let report = explore(check, scenario, at, is_over, &sender);
+                    let report = explore(check, scenario, at, threads, is_over, &sender);
                     let found = matches!(report.verdict, Verdict::Violated(_));
                     check
                         .is_violated
@@ -91,6 +93,7 @@ fn explore(
     check: &Check,
     scenario: &Scenario,
     at: usize,
+    threads: usize,
     is_over: &AtomicBool,
     events: &Sender<RunEvent>,
 ) -> Report {
@@ -104,14 +107,14 @@ fn explore(
         !is_over.load(Ordering::Relaxed)
     };
     let plan = &scenario.preset.plan;
-    let limits = check.limits_of(scenario);
+    let limits = check.limits();
     if let Some(steps) = check.steps {
         return random_walks(plan, mutant, check.seed(), steps);
     }
     if mutant.is_some() {
         return shortest(plan, mutant, limits);
     }
-    let mut report = exhaust(plan, mutant, limits, check.threads, &mut on_progress);
+    let mut report = exhaust(plan, mutant, limits, threads, &mut on_progress);
     if let Verdict::Violated(found) = &report.verdict {
         check.is_violated.store(true, Ordering::SeqCst);
         drop(events.send(RunEvent::Found { at, found: found.clone() }));

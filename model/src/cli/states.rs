@@ -30,8 +30,8 @@ impl StatesLine {
         states: u64,
         out: &mut dyn Write,
     ) -> io::Result<bool> {
-        let line = format!("states: {}", rounded(states));
-        let path = preset.path();
+        let (path, key) = preset.states_line();
+        let line = format!("{key}: {}", rounded(states));
         match self {
             Self::Check if preset.states.is_some_and(|declared| is_near(declared, states)) => {
                 Ok(false)
@@ -42,8 +42,9 @@ impl StatesLine {
             }
             Self::Update => {
                 let rewritten = fs::read_to_string(&path).and_then(|text| {
-                    let others = text.lines().filter(|line| !line.starts_with("states:"));
-                    let lines: Vec<&str> = others.chain([line.as_str()]).collect();
+                    let is_other = |line: &&str| line.split(':').next() != Some(key);
+                    let mut lines: Vec<&str> = text.lines().filter(is_other).collect();
+                    lines.insert(text.lines().take_while(is_other).count(), &line);
                     fs::write(&path, lines.join("\n") + "\n")
                 });
                 let name = |error| io::Error::other(format!("{path}: {error}"));

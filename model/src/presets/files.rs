@@ -20,24 +20,38 @@ pub(super) struct File {
 }
 
 impl Subject {
-    /// All subjects, in reading order.
+    /// The subject whose presets are generated, and take hours.
+    pub const NIGHTLY: &'static Self = &Self {
+        name: "fault-pairs",
+        about: "The default cart under every pair of faults (takes hours)",
+        files: &[],
+    };
+
+    /// The subjects that have files, in reading order.
     pub const fn all() -> &'static [Self] {
         SUBJECTS
     }
 
-    /// Returns the subject of that name.
-    pub fn named(name: &str) -> Option<&'static Self> {
-        SUBJECTS.iter().find(|subject| subject.name == name)
+    /// All subjects, with the nightly one last.
+    pub fn with_nightly() -> impl Iterator<Item = &'static Self> {
+        SUBJECTS.iter().chain([Self::NIGHTLY])
     }
 
-    /// Returns the subject of the built-in preset of that name.
+    /// Returns the subject of that name.
+    pub fn named(name: &str) -> Option<&'static Self> {
+        Self::with_nightly().find(|subject| subject.name == name)
+    }
+
+    /// Returns the subject that has a file for the preset of that name.
     pub fn of(preset: &str) -> Option<&'static Self> {
         SUBJECTS.iter().find(|subject| subject.files.iter().any(|file| file.name == preset))
     }
 
     /// Returns its presets.
     pub fn presets(&self) -> impl Iterator<Item = &'static Preset> + use<> {
-        self.files.iter().map(|file| Preset::named(file.name).expect("every file is read"))
+        let generated = if self.name == Self::NIGHTLY.name { Preset::nightly() } else { &[] };
+        let read = |file: &File| Preset::named(file.name).expect("every file is read");
+        self.files.iter().map(read).chain(generated)
     }
 }
 
@@ -315,9 +329,6 @@ const SUBJECTS: &[Subject] = subjects! {
         "reap-floor-slow-clock"
     ]
 };
-
-/// The presets that belong to no subject, and are checked only by name.
-pub(super) const NIGHTLY: &[File] = files!["presets/nightly" => "default-cart-large"];
 
 /// The presets that fail on purpose, the simplest first.
 pub(super) const EXAMPLES: &[File] = files!["examples" =>

@@ -13,10 +13,11 @@
 //!
 //! `docs/reference/presets.md` documents the format. The files in `model/presets`, which has a
 //! directory for each [`Subject`], must pass, and those in `model/examples` fail on purpose. Both
-//! are compiled into the binary. `check` also accepts the path of any other file, and [`drawn`]
-//! generates more.
+//! are compiled into the binary, and the nightly subject `fault-pairs` is generated. `check` also
+//! accepts the path of any other file, and [`drawn`] generates random presets.
 
 pub mod drawn;
+mod fault_pairs;
 mod files;
 mod read;
 mod tasks;
@@ -66,26 +67,29 @@ pub type ErrorMessage = String;
 
 static ALL: LazyLock<Vec<Preset>> =
     LazyLock::new(|| read_all(Subject::all().iter().flat_map(|subject| subject.files)));
-static NIGHTLY: LazyLock<Vec<Preset>> = LazyLock::new(|| read_all(files::NIGHTLY));
+static NIGHTLY: LazyLock<Vec<Preset>> = LazyLock::new(|| {
+    fault_pairs::texts().map(|(name, text)| read_built_in(&name, &text)).collect()
+});
 static EXAMPLES: LazyLock<Vec<Preset>> = LazyLock::new(|| read_all(files::EXAMPLES));
 
 fn read_all(files: impl IntoIterator<Item = &'static File>) -> Vec<Preset> {
-    let read = |File { name, text }: &File| {
-        Preset::read(name, text, &[]).unwrap_or_else(|message| panic!("{name}: {message}"))
-    };
-    files.into_iter().map(read).collect()
+    files.into_iter().map(|File { name, text }| read_built_in(name, text)).collect()
+}
+
+fn read_built_in(name: &str, text: &str) -> Preset {
+    Preset::read(name, text, &[]).unwrap_or_else(|message| panic!("{name}: {message}"))
 }
 
 /// The largest number of states of presets that every test run explores.
 const MAX_QUICK_STATES: u64 = 20_000;
 
 impl Preset {
-    /// The presets of all subjects, in which all properties must hold.
+    /// The presets of all subjects but the nightly one. All properties must hold in them.
     pub fn all() -> &'static [Self] {
         &ALL
     }
 
-    /// The built-in presets that belong to no subject, and are checked only by name.
+    /// The presets of [`Subject::NIGHTLY`], which take hours and are checked only by name.
     pub fn nightly() -> &'static [Self] {
         &NIGHTLY
     }
@@ -125,16 +129,18 @@ impl Preset {
         Ok(preset)
     }
 
-    /// Returns the path of its file. That of a built-in preset is relative to the repository.
-    pub(crate) fn path(&self) -> String {
+    /// Returns the path of the file that declares its number of states, and the key of that line.
+    /// The path of a built-in preset is relative to the repository.
+    pub(crate) fn states_line(&self) -> (String, &str) {
         let name = &self.name;
         let is_among = |presets: &[Self]| presets.iter().any(|preset| preset.name == *name);
-        match Subject::of(name) {
+        let path = match Subject::of(name) {
             Some(subject) => format!("model/presets/{}/{name}.preset", subject.name),
-            None if is_among(Self::nightly()) => format!("model/presets/nightly/{name}.preset"),
+            None if is_among(Self::nightly()) => return (fault_pairs::STATES_PATH.into(), name),
             None if is_among(Self::examples()) => format!("model/examples/{name}.preset"),
             None => name.clone(),
-        }
+        };
+        (path, "states")
     }
 
     /// The text of its file.
@@ -192,7 +198,7 @@ fn unreadable(name: &str, error: &io::Error) -> ErrorMessage {
         return format!("`{name}` is a subject; `cartwheel model list {name}` shows its presets");
     }
     let presets = Preset::built_in().map(|preset| preset.name.as_str());
-    let names = Subject::all().iter().map(|subject| subject.name).chain(presets);
+    let names = Subject::with_nightly().map(|subject| subject.name).chain(presets);
     let hint = suggest(name, names, "`cartwheel model list` shows what can be checked");
     format!("no preset or file is named `{name}`; {hint}")
 }
@@ -217,17 +223,18 @@ mod tests {
             assert_eq!(entries(directory), known.collect(), "see model/src/presets/files.rs");
         };
         check("examples", files::EXAMPLES);
-        check("presets/nightly", files::NIGHTLY);
         for subject in Subject::all() {
             check(&format!("presets/{}", subject.name), subject.files);
         }
-        let directories = Subject::all().iter().map(|subject| subject.name).chain(["nightly"]);
+        let directories =
+            Subject::all().iter().map(|subject| subject.name).chain(["fault-pairs.states"]);
         assert_eq!(entries("presets"), directories.map(String::from).collect());
     }
 
     #[test]
     fn names_of_subjects_and_presets_are_distinct() {
-        let mut names: BTreeSet<&str> = Subject::all().iter().map(|subject| subject.name).collect();
+        let mut names: BTreeSet<&str> =
+            Subject::with_nightly().map(|subject| subject.name).collect();
         for preset in Preset::built_in() {
             assert!(names.insert(&preset.name), "{} is used twice", preset.name);
         }

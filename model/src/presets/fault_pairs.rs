@@ -1,0 +1,140 @@
+//! The subject `fault-pairs`: the promise in the default configuration, under every pair of faults.
+//!
+//! A cart has N = 3, R = W = 2 and one fallback. One client removes her item, while another adds
+//! one and reads the cart. Each preset requires that its faults take effect, that one path has all
+//! of them, and that no acknowledged write is lost unless W disks are.
+
+/// The file that declares the size of each preset, relative to the repository.
+pub(super) const STATES_PATH: &str = "model/presets/fault-pairs.states";
+const STATES: &str = include_str!("../../presets/fault-pairs.states");
+
+/// A fault or a background process.
+struct Fault {
+    /// Its part of a preset's name.
+    name: &'static str,
+    /// Its part of a preset's purpose.
+    what: &'static str,
+    /// The lines that allow it, and those that require it to take effect.
+    lines: &'static [&'static str],
+}
+
+/// The faults that are checked in pairs.
+const PAIRED: [Fault; 8] = [
+    Fault {
+        name: "crash",
+        what: "a crash",
+        lines: &["crash: 1", "shows: a crash loses an unsynced write"],
+    },
+    Fault { name: "drop", what: "a lost message", lines: &["drop: 1", "shows: a message is lost"] },
+    Fault {
+        name: "duplicate",
+        what: "a duplicated message",
+        lines: &["duplicate: 1", "shows: a message arrives twice"],
+    },
+    Fault { name: "wipe", what: "a lost disk", lines: &["wipe: 1", "shows: a disk is lost"] },
+    Fault {
+        name: "rollback",
+        what: "a rolled-back disk",
+        lines: &["rollback: 1", "shows: a disk is rolled back"],
+    },
+    Fault {
+        name: "fill",
+        what: "a full disk",
+        lines: &["fill: 3", "shows: a full disk refuses a write"],
+    },
+    Fault {
+        name: "handoff",
+        what: "a suspected owner with handoff",
+        lines: &[
+            "suspects: n1 n3",
+            "handoff: 1",
+            "shows: w is met by a fallback",
+            "shows: a hint is delivered",
+        ],
+    },
+    Fault {
+        name: "retry",
+        what: "a timeout with a retry",
+        lines: &[
+            "deadline: 1",
+            "retry: 1",
+            "shows: a retry succeeds after an unknown outcome",
+            "shows: an entry is coordinated twice",
+        ],
+    },
+];
+
+/// The faults that are too large to pair.
+const SINGLE: [Fault; 3] = [
+    Fault {
+        name: "corrupt",
+        what: "a corrupt record",
+        lines: &["corrupt: 1", "recover: 2", "view-bump: 1", "shows: a corrupt record is repaired"],
+    },
+    Fault {
+        name: "leave",
+        what: "an owner that leaves",
+        lines: &[
+            "decree: leave n1, owners n2 n3 n4",
+            "decree: finish",
+            "handoff: 1",
+            "shows: a joint view serves a write",
+            "shows: a new owner has caught up",
+            "shows: a change is finished",
+        ],
+    },
+    Fault {
+        name: "reap",
+        what: "a reap round",
+        lines: &["reaper: n1 after c1.2", "reap: 1", "view-bump: 1", "shows: an owner reaps"],
+    },
+];
+
+/// The faults that are also checked all at once.
+const TRIPLE: [&str; 3] = ["crash", "drop", "handoff"];
+
+/// The presets that would take more than 20 minutes with the read.
+const WITHOUT_READ: [&str; 6] =
+    ["crash+retry", "rollback+retry", "fill+retry", "corrupt-alone", "leave-alone", "reap-alone"];
+
+/// Returns the name and the text of each preset.
+pub(super) fn texts() -> impl Iterator<Item = (String, String)> {
+    let pairs = PAIRED
+        .iter()
+        .enumerate()
+        .flat_map(|(at, first)| PAIRED[at + 1..].iter().map(move |second| vec![first, second]));
+    let triple = PAIRED.iter().filter(|fault| TRIPLE.contains(&fault.name)).collect();
+    let singles = SINGLE.iter().map(|fault| vec![fault]);
+    pairs.chain([triple]).chain(singles).map(|faults| preset(&faults))
+}
+
+fn preset(faults: &[&Fault]) -> (String, String) {
+    let has = |name| faults.iter().any(|fault| fault.name == name);
+    let names: Vec<_> = faults.iter().map(|fault| fault.name).collect();
+    let name = if let [single] = names[..] { format!("{single}-alone") } else { names.join("+") };
+    let has_read = !WITHOUT_READ.contains(&name.as_str());
+    let causes: Vec<_> = faults.iter().map(|fault| fault.what).collect();
+    let workload =
+        if has_read { "A removal, an addition and a read" } else { "A removal and an addition" };
+    let retry = if has("retry") { " retry n3" } else { "" };
+    let read = if has_read { ", get at n3" } else { "" };
+    let mut lines = vec![
+        format!("why: {workload} race with {}.", causes.join(" and ")),
+        "kind: cart\nowners: 3\nfallbacks: 1".to_owned(),
+        "client: add at n1, cancel c1.1 at n1".to_owned(),
+        format!("client: add at n2{retry}{read}"),
+        "begins-after: c1.1".to_owned(),
+    ];
+    lines.extend(faults.iter().flat_map(|fault| fault.lines).map(ToString::to_string));
+    lines.push("shows: one path spends every budget".to_owned());
+    if has_read {
+        lines.push("shows: a cancelled addition is gone".to_owned());
+    }
+    let loses_w_disks = has("wipe") && has("rollback");
+    if !loses_w_disks {
+        lines.push("require: no acknowledged write is lost".to_owned());
+    }
+    let states = STATES.lines().find_map(|line| line.strip_prefix(&name)?.strip_prefix(':'));
+    lines.extend(states.map(|states| format!("states:{states}")));
+    (name, lines.join("\n") + "\n")
+}
