@@ -68,8 +68,14 @@ const PAIRED: [Fault; 8] = [
 const SINGLE: [Fault; 3] = [
     Fault {
         name: "corrupt",
-        what: "a corrupt record",
-        lines: &["corrupt: 1", "recover: 2", "view-bump: 1", "shows: a corrupt record is repaired"],
+        what: "a corrupt record at the addition's coordinator",
+        lines: &[
+            "corrupt: 1",
+            "faulty-disks: n2",
+            "recover: 2",
+            "view-bump: 1",
+            "shows: a corrupt record is repaired",
+        ],
     },
     Fault {
         name: "leave",
@@ -97,6 +103,9 @@ const TRIPLE: [&str; 3] = ["crash", "drop", "handoff"];
 const WITHOUT_READ: [&str; 6] =
     ["crash+retry", "rollback+retry", "fill+retry", "corrupt-alone", "leave-alone", "reap-alone"];
 
+/// The preset that also omits the removal. It has 9 million states without it.
+const WITHOUT_REMOVAL: &str = "leave-alone";
+
 /// Returns the name and the text of each preset.
 pub(super) fn texts() -> impl Iterator<Item = (String, String)> {
     let pairs = PAIRED
@@ -114,19 +123,26 @@ fn preset(faults: &[&Fault]) -> (String, String) {
     let name = if let [single] = names[..] { format!("{single}-alone") } else { names.join("+") };
     let has_read = !WITHOUT_READ.contains(&name.as_str());
     let causes: Vec<_> = faults.iter().map(|fault| fault.what).collect();
-    let workload =
-        if has_read { "A removal, an addition and a read" } else { "A removal and an addition" };
+    let has_removal = name != WITHOUT_REMOVAL;
+    let workload = match (has_removal, has_read) {
+        (true, true) => "A removal, an addition and a read race",
+        (true, false) => "A removal and an addition race",
+        (false, _) => "An addition races",
+    };
+    let removal = if has_removal { ", cancel c1.1 at n1" } else { "" };
     let retry = if has("retry") { " retry n3" } else { "" };
     let read = if has_read { ", get at n3" } else { "" };
     let mut lines = vec![
-        format!("why: {workload} race with {}.", causes.join(" and ")),
+        format!("why: {workload} with {}.", causes.join(" and ")),
         "kind: cart\nowners: 3\nfallbacks: 1".to_owned(),
-        "client: add at n1, cancel c1.1 at n1".to_owned(),
+        format!("client: add at n1{removal}"),
         format!("client: add at n2{retry}{read}"),
         "begins-after: c1.1".to_owned(),
     ];
     lines.extend(faults.iter().flat_map(|fault| fault.lines).map(ToString::to_string));
-    lines.push("shows: one path spends every budget".to_owned());
+    if faults.len() > 1 {
+        lines.push("shows: one path spends every budget".to_owned());
+    }
     if has_read {
         lines.push("shows: a cancelled addition is gone".to_owned());
     }
