@@ -81,6 +81,14 @@ mod tests {
     }
 
     #[test]
+    fn addition_matches_only_the_line_with_its_sku_and_attributes() {
+        let milk = Addition::new(AddId(1), "milk", 1);
+        assert!(Line::empty("milk", None).matches(&milk));
+        assert!(!Line::empty("eggs", None).matches(&milk));
+        assert!(!Line::empty("milk", Some("1".into())).matches(&milk));
+    }
+
+    #[test]
     fn attributes_are_compared_bytewise() {
         let shirt = |id, attributes: Option<&str>| Addition {
             attributes: attributes.map(Arc::from),

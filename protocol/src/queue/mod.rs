@@ -46,6 +46,7 @@ use self::{
 use crate::{
     config::Config,
     id::AddId,
+    invariants::debug_invariant,
     object::Addition,
     request::{Operation, Refusal, Request, Response},
 };
@@ -309,6 +310,7 @@ impl<C> RequestQueue<C> {
                 self.schedule(&id);
             }
         }
+        self.assert_invariants();
         let shed = mem::take(&mut self.shed);
         shed.into_iter().map(|call| (call, Response::Refused(Refusal::Overloaded)))
     }
@@ -328,6 +330,28 @@ impl<C> RequestQueue<C> {
     /// of one addition count once, and a change that has nothing else does not count.
     pub fn shared_additions(&self) -> u64 {
         self.shared_additions
+    }
+
+    /// Asserts that the counters agree with the requests. A leak would only show as refusals, after
+    /// thousands of requests.
+    fn assert_invariants(&self) {
+        let sum = |count: fn(&Lane<C>) -> usize| self.lanes.values().map(count).sum::<usize>();
+        let running = self.running.len();
+        debug_invariant!(self.shares.total() == running, "the shares count each running request");
+        debug_invariant!(sum(Lane::running) == running, "the lanes count each running request");
+        debug_invariant!(
+            sum(|lane| lane.overtaken)
+                == self.running.values().filter(|it| it.is_overtaken).count(),
+            "the lanes count each overtaken request"
+        );
+        debug_invariant!(
+            sum(|lane| lane.waiting_bytes) == self.waiting_bytes,
+            "the queue counts the bytes of each lane"
+        );
+        debug_invariant!(
+            self.lanes.values().all(|lane| !lane.is_idle() && lane.due == lane.next_start()),
+            "each lane is in use, and is due when it may start a call"
+        );
     }
 
     /// Returns the first due lane that need not wait for the window, and parks those before it.

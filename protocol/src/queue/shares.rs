@@ -42,6 +42,11 @@ impl Shares {
         self.position(lane).is_some_and(|at| self.running[at].1 >= limit)
     }
 
+    /// Returns the number of running requests.
+    pub(super) fn total(&self) -> usize {
+        self.running.iter().map(|(_, count)| count).sum()
+    }
+
     fn position(&self, lane: &LaneId) -> Option<usize> {
         self.running.iter().position(|(other, _)| {
             (other.kind, other.quorum, other.strict) == (lane.kind, lane.quorum, lane.strict)

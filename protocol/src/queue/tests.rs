@@ -222,6 +222,24 @@ fn large_carts_take_turns_and_small_ones_do_not_wait() {
 }
 
 #[test]
+fn reads_and_strict_changes_of_a_large_cart_do_not_wait_for_the_window() {
+    let mut node = Fixture::with_large_carts(10);
+    assert!(node.admit(request("large9", Operation::Get)).is_some());
+    let strict = Request { strict: true, ..request("large9", add([3]).operation) };
+    assert!(node.admit(strict).is_some());
+}
+
+#[test]
+fn calls_of_a_split_change_count_as_waiting_again() {
+    let mut node = Fixture::with_waiting([1, 2]);
+    let bytes = node.queue.waiting_bytes();
+    let shared = node.succeed(1);
+    assert_eq!(node.queue.waiting_bytes(), 0);
+    assert_eq!(node.finish(shared.number, Response::Refused(Refusal::CartFull(1))), 0);
+    assert_eq!(node.queue.waiting_bytes(), bytes);
+}
+
+#[test]
 fn window_grows_with_distance_within_its_memory() {
     let ms = Duration::from_millis;
     let base = Config::new(ClusterId(1));
