@@ -33,7 +33,7 @@ pub(crate) enum Job {
     Path { preset: PresetText, indices: Vec<usize> },
     /// The simulated cluster of a seed.
     Simulate { seed: u64, fork: Option<Fork> },
-    /// A shrunk simulated cluster.
+    /// A saved or shrunk simulated cluster.
     Replay(Box<Scenario>),
     /// Every state of the atomic register's preset of this name. Its steps are not recorded.
     Atomic(String),
@@ -161,7 +161,7 @@ impl fmt::Display for Job {
             Self::Simulate { seed, fork } => {
                 write!(f, "simulator seed {}", Seed { number: *seed, fork: *fork })
             }
-            Self::Replay(scenario) => write!(f, "simulator seed {}, shrunk", scenario.seed),
+            Self::Replay(scenario) => write!(f, "simulator scenario {}", scenario.seed),
             Self::Atomic(name) => write!(f, "atomic preset {name}"),
         }
     }

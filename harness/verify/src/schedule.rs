@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_simulate::Fork;
+use cartwheel_simulate::{Fork, Scenario};
 
 use crate::{
     job::{Catalogue, Job, PresetText},
@@ -54,6 +54,8 @@ pub(crate) enum Lane {
     Drawn,
     /// Simulated clusters.
     Seeds,
+    /// The simulator's saved scenarios, each of which reaches a rule that few seeds do.
+    Saved,
     /// Longer random paths through presets that differ.
     DeeperWalks,
     /// Seeds that differ, with other delays and losses from just before the difference.
@@ -62,12 +64,13 @@ pub(crate) enum Lane {
     Probes,
 }
 
-const LANES: [Lane; 8] = [
+const LANES: [Lane; 9] = [
     Lane::Focus,
     Lane::Searches,
     Lane::Walks,
     Lane::Drawn,
     Lane::Seeds,
+    Lane::Saved,
     Lane::DeeperWalks,
     Lane::Forks,
     Lane::Probes,
@@ -96,6 +99,7 @@ pub(crate) struct Tally {
 pub(crate) struct Schedule {
     seed: u64,
     catalogue: Catalogue,
+    saved: Vec<Scenario>,
     favours_seeds: bool,
     tallies: [Tally; LANES.len()],
     /// The size of the search that was scheduled last.
@@ -132,6 +136,7 @@ impl Schedule {
         Self {
             seed: seed.into(),
             catalogue,
+            saved: Vec::new(),
             favours_seeds: subjects.iter().any(|subject| subject == SIMULATOR),
             tallies: Default::default(),
             last_search_states: 0,
@@ -143,6 +148,11 @@ impl Schedule {
             differing_seeds: Vec::new(),
             outgrown: BTreeMap::new(),
         }
+    }
+
+    /// Adds saved scenarios, each of which is replayed once.
+    pub(crate) fn with_saved(self, saved: Vec<Scenario>) -> Self {
+        Self { saved, ..self }
     }
 
     pub(crate) const fn tally(&self, lane: Lane) -> Tally {
@@ -177,7 +187,7 @@ impl Schedule {
                 tally.started <= self.catalogue.all.len() as u64 || !self.has_difference()
             }
             Lane::Drawn | Lane::Seeds => !tally.differs_commonly(),
-            Lane::DeeperWalks | Lane::Forks | Lane::Probes => false,
+            Lane::Saved | Lane::DeeperWalks | Lane::Forks | Lane::Probes => false,
         }
     }
 
@@ -187,18 +197,19 @@ impl Schedule {
         let is_unaffected = match lane {
             Lane::Searches => self.differing_presets.is_empty(),
             Lane::Walks | Lane::Drawn | Lane::Seeds => tally.differed == 0,
-            Lane::Focus | Lane::DeeperWalks | Lane::Forks | Lane::Probes => false,
+            Lane::Focus | Lane::Saved | Lane::DeeperWalks | Lane::Forks | Lane::Probes => false,
         };
         let share = match lane {
             Lane::Focus if self.catalogue.focus.is_empty() => 0,
             Lane::Probes if self.catalogue.probes.is_empty() => 0,
             Lane::Searches if self.catalogue.searches.is_empty() => 0,
+            Lane::Saved if self.saved.is_empty() => 0,
             Lane::DeeperWalks if self.deeper_walks.is_empty() => 0,
             Lane::Forks if self.forks.is_empty() => 0,
             Lane::Walks if tally.started >= self.catalogue.all.len() as u64 => 2,
             Lane::Searches if !self.catalogue.focus.is_empty() => 3,
             Lane::DeeperWalks | Lane::Forks | Lane::Probes => 4,
-            Lane::Focus | Lane::Searches | Lane::Walks | Lane::Drawn => 6,
+            Lane::Focus | Lane::Searches | Lane::Walks | Lane::Drawn | Lane::Saved => 6,
             Lane::Seeds if self.favours_seeds => 30,
             Lane::Seeds => 10,
         };
@@ -227,6 +238,7 @@ impl Schedule {
             }
             Lane::Drawn => return (lane, Task::Draw(number)),
             Lane::Seeds => Job::Simulate { seed: first + number, fork: None },
+            Lane::Saved => Job::Replay(Box::new(self.saved.pop().expect("the lane is open"))),
             Lane::DeeperWalks => {
                 let (preset, steps) = self.deeper_walks.pop_front().expect("the lane is open");
                 self.deeper_walks.push_back((preset.clone(), MAX_STEPS.min(steps * 2)));
@@ -379,6 +391,18 @@ mod tests {
         assert!(matches!(second, Job::Exhaust { max_states: 400, .. }), "{second:?}");
         schedule.finish(Lane::Focus, &second, Duration::ZERO, None);
         assert_eq!((schedule.outgrown["grown"], schedule.tally(Lane::Focus).finished), (true, 1));
+    }
+
+    #[test]
+    fn each_saved_scenario_is_replayed_once() {
+        let saved = [1, 2].map(|number| cartwheel_simulate::Seed { number, fork: None }.scenario());
+        let catalogue = Catalogue { all: vec![preset("only")], ..Catalogue::default() };
+        let mut schedule = Schedule::new(1, catalogue, &[]).with_saved(saved.into());
+        let replayed = (0..100).filter_map(|_| match schedule.next() {
+            (_, Task::Run(Job::Replay(scenario))) => Some(scenario.seed),
+            _ => None,
+        });
+        assert_eq!(replayed.collect::<Vec<_>>(), [2, 1]);
     }
 
     #[test]

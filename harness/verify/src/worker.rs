@@ -94,13 +94,11 @@ fn answer(request: Request) -> anyhow::Result<Reply> {
         Request::Explain { job, directory } => {
             fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
             match job {
-                Job::Simulate { seed, fork } => {
-                    explain_simulation(Seed { number: seed, fork }, &directory)?
+                Job::Simulate { .. } | Job::Replay(_) => {
+                    explain_simulation(scenario_of(&job), &directory)?
                 }
                 Job::Exhaust { .. } | Job::Walk { .. } => explain_preset(&job, &directory)?,
-                Job::Path { .. } | Job::Replay(_) | Job::Atomic(_) => {
-                    bail!("{job} is shrunk already")
-                }
+                Job::Path { .. } | Job::Atomic(_) => bail!("{job} is shrunk already"),
             }
         }
     })
@@ -309,8 +307,10 @@ fn explain_preset(job: &Job, directory: &Path) -> anyhow::Result<Reply> {
     Ok(Reply::Explained { text: String::from_utf8(out)?, job })
 }
 
-fn explain_simulation(seed: Seed, directory: &Path) -> anyhow::Result<Reply> {
-    let mut scenario = seed.scenario();
+fn explain_simulation(
+    mut scenario: cartwheel_simulate::Scenario,
+    directory: &Path,
+) -> anyhow::Result<Reply> {
     let played = play(&scenario, None);
     let mut failure = played.failure.clone().context("the violation did not recur")?;
     if let Some(mut shrinking) = Shrinking::begin(&scenario, &played, None, SHRINK_WITHIN) {
@@ -318,7 +318,7 @@ fn explain_simulation(seed: Seed, directory: &Path) -> anyhow::Result<Reply> {
         scenario = shrinking.scenario;
         failure = shrinking.failure;
     }
-    let file = directory.join(format!("seed-{}.json", seed.number));
+    let file = directory.join(format!("seed-{}.json", scenario.seed));
     let json = serde_json::to_string_pretty(&scenario)? + "\n";
     fs::write(&file, json).with_context(|| file.display().to_string())?;
     let story = cartwheel_simulate::explain(&scenario, &failure, None);
