@@ -305,3 +305,32 @@ fn salvage_names_a_set_aside_store_that_it_was_not_given() {
     assert!(warns(&[&data]));
     assert!(!warns(&[&data, &aside]));
 }
+
+#[test]
+fn a_register_history_that_fails_only_by_a_convention_names_it() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let path = file.path().to_str().expect("a path in UTF-8");
+    let check = |operations: &[(&str, &str)]| {
+        let events = operations.iter().flat_map(|(f, value)| {
+            ["invoke", "ok"]
+                .map(|kind| format!("{{:process 0 :type :{kind} :f :{f} :value {value}}}\n"))
+        });
+        std::fs::write(path, events.collect::<String>()).expect("a history");
+        let (code, said) = cartwheel(&["check", path, "--checker", "cas-register"]);
+        assert_eq!(code, 1, "{said}");
+        said.split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    assert!(check(&[("write", "1"), ("read", "nil"), ("read", "1")]).contains("Knossos"));
+    assert!(check(&[("read", "0"), ("write", "1")]).contains("--initial 0"));
+    assert!(check(&[("cas", r#"["a" "b"]"#), ("read", r#""b""#)]).contains(r#"--initial '"a"'"#));
+
+    let with_another_violation = [
+        &[("write", "1"), ("read", "7")][..],
+        &[("write", "1"), ("read", "nil"), ("read", "7")],
+        &[("read", "0"), ("write", "1"), ("read", "0")],
+    ];
+    for operations in with_another_violation {
+        let said = check(operations);
+        assert!(!said.contains("convention"), "{said}");
+    }
+}

@@ -85,8 +85,16 @@ pub fn check_file(
         }
         Checker::CasRegister { initial } => {
             let check = cas_register::check_file(path, &initial);
+            // The conventions of a campaign's history are ours.
+            let convention = if is_cas {
+                None
+            } else {
+                cas_register::excusing_convention(path, &initial, &check)
+            };
             let judged = brief::judge(check, record, |_, what| on_violation(what));
-            explain(path, &judged)
+            let mut checked = explain(path, &judged)?;
+            checked.summary.reasons.extend(convention.map(|it| ("convention", describe(&it))));
+            Ok(checked)
         }
         Checker::Writable => check_availability(path, &record),
         Checker::Set => check_set(path, None),
@@ -102,6 +110,25 @@ fn explain(path: &Path, judged: &Judged<impl Explained>) -> serde_json::Result<C
     summary.facts.push(("faults", list(&history.faults.counts())));
     summary.facts.extend(availability(&judged.check, &history));
     Ok(Checked { summary, results: serde_json::to_value(judged)? })
+}
+
+fn describe(convention: &cas_register::Convention) -> String {
+    match convention {
+        cas_register::Convention::Initial(value) => {
+            let argument = if *value == Value::Nil {
+                "null".to_owned()
+            } else if matches!(value, Value::Text(_)) {
+                format!("'{value}'")
+            } else {
+                value.to_string()
+            };
+            format!("linearizable if registers start at {value}; if so, pass --initial {argument}")
+        }
+        cas_register::Convention::NilMatchesAnything => {
+            "linearizable apart from its reads of nil, which Knossos accepts as any value"
+                .to_owned()
+        }
+    }
 }
 
 fn check_availability(path: &Path, record: &Record) -> serde_json::Result<Checked> {

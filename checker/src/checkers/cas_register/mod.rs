@@ -35,26 +35,65 @@ use crate::{
 ///
 /// If the history is malformed, the verdict is unknown and the result's `error` names the event.
 pub fn check(events: &[Event]) -> Results {
-    check_stream(|| Ok(events.iter().map(Ok)), &Value::Nil).unwrap_or_else(Results::unreadable)
+    check_stream(|| Ok(events.iter().map(Ok)), &Value::Nil, |_| true)
+        .unwrap_or_else(Results::unreadable)
 }
 
 /// Checks a history file of any format, in which every register starts with the value `initial`.
 /// If the file cannot be read, the verdict is unknown. If it is truncated, the operations that
 /// are open at its end have an unknown outcome, and the verdict is invalid or unknown.
 pub fn check_file(path: impl AsRef<Path>, initial: &Value) -> Results {
-    check_stream(|| read_events(path.as_ref()), initial).unwrap_or_else(Results::unreadable)
+    check_stream(|| read_events(path.as_ref()), initial, |_| true)
+        .unwrap_or_else(Results::unreadable)
 }
 
+/// A convention of other checkers, under which an invalid history would be linearizable.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Convention {
+    /// Every register starts with this value.
+    Initial(Value),
+    /// A read of nil matches any value, as in Knossos.
+    NilMatchesAnything,
+}
+
+/// Returns the convention that would remove every violation of a history file, if there is one.
+/// `results` are those of [`check_file`] with the same arguments. This checks the file again if
+/// its first violation suggests a convention.
+pub fn excusing_convention(
+    path: impl AsRef<Path>,
+    initial: &Value,
+    results: &Results,
+) -> Option<Convention> {
+    let request = &results.violations.first()?.operation.request;
+    let is_nil_read = |request: &Request<Value>| *request == Request::Read(Value::Nil);
+    let is_linearizable = |initial: &Value, is_checked: &dyn Fn(&Operation) -> bool| {
+        check_stream(|| read_events(path.as_ref()), initial, is_checked)
+            .is_ok_and(|results| results.violations.is_empty() && results.undecided_keys.is_empty())
+    };
+    if is_nil_read(request) {
+        is_linearizable(initial, &|operation| !is_nil_read(&operation.request))
+            .then_some(Convention::NilMatchesAnything)
+    } else {
+        let expected = request.expected()?;
+        is_linearizable(expected, &|_| true).then(|| Convention::Initial(expected.clone()))
+    }
+}
+
+/// Checks the operations that `is_checked` selects.
 fn check_stream<E: Borrow<Event>, I: Iterator<Item = Result<E, ReadError>>>(
     events: impl Fn() -> Result<I, ReadError>,
     initial: &Value,
+    is_checked: impl Fn(&Operation) -> bool,
 ) -> Result<Results, String> {
     let events = || events().map_err(|error| error.to_string());
     let counts = Counts::of(events()?);
     let mut findings = Findings::new(initial);
     // The file of a running campaign has grown in the meantime.
     let counted = events()?.take(counts.events);
-    operations::by_key(counted, counts.by_key, |key, operations| findings.check(key, operations))?;
+    operations::by_key(counted, counts.by_key, |key, mut operations| {
+        operations.retain(&is_checked);
+        findings.check(key, &operations);
+    })?;
     let results = findings.into_results();
     match counts.error {
         None => Ok(results),

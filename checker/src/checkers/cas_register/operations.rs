@@ -84,7 +84,7 @@ pub struct Moment {
 pub(super) fn by_key(
     events: impl Iterator<Item = Result<impl Borrow<Event>, ReadError>>,
     mut counts: BTreeMap<Value, usize>,
-    mut check: impl FnMut(&Value, &[Operation]),
+    mut check: impl FnMut(&Value, Vec<Operation>),
 ) -> Result<(), String> {
     let mut keys: BTreeMap<Value, Vec<Operation>> = BTreeMap::new();
     let mut collect = |key: Value, operation| {
@@ -92,7 +92,7 @@ pub(super) fn by_key(
         operations.push(operation);
         if counts.get(&key) == Some(&operations.len()) {
             operations.sort_by_key(|operation| operation.invoked);
-            check(&key, operations);
+            check(&key, std::mem::take(operations));
             keys.remove(&key);
             counts.remove(&key);
         }
