@@ -12,7 +12,7 @@ name: cartwheel
 
 x-node: &node
   image: cartwheel
-  build: { context: .., dockerfile: deploy/Containerfile }
+  pull_policy: never
   restart: unless-stopped
   # The check covers this node only. For the cluster, run `cartwheel status`.
   healthcheck:
@@ -24,6 +24,8 @@ x-node: &node
 services:
   n1:
     <<: *node
+    # Only this service builds the image: concurrent builds of one tag can fail.
+    build: { context: .., dockerfile: deploy/Containerfile }
     command: >-
       serve --data /var/lib/cartwheel/store --name n1 --advertise n1:7400
       --listen 0.0.0.0:7400 --http 0.0.0.0:7480 --insecure

@@ -19,7 +19,7 @@ jobs:
           - { group: tests, stages: build tests slow_tests benchmarks }
           - { group: model, stages: presets simulator loom mutants }
           - { group: live, stages: campaign kernel console shop docs drills }
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 40
     steps:
       - uses: actions/checkout@v4
@@ -30,10 +30,9 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.group }}
-      # Mounts, loop devices and network namespaces need root.
-      - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" .ci/run ${{ matrix.stages }}
-        env:
-          EXPECTED_SKIPS: ""
+      # Mounts, loop devices and network namespaces need root. Variables are passed by name,
+      # because some versions of sudo ignore a bare --preserve-env. A skipped check fails the job.
+      - run: sudo env "HOME=$HOME" "PATH=$PATH" CI=true EXPECTED_SKIPS= .ci/run ${{ matrix.stages }}
       - name: Let the cache read what root has built
         run: sudo chown -R "$USER" target ~/.cargo
 
@@ -44,7 +43,7 @@ jobs:
       matrix:
         include:
           - { os: macos-latest, rust: stable, skips: Linux }
-          - { os: ubuntu-latest, rust: "1.90", skips: "root|mounted|lossy disk|namespace" }
+          - { os: ubuntu-24.04, rust: "1.90", skips: "root|mounted|lossy disk|namespace" }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 45
     steps:
@@ -63,7 +62,7 @@ jobs:
           summary
 
   campaign:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
@@ -73,7 +72,7 @@ jobs:
           args: --nemesis kill,pause,partition,membership
 
   deny:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     steps:
       - uses: actions/checkout@v4
       - uses: EmbarkStudios/cargo-deny-action@v2

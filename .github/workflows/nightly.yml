@@ -10,7 +10,7 @@ permissions:
 
 jobs:
   nightly:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 150
     strategy:
       fail-fast: false
@@ -34,7 +34,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.stage == 'targets' || matrix.stage == 'manifests'
       # Packages, loop devices and network namespaces need root. A skipped check fails the job.
-      - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" .ci/nightly ${{ matrix.stage }}
+      - run: sudo env "HOME=$HOME" "PATH=$PATH" CI=true .ci/nightly ${{ matrix.stage }}
       - run: sudo chown -R "$USER" . ~/.cargo
         if: always()
       - uses: actions/upload-artifact@v4

@@ -1,4 +1,4 @@
-# Builds the binaries of a tag such as v0.3.0, and attaches them to a draft release.
+# Builds the binaries of a tag such as v0.4.0, and attaches them to a draft release.
 name: release
 on:
   push:
@@ -10,15 +10,22 @@ permissions:
 jobs:
   build:
     strategy:
+      fail-fast: false
       matrix:
-        # The oldest Ubuntu, so that the binaries need no recent glibc.
-        os: [ubuntu-22.04, ubuntu-22.04-arm, macos-latest]
+        os: [ubuntu-24.04, ubuntu-24.04-arm, macos-latest]
     runs-on: ${{ matrix.os }}
-    timeout-minutes: 60
+    # The Linux binaries are released even if the one for macOS fails.
+    continue-on-error: ${{ matrix.os == 'macos-latest' }}
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
       - uses: dtolnay/rust-toolchain@stable
-      - run: cargo build --locked --profile dist --bin cartwheel
+        with:
+          components: llvm-tools
+      - if: runner.os == 'Linux'
+        run: deploy/build
+      - if: runner.os != 'Linux'
+        run: cargo build --locked --profile dist --bin cartwheel
       - run: .ci/archive target/dist/cartwheel "$GITHUB_REF_NAME" archives
       - uses: actions/upload-artifact@v4
         with:
@@ -28,7 +35,7 @@ jobs:
 
   draft:
     needs: build
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
