@@ -34,8 +34,7 @@ pub struct Config {
     pub handoff_every_ms: u32,
     /// Number of records that hinted handoff, catch-up or the corruption scan reads per step.
     pub handoff_page: usize,
-    /// Total size up to which fresh hints, or a barrier's batch, are sent without offering their
-    /// digests first, in bytes.
+    /// Total size up to which fresh hints are sent without offering their digests first, in bytes.
     pub eager_bytes: usize,
     /// Maximum number of records in a backup page.
     pub backup_page: usize,

@@ -102,6 +102,22 @@ fn a_join_moves_no_objects_between_zones() {
 }
 
 #[test]
+fn a_barrier_sends_no_object_that_its_owners_have() {
+    let mut settings = settings(4);
+    // With a single leaf, a barrier offers every record to every other owner.
+    settings.core.tree_depth = 0;
+    settings.core.anti_entropy_batch = 2;
+    let mut cluster = filled(settings);
+    let mut barrier = cluster.begin_barrier();
+    let deadline_us = cluster.now_us() + 300 * SECOND;
+    while !cluster.poll_barrier(&mut barrier) {
+        assert!(cluster.now_us() < deadline_us, "the barrier does not complete");
+        run_for(&mut cluster, SECOND / 20);
+    }
+    assert_eq!(cluster.take_traffic().copies, 0);
+}
+
+#[test]
 fn hints_for_a_dead_owner_are_not_read_again_and_again() {
     let mut settings = settings(4);
     settings.core.tree_rescan_every_ms = 0;

@@ -77,11 +77,8 @@ fn view_bumps_do_not_restart_a_barrier() {
 }
 
 /// Returns whether n1's pass finishes while `meanwhile` happens before each of its offers arrives.
-/// Every object follows its digest.
 fn finishes_pass(mut meanwhile: impl FnMut(&mut Replicas, u128)) -> bool {
-    let mut setup = Setup { nodes: 2, n: 2, ..Setup::default() };
-    setup.config.eager_bytes = 0;
-    let mut cluster = Replicas::new(&setup);
+    let mut cluster = Replicas::new(&Setup { nodes: 2, n: 2, ..Setup::default() });
     work(&mut cluster);
     add_at_n1_only(&mut cluster, 1);
     cluster.step(N1, Input::Barrier(PassScope::Everything));
