@@ -54,7 +54,7 @@ impl Availability {
         // Guarantees: "Live additions in a cart"
         let may_overflow = |event: &&Event| scenario.has_full_carts() && adds(event);
         let events = || history.outline().filter(|event| !may_overflow(event));
-        let view_changes = slow_view_changes(scenario, simulation);
+        let view_changes = slow_view_changes(simulation);
         let delays = stalls("delay", simulation.delays_us().iter().copied());
         let with_delays = || events().chain(&view_changes).chain(&delays);
         let put_delays = if quorums.has_registers { &delays[..] } else { &[] };
@@ -164,14 +164,13 @@ fn unjudged<'a>(events: impl Iterator<Item = &'a Event>) -> impl Iterator<Item =
     writes.map(|(invoked_ns, _)| Write::new(invoked_ns, false, false))
 }
 
-/// Returns a stall for each moment at which a node with a slow disk adopted other layouts, which
-/// excuses the writes that were in flight. Their timeout allows for their own slow fsyncs, but not
-/// for those of a new view too, after which they count again (rules L1, L2).
+/// Returns a stall for each moment at which a node with a slow disk changed its view, which excuses
+/// the writes that were in flight. Their timeout allows for their own slow fsyncs, but not for
+/// those of a new view too, after which they count again (rules L1, L2).
 ///
 /// Guarantees: "or because of a slow disk, counts as unreachable"
-fn slow_view_changes(scenario: &Scenario, simulation: &Simulation) -> Vec<Event> {
-    let is_slow = scenario.cluster.disk.is_some_and(|disk| disk.slow_ppm > 0);
-    let times_us = simulation.layout_changes_us().iter().filter(|_| is_slow);
+fn slow_view_changes(simulation: &Simulation) -> Vec<Event> {
+    let times_us = simulation.slow_view_changes_us().iter();
     stalls("view-change", times_us.map(|at_us| Span::new(*at_us, *at_us)))
 }
 

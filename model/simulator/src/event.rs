@@ -13,8 +13,9 @@ use cartwheel_protocol::{
 /// A scheduled event.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
-    /// A message arrives.
-    Envelope { to: usize, from: NodeId, envelope: Envelope },
+    /// A message arrives. It is *stale* if a partition, a pause or the adversary has held it back,
+    /// or if it delivers the copies that such a message asked for.
+    Envelope { to: usize, from: NodeId, envelope: Envelope, is_stale: bool },
     /// A shard's timer fires, unless it was reset or cancelled after event number `set`.
     Timer { of: Run, shard: u16, timer: Timer, set: u64 },
     /// A membership timer fires, unless it was reset after event number `set`.

@@ -88,6 +88,8 @@ pub(crate) struct Process {
     pub(crate) pending_syncs: VecDeque<(u64, PendingSync)>,
     /// The start of the running fsync, if any.
     pub(crate) syncing_since_us: Option<u64>,
+    /// The time by which everything that waited for the last slow fsync has been synced.
+    pub(crate) slow_until_us: u64,
     /// The last step of that fsync, if it is due and waits only for a hung disk.
     pub(crate) hung_sync: Option<u64>,
     /// The shard of each request whose client waits for a response, by the client's number.

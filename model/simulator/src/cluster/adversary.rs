@@ -162,7 +162,7 @@ impl Cluster {
         let released: Vec<_> = withheld.extract_if(.., |_| rng.chance(probability)).collect();
         for (from, envelope) in released {
             let at_us = self.now_us + rng.below(MAX_RELEASE_DELAY_US);
-            self.events.add(at_us, Event::Envelope { to, from, envelope });
+            self.events.add(at_us, Event::Envelope { to, from, envelope, is_stale: true });
         }
         self.withheld.insert(to, withheld);
     }

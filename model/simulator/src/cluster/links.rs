@@ -94,7 +94,7 @@ impl Cluster {
         self.transfers.faults += u64::from(link != before);
         if link.cut.is_none() && before.cut.is_some() {
             for (sender, envelope) in std::mem::take(&mut self.wire(from, to).held) {
-                self.transmit(from, to, sender, envelope);
+                self.transmit(from, to, sender, envelope, true);
             }
         }
         if link.cut == Some(Cut::Resets) && before.cut != link.cut {
@@ -133,15 +133,23 @@ impl Cluster {
             self.counts.lost += 1;
             return self.note_delay(0);
         }
+        let is_stale = self.transfers.answers_stale_message(&envelope, to);
         if rng.below(1_000_000) < network.duplicated_ppm && envelope.may_be_duplicated() {
             self.counts.duplicated += 1;
-            self.transmit(from, receiver, sender, envelope.clone());
+            self.transmit(from, receiver, sender, envelope.clone(), is_stale);
         }
-        self.transmit(from, receiver, sender, envelope);
+        self.transmit(from, receiver, sender, envelope, is_stale);
     }
 
     /// Applies the link's faults to a message and schedules its delivery.
-    fn transmit(&mut self, from: usize, to: usize, sender: NodeId, envelope: Envelope) {
+    fn transmit(
+        &mut self,
+        from: usize,
+        to: usize,
+        sender: NodeId,
+        envelope: Envelope,
+        is_stale: bool,
+    ) {
         let now = self.now_us;
         let wire = self.wire(from, to);
         if wire.link.cut.is_some() {
@@ -193,7 +201,8 @@ impl Cluster {
         } else {
             envelope
         };
-        self.events.add(now + delay_us, Event::Envelope { to, from: sender, envelope });
+        let is_stale = is_stale || blocked_us > 0;
+        self.events.add(now + delay_us, Event::Envelope { to, from: sender, envelope, is_stale });
     }
 
     /// Closes the connection from `from` to `to`. After a short delay, `from` notices and redials.

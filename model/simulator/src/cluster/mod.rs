@@ -118,8 +118,8 @@ pub struct Cluster {
     expiries: Expiries,
     /// The newest view that a shard of each node has ever adopted.
     pub(crate) adopted: BTreeMap<NodeId, ViewId>,
-    /// The times at which a running shard adopted other layouts, in microseconds.
-    pub(crate) layout_changes_us: Vec<u64>,
+    /// See [`Cluster::slow_view_changes_us`].
+    pub(crate) slow_view_changes_us: Vec<u64>,
     /// See [`Cluster::delays_us`].
     delays_us: Vec<Span>,
     pub(crate) violation: Option<Violation>,
@@ -179,6 +179,14 @@ pub struct Counts {
     pub transfers: Share,
     /// Messages that delivered copies, by replication path, in the order of [`REPLICATION_PATHS`].
     pub by_path: [u64; REPLICATION_PATHS.len()],
+}
+
+impl Counts {
+    /// Returns the number of messages that delivered copies by one path.
+    fn of_path(&mut self, path: ReplicationPath) -> &mut u64 {
+        let index = REPLICATION_PATHS.iter().position(|(listed, _)| *listed == path);
+        &mut self.by_path[index.expect("all paths are listed")]
+    }
 }
 
 /// All replication paths, with their display names.
@@ -317,7 +325,7 @@ impl Cluster {
             transfers: Transfers::default(),
             expiries: Expiries::default(),
             adopted: BTreeMap::new(),
-            layout_changes_us: Vec::new(),
+            slow_view_changes_us: Vec::new(),
             delays_us: Vec::new(),
             violation: None,
         })
@@ -367,9 +375,10 @@ impl Cluster {
         self.counts
     }
 
-    /// Returns the times at which a running shard adopted other layouts, in microseconds.
-    pub fn layout_changes_us(&self) -> &[u64] {
-        &self.layout_changes_us
+    /// Returns the times at which a running shard adopted other layouts on a disk with slow fsyncs,
+    /// or a view bump that had waited for one, in microseconds.
+    pub fn slow_view_changes_us(&self) -> &[u64] {
+        &self.slow_view_changes_us
     }
 
     /// Returns the periods in which the network lost or delayed a message, or an fsync was slow, in
@@ -484,9 +493,13 @@ impl Cluster {
             return;
         }
         match event {
-            Event::Envelope { to, from, envelope: Envelope::Shard(message) }
+            Event::Envelope { to, from, envelope: Envelope::Shard(message), .. }
                 if self.turn_away(to, from, &message) => {}
-            Event::Envelope { to, from, envelope } => self.deliver(to, from, envelope),
+            Event::Envelope { to, from, envelope, is_stale } => {
+                self.transfers.is_delivering_stale = is_stale;
+                self.deliver(to, from, envelope);
+                self.transfers.is_delivering_stale = false;
+            }
             Event::Timer { of, shard, timer, set } => {
                 if let Some(process) = self.process_of(of)
                     && process.shards[usize::from(shard)].timers.get(&timer) == Some(&set)
@@ -560,9 +573,8 @@ impl Cluster {
         match envelope {
             Envelope::Shard(message) => {
                 let shard = shard_of(message.partition(), process.shards.len() as u16);
-                if let Some((way, _)) = message.copies(self.hosts[to].id()) {
-                    let way = REPLICATION_PATHS.iter().position(|(of, _)| *of == way);
-                    way.into_iter().for_each(|way| self.counts.by_path[way] += 1);
+                if let Some((path, _)) = message.copies(self.hosts[to].id()) {
+                    *self.counts.of_path(path) += 1;
                 }
                 let has_cold_copies = self.count_cold_copies(from, to, &message);
                 self.step_shard(to, shard, Input::Message { from, message: *message });

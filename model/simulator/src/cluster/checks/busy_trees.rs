@@ -6,6 +6,7 @@
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
+    ReplicationPath,
     bucket::{BucketName, Kind},
     id::PutId,
     key::{Key, Partition, RecordKey},
@@ -23,6 +24,8 @@ const PARTITION: Partition = Partition(0);
 /// The number of writes to that partition per pause between two rotations, which leaves no gap that
 /// a shard notices. As many other partitions get one write each.
 const WRITES_PER_REST: u64 = 16;
+/// The periods that a repair may take while pages of keys are being compared.
+const MAX_PERIODS: u64 = 8;
 
 impl Cluster {
     /// Checks a quiet cluster, if its nodes defer busy trees and its settings ask for clones.
@@ -66,8 +69,9 @@ impl Cluster {
         };
         write_for(&mut self, 2 * rest_us);
         let missed = self.write_alone(coordinator, &bucket.name);
-        let deadline_us = self.now_us + 2 * period_us;
+        let since_us = self.now_us;
         loop {
+            let pages = *self.counts.of_path(ReplicationPath::Exchanged);
             write_for(&mut self, rest_us);
             if let Some(violation) = self.violation.take() {
                 return Err(violation);
@@ -75,12 +79,15 @@ impl Cluster {
             let has = |host: &usize| object_of(self.hosts[*host].disk.record(&missed)).is_some();
             assert!(has(&coordinator), "the coordinator has refused {}", missed.key);
             let Some(stale) = owners.iter().find(|host| !has(host)) else { return Ok(()) };
-            if self.now_us + rest_us > deadline_us {
+            // A comparison that began in time may need many small pages to reach the key.
+            let is_comparing = *self.counts.of_path(ReplicationPath::Exchanged) > pages;
+            let limit_us = if is_comparing { MAX_PERIODS } else { 2 } * period_us;
+            if self.now_us + rest_us > since_us + limit_us {
                 let why = format!(
                     "if other keys of its tree are written all the time, {} lacks {} for {} ms",
                     self.hosts[*stale].member.name,
                     missed.key,
-                    2 * period_us / 1_000
+                    limit_us / 1_000
                 );
                 let property = Property::BusyTreesAreRepaired;
                 return Err(Violation { property, about: None, why });

@@ -3,8 +3,9 @@
 //!
 //! Replicas of a hot key differ all the time, so no number of copies is right for it. The check
 //! therefore writes *cold values*, each once. A copy of one is *needed* if it changes its
-//! receiver's disk. Copies count on delivery, so lost ones cost nothing, and every fault excuses a
-//! few pages of redundant ones, up to a multiple of the need.
+//! receiver's disk. Copies count on delivery, so lost ones cost nothing. Neither do those of a
+//! stale message: a node retransmits into a partition, and all attempts arrive when it heals. Every
+//! fault also excuses a few pages of redundant copies, up to a multiple of the need.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,10 @@ use cartwheel_protocol::{
 };
 
 use super::object_of;
-use crate::cluster::{Cluster, Counts, Purpose};
+use crate::{
+    cluster::{Cluster, Counts, Purpose},
+    event::Envelope,
+};
 
 /// The lowest id of a cold value. The bits below it hold the time of the write and a number.
 const FIRST_ID: u128 = 1 << 126;
@@ -42,8 +46,8 @@ const PAGES_PER_FAULT: u64 = 2;
 const MAX_EXCUSED: u64 = 4;
 /// A run counts as judged if it is allowed at most this many copies per needed one.
 const MAX_JUDGED: u64 = 10;
-/// The copies that are excused in any case, since every holder sends a few hints without an offer.
-const MIN_EXCUSED: u64 = 16;
+/// The handoffs that are excused for each holder, which sends a few hints with their offer.
+const EAGER_HINTS: u64 = 16;
 
 /// The counts of the whole run.
 #[derive(Clone, Debug, Default)]
@@ -57,6 +61,8 @@ pub(crate) struct Transfers {
     view: Option<ViewId>,
     /// The views, crashes, pauses, slow fsyncs and link faults. Other faults are in `Counts`.
     pub(crate) faults: u64,
+    /// Whether the message that is being delivered is stale.
+    pub(crate) is_delivering_stale: bool,
     /// The longest time that a message has waited for a link's bandwidth.
     pub(crate) longest_queue_us: u64,
     /// The disk reads on the timers of hinted handoff.
@@ -72,6 +78,12 @@ impl Transfers {
         let written_us = (value.put_id.0 ^ FIRST_ID) >> 64;
         let min_age_us = COLD_AFTER_US + RACING_HOPS * self.longest_queue_us;
         (written_us + u128::from(min_age_us) <= now_us.into()).then_some(value.put_id)
+    }
+
+    /// Returns whether a message that is being sent has copies that a stale one asked for.
+    pub(crate) fn answers_stale_message(&self, envelope: &Envelope, to: NodeId) -> bool {
+        self.is_delivering_stale
+            && matches!(envelope, Envelope::Shard(message) if message.copies(to).is_some())
     }
 
     pub(crate) fn note_view(&mut self, view: ViewId) {
@@ -117,16 +129,19 @@ impl Cluster {
         if matches!(path, ReplicationPath::Replicated | ReplicationPath::Hinted) {
             return false;
         }
+        // A holder whose disk hangs cannot adopt the owners' view, so no receipt ends its handoff.
+        let is_hung = self.host_of(from).is_some_and(|host| self.hosts[host].is_hung);
         let transfers = &mut self.transfers;
-        let before = transfers.delivered;
-        for object in objects {
-            let Some(id) = transfers.cold_id(object, self.now_us) else { continue };
+        let is_excused = is_hung || transfers.is_delivering_stale;
+        let ids = objects.into_iter().filter_map(|object| transfers.cold_id(object, self.now_us));
+        let ids: Vec<PutId> = ids.collect();
+        for id in ids.iter().filter(|_| !is_excused) {
             transfers.delivered += 1;
-            if path == ReplicationPath::HandedOff && !transfers.handed_off.insert((from, to, id)) {
+            if path == ReplicationPath::HandedOff && !transfers.handed_off.insert((from, to, *id)) {
                 transfers.repeated += 1;
             }
         }
-        transfers.delivered > before
+        !ids.is_empty()
     }
 
     /// Counts the cold values that were new to a host in its last step.
@@ -144,7 +159,10 @@ impl Cluster {
         let faults = faults + lost + duplicated + late + blocked + targeted_faults;
         let page = self.settings.core.page_bytes.div_ceil(VALUE_BYTES) as u64;
         let pages = (1 + faults) * PAGES_PER_FAULT * u64::from(self.settings.shards);
-        MIN_EXCUSED + (pages * page).min(MAX_EXCUSED * (needed + MIN_EXCUSED))
+        let holders: Vec<NodeId> = self.transfers.handed_off.iter().map(|sent| sent.0).collect();
+        let by_holder = holders.chunk_by(NodeId::eq).map(|sent| EAGER_HINTS.min(sent.len() as u64));
+        let eager = by_holder.sum::<u64>().max(EAGER_HINTS);
+        eager + (pages * page).min(MAX_EXCUSED * (needed + EAGER_HINTS))
     }
 
     /// Returns this run if it has needed copies. It is judged if it is allowed few others.

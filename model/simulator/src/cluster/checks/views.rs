@@ -89,13 +89,16 @@ impl Cluster {
         let newest = self.adopted.entry(self.hosts[host].id()).or_insert(view.id());
         *newest = view.id().max(*newest);
         let Some(process) = &mut self.hosts[host].process else { return false };
+        let has_waited = self.now_us < process.slow_until_us;
         let before = process.shards[usize::from(shard)].view.replace(view.clone());
         if shard == 0 && before.as_ref().is_some_and(|of| of.id().layout != view.id().layout) {
             self.plan_probes(host, view);
         }
         let Some(before) = before else { return true };
         let has_other_layouts = before.id().epoch() != view.id().epoch();
-        self.layout_changes_us.extend(has_other_layouts.then_some(self.now_us));
+        if has_waited || (has_other_layouts && self.settings.disk.slow_ppm > 0) {
+            self.slow_view_changes_us.push(self.now_us);
+        }
         has_other_layouts
     }
 
