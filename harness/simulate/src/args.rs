@@ -234,7 +234,9 @@ impl SimulateArgs {
             let events = played.counts.events;
             let trace = played.trace;
             let trace = format!("{events} events, trace {trace:016x}");
-            say(&format!("seed {seed}: nothing failed in {lasted:.1} s and {trace}"));
+            say(&format!(
+                "seed {seed}: nothing failed in {lasted:.1} simulated seconds and {trace}"
+            ));
             return 0;
         };
         self.is_violated.store(true, Ordering::SeqCst);
@@ -322,7 +324,7 @@ fn table(summary: &Summary, jobs: usize) -> String {
     let kinds: String = kinds.collect();
     [
         format!("  clusters {clusters} in {took:.0} s, {:.0} per second", *clusters as f64 / took),
-        format!("  time     {hours:.1} h simulated, {speed:.0} × real time per thread"),
+        format!("  time     {hours:.2} h simulated, {speed:.0} × real time per thread"),
         format!("  faults   {faults}"),
         format!(
             "  messages {} sent, {} lost, {} duplicated, {} delayed, {} buffered in partitions",
