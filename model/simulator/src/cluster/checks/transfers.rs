@@ -132,7 +132,9 @@ impl Cluster {
         // A holder whose disk hangs cannot adopt the owners' view, so no receipt ends its handoff.
         let is_hung = self.host_of(from).is_some_and(|host| self.hosts[host].is_hung);
         let transfers = &mut self.transfers;
-        let is_excused = is_hung || transfers.is_delivering_stale;
+        // A handoff is retransmitted without its objects, so a delay does not multiply them.
+        let is_stale = transfers.is_delivering_stale && path != ReplicationPath::HandedOff;
+        let is_excused = is_hung || is_stale;
         let ids = objects.into_iter().filter_map(|object| transfers.cold_id(object, self.now_us));
         let ids: Vec<PutId> = ids.collect();
         for id in ids.iter().filter(|_| !is_excused) {
