@@ -70,11 +70,15 @@ impl Scenario {
         let Self { cluster, clients, schedule, .. } = &mut scenario;
         cluster.quorums = None;
         cluster.measures_latency = false;
+        // Late messages outlast the delay after which a client hedges.
+        let late_us = Span::new(150_000, rng.between(300_000, 400_000));
+        cluster.network = Some(Network { late_ppm: 400_000, late_us, ..Network::SOUND });
         // In the final phase, each node adds an item to the same cart.
         let limit = schedule.nodes + rng.below(3) as usize;
         cluster.limits.insert("max-cart-entries".to_owned(), limit);
         (clients.concurrency, clients.carts) = (rng.between(6, 12), 2);
-        (clients.adds, clients.removes) = (60, 90);
+        // A retired cart would be replaced by an empty one.
+        (clients.adds, clients.removes, clients.cart_size) = (60, 90, 1_000);
         scenario
     }
 
