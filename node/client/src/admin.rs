@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeSet,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -13,6 +14,7 @@ use cartwheel_protocol::{
     request::Operation,
     requests::retry::Ambiguity,
 };
+use cartwheel_rpc::names;
 
 use crate::{
     client::Client,
@@ -21,7 +23,7 @@ use crate::{
     error::Error,
     members::{ChangePreview, MemberStatus, Members, NewChange, Progress, StageError, Standing},
     reaping::{ReapError, ReapSeen},
-    service::Status,
+    service::{Directory, Status},
     values::{Options, Written},
 };
 
@@ -98,7 +100,8 @@ impl Client {
         };
         let answered = tokio::time::timeout(timeout, calling).await;
         let answered = answered.unwrap_or_else(|_| {
-            let why = format!("no response within {timeout:?}");
+            let from = if names::is_unresolved(address) { " from DNS" } else { "" };
+            let why = format!("no response{from} within {timeout:?}");
             self.routes().mark_failed(address, &why);
             self.routes().suspect(address);
             Err(why)
@@ -148,6 +151,26 @@ impl Client {
             NodeReport { row, members }
         });
         Ok(futures::future::join_all(asking).await)
+    }
+
+    /// Returns the cluster state and the layouts of the most advanced node that responds. A node
+    /// that is cut off from its peers cannot know that it is behind, so all are asked.
+    ///
+    /// # Errors
+    /// Returns [`Error::Unreachable`] if no node with a layout responds.
+    pub async fn newest(&self, timeout: Duration) -> Result<(Members, Arc<Directory>), Error> {
+        let asking = self.addresses().into_iter().map(async |address| {
+            let members = self.members_at(&address, timeout.min(ONE_NODE_TIMEOUT)).await.ok()?;
+            let view = members.view.as_ref()?;
+            let progress = (view.layout, view.next, view.settled.len(), members.staged.len());
+            Some((progress, address, members))
+        });
+        let answers = futures::future::join_all(asking).await.into_iter().flatten();
+        let (_, address, members) = answers
+            .max_by_key(|(progress, ..)| *progress)
+            .ok_or_else(|| Error::Unreachable("no node with a layout responds".into()))?;
+        let directory = self.routes().refresh_from(&address, timeout).await;
+        Ok((members, directory.map_err(Error::Unreachable)?))
     }
 
     /// Stages layout changes, all or none, through the first node that accepts them. With
@@ -220,6 +243,9 @@ impl Client {
     }
 
     /// Returns whether the current layout reflects `change`, according to [`Client::members`].
+    ///
+    /// A node that was removed or replaced may still have the only copy of a write. Keep its disk
+    /// until a [barrier](Client::barrier) has succeeded.
     ///
     /// # Errors
     /// Returns [`Error::Unreachable`] if no node responds.

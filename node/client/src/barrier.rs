@@ -13,7 +13,7 @@ use crate::{
     client::Client,
     connection::Connection,
     cuts::cuts,
-    members::{Disposition, MemberStatus, Progress},
+    members::{Disposition, MemberStatus},
     service::Status,
 };
 
@@ -25,7 +25,7 @@ const PAUSE_PER_MEMBER: Duration = Duration::from_millis(10);
 
 /// The error of [`Client::barrier`]: the cluster did not converge in time.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("not converged within {timeout:?}: {}", waits_for.join("; "))]
+#[error("not converged within {timeout:.1?}: {}", waits_for.join("; "))]
 pub struct NotConverged {
     /// The timeout that expired.
     pub timeout: Duration,
@@ -214,9 +214,7 @@ pub fn obstacles(reports: &[NodeReport]) -> Vec<String> {
             continue;
         };
         if let Some(next) = view.next {
-            let must = members.rows.iter().filter(|row| row.must_catch_up).count();
-            let caught_up = members.rows.iter().filter(|row| row.has_caught_up).count();
-            waits.push(Progress::UnderWay { next, caught_up, must }.to_string());
+            waits.push(members.progress_towards(next).to_string());
         }
         for node in &view.draining {
             waits.push(members.draining_text(*node));

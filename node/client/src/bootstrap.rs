@@ -187,7 +187,8 @@ fn is_transient(why: &ConnectionError) -> bool {
     }
     matches!(
         why,
-        ConnectionError::Unreachable { .. }
+        ConnectionError::Unresolved { .. }
+            | ConnectionError::Unreachable { .. }
             | ConnectionError::Handshake(
                 HandshakeError::Timeout(_) | HandshakeError::Refused(Refused::NoCluster { .. })
             )

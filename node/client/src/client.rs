@@ -95,12 +95,22 @@ impl Client {
         addresses: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
     ) -> Result<Self, Error> {
-        let seeds = addresses.into_iter().map(Into::into).collect();
+        let seeds: Vec<String> = addresses.into_iter().map(Into::into).collect();
+        let names: Vec<&str> = seeds.iter().map(String::as_str).collect();
+        config.connecting.await_names(&names, 1).await;
+
         let routes = Arc::new(
             Routes::new(config.connecting.clone(), seeds).with_local(config.local.clone()),
         );
         let timeout = config.connecting.connect + config.connecting.handshake;
-        routes.refresh(timeout.max(Duration::from_secs(5))).await.map_err(Error::Unreachable)?;
+        let fetched = routes.refresh(timeout.max(Duration::from_secs(5))).await;
+        let directory = fetched.map_err(Error::Unreachable)?;
+
+        // The name of a dead member may never resolve, so a majority has to suffice.
+        let members = directory.members.iter().chain(&directory.joining);
+        let listed = members.chain(directory.layout().draining());
+        let names: Vec<&str> = listed.map(|member| &*member.address).collect();
+        config.connecting.await_names(&names, names.len() / 2 + 1).await;
         Ok(Self { routes, config })
     }
 

@@ -19,6 +19,7 @@ use cartwheel_rpc::{
     codec::{Bytes, Frames, MAX_FRAME, Received},
     connect::timed_dial,
     handshake::{Hello, Kind, Welcome},
+    names,
     service::ClientApiClient,
     tls::Tls,
 };
@@ -45,7 +46,8 @@ pub struct ConnectOptions {
     /// The range of wire format versions that the client supports.
     #[doc(hidden)]
     pub formats: Formats,
-    /// The timeout for establishing a connection. Defaults to one second.
+    /// The timeout for connecting to one IP address. Defaults to one second. The first lookup of a
+    /// host name may take 15 s more.
     pub connect: Duration,
     /// The timeout for the handshake, and for the probe after which a [`Client`](crate::Client)
     /// replaces a silent connection. Defaults to one second.
@@ -69,6 +71,14 @@ pub trait AddressTranslator: fmt::Debug + Send + Sync {
 }
 
 impl ConnectOptions {
+    /// Waits until `enough` of `addresses` are resolved, so that a slow DNS server does not use up
+    /// the timeout of the next call. Translated addresses are resolved only when they are dialled.
+    pub(crate) async fn await_names(&self, addresses: &[&str], enough: usize) {
+        if self.address_translator.is_none() {
+            names::await_some(addresses, enough).await;
+        }
+    }
+
     /// Returns the `host:port` to dial for `address`.
     pub(crate) fn translate(&self, address: &str) -> Result<String, ConnectionError> {
         let Some(translator) = &self.address_translator else { return Ok(address.to_owned()) };

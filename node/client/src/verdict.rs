@@ -64,13 +64,16 @@ impl Client {
 /// Returns a message if the node does not respond within `timeout`, or if a different
 /// node is at its address.
 pub async fn state_of(row: &MemberStatus, how: &ConnectOptions, timeout: Duration) -> Answer {
+    how.await_names(&[&row.address], 1).await;
     let asking = async {
         let open = Connection::open(&row.address, how).await;
         let connection = open.map_err(|error| error.to_string())?;
-        if connection.node().0 != row.node {
-            return Err(format!("node {} has that address", connection.node()));
-        }
         let status = connection.status(timeout).await.map_err(|error| error.to_string())?;
+        if connection.node().0 != row.node {
+            // That node may be in no list, so only this error can show its problems.
+            let conflict = format!("node {} has that address", connection.node());
+            return Err([vec![conflict], status.problems].concat().join(": "));
+        }
         let members = connection.members(timeout).await.map_err(|error| error.to_string())?;
         Ok((status, members))
     };
@@ -83,6 +86,12 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
         let summary = format!("not healthy: {} has no layout yet", members.name);
         return Verdict { is_healthy: false, summary };
     };
+    // A node that stopped before it ever joined has no data, and no command can unlist it.
+    let matters = |(row, of): &&(MemberStatus, Answer)| {
+        of.is_ok() || row.status != "joining" || row.is_member()
+    };
+    let answers: &[_] = &answers.iter().filter(matters).cloned().collect::<Vec<_>>();
+
     let named = |is_so: &dyn Fn(&Answer) -> bool| {
         let rows = answers.iter().filter(|(_, answer)| is_so(answer)).map(|(row, _)| row);
         names(&rows.collect::<Vec<_>>())
@@ -356,5 +365,18 @@ mod tests {
         assert_eq!(said, "not healthy: n1, n2: the certificate has expired; layout 2");
         let newcomer = Members { name: "n9".into(), ..Members::default() };
         assert_eq!(verdict(&newcomer, &[]).summary, "not healthy: n9 has no layout yet");
+    }
+
+    #[test]
+    fn node_that_stopped_before_it_joined_needs_no_operator() {
+        let mut members = cluster();
+        let status = "joining".into();
+        members.rows.push(MemberStatus { node: 6, status, ..MemberStatus::default() });
+        let said = judged_in(&members, |node, answer| {
+            if node == 6 {
+                *answer = Err("silence".into());
+            }
+        });
+        assert_eq!(said, "healthy: all 5 nodes answer; layout 2");
     }
 }

@@ -1,10 +1,13 @@
 //! Outgoing connections: TCP options, TLS and the handshake.
 
 use std::{
+    io,
+    net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use futures::{StreamExt, stream::FuturesUnordered};
 use rustix::net::sockopt;
 use tokio::{net::TcpStream, time::timeout};
 
@@ -12,10 +15,13 @@ use cartwheel_protocol::membership::IdentityResponse;
 
 use crate::{
     handshake::{self, HandshakeError, Hello, Welcome},
+    names,
     stream::Stream,
     tls::Tls,
 };
 
+/// The head start of an attempt to connect, before the host's next address is tried (RFC 8305).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 /// The idle time after which TCP keepalive probes start.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// The interval between keepalive probes.
@@ -27,13 +33,21 @@ const KEEPALIVE_PROBES: u32 = 6;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectionError {
+    /// The host name could not be resolved.
+    #[error("the DNS lookup of {address} failed: {why}")]
+    Unresolved {
+        /// The address that was dialled.
+        address: Arc<str>,
+        /// The resolver's message.
+        why: String,
+    },
     /// The TCP connection could not be established.
     #[error("cannot connect to {address}: {why}")]
     Unreachable {
         /// The address that was dialled.
         address: Arc<str>,
         /// The underlying error.
-        why: std::io::Error,
+        why: io::Error,
     },
     /// The TLS handshake failed.
     #[error("TLS handshake with {address} failed: {why}")]
@@ -41,7 +55,7 @@ pub enum ConnectionError {
         /// The address that was dialled.
         address: Arc<str>,
         /// The underlying error.
-        why: std::io::Error,
+        why: io::Error,
     },
     /// The Cartwheel handshake failed.
     #[error(transparent)]
@@ -58,6 +72,8 @@ pub enum ConnectionError {
 }
 
 /// Connects to `address` (`host:port`), with TLS if `tls` is given, and performs the handshake.
+/// The timeout `connect` applies to each IP address, and begins once the name is
+/// [resolved](names).
 ///
 /// # Errors
 /// Returns [`ConnectionError`] if the node is unreachable, refuses, or does not respond in time.
@@ -110,27 +126,50 @@ async fn reach(
     tls: Option<&Tls>,
     deadline: Duration,
 ) -> Result<Stream, ConnectionError> {
-    let opened = open_stream(address, deadline).await;
+    let resolved = names::resolve(address).await;
+    let targets =
+        resolved.map_err(|why| ConnectionError::Unresolved { address: Arc::from(address), why })?;
+    let opened = first_success(targets, |target| open_stream(target, deadline)).await;
     let stream =
         opened.map_err(|why| ConnectionError::Unreachable { address: Arc::from(address), why })?;
     let Some(tls) = tls else { return Ok(stream.into()) };
     let secured = timeout(deadline, tls.dial(stream)).await;
-    let secured = secured.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+    let secured = secured.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     secured.map_err(|why| ConnectionError::Insecure { address: Arc::from(address), why })
 }
 
+/// Tries the targets in order, and returns the first success or the last error. An attempt begins
+/// when an earlier one has failed, or has taken [`ATTEMPT_DELAY`].
+async fn first_success<T, F: Future<Output = io::Result<T>>>(
+    targets: Vec<SocketAddr>,
+    attempt: impl Fn(SocketAddr) -> F,
+) -> io::Result<T> {
+    let mut targets = targets.into_iter();
+    let mut running = FuturesUnordered::new();
+    let mut last_error = io::ErrorKind::AddrNotAvailable.into();
+    loop {
+        running.extend(targets.next().map(&attempt));
+        match timeout(ATTEMPT_DELAY, running.next()).await {
+            Ok(Some(Ok(opened))) => return Ok(opened),
+            Ok(Some(Err(error))) => last_error = error,
+            Ok(None) => return Err(last_error),
+            Err(_still_running) => {}
+        }
+    }
+}
+
 /// Opens a TCP connection with [`set_options`].
-async fn open_stream(address: &str, deadline: Duration) -> std::io::Result<TcpStream> {
+async fn open_stream(address: SocketAddr, deadline: Duration) -> io::Result<TcpStream> {
     let stream = timeout(deadline, TcpStream::connect(address))
         .await
-        .map_err(|_| std::io::Error::from(std::io::ErrorKind::TimedOut))??;
+        .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
     set_options(&stream)?;
     Ok(stream)
 }
 
 /// Enables `TCP_NODELAY` and keepalive. Without keepalive, each half-open connection would leak a
 /// file descriptor.
-pub fn set_options(stream: &TcpStream) -> std::io::Result<()> {
+pub fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
@@ -148,8 +187,8 @@ mod tests {
     #[tokio::test]
     async fn both_ends_enable_tcp_keepalive() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = listener.local_addr().expect("it is bound").to_string();
-        let dialled = open_stream(&address, KEEPALIVE_INTERVAL).await.expect("it is listened to");
+        let address = listener.local_addr().expect("it is bound");
+        let dialled = open_stream(address, KEEPALIVE_INTERVAL).await.expect("it is listened to");
         let (accepted, _) = listener.accept().await.expect("a connection");
         set_options(&accepted).expect("the system takes it");
         for stream in [dialled, accepted] {
@@ -159,5 +198,19 @@ mod tests {
             assert_eq!(sockopt::tcp_keepintvl(&stream).expect("it says"), KEEPALIVE_INTERVAL);
             assert_eq!(sockopt::tcp_keepcnt(&stream).expect("it says"), KEEPALIVE_PROBES);
         }
+    }
+
+    #[tokio::test]
+    async fn silent_and_refusing_addresses_do_not_hide_a_later_one() {
+        let at = |ports: &[u16]| ports.iter().map(|port| ([127, 0, 0, 1], *port).into()).collect();
+        let attempt = async |target: SocketAddr| match target.port() {
+            1 => std::future::pending().await,
+            2 => Err(io::ErrorKind::ConnectionRefused.into()),
+            port => Ok(port),
+        };
+        let reached = timeout(KEEPALIVE_IDLE, first_success(at(&[1, 2, 3, 4]), attempt)).await;
+        assert_eq!(reached.expect("the silent address is skipped").ok(), Some(3));
+        let refused = first_success(at(&[2, 2]), attempt).await.expect_err("both refuse");
+        assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 }

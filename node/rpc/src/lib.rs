@@ -19,6 +19,7 @@ pub mod handshake;
 pub mod http_route;
 pub mod ids;
 pub mod members;
+pub mod names;
 pub mod ports;
 pub mod reaping;
 pub mod service;

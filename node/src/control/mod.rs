@@ -508,7 +508,7 @@ impl Control {
             Standing::Removed | Standing::Draining => tracing::warn!(
                 "this node was removed from the cluster: it hands off its data and accepts no \
                  requests; after that, a restart with --name, --seed and --join adds it as a new \
-                 node"
+                 node, unless a member has its name"
             ),
             Standing::NoView | Standing::Joining => tracing::info!("this node is not a member yet"),
             Standing::Member => tracing::info!("this node is a member"),

@@ -2,7 +2,7 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, File},
+    fs::{self, DirEntry, File},
     io,
     panic::{self, AssertUnwindSafe},
     path::{Path, PathBuf},
@@ -78,19 +78,48 @@ pub(super) fn clear_corruption(copy: &Path) -> io::Result<()> {
     Ledger::create(copy)
 }
 
-/// Copies a directory and its content to the new directory `to`.
-pub(super) fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+/// Lists the entries of `dir` that match; none if there is no such directory.
+pub(super) fn find(
+    dir: &Path,
+    matches: impl Fn(&DirEntry) -> io::Result<bool>,
+) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    if dir.is_dir() {
+        for entry in fs::read_dir(dir)? {
+            let entry = entry?;
+            found.extend(matches(&entry)?.then(|| entry.path()));
+        }
+    }
+    Ok(found)
+}
+
+/// Refuses a store that has `foreign` entries, which its engine would take for corruption.
+pub(super) fn refuse_foreign(foreign: Vec<PathBuf>) -> Result<(), EngineError> {
+    if foreign.is_empty() { Ok(()) } else { Err(EngineError::Foreign(foreign)) }
+}
+
+/// Copies the files and directories in `from` to the new directory `to`, except those in `skipped`.
+pub(super) fn copy_files(from: &Path, to: &Path, skipped: &[PathBuf]) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
+        let from = entry.path();
         let to = to.join(entry.file_name());
+        if skipped.contains(&from) {
+            continue;
+        }
         if entry.file_type()?.is_dir() {
-            copy_files(&entry.path(), &to)?;
-        } else {
-            fs::copy(entry.path(), to)?;
+            copy_files(&from, &to, skipped)?;
+        } else if is_file(&entry)? {
+            fs::copy(from, to)?;
         }
     }
     Ok(())
+}
+
+/// Returns whether an entry is a regular file or a link to one. Opening a pipe would block.
+fn is_file(entry: &DirEntry) -> io::Result<bool> {
+    Ok(entry.file_type()?.is_file() || entry.path().is_file())
 }
 
 /// Runs the scan `page`, and [marks the store](mark_if_corrupt) if the scan fails on corrupt data.
@@ -106,8 +135,14 @@ pub(super) fn list<T>(
 /// read little at startup, so without the marker the node would reopen the store and crash on the
 /// same data again.
 pub(super) fn mark_if_corrupt(path: &Path, error: &EngineError) {
-    if let EngineError::Corrupt(what) = error
-        && !path.join(CORRUPT_FILE).exists()
+    if let EngineError::Corrupt(what) = error {
+        mark_corrupt(path, what);
+    }
+}
+
+/// Writes the corruption marker, after which the store in `path` opens only for a salvage.
+pub(crate) fn mark_corrupt(path: &Path, what: &str) {
+    if !path.join(CORRUPT_FILE).exists()
         && let Err(error) = durable::write(&path.join(CORRUPT_FILE), &format!("{what}\n"))
     {
         tracing::error!(%error, what, "failed to write the corruption marker");
@@ -153,7 +188,7 @@ pub(super) fn sync_all_below(dir: &Path) -> io::Result<()> {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             sync_all_below(&entry.path())?;
-        } else {
+        } else if is_file(&entry)? {
             File::open(entry.path())?.sync_all()?;
         }
     }

@@ -82,6 +82,10 @@ impl<L: Layer> Engine for L {
         Layer::size_bytes(self)
     }
 
+    fn check_presence(&self) -> Result<(), EngineError> {
+        self.below().check_presence()
+    }
+
     fn reclaimable_bytes(&self) -> u64 {
         self.below().reclaimable_bytes()
     }

@@ -44,7 +44,7 @@ use crate::{
         throttle::{Foreground, Throttle},
     },
     shard::{Reply, Router, ShardStatus, pool::pending},
-    store::StoreId,
+    store::{StoreId, watchdog::Watchdog},
     system::process::resident_bytes,
     transport::{Dropped, Incarnations, PeerTransport, TcpPeers},
 };
@@ -76,6 +76,7 @@ pub(crate) struct NodeHandle {
     pub(crate) engine_kind: EngineKind,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) space: Arc<Space>,
+    pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) estimate: Arc<Mutex<Estimate>>,
     /// Held during the disk survey of a dry run.
     pub(crate) plan_survey: Mutex<()>,
@@ -211,6 +212,28 @@ impl NodeHandle {
         missed
     }
 
+    /// Describes the conflict if this node was removed, and a member has taken its name. That
+    /// happens if a node starts before its volume is mounted, and is then restarted on the volume.
+    fn name_conflict(&self) -> Option<String> {
+        let Snapshot { view, standing, .. } = self.snapshot();
+        let view = view.filter(|view| !view.is_member(self.id()))?;
+        let name = self.name();
+        let member = view.layout().members().iter().find(|member| *member.name == *name)?;
+
+        // A node that was replaced on purpose drains beside its successor.
+        let displaces_it = standing == Standing::Draining && member.address == self.address;
+        if standing != Standing::Removed && !displaces_it {
+            return None;
+        }
+        Some(format!(
+            "has the store of a former {name} ({}), whose name now belongs to {}; if that member's \
+             store is not running elsewhere, move this data directory aside, start the node with \
+             an empty one, and keep both old stores until `cartwheel wait` succeeds",
+            self.id(),
+            member.id
+        ))
+    }
+
     /// Returns the problems for the node's status and its log.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let tokens = self.tokens.iter().flat_map(|report| report.borrow().problems.clone());
@@ -220,6 +243,7 @@ impl NodeHandle {
         problems.extend(Topic::Space.problems(self.space.measured().problem()));
         problems.extend(Topic::Quorum.problems(self.missed_quorums()));
         problems.extend(Topic::Join.problems(self.join_problem.borrow().clone()));
+        problems.extend(Topic::Name.problems(self.name_conflict()));
         problems.extend(Topic::Expiry.problems(self.expiry_problem.borrow().clone()));
         problems
     }
@@ -388,6 +412,7 @@ impl NodeService for NodeHandle {
     }
 
     fn greeted(&self, peer: LastSeenIncarnation) {
+        self.peers.redial_soon(peer.node);
         self.control.notify(ControlEvent::Greeted(peer));
     }
 
@@ -467,7 +492,9 @@ impl NodeService for NodeHandle {
     }
 
     async fn barrier(&self, request: Option<PassScope>) -> Vec<BarrierStatus> {
-        self.router.barrier(request).await.unwrap_or_default()
+        let statuses = self.router.barrier(request).await.unwrap_or_default();
+        // What the shards have synced is durable only if its files still exist.
+        if self.watchdog.confirm().await { statuses } else { Vec::new() }
     }
 
     fn directory(&self) -> Option<Directory> {

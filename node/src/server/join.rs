@@ -1,15 +1,22 @@
 //! Automatic join: a node with `--join` stages its join only once that passes the same check as an
 //! operator's change (rule I8). Until then nothing is staged, so it blocks no other change.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use cartwheel_protocol::layout::{Command, Member};
+use cartwheel_protocol::{
+    id::NodeId,
+    layout::{Command, Member},
+};
 use cartwheel_rpc::members::{NewChange, StageError, Standing};
 
 use super::{NodeHandle, NodeService};
 use crate::{
     config::DEFAULT_ZONE,
     control::{ControlEvent, Snapshot},
+    transport::LASTING,
 };
 
 /// The pause after the first failed check. It doubles after each one.
@@ -22,6 +29,7 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
     let mut snapshots = node.snapshot.clone();
     let mut pause = MIN_PAUSE;
     let mut checked_namesake = None;
+    let mut conflict_since = None;
     loop {
         let Snapshot { view, standing, suspected, .. } = snapshots.borrow_and_update().clone();
         if !matches!(standing, Standing::NoView | Standing::Joining) {
@@ -47,8 +55,15 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
                 tokio::time::sleep(MIN_PAUSE).await;
                 continue;
             }
-            // The node has no view, or a live member has its name.
-            None | Some(Some(_)) => match snapshots.changed().await {
+            Some(Some(old)) => {
+                // A member that has lost its disk is not suspected at once.
+                if conflict_since.get_or_insert_with(Instant::now).elapsed() >= LASTING {
+                    node.join_problem.send_replace(Some(name_in_use(&me.name, old)));
+                }
+                tokio::time::sleep(MIN_PAUSE).await;
+                continue;
+            }
+            None => match snapshots.changed().await {
                 Ok(()) => continue,
                 Err(_control_has_stopped) => return,
             },
@@ -70,6 +85,14 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
         pause = MAX_PAUSE.min(2 * pause);
     }
     node.join_problem.send_replace(None);
+}
+
+fn name_in_use(name: &str, member: NodeId) -> String {
+    format!(
+        "waits to join, because the live member {member} is also named {name}; restart the waiting \
+         node with another --name and an empty data directory or, if it is to take that member's \
+         place, run `cartwheel member replace {name} {name}`"
+    )
 }
 
 /// Plans `command`. Fails if it is refused, or if a receiver is not known to have room.

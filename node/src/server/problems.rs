@@ -26,6 +26,7 @@ pub(super) enum Topic {
     Isolation,
     Quorum,
     Join,
+    Name,
     Expiry,
 }
 

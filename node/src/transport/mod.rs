@@ -154,6 +154,14 @@ impl TcpPeers {
         });
     }
 
+    /// Shortens the backoff for a peer that has connected to this node. An attempt that is in
+    /// progress goes on.
+    pub(crate) fn redial_soon(&self, peer: NodeId) {
+        if let Some(link) = self.routes.borrow().get(&peer) {
+            link.greeted.notify_one();
+        }
+    }
+
     /// Queues a membership message for a peer, without blocking.
     ///
     /// # Errors
@@ -314,10 +322,21 @@ impl Dialer {
                 self.events.on_closed(self.node, &closed);
                 was_reported = true;
             }
-            let jitter = rand::random_range(0.5..1.0);
-            time::sleep(backoff.mul_f64(jitter)).await;
+            self.back_off(backoff).await;
             backoff = (backoff * 2).min(self.limits.max_backoff);
         }
+    }
+
+    /// Waits for about `backoff`, or until the peer greets this node. The minimum always applies,
+    /// because two nodes that drop each other's connections would otherwise redial without pause.
+    async fn back_off(&self, backoff: Duration) {
+        let jitter = rand::random_range(0.5..1.0);
+        let greeted = async {
+            time::sleep(self.limits.min_backoff.mul_f64(jitter)).await;
+            self.link.greeted.notified().await;
+        };
+        // Both outcomes lead to the next attempt.
+        drop(time::timeout(backoff.mul_f64(jitter), greeted).await);
     }
 
     async fn connect(&self) -> Result<(Stream, Welcome, Duration), ConnectionError> {

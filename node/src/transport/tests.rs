@@ -235,6 +235,22 @@ async fn stale_node_is_notified_without_a_prior_connection() {
     refuses.abort();
 }
 
+#[tokio::test]
+async fn greeting_ends_the_backoff_even_if_it_came_during_the_attempt() {
+    let dialer = Dialer {
+        node: node_id(0),
+        identity: identity(DIALER, "127.0.0.1:1"),
+        limits: Limits::default(),
+        events: Arc::new(Events::default()),
+        link: Arc::new(Link::new("127.0.0.1:1".into(), Arc::new(Gate::new(0)))),
+    };
+    let peers = transport(quick(), &Arc::default());
+    peers.routes.send_replace([(dialer.node, dialer.link.clone())].into());
+    peers.redial_soon(dialer.node);
+    let backoff = dialer.back_off(Duration::from_secs(3_600));
+    tokio::time::timeout(Duration::from_secs(60), backoff).await.expect("it ends early");
+}
+
 /// Regression test: a healthy node concluded that its store was rolled back, and stopped.
 #[tokio::test]
 async fn gossip_overtaking_the_hello_is_not_a_rollback() {

@@ -120,3 +120,20 @@ async fn forgotten_node_keeps_its_store_while_it_holds_records() {
         cluster.kill(3).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_nodes_of_one_name_report_the_conflict_in_turn() {
+    let mut cluster = Cluster::start(3, EngineKind::Fjall).await;
+    let namesake = cluster.join("n3", &[0]).await;
+    let reports = async |cluster: &Cluster, node, advice: &str| {
+        let is_reported = || cluster.node(node).status().problems.concat().contains(advice);
+        within(advice, async || is_reported().then_some(())).await;
+    };
+    reports(&cluster, namesake, "`cartwheel member replace n3 n3`").await;
+
+    cluster.kill(2).await;
+    is_member(&client(&cluster, &[0]).await, id(&cluster, namesake)).await;
+    assert!(!cluster.node(namesake).status().problems.concat().contains("waits to join"));
+    cluster.restart(2).await.expect("its store is intact");
+    reports(&cluster, 2, "move this data directory aside").await;
+}

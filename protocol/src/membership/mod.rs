@@ -46,6 +46,7 @@ pub use self::{
         Run, judge,
     },
     selection::{ChangePreview, Disposition},
+    settled::is_moot,
     step::{
         Choice, MemberEffect, MemberEffects, MemberInput, MemberSyncToken, MemberTimer,
         PersistentState,

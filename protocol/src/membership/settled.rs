@@ -44,7 +44,7 @@ pub(crate) fn is_settled(view: &View, staged: &Staged) -> bool {
 
 /// Whether a command is already satisfied by the layout, or can never apply because its node has
 /// left permanently.
-pub(crate) fn is_moot(layout: &Layout, command: &Command) -> bool {
+pub fn is_moot(layout: &Layout, command: &Command) -> bool {
     let has_left = |id: NodeId| layout.lists(id) && layout.member(id).is_none();
     let is = |id: NodeId, has: &dyn Fn(&Member) -> bool| {
         has_left(id) || layout.member(id).is_some_and(has)

@@ -399,6 +399,10 @@ fn target(
         let why = format!("bucket {SYSTEM_BUCKET} is reserved");
         return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
     }
+    if directory.layout().bucket(&bucket.name).is_some_and(Bucket::is_deleted) {
+        let why = format!("bucket {name} was deleted, and its name cannot be reused");
+        return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
+    }
     bucket.check().map_err(|why| BackupError::Refused(format!("bucket {name}: {why}")))?;
     check_size(directory, &bucket)?;
     check_no_period(directory, &bucket.name)?;

@@ -25,7 +25,7 @@ use cartwheel_protocol::{
     latency::{Coordinators, fallback_delay},
     requests::retry::{Candidate, DIRECTORY_MAX_AGE, FAILURE_PENALTY, RetryBudget},
 };
-use cartwheel_rpc::handshake::HandshakeError;
+use cartwheel_rpc::{handshake::HandshakeError, names};
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use tokio::{runtime::Handle, time::sleep};
 
@@ -305,7 +305,7 @@ impl Routes {
             }
             let now = Instant::now();
             *lock(&self.refreshed) = Some(now);
-            addresses.sort_by_key(|address| self.has_failed_recently(address, now));
+            addresses.sort_by_cached_key(|address| self.is_unpromising(address, now));
             addresses.dedup();
             let mut first_error = None;
             for address in addresses {
@@ -345,7 +345,7 @@ impl Routes {
         let directory = self.directory();
         let members = directory.iter().flat_map(|directory| &directory.members);
         let mut addresses: Vec<String> = members.map(|member| member.address.to_string()).collect();
-        addresses.sort_by_key(|address| self.has_failed_recently(address, now));
+        addresses.sort_by_cached_key(|address| self.is_unpromising(address, now));
         addresses.extend_from_slice(&self.seeds);
         let mut listed = HashSet::new();
         addresses.retain(|address| listed.insert(address.clone()));
@@ -397,8 +397,12 @@ impl Routes {
         matches!(answer, Ok(Some(_)))
     }
 
-    fn has_failed_recently(&self, address: &str, now: Instant) -> bool {
-        lock(&self.endpoints).get(address).is_some_and(|endpoint| endpoint.has_failed_recently(now))
+    /// Returns whether an address has failed recently, or is still being resolved.
+    fn is_unpromising(&self, address: &str, now: Instant) -> bool {
+        names::is_unresolved(address)
+            || lock(&self.endpoints)
+                .get(address)
+                .is_some_and(|endpoint| endpoint.has_failed_recently(now))
     }
 
     fn endpoint(&self, address: &str) -> Arc<Endpoint> {

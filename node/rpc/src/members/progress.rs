@@ -55,9 +55,7 @@ impl Members {
         let id = change.id;
         let Some(view) = &self.view else { return Progress::Unknown };
         if let (Some(next), true) = (view.next, view.in_progress.contains(&id)) {
-            let must = self.rows.iter().filter(|row| row.must_catch_up);
-            let caught_up = must.clone().filter(|row| row.has_caught_up).count();
-            return Progress::UnderWay { next, caught_up, must: must.count() };
+            return self.progress_towards(next);
         }
         let drains =
             matches!(change.change.command(), Some(Command::Leave(node)) if self.drains(node.0));
@@ -80,6 +78,13 @@ impl Members {
             Some(change) => Progress::Staged(change.why.clone()),
             None => Progress::Unknown,
         }
+    }
+
+    /// Returns the progress of the layout change that is under way, to the layout `next`.
+    pub fn progress_towards(&self, next: u64) -> Progress {
+        let must = self.rows.iter().filter(|row| row.must_catch_up);
+        let caught_up = must.clone().filter(|row| row.has_caught_up).count();
+        Progress::UnderWay { next, caught_up, must: must.count() }
     }
 
     /// Returns whether the layout reflects `change`. Except for withdrawals, this is `false` during

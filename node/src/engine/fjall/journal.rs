@@ -47,9 +47,14 @@ struct Parsed {
 pub(super) fn journals(store: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files =
         fs::read_dir(store)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    files.retain(|path| path.extension().is_some_and(|extension| extension == "jnl"));
-    files.sort_by_key(|path| (path.as_os_str().len(), path.clone()));
+    files.retain(|path| journal_id(path).is_some());
+    files.sort_by_key(|path| journal_id(path));
     Ok(files)
+}
+
+/// Returns the number in a journal's file name; `None` for any other file.
+pub(super) fn journal_id(path: &Path) -> Option<u64> {
+    path.file_name()?.to_str()?.strip_suffix(".jnl")?.parse().ok()
 }
 
 /// Refuses a store in which a durable batch follows corrupt bytes. It runs before fjall opens the

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::engine::EngineError;
 
 /// The directories of fjall's own keyspace and of the records.
-const KEYSPACES: [&str; 2] = ["keyspaces/0", "keyspaces/1"];
+pub(super) const KEYSPACES: [&str; 2] = ["keyspaces/0", "keyspaces/1"];
 const CURRENT: &str = "current";
 /// Offset of the checksum in [`CURRENT`].
 const CHECKSUM_AT: usize = size_of::<u64>();

@@ -21,12 +21,14 @@ use std::{
 
 use bytes::Bytes;
 
-use self::open::{LOG_FILE, SEGMENT_BYTES};
+pub(super) use self::open::foreign_entries;
+use self::open::{CONFIGURATION_FILE, LOG_FILE, SEGMENT_BYTES};
 use super::{
     Batch, DiskSpace, Engine, EngineError, Entry, Options,
     chunks::Tags,
     dir,
-    ledger::Ledger,
+    ledger::{self, Ledger},
+    presence::Pinned,
     values::{Tree, Values, Writes},
 };
 
@@ -40,6 +42,8 @@ pub struct SledEngine {
     /// Log file of sled, opened a second time to sync it.
     log: File,
     path: PathBuf,
+    /// The directory, and the files that a restart needs.
+    files: Vec<Pinned>,
     fdatasync: bool,
     /// Number of the last commit.
     commits: AtomicU64,
@@ -67,10 +71,12 @@ impl SledEngine {
         let log = File::open(path.join(LOG_FILE))?;
         let commits = last_commit(&db)?;
         let ledger = Ledger::open_verified(path, commits)?;
+        let files = ["", LOG_FILE, CONFIGURATION_FILE, ledger::FILE].map(|name| path.join(name));
         let engine = Self {
             db,
             log,
             path: path.to_owned(),
+            files: files.into_iter().map(Pinned::new).collect::<Result<_, _>>()?,
             fdatasync: options.fdatasync,
             commits: AtomicU64::new(commits),
             ledger,
@@ -105,6 +111,10 @@ impl Engine for SledEngine {
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
         self.values.commit(self, &batch)
+    }
+
+    fn check_presence(&self) -> Result<(), EngineError> {
+        self.files.iter().try_for_each(Pinned::check)
     }
 
     fn size_bytes(&self) -> Result<u64, EngineError> {

@@ -5,7 +5,7 @@
 
 use std::{
     fs, io,
-    path::Path,
+    path::{Path, PathBuf},
     thread,
     time::{Duration, Instant},
 };
@@ -15,7 +15,7 @@ use crate::engine::{EngineError, dir};
 /// sled's log file, whose synced bytes are the durable data.
 pub(super) const LOG_FILE: &str = "db";
 /// File with sled's segment size, which sled needs to read the log.
-const CONFIGURATION_FILE: &str = "conf";
+pub(super) const CONFIGURATION_FILE: &str = "conf";
 /// Largest segment that sled allows, in bytes.
 pub(super) const SEGMENT_BYTES: usize = 16 * 1024 * 1024;
 /// Timeout for acquiring the store's lock. A closed store releases the lock only after its
@@ -36,6 +36,7 @@ pub(super) fn open(path: &Path, cache_bytes: u64) -> Result<sled::Db, EngineErro
         let flushed = open_caught(temporary, cache_bytes)?.and_then(|db| db.flush());
         flushed.map(drop).map_err(|error| cannot_open(path, error))
     })?;
+    dir::refuse_foreign(foreign_entries(path)?)?;
     dir::check_files(path, &[CONFIGURATION_FILE, LOG_FILE])?;
     remove_snapshots(path, |name| name.ends_with(UNFINISHED_SUFFIX))?;
     let db = match open_unlocked(path, cache_bytes)? {
@@ -48,6 +49,20 @@ pub(super) fn open(path: &Path, cache_bytes: u64) -> Result<sled::Db, EngineErro
     };
     dir::sync_all_below(path)?;
     Ok(db)
+}
+
+/// Lists the entries of a store at which sled's recovery would fail or panic. It ignores all other
+/// foreign entries.
+pub(in crate::engine) fn foreign_entries(store: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut foreign = dir::find(store, |entry| {
+        let has_prefix = entry.file_name().to_string_lossy().starts_with(SNAPSHOT_PREFIX);
+        Ok(has_prefix && !entry.file_type()?.is_file())
+    })?;
+    foreign.extend(dir::find(&store.join("blobs"), |entry| match entry.file_name().to_str() {
+        Some(name) => Ok(name.parse::<u64>().is_ok() && entry.file_type()?.is_dir()),
+        None => Ok(true),
+    })?);
+    Ok(foreign)
 }
 
 /// Opens sled, retrying for up to [`LOCK_WAIT`] while the store is locked.
