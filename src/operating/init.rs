@@ -235,7 +235,9 @@ fn failure(address: &str, error: &BootstrapError) -> Failure {
         }
         ConnectionError::Handshake(HandshakeError::Refused(_)) => Exit::Failed,
         ConnectionError::Handshake(HandshakeError::Timeout(_)) => Exit::Unknown,
-        ConnectionError::Unreachable { .. } | ConnectionError::Insecure { .. } => {
+        ConnectionError::Unresolved { .. }
+        | ConnectionError::Unreachable { .. }
+        | ConnectionError::Insecure { .. } => {
             return Failure::crashed(why);
         }
         ConnectionError::Handshake(_)

@@ -24,7 +24,8 @@ const MAX_SHOWN: usize = 2;
 
 Success means that every write that was acknowledged before this command began is durable on all its
 owners. Clients may go on writing. A pending layout change, a draining or unreachable node, a
-cut link, a corrupt record and an owner without disk space all delay it.
+cut link, a corrupt record and an owner without disk space all delay it. It cannot find silent
+corruption, so take a backup too before you erase a disk.
 
 Exit codes: 0 converged, 2 timed out.")]
 pub(crate) struct Args {

@@ -460,7 +460,7 @@ fn print_contents(shown: &CartContents) {
     }
     for Line { sku, attributes, quantity, additions } in &shown.items {
         let attributes = attributes.as_deref().unwrap_or_default();
-        output::line(format!("{quantity} × {sku} {attributes}").trim_end());
+        output::line(output::one_line(&format!("{quantity} × {sku} {attributes}")).trim_end());
         for Addition { add_id, quantity, is_setting, .. } in additions {
             let verb = if *is_setting { "set" } else { "add" };
             let note = if shown.from_session.contains(add_id) { " (from the session)" } else { "" };

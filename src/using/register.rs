@@ -1,7 +1,11 @@
 //! `cartwheel put`, `get` and `delete`: registers, with siblings and contexts, and atomic
 //! registers, with versions.
 
-use std::{fs::File, io::Read as _, path::PathBuf};
+use std::{
+    fs::File,
+    io::{IsTerminal as _, Read as _},
+    path::PathBuf,
+};
 
 use cartwheel_client::{AtomicError, Client, Context, Found, Options, Versioned, Written};
 use cartwheel_protocol::limits::MAX_VALUE;
@@ -250,7 +254,8 @@ fn value(args: &PutArgs) -> Result<Vec<u8>, Failure> {
     read.map_err(|error| Failure::unreadable(path, &error)).map(|_| bytes)
 }
 
-/// Writes the only value, byte for byte. Siblings are refused: a pipe cannot choose among them.
+/// Writes the only value, byte for byte unless it goes to a terminal. Siblings are refused: a pipe
+/// cannot choose among them.
 fn show_raw(values: &[Vec<u8>]) -> Result<Exit, Failure> {
     let [value] = values else {
         let count = values.len();
@@ -259,6 +264,9 @@ fn show_raw(values: &[Vec<u8>]) -> Result<Exit, Failure> {
             format!("there are {count} values, and --raw needs exactly one"),
         ));
     };
+    if std::io::stdout().is_terminal() {
+        return output::bytes(output::printable(as_text(value)).as_bytes());
+    }
     output::bytes(value)
 }
 

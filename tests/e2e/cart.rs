@@ -56,7 +56,7 @@ fn degraded_read_says_so_and_no_removal_after_it_reports_success() {
     run(async {
         // The only owner has the cart, so the only fallback answers without it.
         let cluster = TestCluster::start(2).await;
-        cluster.run("bucket create single --kind cart -n 1");
+        cluster.run("bucket create single --kind cart -n 1 --accept-loss");
         cluster.run("bucket create plain -n 1");
         cluster.run("wait");
         let owner = cluster.nodes.owners("single", "ann").await.expect("owners")[0].0;

@@ -67,7 +67,7 @@ async fn cluster_of_one_expires_on_schedule() {
     let cluster = TestCluster::start(1).await;
     let client = Client::connect([cluster.nodes.addresses()[0].to_string()]).await;
     let client = client.expect("the cluster runs");
-    cluster.run("bucket create alone --kind cart -n 1");
+    cluster.run("bucket create alone --kind cart -n 1 --accept-loss");
     let addition = Addition::new(new_add_id_at(1), "milk", 1);
     let cart = client.cart_with("abandoned", Options::bucket("alone"));
     cart.add_with_id(&addition).await.expect("nothing expires yet");

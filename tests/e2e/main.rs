@@ -29,6 +29,7 @@ mod quorums;
 mod reaping;
 mod reference;
 mod refusals;
+mod repeats;
 mod resources;
 mod responses;
 mod restores;

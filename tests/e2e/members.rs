@@ -179,7 +179,7 @@ fn newcomers_join_and_replace_and_the_dead_are_removed_and_forgotten() {
         let rows: &[Row<'_>] = &[
             (&["member", "join", "n9"], 254, "unknown node 'n9'"),
             (&["member", "replace", "n1", "n9"], 254, "unknown node 'n9'"),
-            (&["member", "replace", "n1", "n4"], 254, "n4 is a member already"),
+            (&["member", "replace", "n1", "n4"], 1, "n4 is a member already"),
             (&["member", "forget", "n1"], 1, "n1"),
             (&["member", "zone", "n4", "z1"], 1, "will span only 1 zone (needs --accept-loss)"),
         ];

@@ -76,6 +76,7 @@ fn out_of_bounds_input_is_refused_and_stores_nothing() {
             (&["delete", "k", "--bucket", "orders"], 254, "is atomic"),
             (&["put", "k", "v", "--if-absent"], 254, "is not atomic"),
             (&["put", "k", "v", "--bucket", "orders", "--if-version", "7"], 1, "at version 0"),
+            (&["bucket", "create", "lists", "--kind", "cart", "-w", "1"], 1, "--accept-loss"),
             (&["reap", "--wait", "32d"], 254, "0s to 31d"),
             (&["record", "accept-loss", "default", "k", "--at", "n1"], 1, "not corrupt"),
             (&["record", "accept-loss", "default", "k", "--at", "n9"], 254, "unknown node 'n9'"),
@@ -152,6 +153,26 @@ fn below_the_reserve_of_free_space_writes_are_refused_and_reads_go_on() {
         assert_eq!(json(&node, &["cart", "show", "k"])["items"], Value::Array(Vec::new()));
         let (code, said) = cartwheel(&["status", "--verbose", "--node", &node]);
         assert!(code == 1 && said.contains("1  short-of-space"), "{said}");
+        cluster.nodes.stop().await;
+    });
+}
+
+#[test]
+fn stored_control_characters_are_escaped() {
+    run(async {
+        let cluster = TestCluster::start(3).await;
+        let node = cluster.nodes.addresses()[0].to_string();
+        let text = "a\u{1b}[2J\r\u{9b}\nforged";
+        json(&node, &["put", "k", text, "-w", "3"]);
+        json(&node, &["cart", "add", "k", text, "-w", "3"]);
+        for command in ["get k", "get k --json", "cart show k"] {
+            let said = cluster.run(command);
+            assert!(said.contains(r"a\u001b[2J"), "{said:?}");
+            assert!(!said.replace('\n', "").contains(char::is_control), "{said:?}");
+        }
+        assert!(!cluster.run("cart show k").contains("\nforged"));
+        assert_eq!(json(&node, &["get", "k"])["values"][0], text);
+        assert_eq!(cluster.run("get k --raw"), text);
         cluster.nodes.stop().await;
     });
 }

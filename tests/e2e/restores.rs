@@ -168,6 +168,11 @@ async fn an_atomic_bucket_is_restored_as_atomic_and_never_merged() {
     new.run(&format!("restore {monday} --bucket orders --as saved"));
     let saved = connect(&new).await.atomic(options("saved"));
     assert_eq!(saved.get(b"lock").await.expect("it is read").value, Some(b"ann".to_vec()));
+
+    new.run("bucket delete orders --with-all-keys");
+    new.run("wait");
+    let said = assert_refused(&new, &format!("restore {monday}"), "orders was deleted");
+    assert!(said.contains("--bucket BUCKET --as NAME"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,6 @@
 use std::num::NonZeroU32;
 
 use cartwheel_args::duration_in;
-use cartwheel_client::members::{Disposition, Members, StagedSeen};
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
     layout::Command,
@@ -14,6 +13,7 @@ use super::{
     ChangeFlags, apply,
     loss::{Loss, REMOVE_IDLE_KEYS, WITH_ALL_KEYS},
     settings,
+    state::{State, check_nothing_staged},
 };
 use crate::{
     connect::{Target, block_on, failure, no_bucket},
@@ -34,8 +34,8 @@ use crate::{
   cartwheel bucket set carts --spread zone && cartwheel wait
   cartwheel bucket delete orders --with-all-keys
 
-A lower W, or a change from --spread zone to node, needs --accept-loss. A new or shorter
---expire-after needs --remove-idle-keys. --plan says what would be lost.")]
+New carts with W = 1, a lower W, and a change from --spread zone to node need --accept-loss. A new
+or shorter --expire-after needs --remove-idle-keys. --plan says what would be lost.")]
 pub(crate) struct BucketArgs {
     #[command(subcommand)]
     command: BucketCommand,
@@ -168,7 +168,8 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                     expire_after_s: expire_after.0,
                     ..Bucket::new(name, kind, *n)
                 };
-                (flags, Command::BucketCreate(bucket), None, None)
+                let loss = Loss::of_new_bucket(&bucket);
+                (flags, Command::BucketCreate(bucket), loss, None)
             }
             BucketCommand::Delete { name, with_all_keys, flags } => {
                 if Bucket::built_in().iter().any(|bucket| bucket.name.as_str() == name) {
@@ -197,12 +198,11 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
             }
         };
         let needs_wait = matches!(change, Command::BucketSpread { spread: Spread::Zone, .. });
-        let client = flags.target.connect().await?;
-        let members = client.members(flags.target.timeout).await.map_err(failure)?;
+        let (client, state) = State::fetch(&flags.target).await?;
         let mut confirmations = flags.confirmations();
         confirmations.extend(confirmation);
         let changes = vec![flags.change(change)];
-        let exit = apply(&client, &members, changes, flags, loss, &confirmations).await?;
+        let exit = apply(&client, &state, changes, flags, loss, &confirmations).await?;
         if needs_wait && !flags.plan && !flags.target.json {
             output::line("run `cartwheel wait`: until then, a write may be in one zone only");
         }
@@ -212,29 +212,10 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
 
 /// Returns a bucket as it will be after the change in progress, on which the next change builds.
 async fn newest_definition(name: &str, target: &Target) -> Result<Bucket, Failure> {
-    let members = target.connect().await?.members(target.timeout).await.map_err(failure)?;
-    check_nothing_staged(name, &members)?;
-    let directory = target.directory().await?;
-    let known = directory.bucket(name).ok_or_else(|| no_bucket(&directory, name))?;
-    let next = directory.view.next().and_then(|next| next.bucket(&known.name));
-    Ok(next.unwrap_or(known).clone())
-}
-
-/// Refuses to change a bucket that has a staged change. The new one would be judged against
-/// outdated settings, and could undo it.
-pub(super) fn check_nothing_staged(name: &str, members: &Members) -> Result<(), Failure> {
-    let subject = format!("bucket {name} ");
-    let is_pending = |change: &&StagedSeen| {
-        change.text.starts_with(&subject)
-            && !matches!(change.disposition, Disposition::Done | Disposition::Refused)
-    };
-    let Some(StagedSeen { text, .. }) = members.staged.iter().find(is_pending) else {
-        return Ok(());
-    };
-    let why = format!(
-        "nothing was changed: '{text}' is still staged; run `cartwheel wait`, or withdraw it"
-    );
-    Err(Failure::new(Exit::Failed, why))
+    let (_, state) = State::fetch(target).await?;
+    check_nothing_staged(&format!("bucket {name} "), &state.members)?;
+    let known = state.directory.bucket(name).ok_or_else(|| no_bucket(&state.directory, name))?;
+    Ok(state.newest_layout().bucket(&known.name).unwrap_or(known).clone())
 }
 
 fn parse_period(text: &str) -> Result<Period, String> {

@@ -2,86 +2,173 @@
 
 use std::time::{Duration, Instant};
 
-use cartwheel_client::{Client, Progress, members::NewChange};
+use cartwheel_client::{
+    Client, Progress,
+    members::{Command, Members, NewChange},
+};
+use cartwheel_protocol::id::NodeId;
 use serde_json::json;
 
-use super::{ChangeFlags, no_majority};
+use super::{ChangeFlags, is_down, no_majority, state::State};
 use crate::{
-    connect::failure,
     exit::{Exit, Failure},
     output,
 };
 
 /// The pause between two polls of a change.
 const POLL_EVERY: Duration = Duration::from_millis(100);
-/// How long a change that the node does not know is waited for. After that the layout shows whether
-/// it was carried out.
+/// How long gossip may take to bring a staged change to the node that is polled.
 const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Prints the progress of a change until it is done.
-pub(super) async fn follow(
-    client: &Client,
-    change: &NewChange,
-    flags: &ChangeFlags,
-) -> Result<(), Failure> {
-    let began = Instant::now();
-    let mut unknown_since = None;
-    let mut shown = String::new();
-    loop {
-        let progress = match client.progress(change, flags.target.timeout).await {
-            Ok(progress) => progress,
-            Err(error) => Progress::Staged(error.to_string()),
-        };
-        if progress == Progress::Unknown {
-            let since = *unknown_since.get_or_insert_with(Instant::now);
-            if since.elapsed() >= UNKNOWN_TIMEOUT {
-                return unknown(client, change, flags).await;
-            }
-        } else {
-            unknown_since = None;
-            let line = progress.to_string();
-            if line != shown {
-                if flags.target.json {
-                    output::line(json!({ "progress": line }));
-                } else {
-                    output::line(&line);
-                }
-                shown = line;
-            }
-        }
-        match progress {
-            Progress::Done { .. } => return Ok(()),
-            Progress::GivenUp { .. } => return Err(Failure::new(Exit::Failed, shown)),
-            Progress::Unknown
-            | Progress::Staged(_)
-            | Progress::UnderWay { .. }
-            | Progress::Settled { .. }
-            | Progress::Draining => {}
-        }
-        // The failure detector may notice only now that members are down. If no node responds,
-        // the progress above has said so.
-        if let Ok(members) = client.members(flags.target.timeout).await
-            && let Some(why) = no_majority(&members, &flags.target).await?
-        {
-            let pending = "the change stays pending, and continues if a majority returns";
-            return Err(Failure::new(Exit::Unknown, format!("{why}; {pending}")));
-        }
-        if began.elapsed() >= flags.wait {
-            let why = "the change continues in the background; see `cartwheel member list`";
-            return Err(Failure::new(Exit::Unknown, format!("timed out: {shown}; {why}")));
-        }
-        tokio::time::sleep(POLL_EVERY).await;
-    }
+/// Waits for the changes of one command, for at most `--wait` in total.
+pub(super) struct Follower<'a> {
+    client: &'a Client,
+    before: &'a State,
+    flags: &'a ChangeFlags,
+    deadline: Instant,
+    /// The last line of progress.
+    shown: String,
 }
 
-/// The outcome of a change that the asked node does not know any more: as the layout shows it, or
-/// unknown.
-async fn unknown(client: &Client, change: &NewChange, flags: &ChangeFlags) -> Result<(), Failure> {
-    if client.fulfils(change, flags.target.timeout).await.map_err(failure)? {
-        output::line("nothing is left to do");
-        return Ok(());
+impl<'a> Follower<'a> {
+    pub(super) fn new(client: &'a Client, before: &'a State, flags: &'a ChangeFlags) -> Self {
+        Self { client, before, flags, deadline: Instant::now() + flags.wait, shown: String::new() }
     }
-    let why = "the change is neither staged nor part of the layout; the node that staged it may \
-         have stopped before gossiping it; see `cartwheel member list`";
-    Err(Failure::new(Exit::Unknown, why))
+
+    /// Waits until a layout with `change` is active.
+    pub(super) async fn await_layout(&mut self, change: &NewChange) -> Result<(), Failure> {
+        let mut last_known = Instant::now();
+        loop {
+            let members = self.poll().await?;
+            let mut progress = members.progress(change);
+            if progress == Progress::Unknown {
+                progress = self.progress_by_layout(&members, change);
+            }
+            if progress != Progress::Unknown {
+                last_known = Instant::now();
+                self.show(&progress);
+            }
+
+            match progress {
+                Progress::Done { .. } | Progress::Draining => return Ok(()),
+                Progress::GivenUp { .. } => return Err(Failure::new(Exit::Failed, progress)),
+                Progress::Unknown if last_known.elapsed() >= UNKNOWN_TIMEOUT => {
+                    let why = "the change is neither staged nor part of the layout; the node that \
+                        staged it may have stopped before gossiping it; see `cartwheel member list`";
+                    return Err(Failure::new(Exit::Unknown, why));
+                }
+                Progress::Unknown
+                | Progress::Staged(_)
+                | Progress::UnderWay { .. }
+                | Progress::Settled { .. } => self.pause().await?,
+            }
+            self.check_majority(&members).await?;
+        }
+    }
+
+    /// Returns the progress of a change whose id the node does not know. Another change may have
+    /// the same effect.
+    fn progress_by_layout(&self, members: &Members, change: &NewChange) -> Progress {
+        let Some(view) = &members.view else { return Progress::Unknown };
+        let command = change.change.command();
+        if let Some(next) = view.next {
+            members.progress_towards(next)
+        } else if self.fulfils(members, change) {
+            Progress::Done { layout: view.layout }
+        } else if matches!(command, Some(Command::Leave(node)) if members.drains(node.0)) {
+            Progress::Draining
+        } else {
+            Progress::Unknown
+        }
+    }
+
+    /// Like [`Members::fulfils`], but a layout from before this command proves nothing.
+    fn fulfils(&self, members: &Members, change: &NewChange) -> bool {
+        let oldest = self.before.newest_layout().number();
+        members.view.as_ref().is_some_and(|view| view.layout >= oldest) && members.fulfils(change)
+    }
+
+    /// Waits until the node that `command` took out, if any, has handed off its data. `remove`
+    /// only warns instead, and so does `replace` if that node is down.
+    pub(super) async fn await_handoff(&mut self, command: &Command) -> Result<(), Failure> {
+        let (Command::Leave(old) | Command::Remove(old) | Command::Replace { old, .. }) = command
+        else {
+            return Ok(());
+        };
+        // Its successor may have the same name.
+        let row = self.before.members.row(old.0);
+        let name =
+            row.map_or(old.to_string(), |row| format!("{} ({old}, at {})", row.name, row.address));
+        loop {
+            let members = self.poll().await?;
+            if self.is_forgotten(&members, *old) {
+                self.show(format_args!("done: the cluster no longer needs the disk of {name}"));
+                return Ok(());
+            }
+
+            let skips_handoff = matches!(command, Command::Remove(_))
+                || matches!(command, Command::Replace { .. })
+                    && is_down(&members, old.0, &self.flags.target).await?;
+            if skips_handoff {
+                output::warning(format_args!(
+                    "{name} has not handed off its data, so its disk counts as lost until \
+                     `cartwheel wait` succeeds; erase neither it nor another disk before then. If it \
+                     cannot return, run `cartwheel member forget {old} --accept-loss`"
+                ));
+                return Ok(());
+            }
+
+            self.show(members.draining_text(old.0));
+            self.pause().await?;
+            self.check_majority(&members).await?;
+        }
+    }
+
+    fn is_forgotten(&self, members: &Members, node: NodeId) -> bool {
+        members.row(node.0).is_some_and(|row| row.status == "removed")
+            || self.fulfils(members, &NewChange::of(Command::Forget(node)))
+    }
+
+    /// Fetches the cluster's state, and retries while no node responds.
+    async fn poll(&mut self) -> Result<Members, Failure> {
+        loop {
+            match self.client.members(self.flags.target.timeout).await {
+                Ok(members) => return Ok(members),
+                Err(error) => self.show(error),
+            }
+            self.pause().await?;
+        }
+    }
+
+    /// Prints a line of progress, unless it repeats the last one.
+    pub(super) fn show(&mut self, progress: impl ToString) {
+        let line = progress.to_string();
+        if line == self.shown {
+            return;
+        }
+        if self.flags.target.json {
+            output::line(json!({ "progress": line }));
+        } else {
+            output::line(&line);
+        }
+        self.shown = line;
+    }
+
+    /// Waits for the next poll. Fails if the time has run out.
+    async fn pause(&self) -> Result<(), Failure> {
+        if Instant::now() >= self.deadline {
+            let state = if self.shown.is_empty() { "staged" } else { &self.shown };
+            let advice = "the change continues in the background; repeat the command to follow it";
+            return Err(Failure::new(Exit::Unknown, format!("timed out ({state}); {advice}")));
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+        Ok(())
+    }
+
+    /// Fails if a majority is down, which the failure detector may have noticed only now.
+    async fn check_majority(&self, members: &Members) -> Result<(), Failure> {
+        let Some(why) = no_majority(members, &self.flags.target).await? else { return Ok(()) };
+        let pending = "the change stays pending, and continues if a majority returns";
+        Err(Failure::new(Exit::Unknown, format!("{why}; {pending}")))
+    }
 }

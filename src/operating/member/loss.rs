@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use cartwheel_client::members::{ChangePreview, LoadChange, Members, ViewSeen};
 use cartwheel_protocol::{
-    bucket::{Bucket, RestoreId, Spread},
+    bucket::{Bucket, Kind, RestoreId, Spread},
     layout::Command,
 };
 
@@ -23,6 +23,13 @@ pub(super) struct Loss {
 }
 
 impl Loss {
+    /// Returns the loss of creating `bucket`, if it would acknowledge additions on a single disk.
+    pub(super) fn of_new_bucket(bucket: &Bucket) -> Option<Self> {
+        let name = &bucket.name;
+        let what = format!("bucket {name}: W is 1, so an addition can be lost with 1 disk");
+        (bucket.kind == Kind::Cart && bucket.w == 1).then_some(Self { what, flag: ACCEPT_LOSS })
+    }
+
     /// Returns the loss of applying `command` to `bucket`, if there is one.
     pub(super) fn of_bucket(bucket: &Bucket, command: &Command) -> Option<Self> {
         let (what, flag) = if let Command::BucketSet { w, .. } = *command

@@ -1,13 +1,15 @@
 //! `cartwheel member` and `cartwheel bucket`: changes to the cluster layout.
 //!
 //! Each command prints the plan of a change (which partitions move, and what is lost), stages it if
-//! flags confirm every loss, and polls until it has been applied.
+//! flags confirm every loss, and polls until it has been applied. A command that is repeated
+//! follows the change that is under way.
 
 mod buckets;
 mod follow;
 mod loss;
 mod settings;
 mod show;
+mod state;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -33,10 +35,11 @@ use crate::{
     output,
 };
 
-use follow::follow;
+use follow::Follower;
 use loss::{ACCEPT_LOSS, FORCE, Loss, may_lose_replicas, unconfirmed};
 use show::show_plan;
 pub(crate) use show::{members_json, print_nodes};
+use state::State;
 
 /// Arguments of `cartwheel member`.
 #[derive(clap::Args)]
@@ -50,7 +53,9 @@ pub(crate) use show::{members_json, print_nodes};
 A node that is started with --seed and --join joins automatically. A change needs a majority of the
 members. It needs --force if it leaves fewer members than a bucket's N or quorums, or if a node is
 not known to have the disk space for what it receives; removing or replacing a dead member only
-warns about disk space.")]
+warns about disk space. After a timeout, repeat the command to follow its change.
+
+Exit codes: 0 the change is complete, 1 it was refused or withdrawn, 2 it may be in progress.")]
 pub(crate) struct MemberArgs {
     #[command(subcommand)]
     command: MemberCommand,
@@ -90,7 +95,7 @@ enum MemberCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Replace a member with a new node in the same zone
+    /// Replace a member with a new node in the same zone; a live member hands off its data
     Replace {
         /// Member to replace
         old: String,
@@ -182,14 +187,16 @@ impl MemberCommand {
     /// The changes to stage, with ids for the nodes' names.
     fn changes(&self, all: &Members, flags: &ChangeFlags) -> Result<Vec<StagedChange>, Failure> {
         let id = |member: &String| find(all, member).map(|row| NodeId(row.node));
+        let departing = |member: &String| find_departing(all, member).map(|row| NodeId(row.node));
         let command = match self {
             Self::List { .. } => return Ok(Vec::new()),
             Self::Join { member, zone, .. } => {
                 Command::Join(seat(find(all, member)?, join_zone(all, zone.as_deref())?, 1))
             }
-            Self::Leave { member, .. } => Command::Leave(id(member)?),
+            Self::Leave { member, .. } => Command::Leave(departing(member)?),
             Self::Remove { members, .. } => {
-                let nodes: BTreeSet<NodeId> = members.iter().map(id).collect::<Result<_, _>>()?;
+                let nodes: BTreeSet<NodeId> =
+                    members.iter().map(departing).collect::<Result<_, _>>()?;
                 let remove = |node| flags.change(Command::Remove(node));
                 return Ok(nodes.into_iter().map(remove).collect());
             }
@@ -200,7 +207,8 @@ impl MemberCommand {
             }
             Self::Forget { member, .. } => {
                 // Another node may have the name by now.
-                let node = all.draining_node(member).map_or_else(|| find(all, member), Ok)?;
+                let node =
+                    all.draining_node(member).map_or_else(|| find_departing(all, member), Ok)?;
                 Command::Forget(NodeId(node.node))
             }
             Self::FinalizeUpgrade { .. } => Command::Upgrade(Formats::SUPPORTED.newest),
@@ -232,11 +240,11 @@ pub(crate) fn member(args: &MemberArgs) -> Result<Exit, Failure> {
             Ok(flags) => flags,
             Err(target) => return list(target).await,
         };
-        let client = flags.target.connect().await?;
-        let members = client.members(flags.target.timeout).await.map_err(failure)?;
-        let changes = args.command.changes(&members, flags)?;
-        let loss = changes.iter().find_map(|change| Loss::of_forget(&members, change.command()?));
-        apply(&client, &members, changes, flags, loss, &flags.confirmations()).await
+        let (client, state) = State::fetch(&flags.target).await?;
+        let members = &state.members;
+        let changes = args.command.changes(members, flags)?;
+        let loss = changes.iter().find_map(|change| Loss::of_forget(members, change.command()?));
+        apply(&client, &state, changes, flags, loss, &flags.confirmations()).await
     })
 }
 
@@ -248,6 +256,12 @@ pub(crate) fn find<'a>(members: &'a Members, node: &str) -> Result<&'a MemberSta
         names.dedup();
         Failure::arguments(unknown_name("node", node, &names))
     })
+}
+
+/// Like [`find`], but also finds a node that has left, so that its command can be repeated.
+fn find_departing<'a>(members: &'a Members, node: &str) -> Result<&'a MemberStatus, Failure> {
+    let former = members.rows.iter().find(|row| row.name == node);
+    find(members, node).or_else(|unknown| former.ok_or(unknown))
 }
 
 /// Returns the zone of a joining node. A guess could make one data centre count as two zones.
@@ -270,15 +284,18 @@ fn seat(row: &MemberStatus, zone: &str, weight: u32) -> Member {
 }
 
 /// A replacement, in which the new node takes the zone and the weight of the old one. If both have
-/// the same name, the old node is the member and the new one is not a member yet.
+/// the same name, their states tell them apart.
 fn replace(all: &Members, old: &str, new: &str) -> Result<Command, Failure> {
-    let old = find(all, old)?;
-    let is_new =
-        |row: &&MemberStatus| row.name == new && row.zone.is_none() && row.status == "joining";
-    let new = match all.rows.iter().find(is_new) {
-        Some(row) => row,
-        None => find(all, new)?,
+    let first_of = |name: &str, states: &[&str], except: Option<u64>| {
+        let named = || all.rows.iter().filter(|row| row.name == name && Some(row.node) != except);
+        states.iter().find_map(|state| {
+            named().filter(|row| row.status == *state).min_by_key(|row| row.is_suspected)
+        })
     };
+    let new = first_of(new, &["joining", "up"], None).map_or_else(|| find(all, new), Ok)?;
+    // A removed namesake may be from an earlier replacement, so it does not show that this is done.
+    let old = first_of(old, &["up", "leaving"], Some(new.node))
+        .map_or_else(|| find_departing(all, old), Ok)?;
     let zone = old.zone.clone().unwrap_or_else(|| "z1".to_owned());
     let weight = old.weight.unwrap_or(1);
     Ok(Command::Replace { old: NodeId(old.node), new: seat(new, &zone, weight) })
@@ -300,27 +317,31 @@ fn change_id(all: &Members, text: &str) -> Result<u128, Failure> {
     }
 }
 
-/// Returns advice if the members that are up cannot decide on a change. A member is down if it is
-/// suspected and does not answer this command either.
+/// Returns whether a node is suspected, and does not answer this command either.
+async fn is_down(members: &Members, node: u64, target: &Target) -> Result<bool, Failure> {
+    let Some(row) = members.row(node).filter(|row| row.is_suspected) else { return Ok(false) };
+    Ok(state_of(row, &target.connecting()?, target.timeout).await.is_err())
+}
+
+/// Returns advice if the members that are not [down](is_down) cannot decide on a change.
 async fn no_majority(members: &Members, target: &Target) -> Result<Option<String>, Failure> {
     let Some(view) = &members.view else { return Ok(None) };
     let is_trusted = |node: &u64| members.row(*node).is_none_or(|row| !row.is_suspected);
     if lost_majority(view, is_trusted).is_none() {
         return Ok(None);
     }
-    let connecting = target.connecting()?;
-    let asking = members.rows.iter().filter(|row| row.is_suspected).map(async |row| {
-        state_of(row, &connecting, target.timeout).await.is_ok().then_some(row.node)
+    let asking = view.voters.iter().map(async |node| {
+        is_down(members, *node, target).await.map(|is_down| is_down.then_some(*node))
     });
-    let answered = futures::future::join_all(asking).await;
-    Ok(lost_majority(view, |node| is_trusted(node) || answered.contains(&Some(*node))))
+    let down = futures::future::try_join_all(asking).await?;
+    Ok(lost_majority(view, |node| !down.contains(&Some(*node))))
 }
 
-/// Shows the plan, stages the changes together, and follows them. `loss` is what they give up
-/// beyond what the plan shows. They are refused unless `confirmations` has the flag of every loss.
+/// Stages the changes that the cluster lacks, and waits until all of them are complete. `loss` is
+/// what they give up beyond what their plan shows.
 async fn apply(
     client: &Client,
-    members: &Members,
+    state: &State,
     changes: Vec<StagedChange>,
     flags: &ChangeFlags,
     loss: Option<Loss>,
@@ -328,11 +349,50 @@ async fn apply(
 ) -> Result<Exit, Failure> {
     // A withdrawal is worth staging: it takes effect when the majority is back.
     let withdraws = matches!(changes[..], [StagedChange::Withdraw(_)]);
-    if !withdraws && let Some(why) = no_majority(members, &flags.target).await? {
+    if !withdraws && let Some(why) = no_majority(&state.members, &flags.target).await? {
         return Err(Failure::new(Exit::Failed, why));
     }
-    let new = |change| NewChange { skips_disk_check: flags.force, ..NewChange::new(change) };
-    let changes: Vec<NewChange> = changes.into_iter().map(new).collect();
+
+    let mut missing = Vec::new();
+    for change in &changes {
+        let new = NewChange { skips_disk_check: flags.force, ..NewChange::new(change.clone()) };
+        new.check().map_err(Failure::arguments)?;
+        state.check_possible(change)?;
+        if flags.plan || !change.command().is_some_and(|command| state.has_applied(command)) {
+            missing.push(NewChange { id: state.pending_id(change).unwrap_or(new.id), ..new });
+        }
+    }
+    // The plan of a running change would be empty, as if that were complete.
+    if flags.plan || !missing.iter().all(|change| state.is_running(change.id)) {
+        plan_and_stage(client, &state.members, &missing, flags, loss, confirmations).await?;
+    }
+    if flags.plan {
+        return Ok(Exit::Done);
+    }
+
+    let mut follower = Follower::new(client, state, flags);
+    if missing.is_empty() {
+        follower.show("the layout already has this change");
+    }
+    for change in &missing {
+        follower.await_layout(change).await?;
+    }
+    for command in changes.iter().filter_map(StagedChange::command) {
+        follower.await_handoff(command).await?;
+    }
+    Ok(Exit::Done)
+}
+
+/// Shows the plan and, without `--plan`, stages the changes together. They are refused unless
+/// `confirmations` has the flag of every loss.
+async fn plan_and_stage(
+    client: &Client,
+    members: &Members,
+    changes: &[NewChange],
+    flags: &ChangeFlags,
+    loss: Option<Loss>,
+    confirmations: &[&str],
+) -> Result<(), Failure> {
     let within = flags.target.timeout;
     let commands: Vec<&Command> = changes.iter().filter_map(|new| new.change.command()).collect();
     // Any client can delay a dry run, so a change waits for one only if a flag may be missing.
@@ -340,9 +400,10 @@ async fn apply(
         || unconfirmed(loss.as_slice(), confirmations).is_some()
         || !flags.force && may_lose_replicas(members, &commands);
     if flags.force && !is_dry_run {
-        warn_about_skipped_check(client, &changes, within).await;
+        warn_about_skipped_check(client, changes, within).await;
     }
-    let mut preview = match stage(client, &changes, is_dry_run, within).await? {
+
+    let preview = match stage(client, changes, is_dry_run, within).await? {
         Ok(preview) => preview,
         Err(StageError::Refused { why, preview }) => {
             let losses = Loss::of_plan(&commands, &preview);
@@ -352,34 +413,22 @@ async fn apply(
         }
         Err(error) => return Err(refusal(error)),
     };
+
     let mut losses = Vec::new();
-    if !are_done(&changes, &preview) {
+    if !are_done(changes, &preview) {
         losses.extend(loss);
         losses.extend(Loss::of_plan(&commands, &preview));
     }
     show_plan(members, &preview, &losses, flags.target.json)?;
     warn_about_disks(preview.disk_problems());
-    if flags.plan {
-        return Ok(Exit::Done);
-    }
-    if is_dry_run {
+
+    if is_dry_run && !flags.plan {
         if let Some(lost) = unconfirmed(&losses, confirmations) {
             return Err(Failure::new(Exit::Failed, format!("nothing was changed: {lost}")));
         }
-        preview = stage(client, &changes, false, within).await?.map_err(refusal)?;
+        stage(client, changes, false, within).await?.map_err(refusal)?;
     }
-    let says_done = are_done(&changes, &preview)
-        && preview.from == preview.to
-        && preview.changes.len() == changes.len();
-    // The withdrawal of a change that is under way makes no layout of its own.
-    if says_done && !withdraws {
-        output::line("there is nothing to do");
-        return Ok(Exit::Done);
-    }
-    for change in &changes {
-        follow(client, change, flags).await?;
-    }
-    Ok(Exit::Done)
+    Ok(())
 }
 
 /// Stages the changes unless this is a dry run, and returns the node's answer.
@@ -404,7 +453,7 @@ fn refusal(error: StageError) -> Failure {
     Failure::new(if is_invalid { Exit::BadArguments } else { Exit::Failed }, error)
 }
 
-/// Returns whether the layout already reflects all of `changes`.
+/// Returns whether the newest layout, which may not be active yet, reflects all of `changes`.
 fn are_done(changes: &[NewChange], preview: &ChangePreview) -> bool {
     changes.iter().all(|change| {
         preview.change(change.id).is_some_and(|change| change.disposition == Disposition::Done)

@@ -92,6 +92,12 @@ fn replacement_with_the_same_name_inherits_zone_and_weight() {
     let change = replace(&members(), "n2", "n2").expect("both are there");
     let Command::Replace { old: NodeId(2), new } = change else { panic!("{change:?}") };
     assert_eq!((new.id.0, &*new.zone.0, new.weight), (3, "b", 2));
+
+    let mut under_way = members();
+    under_way.rows[2].status = "leaving".into();
+    under_way.rows[3].status = "up".into();
+    let repeated = replace(&under_way, "n2", "n2").expect("both are there");
+    assert_eq!(repeated, Command::Replace { old: NodeId(2), new });
 }
 
 #[test]
@@ -111,7 +117,11 @@ fn bucket_with_a_staged_change_cannot_be_changed_again() {
         let carts = Bucket::built_in().remove(0).name;
         let text = Command::BucketSet { name: carts, r: 2, w: 3 }.to_string();
         let staged = vec![StagedSeen { text, disposition, ..StagedSeen::default() }];
-        buckets::check_nothing_staged(name, &Members { staged, ..Members::default() }).is_ok()
+        state::check_nothing_staged(
+            &format!("bucket {name} "),
+            &Members { staged, ..Members::default() },
+        )
+        .is_ok()
     };
     assert!(!is_allowed("carts", Disposition::Next));
     assert!(is_allowed("carts", Disposition::Done) && is_allowed("cart", Disposition::Next));

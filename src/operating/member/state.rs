@@ -1,0 +1,158 @@
+//! The cluster's state before a change: whether it has the change already, or is working on it.
+//!
+//! A node drops a command that is moot in its newest layout. That does not make the command
+//! complete: the layout may not be active yet, or the command may be impossible.
+
+use std::sync::Arc;
+
+use cartwheel_client::{
+    Client, Directory,
+    members::{Disposition, Members, StagedSeen},
+};
+use cartwheel_protocol::{
+    id::NodeId,
+    layout::{Command, Layout, Staged, StagedChange},
+    membership::is_moot,
+};
+
+use crate::{
+    connect::{Target, failure},
+    exit::{Exit, Failure},
+};
+
+/// What the most advanced node knew when a command began.
+pub(super) struct State {
+    pub(super) members: Members,
+    pub(super) directory: Arc<Directory>,
+}
+
+impl State {
+    /// Connects to the cluster, and fetches its state.
+    pub(super) async fn fetch(target: &Target) -> Result<(Client, Self), Failure> {
+        let client = target.connect().await?;
+        let (members, directory) = client.newest(target.timeout).await.map_err(failure)?;
+        Ok((client, Self { members, directory }))
+    }
+
+    /// Returns the layout on which the next change builds.
+    pub(super) fn newest_layout(&self) -> &Layout {
+        let view = &self.directory.view;
+        view.next().unwrap_or(view.layout())
+    }
+
+    /// Returns whether `command` has taken effect, and no change in progress undoes it. A node that
+    /// it took out may still be draining.
+    pub(super) fn has_applied(&self, command: &Command) -> bool {
+        let view = &self.directory.view;
+        if let Command::Upgrade(version) = command {
+            return view.wire_version() >= *version;
+        }
+        view.layouts().all(|layout| self.check(layout, command) == Ok(true))
+    }
+
+    /// Refuses a command that the nodes would drop although it has not taken effect, or that
+    /// competes with a staged change.
+    pub(super) fn check_possible(&self, change: &StagedChange) -> Result<(), Failure> {
+        let Some(command) = change.command() else { return Ok(()) };
+        let text = command.to_string();
+        let sets_value =
+            matches!(command, Command::Weight(..) | Command::Zone(..) | Command::BucketCreate(_));
+        if sets_value && self.pending_id(change).is_none() {
+            let subject: String = text.split_inclusive(' ').take(2).collect();
+            check_nothing_staged(&subject, &self.members)?;
+        }
+        let refusal = |why| Failure::new(Exit::Failed, format!("nothing was changed: {why}"));
+        self.check(self.newest_layout(), command).map(drop).map_err(refusal)
+    }
+
+    /// Returns whether `layout` has the effect of `command`, or the reason why it never will.
+    fn check(&self, layout: &Layout, command: &Command) -> Result<bool, String> {
+        let name = |node: NodeId| self.members.name_of(node.0);
+        let is_member = |node| layout.member(node).is_some();
+        let has_left = |node: NodeId| {
+            let is_removed = self.members.row(node.0).is_some_and(|row| row.status == "removed");
+            !is_member(node) && (layout.lists(node) || is_removed)
+        };
+        let must_stay = |node| match has_left(node) {
+            true => Err(format!("{} is leaving the cluster, or has left it", name(node))),
+            false => Ok(()),
+        };
+
+        match command {
+            Command::Leave(node) | Command::Remove(node) => Ok(has_left(*node)),
+            Command::Join(new) => match layout.member(new.id) {
+                Some(member) if member.zone != new.zone => Err(format!(
+                    "{} is a member already, in zone {}; use `cartwheel member zone`",
+                    member.name, member.zone
+                )),
+                Some(_) => Ok(true),
+                None => must_stay(new.id).map(|()| false),
+            },
+            Command::Replace { old, new } => match (has_left(*old), is_member(new.id)) {
+                (true, true) => Ok(true),
+                (false, true) => Err(format!(
+                    "{} is a member already: the replacement must be a new node",
+                    new.name
+                )),
+                (_, false) => must_stay(new.id).and(must_stay(*old)).map(|()| false),
+            },
+            Command::Weight(node, _) | Command::Zone(node, _) | Command::Address(node, _) => {
+                must_stay(*node).map(|()| is_moot(layout, command))
+            }
+            Command::Forget(node) if !is_member(*node) && !has_left(*node) => {
+                Err(format!("{} has never been a member", name(*node)))
+            }
+            Command::Forget(_)
+            | Command::Upgrade(_)
+            | Command::BucketCreate(_)
+            | Command::BucketSet { .. }
+            | Command::BucketRestore { .. }
+            | Command::BucketExpiry { .. }
+            | Command::BucketSpread { .. } => Ok(is_moot(layout, command)),
+        }
+    }
+
+    /// Returns whether the change with this id is in progress.
+    pub(super) fn is_running(&self, id: u128) -> bool {
+        self.directory.view.change().commands.iter().any(|running| running.id == id)
+    }
+
+    /// Returns the id of the staged or running change that `change` repeats. Under a new id it
+    /// would be a second change, which takes effect if the first is withdrawn.
+    pub(super) fn pending_id(&self, change: &StagedChange) -> Option<u128> {
+        // Accepting a loss amends a change that did not accept it.
+        let accepts_loss = |change: &StagedChange| {
+            matches!(change, StagedChange::Change { accept_loss: true, .. })
+        };
+        let is_running = |running: &&Staged| {
+            running.change.command() == change.command()
+                && (accepts_loss(&running.change) || !accepts_loss(change))
+        };
+        let running = self.directory.view.change().commands.iter().find(is_running);
+
+        // The text of a new bucket omits settings, so it does not identify the change.
+        let is_staged = |staged: &&StagedSeen| {
+            staged.text == change.to_string()
+                && staged.disposition != Disposition::Refused
+                && !matches!(change.command(), Some(Command::BucketCreate(_)))
+        };
+        let staged = self.members.staged.iter().find(is_staged);
+        running.map(|running| running.id).or(staged.map(|staged| staged.id))
+    }
+}
+
+/// Fails if the text of a staged change begins with `subject`. A new change of that subject would
+/// be judged against outdated settings, and either could undo the other.
+pub(super) fn check_nothing_staged(subject: &str, members: &Members) -> Result<(), Failure> {
+    let is_pending = |change: &&StagedSeen| {
+        change.text.starts_with(subject)
+            && !matches!(change.disposition, Disposition::Done | Disposition::Refused)
+    };
+    let Some(StagedSeen { text, .. }) = members.staged.iter().find(is_pending) else {
+        return Ok(());
+    };
+    let why = format!(
+        "nothing was changed: '{text}' is still staged; run `cartwheel wait`, or withdraw it"
+    );
+    Err(Failure::new(Exit::Failed, why))
+}
