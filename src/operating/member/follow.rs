@@ -54,7 +54,7 @@ impl<'a> Follower<'a> {
                 Progress::GivenUp { .. } => return Err(Failure::new(Exit::Failed, progress)),
                 Progress::Unknown if last_known.elapsed() >= UNKNOWN_TIMEOUT => {
                     let why = "the change is neither staged nor part of the layout; the node that \
-                        staged it may have stopped before gossiping it; see `cartwheel member list`";
+                        staged it may have stopped before gossiping it; repeat the command";
                     return Err(Failure::new(Exit::Unknown, why));
                 }
                 Progress::Unknown
@@ -112,8 +112,8 @@ impl<'a> Follower<'a> {
             if skips_handoff {
                 output::warning(format_args!(
                     "{name} has not handed off its data, so its disk counts as lost until \
-                     `cartwheel wait` succeeds; erase neither it nor another disk before then. If it \
-                     cannot return, run `cartwheel member forget {old} --accept-loss`"
+                     `cartwheel wait` succeeds; erase neither it nor another disk before then. If \
+                     it cannot return, run `cartwheel member forget {old} --accept-loss`"
                 ));
                 return Ok(());
             }
