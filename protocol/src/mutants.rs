@@ -151,6 +151,8 @@ mutants! {
     AckCountsForOtherWrites = "ack-counts-for-other-writes" of "D1",
     /// One fallback stands in for two unresponsive owners, and fills two slots with one copy.
     FallbackTwice = "fallback-twice" of "Q1",
+    /// A sloppy write is acknowledged with one copy fewer than its quorum.
+    AckOneCopyEarly = "ack-one-copy-early" of "Q1",
     /// A duplicate acknowledgement counts twice.
     CountDuplicateAcks = "count-duplicate-acks" of "Q1",
     /// An owner and the fallback that stands in for it both count.
