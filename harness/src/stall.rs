@@ -15,7 +15,10 @@ use std::{
 
 use cartwheel_campaign::{cluster_api::Cluster, driver::LOW_DISK, history::Recorder};
 use cartwheel_checker::writable::Stall;
-use rustix::fs::{StatVfs, statvfs};
+use rustix::{
+    fs::{StatVfs, statvfs},
+    process::{getpid, getpriority_process},
+};
 
 /// The time between two samples.
 const SAMPLE_EVERY: Duration = Duration::from_millis(100);
@@ -31,6 +34,8 @@ const MAX_COMPACTION_BYTES: u64 = 3 << 29;
 /// The interval at which a nearly full disk is recorded. It may stay so, and the final phase must
 /// know.
 const RECORD_LOW_DISK_EVERY: Duration = Duration::from_millis(500);
+/// How much nicer than the harness its background threads are.
+const BACKGROUND_NICENESS: i32 = 5;
 
 /// The evidence for a stall.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -45,6 +50,8 @@ enum Cause {
     StoppedNode,
     /// The disk with the nodes' data is nearly full.
     LowDisk,
+    /// The audit froze the nodes.
+    Snapshot,
 }
 
 impl Cause {
@@ -55,6 +62,7 @@ impl Cause {
             Self::DiskWait => "disk-wait",
             Self::StoppedNode => "stopped-node",
             Self::LowDisk => LOW_DISK,
+            Self::Snapshot => "snapshot",
         }
     }
 }
@@ -74,15 +82,21 @@ pub(crate) async fn record_during<T>(
     let is_nearly_full = disk.and_then(watch_disk);
     loop {
         pids = cluster.running_pids().unwrap_or(pids);
+        let frozen_before = cluster.frozen_for();
         // Reading `/proc` on another thread does not delay the clients.
         let mut sample = pin!(sampler.next(&pids));
         let (cause, output) = tokio::select! {
             cause = &mut sample => (cause, None),
             output = &mut work => (sample.await, Some(output)),
         };
+
+        // A snapshot delays the sample, but must not turn a shorter delay into a stall.
+        let now = cluster.now();
+        let frozen = cluster.frozen_for() - frozen_before;
+        let cause = cause.filter(|_| frozen.is_zero() || now - current.from >= MIN_STALL + frozen);
+
         let is_low = is_nearly_full.as_ref().is_some_and(|check| check());
         let cause = if is_low { Some(Cause::LowDisk) } else { cause };
-        let now = cluster.now();
         if let Some(cause) = cause {
             current.extend(now, cause);
         }
@@ -96,6 +110,23 @@ pub(crate) async fn record_during<T>(
         if let Some(output) = output {
             return output;
         }
+    }
+}
+
+/// Records a snapshot's freeze if it was long enough to be a stall, and returns whether it was.
+pub(crate) fn record_freeze(recorder: &Recorder, from: Duration, to: Duration) -> bool {
+    let mut freeze = OpenStall::after(from);
+    freeze.extend(to, Cause::Snapshot);
+    freeze.finish().map(|stall| recorder.stall(to, stall)).is_some()
+}
+
+/// Lowers the priority of this thread and of those that it starts. No request depends on them, so
+/// their waits are not stalls. Only Linux has a priority per thread.
+pub(crate) fn move_to_background() {
+    if cfg!(target_os = "linux")
+        && let Err(error) = rustix::process::nice(BACKGROUND_NICENESS)
+    {
+        tracing::warn!("cannot lower the priority of a background thread: {error}");
     }
 }
 
@@ -230,11 +261,15 @@ impl Thread {
     }
 }
 
-/// Reads the threads of a process. Those that have ended meanwhile are left out.
+/// Reads the threads of a process. Those that have ended meanwhile are left out, and so are the
+/// harness's [background threads](move_to_background).
 fn threads_of(pid: u32) -> Vec<(PathBuf, Thread)> {
+    let own = getpriority_process(Some(getpid())).ok().filter(|_| pid == std::process::id());
     let read = |task: &Path| {
         let file = |name| fs::read_to_string(task.join(name)).ok();
-        Thread::parse(&file("stat")?, &file("schedstat")?)
+        let stat = file("stat")?;
+        let niceness: i32 = stat.rsplit_once(") ")?.1.split(' ').nth(16)?.parse().ok()?;
+        Thread::parse(&stat, &file("schedstat")?).filter(|_| own.is_none_or(|own| niceness <= own))
     };
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     tasks.filter_map(|task| Some((task.path(), read(&task.path())?))).collect()

@@ -1,7 +1,14 @@
 //! `cartwheel campaign`: runs a workload against a live cluster under a seeded fault schedule, and
 //! checks the history.
 
-use cartwheel_harness::runner::{self, CampaignArgs};
+use std::path::Path;
+
+use cartwheel_campaign::workload::CART_BUCKET;
+use cartwheel_harness::{
+    cluster::process::StoreContents,
+    runner::{self, CampaignArgs},
+};
+use cartwheel_node::Salvage;
 
 use crate::{
     binary,
@@ -18,10 +25,24 @@ pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
     }
     serve::check_node_options(&args.node_options())?;
     let args = args.clone().with_command_line(std::env::args_os()).map_err(Failure::arguments)?;
-    let outcome = runner::run(&args, &binary::path()?);
+    let outcome = runner::run(&args, &binary::path()?, read_store);
     let exit = Exit::of_code(outcome.exit_code);
     match outcome.error {
         Some(error) => Err(Failure::new(exit, error)),
         None => Ok(exit),
     }
+}
+
+/// Reads the carts of a store for the audit, as a salvage would.
+fn read_store(data: &Path, scratch: &Path) -> StoreContents {
+    let store = match Salvage::open(data, scratch) {
+        Ok(store) => store,
+        Err(why) => return StoreContents { error: Some(why.to_string()), ..Default::default() },
+    };
+    let carts = store
+        .records()
+        .filter(|(place, _)| place.key.bucket.as_str() == CART_BUCKET)
+        .map(|(place, cart)| (String::from_utf8_lossy(&place.key.name).into_owned(), cart))
+        .collect();
+    StoreContents { carts, has_served: store.view().is_some(), error: store.corruption([]) }
 }

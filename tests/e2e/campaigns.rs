@@ -62,6 +62,16 @@ fn short_campaign_with_faults_is_valid_and_writes_all_its_files() {
     assert_eq!(check(&["history.edn"]), Some(0), "the EDN history is judged the same");
     let onto_itself = check(&["history.edn", "--write-edn", "history.edn"]);
     assert_eq!(onto_itself, Some(254), "no file is overwritten");
+
+    assert!(results["audit"]["full-count"].as_u64() > Some(0), "{said}");
+    assert!(said.contains("✓ every acknowledged addition was on W disks"), "{said}");
+    assert!(!store.path().join("latest/snapshots").exists());
+    let history = fs::read_to_string(store.path().join("latest/history.jsonl")).expect("a history");
+    for (finding, code) in [(r#""short-count":1"#, 1), (r#""error":"unreadable""#, 2)] {
+        let edited = history.replace(r#""short-count":0"#, finding);
+        fs::write(store.path().join("latest/edited.jsonl"), edited).expect("it is written");
+        assert_eq!(check(&["edited.jsonl"]), Some(code), "{finding}");
+    }
 }
 
 #[test]

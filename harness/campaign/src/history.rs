@@ -40,6 +40,8 @@ struct Log {
     /// The faults that took effect, by their number in the schedule.
     faults: BTreeMap<usize, FaultInterval>,
     stalls: Vec<Stall>,
+    /// The time of the latest quiet point that was reached.
+    quiet_at: Duration,
 }
 
 /// The destination of recorded events.
@@ -78,12 +80,13 @@ fn with_value(mut event: Event, value: Option<CartValue>) -> Event {
     event
 }
 
-/// The additions of a cart, by add_id.
-type Additions = BTreeMap<Box<str>, Fate>;
+/// The additions of a cart by add_id, each with the time of its first event.
+type Additions = BTreeMap<Box<str>, (Fate, Duration)>;
 
 /// What has become of an addition. A later variant overrides an earlier one.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Fate {
+    Invoked,
     Acknowledged,
     AcknowledgedStrictly,
     /// A client has tried to cancel it, whatever the outcome.
@@ -128,6 +131,8 @@ pub struct LiveAddition {
     pub add_id: String,
     /// Whether a strict quorum acknowledged the addition.
     pub strict: bool,
+    /// The time of its first invocation.
+    pub invoked: Duration,
 }
 
 /// The time during which a fault was active.
@@ -167,6 +172,7 @@ impl Recorder {
             successful_reads: 0,
             faults: BTreeMap::new(),
             stalls: Vec::new(),
+            quiet_at: Duration::ZERO,
         };
         Self { log: Mutex::new(log) }
     }
@@ -182,8 +188,13 @@ impl Recorder {
             CartValue::Change { cancel, .. } => &cancel[..],
             CartValue::Add { .. } | CartValue::Read { .. } => &[],
         };
-        if let Some(additions) = log.carts.get_mut(value.cart()) {
-            additions.extend(cancelled.iter().map(|id| (id.as_str().into(), Fate::Cancelled)));
+        for add_id in cancelled {
+            log.note(now, value.cart(), add_id, Fate::Cancelled);
+        }
+        if let CartValue::Add { cart, item } | CartValue::Change { cart, add: Some(item), .. } =
+            &value
+        {
+            log.note(now, cart, &item.add_id, Fate::Invoked);
         }
         let event = invocation.event(EventType::Invoke, &value);
         log.append(now, event, Some(value));
@@ -195,15 +206,9 @@ impl Recorder {
         match &value {
             CartValue::Add { cart, item } | CartValue::Change { cart, add: Some(item), .. } => {
                 log.acknowledged += 1;
-                if let Some(additions) = log.carts.get_mut(cart) {
-                    let fate = if invocation.strict {
-                        Fate::AcknowledgedStrictly
-                    } else {
-                        Fate::Acknowledged
-                    };
-                    let known = additions.entry(item.add_id.as_str().into()).or_insert(fate);
-                    *known = fate.max(*known);
-                }
+                let fate =
+                    if invocation.strict { Fate::AcknowledgedStrictly } else { Fate::Acknowledged };
+                log.note(now, cart, &item.add_id, fate);
             }
             CartValue::Change { add: None, .. }
             | CartValue::Cancel { .. }
@@ -265,6 +270,19 @@ impl Recorder {
         log.append(now, Event::new(EventType::Info, Process::harness(), f, value), None);
     }
 
+    /// Records the end of a quiet point, and whether the replicas have converged.
+    pub fn quiet_point(&self, now: Duration, is_reached: bool) {
+        self.nemesis(now, "quiet", if is_reached { "reached" } else { "not reached" });
+        if is_reached {
+            self.log().quiet_at = now;
+        }
+    }
+
+    /// The time of the latest quiet point that was reached; zero before the first.
+    pub fn quiet_at(&self) -> Duration {
+        self.log().quiet_at
+    }
+
     /// Records a stall of the machine that has ended.
     pub fn stall(&self, now: Duration, stall: Stall) {
         self.log().stalls.push(stall.clone());
@@ -305,10 +323,13 @@ impl Recorder {
     pub fn kept(&self, cart: &str) -> Vec<LiveAddition> {
         let log = self.log();
         let Some(additions) = log.carts.get(cart) else { return Vec::new() };
-        let kept = additions.iter().filter(|(_, fate)| **fate != Fate::Cancelled);
-        kept.map(|(id, fate)| LiveAddition {
+        let kept = additions
+            .iter()
+            .filter(|(_, (fate, _))| !matches!(fate, Fate::Invoked | Fate::Cancelled));
+        kept.map(|(id, (fate, invoked))| LiveAddition {
             add_id: id.to_string(),
             strict: *fate == Fate::AcknowledgedStrictly,
+            invoked: *invoked,
         })
         .collect()
     }
@@ -355,6 +376,15 @@ impl Recorder {
 }
 
 impl Log {
+    /// Advances the fate of an addition.
+    fn note(&mut self, now: Duration, cart: &str, add_id: &str, fate: Fate) {
+        let Some(additions) = self.carts.get_mut(cart) else { return };
+        match additions.get_mut(add_id) {
+            Some((known, _)) => *known = fate.max(*known),
+            None => drop(additions.insert(add_id.into(), (fate, now))),
+        }
+    }
+
     fn append(&mut self, now: Duration, event: Event, value: Option<CartValue>) {
         if self.failed.is_some() {
             return;
@@ -499,7 +529,11 @@ mod tests {
                 recorder.ok(now, &invocation, add(add_id));
             }
         }
-        let kept = |add_id: &str, strict| LiveAddition { add_id: add_id.to_owned(), strict };
+        let kept = |add_id: &str, strict| LiveAddition {
+            add_id: add_id.to_owned(),
+            strict,
+            invoked: Duration::ZERO,
+        };
         assert_eq!(recorder.kept("c"), [kept("a", false), kept("b", true)]);
         let cancel = CartValue::Cancel { cart: "c".to_owned(), add_ids: vec!["a".to_owned()] };
         recorder.invoke(now, &Invocation::by(0), cancel);

@@ -8,6 +8,7 @@
 //! `cartwheel-simulate` runs campaigns on simulated nodes in virtual time, and `cartwheel-harness`
 //! on real processes.
 
+pub mod audit;
 pub mod cluster_api;
 pub mod driver;
 pub mod fault;

@@ -4,7 +4,7 @@ use cartwheel_campaign::driver::{Judged, Record, Totals};
 use cartwheel_checker::Verdict;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
-use super::{Explained, Summary, history::History, markdown, property::Status, statistics};
+use super::{Explained, Summary, audit, history::History, markdown, property::Status, statistics};
 use crate::run_dir::RunDir;
 
 /// Returns the overall verdict. If it is invalid, lists the violations to `on_violation`.
@@ -26,6 +26,7 @@ fn violations(judged: &Judged<impl Explained>) -> String {
     let writable = judged.always_writable.clone().unwrap_or_default();
     let mut properties = judged.check.properties(&History::default(), &writable);
     properties.extend(judged.ending.sla.as_ref().map(statistics::sla));
+    properties.extend(judged.ending.audit.as_ref().map(|found| audit::property(found, true)));
     properties.retain(|property| property.status == Status::Violated);
     let sentences = properties.into_iter().map(|property| property.sentence);
     judged.ending.violation.iter().cloned().chain(sentences).collect::<Vec<_>>().join("; ")

@@ -5,6 +5,7 @@
 //! explains it, from their results and from the history.
 
 mod aggregates;
+mod audit;
 pub(crate) mod brief;
 mod cart;
 mod cas_register;

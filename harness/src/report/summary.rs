@@ -14,6 +14,7 @@ use cartwheel_checker::{
 };
 
 use super::{
+    audit,
     explained::{Diagnosis, Explained, Finished, Row},
     history::{History, Writes},
     property::{self, Property, Status},
@@ -22,6 +23,7 @@ use super::{
 };
 use crate::{
     backend::Backend,
+    fault::Nemesis,
     progress::say,
     words::{counted, millis, percent, seconds, thousands, wrap},
 };
@@ -72,6 +74,11 @@ impl Summary {
             summary.reasons.insert(0, ("invariant", text.unwrap_or_else(|| violation.clone())));
         }
         summary.diagnosis = check.diagnose(history, &writable, traces);
+        if let Some(found) = &ending.audit {
+            let after_losses = summary.properties.len().min(1);
+            summary.properties.insert(after_losses, audit::property(found, totals.error.is_none()));
+            audit::explain(found, &mut summary.diagnosis);
+        }
         summary.note_excuses(&writable);
         let untested = check.never_succeeded();
         if !untested.is_empty() {
@@ -105,6 +112,10 @@ impl Summary {
             *by_nemesis.entry(interval.fault.nemesis().name).or_default() += 1;
         }
         summary.facts.push(("faults", list(&by_nemesis)));
+        if backend == Backend::Processes && !by_nemesis.contains_key(Nemesis::POWER.name) {
+            let text = "not tested: only the nemesis `power` discards unsynced writes";
+            summary.facts.push(("fsync", text.to_owned()));
+        }
         let versions = results.node_versions.as_ref();
         summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
         summary.facts.extend(availability(check, history));

@@ -1,8 +1,9 @@
 //! The history of a campaign: begins and ends it, checks it, and reports the verdict.
 
 use anyhow::Context as _;
-use cartwheel_campaign::driver::{
-    Against, CampaignPlan, Check as _, Ending, Record, Results, Run, Setup, Totals,
+use cartwheel_campaign::{
+    audit::Audit,
+    driver::{Against, CampaignPlan, Check as _, Ending, Record, Results, Run, Setup, Totals},
 };
 use cartwheel_checker::{Value, Verdict, cart, cas_register};
 
@@ -13,6 +14,7 @@ use super::{
     network,
 };
 use crate::{
+    backend::Backend,
     cluster::process::NetworkReport,
     history::{FaultInterval, Recorder},
     progress::say,
@@ -29,6 +31,7 @@ pub(super) const HISTORY: &str = "history.jsonl";
 pub(super) struct Observations<'a> {
     /// The measurements of the kernel network, if there is one.
     pub(super) network: Option<NetworkReport>,
+    pub(super) audit: Option<Audit>,
     pub(super) unexpected_errors: Vec<String>,
     pub(super) violation: Option<String>,
     pub(super) lost_host: Option<String>,
@@ -70,6 +73,10 @@ pub(super) fn check_history(
     let violation = seen.violation.clone();
     let lost_host = seen.lost_host.clone();
     let mut ending = Ending { unexpected_errors, violation, lost_host, ..Ending::new(plan, &run) };
+    if args.on == Backend::Processes && plan.workload.has_carts() {
+        let not_run = |why: &str| Audit { not_run: Some(why.to_owned()), ..Audit::default() };
+        ending.audit = seen.audit.clone().or(args.why_not_audited().map(not_run));
+    }
     ending.record(&recorder);
     let written = recorder.finish();
     context.release_reserve();

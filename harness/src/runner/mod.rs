@@ -44,21 +44,22 @@ use crate::{
     backend::Backend,
     cluster::{
         Cluster,
-        process::{ClusterSpec, DiskKind, NetworkKind, ProcessCluster, isolate},
+        process::{ClusterSpec, DiskKind, NetworkKind, ProcessCluster, ReadStore, isolate},
     },
     progress::say,
     runtime,
 };
 
 /// Runs one campaign, the series of `--seeds` or the reruns of `--shrink`, on nodes that are
-/// processes of `binary`. It must be called from the main thread, outside any async runtime.
-pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
+/// processes of `binary`, and whose stores `read` can read. It must be called from the main thread,
+/// outside any async runtime.
+pub fn run(args: &CampaignArgs, binary: &Path, read: ReadStore) -> Outcome {
     let outcome = match (&args.shrink, &args.seeds) {
         (Some(dir), _) => shrink::run(args, dir, binary),
         (None, Some(seeds)) => {
-            series::run(args, seeds, |args, series| run_one(args, binary, Some(series)))
+            series::run(args, seeds, |args, series| run_one(args, binary, read, Some(series)))
         }
-        (None, None) => run_one(args, binary, None),
+        (None, None) => run_one(args, binary, read, None),
     };
     outcome.unwrap_or_else(|error| Outcome::of_error(&error))
 }
@@ -67,6 +68,7 @@ pub fn run(args: &CampaignArgs, binary: &Path) -> Outcome {
 fn run_one(
     args: &CampaignArgs,
     binary: &Path,
+    read: ReadStore,
     series: Option<OnViolation<'_>>,
 ) -> anyhow::Result<Outcome> {
     let args = &args.with_schedule_applied()?.with_hosts_applied();
@@ -100,7 +102,7 @@ fn run_one(
         } else if let Some(target) = &target {
             runtime.block_on(target.run(&plan, context))
         } else if args.running.against.is_empty() {
-            let campaign = Box::pin(run_on_processes(args, &plan, context, binary, binaries));
+            let campaign = Box::pin(run_on_processes(args, &plan, context, binary, read, binaries));
             runtime.block_on(hosts::with_leases(args, binary, &context.stop, campaign))
         } else {
             runtime.block_on(against::run(args, &plan, context))
@@ -119,6 +121,7 @@ async fn run_on_processes(
     plan: &CampaignPlan,
     context: &RunContext<'_>,
     binary: &Path,
+    read: ReadStore,
     binaries: Option<Binaries>,
 ) -> anyhow::Result<Totals> {
     let RunContext { dir, stop, .. } = context;
@@ -151,6 +154,9 @@ async fn run_on_processes(
             (Run::nothing(FinalPhase::unknown(vec![why])), Vec::new())
         }
         Some(cluster) => {
+            if args.why_not_audited().is_none() {
+                cluster.begin_audit(plan, dir.join("snapshots"), read)?;
+            }
             epoch = unix_time().saturating_sub(cluster.now());
             let mut run = drive(cluster, plan, &recorder, context, epoch).await;
             if let Some(hosts) = &args.hosts {
@@ -169,6 +175,7 @@ async fn run_on_processes(
     let reproduce = can_simulate.then_some(simulated::also_fails as _);
     let seen = Observations {
         network,
+        audit: cluster.as_ref().and_then(ProcessCluster::finish_audit),
         unexpected_errors,
         lost_host,
         key_traces,

@@ -235,7 +235,7 @@ mod tests {
             let store = tempfile::tempdir().expect("a directory");
             let flags = format!("--on simulator --nemesis none --time-limit 2s {flags}");
             let outcome = run(&parse(store.path(), &flags), &SeedRange(7..8), |args, series| {
-                run_one(args, Path::new("unused"), Some(series))
+                run_one(args, Path::new("unused"), |_, _| unreachable!(), Some(series))
             });
             let outcome = outcome.expect("an outcome");
             let dir = outcome.dir.expect("a directory");

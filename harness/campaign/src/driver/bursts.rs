@@ -8,7 +8,7 @@
 use std::{cell::Cell, time::Duration};
 
 use futures::{
-    channel::mpsc::UnboundedReceiver,
+    channel::{mpsc::UnboundedReceiver, oneshot},
     future::{join, join_all},
     stream::{self, StreamExt as _},
 };
@@ -33,6 +33,16 @@ const MAX_RECORDED_PER_S: u32 = 500;
 const BURSTS_PER_CART: u64 = 30;
 /// The label of the random stream that chooses carts and quorums.
 const STREAM: u64 = 0x0b02_5750;
+/// A surge has as many additions as the clients make in this time.
+const SURGE_WORTH: Duration = Duration::from_millis(100);
+
+/// What the injector asks of the bursts.
+pub(super) enum Order {
+    /// The `overload` fault with this index in the schedule has begun.
+    Overload(usize, Overload),
+    /// Send a *surge*: simultaneous additions to different carts. Signal when the first has ended.
+    Surge(oneshot::Sender<()>),
+}
 
 /// Sends the bursts of one campaign.
 pub(super) struct Bursts<'a> {
@@ -46,14 +56,33 @@ impl<'a> Bursts<'a> {
         Self { campaign, shared, next_process: Cell::new(FIRST_PROCESS) }
     }
 
-    /// Sends bursts until the time limit. `overloads` yields each `overload` fault as it begins,
-    /// with its index in the schedule.
-    pub(super) async fn run(&self, overloads: UnboundedReceiver<(usize, Overload)>) {
+    /// Sends bursts until the time limit, and carries out the injector's orders.
+    pub(super) async fn run(&self, orders: UnboundedReceiver<Order>) {
         // Only the built-in cart type has shared changes.
         if self.campaign.plan.workload == Workload::Cart {
-            let overloads = overloads.for_each_concurrent(None, |(id, of)| self.overload(id, of));
-            join(self.occasional(), overloads).await;
+            let ordered = orders.for_each_concurrent(None, async |order| match order {
+                Order::Overload(id, overload) => self.overload(id, overload).await,
+                Order::Surge(under_way) => self.surge(under_way).await,
+            });
+            join(self.occasional(), ordered).await;
         }
+    }
+
+    async fn surge(&self, under_way: oneshot::Sender<()>) {
+        let Campaign { plan, gate, .. } = *self.campaign;
+        let mut rng = Rng::of(plan.seed, STREAM + self.next_process.get());
+        let size = (plan.rate * plan.mix.adds * SURGE_WORTH.as_secs_f64()) as usize;
+        let strict = plan.mix.strict >= 1.0;
+        let add = |_| self.add(self.shared.carts.for_additions(1, &mut rng), strict);
+        let mut additions: stream::FuturesUnordered<_> =
+            (0..size.min(2 * BURST_SIZE as usize)).map(add).collect();
+
+        gate.enter();
+        additions.next().await;
+        // The injector may have stopped waiting.
+        let _ = under_way.send(());
+        additions.count().await;
+        gate.leave();
     }
 
     async fn occasional(&self) {

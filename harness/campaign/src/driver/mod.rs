@@ -166,12 +166,12 @@ impl Campaign<'_> {
         };
         let workers = (0..self.plan.concurrency)
             .map(|thread| Worker::new(self, thread, &shared, clients).run());
-        let (overloads, begun) = mpsc::unbounded();
-        let injector = Injector::new(self, began, overloads);
+        let (orders, ordered) = mpsc::unbounded();
+        let injector = Injector::new(self, began, orders);
         let bursts = Bursts::new(self, &shared);
         // Unlike `join_all` this polls only the workers that were woken.
         let workers = workers.collect::<FuturesOrdered<_>>().collect::<Vec<_>>();
-        let (processes, injected, ()) = join3(workers, injector.run(), bursts.run(begun)).await;
+        let (processes, injected, ()) = join3(workers, injector.run(), bursts.run(ordered)).await;
         let shared_additions = self.shared_additions().await;
         let mut samples = shared.samples.take();
         samples.is_partial = self.stop.is_requested();

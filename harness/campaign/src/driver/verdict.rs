@@ -13,6 +13,7 @@ use cartwheel_checker::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
+    audit::Audit,
     driver::{CampaignPlan, Check, Run, SlaResults, Totals, evidence},
     history::{History, Recorder},
     workload::Workload,
@@ -66,6 +67,9 @@ pub struct Ending {
     /// Whether the SLA was met, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sla: Option<SlaResults>,
+    /// The findings of the disk audit, in a live campaign with carts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub audit: Option<Audit>,
 }
 
 /// Everything in a history that the verdict needs besides the workload's checker. The default
@@ -225,6 +229,9 @@ impl<C: Check> Judged<C> {
             let doubt = always_writable.as_ref().and_then(Writable::recovery_doubt);
             ending.missing_evidence.extend(doubt.map(str::to_owned));
         }
+        if ending.missing_evidence.is_empty() {
+            ending.missing_evidence.extend(ending.audit.as_ref().and_then(|it| it.error.clone()));
+        }
         // The workload's checker has read the same events, and may have said why it could not.
         ending
             .missing_evidence
@@ -243,6 +250,8 @@ impl<C: Check> Judged<C> {
             verdict = verdict.and(found.verdict());
         }
         verdict = verdict.and(Verdict::from_bool(ending.violation.is_none()));
+        verdict =
+            verdict.and(Verdict::from_bool(ending.audit.iter().all(|it| it.short_count == 0)));
         verdict = verdict.and(ending.sla.as_ref().map_or(Verdict::Valid, |sla| sla.valid));
         *check.conclusion_mut().0 = verdict;
         Self { check, always_writable, ending, require: setup.require }

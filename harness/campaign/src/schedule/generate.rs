@@ -41,7 +41,7 @@ const OUTAGE_CHANCE: f64 = 0.1;
 /// How long a majority stays down, in milliseconds.
 const OUTAGE_MS: RangeInclusive<u64> = 2_000..=5_000;
 /// The fault-free period at the end of a long schedule, in milliseconds.
-const CALM_END_MS: u64 = 5_000;
+pub(super) const CALM_END_MS: u64 = 5_000;
 
 /// The overall form of a schedule.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -54,7 +54,7 @@ pub(super) enum Profile {
 }
 
 impl ScheduleParams {
-    fn is_long(&self) -> bool {
+    pub(super) fn is_long(&self) -> bool {
         self.time_limit_ms >= MIN_LONG_SCHEDULE_MS && self.fault_for_ms.is_none()
     }
 

@@ -8,6 +8,7 @@
 //! exceptions, which lose no durable write: all nodes may lose power together, and a long schedule
 //! may kill a majority. A [`Wait`] counts as one lost disk.
 
+mod aim;
 mod generate;
 mod generators;
 mod leader;
@@ -106,6 +107,8 @@ pub struct TimedAct {
 /// A nemesis action. Simultaneous actions run in the order of these variants.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Act {
+    /// Take a snapshot for the [audit](crate::audit).
+    Snapshot,
     /// End the fault with this index in [`Schedule::faults`].
     End(usize),
     /// Wait until the cluster is quiet.
@@ -217,7 +220,7 @@ impl Schedule {
         let mut lost = 0;
         for timed in self.acts() {
             let index = match timed.act {
-                Act::End(_) => continue,
+                Act::Snapshot | Act::End(_) => continue,
                 Act::Quiet => {
                     lost = 0;
                     self.check_quiet(timed.at_ms)?;

@@ -410,7 +410,7 @@ fn no_other_fault_blocks_the_barrier_of_a_wait() {
                     let is_wait = schedule.faults[id].fault.nemesis() == Nemesis::WAIT;
                     assert!(!is_wait || active.is_empty(), "seed {seed}: {active:?} at {id}");
                 }
-                Act::Quiet => {}
+                Act::Snapshot | Act::Quiet => {}
             }
         }
     }
@@ -458,4 +458,50 @@ fn power_hits_all_nodes_first_and_later_also_zones_and_single_nodes() {
         sizes.extend(faults.iter().map(|planned| planned.fault.nodes().len()));
     }
     assert_eq!(sizes, BTreeSet::from([1, 2, 6]));
+}
+
+#[test]
+fn aimed_faults_keep_the_schedule_valid_and_only_add_to_it() {
+    for seed in 0..100 {
+        for nodes in [2, 3, 5] {
+            let params = ScheduleParams { nodes, may_lose: 0, ..default_params() };
+            let plain = Schedule::generate(seed, &params);
+            let aimed = plain.clone().with_aimed_faults(&params);
+            aimed.check(&params).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+            assert!(plain.faults.iter().all(|planned| aimed.faults.contains(planned)), "{seed}");
+            assert!(aimed.faults.len() >= plain.faults.len() + 10, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn most_wipes_hit_an_isolated_node() {
+    let params = long_params(5);
+    let mut were_isolated = Vec::new();
+    for seed in 0..100 {
+        let schedule = Schedule::generate(seed, &params).with_aimed_faults(&params);
+        schedule.check(&params).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        for planned in &schedule.faults {
+            let Fault::Wipe(Wipe { node, .. }) = planned.fault else { continue };
+            were_isolated.push(schedule.faults.iter().any(|cut| {
+                let links = cut.fault.condition().links;
+                (cut.at_ms..cut.at_ms + cut.for_ms).contains(&planned.at_ms)
+                    && !links.is_empty()
+                    && links.iter().all(|link| link.from == node || link.to == node)
+            }));
+        }
+    }
+    assert!(2 * were_isolated.iter().filter(|was| **was).count() > were_isolated.len());
+}
+
+#[test]
+fn snapshots_precede_the_end_of_a_fault_and_are_bounded() {
+    let mut schedule = Schedule::generate(1, &default_params());
+    schedule.faults = vec![Planned::new(1_000, 4_321, Kill { node: NodeNumber(0) }.into())];
+    let mut acts = [schedule.acts(), schedule.snapshots()].concat();
+    acts.sort_unstable();
+    acts.retain(|timed| (5_000..6_000).contains(&timed.at_ms));
+    assert!(acts.iter().map(|timed| timed.act).eq([Act::Snapshot, Act::End(0), Act::Snapshot]));
+    schedule.time_limit_ms = 86_400_000;
+    assert!((60..=120).contains(&schedule.snapshots().len()));
 }

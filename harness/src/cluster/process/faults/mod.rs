@@ -18,6 +18,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use cartwheel_client::members::Command;
 
+pub(super) use self::new_nodes::erase;
 use crate::{
     cluster::{
         Cluster as _,
@@ -35,6 +36,7 @@ impl ProcessCluster {
         if !self.can_begin(fault).await {
             return Ok(false);
         }
+        self.note_loss(fault);
         self.active().insert(id, fault.clone());
         let mut changed = self.network.begin(id, fault, &self.active_faults()).await?;
         changed |= if let Fault::Power(power) = fault {

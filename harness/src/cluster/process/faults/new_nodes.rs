@@ -154,7 +154,7 @@ impl ProcessCluster {
     }
 }
 
-pub(super) fn erase(dir: &Path) -> anyhow::Result<()> {
+pub(in crate::cluster::process) fn erase(dir: &Path) -> anyhow::Result<()> {
     match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(error).with_context(|| format!("{} cannot be erased", dir.display()))

@@ -1,0 +1,207 @@
+//! The audit's background thread: reads each snapshot, has it judged, and deletes it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+        mpsc::{self, Sender},
+    },
+    thread::{self, JoinHandle},
+};
+
+use cartwheel_campaign::audit::{Audit, Judge, Moment, Store};
+use cartwheel_simulator::protocol::object::Object;
+
+use crate::{cluster::process::faults::erase, fault::NodeNumber, stall, words::relative};
+
+/// No snapshot is taken while the unread ones have this many bytes.
+const MAX_UNREAD_BYTES: u64 = 256 << 20;
+/// Snapshots take at most one part in this many of the free disk space.
+const FREE_SPACE_DIVISOR: u64 = 8;
+
+/// Reads the carts in a copy of a data directory. The second argument is an unused path for
+/// temporary files. The caller supplies this, because the harness does not link a storage engine.
+pub type ReadStore = fn(&Path, &Path) -> StoreContents;
+
+/// What could be read of a store.
+#[derive(Debug, Default)]
+pub struct StoreContents {
+    /// Its replicas and hints, by cart.
+    pub carts: BTreeMap<String, Object>,
+    /// Whether it has a layout, without which a node stores no record.
+    pub has_served: bool,
+    /// Why some or all of it is unreadable.
+    pub error: Option<String>,
+}
+
+/// The copies of all stores at one moment.
+pub(super) struct Snapshot {
+    pub(super) moment: Moment,
+    pub(super) stores: Vec<Copied>,
+}
+
+/// The copy of one data directory.
+pub(super) struct Copied {
+    pub(super) node: NodeNumber,
+    /// The id of the node in that slot.
+    pub(super) id: Option<u64>,
+    pub(super) domain: usize,
+    pub(super) is_lost: bool,
+    pub(super) data: PathBuf,
+    pub(super) bytes: u64,
+}
+
+/// The handle of the thread.
+pub(super) struct Reader {
+    dir: PathBuf,
+    /// The number of snapshots so far, and the size of the last one.
+    count: usize,
+    last_bytes: u64,
+    unread_bytes: Arc<AtomicU64>,
+    snapshots: Sender<Snapshot>,
+    thread: JoinHandle<Audit>,
+}
+
+/// The state of the thread.
+struct Worker {
+    judge: Judge,
+    /// The ids of the nodes whose stores must be readable.
+    served: BTreeSet<u64>,
+    read: ReadStore,
+    /// Where the first unreadable store is kept.
+    kept: PathBuf,
+}
+
+impl Snapshot {
+    fn bytes(&self) -> u64 {
+        self.stores.iter().map(|store| store.bytes).sum()
+    }
+}
+
+impl Reader {
+    pub(super) fn spawn(
+        dir: PathBuf,
+        judge: Judge,
+        served: BTreeSet<u64>,
+        read: ReadStore,
+    ) -> io::Result<Self> {
+        fs::create_dir_all(&dir)?;
+        let mut worker =
+            Worker { judge, served, read, kept: dir.with_file_name("unreadable-store") };
+        let (snapshots, received) = mpsc::channel::<Snapshot>();
+        let unread_bytes = Arc::new(AtomicU64::new(0));
+        let unread = unread_bytes.clone();
+        let thread = thread::Builder::new().name("audit".into()).spawn(move || {
+            stall::move_to_background();
+            for snapshot in received {
+                worker.judge(&snapshot);
+                unread.fetch_sub(snapshot.bytes(), Ordering::Relaxed);
+            }
+            worker.judge.audit
+        })?;
+        Ok(Self { dir, count: 0, last_bytes: 0, unread_bytes, snapshots, thread })
+    }
+
+    /// Returns whether the disk has room for another snapshot, and the thread is keeping up.
+    pub(super) fn has_room(&self) -> bool {
+        let unread = self.unread_bytes.load(Ordering::Relaxed);
+        let free = rustix::fs::statvfs(&self.dir).map_or(0, |disk| disk.f_bavail * disk.f_frsize);
+        unread < MAX_UNREAD_BYTES && unread + self.last_bytes < free / FREE_SPACE_DIVISOR
+    }
+
+    /// Returns the directory for a new snapshot.
+    pub(super) fn next_dir(&mut self) -> PathBuf {
+        self.count += 1;
+        self.dir.join(self.count.to_string())
+    }
+
+    pub(super) fn send(&mut self, snapshot: Snapshot) {
+        self.last_bytes = snapshot.bytes();
+        self.unread_bytes.fetch_add(self.last_bytes, Ordering::Relaxed);
+        // This fails only after a panic, which `finish` reports.
+        let _ = self.snapshots.send(snapshot);
+    }
+
+    /// Waits for the remaining snapshots, and returns the findings.
+    pub(super) fn finish(self) -> Audit {
+        drop(self.snapshots);
+        let audit = self.thread.join();
+        remove(&self.dir);
+        audit.unwrap_or_else(|_| Audit {
+            error: Some("the audit panicked".into()),
+            ..Audit::default()
+        })
+    }
+}
+
+impl Worker {
+    /// Judges a snapshot, unless a store that may have the missing copies is unreadable.
+    fn judge(&mut self, snapshot: &Snapshot) {
+        let stores: Vec<_> = snapshot.stores.iter().filter_map(|copy| self.read(copy)).collect();
+        if stores.len() == snapshot.stores.len() {
+            self.judge.check(&snapshot.moment, &stores);
+        }
+    }
+
+    /// Reads a copy and deletes it. Returns `None` if it is unreadable without an excuse.
+    fn read(&mut self, copy: &Copied) -> Option<Store> {
+        let Copied { node, id, domain, is_lost, ref data, .. } = *copy;
+        let scratch = data.with_extension("open");
+        let StoreContents { carts, has_served, error } = (self.read)(data, &scratch);
+        self.served.extend(id.filter(|_| has_served));
+        let error = error.filter(|_| !is_lost && id.is_some_and(|id| self.served.contains(&id)));
+
+        if let Some(why) = &error {
+            self.judge.audit.error.get_or_insert_with(|| {
+                let kept = match fs::rename(data, &self.kept) {
+                    Ok(()) => format!("its copy is in {}", relative(&self.kept).display()),
+                    Err(error) => format!("its copy cannot be kept: {error}"),
+                };
+                format!("the audit cannot read the store of {node}: {why}; {kept}")
+            });
+        }
+        remove(data);
+        remove(&scratch);
+        error.is_none().then_some(Store { node, domain, carts })
+    }
+}
+
+fn remove(dir: &Path) {
+    if let Err(error) = erase(dir) {
+        tracing::warn!("{error:#}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_simulator::protocol::bucket::Spread;
+
+    use super::*;
+
+    #[test]
+    fn unreadable_store_is_kept_unless_it_is_lost_or_never_served() {
+        for (id, is_lost, is_excused) in [(1, false, false), (1, true, true), (2, false, true)] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let judge = Judge::new(3, None, Spread::Node);
+            let read: ReadStore =
+                |_, _| StoreContents { error: Some("corrupt".into()), ..StoreContents::default() };
+            let reader = Reader::spawn(dir.path().join("snapshots"), judge, [1].into(), read);
+            let mut reader = reader.expect("a thread");
+            let data = reader.next_dir();
+            fs::create_dir(&data).expect("a directory");
+            let node = NodeNumber(0);
+            let stores = vec![Copied { node, id: Some(id), domain: 0, is_lost, data, bytes: 0 }];
+            reader.send(Snapshot { moment: Moment::default(), stores });
+
+            let audit = reader.finish();
+            assert_eq!(
+                (audit.error.is_none(), audit.snapshot_count),
+                (is_excused, is_excused.into())
+            );
+            assert_eq!(dir.path().join("unreadable-store").exists(), !is_excused);
+        }
+    }
+}

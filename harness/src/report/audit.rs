@@ -1,0 +1,72 @@
+//! The report's view of the disk audit: its property, and the stories of its findings.
+
+use cartwheel_campaign::audit::{Audit, Shortfall};
+
+use super::{
+    explained::Diagnosis,
+    property::{Evidence, Property, Status},
+    story::{MAX_PER_CLASS, Story},
+};
+use crate::{
+    fault::NodeNumber,
+    words::{counted, listed, percent, seconds},
+};
+
+const CLAIM: &str = "every acknowledged addition was on W disks";
+
+pub(super) fn property(audit: &Audit, is_conclusive: bool) -> Property {
+    if let Some(why) = &audit.not_run {
+        let sentence = format!("{CLAIM}: not audited, because {why}");
+        return Property { claim: CLAIM, status: Status::NotExercised, sentence };
+    }
+
+    let Audit { short_count, snapshot_count, checked_count, full_count, .. } = *audit;
+    let checked = if checked_count == 0 { 0 } else { snapshot_count };
+    let mut property = Property::new(
+        CLAIM,
+        Evidence { violations: short_count, checked, noun: "snapshot", is_conclusive },
+        format!("{} had too few copies", counted(short_count, "acknowledged addition")),
+    );
+    if property.status == Status::Holds {
+        let zones = if audit.counts_zones { ", counting zones" } else { "" };
+        let full = percent(full_count, checked_count);
+        property.sentence += &format!("{zones}, {full} at the full W");
+    }
+    property
+}
+
+/// Adds the audit's findings to the anomalies that the clients saw.
+pub(super) fn explain(audit: &Audit, diagnosis: &mut Diagnosis) {
+    diagnosis.times_ns.extend(audit.short.iter().map(|short| short.time_ns));
+    diagnosis.stories.extend(audit.short.iter().take(MAX_PER_CLASS).map(|short| Story {
+        class: "too few copies",
+        text: describe(short, audit.counts_zones),
+        add_id: Some(short.add_id.clone()),
+        steps: Vec::new(),
+        picture: Some(String::new()),
+    }));
+}
+
+fn describe(short: &Shortfall, counts_zones: bool) -> String {
+    let Shortfall { add_id, cart, time_ns, faults, required, holders, lost_without } = short;
+    let names = |nodes: &[NodeNumber]| {
+        listed(&nodes.iter().map(ToString::to_string).collect::<Vec<_>>(), "and")
+    };
+    let found = if holders.is_empty() {
+        "no node had it".to_owned()
+    } else if holders.iter().all(|holder| lost_without.contains(holder)) {
+        format!("only {} had it", names(holders))
+    } else {
+        let except = if lost_without.is_empty() { "" } else { " except " };
+        let lost = names(lost_without);
+        format!("although {} had it, a merge of all stores{except}{lost} drops it", names(holders))
+    };
+
+    let time = seconds(*time_ns);
+    let needed = counted(*required as u64, if counts_zones { "zone" } else { "disk" });
+    let faults = if faults.is_empty() { "none".to_owned() } else { faults.join(", ") };
+    format!(
+        "At {time}, the acknowledged addition {add_id} to {cart} needed {needed}, but {found}. \
+         Active faults: {faults}."
+    )
+}
