@@ -82,16 +82,25 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     if args.require.is_some() && matches!(checker, Some(Checker::Set | Checker::SetFull(_))) {
         return Err(Failure::arguments("--require needs --checker cart or writable"));
     }
+
     let metadata = args.file.metadata().map_err(|error| Failure::unreadable(&args.file, &error))?;
     if metadata.is_dir() {
         return Err(Failure::unreadable(&args.file, &ErrorKind::IsADirectory.into()));
     }
+    if !metadata.is_file() {
+        return Err(Failure::arguments(format!(
+            "{} is not a regular file; save the history first, because it is read several times",
+            args.file.display()
+        )));
+    }
+
     let create = |path: &PathBuf| {
         let refuse =
             |error| Failure::arguments(format!("cannot create {}: {error}", path.display()));
         File::create_new(path).map_err(refuse)
     };
     let edn = args.write_edn.as_ref().map(create).transpose()?;
+
     let is_violated = Arc::new(AtomicBool::new(false));
     guard::run(&is_violated, None, || {
         let on_violation = |what: &str| {

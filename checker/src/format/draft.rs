@@ -12,6 +12,8 @@ pub(crate) struct Draft<'a> {
     process: Option<Process>,
     pub(crate) event_type: Option<EventType>,
     pub(crate) f: Option<Cow<'a, str>>,
+    /// Whether `f` is the EDN text of a value that is not a name, as in a composed nemesis.
+    is_f_edn: bool,
     pub(crate) error: Option<Value>,
     pub(crate) node: Option<Cow<'a, str>>,
     pub(crate) strict: bool,
@@ -62,6 +64,7 @@ impl<'a> Draft<'a> {
             process: None,
             event_type: None,
             f: None,
+            is_f_edn: false,
             error: None,
             node: None,
             strict: false,
@@ -110,10 +113,10 @@ impl<'a> Draft<'a> {
                 Some(event_type) => self.event_type = Some(event_type),
                 None => return wrong("one of invoke, ok, fail, info", &value),
             },
-            ("f", value) => match value.name() {
-                Some(f) => self.f = Some(f.to_owned().into()),
-                None => return wrong("an operation's name", &value),
-            },
+            ("f", value) => {
+                self.is_f_edn = value.name().is_none();
+                self.f = Some(value.name().map_or_else(|| value.to_string(), str::to_owned).into());
+            }
             ("error", value) => self.error = Some(value),
             ("node", Value::Text(node) | Value::Keyword(node)) => self.node = Some(node.into()),
             ("strict", Value::Bool(strict)) => self.strict = strict,
@@ -134,17 +137,28 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// Returns the required fields, or an error that names a missing one.
+    /// Returns the required fields. Fails if one is missing, or is not allowed for the process.
     pub(crate) fn subject(&self) -> Result<Subject<'_>, String> {
         let missing = |key: &str| format!("the event has no {key}");
-        Ok(Subject {
-            process: self.process.as_ref().ok_or_else(|| missing("process"))?,
-            event_type: self.event_type.ok_or_else(|| missing("type"))?,
-            f: self.f.as_deref().ok_or_else(|| missing("f"))?,
-        })
+        let process = self.process.as_ref().ok_or_else(|| missing("process"))?;
+        let event_type = self.event_type.ok_or_else(|| missing("type"))?;
+        let f = self.f.as_deref().ok_or_else(|| missing("f"))?;
+
+        match process {
+            Process::Client(_) if self.is_f_edn => {
+                Err(format!("f is {f}, not an operation's name"))
+            }
+            // The checkers skip named processes, so they would miss this client's operations.
+            Process::Named(name)
+                if event_type != EventType::Info && *process != Process::nemesis() =>
+            {
+                Err(format!("process is {name:?}, but a client's process must be a number"))
+            }
+            Process::Client(_) | Process::Named(_) => Ok(Subject { process, event_type, f }),
+        }
     }
 
-    /// Builds the event with `value`. Fails if a required field is missing.
+    /// Builds the event with `value`. Fails if [`Self::subject`] does.
     pub(crate) fn into_event(self, value: Value) -> Result<Event, String> {
         let Subject { process, event_type, f } = self.subject()?;
         Ok(Event {

@@ -12,7 +12,7 @@ mod source;
 
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, BufWriter, Write},
+    io::{self, BufRead, BufReader, BufWriter, Seek as _, Write},
     path::Path,
 };
 
@@ -65,7 +65,7 @@ pub type Events = Box<dyn Iterator<Item = Result<Event, ReadError>>>;
 /// Streams a history file of any format. The iteration ends after its first error.
 ///
 /// # Errors
-/// Fails if the file cannot be opened.
+/// Fails if the file cannot be opened, or is not a regular file.
 pub fn read_events(path: &Path) -> Result<Events, ReadError> {
     let (format, reader) = open(path)?;
     Ok(match format {
@@ -89,7 +89,15 @@ fn until_error<P: 'static>(
 
 /// Opens a history file and detects its format, without consuming any input.
 pub(crate) fn open(path: &Path) -> io::Result<(Format, BufReader<File>)> {
-    let mut reader = BufReader::with_capacity(1 << 16, File::open(path)?);
+    // A check makes several passes, and each would get a different part of a pipe.
+    if !path.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+
+    // On macOS, opening `/dev/stdin` again keeps the offset of the previous pass.
+    let mut file = File::open(path)?;
+    file.rewind()?;
+    let mut reader = BufReader::with_capacity(1 << 16, file);
     let format = Format::of(path, reader.fill_buf()?);
     Ok((format, reader))
 }

@@ -195,6 +195,8 @@ impl<'de> Deserialize<'de> for Value {
     }
 }
 
+const OUT_OF_RANGE: &str = "number outside the signed 64-bit range (write it as a string)";
+
 struct ValueVisitor;
 
 impl<'de> Visitor<'de> for ValueVisitor {
@@ -217,10 +219,14 @@ impl<'de> Visitor<'de> for ValueVisitor {
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<Value, E> {
-        i64::try_from(number).map(Value::Int).map_err(|_| E::custom("number above 2^63 - 1"))
+        i64::try_from(number).map(Value::Int).map_err(|_| E::custom(OUT_OF_RANGE))
     }
 
     fn visit_f64<E: Error>(self, number: f64) -> Result<Value, E> {
+        // The parser rounds an integer beyond 64 bits to a float, so distinct ones would be equal.
+        if number.abs() >= i64::MAX as f64 {
+            return Err(E::custom(OUT_OF_RANGE));
+        }
         Ok(Value::Float(number.into()))
     }
 

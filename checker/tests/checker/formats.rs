@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use cartwheel_checker::{
     Event, EventType, HistoryWriter, Process, ReadError, Value,
-    cart::{CartValue, Item, Line, Shown},
+    cart::{self, CartValue, Item, Line, Shown},
     read_events, read_history, write_edn,
 };
 use proptest::prelude::*;
@@ -279,6 +279,54 @@ fn duplicate_key_is_rejected() {
         let reason = format!("line 1: the key {key} is given twice");
         assert!(error.starts_with(&reason), "{contents}: {error}");
     }
+}
+
+#[test]
+fn named_client_is_rejected() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let events = [Event::new(EventType::Invoke, Process::Named("loader".into()), "add", 1)];
+    let reason = r#"line 1: process is "loader", but a client's process must be a number"#;
+    for contents in [as_json(&events), as_edn(&events)] {
+        assert_eq!(read("h", &contents), Err(reason.to_owned()));
+
+        // The cart checker has a parser of its own.
+        std::fs::write(&file, contents).expect("written");
+        assert_eq!(cart::check_file(file.path()).error.as_deref(), Some(reason));
+    }
+}
+
+#[test]
+fn composed_nemesis_is_accepted() {
+    for (contents, f) in [
+        ("{:f [parts :start] :type :info :process :nemesis}", "[parts :start]"),
+        (r#"{"f":["parts","start"],"type":"info","process":"nemesis"}"#, r#"["parts" "start"]"#),
+    ] {
+        assert_eq!(read("h", contents.as_bytes()), Ok(vec![Event::nemesis(f, Value::Nil)]));
+    }
+}
+
+#[test]
+fn integer_beyond_64_bits_is_rejected() {
+    let min = i128::from(i64::MIN);
+    let max = i128::from(i64::MAX);
+    for number in [min - 1, min, max, max + 1, (1 << 64) + 1] {
+        let json = format!(r#"{{"type":"ok","process":0,"f":"add","value":{number}}}"#);
+        let edn = format!("{{:type :ok :process 0 :f :add :value {number}}}");
+        for contents in [format!("[{json}]"), json, edn] {
+            let value = read("h", contents.as_bytes()).map(|events| events[0].value.clone());
+            assert_eq!(value.ok(), i64::try_from(number).ok().map(Value::Int), "{contents}");
+        }
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn pipe_is_rejected() {
+    use std::os::fd::AsRawFd as _;
+
+    let (pipe, _writer) = std::io::pipe().expect("a pipe");
+    let error = read_history(format!("/dev/fd/{}", pipe.as_raw_fd())).expect_err("a pipe");
+    assert_eq!(error.to_string(), "not a regular file");
 }
 
 #[test]
