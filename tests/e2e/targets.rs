@@ -263,6 +263,21 @@ fn broken_adapter_is_refused_before_the_workload() {
 }
 
 #[test]
+fn adapter_that_breaks_the_protocol_later_is_named_in_every_report() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let once = "case $key in register-*) mkdir once && echo hello;; esac; case $request in";
+    let target = REGISTERS.replace("case $request in", once);
+    let flags = "--time-limit 2s --nemesis none";
+    let Some((code, said)) = campaign_with(dir.path(), &target, flags) else { return };
+    assert!(code == 2 && said.contains("broke the line protocol"), "{said}");
+
+    for name in ["summary.md", "junit.xml", "report.html", "results.json", "history.jsonl"] {
+        let report = fs::read_to_string(dir.path().join("store/latest").join(name)).expect(name);
+        assert!(report.contains("answers may be mismatched"), "{name}");
+    }
+}
+
+#[test]
 fn store_that_does_not_start_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
     let target = TARGET.replace("RESTART", "touch $TARGET_DIR/pids; exit 3");

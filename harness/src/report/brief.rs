@@ -21,7 +21,7 @@ pub(crate) fn judge<C: Explained>(
     judged
 }
 
-/// Lists the violations, without reading the history again.
+/// Lists the violations and any errors that may explain them, without reading the history again.
 fn violations(judged: &Judged<impl Explained>) -> String {
     let writable = judged.always_writable.clone().unwrap_or_default();
     let mut properties = judged.check.properties(&History::default(), &writable);
@@ -29,7 +29,16 @@ fn violations(judged: &Judged<impl Explained>) -> String {
     properties.extend(judged.ending.audit.as_ref().map(|found| audit::property(found, true)));
     properties.retain(|property| property.status == Status::Violated);
     let sentences = properties.into_iter().map(|property| property.sentence);
-    judged.ending.violation.iter().cloned().chain(sentences).collect::<Vec<_>>().join("; ")
+    let errors = judged.ending.unexpected_errors.iter().cloned();
+    judged
+        .ending
+        .violation
+        .iter()
+        .cloned()
+        .chain(sentences)
+        .chain(errors)
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 /// Writes the reports of a campaign that is invalid or unknown.
