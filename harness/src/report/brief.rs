@@ -4,7 +4,9 @@ use cartwheel_campaign::driver::{Judged, Record, Totals};
 use cartwheel_checker::Verdict;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
-use super::{Explained, Summary, audit, history::History, markdown, property::Status, statistics};
+use super::{
+    Explained, Summary, audit, history::History, junit, markdown, property::Status, statistics,
+};
 use crate::run_dir::RunDir;
 
 /// Returns the overall verdict. If it is invalid, lists the violations to `on_violation`.
@@ -48,7 +50,7 @@ fn violations(judged: &Judged<impl Explained>) -> String {
 pub(crate) fn write(dir: &RunDir, verdict: Verdict, why: &str) -> anyhow::Result<()> {
     let mut report = Report::new("cartwheel");
     report.add_test_suite(suite(verdict, why));
-    dir.write("junit.xml", &report.to_string()?)?;
+    dir.write("junit.xml", &junit::to_xml(&report)?)?;
     dir.write("summary.md", &markdown::render(&Summary::new(verdict, why.to_owned(), None)))
 }
 

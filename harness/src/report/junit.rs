@@ -46,5 +46,11 @@ pub(super) fn render(results: &Results<impl Check>, summary: &Summary) -> anyhow
     suite.add_test_case(TestCase::new("the history is conclusive", conclusive));
     let mut report = Report::new("cartwheel");
     report.add_test_suite(suite);
-    Ok(report.to_string()?)
+    to_xml(&report)
+}
+
+/// Serializes a report as well-formed XML, whatever text it quotes from a log.
+pub(crate) fn to_xml(report: &Report) -> anyhow::Result<String> {
+    // `quick_junit` removes all other characters that XML 1.0 forbids.
+    Ok(report.to_string()?.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}"))
 }

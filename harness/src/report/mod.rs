@@ -17,7 +17,7 @@ mod failure;
 mod faults;
 mod file;
 mod history;
-mod junit;
+pub(crate) mod junit;
 mod lanes;
 mod markdown;
 mod page;

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     progress::say,
-    report::brief,
+    report::{brief, junit},
     run_dir::RunDir,
     runtime,
     words::{counted, relative},
@@ -102,7 +102,7 @@ fn write(dir: &RunDir, entries: &[&Entry], unfinished: Option<String>) -> anyhow
     let mut report = Report::new("cartwheel");
     report.add_test_suites(entries.iter().flat_map(|entry| entry.suites.iter().cloned()));
     report.add_test_suites(unfinished.iter().map(|why| brief::suite(Verdict::Unknown, why)));
-    dir.write("junit.xml", &report.to_string()?)?;
+    dir.write("junit.xml", &junit::to_xml(&report)?)?;
 
     let valid = entries.iter().filter(|entry| entry.is_valid).count();
     let seeds = counted(entries.len() as u64, "seed");

@@ -272,6 +272,16 @@ fn the_page_shows_faults_anomalies_and_logs() {
 }
 
 #[test]
+fn junit_has_no_character_that_xml_forbids() {
+    let forbidden = ['\0', '\u{b}', '\u{fffe}', '\u{ffff}'];
+    let events = events(false);
+    let results = results(&events, &[&format!("n1 exited: {}", String::from_iter(forbidden))]);
+    let (summary, _) = report(&events, &results, Backend::Processes);
+    let xml = junit::render(&results, &summary).expect("it renders");
+    assert!(xml.contains("n1 exited") && !xml.contains(forbidden), "{xml}");
+}
+
+#[test]
 fn junit_names_the_violated_property() {
     let events = events(true);
     let results = results(&events, &[]);
