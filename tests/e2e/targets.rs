@@ -159,11 +159,13 @@ fn campaign_with(dir: &Path, target: &str, flags: &str) -> Option<(i32, String)>
 #[test]
 fn durable_store_is_valid_in_what_can_be_judged() {
     let dir = tempfile::tempdir().expect("a directory");
-    let Some((code, said)) = campaign(dir.path(), &TARGET.replace("RESTART", ":")) else { return };
+    let target = TARGET.replace("RESTART", r#"touch "peer:7000?.txt""#);
+    let Some((code, said)) = campaign(dir.path(), &target) else { return };
     assert_eq!(code, 0, "{said}");
     assert!(said.contains("3 nodes of toy") && said.contains("not judged"), "{said}");
     assert_eq!(said.matches('✓').count(), 4, "{said}");
     assert!(dir.path().join("store/latest/nodes/n2-up.txt").exists());
+    assert!(dir.path().join("store/latest/nodes/n2-peer-7000-.txt").exists());
 }
 
 #[test]
