@@ -113,6 +113,16 @@ impl CampaignPlan {
         Mix { strict: if thread < count { 1.0 } else { 0.0 }, ..mix }
     }
 
+    /// Returns the index of a client's fixed node, modulo the number of members. Pinned clients
+    /// take consecutive nodes. Of the others, only every second one has a fixed node.
+    pub(super) fn fixed_node(&self, thread: u64) -> Option<u64> {
+        let unpinned = self.concurrency.saturating_sub(self.pinned_clients);
+        match thread.checked_sub(unpinned) {
+            Some(rank) => Some(unpinned / 2 + rank),
+            None => (thread % 2 == 1).then_some(thread / 2),
+        }
+    }
+
     /// Returns whether a client uses the HTTP API. Such clients are spread evenly among the strict
     /// and the sloppy ones.
     pub(super) fn uses_http(&self, thread: u64) -> bool {

@@ -414,6 +414,16 @@ fn strict_and_sloppy_operations_get_clients_of_their_own() {
 }
 
 #[test]
+fn pinned_clients_take_consecutive_nodes() {
+    let nodes = |pinned_clients| {
+        let plan = CampaignPlan { concurrency: 5, pinned_clients, ..plan(Workload::Cart) };
+        (0..5).map(|thread| plan.fixed_node(thread)).collect::<Vec<_>>()
+    };
+    assert_eq!(nodes(5), [0, 1, 2, 3, 4].map(Some));
+    assert_eq!(nodes(3), [None, Some(0), Some(1), Some(2), Some(3)]);
+}
+
+#[test]
 fn http_clients_are_spread_among_the_others() {
     let threads = |http_clients| {
         let plan = CampaignPlan { concurrency: 10, http_clients, ..plan(Workload::Cart) };
