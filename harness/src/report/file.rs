@@ -108,7 +108,7 @@ fn explain(path: &Path, judged: &Judged<impl Explained>) -> serde_json::Result<C
     let subject = path.display().to_string();
     let mut summary = Summary::of_judged(judged, subject, &history, &AdditionTraces::new());
     summary.facts.push(("faults", list(&history.faults.counts())));
-    summary.facts.extend(availability(&judged.check, &history));
+    summary.facts.extend(availability(&history));
     Ok(Checked { summary, results: serde_json::to_value(judged)? })
 }
 

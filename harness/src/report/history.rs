@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cartwheel_campaign::driver::Totals;
+use cartwheel_campaign::driver::Setup;
 use cartwheel_checker::{
     Event, EventType, Process, ReadError, Value,
     cart::{CartValue, Item, Shown},
@@ -17,6 +17,7 @@ use cartwheel_checker::{
 
 use super::{
     aggregates::{Columns, Latencies},
+    availability::Availability,
     faults::Faults,
     staleness::Staleness,
 };
@@ -42,16 +43,15 @@ pub(crate) struct History {
     /// The operations before the final reads, by time.
     pub(super) columns: Columns,
     pub(super) staleness: Staleness,
-    /// The completed cart writes before the final phase, by kind of client.
-    pub(super) writes: BTreeMap<ClientKind, Writes>,
+    pub(super) availability: Availability,
     /// The completed operations of clients that use the HTTP API.
-    pub(super) over_http: Writes,
+    pub(super) over_http: Counts,
     pub(super) faults: Faults,
 }
 
-/// Counts of writes, or of all operations.
+/// Counts of operations.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Writes {
+pub(super) struct Counts {
     pub(super) attempted: u64,
     pub(super) ok: u64,
 }
@@ -61,7 +61,9 @@ pub(super) struct Writes {
 pub(super) struct Operation {
     /// The client's process number.
     pub(super) client: u64,
-    kind: ClientKind,
+    pub(super) kind: ClientKind,
+    /// Whether it is a write, in any workload.
+    pub(super) is_write: bool,
     is_http: bool,
     pub(super) invoked: Moment,
     pub(super) completed: Moment,
@@ -107,7 +109,13 @@ impl History {
         let mut history = Self { staleness: Staleness::new(lost), ..Self::default() };
         let mut open = Open::default();
         for event in events {
+            if let Some(setup) = Setup::from_event(&event) {
+                history.availability.concurrency = setup.concurrency;
+            }
             if event.process == Process::nemesis() {
+                if event.f == "quiet" && event.value.name() != Some("begins") {
+                    history.availability.resumed_ns = event.time;
+                }
                 history.faults.observe(event);
                 continue;
             }
@@ -132,11 +140,7 @@ impl History {
     }
 
     fn count(&mut self, operation: &Operation) {
-        if operation.value.is_some() && !operation.is_read() && !operation.is_final {
-            let writes = self.writes.entry(operation.kind).or_default();
-            writes.attempted += 1;
-            writes.ok += u64::from(operation.is_ok());
-        }
+        self.availability.observe(operation);
         self.over_http.attempted += u64::from(operation.is_http);
         self.over_http.ok += u64::from(operation.is_http && operation.is_ok());
         if !operation.is_final {
@@ -171,18 +175,6 @@ impl History {
     /// writes.
     pub(super) fn strict_reads(&self) -> u64 {
         if self.strict_writes > 0 { self.strict_reads } else { 0 }
-    }
-
-    /// Returns the writes behind the headline figure of availability, and a noun for one: the cart
-    /// writes of sloppy clients that may fail over or, if there are none, all of `totals`.
-    pub(super) fn headline_writes(&self, totals: &Totals) -> (Writes, &'static str) {
-        match self.writes.get(&ClientKind::Failover) {
-            Some(writes) if self.writes.contains_key(&ClientKind::Strict) => {
-                (*writes, "sloppy write")
-            }
-            Some(writes) => (*writes, "write"),
-            None => (Writes { attempted: totals.writes, ok: totals.ok_writes }, "write"),
-        }
     }
 
     /// A quantile of the latency of successful operations.
@@ -220,6 +212,7 @@ impl Operation {
         Self {
             client,
             kind: ClientKind::of(&event),
+            is_write: event.f != "read",
             is_http: writable::is_http(&event),
             invoked,
             completed: invoked,

@@ -6,6 +6,7 @@
 
 mod aggregates;
 mod audit;
+mod availability;
 pub(crate) mod brief;
 mod cart;
 mod cas_register;

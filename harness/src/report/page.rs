@@ -11,7 +11,7 @@ use super::{
     story::Story,
     summary::Summary,
 };
-use crate::words::{escape, millis, percent, thousands};
+use crate::words::{escape, millis, thousands};
 
 const STYLE: &str = include_str!("style.css");
 /// The files that every campaign writes beside the page.
@@ -79,14 +79,12 @@ fn totals(campaign: &Finished<'_, impl Explained>) -> String {
         (0, Some(_)) => ("unknown", unknown()),
         (failures, _) => ("invalid", thousands(failures)),
     };
-    let (writes, noun) = campaign.history.headline_writes(&check);
-    let available = (writes.attempted > 0).then(|| percent(writes.ok, writes.attempted));
-    let of_writes = format!("of {noun}s acknowledged");
+    let available = campaign.history.availability.writes().percent();
     let totals = [
         ("", thousands(check.acknowledged), acknowledged),
         (class, failures, failure),
         ("", campaign.faults.len().to_string(), "faults injected"),
-        ("", available.unwrap_or_else(unknown), of_writes.as_str()),
+        ("", available.unwrap_or_else(unknown), "of the time writable"),
         (
             "",
             campaign.history.latency_ms(0.999).map_or_else(unknown, millis),

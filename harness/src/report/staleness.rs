@@ -10,7 +10,6 @@ use super::history::Operation;
 /// Counts of the cart reads before the final phase.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Reads {
-    pub(super) attempted: u64,
     pub(super) ok: u64,
     /// The successful reads that missed an addition or a removal that was acknowledged before they
     /// began. A read may miss an addition once a removal of it has been invoked.
@@ -50,7 +49,6 @@ impl Staleness {
         open: impl Iterator<Item = &'a Operation>,
     ) {
         if operation.is_read() && !operation.is_final {
-            self.reads.attempted += 1;
             self.reads.ok += u64::from(operation.is_ok());
             self.reads.stale += u64::from(operation.is_ok() && self.is_stale(operation, open));
             if let Some(shown) = &operation.shown {

@@ -22,12 +22,12 @@ pub(super) struct Statistics {
     lost_count: Option<u64>,
     /// The cart items whose removal was acknowledged.
     removed_count: Option<u64>,
-    /// The fraction of writes that were acknowledged. For carts, it covers the sloppy clients that
-    /// may fail over.
+    /// The fraction of the clients' time in which writes succeeded. For carts, it covers the sloppy
+    /// clients that may fail over.
     write_availability: Option<f64>,
     strict_write_availability: Option<f64>,
     pinned_write_availability: Option<f64>,
-    /// The fraction of cart reads that succeeded.
+    /// The fraction of the clients' time in which cart reads succeeded.
     read_availability: Option<f64>,
     longest_write_gap_ms: Option<f64>,
     /// The fraction of successful cart reads in which the store missed an addition or a removal
@@ -41,6 +41,9 @@ pub(super) struct Statistics {
     write_latency_ms: Option<Percentiles>,
     #[serde(skip)]
     reads: Reads,
+    /// `read_availability` as a percentage.
+    #[serde(skip)]
+    readable: Option<String>,
 }
 
 /// Percentiles of the latency of successful operations, in milliseconds.
@@ -59,17 +62,15 @@ impl Statistics {
         let totals = check.totals();
         let reads = history.staleness.reads;
         let fraction = |part: u64, whole: u64| (whole > 0).then(|| part as f64 / whole as f64);
-        let (writes, _) = history.headline_writes(&totals);
-        let availability =
-            |kind| history.writes.get(&kind).and_then(|of| fraction(of.ok, of.attempted));
+        let availability = |kind| history.availability.cart_writes.get(&kind)?.fraction();
         Self {
             acknowledged_count: totals.acknowledged,
             lost_count: totals.lost,
             removed_count: history.staleness.removed_count(),
-            write_availability: fraction(writes.ok, writes.attempted),
+            write_availability: history.availability.writes().fraction(),
             strict_write_availability: availability(ClientKind::Strict),
             pinned_write_availability: availability(ClientKind::Pinned),
-            read_availability: fraction(reads.ok, reads.attempted),
+            read_availability: history.availability.cart_reads.fraction(),
             longest_write_gap_ms: check.longest_write_gap_ms(),
             stale_read_fraction: fraction(reads.stale, reads.ok),
             degraded_read_fraction: reads.degraded.and_then(|count| fraction(count, reads.ok)),
@@ -77,14 +78,16 @@ impl Statistics {
             read_latency_ms: Percentiles::of(&history.read_latencies),
             write_latency_ms: Percentiles::of(&history.write_latencies),
             reads,
+            readable: history.availability.cart_reads.percent(),
         }
     }
 
     /// The summary's row on cart reads; `None` if none succeeded.
     pub(super) fn reads(&self) -> Option<Row> {
-        let Reads { attempted, ok, stale, degraded } = self.reads;
-        let succeeded = format!("{} of {} succeeded", percent(ok, attempted), thousands(attempted));
-        let mut text = format!("{succeeded}; {} of them were stale", percent(stale, ok));
+        let Reads { ok, stale, degraded } = self.reads;
+        let readable = self.readable.iter().map(|share| format!("readable {share} of the time; "));
+        let mut text: String = readable.collect();
+        text += &format!("{} of {} were stale", percent(stale, ok), thousands(ok));
         text.extend(degraded.map(|count| format!(", {} degraded", percent(count, ok))));
         (ok > 0).then_some(("reads", text))
     }
@@ -179,9 +182,9 @@ mod tests {
         let events: Vec<_> = events.into_iter().zip(0..).map(timed).collect();
         let statistics = Statistics::new(&cart::check(&events), &History::new(events, &[]));
         assert_eq!(statistics.stale_read_fraction, Some(2.0 / 8.0));
-        let row = "88.88% of 9 succeeded; 25.00% of them were stale, 50.00% degraded";
+        let row = "readable 90.00% of the time; 25.00% of 8 were stale, 50.00% degraded";
         assert_eq!(statistics.reads(), Some(("reads", row.to_owned())));
-        assert_eq!(statistics.read_availability, Some(8.0 / 9.0));
+        assert_eq!(statistics.read_availability, Some(0.9));
         assert_eq!(statistics.removed_count, Some(1));
         assert_eq!(statistics.read_latency_ms.map(|latency| latency.max), Some(1.0));
         assert_eq!(statistics.write_latency_ms.map(|latency| latency.p50), Some(5.0));

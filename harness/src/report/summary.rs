@@ -16,7 +16,7 @@ use cartwheel_checker::{
 use super::{
     audit,
     explained::{Diagnosis, Explained, Finished, Row},
-    history::{History, Writes},
+    history::{Counts, History},
     property::{self, Property, Status},
     statistics::{self, Statistics},
     story::Story,
@@ -118,7 +118,7 @@ impl Summary {
         }
         let versions = results.node_versions.as_ref();
         summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
-        summary.facts.extend(availability(check, history));
+        summary.facts.extend(availability(history));
         summary.facts.extend(statistics.reads());
         summary.facts.extend(over_http(history));
         summary.facts.extend(results.shared_addition_count.filter(|count| *count > 0).map(shared));
@@ -281,7 +281,7 @@ fn lacking(results: &Results<impl Check>) -> Option<Row> {
 
 /// Reports the operations that went through the HTTP API, if there were any.
 fn over_http(history: &History) -> Option<Row> {
-    let Writes { attempted, ok } = history.over_http;
+    let Counts { attempted, ok } = history.over_http;
     let operations = counted(attempted, "operation");
     (attempted > 0).then(|| {
         ("over HTTP", format!("{operations}, of which {} succeeded", percent(ok, attempted)))
@@ -302,23 +302,20 @@ pub(super) fn list(counts: &BTreeMap<&str, u64>) -> String {
     if counts.is_empty() { "none".to_owned() } else { counts.join(", ") }
 }
 
-/// Reports the share of acknowledged writes. For carts, the headline figure is that of the sloppy
-/// clients that may fail over, and the other kinds follow. The latency is that of all clients.
-pub(super) fn availability(check: &impl Check, history: &History) -> Option<Row> {
-    let (headline, noun) = history.headline_writes(&check.totals());
-    let share = |writes: &Writes| percent(writes.ok, writes.attempted);
+/// Reports the availability of writes. For carts, the headline figure is that of the sloppy clients
+/// that may fail over, and the other kinds follow. The latency is that of all clients.
+pub(super) fn availability(history: &History) -> Option<Row> {
+    let mut text = format!("writable {} of the time", history.availability.writes().percent()?);
+    let share = |kind| history.availability.cart_writes.get(&kind)?.percent();
     let others: Vec<_> = [(ClientKind::Strict, "strict"), (ClientKind::Pinned, "pinned")]
         .iter()
-        .filter_map(|(kind, name)| Some(format!("{name} {}", share(history.writes.get(kind)?))))
+        .filter_map(|(kind, name)| Some(format!("{name} {}", share(*kind)?)))
         .collect();
-    let rest = if others.is_empty() {
-        "acknowledged".to_owned()
-    } else {
-        format!("({})", others.join(", "))
-    };
-    let mut text = format!("{} of {} {rest}", share(&headline), counted(headline.attempted, noun));
+    if !others.is_empty() {
+        text += &format!(" ({})", others.join(", "));
+    }
     text.extend(history.latency_ms(0.999).map(|ms| format!(", p99.9 latency {}", millis(ms))));
-    (headline.attempted > 0).then_some(("availability", text))
+    Some(("availability", text))
 }
 
 fn campaign_details(results: &Results<impl Check>) -> Vec<Row> {

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The first process id of bursts. Each addition has its own process.
-pub(super) const FIRST_PROCESS: u64 = 1_000_000_000;
+pub const FIRST_BURST_PROCESS: u64 = 1_000_000_000;
 /// The number of additions in a burst. A node starts the first four at once, and queues the rest.
 const BURST_SIZE: u32 = 16;
 /// The most additions per second that an `overload` fault records, which bounds the history.
@@ -53,7 +53,7 @@ pub(super) struct Bursts<'a> {
 
 impl<'a> Bursts<'a> {
     pub(super) fn new(campaign: &'a Campaign<'a>, shared: &'a Shared) -> Self {
-        Self { campaign, shared, next_process: Cell::new(FIRST_PROCESS) }
+        Self { campaign, shared, next_process: Cell::new(FIRST_BURST_PROCESS) }
     }
 
     /// Sends bursts until the time limit, and carries out the injector's orders.

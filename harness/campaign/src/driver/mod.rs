@@ -34,6 +34,7 @@ use futures::{
     stream::{FuturesOrdered, StreamExt},
 };
 
+pub use bursts::FIRST_BURST_PROCESS;
 pub use final_phase::{FinalPhase, PROBE_CART};
 pub use final_reads::LOW_DISK;
 pub use gate::Gate;

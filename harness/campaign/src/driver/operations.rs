@@ -10,7 +10,8 @@ use cartwheel_checker::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster_api::AtomicAction, driver::bursts::FIRST_PROCESS, fault::NodeNumber, workload::Workload,
+    cluster_api::AtomicAction, driver::bursts::FIRST_BURST_PROCESS, fault::NodeNumber,
+    workload::Workload,
 };
 
 /// One client operation on a register or a cart. With neither `cancel` nor `add`, a cart is read.
@@ -61,7 +62,9 @@ impl PlannedOperation {
     pub fn of_history(events: &[Event], threads: u64, pinned_clients: u64) -> Vec<Self> {
         let operation = |event: &Event| {
             let Process::Client(process) = event.process else { return None };
-            if event.event_type != EventType::Invoke || event.final_read || process >= FIRST_PROCESS
+            if event.event_type != EventType::Invoke
+                || event.final_read
+                || process >= FIRST_BURST_PROCESS
             {
                 return None;
             }

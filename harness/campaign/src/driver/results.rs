@@ -57,10 +57,6 @@ pub struct Totals {
     pub acknowledged: u64,
     /// The number of acknowledged additions that were lost; `None` if that was not measured.
     pub lost: Option<u64>,
-    /// The number of writes of any kind that clients attempted.
-    pub writes: u64,
-    /// The number of acknowledged writes.
-    pub ok_writes: u64,
 }
 
 /// An existing cluster that the campaign runs against.
@@ -176,8 +172,6 @@ impl Check for cart::Results {
             not_judged: None,
             acknowledged: self.acknowledged_count,
             lost: self.lost_count,
-            writes: self.availability.attempt_count,
-            ok_writes: self.availability.ok_count,
         }
     }
 
@@ -199,8 +193,6 @@ impl Check for cas_register::Results {
             not_judged: None,
             acknowledged: self.acknowledged_count,
             lost: None,
-            writes: self.writes.count,
-            ok_writes: self.writes.ok_count + self.condition_failed_count,
         }
     }
 

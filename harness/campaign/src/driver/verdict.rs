@@ -38,6 +38,8 @@ pub enum Required {
 pub struct Setup {
     /// The workload of the clients.
     pub workload: Option<Workload>,
+    /// The number of clients; 0 if unknown. Process `p` belongs to client `p` modulo this number.
+    pub concurrency: u64,
     /// The minimum number of acknowledged additions or register writes for a valid verdict.
     pub min_additions: u64,
     /// Whether the store promises that no read is stale.
@@ -112,10 +114,16 @@ pub enum Judgement {
 }
 
 impl Setup {
+    /// Returns the setup that an event records; `None` for other or malformed events.
+    pub fn from_event(event: &Event) -> Option<Self> {
+        parse(event, SETUP)?.ok()
+    }
+
     /// Returns the setup of a campaign, with its quorums or the reason why it has none.
     pub fn new(plan: &CampaignPlan, quorums: Result<Quorums, String>) -> Self {
         Self {
             workload: Some(plan.workload),
+            concurrency: plan.concurrency,
             min_additions: plan.min_additions,
             not_judged: quorums.clone().err().filter(|_| plan.workload.has_carts()),
             quorums: quorums.ok(),

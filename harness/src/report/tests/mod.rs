@@ -102,8 +102,8 @@ fn only_properties_that_were_exercised_get_a_tick() {
         "  - no strict read was stale: not exercised",
         "  - all replicas converged: not exercised",
         "  faults        1 kill",
-        "  availability  100% of 2 writes acknowledged, p99.9 latency 2,000 ms",
-        "  reads         100% of 12 succeeded; 0.00% of them were stale",
+        "  availability  writable 100% of the time, p99.9 latency 2,000 ms",
+        "  reads         readable 100% of the time; 0.00% of 12 were stale",
         "  report        report.html",
         "  reproduce     cartwheel campaign --seed 1",
     ];
@@ -139,7 +139,7 @@ fn a_history_with_sessions_gets_their_ticks_or_an_explanation() {
     for part in [
         "✓ every client saw its own changes: 1 read checked, 1 needed the session token",
         "✓ every line had the right items and quantity: 1 checked",
-        "100% of them were stale, 0.00% degraded",
+        "100% of 1 were stale, 0.00% degraded",
     ] {
         assert!(valid.contains(part), "{part} is missing:\n{valid}");
     }
@@ -413,7 +413,7 @@ fn a_failed_condition_counts_as_available() {
     ];
     let results = results_of(cas_register::check(&events), &[]);
     let (summary, _) = report(&events, &results, Backend::Processes);
-    let expected = "100% of 1 write acknowledged, p99.9 latency 2.0 ms".to_owned();
+    let expected = "writable 100% of the time, p99.9 latency 2.0 ms".to_owned();
     assert!(summary.facts.contains(&("availability", expected)), "{:?}", summary.facts);
 }
 
@@ -421,12 +421,13 @@ fn a_failed_condition_counts_as_available() {
 fn availability_is_reported_by_kind_of_client() {
     let mut events = events(false);
     let cancel = CartValue::Cancel { cart: "<c>".into(), add_ids: vec!["b".into()] };
-    for event_type in [EventType::Invoke, EventType::Fail] {
-        let mut pinned = Event::cart(event_type, 5, cancel.clone());
+    for (event_type, time) in [(EventType::Invoke, 0), (EventType::Fail, 1_000_000)] {
+        let event = |process| Event::cart(event_type, process, cancel.clone()).at(0, time);
+        let mut pinned = event(5);
         pinned.extras.push(("pinned".to_owned(), true.into()));
-        events.extend([pinned, Event::cart(event_type, 6, cancel.clone()).with_strict(true)]);
+        events.extend([pinned, event(6).with_strict(true)]);
     }
     let (summary, _) = report(&events, &results(&events, &[]), Backend::Processes);
     let text = summary.lines(false, false).join("\n");
-    assert!(text.contains("100% of 2 sloppy writes (strict 0.00%, pinned 0.00%)"), "{text}");
+    assert!(text.contains("writable 100% of the time (strict 0.00%, pinned 0.00%)"), "{text}");
 }

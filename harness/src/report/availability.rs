@@ -1,0 +1,127 @@
+//! Availability as a share of the clients' time.
+//!
+//! A share of requests would flatter a store that blocks its clients, because a client that waits
+//! for a timeout sends few requests. Instead, the time between two consecutive writes of a client
+//! counts as available if both succeeded. Reads are measured in the same way.
+
+use std::collections::BTreeMap;
+
+use cartwheel_campaign::driver::FIRST_BURST_PROCESS;
+use cartwheel_checker::writable::ClientKind;
+
+use super::history::Operation;
+use crate::words::percent;
+
+/// The availability of a history's reads and writes, without bursts and final reads.
+#[derive(Debug, Default)]
+pub(super) struct Availability {
+    /// The number of clients. After an unknown outcome, a client adds it to its process number. If
+    /// it is 0, which means unknown, each process counts as a client.
+    pub(super) concurrency: u64,
+    /// The end of the latest quiet point, during which the clients were held back.
+    pub(super) resumed_ns: i64,
+    pub(super) cart_reads: Uptime,
+    pub(super) cart_writes: BTreeMap<ClientKind, Uptime>,
+    all_writes: Uptime,
+}
+
+/// The time for which one kind of operation was available, summed over the clients.
+#[derive(Debug, Default)]
+pub(super) struct Uptime {
+    available_us: u64,
+    total_us: u64,
+    /// When each client's latest operation completed, and whether it succeeded.
+    latest: BTreeMap<u64, (i64, bool)>,
+}
+
+impl Availability {
+    /// Takes the next completed operation.
+    pub(super) fn observe(&mut self, operation: &Operation) {
+        let is_burst = operation.client >= FIRST_BURST_PROCESS;
+        if is_burst || operation.is_final || operation.latency_ms().is_none() {
+            return;
+        }
+
+        let client = operation.client.checked_rem(self.concurrency).unwrap_or(operation.client);
+        let record = |uptime: &mut Uptime| uptime.record(client, operation, self.resumed_ns);
+        if operation.is_read() {
+            record(&mut self.cart_reads);
+        } else if !operation.cart().is_empty() {
+            record(self.cart_writes.entry(operation.kind).or_default());
+        }
+        if operation.is_write {
+            record(&mut self.all_writes);
+        }
+    }
+
+    /// Returns the headline figure: that of the sloppy cart clients that may fail over or, if there
+    /// are none, of all clients.
+    pub(super) fn writes(&self) -> &Uptime {
+        self.cart_writes.get(&ClientKind::Failover).unwrap_or(&self.all_writes)
+    }
+}
+
+impl Uptime {
+    fn record(&mut self, client: u64, operation: &Operation, resumed_ns: i64) {
+        let to_ns = operation.completed.time_ns;
+        let previous = self.latest.insert(client, (to_ns, operation.is_ok()));
+        let (from_ns, was_ok) = previous.unwrap_or((operation.invoked.time_ns, true));
+        let us = to_ns.saturating_sub(from_ns.max(resumed_ns)).max(0) as u64 / 1_000;
+        self.total_us += us;
+        if was_ok && operation.is_ok() {
+            self.available_us += us;
+        }
+    }
+
+    /// Returns the available share from 0 to 1; `None` if no time was measured.
+    pub(super) fn fraction(&self) -> Option<f64> {
+        (self.total_us > 0).then(|| self.available_us as f64 / self.total_us as f64)
+    }
+
+    /// Formats the same share as a percentage.
+    pub(super) fn percent(&self) -> Option<String> {
+        (self.total_us > 0).then(|| percent(self.available_us, self.total_us))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_checker::{
+        Event,
+        EventType::{self, Fail, Info, Invoke, Ok},
+        Process, Value,
+        cart::{CartValue, Item},
+    };
+
+    use super::{super::history::History, *};
+
+    /// Returns the events of an addition. Times are in milliseconds.
+    fn add(process: u64, from: i64, to: i64, outcome: EventType) -> Vec<Event> {
+        let add = CartValue::Add { cart: "c".into(), item: Item::new("a", "milk", 1) };
+        let event = |kind, ms: i64| Event::cart(kind, process, add.clone()).at(0, ms * 1_000_000);
+        vec![event(Invoke, from), event(outcome, to)]
+    }
+
+    /// Measures a single client, whose writes succeed until 60 ms and at 100 ms.
+    fn measure(between: Vec<Event>, last_process: u64) -> Option<f64> {
+        let setup: Value = serde_json::from_str(r#"{"concurrency": 1}"#).expect("JSON");
+        let setup = vec![Event { process: Process::harness(), ..Event::nemesis("setup", setup) }];
+        let last = add(last_process, 99, 100, Ok);
+        let events = [setup, add(0, 0, 1, Ok), add(0, 59, 60, Ok), between, last].concat();
+        History::new(events, &[]).availability.writes().fraction()
+    }
+
+    #[test]
+    fn outage_counts_the_same_whether_writes_block_or_fail_at_once() {
+        let refused = (61..99).flat_map(|ms| add(0, ms, ms, Fail)).collect();
+        assert_eq!(measure(refused, 0), Some(0.6));
+        assert_eq!(measure(add(0, 61, 90, Info), 1), Some(0.6));
+    }
+
+    #[test]
+    fn bursts_and_quiet_points_do_not_count() {
+        assert_eq!(measure(add(FIRST_BURST_PROCESS, 61, 90, Fail), 0), Some(1.0));
+        let quiet = vec![Event::nemesis("quiet", "reached").at(0, 90_000_000)];
+        assert_eq!(measure([add(0, 69, 70, Fail), quiet].concat(), 0), Some(0.75));
+    }
+}
