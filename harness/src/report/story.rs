@@ -3,7 +3,7 @@
 //! A story states only what the history and the nodes' key traces recorded. For example, it says
 //! that a kill came between a write and the reads that missed it, and not that it caused the loss.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use cartwheel_campaign::driver::TraceStep;
 use cartwheel_checker::{
@@ -90,6 +90,8 @@ struct Interval<'a> {
     later: Vec<&'a Fault>,
     /// The number of those that no read cleared, by showing the write after they had ended.
     suspects: usize,
+    /// The faults that can have destroyed a lost addition, even after reads began to miss it.
+    disk_losses: Vec<&'a Fault>,
     /// The concurrent write that seems to have replaced this one.
     rival: Option<&'a Operation>,
 }
@@ -187,7 +189,9 @@ impl Interval<'_> {
     }
 
     fn steps(&self) -> Vec<Step> {
-        let faults = self.during.iter().chain(&self.later).take(MAX_DRAWN).map(|fault| Step {
+        let others = self.during.iter().chain(&self.later);
+        let others = others.filter(|fault| !is_among(fault, &self.disk_losses));
+        let faults = self.disk_losses.iter().chain(others).take(MAX_DRAWN).map(|fault| Step {
             from_ns: fault.from_ns,
             to_ns: fault.to_ns,
             who: "nemesis".to_owned(),
@@ -217,7 +221,7 @@ impl<'a> Addition<'a> {
         let onset = promise.zip(proof).filter(|_| is_lasting);
         let onset = onset.map(|(write, proof)| self.onset(write, proof));
         let interval = promise.zip(onset.or(proof)).map(|(write, read)| self.interval(write, read));
-        let interval = interval.unwrap_or_default();
+        let mut interval = interval.unwrap_or_default();
         let promised = promise.map(|write| interval.acknowledgement(write)).unwrap_or_default();
         let is_removal = promise.is_some_and(|write| !self.is_added_by(write));
         let (class, mut text) = self.sentence(anomaly.class, is_removal, &promised, proof);
@@ -244,16 +248,31 @@ impl<'a> Addition<'a> {
                 rival.client
             );
         }
-        if let Some(last) = trace.last().filter(|last| last.copies == 0)
-            && anomaly.class == Class::Lost
-        {
-            let time = seconds(last.time_ns);
-            text += &format!(" {} dropped the last copy at {time} ({}).", last.node, last.cause);
+
+        // Reads can miss an addition long before it is lost, as when its only copy is cut off.
+        let (copies, erasures) = copies(trace, self.sources.faults);
+        if anomaly.class == Class::Lost {
+            if let Some(last) = trace.last().filter(|last| last.copies == 0) {
+                let TraceStep { node, time_ns, cause, .. } = last;
+                let time = seconds(*time_ns);
+                text += &format!(" {node} dropped the last copy at {time} ({cause}).");
+            } else if !erasures.is_empty() {
+                text += &format!(" It lost a copy in {}.", named(&erasures, true));
+                interval.disk_losses = erasures;
+            } else if let Some(write) = promise {
+                let mut losses = self.disk_losses(write);
+                losses.retain(|loss| !is_among(loss, &suspects[..suspects.len().min(MAX_NAMED)]));
+                if !losses.is_empty() {
+                    text += &format!(" It may have lost a copy in {}.", named(&losses, true));
+                }
+                interval.disk_losses = losses;
+            }
         }
+
         let mut steps = self.writes();
         steps.extend(interval.steps());
         steps.extend(self.reads(|read| proof.is_some_and(|proof| std::ptr::eq(proof, read))));
-        steps.extend(copies(trace));
+        steps.extend(copies);
         Story::new(class, text, Some(self.add_id), steps)
     }
 
@@ -364,7 +383,22 @@ impl<'a> Addition<'a> {
         let (during, later): (Vec<_>, Vec<_>) =
             faults.into_iter().partition(|fault| fault.from_ns <= write.completed.time_ns);
         let suspects = later.iter().filter(|fault| !is_cleared(fault)).count();
-        Interval { during, later, suspects, rival }
+        Interval { during, later, suspects, rival, disk_losses: Vec::new() }
+    }
+
+    /// Returns the faults that can have destroyed a copy of `write`. Those after which no read
+    /// showed it come first, and among them those on its coordinator.
+    fn disk_losses(&self, write: &Operation) -> Vec<&'a Fault> {
+        let stored_ns = write.completed.time_ns;
+        let later = self.sources.faults.between(stored_ns, i64::MAX);
+        let mut losses: Vec<_> = later.filter(|fault| fault.can_destroy(stored_ns)).collect();
+        let last_seen = self.reads_after(write).rfind(|read| self.is_shown(write, read));
+        let last_seen_ns = last_seen.map_or(0, |read| read.invoked.time_ns);
+        losses.sort_by_key(|fault| {
+            let is_cleared = fault.to_ns.is_some_and(|to| to < last_seen_ns);
+            (is_cleared, write.node.as_ref().is_none_or(|node| !fault.nodes.contains(node)))
+        });
+        losses
     }
 
     fn find(&self, is_it: impl Fn(&Operation) -> bool) -> Option<&'a Operation> {
@@ -469,11 +503,12 @@ impl Step {
     }
 }
 
-/// One step for each time that a node stored the addition.
-fn copies(trace: &[TraceStep]) -> Vec<Step> {
+/// Returns one step for each time that a node stored the addition, and the faults that erased such
+/// a copy. A key trace does not record the loss of its node's disk.
+fn copies<'a>(trace: &[TraceStep], faults: &'a Faults) -> (Vec<Step>, Vec<&'a Fault>) {
     let mut steps = Vec::new();
-    let mut open = BTreeMap::new();
-    for TraceStep { time_ns, node, stored, cause, .. } in trace {
+    let mut erasures = Vec::new();
+    for (at, TraceStep { time_ns, node, stored, cause, .. }) in trace.iter().enumerate() {
         let step = |what, to_ns| Step {
             from_ns: *time_ns,
             to_ns,
@@ -481,17 +516,33 @@ fn copies(trace: &[TraceStep]) -> Vec<Step> {
             what,
             role: Role::Copy,
         };
-        if *stored {
-            open.insert(node, steps.len());
-            steps.push(step(format!("stores it ({cause})"), None));
-        } else if let Some(at) = open.remove(node) {
-            steps[at].to_ns = Some(*time_ns);
-            steps[at].what += &format!(", drops it ({cause})");
+        if !stored {
+            if trace[..at].iter().rfind(|it| it.node == *node).is_none_or(|it| !it.stored) {
+                steps.push(step(format!("drops it ({cause})"), Some(*time_ns)));
+            }
+            continue;
+        }
+
+        let stores = format!("stores it ({cause})");
+        let next = trace[at + 1..].iter().find(|it| it.node == *node);
+        let erased = faults.all().iter().filter_map(|it| Some((it.erases(node, *time_ns)?, it)));
+        let erased = erased.filter(|(ns, _)| next.is_none_or(|next| *ns <= next.time_ns));
+        if let Some(next) = next.filter(|next| !next.stored) {
+            steps.push(step(format!("{stores}, drops it ({})", next.cause), Some(next.time_ns)));
+        } else if let Some((erased_ns, fault)) = erased.min_by_key(|(erased_ns, _)| *erased_ns) {
+            steps.push(step(format!("{stores}, until the {}", fault.kind), Some(erased_ns)));
+            if !is_among(fault, &erasures) {
+                erasures.push(fault);
+            }
         } else {
-            steps.push(step(format!("drops it ({cause})"), Some(*time_ns)));
+            steps.push(step(stores, next.map(|next| next.time_ns)));
         }
     }
-    steps
+    (steps, erasures)
+}
+
+fn is_among(fault: &Fault, faults: &[&Fault]) -> bool {
+    faults.iter().any(|other| std::ptr::eq(*other, fault))
 }
 
 /// Names the first few faults: `the kill of n1 at 3.000 s and 2 other faults`.

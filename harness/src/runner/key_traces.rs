@@ -93,6 +93,8 @@ fn trace(lines: Vec<Line>, epoch: Duration) -> Vec<TraceStep> {
     while let Some(Line { node, time_us, came, entry, cause }) = lines.next() {
         let held = holds.entry(node.clone()).or_default();
         let before = !held.is_empty();
+        // An entry comes again after a retry, or after the node has lost it with its disk.
+        let is_repeated = came && held.contains(&entry);
         if came {
             held.insert(entry)
         } else {
@@ -103,7 +105,7 @@ fn trace(lines: Vec<Line>, epoch: Duration) -> Vec<TraceStep> {
         let is_amid_step =
             lines.peek().is_some_and(|next| (next.time_us, &next.node) == (time_us, &node));
         // What had come before the key trace began can only be seen to go.
-        if is_amid_step || (before == now && (now || came)) {
+        if is_amid_step || (before == now && (now || came) && !is_repeated) {
             continue;
         }
         trace.push(TraceStep {
@@ -162,6 +164,14 @@ mod tests {
             steps,
             [(1_000, "n1", true, 1), (2_000, "n2", true, 2), (5_000, "n1", false, 1)]
         );
+    }
+
+    #[test]
+    fn copy_that_is_restored_after_a_wipe_is_a_step() {
+        let nodes = tempfile::tempdir().expect("a directory");
+        let stored = |us| format!("{us} carts/c + {} ", ADD_ID.replace('-', ""));
+        write(nodes.path(), "n1", &[&stored(1), &stored(2)]);
+        assert_eq!(trace(lines(nodes.path(), ADD_ID), Duration::ZERO).len(), 2);
     }
 
     #[test]

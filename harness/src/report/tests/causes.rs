@@ -110,6 +110,44 @@ fn a_loss_names_the_faults_up_to_the_first_miss_and_no_innocent_write() {
 }
 
 #[test]
+fn a_loss_names_the_disk_loss_after_the_first_miss_which_ends_the_copy() {
+    for (names, value, name, erased_ms) in [
+        (["wipe", "after-wipe"], r#""n1""#, "wipe of n1", 3_000),
+        (["zone-destroy", "after-zone-destroy"], r#"["z1", ["n1"]]"#, "zone loss on n1", 4_000),
+        (["remove", "after-remove"], r#""n1""#, "removal of n1", 4_000),
+    ] {
+        let mut script = Script::default();
+        script.fault([100, 200], names, value);
+        script.add(1_000, "n1", "c", "milk");
+        script.read(1_500, "c", &[], |event| event);
+        script.fault([2_000, 2_500], ["copy-store", "roll-back"], r#""n1""#);
+        script.fault([3_000, 4_000], names, value);
+        script.read(9_000, "c", &[], Event::with_final);
+        let events = script.events();
+        let mut results = results(&events, &[]);
+
+        let (summary, _) = report(&events, &results, Backend::Processes);
+        let (text, steps) = example(&summary);
+        assert!(text.ends_with(&format!("have lost a copy in the {name} at 3.000 s.")), "{text}");
+        assert!(steps.iter().any(|step| step.starts_with(name)), "{steps:?}");
+
+        let stored = TraceStep {
+            time_ns: 995_000_000,
+            node: "n1".to_owned(),
+            stored: true,
+            copies: 1,
+            cause: "Put from n2".to_owned(),
+            input: String::new(),
+        };
+        results.traces.insert("milk".to_owned(), vec![stored]);
+        let story = report(&events, &results, Backend::Processes).0.diagnosis.stories.remove(0);
+        assert!(story.text.contains(&format!("It lost a copy in the {name}")), "{story:?}");
+        let copy = story.steps.iter().find(|step| step.who == "n1").expect("a copy");
+        assert_eq!(copy.to_ns, Some(erased_ms * 1_000_000));
+    }
+}
+
+#[test]
 fn a_concurrent_write_is_named_only_if_it_took_the_place_of_the_lost_one() {
     let is_named = |first_read: &[&str], is_killed| {
         let mut script = Script::default();
