@@ -1,12 +1,14 @@
 """The adapter for Cartwheel's HTTP API: docs/reference/http.md.
 
-It sends no session token, and never retries.
+It sends no session token, and never retries. With --strict, every request uses a strict quorum.
 """
 
 import http.client
 import json
 import os
 import sys
+
+QUERY = "?strict=true" if "--strict" in sys.argv else ""
 
 
 class Failed(Exception):
@@ -40,12 +42,12 @@ def items_of(cart):
 def handle(request, timeout):
     path = f"/v1/carts/{request['cart']}"
     if request["f"] == "read":
-        query = "?strict=true&r=3" if request["final"] else ""
+        query = "?strict=true&r=3" if request["final"] else QUERY
         return {"items": items_of(call("GET", path + query, None, timeout))}
     if request["f"] == "add":
-        call("POST", f"{path}/items", request["item"], timeout)
+        call("POST", f"{path}/items{QUERY}", request["item"], timeout)
     else:
-        call("POST", f"{path}/changes", {"remove": request["add_ids"]}, timeout)
+        call("POST", f"{path}/changes{QUERY}", {"remove": request["add_ids"]}, timeout)
     return {}
 
 
