@@ -21,7 +21,7 @@ pub(super) fn property(audit: &Audit, is_conclusive: bool) -> Property {
     }
 
     let Audit { short_count, snapshot_count, checked_count, full_count, .. } = *audit;
-    let checked = if checked_count == 0 { 0 } else { snapshot_count };
+    let checked = if full_count == 0 { 0 } else { snapshot_count };
     let mut property = Property::new(
         CLAIM,
         Evidence { violations: short_count, checked, noun: "snapshot", is_conclusive },

@@ -67,7 +67,9 @@ pub(super) async fn drive(
 fn progress_line(recorder: &Recorder, workload: Workload, since: Duration) -> String {
     let faults = recorder.faults().into_iter();
     let recent = faults.filter(|interval| interval.to.is_none_or(|to| to > since));
-    let labels: Vec<_> = recent.map(|interval| interval.fault.label()).collect();
+    let mut labels: Vec<_> = recent.map(|interval| interval.fault.label()).collect();
+    labels.sort_unstable();
+    labels.dedup();
     let faults = if labels.is_empty() { "no faults".to_owned() } else { labels.join(", ") };
     let acknowledged = counted(recorder.acknowledged(), workload.acknowledged_noun());
     format!("{acknowledged} acknowledged; {faults}")

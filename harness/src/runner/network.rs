@@ -11,11 +11,14 @@ pub(super) fn discount_idle_faults(
     run: &mut Run,
     intervals: &mut Vec<FaultInterval>,
 ) {
-    for idle in report.faults.iter().filter(|counted| counted.packets == 0) {
+    for (at, idle) in report.faults.iter().enumerate().rev().filter(|(_, of)| of.packets == 0) {
         if let Some(count) = run.faults.get_mut(idle.fault.nemesis().name) {
             *count = count.saturating_sub(1);
         }
-        if let Some(index) = intervals.iter().position(|interval| interval.fault == idle.fault) {
+        // A flapping partition repeats the same fault.
+        let earlier = report.faults[..at].iter().filter(|of| of.fault == idle.fault).count();
+        let mut equal = (0..intervals.len()).filter(|index| intervals[*index].fault == idle.fault);
+        if let Some(index) = equal.nth(earlier) {
             intervals.remove(index);
         }
     }

@@ -1,7 +1,8 @@
 //! `campaign --target`: a campaign on another store.
 //!
-//! The schedule is that of `--network kernel` with the same seed and flags. The cart workload has
-//! only the operations that any store can implement: no strict ones, and no atomic changes.
+//! The schedule is that of `--network kernel` with the same seed and flags, without the aimed
+//! faults of an audit. The cart workload has only the operations that any store can implement: no
+//! strict ones, and no atomic changes.
 
 use std::path::PathBuf;
 

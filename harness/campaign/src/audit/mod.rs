@@ -40,6 +40,8 @@ pub struct Audit {
     pub counts_zones: bool,
     /// The number of snapshots that were judged.
     pub snapshot_count: u64,
+    /// The total time for which snapshots froze the nodes, in milliseconds.
+    pub frozen_ms: u64,
     /// The number of additions in those snapshots. Each counts once per snapshot.
     pub checked_count: u64,
     /// How many of those needed all W copies, because no lost disk excused one.

@@ -18,7 +18,7 @@ use crate::{
         Campaign, Clients,
         worker::{Shared, Worker},
     },
-    fault::Overload,
+    fault::{NodeNumber, Overload},
     rng::Rng,
     workload::Workload,
 };
@@ -40,8 +40,9 @@ const SURGE_WORTH: Duration = Duration::from_millis(100);
 pub(super) enum Order {
     /// The `overload` fault with this index in the schedule has begun.
     Overload(usize, Overload),
-    /// Send a *surge*: simultaneous additions to different carts. Signal when the first has ended.
-    Surge(oneshot::Sender<()>),
+    /// Send a *surge* of additions to different carts, through this node or else through any.
+    /// Signal when some have ended and others are in flight.
+    Surge(Option<NodeNumber>, oneshot::Sender<()>),
 }
 
 /// Sends the bursts of one campaign.
@@ -62,23 +63,27 @@ impl<'a> Bursts<'a> {
         if self.campaign.plan.workload == Workload::Cart {
             let ordered = orders.for_each_concurrent(None, async |order| match order {
                 Order::Overload(id, overload) => self.overload(id, overload).await,
-                Order::Surge(under_way) => self.surge(under_way).await,
+                Order::Surge(node, under_way) => self.surge(node, under_way).await,
             });
             join(self.occasional(), ordered).await;
         }
     }
 
-    async fn surge(&self, under_way: oneshot::Sender<()>) {
-        let Campaign { plan, gate, .. } = *self.campaign;
+    async fn surge(&self, node: Option<NodeNumber>, under_way: oneshot::Sender<()>) {
+        let Campaign { cluster, plan, gate, .. } = *self.campaign;
         let mut rng = Rng::of(plan.seed, STREAM + self.next_process.get());
         let size = (plan.rate * plan.mix.adds * SURGE_WORTH.as_secs_f64()) as usize;
-        let strict = plan.mix.strict >= 1.0;
-        let add = |_| self.add(self.shared.carts.for_additions(1, &mut rng), strict);
-        let mut additions: stream::FuturesUnordered<_> =
-            (0..size.min(2 * BURST_SIZE as usize)).map(add).collect();
+        let size = size.min(2 * BURST_SIZE as usize);
+        let members = cluster.members();
+        let add = |_| {
+            let node = node.or(rng.pick(&members).copied());
+            self.add(self.shared.carts.for_additions(1, &mut rng), plan.mix.strict >= 1.0, node)
+        };
 
+        // Each of the second half begins when another ends, so they are at different stages.
         gate.enter();
-        additions.next().await;
+        let mut additions = stream::iter(0..size).map(add).buffer_unordered(size / 2 + 1);
+        additions.by_ref().take(size / 2).count().await;
         // The injector may have stopped waiting.
         let _ = under_way.send(());
         additions.count().await;
@@ -134,15 +139,17 @@ impl<'a> Bursts<'a> {
         let send = |number| {
             let (cart, strict) = next(number);
             async move {
-                join_all((0..BURST_SIZE).map(|_| self.add(cart.clone(), strict))).await;
+                join_all((0..BURST_SIZE).map(|_| self.add(cart.clone(), strict, None))).await;
                 gate.leave();
             }
         };
         numbers.for_each_concurrent(None, send).await;
     }
 
-    async fn add(&self, cart: String, strict: bool) {
+    async fn add(&self, cart: String, strict: bool, node: Option<NodeNumber>) {
         let process = self.next_process.replace(self.next_process.get() + 1);
-        Worker::new(self.campaign, process, self.shared, &Clients::Carts).add(cart, strict).await;
+        Worker::new(self.campaign, process, self.shared, &Clients::Carts)
+            .add(cart, strict, node)
+            .await;
     }
 }

@@ -5,7 +5,7 @@
 //! These are added to a finished schedule from their own random stream, so other stores and the
 //! simulator keep their schedules.
 
-use std::{collections::BTreeSet, ops::RangeInclusive};
+use std::{cmp::Reverse, collections::BTreeSet, ops::RangeInclusive};
 
 use crate::{
     fault::{Connections, Fault, Kill, Link, Nemesis, NodeNumber, Partition, Pause, Shape},
@@ -17,10 +17,13 @@ use crate::{
 
 /// The label of the random stream.
 const STREAM: u64 = 0x0a13_ed00;
-/// The start of the first series of short faults, in milliseconds.
-const FIRST_SERIES_MS: u64 = 9_000;
-/// The number of times that a series repeats its fault.
+/// The time without short faults before each round of series, in milliseconds. Every fault excuses
+/// writes for seconds, so availability could not be judged otherwise.
+const REST_MS: u64 = 13_000;
+/// The number of faults in a series.
 const REPEATS: usize = 5;
+/// The number of nodes that a series of kills or pauses hits.
+const VICTIMS: usize = 3;
 /// The time between two faults of a series, in milliseconds. It allows for a handoff.
 const GAP_MS: RangeInclusive<u64> = 600..=900;
 /// The duration of a short kill or pause, in milliseconds. A fallback is asked after 50 ms.
@@ -34,10 +37,12 @@ const ISOLATION_MS: u64 = 2_000;
 
 /// The time from the end of a fault until its hints have usually been handed off, in milliseconds.
 const HANDOFF_MS: u64 = 600;
-/// The time between two snapshots, in milliseconds, unless there would be too many.
-const SNAPSHOT_GAP_MS: RangeInclusive<u64> = 400..=3_000;
+/// The mean time between two snapshots, in milliseconds. Reading one takes about 0.5 s of CPU time.
+const SNAPSHOT_EVERY_MS: u64 = 2_000;
+/// The minimum time between two snapshots, in milliseconds.
+const SNAPSHOT_GAP_MS: u64 = 400;
 /// The maximum number of snapshots.
-const MAX_SNAPSHOTS: usize = 120;
+const MAX_SNAPSHOTS: u64 = 120;
 
 impl Schedule {
     /// Adds the aimed faults of the nemeses in `params`. None of them loses a disk.
@@ -47,7 +52,7 @@ impl Schedule {
         // Other nemeses need nodes that stay up long enough to finish their work.
         let is_simple = |nemesis| Nemesis::DEFAULT.contains(nemesis) || *nemesis == Nemesis::POWER;
         if params.is_long() && params.nemeses.iter().all(is_simple) {
-            self.add_series(params, &mut rng);
+            self.add_rounds(params, &mut rng);
         }
         if params.nemeses.contains(&Nemesis::PARTITION) && params.fault_for_ms.is_none() {
             self.isolate_before_wipes(&mut rng);
@@ -56,48 +61,75 @@ impl Schedule {
         self
     }
 
-    /// Adds series of one short fault each: a crash loop, brief pauses, or a flapping partition.
-    fn add_series(&mut self, params: &ScheduleParams, rng: &mut Rng) {
+    /// Adds rounds of series, with one series for each default nemesis in `params`.
+    fn add_rounds(&mut self, params: &ScheduleParams, rng: &mut Rng) {
         let mut nemeses = Nemesis::DEFAULT.to_vec();
         nemeses.retain(|nemesis| params.nemeses.contains(nemesis));
         rng.shuffle(&mut nemeses);
 
-        let mut at_ms = FIRST_SERIES_MS;
-        for nemesis in nemeses.into_iter().cycle() {
-            let mut nodes = self.members_at(at_ms);
-            rng.shuffle(&mut nodes);
-            let (faults, lasts_ms): (Vec<Fault>, _) = if nemesis == Nemesis::PARTITION {
-                let shape = Shape::Halves;
-                let cut = shape.cut(&nodes, rng);
-                (vec![Partition { shape, connections: Connections::Reset, cut }.into()], CUT_MS)
-            } else if nemesis == Nemesis::KILL {
-                (nodes.into_iter().map(|node| Kill { node }.into()).collect(), OUTAGE_MS)
-            } else {
-                (nodes.into_iter().map(|node| Pause { node }.into()).collect(), OUTAGE_MS)
-            };
+        let mut at_ms = 0;
+        while at_ms < self.time_limit_ms {
+            at_ms += REST_MS;
+            for nemesis in &nemeses {
+                let mut nodes = self.members_at(at_ms);
+                rng.shuffle(&mut nodes);
+                let end_ms = self.add_series(nemesis, &nodes, at_ms, rng);
 
-            // The series stays with its first node, except while another fault has that one down.
-            for _ in 0..REPEATS {
-                let for_ms = rng.between(*lasts_ms.start(), *lasts_ms.end());
-                if at_ms + for_ms + CALM_END_MS >= self.time_limit_ms {
-                    return;
+                // A node with a single peer sends its writes through that one as hints, and the
+                // pauses make their handoff race with newer writes.
+                if let [others @ .., _peer, node] = &nodes[..]
+                    && !others.is_empty()
+                    && *nemesis == Nemesis::PAUSE
+                    && nemeses.contains(&Nemesis::PARTITION)
+                {
+                    let fault = cut_off(*node, others, Shape::Bridge, Connections::Reset);
+                    self.maybe_add(Planned::new(at_ms, end_ms - at_ms, fault));
                 }
-                let mut planned = faults.iter().map(|it| Planned::new(at_ms, for_ms, it.clone()));
-                self.faults.extend(planned.find(|planned| self.has_room_for(planned)));
-                at_ms += for_ms + rng.between(*GAP_MS.start(), *GAP_MS.end());
+                at_ms = end_ms;
             }
         }
     }
 
-    /// Returns whether a fault stays within the budget of nodes that are down.
-    fn has_room_for(&self, new: &Planned) -> bool {
+    /// Adds quick restarts or brief pauses of the first `nodes` in turn, or a flapping partition.
+    /// Returns the time at which the series is over.
+    fn add_series(
+        &mut self,
+        nemesis: &Nemesis,
+        nodes: &[NodeNumber],
+        mut at_ms: u64,
+        rng: &mut Rng,
+    ) -> u64 {
+        let victims = nodes.iter().copied().take(VICTIMS);
+        let (faults, lasts_ms): (Vec<Fault>, _) = if nemesis == Nemesis::PARTITION {
+            let shape = Shape::Halves;
+            let cut = shape.cut(nodes, rng);
+            (vec![Partition { shape, connections: Connections::Reset, cut }.into()], CUT_MS)
+        } else if nemesis == Nemesis::KILL {
+            (victims.map(|node| Kill { node }.into()).collect(), OUTAGE_MS)
+        } else {
+            (victims.map(|node| Pause { node }.into()).collect(), OUTAGE_MS)
+        };
+
+        for fault in faults.into_iter().cycle().take(REPEATS) {
+            let for_ms = rng.between(*lasts_ms.start(), *lasts_ms.end());
+            self.maybe_add(Planned::new(at_ms, for_ms, fault));
+            at_ms += for_ms + rng.between(*GAP_MS.start(), *GAP_MS.end());
+        }
+        at_ms
+    }
+
+    /// Adds a fault if the budget of down nodes allows it, and ends it before the final calm.
+    fn maybe_add(&mut self, mut new: Planned) {
+        new.for_ms = new.for_ms.min(self.time_limit_ms.saturating_sub(CALM_END_MS + new.at_ms + 1));
         let overlaps = |other: &&Planned| {
             other.at_ms <= new.at_ms + new.for_ms && new.at_ms <= other.at_ms + other.for_ms
         };
         let others = self.faults.iter().filter(overlaps);
         let down: Vec<_> = others.flat_map(|other| other.fault.cost().down).collect();
         let is_free = |node| down.len() < max_nodes_down(self.nodes) && !down.contains(&node);
-        new.fault.cost().down.iter().all(is_free)
+        if new.for_ms > 0 && new.fault.cost().down.iter().all(is_free) {
+            self.faults.push(new);
+        }
     }
 
     /// Isolates most nodes just before they are wiped, so that whatever they acknowledge alone is
@@ -118,12 +150,9 @@ impl Schedule {
             self.faults[index].at_ms += delay_ms;
             self.faults[index].for_ms -= delay_ms;
 
-            let node = wipe.node;
-            let others = self.members_at(from_ms).into_iter().filter(|other| *other != node);
-            let cut = others.flat_map(|to| [Link { from: node, to }, Link { from: to, to: node }]);
-            let connections = Connections::Stall;
-            let fault = Partition { shape: Shape::Isolate, connections, cut: cut.collect() };
-            self.faults.push(Planned::new(from_ms, at_ms + delay_ms + 1 - from_ms, fault.into()));
+            let members = self.members_at(from_ms);
+            let fault = cut_off(wipe.node, &members, Shape::Isolate, Connections::Stall);
+            self.faults.push(Planned::new(from_ms, at_ms + delay_ms + 1 - from_ms, fault));
         }
     }
 
@@ -138,29 +167,34 @@ impl Schedule {
     }
 
     /// Returns the snapshots of an audit, in order. Copies are scarcest just before a fault ends,
-    /// and after the handoff that follows.
+    /// and after the handoff that follows. Long faults take precedence.
     pub fn snapshots(&self) -> Vec<TimedAct> {
-        let ends = self.faults.iter().map(|planned| planned.at_ms + planned.for_ms);
-        let handoffs = ends.clone().map(|end_ms| end_ms + HANDOFF_MS);
-        let aimed = ends.chain(handoffs).chain([self.time_limit_ms]);
-        let regular = (1..=self.time_limit_ms / 1_000).map(|second| second * 1_000);
+        let count = self.time_limit_ms.div_ceil(SNAPSHOT_EVERY_MS).min(MAX_SNAPSHOTS);
+        let mut faults: Vec<_> = self.faults.iter().collect();
+        faults.sort_by_key(|planned| Reverse(planned.for_ms));
+        let ends = faults.into_iter().map(|planned| planned.at_ms + planned.for_ms);
+        let aimed = ends.flat_map(|end_ms| [end_ms, end_ms + HANDOFF_MS]);
+        let regular = (1..=count).rev().map(|number| number * self.time_limit_ms / count);
 
         let mut times = BTreeSet::new();
-        let aimed = aimed.map(|at_ms| (at_ms, *SNAPSHOT_GAP_MS.start()));
-        for (at_ms, gap_ms) in aimed.chain(regular.map(|at_ms| (at_ms, SNAPSHOT_GAP_MS.end() / 2)))
-        {
-            let has_room =
-                times.range(at_ms.saturating_sub(gap_ms)..at_ms + gap_ms).next().is_none();
-            if has_room && at_ms <= self.time_limit_ms {
+        for at_ms in aimed.chain(regular).filter(|at_ms| *at_ms <= self.time_limit_ms) {
+            let is_apart = times.iter().all(|other| at_ms.abs_diff(*other) >= SNAPSHOT_GAP_MS);
+            if is_apart && times.len() < count as usize {
                 times.insert(at_ms);
             }
         }
-
-        let step = times.len().div_ceil(MAX_SNAPSHOTS);
-        times
-            .into_iter()
-            .step_by(step)
-            .map(|at_ms| TimedAct { at_ms, act: Act::Snapshot })
-            .collect()
+        times.into_iter().map(|at_ms| TimedAct { at_ms, act: Act::Snapshot }).collect()
     }
+}
+
+/// Returns the partition that separates `node` from the other `nodes`.
+fn cut_off(
+    node: NodeNumber,
+    nodes: &[NodeNumber],
+    shape: Shape,
+    connections: Connections,
+) -> Fault {
+    let others = nodes.iter().copied().filter(|other| *other != node);
+    let cut = others.flat_map(|to| [Link { from: node, to }, Link { from: to, to: node }]);
+    Partition { shape, connections, cut: cut.collect() }.into()
 }

@@ -469,7 +469,7 @@ fn aimed_faults_keep_the_schedule_valid_and_only_add_to_it() {
             let aimed = plain.clone().with_aimed_faults(&params);
             aimed.check(&params).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
             assert!(plain.faults.iter().all(|planned| aimed.faults.contains(planned)), "{seed}");
-            assert!(aimed.faults.len() >= plain.faults.len() + 10, "seed {seed}");
+            assert!(aimed.faults.len() >= plain.faults.len() + 5, "seed {seed}");
         }
     }
 }

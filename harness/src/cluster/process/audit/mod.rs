@@ -31,10 +31,10 @@ use crate::{
     stall,
 };
 
-/// After a freeze, the nodes run at least this many times as long before the next one.
-const RUN_FACTOR: u32 = 5;
-/// The same after a freeze that was a stall, which excuses writes for five times its length.
-const RUN_FACTOR_AFTER_STALL: u32 = 25;
+/// Snapshots may disturb the clients for one part in this many of the time.
+const TIME_DIVISOR: u32 = 5;
+/// A freeze that is a stall disturbs them for this many times its length, since it excuses writes.
+const STALL_FACTOR: u32 = 5;
 
 /// The state of a running audit.
 pub(super) struct Auditor {
@@ -42,8 +42,8 @@ pub(super) struct Auditor {
     counts_zones: bool,
     losses: Vec<Loss>,
     fewest_domains: usize,
-    /// The earliest time of the next snapshot.
-    not_before: Duration,
+    /// The time for which snapshots have disturbed the clients.
+    disturbed_for: Duration,
     pub(super) frozen_for: Duration,
     /// The first error in taking a snapshot.
     error: Option<String>,
@@ -78,7 +78,7 @@ impl ProcessCluster {
             reader: Reader::spawn(dir, judge, served, read)?,
             losses: Vec::new(),
             fewest_domains: usize::MAX,
-            not_before: Duration::ZERO,
+            disturbed_for: Duration::ZERO,
             frozen_for: Duration::ZERO,
             error: None,
         });
@@ -87,8 +87,8 @@ impl ProcessCluster {
 
     /// Waits until all snapshots are judged, and returns the findings if there was an audit.
     pub(crate) fn finish_audit(&self) -> Option<Audit> {
-        let Auditor { reader, error, .. } = self.auditor().take()?;
-        let mut audit = reader.finish();
+        let Auditor { reader, error, frozen_for, .. } = self.auditor().take()?;
+        let mut audit = Audit { frozen_ms: frozen_for.as_millis() as u64, ..reader.finish() };
         let none = "the audit took no snapshot: the machine lacked disk space, or was too slow";
         let none = (audit.snapshot_count == 0).then(|| none.to_owned());
         audit.error = audit.error.or(error).or(none);
@@ -99,13 +99,19 @@ impl ProcessCluster {
         self.auditor.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the disks that a fault is about to lose, if any.
-    pub(super) fn note_loss(&self, fault: &Fault) {
+    /// Notes the disks that a fault is about to lose, if any. A `wait` loses its disks only later.
+    pub(super) fn note_fault(&self, fault: &Fault) {
         let cost = fault.cost();
-        if let Some(auditor) = self.auditor().as_mut().filter(|_| cost.disks > 0) {
+        if cost.disks > 0 && !matches!(fault, Fault::Wait(_)) {
+            self.note_loss(cost.down, matches!(fault, Fault::Corrupt(_)));
+        }
+    }
+
+    pub(super) fn note_loss(&self, nodes: &[NodeNumber], is_latent: bool) {
+        if let Some(auditor) = self.auditor().as_mut() {
             auditor.losses.push(Loss {
-                nodes: cost.down.iter().map(|node| (*node, self.roster.node(*node))).collect(),
-                is_latent: matches!(fault, Fault::Corrupt(_)),
+                nodes: nodes.iter().map(|node| (*node, self.roster.node(*node))).collect(),
+                is_latent,
                 from: self.now(),
                 until: None,
             });
@@ -119,8 +125,9 @@ impl ProcessCluster {
         let Some(auditor) = auditor.as_mut() else { return };
         self.update_losses(auditor, &slots, recorder.quiet_at());
         let began = self.now();
-        if began < auditor.not_before || recorder.acknowledged() == 0 || !auditor.reader.has_room()
-        {
+        let is_over_budget =
+            auditor.reader.count > 0 && auditor.disturbed_for > began / TIME_DIVISOR;
+        if is_over_budget || recorder.acknowledged() == 0 || !auditor.reader.has_room() {
             return;
         }
 
@@ -129,18 +136,17 @@ impl ProcessCluster {
                 let moment = auditor.moment(began, &slots, recorder);
                 auditor.reader.send(Snapshot { moment, stores });
             }
-            Ok(None) => tracing::warn!("a snapshot was skipped, because a node did not stop"),
+            // The wait is recorded as a stall below.
+            Ok(None) => {}
             Err(error) => {
                 auditor.error.get_or_insert(format!("the audit cannot take a snapshot: {error}"));
             }
         }
 
         let ended = self.now();
-        tracing::info!("a snapshot took {:?}", ended - began);
         let is_stall = stall::record_freeze(recorder, began, ended);
-        let factor = if is_stall { RUN_FACTOR_AFTER_STALL } else { RUN_FACTOR };
         auditor.frozen_for += ended - began;
-        auditor.not_before = ended + factor * (ended - began);
+        auditor.disturbed_for += (ended - began) * if is_stall { STALL_FACTOR } else { 1 };
     }
 
     /// Ends the losses from which the cluster has recovered, and forgets those that ended by the
@@ -205,7 +211,14 @@ impl Auditor {
     fn moment(&self, time: Duration, slots: &NodeSlots, recorder: &Recorder) -> Moment {
         let active = recorder.faults().into_iter().filter(|interval| interval.to.is_none());
         let due = recorder.carts().into_iter().map(|cart| (cart.clone(), recorder.kept(&cart)));
-        let losses = self.losses.iter().flat_map(|loss| {
+
+        // Corruption from before the last quiet point has probably done no harm. It excuses one
+        // copy at most, and none beside a current loss, so that a copy is still required.
+        let (old, current): (Vec<_>, Vec<_>) =
+            self.losses.iter().partition(|loss| loss.from < recorder.quiet_at());
+        let old = old.into_iter().max_by_key(|loss| loss.until.unwrap_or(Duration::MAX));
+        let old = old.filter(|_| current.iter().all(|loss| loss.until.is_some()));
+        let losses = current.into_iter().chain(old).flat_map(|loss| {
             let domains = self.count_domains(slots, loss.nodes.iter().map(|(node, _)| *node));
             std::iter::repeat_n(loss.until.unwrap_or(Duration::MAX), domains)
         });

@@ -15,12 +15,14 @@ use std::{
 use cartwheel_campaign::audit::{Audit, Judge, Moment, Store};
 use cartwheel_simulator::protocol::object::Object;
 
-use crate::{cluster::process::faults::erase, fault::NodeNumber, stall, words::relative};
+use crate::{cluster::process::faults::erase, fault::NodeNumber, runtime, stall, words::relative};
 
 /// No snapshot is taken while the unread ones have this many bytes.
 const MAX_UNREAD_BYTES: u64 = 256 << 20;
 /// Snapshots take at most one part in this many of the free disk space.
 const FREE_SPACE_DIVISOR: u64 = 8;
+/// A file system in memory, on Linux.
+const TMPFS: &str = "/dev/shm";
 
 /// Reads the carts in a copy of a data directory. The second argument is an unused path for
 /// temporary files. The caller supplies this, because the harness does not link a storage engine.
@@ -58,7 +60,7 @@ pub(super) struct Copied {
 pub(super) struct Reader {
     dir: PathBuf,
     /// The number of snapshots so far, and the size of the last one.
-    count: usize,
+    pub(super) count: usize,
     last_bytes: u64,
     unread_bytes: Arc<AtomicU64>,
     snapshots: Sender<Snapshot>,
@@ -97,6 +99,10 @@ impl Reader {
         let thread = thread::Builder::new().name("audit".into()).spawn(move || {
             stall::move_to_background();
             for snapshot in received {
+                if runtime::was_interrupted() {
+                    worker.judge.audit.error.get_or_insert("the audit was interrupted".into());
+                    break;
+                }
                 worker.judge(&snapshot);
                 unread.fetch_sub(snapshot.bytes(), Ordering::Relaxed);
             }
@@ -108,8 +114,7 @@ impl Reader {
     /// Returns whether the disk has room for another snapshot, and the thread is keeping up.
     pub(super) fn has_room(&self) -> bool {
         let unread = self.unread_bytes.load(Ordering::Relaxed);
-        let free = rustix::fs::statvfs(&self.dir).map_or(0, |disk| disk.f_bavail * disk.f_frsize);
-        unread < MAX_UNREAD_BYTES && unread + self.last_bytes < free / FREE_SPACE_DIVISOR
+        unread < MAX_UNREAD_BYTES && fits(&self.dir, unread + self.last_bytes)
     }
 
     /// Returns the directory for a new snapshot.
@@ -121,7 +126,7 @@ impl Reader {
     pub(super) fn send(&mut self, snapshot: Snapshot) {
         self.last_bytes = snapshot.bytes();
         self.unread_bytes.fetch_add(self.last_bytes, Ordering::Relaxed);
-        // This fails only after a panic, which `finish` reports.
+        // This fails only after a panic or an interrupt, which `finish` reports.
         let _ = self.snapshots.send(snapshot);
     }
 
@@ -148,8 +153,13 @@ impl Worker {
 
     /// Reads a copy and deletes it. Returns `None` if it is unreadable without an excuse.
     fn read(&mut self, copy: &Copied) -> Option<Store> {
-        let Copied { node, id, domain, is_lost, ref data, .. } = *copy;
-        let scratch = data.with_extension("open");
+        let Copied { node, id, domain, is_lost, ref data, bytes } = *copy;
+
+        // Opening a store fsyncs it, which would delay the nodes' commits on the same disk.
+        let tmpfs = Some(Path::new(TMPFS)).filter(|dir| fits(dir, bytes + MAX_UNREAD_BYTES));
+        let tmpfs = tmpfs.and_then(|dir| tempfile::tempdir_in(dir).ok());
+        let scratch =
+            tmpfs.as_ref().map_or(data.with_extension("open"), |dir| dir.path().join("open"));
         let StoreContents { carts, has_served, error } = (self.read)(data, &scratch);
         self.served.extend(id.filter(|_| has_served));
         let error = error.filter(|_| !is_lost && id.is_some_and(|id| self.served.contains(&id)));
@@ -167,6 +177,12 @@ impl Worker {
         remove(&scratch);
         error.is_none().then_some(Store { node, domain, carts })
     }
+}
+
+/// Returns whether `bytes` are a small part of the free space in `dir`.
+fn fits(dir: &Path, bytes: u64) -> bool {
+    let disk = rustix::fs::statvfs(dir);
+    disk.is_ok_and(|disk| bytes < disk.f_bavail * disk.f_frsize / FREE_SPACE_DIVISOR)
 }
 
 fn remove(dir: &Path) {

@@ -36,7 +36,7 @@ impl ProcessCluster {
         if !self.can_begin(fault).await {
             return Ok(false);
         }
-        self.note_loss(fault);
+        self.note_fault(fault);
         self.active().insert(id, fault.clone());
         let mut changed = self.network.begin(id, fault, &self.active_faults()).await?;
         changed |= if let Fault::Power(power) = fault {
