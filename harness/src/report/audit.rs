@@ -31,6 +31,8 @@ pub(super) fn property(audit: &Audit, is_conclusive: bool) -> Property {
         let zones = if audit.counts_zones { ", counting zones" } else { "" };
         let full = percent(full_count, checked_count);
         property.sentence += &format!("{zones}, {full} at the full W");
+    } else if property.status == Status::NotExercised && checked_count > 0 {
+        property.sentence += ", because a disk counted as lost in every snapshot";
     }
     property
 }

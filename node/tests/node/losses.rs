@@ -6,7 +6,10 @@ use cartwheel_client::{
 };
 use cartwheel_node::EngineKind;
 
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::{
+    changes::within,
+    cluster::{Cluster, TIMEOUT},
+};
 
 async fn plan(
     client: &Client,
@@ -44,6 +47,11 @@ async fn accept_loss_requires_a_suspected_owner_and_the_preview_counts_losses() 
     for node in [1, 2] {
         cluster.kill(node).await;
     }
+    // A node's last response can arrive after its connection has closed, and lifts the suspicion.
+    within("both have been gone for some time", async || {
+        (client.members(TIMEOUT).await.ok()?.unreachable.len() == 2).then_some(())
+    })
+    .await;
     cluster.wait_for("both are suspected", |status| status.suspected.len() == 2).await;
     let blocked = plan(&client, removes.clone(), false).await.expect_err("too few owners live");
     let StageError::Refused { why, preview } = blocked else { panic!("{blocked}") };

@@ -102,6 +102,7 @@ fn only_properties_that_were_exercised_get_a_tick() {
         "  - no strict read was stale: not exercised",
         "  - all replicas converged: not exercised",
         "  faults        1 kill",
+        "  fsync         not tested: only the nemesis `power` discards unsynced writes",
         "  availability  writable 100% of the time, p99.9 latency 2,000 ms",
         "  reads         readable 100% of the time; 0.00% of 12 were stale",
         "  report        report.html",
