@@ -12,7 +12,9 @@ use crate::{
     words::{counted, listed, percent, seconds},
 };
 
-const CLAIM: &str = "every acknowledged addition was on W disks";
+/// The class of the audit's stories.
+pub(super) const CLASS: &str = "disk audit";
+pub(super) const CLAIM: &str = "every acknowledged addition was on W disks";
 
 pub(super) fn property(audit: &Audit, is_conclusive: bool) -> Property {
     if let Some(why) = &audit.not_run {
@@ -25,12 +27,20 @@ pub(super) fn property(audit: &Audit, is_conclusive: bool) -> Property {
     let mut property = Property::new(
         CLAIM,
         Evidence { violations: short_count, checked, noun: "snapshot", is_conclusive },
-        format!("{} had too few copies", counted(short_count, "acknowledged addition")),
+        format!(
+            "the disk audit found too few copies of {} in {}",
+            counted(short_count, "acknowledged addition"),
+            counted(snapshot_count, "snapshot")
+        ),
     );
     if property.status == Status::Holds {
-        let zones = if audit.counts_zones { ", counting zones" } else { "" };
-        let full = percent(full_count, checked_count);
-        property.sentence += &format!("{zones}, {full} at the full W");
+        if audit.counts_zones {
+            property.sentence += ", counting zones";
+        }
+        if full_count < checked_count {
+            let full = percent(full_count, checked_count);
+            property.sentence += &format!("; lost disks excused copies, so {full} needed all W");
+        }
     } else if property.status == Status::NotExercised && checked_count > 0 {
         property.sentence += ", because a disk counted as lost in every snapshot";
     }
@@ -41,7 +51,7 @@ pub(super) fn property(audit: &Audit, is_conclusive: bool) -> Property {
 pub(super) fn explain(audit: &Audit, diagnosis: &mut Diagnosis) {
     diagnosis.times_ns.extend(audit.short.iter().map(|short| short.time_ns));
     diagnosis.stories.extend(audit.short.iter().take(MAX_PER_CLASS).map(|short| Story {
-        class: "too few copies",
+        class: CLASS,
         text: describe(short, audit.counts_zones),
         add_id: Some(short.add_id.clone()),
         steps: Vec::new(),
@@ -68,7 +78,7 @@ fn describe(short: &Shortfall, counts_zones: bool) -> String {
     let needed = counted(*required as u64, if counts_zones { "zone" } else { "disk" });
     let faults = if faults.is_empty() { "none".to_owned() } else { faults.join(", ") };
     format!(
-        "At {time}, the acknowledged addition {add_id} to {cart} needed {needed}, but {found}. \
-         Active faults: {faults}."
+        "In the snapshot at {time}, the acknowledged addition {add_id} to {cart} needed {needed}, \
+         but {found}. Active faults: {faults}."
     )
 }

@@ -8,6 +8,7 @@ use cartwheel_checker::Verdict;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::{
+    audit,
     property::{Property, Status},
     summary::Summary,
 };
@@ -25,7 +26,10 @@ pub(super) fn render(results: &Results<impl Check>, summary: &Summary) -> anyhow
             Status::Holds => TestCaseStatus::success(),
             Status::Violated => {
                 let mut failure = TestCaseStatus::non_success(NonSuccessKind::Failure);
-                failure.set_description(explanation.as_str());
+                let mut stories = summary.diagnosis.stories.iter();
+                let own =
+                    stories.find(|story| story.class == audit::CLASS && *claim == audit::CLAIM);
+                failure.set_description(own.map_or(&explanation, |story| &story.text).as_str());
                 failure
             }
             Status::Unknown | Status::NotExercised => TestCaseStatus::skipped(),

@@ -113,8 +113,7 @@ impl Summary {
         }
         summary.facts.push(("faults", list(&by_nemesis)));
         if backend == Backend::Processes && !by_nemesis.contains_key(Nemesis::POWER.name) {
-            let text = "not tested: only the nemesis `power` discards unsynced writes";
-            summary.facts.push(("fsync", text.to_owned()));
+            summary.note_untested_fsync();
         }
         let versions = results.node_versions.as_ref();
         summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
@@ -141,6 +140,12 @@ impl Summary {
             facts: Vec::new(),
             details: Vec::new(),
         }
+    }
+
+    /// Says that a live campaign had no power loss.
+    pub(super) fn note_untested_fsync(&mut self) {
+        let text = "not tested: only the nemesis `power` discards unsynced writes";
+        self.facts.push(("fsync", text.to_owned()));
     }
 
     /// Says in the first line if availability was not judged, and reports the writes in stalls.
@@ -329,7 +334,7 @@ fn campaign_details(results: &Results<impl Check>) -> Vec<Row> {
         let additions = counted(count, "addition");
         rows.push((
             "replication",
-            format!("{additions} on fewer than W nodes before repair (allowed)"),
+            format!("{additions} seen on fewer than W nodes after healing (not judged)"),
         ));
     }
     if results.quiet_points > 0 {
