@@ -70,7 +70,7 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::AckDigestBeforeSync, "hint-digests", Property::AcksMatchDisk),
     caught(Mutant::AckCountsForOtherWrites, "delete-late-ack", Property::NoResurrectedSibling),
     caught(Mutant::FallbackTwice, "two-unresponsive", Property::AcksMatchDisk),
-    caught(Mutant::AckOneCopyEarly, "duplicates", Property::AcksMatchDisk),
+    caught(Mutant::AckOneCopyEarly, "duplicates", Property::LimitsHold),
     caught(Mutant::CountDuplicateAcks, "duplicates", Property::AcksMatchDisk),
     caught(Mutant::CountOwnerAndFallback, "late-owner", Property::AcksMatchDisk),
     caught(Mutant::ReadsShareAnswers, "reads-in-a-row", Property::StrictReadsSeeStrictWrites),
