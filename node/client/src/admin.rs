@@ -163,7 +163,8 @@ impl Client {
             let members = self.members_at(&address, timeout.min(ONE_NODE_TIMEOUT)).await.ok()?;
             let view = members.view.as_ref()?;
             let progress = (view.layout, view.next, view.settled.len(), members.staged.len());
-            Some((progress, address, members))
+            // A node that has just restarted does not know the former members yet.
+            Some(((progress, members.rows.len()), address, members))
         });
         let answers = futures::future::join_all(asking).await.into_iter().flatten();
         let (_, address, members) = answers
