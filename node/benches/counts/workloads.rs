@@ -25,13 +25,13 @@ pub(crate) type Workload = (&'static str, fn() -> Run);
 pub(crate) const WORKLOADS: [Workload; 6] = [
     ("put", || puts(|_| {})),
     ("get", gets),
-    ("add-to-new-cart", || additions(0, 0)),
-    ("add-to-typical-cart", || additions(50, 50)),
-    ("add-to-old-cart", || additions(0, 2_048)),
+    ("add-to-new-cart", || additions(0, 0, 1)),
+    ("add-to-typical-cart", || additions(50, 50, 13)),
+    ("add-to-old-cart", || additions(0, 2_048, 40)),
     ("move-record", moves),
 ];
 
-/// The number of measured requests, each for a key of its own. Every node coordinates 16, of which
+/// The number of keys that get measured requests. Every node coordinates 16, of which
 /// one read in 16 queries all owners.
 const REQUESTS: usize = 16 * NODES;
 /// The number of records in a cluster that a node joins.
@@ -57,8 +57,9 @@ fn gets() -> Run {
     one_by_one(with_registers(REQUESTS), requests, |_| {})
 }
 
-/// Adds one item to carts of which every node has written a share.
-fn additions(items: usize, removals: usize) -> Run {
+/// Adds `count` items, one by one, to carts of which every node has written a share. For a large
+/// cart, the count spans one rewrite of its base.
+fn additions(items: usize, removals: usize, count: usize) -> Run {
     let mut cluster = Cluster::new();
     let cart = |number| key("carts", number);
     let all = removals + items;
@@ -69,8 +70,11 @@ fn additions(items: usize, removals: usize) -> Run {
             cluster.call(node, &encode(cart(number), operation.clone()));
         }
     }
-    let add = |number| encode(cart(number), change(0..0, all..all + 1));
-    one_by_one(cluster, (0..REQUESTS).map(add).collect(), |_| {})
+    let add = |number| {
+        let item = all + number / REQUESTS;
+        encode(cart(number % REQUESTS), change(0..0, item..item + 1))
+    };
+    one_by_one(cluster, (0..count * REQUESTS).map(add).collect(), |_| {})
 }
 
 /// Moves registers to a fourth node. The counts include the anti-entropy that runs meanwhile.

@@ -48,7 +48,7 @@ pub(super) struct Outbox {
 }
 
 impl SteppedShard {
-    /// Creates the shard of node `id` over an empty engine, and lets it adopt `view`.
+    /// Creates the shard of node `id` over an engine, and lets it adopt `view`.
     pub fn new(id: NodeId, engine: Arc<dyn Engine>, view: &Arc<View>) -> Self {
         // The defaults of these two depend on the machine.
         let config = NodeConfig { shards: 1, memory_mib: 1 << 10, ..NodeConfig::default() };

@@ -21,7 +21,7 @@ use cartwheel_protocol::{
     view::View,
 };
 
-use super::engine_key;
+use super::{engine_key, rows::Rows};
 use crate::engine::{Engine, EngineError};
 
 /// The number of values of the hash bits that order a bucket's keys.
@@ -97,13 +97,15 @@ fn bound(partition: Partition, bucket: &BucketName, hash: u64) -> Bytes {
     engine_key(&u16::try_from(hash).map_or_else(|_| at(0).after_bucket(), at))
 }
 
-/// Sums the keys and values in `from..until`. An unreadable value counts as empty.
+/// Sums the rows of the records in `from..until`. An unreadable value counts as empty.
 fn range_bytes(engine: &dyn Engine, mut from: Bytes, until: &[u8]) -> Result<u64, EngineError> {
     let mut bytes = 0;
     loop {
         let page = engine.scan(&from, Some(until), PAGE)?;
         for (key, value) in &page {
-            bytes += (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
+            let main = value.as_deref().unwrap_or_default();
+            let rows = Rows::describe(key, main);
+            bytes += rows.map_or(key.len() + main.len(), |rows| rows.stored_bytes()) as u64;
         }
         let Some((last, _)) = page.get(PAGE - 1) else { return Ok(bytes) };
         from = [last.as_ref(), &[0]].concat().into();

@@ -9,6 +9,7 @@
 #![cfg(target_os = "linux")]
 #![allow(clippy::unwrap_used, reason = "a test stops at the first error")]
 
+mod carts;
 mod compactor;
 mod disk;
 mod image;

@@ -49,8 +49,8 @@ use crate::{
     versions::context::CorruptContext,
 };
 
-/// The version that introduced every present encoding, message and command. The numbers 1 and 2
-/// were never released, and are refused.
+/// The version that introduced every encoding, message and command of this crate. The numbers 1
+/// and 2 were never released, and are refused.
 pub const BASE_VERSION: u8 = 3;
 
 /// An error from decoding a value.

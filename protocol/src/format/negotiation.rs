@@ -21,8 +21,9 @@ pub struct DisjointFormats {
 }
 
 impl Formats {
-    /// The versions that this build supports, on the wire and on disk.
-    pub const SUPPORTED: Self = Self { oldest: 3, newest: 3 };
+    /// The versions that this build supports, on the wire and on disk. Version 4 changes only how a
+    /// node stores large carts.
+    pub const SUPPORTED: Self = Self { oldest: 3, newest: 4 };
 
     /// Returns the highest format in both ranges.
     ///

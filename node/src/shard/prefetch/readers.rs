@@ -10,24 +10,24 @@ use std::{
         mpsc::{self, Sender},
     },
     thread::JoinHandle,
-    time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use cartwheel_protocol::key::RecordKey;
 use metrics::{Counter, counter};
 
 use crate::{
     engine::Engine,
-    shard::{Inbox, Refused, ShardEvent},
-    store::engine_key,
+    shard::{
+        Inbox, Refused, ShardEvent,
+        cache::{Cached, Loaded},
+    },
 };
 
 /// The result of a prefetch.
 pub(crate) struct Fetched {
     pub(super) key: RecordKey,
-    /// The key's value in the engine and the duration of the read, or `None` if it failed.
-    pub(super) read: Option<(Option<Bytes>, Duration)>,
+    /// The key's state in the engine, or `None` if the read failed.
+    pub(super) read: Option<Box<Loaded>>,
     /// The index of the thread, unless none could be started.
     thread: Option<usize>,
 }
@@ -94,10 +94,10 @@ impl Readers {
         let (sender, keys) = mpsc::channel();
         let thread = std::thread::Builder::new().name("prefetch".into()).spawn(move || {
             for key in keys {
-                let began = Instant::now();
-                // After an error or a panic the step repeats the read, and handles its outcome.
-                let read = panic::catch_unwind(AssertUnwindSafe(|| engine.read(&engine_key(&key))));
-                let read = read.ok().and_then(Result::ok).map(|value| (value, began.elapsed()));
+                // After an error or a panic the step repeats the read, and handles its outcome. A
+                // commit between the reads of a cart's two rows is therefore not corruption.
+                let load = AssertUnwindSafe(|| Cached::load(&key, |row| engine.read(row)));
+                let read = panic::catch_unwind(load).ok().and_then(Result::ok).map(Box::new);
                 report(&inbox, Fetched { key, read, thread: Some(index) });
             }
         })?;

@@ -66,7 +66,7 @@ impl Fixture {
         prefetcher.adopt(&view(1));
         let overlay = Overlay::new(engine.clone(), ShardId(0));
         let storage = ShardStorage::new(overlay, ShardId(0), 1, Counter::noop());
-        (0..AVERAGED_READS).for_each(|_| storage.note_read(MAX_SAMPLE, None));
+        (0..AVERAGED_READS).for_each(|_| storage.note_read(MAX_SAMPLE, 0));
         let storage = storage.with_cache(1 << 20);
         Self { prefetcher, storage, receiver, clients: Vec::new(), now: Instant::now() }
     }

@@ -22,7 +22,6 @@ use cartwheel_protocol::{
     key::{Partitions, RecordKey},
     membership::{IncarnationHistory, LastSeenIncarnation},
     object::Object,
-    record::Record,
     view::View,
 };
 
@@ -30,10 +29,11 @@ use super::{
     LOCK, RECORDS, StoreError,
     identity::read_identity,
     metadata::{read_membership, read_own_incarnations, read_peer_incarnations},
+    rows,
 };
 use crate::{
     committer::durable_commits,
-    engine::{Engine, EngineError, EngineKind, Entry, checksum, open_copy},
+    engine::{Engine, EngineError, EngineKind, Entry, open_copy},
 };
 
 /// Number of records per scan. It is small because records may be large.
@@ -153,6 +153,27 @@ impl Salvage {
         readable(|| self.engine.scan(from, Some(&[RECORDS + 1]), limit))
     }
 
+    /// Returns what is left of the record whose main row is given, and counts it if it is corrupt.
+    fn decode(&self, (at, main): Entry) -> Option<(RecordKey, Object)> {
+        let key = format::parse_record_key(&at[1..]).inspect_err(|_| self.count_corrupt()).ok()?;
+        let read = |key: &[u8]| self.engine.read(key);
+        if let Ok(main) = main
+            && let Some((record, _)) = readable(|| rows::decode(&at, &main, read))
+        {
+            // A record that awaits repair holds only what was merged since it was found corrupt.
+            if record.corrupt.is_some() {
+                self.count_corrupt();
+            }
+            return Some((key, record.object));
+        }
+
+        // A base has its own vector clock, so it merges like a stale replica.
+        self.count_corrupt();
+        let at = rows::base_key(&at);
+        let base = readable(|| read(&at))??;
+        Some((key, rows::decode_base(&at, &base).ok()?))
+    }
+
     fn count_corrupt(&self) {
         self.corrupt.set(self.corrupt.get() + 1);
     }
@@ -186,14 +207,7 @@ impl Records<'_> {
             return;
         };
         self.from = page.last().map(|(key, _)| Bytes::from([key.as_ref(), &[0]].concat()));
-        for entry in page {
-            let record = decode(entry);
-            // A record that awaits repair holds only what was merged since it was found corrupt.
-            if record.as_ref().is_none_or(|(_, record)| record.corrupt.is_some()) {
-                store.count_corrupt();
-            }
-            self.page.extend(record.map(|(key, record)| (key, record.object)));
-        }
+        self.page.extend(page.into_iter().filter_map(|entry| store.decode(entry)));
     }
 }
 
@@ -209,7 +223,7 @@ impl Iterator for Records<'_> {
     }
 }
 
-/// Incarnations a read of the engine; `None` if it fails. The engines panic on some corrupt pages.
+/// Runs a read of the engine; `None` if it fails. The engines panic on some corrupt pages.
 fn readable<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Option<T> {
     catch_unwind(AssertUnwindSafe(read)).ok()?.ok()
 }
@@ -234,12 +248,5 @@ fn later_keys(key: &[u8]) -> impl Iterator<Item = Bytes> {
     })
 }
 
-/// Decodes the record of an entry; `None` if it is corrupt.
-fn decode((key, value): Entry) -> Option<(RecordKey, Record)> {
-    let sealed = value.ok()?;
-    let record = format::decode_record(&checksum::open(&key, &sealed).ok()?).ok()?;
-    Some((format::parse_record_key(&key[1..]).ok()?, record))
-}
-
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

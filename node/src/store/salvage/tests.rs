@@ -8,12 +8,13 @@ use cartwheel_protocol::{
     key::{Key, Partition},
     layout::{Layout, Member},
     membership::{PersistentState, Run},
+    record::Record,
     view::ViewId,
 };
 
 use super::*;
 use crate::{
-    engine::{self, Batch, Options, SledEngine},
+    engine::{self, Batch, Options, SledEngine, checksum},
     store::{
         StoreId, engine_key,
         identity::write_identity,
@@ -30,7 +31,7 @@ fn place(number: u32) -> RecordKey {
 }
 
 /// Creates the store of node 1 with a view and without records.
-fn empty_store(data: &Path, kind: EngineKind, options: &Options) -> Arc<dyn Engine> {
+pub(crate) fn empty_store(data: &Path, kind: EngineKind, options: &Options) -> Arc<dyn Engine> {
     fs::create_dir_all(data).expect("a directory");
     write_identity(data, &StoreId { id: NodeId(1), name: "n1".into() }, None).expect("a file");
     let engine = engine::open(kind, &kind.dir(data), options).expect("a store");

@@ -81,13 +81,13 @@ fn every_change() -> Arc<[Staged]> {
 pub(super) fn single() -> View {
     let partitions = Partitions::new(4).expect("a power of two");
     let layout = Layout::form((1..=4).map(member), partitions, buckets()).expect("a valid layout");
-    View::new(Arc::new(layout))
+    View::new(Arc::new(layout)).with_wire_version(BASE_VERSION)
 }
 
 /// Returns a view with a bucket that is closed for a restore.
 fn closed() -> View {
     let next = single().layout().step(&[closes()], false).expect("the bucket exists");
-    View::new(Arc::new(next))
+    View::new(Arc::new(next)).with_wire_version(BASE_VERSION)
 }
 
 pub(super) fn joint() -> View {

@@ -30,7 +30,7 @@ proptest! {
         corrupt[bit / 8] ^= 1 << (bit % 8);
         match reencode(&corrupt) {
             // A state that now needs a future wire version is written so that it is refused (U1).
-            Ok(written) if written[0] > BASE_VERSION => {
+            Ok(written) if written[0] > Formats::SUPPORTED.newest => {
                 prop_assert_eq!(reencode(&written), Err(DecodeError::Format(written[0])));
             }
             // Any other value that decodes must round-trip.

@@ -1,0 +1,386 @@
+//! Tests of large carts, which are stored as a head and a base.
+
+use std::{collections::BTreeMap, io, ops::Range, sync::Arc};
+
+use cartwheel_protocol::{
+    bucket::BucketName,
+    id::{AddId, Incarnation, NodeId},
+    key::Key,
+    object::{self, Addition, Object},
+    record::HintTargets,
+    version::{Actor, Dot, VersionVector},
+    view::ViewId,
+};
+use proptest::prelude::*;
+
+use super::*;
+use crate::{
+    committer::{Watermarks, commit_round},
+    engine::{self, Batch, Engine, EngineKind, Layer, MemoryEngine, Options, Replaced},
+    store::{
+        Salvage,
+        rows::{BASES, HEAD_VERSION, base_key},
+        salvage::tests::empty_store,
+    },
+};
+
+const CACHE_BYTES: u64 = 64 << 20;
+
+/// A shard's storage, and the commits that it has sent since the committer's last round.
+struct Fixture {
+    engine: Arc<dyn Engine>,
+    storage: ShardStorage,
+    queued: Vec<Commit>,
+}
+
+impl Fixture {
+    fn new(engine: Arc<dyn Engine>, wire_version: u8) -> Self {
+        let overlay = Overlay::new(engine.clone(), ShardId(0));
+        let mut storage = ShardStorage::new(overlay, ShardId(0), 1, Counter::noop());
+        storage.set_wire_version(wire_version);
+        Self { engine, storage: storage.with_cache(CACHE_BYTES), queued: Vec::new() }
+    }
+
+    /// Stores cart 0 with 40 items in its base and one in its head.
+    fn with_cart(engine: Arc<dyn Engine>) -> Self {
+        let mut shard = Self::new(engine, HEAD_VERSION);
+        assert_eq!(shard.write(0, Some(cart(0..40))).writes.len(), 2);
+        assert_eq!(shard.write(0, Some(cart(0..41))).writes.len(), 1);
+        shard.sync();
+        shard
+    }
+
+    fn write(&mut self, number: u8, record: Option<Record>) -> Commit {
+        self.storage.write(key(number), record);
+        self.storage.end_step();
+        let commit = self.storage.take_commit().expect("a step has ended");
+        self.queued.push(commit.clone());
+        commit
+    }
+
+    /// Commits the queued steps as one batch.
+    fn sync(&mut self) {
+        let watermarks = Watermarks::new(1, Box::new(|_, _| {}));
+        commit_round(&*self.engine, &watermarks, mem::take(&mut self.queued)).expect("a commit");
+        self.storage.trim(self.storage.step());
+    }
+
+    /// Returns the size of every row, committed or not.
+    fn row_bytes(&self) -> BTreeMap<Bytes, usize> {
+        let rows = self.storage.overlay.scan(&[RECORDS], None, usize::MAX).expect("a scan");
+        let size = |(key, value): Entry| (key.clone(), key.len() + value.expect("a row").len());
+        rows.into_iter().map(size).collect()
+    }
+
+    fn row(&self, key: &[u8]) -> Bytes {
+        self.engine.read(key).expect("a read").expect("a row")
+    }
+
+    /// Replaces a row without the shard's knowledge.
+    fn tamper(&self, key: &Bytes, value: Option<Bytes>) {
+        let mut batch = Batch::new();
+        batch.write(key.clone(), value);
+        self.engine.commit(batch).expect("a commit");
+    }
+}
+
+fn key(number: u8) -> RecordKey {
+    let bucket = BucketName::new("carts").expect("a name");
+    RecordKey { partition: Partition(0), key: Key::new(bucket, [number]) }
+}
+
+/// Returns the engine keys of the head and the base of cart 0.
+fn row_keys() -> [Bytes; 2] {
+    let head = engine_key(&key(0));
+    [head.clone(), base_key(&head)]
+}
+
+fn item(number: u64, sku_bytes: usize) -> (Dot, object::Entry) {
+    let actor = Actor { incarnation: Incarnation(number % 3), n: 1 };
+    let added = Addition::new(AddId(number.into()), "s".repeat(sku_bytes), 1);
+    (Dot { actor, counter: number + 1 }, object::Entry::Addition(added))
+}
+
+/// Returns a cart with these items, from which all lower ones were removed.
+fn cart(items: Range<u64>) -> Record {
+    let cancelled = (0..items.start.into()).map(AddId).collect();
+    record(items.map(|number| item(number, 8)).collect(), cancelled)
+}
+
+fn record(entries: Vec<(Dot, object::Entry)>, cancelled: Vec<AddId>) -> Record {
+    let seen = VersionVector::from_dots(entries.iter().map(|(dot, _)| *dot));
+    let view = ViewId::of_layout(1);
+    Record {
+        own: entries.first().map(|(dot, _)| *dot),
+        hint_targets: HintTargets::new(view, (entries.len() % 2 == 1).then_some(NodeId(2))),
+        corrupt: (cancelled.len() % 5 == 1).then_some(view),
+        object: Object::from_parts(seen, entries, cancelled),
+    }
+}
+
+fn scan(storage: &impl Storage) -> Vec<(RecordKey, Stored)> {
+    storage.scan(&RecordKey::start_of(Partition(0)), None, 99)
+}
+
+fn flipped(row: &[u8], at: usize) -> Option<Bytes> {
+    let mut row = row.to_vec();
+    row[at] ^= 1 << (at % 8);
+    Some(row.into())
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Write(Edit),
+    Read,
+    Evict,
+    Sync,
+    Crash,
+    Upgrade,
+}
+
+#[derive(Clone, Debug)]
+enum Edit {
+    /// Inserts items, replacing any that have the same dots.
+    Add(Range<u64>, usize),
+    /// Cancels every item whose position is a multiple of this.
+    Cancel(usize),
+    /// Forgets this many cancellations.
+    Reap(usize),
+    Remove,
+}
+
+impl Edit {
+    fn apply(&self, before: &Object) -> Option<Record> {
+        let mut entries = BTreeMap::from_iter(before.entries().iter().cloned());
+        let mut cancelled = before.cancelled().to_vec();
+        match self {
+            Self::Add(items, bytes) => entries.extend(items.clone().map(|at| item(at, *bytes))),
+            Self::Cancel(every) => {
+                for (dot, _) in before.entries().iter().step_by(*every) {
+                    entries.remove(dot);
+                    cancelled.push(AddId(dot.counter.into()));
+                }
+            }
+            Self::Reap(count) => drop(cancelled.drain(..cancelled.len().min(*count))),
+            Self::Remove => return None,
+        }
+        Some(record(entries.into_iter().collect(), cancelled))
+    }
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let add = |count: Range<u64>, bytes: Range<usize>| {
+        (0..90_u64, count, bytes).prop_map(|(at, count, bytes)| Edit::Add(at..at + count, bytes))
+    };
+    let edit = prop_oneof![
+        8 => add(0..3, 7..9),
+        // These two are close to 1 KiB and 64 KiB.
+        2 => add(22..28, 7..9),
+        1 => add(60..66, 1_000..1_010),
+        3 => (20..200_usize).prop_map(Edit::Cancel),
+        1 => (1..3_usize).prop_map(Edit::Cancel),
+        2 => (1..20_usize).prop_map(Edit::Reap),
+        1 => Just(Edit::Remove),
+    ];
+    prop_oneof![
+        16 => edit.prop_map(Step::Write),
+        3 => Just(Step::Read),
+        2 => Just(Step::Evict),
+        4 => Just(Step::Sync),
+        1 => Just(Step::Crash),
+        2 => Just(Step::Upgrade),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn rows_behave_like_plain_storage(
+        kind in prop::sample::select(&[EngineKind::Memory, EngineKind::Fjall, EngineKind::Sled][..]),
+        steps in prop::collection::vec((0..2_u8, step()), 1..150),
+    ) {
+        compare_with_plain_storage(kind, steps);
+    }
+}
+
+fn compare_with_plain_storage(kind: EngineKind, steps: Vec<(u8, Step)>) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let options = Options { fdatasync: false, ..Options::default() };
+    let engine = engine::open(kind, &kind.dir(dir.path()), &options).expect("a store");
+    let mut shard = Fixture::new(engine.clone(), format::BASE_VERSION);
+    let mut plain = BTreeMap::<RecordKey, Record>::new();
+    let mut durable = plain.clone();
+
+    for (number, step) in steps {
+        let key = key(number);
+        match step {
+            Step::Write(edit) => {
+                let record = edit.apply(&plain.get(&key).cloned().unwrap_or_default().object);
+                plain.write(key, record.clone());
+                let before = shard.row_bytes();
+                let commit = shard.write(number, record);
+                check_accounting(&commit, &before, &shard.row_bytes());
+            }
+            Step::Read => assert_eq!(shard.storage.read(&key), plain.read(&key)),
+            Step::Evict => shard.storage.cache.get_mut().remove(&key),
+            Step::Sync => {
+                shard.sync();
+                durable.clone_from(&plain);
+            }
+            Step::Crash => {
+                shard = Fixture::new(engine.clone(), shard.storage.wire_version);
+                plain.clone_from(&durable);
+            }
+            Step::Upgrade => shard.storage.set_wire_version(HEAD_VERSION),
+        }
+
+        assert_eq!(scan(&shard.storage), scan(&plain));
+        let rows = shard.storage.overlay.scan(&[RECORDS], None, 99).expect("a scan");
+        let is_head = |(_, row): &&Entry| row.as_ref().is_ok_and(|row| row[0] == HEAD_VERSION);
+        let heads = rows.iter().filter(is_head).count();
+        assert_eq!(rows.len(), plain.len() + heads, "every base has a head");
+        assert!(heads == 0 || shard.storage.wire_version >= HEAD_VERSION, "U1");
+    }
+}
+
+/// Checks what a commit tells the engine about the rows that it replaces.
+fn check_accounting(commit: &Commit, old: &BTreeMap<Bytes, usize>, new: &BTreeMap<Bytes, usize>) {
+    let freed = old.values().sum::<usize>().saturating_sub(new.values().sum());
+    assert_eq!(commit.dead_bytes, freed as u64);
+    for write in &commit.writes {
+        assert_eq!(write.replaced, Replaced::AtMost(old.get(&write.key).copied().unwrap_or(0)));
+    }
+}
+
+#[test]
+fn head_stays_small_and_base_mostly_live_while_a_cart_grows_and_shrinks() {
+    let mut shard = Fixture::with_cart(Arc::new(MemoryEngine::new()));
+    let [head, base] = row_keys();
+    let mut rewrites = 0;
+    for items in (42..100).map(|end| 0..end).chain((0..100).map(|start| start..100)) {
+        let whole = format::encode_record(&cart(items.clone())).len();
+        rewrites += shard.write(0, Some(cart(items))).writes.len() - 1;
+        let rows = shard.row_bytes();
+        assert!(rows[&head] < 700 && rows[&base] * 3 / 4 < whole, "{rows:?} for {whole}");
+    }
+    assert!((10..25).contains(&rewrites), "{rewrites}");
+}
+
+#[test]
+fn encoding_of_a_head_is_frozen() {
+    let mut shard = Fixture::with_cart(Arc::new(MemoryEngine::new()));
+    let head = shard.write(0, Some(cart(1..42))).writes.remove(0).value.expect("a head");
+    let hex: String = head.iter().map(|byte| format!("{byte:02x}")).collect();
+    let frozen = "FROZEN";
+    assert_eq!(hex, frozen, "see \"Formats\" in CONTRIBUTING.md");
+}
+
+#[test]
+fn flipped_bit_in_either_row_is_corruption_on_both_engines() {
+    for kind in EngineKind::ON_DISK {
+        let dir = tempfile::tempdir().expect("a directory");
+        let options = Options { fdatasync: false, ..Options::default() };
+        let engine = engine::open(kind, &kind.dir(dir.path()), &options).expect("a store");
+        let shard = Fixture::with_cart(engine);
+        for row in row_keys() {
+            let intact = shard.row(&row);
+            for at in (0..intact.len()).step_by(7) {
+                shard.tamper(&row, flipped(&intact, at));
+                assert_eq!(scan(&shard.storage), [(key(0), Stored::Corrupt)], "{kind}, {at}");
+                assert_eq!(shard.storage.read(&key(0)), Stored::Corrupt, "{kind}, {at}");
+            }
+            shard.tamper(&row, Some(intact));
+            assert_eq!(shard.storage.read(&key(0)), Stored::Found(cart(0..41)));
+        }
+    }
+}
+
+/// Returns the faults of a fixture's cart: a row, its new value, and what a salvage still finds.
+fn faults() -> [(Bytes, Option<Bytes>, Option<Object>); 4] {
+    let [head, base] = row_keys();
+    let mut shard = Fixture::with_cart(Arc::new(MemoryEngine::new()));
+    let older_base = shard.write(0, Some(cart(0..30))).writes.remove(1).value;
+    [
+        (head.clone(), flipped(&shard.row(&head), 0), Some(cart(0..40).object)),
+        (base.clone(), flipped(&shard.row(&base), 500), None),
+        (base.clone(), None, None),
+        (base, older_base, Some(cart(0..30).object)),
+    ]
+}
+
+#[test]
+fn scan_evicts_a_cached_cart_with_a_bad_row_and_the_next_write_replaces_both_rows() {
+    for (row, value, _) in faults() {
+        for (repair, rows) in [(None, 0), (Some(cart(0..1)), 1), (Some(cart(0..42)), 2)] {
+            let mut shard = Fixture::with_cart(Arc::new(MemoryEngine::new()));
+            shard.tamper(&row, value.clone());
+            assert_eq!(shard.storage.read(&key(0)), Stored::Found(cart(0..41)), "it is cached");
+            if row[0] == BASES {
+                assert_eq!(shard.write(0, Some(cart(0..42))).writes.len(), 1, "only the head");
+            }
+            assert_eq!(scan(&shard.storage), [(key(0), Stored::Corrupt)]);
+            assert_eq!(shard.storage.read(&key(0)), Stored::Corrupt);
+
+            shard.write(0, repair.clone());
+            shard.sync();
+            let repaired = Vec::from_iter(repair.map(|record| (key(0), Stored::Found(record))));
+            assert_eq!((scan(&shard.storage), shard.row_bytes().len()), (repaired, rows));
+        }
+    }
+}
+
+#[test]
+fn salvage_never_returns_the_clock_of_a_head_without_its_base() {
+    let no_fault = (engine_key(&key(1)), None, Some(cart(0..41).object));
+    for (row, value, left) in faults().into_iter().chain([no_fault]) {
+        for kind in EngineKind::ON_DISK {
+            let dir = tempfile::tempdir().expect("a directory");
+            let engine = empty_store(dir.path(), kind, &Options::default());
+            Fixture::with_cart(engine).tamper(&row, value.clone());
+
+            let store = Salvage::open(dir.path(), &dir.path().join("copy")).expect("it opens");
+            let found = Vec::from_iter(store.records().map(|(_, object)| object));
+            assert_eq!(found, left.as_slice());
+            assert_eq!(store.corruption([]).is_some(), row_keys().contains(&row));
+        }
+    }
+}
+
+#[test]
+fn commit_between_the_two_reads_of_a_prefetch_is_not_corruption() {
+    let engine = Arc::new(MemoryEngine::new());
+    let shard = RefCell::new(Fixture::new(Fixture::with_cart(engine.clone()).engine, HEAD_VERSION));
+    shard.borrow_mut().storage.begin_prefetch(key(0));
+    let read = Cached::load(&key(0), |row| {
+        if row[0] == BASES {
+            shard.borrow_mut().write(0, Some(cart(0..80)));
+            shard.borrow_mut().sync();
+        }
+        engine.read(row)
+    });
+    assert!(read.is_err(), "the rows do not match");
+
+    let mut storage = shard.into_inner().storage.with_cache(CACHE_BYTES);
+    storage.finish_prefetch(key(0), read.ok().map(Box::new));
+    assert_eq!(storage.read(&key(0)), Stored::Found(cart(0..80)));
+    assert!(storage.logged.borrow().is_empty());
+}
+
+#[test]
+#[should_panic(expected = "the store cannot be read: the store's disk failed")]
+fn io_error_in_a_base_stops_the_node() {
+    struct FailingBases(MemoryEngine);
+
+    impl Layer for FailingBases {
+        fn below(&self) -> &dyn Engine {
+            &self.0
+        }
+
+        fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+            if key[0] == BASES { Err(io::Error::other("EIO").into()) } else { self.0.read(key) }
+        }
+    }
+
+    scan(&Fixture::with_cart(Arc::new(FailingBases(MemoryEngine::new()))).storage);
+}
