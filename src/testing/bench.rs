@@ -1,19 +1,35 @@
 //! `cartwheel bench`: throughput and latency.
 
-use cartwheel_harness::bench::{self, BenchArgs};
+use cartwheel_harness::bench::{self, BenchArgs, Row};
 
 use crate::{
     binary,
+    connect::Certificate,
     exit::{Exit, Failure},
     operating::serve,
     output,
 };
 
+/// Arguments of `cartwheel bench`.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    bench: BenchArgs,
+    #[command(flatten)]
+    certificate: Certificate,
+}
+
 /// Measures, and prints the report.
-pub(crate) fn run(args: &BenchArgs) -> Result<Exit, Failure> {
+pub(crate) fn run(Args { bench: args, certificate }: &Args) -> Result<Exit, Failure> {
     serve::check_node_options(&args.node_option)?;
     args.check().map_err(Failure::arguments)?;
-    let report = bench::run(args, &binary::path()?)
+    let tls = certificate.read()?;
+    // This is no error, because the certificate may come from the environment.
+    if tls.is_some() && args.against.is_empty() {
+        output::warning("TLS is used only with --against");
+    }
+
+    let report = bench::run(args, &binary::path()?, tls)
         .map_err(|error| Failure::crashed(format!("{error:#}")))?
         .ok_or_else(|| Failure::new(Exit::Unknown, "interrupted"))?;
     if args.json {
@@ -21,5 +37,11 @@ pub(crate) fn run(args: &BenchArgs) -> Result<Exit, Failure> {
     } else {
         output::line(report.table());
     }
-    Ok(Exit::Done)
+
+    let Some(Row { operation, ok_count, failed_count, unsent_count, .. }) = report.first_invalid()
+    else {
+        return Ok(Exit::Done);
+    };
+    let counts = format!("{ok_count} ok, {failed_count} failed, {unsent_count} not sent");
+    Err(Failure::new(Exit::Unknown, format!("too few {operation} requests succeeded: {counts}")))
 }

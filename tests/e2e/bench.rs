@@ -67,6 +67,25 @@ async fn keys_of_a_running_cluster_are_not_overwritten() {
     assert_eq!(cluster.run("get key-0 --bucket logins --raw"), "precious");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_requests_give_exit_code_2_and_no_latency() {
+    let cluster = TestCluster::start(2).await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    // A bucket of carts refuses every put.
+    let (code, output) = cartwheel(&[
+        "bench",
+        "--against",
+        &node,
+        "--bucket",
+        "carts",
+        "--time-limit",
+        "1s",
+        "--json",
+    ]);
+    assert!(code == 2 && output.contains("too few put requests succeeded"), "{code}: {output}");
+    assert!(output.replace(' ', "").contains(r#""p99-ms":null"#), "{output}");
+}
+
 #[test]
 fn carts_get_a_size_only_for_additions() {
     let (code, output) = cartwheel(&["bench", "--operation", "get", "--items", "5"]);

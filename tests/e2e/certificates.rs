@@ -246,6 +246,19 @@ fn node_reports_expiry_and_failed_reloads_until_the_certificate_is_renewed() {
     assert!(n1.get("/ready", &token).contains(" 200 "));
 }
 
+#[test]
+fn bench_loads_a_cluster_with_tls() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let n1 = Node::start(dir.path(), "n1", None);
+    let _n2 = Node::start(dir.path(), "n2", Some(&n1));
+    let admin = certificate(dir.path(), "admin", "ann");
+    assert_eq!(n1.run(&admin, &["init"]).0, 0);
+
+    let bench = ["bench", "--operation", "cart-add", "--rate", "5", "--time-limit", "1s"];
+    let (code, said) = n1.run(&admin, &bench);
+    assert_eq!(code, 0, "{said}");
+}
+
 /// Follows the three steps of the operations guide, one node at a time.
 #[test]
 #[ignore = "slow: waits for certificates to be reloaded"]

@@ -19,7 +19,10 @@ const COMPARISONS: [&str; 3] = ["against_peers", "http", "during"];
   cartwheel bench --operation cart-add --keys 2000 --items 50 --removals 50
   cartwheel bench --against-peers --http         # compare with Redis and the HTTP API
   cartwheel bench --during kill                  # latency and write gap around a fault
-  cartwheel bench --against 127.0.0.1:7400 --json")]
+  cartwheel bench --against 127.0.0.1:7400 --json
+
+Exit codes: 0 measured, 2 interrupted or most requests failed or were never sent (which --during
+allows), 254 bad arguments, 255 the cluster cannot be reached or filled.")]
 pub struct BenchArgs {
     /// Duration of each measurement
     #[arg(long, default_value = "10s", value_name = "DURATION",

@@ -8,7 +8,6 @@
 
 use std::{
     cell::RefCell,
-    fmt::Write as _,
     pin::pin,
     time::{Duration, Instant},
 };
@@ -147,13 +146,19 @@ pub(super) async fn measure(
         cluster.end(0).await
     };
     let run = pin!(join(load::run(&load, &operate, async || {}), inject));
-    match select(run, pin!(poll(cluster))).await {
-        Either::Left(((_, injected), _)) => injected,
+    let mut unsent = match select(run, pin!(poll(cluster))).await {
+        Either::Left(((whole, injected), _)) => injected.map(|()| whole.unsent),
         Either::Right((error, _)) => Err(error),
     }
     .with_context(|| fault.to_string())?;
     if let Some(error) = cluster.unexpected_errors().first() {
         bail!("{error}");
+    }
+
+    // The backlog consists of the operations that were due last.
+    for phase in measured.borrow_mut().iter_mut().rev() {
+        phase.unsent = unsent.min(load.due_within(time));
+        unsent -= phase.unsent;
     }
 
     let successes = successes.borrow();
@@ -205,14 +210,10 @@ impl FaultReport {
             self.fault
         );
         for Phase { phase, row, longest_gap_ms } in &self.phases {
-            let Row { per_s, p50_ms, p99_ms, p999_ms, max_ms, .. } = row;
-            // Writing to a string cannot fail.
-            let _ = writeln!(
-                table,
-                "{phase:<6} {per_s:>9.0} {p50_ms:>8.2} {p99_ms:>8.2} {p999_ms:>8.2} \
-                 {max_ms:>8.2} {longest_gap_ms:>14.1}"
-            );
-            table += &row.failure_line();
+            let per_s = row.per_s;
+            let latencies = row.latency_cells();
+            table += &format!("{phase:<6} {per_s:>9.0} {latencies} {longest_gap_ms:>14.1}\n");
+            table += &row.failure_lines();
         }
         table
     }

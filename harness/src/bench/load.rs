@@ -5,6 +5,9 @@
 //! rate whatever the cluster does, and latency counts from the moment at which an operation was
 //! due, not from its request: a stall is felt by all operations that were due in it (no coordinated
 //! omission).
+//!
+//! No client takes another operation after the time limit. Those in flight end within their
+//! timeout, and the backlog of an open loop is counted as *unsent*.
 
 use std::{
     cell::{Cell, RefCell},
@@ -28,7 +31,7 @@ pub(super) struct Load {
     /// The number of clients, each with one operation in flight.
     pub(super) clients: usize,
     /// The number of operations due per second (open loop); `None` for the closed loop.
-    pub(super) rate: Option<f64>,
+    pub(super) rate: Option<u64>,
     /// The time at the beginning in which nothing is measured.
     pub(super) warm_up: Duration,
     /// The time that is measured.
@@ -38,8 +41,13 @@ pub(super) struct Load {
 impl Load {
     /// The load that the arguments ask for.
     pub(super) fn new(args: &BenchArgs, warm_up: Duration, time: Duration) -> Self {
-        let rate = args.rate.map(|rate| rate as f64);
-        Self { clients: args.clients as usize, rate, warm_up, time }
+        Self { clients: args.clients as usize, rate: args.rate, warm_up, time }
+    }
+
+    /// Returns the number of operations that are due within `time`; 0 for the closed loop.
+    pub(super) fn due_within(&self, time: Duration) -> u64 {
+        let rate = u128::from(self.rate.unwrap_or(0));
+        (time.as_nanos() * rate).div_ceil(Duration::from_secs(1).as_nanos()) as u64
     }
 }
 
@@ -54,6 +62,10 @@ pub(super) struct Measured {
     pub(super) failed: u64,
     /// The error of one of them.
     pub(super) failure: Option<String>,
+    /// How many of the failed operations began in the warm-up.
+    failed_in_warm_up: u64,
+    /// The number of operations that were due, but found no free client within the time limit.
+    pub(super) unsent: u64,
 }
 
 impl Measured {
@@ -62,7 +74,7 @@ impl Measured {
         let Ok(latencies) = Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3) else {
             unreachable!("the bounds are valid constants")
         };
-        Self { elapsed, latencies, failed: 0, failure: None }
+        Self { elapsed, latencies, failed: 0, failure: None, failed_in_warm_up: 0, unsent: 0 }
     }
 
     /// Records the latency of a successful operation, or counts a failure.
@@ -84,9 +96,15 @@ impl Measured {
         self.latencies.len() as f64 / self.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
     }
 
-    /// A quantile of the latencies, in milliseconds.
-    pub(super) fn quantile_ms(&self, part: f64) -> f64 {
-        self.latencies.value_at_quantile(part) as f64 / 1e6
+    /// A quantile of the latencies, in milliseconds; `None` if no operation succeeded.
+    pub(super) fn quantile_ms(&self, part: f64) -> Option<f64> {
+        (!self.latencies.is_empty()).then(|| self.latencies.value_at_quantile(part) as f64 / 1e6)
+    }
+
+    /// Whether any operation succeeded after the warm-up, and no more failed or stayed unsent.
+    pub(super) fn is_valid(&self) -> bool {
+        let unserved = self.failed - self.failed_in_warm_up + self.unsent;
+        self.latencies.len() >= unserved.max(1)
     }
 }
 
@@ -100,20 +118,21 @@ pub(super) async fn run<F: Future<Output = Result<(), String>>>(
     let began = Instant::now();
     let counted = began + load.warm_up;
     let end = began + load.warm_up + load.time;
-    let due = Due { began, rate: load.rate, next: Cell::new(0) };
+    let total = load.due_within(end - began);
+    let due = Due { began, end, rate: load.rate, total, next: Cell::new(0) };
     let measured = RefCell::new(Measured::new(Duration::ZERO));
+
     let operate = &operate;
     let due = &due;
     let all = &measured;
     let clients = (0..load.clients).map(|client| async move {
-        loop {
-            let due = due.next().await;
-            if due >= end {
-                return;
-            }
+        while let Some(due) = due.next().await {
+            let is_warm = Instant::now() >= counted;
             let result = operate(client, due).await;
-            if due >= counted || result.is_err() {
-                all.borrow_mut().record(due.elapsed(), result);
+            if is_warm || result.is_err() {
+                let mut all = all.borrow_mut();
+                all.failed_in_warm_up += u64::from(!is_warm);
+                all.record(due.elapsed(), result);
             }
         }
     });
@@ -122,27 +141,38 @@ pub(super) async fn run<F: Future<Output = Result<(), String>>>(
         warm().await;
     };
     futures::future::join(join_all(clients), warming).await;
-    Measured { elapsed: counted.elapsed(), ..measured.into_inner() }
+    Measured { elapsed: counted.elapsed(), unsent: total - due.next.get(), ..measured.into_inner() }
 }
 
 /// The due times of operations, which all clients share.
 struct Due {
     began: Instant,
-    rate: Option<f64>,
+    end: Instant,
+    rate: Option<u64>,
+    /// The number of operations that are due before `end`.
+    total: u64,
     next: Cell<u64>,
 }
 
 impl Due {
-    async fn next(&self) -> Instant {
-        let Some(rate) = self.rate else {
-            // Answers that come at once must not keep the other clients waiting.
-            tokio::task::coop::consume_budget().await;
-            return Instant::now();
-        };
+    /// Waits until an operation is due and returns that time, or `None` at the time limit.
+    async fn next(&self) -> Option<Instant> {
+        // Answers that come at once must not keep the other clients waiting.
+        tokio::task::coop::consume_budget().await;
+        let now = Instant::now();
+        if now >= self.end {
+            return None;
+        }
+        let Some(rate) = self.rate else { return Some(now) };
+
+        if self.next.get() == self.total {
+            tokio::time::sleep_until(self.end.into()).await;
+            return None;
+        }
         let number = self.next.replace(self.next.get() + 1);
-        let due = self.began + Duration::from_secs_f64(number as f64 / rate.max(0.001));
+        let due = self.began + Duration::from_secs_f64(number as f64 / rate as f64);
         tokio::time::sleep_until(due.into()).await;
-        due
+        Some(due)
     }
 }
 
@@ -150,13 +180,13 @@ impl Due {
 mod tests {
     use std::{cell::Cell, time::Duration};
 
-    use super::{Load, run};
+    use super::{Load, Measured, run};
 
     const MS: Duration = Duration::from_millis(1);
 
     #[tokio::test]
     async fn open_loop_has_no_coordinated_omission() {
-        let load = Load { clients: 1, rate: Some(200.0), warm_up: Duration::ZERO, time: 500 * MS };
+        let load = Load { clients: 1, rate: Some(200), warm_up: Duration::ZERO, time: 500 * MS };
         let stalled = Cell::new(false);
         let measured = run(
             &load,
@@ -171,7 +201,8 @@ mod tests {
         .await;
         // Sixty operations were due in the stall; a loop that only looks at its own calls sees one.
         let slow = measured.latencies.len() - measured.latencies.count_between(0, 20_000_000);
-        assert!(slow > 40, "{slow} of {} felt the stall", measured.latencies.len());
+        let unsent = measured.unsent;
+        assert!(slow + unsent > 40, "{slow} of 100 felt the stall, and {unsent} were not sent");
     }
 
     #[tokio::test]
@@ -199,6 +230,44 @@ mod tests {
         assert_eq!((most.get(), warm.get()), (3, 1));
         assert!(measured.latencies.len() > 4 && measured.failed > 2);
         assert_eq!(measured.failure.as_deref(), Some("refused"));
-        assert!(measured.quantile_ms(0.5) >= 1.0);
+        assert!(measured.quantile_ms(0.5) >= Some(1.0));
+    }
+
+    #[tokio::test]
+    async fn backlog_is_counted_instead_of_sent_after_the_time_limit() {
+        let load = Load { clients: 2, rate: Some(1_000), warm_up: Duration::ZERO, time: 50 * MS };
+        let outlast_the_limit = |_, _| async {
+            tokio::time::sleep(load.time).await;
+            Ok(())
+        };
+        let measured = run(&load, outlast_the_limit, async || {}).await;
+        let sent = measured.latencies.len();
+        assert!(sent <= 2, "two clients sent {sent} operations");
+        assert_eq!(sent + measured.unsent, 50);
+        assert!(!measured.is_valid());
+    }
+
+    #[tokio::test]
+    async fn idle_clients_do_not_wait_for_turns_after_the_time_limit() {
+        // The last client's turn would come after more than a quarter of an hour.
+        let load = Load { clients: 1_000, rate: Some(1), warm_up: Duration::ZERO, time: 50 * MS };
+        let running = run(&load, |_, _| async { Ok(()) }, async || {});
+        let measured = tokio::time::timeout(120_000 * MS, running).await.expect("the load ends");
+        assert_eq!(measured.latencies.len() + measured.unsent, 1);
+    }
+
+    #[test]
+    fn measurement_is_valid_if_at_least_half_succeeded_after_the_warm_up() {
+        let mut measured = Measured::new(MS);
+        assert!(!measured.is_valid());
+        assert_eq!(measured.quantile_ms(0.99), None);
+
+        measured.record(MS, Ok(()));
+        measured.record(MS, Err("refused".to_owned()));
+        assert!(measured.is_valid());
+        measured.unsent = 1;
+        assert!(!measured.is_valid());
+        measured.failed_in_warm_up = 1;
+        assert!(measured.is_valid());
     }
 }

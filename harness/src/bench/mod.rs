@@ -18,6 +18,7 @@ use std::{cell::Cell, fs, path::Path};
 
 use anyhow::Context;
 use cartwheel_campaign::driver::Stop;
+use cartwheel_client::{ConnectOptions, Tls};
 use futures::future::join;
 
 pub use args::{BenchArgs, Operation};
@@ -35,11 +36,11 @@ use crate::{
 };
 
 /// Runs the benchmark that the arguments select, and returns `None` if it is interrupted. Call it
-/// from the main thread, outside any async runtime.
+/// from the main thread, outside any async runtime. `tls` is the certificate for `--against`.
 ///
 /// # Errors
 /// The cluster cannot be started or reached, or its directory cannot be removed.
-pub fn run(args: &BenchArgs, binary: &Path) -> anyhow::Result<Option<Report>> {
+pub fn run(args: &BenchArgs, binary: &Path, tls: Option<Tls>) -> anyhow::Result<Option<Report>> {
     let dir = std::env::current_dir()?.join(format!(".cartwheel-bench-{}", std::process::id()));
     let stop = Stop::default();
     let measured = runtime::of_one_thread()?.block_on(async {
@@ -48,7 +49,7 @@ pub fn run(args: &BenchArgs, binary: &Path) -> anyhow::Result<Option<Report>> {
         tokio::select! {
             biased;
             _ = join(runtime::request_on_interrupt(stop.clone()), stop.requested()) => Ok(None),
-            report = measure(args, binary, &dir) => report.map(Some),
+            report = measure(args, binary, &dir, tls) => report.map(Some),
         }
     });
     if dir.exists() {
@@ -59,8 +60,15 @@ pub fn run(args: &BenchArgs, binary: &Path) -> anyhow::Result<Option<Report>> {
     measured
 }
 
-async fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<Report> {
-    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+async fn measure(
+    args: &BenchArgs,
+    binary: &Path,
+    dir: &Path,
+    tls: Option<Tls>,
+) -> anyhow::Result<Report> {
+    if args.against.is_empty() {
+        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    }
     if args.against_peers || args.http {
         let comparisons = compare::measure(args, binary, dir).await?;
         return Ok(Report { comparisons, ..Report::new(args) });
@@ -75,13 +83,23 @@ async fn measure(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<
         cluster.stop().await;
         return Ok(Report { during: Some(measured?), ..Report::new(args) });
     }
-    let target = Target::start(args, binary, dir).await?;
+
+    let target = if args.against.is_empty() {
+        Target::start(args, binary, dir).await?
+    } else {
+        Target::connect(args, args.against.clone(), tls).await?
+    };
     let mut rows = Vec::new();
     for (operation, clients) in args.plan() {
         let name = operation.name();
         args.progress(&format!("{name} with {clients} clients, {:?} …", args.time_limit));
         let args = BenchArgs { clients, ..args.clone() };
-        rows.push(target.measure(&args, operation).await?);
+        let row = target.measure(&args, operation).await?;
+        let is_down = row.ok_count == 0;
+        rows.push(row);
+        if is_down {
+            break;
+        }
     }
     target.stop().await;
     Ok(Report { rows, ..Report::new(args) })
@@ -102,23 +120,26 @@ struct Target {
 
 impl Target {
     async fn start(args: &BenchArgs, binary: &Path, dir: &Path) -> anyhow::Result<Self> {
-        let own = if args.against.is_empty() {
-            Some(ProcessCluster::start(&cluster_spec(args, binary, dir)).await?)
-        } else {
-            None
-        };
-        let addresses = match &own {
-            Some(own) => own.addresses().iter().map(ToString::to_string).collect(),
-            None => args.against.clone(),
-        };
-        let client = SharedClient::new(addresses);
+        let own = ProcessCluster::start(&cluster_spec(args, binary, dir)).await?;
+        let addresses = own.addresses().iter().map(ToString::to_string).collect();
+        let connected = Self::connect(args, addresses, None).await?;
+        Ok(Self { own: Some(own), ..connected })
+    }
+
+    async fn connect(
+        args: &BenchArgs,
+        addresses: Vec<String>,
+        tls: Option<Tls>,
+    ) -> anyhow::Result<Self> {
+        let client =
+            SharedClient::new(addresses, ConnectOptions { tls, ..ConnectOptions::default() });
         let layout = client.connect().await.context("no node is reachable")?.directory();
         let name = &args.bucket;
         anyhow::ensure!(
             !layout.is_some_and(|layout| layout.bucket(name).is_some_and(|of| of.is_atomic)),
             "the bucket {name} is atomic, and refuses plain writes; choose another --bucket"
         );
-        Ok(Self { own, client })
+        Ok(Self { own: None, client })
     }
 
     async fn pids(&self) -> Vec<u32> {

@@ -27,7 +27,8 @@ pub struct Report {
     pub during: Option<FaultReport>,
 }
 
-/// Throughput and latencies of one operation.
+/// Throughput and latencies of one operation. Latencies are those of the operations that
+/// succeeded, and `None` if none did.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Row {
@@ -45,14 +46,18 @@ pub struct Row {
     pub failed_count: u64,
     /// The error of one of them.
     pub failure: Option<String>,
+    /// The number of operations that were due, but found no free client within the time limit.
+    pub unsent_count: u64,
+    /// Whether any operation succeeded after the warm-up, and no more failed or stayed unsent.
+    pub valid: bool,
     /// The median latency, in milliseconds.
-    pub p50_ms: f64,
+    pub p50_ms: Option<f64>,
     /// The 99th percentile of latencies, in milliseconds.
-    pub p99_ms: f64,
+    pub p99_ms: Option<f64>,
     /// The 99.9th percentile of latencies, in milliseconds.
-    pub p999_ms: f64,
+    pub p999_ms: Option<f64>,
     /// The longest latency, in milliseconds.
-    pub max_ms: f64,
+    pub max_ms: Option<f64>,
     /// The CPU time of all nodes together for one operation, in microseconds; `None` where
     /// it is not measured.
     pub server_cpu_us: Option<f64>,
@@ -70,6 +75,13 @@ impl Report {
             comparisons: Vec::new(),
             during: None,
         }
+    }
+
+    /// Returns the first measurement that is not [valid](Row::valid). The phases of `--during` are
+    /// not judged, because an outage is what they measure.
+    pub fn first_invalid(&self) -> Option<&Row> {
+        let rounds = self.comparisons.iter().flat_map(|comparison| &comparison.rounds);
+        self.rows.iter().chain(rounds).find(|row| !row.valid)
     }
 
     /// A table with a line for each measurement.
@@ -96,21 +108,11 @@ impl Report {
             "", "clients", "ops/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "CPU µs/op",
         );
         for row in &self.rows {
-            let cpu = row.server_cpu_us.map_or_else(|| "-".to_owned(), |cpu| format!("{cpu:.1}"));
-            // Writing to a string cannot fail.
-            let _ = writeln!(
-                table,
-                "{:<9} {:>7} {:>9.0} {:>8.2} {:>8.2} {:>8.2} {:>8.2} {:>10}",
-                row.operation,
-                row.clients,
-                row.per_s,
-                row.p50_ms,
-                row.p99_ms,
-                row.p999_ms,
-                row.max_ms,
-                cpu,
-            );
-            table += &row.failure_line();
+            let Row { operation, clients, per_s, .. } = row;
+            let latencies = row.latency_cells();
+            let cpu = cell(row.server_cpu_us, 1);
+            table += &format!("{operation:<9} {clients:>7} {per_s:>9.0} {latencies} {cpu:>10}\n");
+            table += &row.failure_lines();
         }
         table
     }
@@ -125,7 +127,7 @@ impl Row {
         cpu: Option<Duration>,
     ) -> Self {
         let ok_count = measured.latencies.len();
-        let per_operation = |cpu: Duration| cpu.as_secs_f64() * 1e6 / ok_count.max(1) as f64;
+        let per_operation = |cpu: Duration| cpu.as_secs_f64() * 1e6 / ok_count as f64;
         Self {
             operation: operation.name(),
             clients: args.clients as usize,
@@ -134,19 +136,38 @@ impl Row {
             ok_count,
             failed_count: measured.failed,
             failure: measured.failure.clone(),
+            unsent_count: measured.unsent,
+            valid: measured.is_valid(),
             p50_ms: measured.quantile_ms(0.5),
             p99_ms: measured.quantile_ms(0.99),
             p999_ms: measured.quantile_ms(0.999),
-            max_ms: measured.latencies.max() as f64 / 1e6,
-            server_cpu_us: cpu.map(per_operation),
+            max_ms: measured.quantile_ms(1.0),
+            server_cpu_us: cpu.filter(|_| ok_count > 0).map(per_operation),
         }
     }
 
-    /// Formats the table line about failed requests, which is empty if none failed.
-    pub(super) fn failure_line(&self) -> String {
-        let line = |failure| format!("          {} failed: {failure}\n", self.failed_count);
-        self.failure.as_ref().map(line).unwrap_or_default()
+    /// Formats the four columns of latencies.
+    pub(super) fn latency_cells(&self) -> String {
+        let latencies = [self.p50_ms, self.p99_ms, self.p999_ms, self.max_ms];
+        latencies.map(|latency| format!("{:>8}", cell(latency, 2))).join(" ")
     }
+
+    /// Formats the table lines about failed and unsent requests, if there were any.
+    pub(super) fn failure_lines(&self) -> String {
+        let mut lines = String::new();
+        if let Some(failure) = &self.failure {
+            lines += &format!("          {} failed: {failure}\n", self.failed_count);
+        }
+        if self.unsent_count > 0 {
+            lines += &format!("          {} not sent: all clients were busy\n", self.unsent_count);
+        }
+        lines
+    }
+}
+
+/// Formats a figure, or a dash if it was not measured.
+fn cell(figure: Option<f64>, decimals: usize) -> String {
+    figure.map_or_else(|| "-".to_owned(), |figure| format!("{figure:.decimals$}"))
 }
 
 /// One side's result for one operation.
@@ -182,11 +203,12 @@ fn comparison_table(comparisons: &[Comparison]) -> String {
         "          clients side          ops/s   p99 ms  CPU µs/op  cartwheel is\n".to_owned();
     for Comparison { side, rounds, ratio } in comparisons {
         let Row { operation, clients, per_s, p99_ms, server_cpu_us, .. } = rounds[rounds.len() / 2];
-        let cpu = server_cpu_us.map_or("-".to_owned(), |cpu| format!("{cpu:.0}"));
-        let figures = format!("{per_s:>9.0} {p99_ms:>8.2} {cpu:>10} {ratio:>11.2} ×");
+        let p99_ms = cell(p99_ms, 2);
+        let cpu = cell(server_cpu_us, 0);
+        let figures = format!("{per_s:>9.0} {p99_ms:>8} {cpu:>10} {ratio:>11.2} ×");
         // Writing to a string cannot fail.
         let _ = writeln!(table, "{operation:<9} {clients:>7} {side:<9} {figures}");
-        table.extend(rounds.iter().map(Row::failure_line));
+        table.extend(rounds.iter().map(Row::failure_lines));
     }
     table
 }

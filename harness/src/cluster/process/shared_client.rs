@@ -36,8 +36,8 @@ struct Connected {
 
 impl SharedClient {
     /// A client for a running cluster, of which some nodes' addresses are known.
-    pub fn new(addresses: Vec<String>) -> Self {
-        Self::with_roster(addresses, Arc::default(), ConnectOptions::default())
+    pub fn new(addresses: Vec<String>, connecting: ConnectOptions) -> Self {
+        Self::with_roster(addresses, Arc::default(), connecting)
     }
 
     /// A client for the nodes of a roster. The addresses are those of its first nodes.
