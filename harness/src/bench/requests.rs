@@ -3,14 +3,13 @@
 use std::{cell::RefCell, time::Duration};
 
 use anyhow::{Context as _, bail};
-use cartwheel_checker::cart::Item;
+use cartwheel_client::{Error, Kind, Options};
 use futures::stream::{self, StreamExt};
-use uuid::Uuid;
 
 use crate::{
     bench::{BenchArgs, Operation},
     burst,
-    cluster::{Action, Call, CallResponse, process::SharedClient},
+    cluster::process::SharedClient,
     rng::Rng,
     workload::CART_BUCKET,
 };
@@ -49,57 +48,42 @@ pub(super) struct Requests<'a> {
 impl Requests<'_> {
     /// Performs one operation on a key. The value is derived from `number`.
     pub(super) async fn operate(&self, key: u64, number: u64) -> Result<(), String> {
+        self.send(self.operation, key, number).await.map_err(|error| error.to_string())
+    }
+
+    /// Calls the client library as an application does. [`SharedClient::call`] would also convert
+    /// each response for a history, at the expense of the nodes on this machine.
+    async fn send(&self, operation: Operation, key: u64, number: u64) -> Result<(), Error> {
+        let client = self.client.connect().await?;
         let key = self.name(key);
-        match self.operation {
-            Operation::Put => self.put(key, None, number).await,
-            Operation::Get => self.call(key, Action::Read).await.map(|_| ()),
-            Operation::Update => match self.call(key.clone(), Action::Read).await? {
-                CallResponse::Register { context, .. } => self.put(key, context, number).await,
-                CallResponse::Cart { .. }
-                | CallResponse::Changed { .. }
-                | CallResponse::Written
-                | CallResponse::Value(_)
-                | CallResponse::ConditionFailed => Err("no register".to_owned()),
-            },
+        let bucket = if operation == Operation::CartAdd { CART_BUCKET } else { &self.args.bucket };
+        let options =
+            Options::bucket(bucket).with_quorums(self.args.r, self.args.w).with_timeout(TIMEOUT);
+
+        match operation {
+            Operation::Put => {
+                client.put(key, None, &value(self.args, number), &options).await?;
+            }
+            Operation::Get if client.bucket(&options).await?.kind == Kind::Cart => {
+                client.cart_with(key, options).show().await?;
+            }
+            Operation::Get => {
+                client.get(key, &options).await?;
+            }
+            Operation::Update => {
+                let context = client.get(&key, &options).await?.context;
+                client.put(key, Some(&context), &value(self.args, number), &options).await?;
+            }
             Operation::CartAdd => {
-                let add_id = Uuid::now_v7().to_string();
-                let item = Item::new(add_id, "milk", 1);
-                let add = Action::Change { cancel: Vec::new(), add: Some(item) };
-                self.call(key, add).await.map(|_| ())
+                client.cart_with(key, options).add("milk", 1).await?;
             }
         }
-    }
-
-    async fn put(&self, key: String, context: Option<Vec<u8>>, number: u64) -> Result<(), String> {
-        let value = value(self.args, number);
-        self.call(key, Action::Put { context, value }).await.map(|_| ())
-    }
-
-    async fn call(&self, key: String, action: Action) -> Result<CallResponse, String> {
-        let reads = matches!(action, Action::Read | Action::ReadLocal);
-        let bucket = match self.operation {
-            Operation::CartAdd => CART_BUCKET,
-            Operation::Put | Operation::Get | Operation::Update => &self.args.bucket,
-        };
-        let call = Call {
-            zone: None,
-            node: None,
-            only: false,
-            is_http: false,
-            bucket: bucket.to_owned(),
-            key,
-            action,
-            token: None,
-            strict: false,
-            quorum: if reads { self.args.r } else { self.args.w },
-            timeout: TIMEOUT,
-        };
-        self.client.call(call).await.map_err(|error| error.message)
+        Ok(())
     }
 
     /// Writes every key once, so that gets find something.
     pub(super) async fn fill(&self) -> anyhow::Result<()> {
-        let puts = (0..self.args.keys).map(|key| self.put(self.name(key), None, key));
+        let puts = (0..self.args.keys).map(|key| self.send(Operation::Put, key, key));
         let failed = stream::iter(puts)
             .buffer_unordered(FILL_CONCURRENCY)
             .filter_map(|put| std::future::ready(put.err()))

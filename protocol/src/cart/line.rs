@@ -1,6 +1,6 @@
 //! Lines: the additions of one SKU with the same attributes, and their quantity (rule C2).
 
-use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
+use alloc::{sync::Arc, vec::Vec};
 
 use crate::{id::AddId, versions::object::Addition};
 
@@ -38,16 +38,18 @@ impl Line {
 
 /// Groups additions with distinct ids into lines, sorted by SKU and attributes.
 pub fn lines<'a>(additions: impl IntoIterator<Item = &'a Addition>) -> Vec<Line> {
-    let mut grouped: BTreeMap<_, Vec<Addition>> = BTreeMap::new();
-    for added in additions {
-        grouped.entry((&added.sku, &added.attributes)).or_default().push(added.clone());
-    }
-    let line = |((sku, attributes), mut additions): ((&Arc<str>, &Option<_>), Vec<Addition>)| {
-        additions.sort_unstable_by_key(|added| added.add_id);
+    let item = |added: &'a Addition| (&added.sku, &added.attributes);
+    let mut sorted: Vec<&Addition> = additions.into_iter().collect();
+    sorted.sort_unstable_by_key(|&added| (item(added), added.add_id));
+
+    let mut lines = Vec::with_capacity(sorted.len());
+    for group in sorted.chunk_by(|&one, &other| item(one) == item(other)) {
+        let additions: Vec<Addition> = group.iter().copied().cloned().collect();
+        let (sku, attributes) = item(group[0]);
         let quantity = quantity(&additions);
-        Line { sku: sku.clone(), attributes: attributes.clone(), quantity, additions }
-    };
-    grouped.into_iter().map(line).collect()
+        lines.push(Line { sku: sku.clone(), attributes: attributes.clone(), quantity, additions });
+    }
+    lines
 }
 
 /// Settings that are live together were concurrent, since a setting cancels those that it saw.
@@ -101,5 +103,14 @@ mod tests {
             shirt(4, Some(r#"{"size":"M"}"#)),
         ];
         assert_eq!(quantities(&shirts), [1, 1, 2]);
+    }
+
+    #[test]
+    fn lines_are_sorted_by_sku_and_their_additions_by_id() {
+        let added = [(3, "milk"), (2, "eggs"), (1, "milk")]
+            .map(|(id, sku)| Addition::new(AddId(id), sku, 1));
+        let ids = |line: &Line| line.additions.iter().map(|added| added.add_id.0).collect();
+        let ids: Vec<Vec<u128>> = lines(&added).iter().map(ids).collect();
+        assert_eq!(ids, [&[2][..], &[1, 3]]);
     }
 }
