@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
 
 /// The modes that bring their own data.
-const COMPARISONS: [&str; 3] = ["against_peers", "http", "during"];
+const COMPARISONS: [&str; 2] = ["http", "during"];
 
 /// Arguments of `cartwheel bench`.
 #[derive(Args, Clone, Debug)]
@@ -17,7 +17,7 @@ const COMPARISONS: [&str; 3] = ["against_peers", "http", "during"];
   cartwheel bench --operation get --clients 64 --time-limit 30s
   cartwheel bench --operation put --rate 2000    # open loop, free of coordinated omission
   cartwheel bench --operation cart-add --keys 2000 --items 50 --removals 50
-  cartwheel bench --against-peers --http         # compare with Redis and the HTTP API
+  cartwheel bench --http                         # compare with the HTTP API
   cartwheel bench --during kill                  # latency and write gap around a fault
   cartwheel bench --against 127.0.0.1:7400 --json
 
@@ -99,14 +99,11 @@ pub struct BenchArgs {
     /// Do not write the keys or carts first, because an earlier run has written them
     #[arg(long, requires = "against", help_heading = "Cluster")]
     pub skip_fill: bool,
-    /// Also measure Redis, which must be on the PATH, and print ratios
-    #[arg(long, conflicts_with = "against", help_heading = "Comparisons")]
-    pub against_peers: bool,
     /// Also measure the HTTP API on the same nodes
     #[arg(long, conflicts_with = "against", help_heading = "Comparisons")]
     pub http: bool,
     #[arg(long, value_name = "NEMESIS", value_parser = during::parse, help_heading = "Comparisons",
-        conflicts_with_all = ["against", "against_peers", "http"],
+        conflicts_with_all = ["against", "http"],
         help = format!("Measure before, during and after one fault, for --time-limit each: {}",
             during::supported()))]
     pub(super) during: Option<&'static Nemesis>,

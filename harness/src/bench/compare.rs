@@ -1,5 +1,5 @@
-//! Comparisons with the HTTP API and Redis. The systems (*sides*) run the same load in
-//! alternating rounds, so that their ratios stay meaningful on a noisy machine.
+//! `bench --http`: the client library and the HTTP API (the *sides*) run the same load in
+//! alternating rounds, so that their ratio stays meaningful on a noisy machine.
 
 use std::{
     cell::Cell,
@@ -14,11 +14,10 @@ use super::{
     BenchArgs, Comparison, Operation, Row, Target,
     http::HttpApi,
     load::{self, Load},
-    redis::{Redis, find_on_path},
     report::cpu_time,
-    requests::{FILL_CONCURRENCY, Requests, Sampler, value},
+    requests::{FILL_CONCURRENCY, Requests, Sampler},
 };
-use crate::cluster::{Cluster, process::NodeProcess};
+use crate::cluster::Cluster;
 
 /// The number of rounds per side and operation.
 const ROUNDS: usize = 3;
@@ -27,7 +26,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay before that write is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A system under comparison.
+/// An API under comparison.
 struct Side<'a> {
     name: &'static str,
     pids: Vec<u32>,
@@ -37,41 +36,29 @@ struct Side<'a> {
 enum Backend<'a> {
     Client(&'a Target),
     Http(HttpApi),
-    Redis(Redis),
 }
 
-/// Measures all sides that the arguments ask for.
+/// Measures both sides.
 pub(super) async fn measure(
     args: &BenchArgs,
     binary: &Path,
     dir: &Path,
 ) -> anyhow::Result<Vec<Comparison>> {
     let ours = Target::start(args, binary, dir).await?;
-    let comparisons = run_rounds(args, &sides(args, &ours, dir).await?).await;
+    let comparisons = run_rounds(args, &sides(&ours).await?).await;
     ours.stop().await;
     comparisons
 }
 
-/// Starts the sides. The first is Cartwheel through its client library.
-async fn sides<'a>(
-    args: &BenchArgs,
-    ours: &'a Target,
-    dir: &Path,
-) -> anyhow::Result<Vec<Side<'a>>> {
-    let mut sides =
-        vec![Side { name: "cartwheel", pids: ours.pids().await, backend: Backend::Client(ours) }];
-    if let Some(cluster) = ours.own.as_ref().filter(|_| args.http) {
-        let all = cluster.members().into_iter().map(|node| cluster.http_address(node));
-        let backend = Backend::Http(HttpApi::new(all.collect::<anyhow::Result<_>>()?));
-        sides.push(Side { name: "http", pids: ours.pids().await, backend });
-    }
-    if args.against_peers {
-        let binary = find_on_path("redis-server").context("redis-server is not on the PATH")?;
-        let redis = Redis::start(&binary, dir)?;
-        let pids = redis.processes.iter().filter_map(NodeProcess::pid).collect();
-        sides.push(Side { name: "redis", pids, backend: Backend::Redis(redis) });
-    }
-    Ok(sides)
+/// Returns the sides, the client library first.
+async fn sides(ours: &Target) -> anyhow::Result<[Side<'_>; 2]> {
+    let cluster = ours.own.as_ref().context("the HTTP ports are unknown")?;
+    let addresses = cluster.members().into_iter().map(|node| cluster.http_address(node));
+    let http = HttpApi::new(addresses.collect::<anyhow::Result<_>>()?);
+    Ok([
+        Side { name: "cartwheel", pids: ours.pids().await, backend: Backend::Client(ours) },
+        Side { name: "http", pids: ours.pids().await, backend: Backend::Http(http) },
+    ])
 }
 
 async fn run_rounds(args: &BenchArgs, sides: &[Side<'_>]) -> anyhow::Result<Vec<Comparison>> {
@@ -82,8 +69,7 @@ async fn run_rounds(args: &BenchArgs, sides: &[Side<'_>]) -> anyhow::Result<Vec<
     let mut comparisons = Vec::new();
     for (operation, clients) in args.plan() {
         let args = BenchArgs { clients, ..args.clone() };
-        let supporting = sides.iter().filter(|side| side.supports(operation));
-        let mut rounds: Vec<_> = supporting.map(|side| (side, Vec::new())).collect();
+        let mut rounds: Vec<_> = sides.iter().map(|side| (side, Vec::new())).collect();
         for round in 1..=ROUNDS {
             args.progress(&format!("{} with {clients} clients, round {round} …", operation.name()));
             for (side, rows) in &mut rounds {
@@ -98,14 +84,6 @@ async fn run_rounds(args: &BenchArgs, sides: &[Side<'_>]) -> anyhow::Result<Vec<
 }
 
 impl Side<'_> {
-    /// Whether the side has an equivalent operation. A Redis get is not a quorum read.
-    fn supports(&self, operation: Operation) -> bool {
-        match self.backend {
-            Backend::Client(_) | Backend::Http(_) => true,
-            Backend::Redis(_) => operation == Operation::Put,
-        }
-    }
-
     /// Waits until the side accepts a write, then writes every key.
     async fn fill(&self, args: &BenchArgs) -> anyhow::Result<()> {
         let put = |key| self.operate(args, Operation::Put, key, key);
@@ -139,14 +117,14 @@ impl Side<'_> {
         key: u64,
         number: u64,
     ) -> Result<(), String> {
-        let done = match &self.backend {
+        match &self.backend {
             Backend::Client(target) => {
-                let requests = Requests { args, operation, client: &target.client };
-                return requests.operate(key, number).await;
+                Requests { args, operation, client: &target.client }.operate(key, number).await
             }
-            Backend::Http(http) => http.operate(args, operation, key, number).await,
-            Backend::Redis(redis) => redis.put(key, &value(args, number)).await,
-        };
-        done.map_err(|error| format!("{error:#}"))
+            Backend::Http(http) => {
+                let done = http.operate(args, operation, key, number).await;
+                done.map_err(|error| format!("{error:#}"))
+            }
+        }
     }
 }

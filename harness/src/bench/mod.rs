@@ -2,7 +2,7 @@
 //!
 //! By default it starts a cluster of processes and measures puts and gets, one [`Row`] each;
 //! `--against` uses a running cluster instead. `compare` alternates the same load between
-//! Cartwheel, its HTTP API and `redis`, and `during` measures around a fault.
+//! the client library and the HTTP API, and `during` measures around a fault.
 //! These modes issue `requests` from the closed or open loop in `load`.
 
 mod args;
@@ -10,7 +10,6 @@ mod compare;
 mod during;
 mod http;
 mod load;
-mod redis;
 mod report;
 mod requests;
 
@@ -69,7 +68,7 @@ async fn measure(
     if args.against.is_empty() {
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     }
-    if args.against_peers || args.http {
+    if args.http {
         let comparisons = compare::measure(args, binary, dir).await?;
         return Ok(Report { comparisons, ..Report::new(args) });
     }

@@ -21,7 +21,7 @@ pub struct Report {
     pub processors: usize,
     /// One row per operation and number of clients.
     pub rows: Vec<Row>,
-    /// The results of `--against-peers` and `--http`.
+    /// The results of `--http`.
     pub comparisons: Vec<Comparison>,
     /// The measurements around the fault of `--during`.
     pub during: Option<FaultReport>,
@@ -174,7 +174,7 @@ fn cell(figure: Option<f64>, decimals: usize) -> String {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Comparison {
-    /// `cartwheel`, `http` or `redis`.
+    /// `cartwheel` or `http`.
     pub side: &'static str,
     /// Its rounds, the slowest first.
     pub rounds: Vec<Row>,

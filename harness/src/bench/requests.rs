@@ -111,7 +111,7 @@ impl Requests<'_> {
 }
 
 /// Derives a value of `--value-size` from a number.
-pub(super) fn value(args: &BenchArgs, number: u64) -> Vec<u8> {
+fn value(args: &BenchArgs, number: u64) -> Vec<u8> {
     let mut value = number.to_le_bytes().to_vec();
     value.resize(args.value_size as usize, 0x5a);
     value
