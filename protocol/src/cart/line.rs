@@ -2,13 +2,16 @@
 
 use alloc::{sync::Arc, vec::Vec};
 
-use crate::{id::AddId, versions::object::Addition};
+use crate::{
+    id::AddId,
+    versions::object::{Addition, Sku},
+};
 
 /// The live additions of one SKU with the same attributes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Line {
     /// The item's stock-keeping unit.
-    pub sku: Arc<str>,
+    pub sku: Sku,
     /// The item's attributes, as JSON.
     pub attributes: Option<Arc<str>>,
     /// The largest setting plus all plain additions.
@@ -19,7 +22,7 @@ pub struct Line {
 
 impl Line {
     /// Creates a line without additions, to set the quantity of an item that is not in the cart.
-    pub fn empty(sku: impl Into<Arc<str>>, attributes: Option<Arc<str>>) -> Self {
+    pub fn empty(sku: impl Into<Sku>, attributes: Option<Arc<str>>) -> Self {
         Self { sku: sku.into(), attributes, quantity: 0, additions: Vec::new() }
     }
 
