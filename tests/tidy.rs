@@ -220,7 +220,7 @@ const MUTANT_CONDITIONS: &[(&str, &str)] = &[];
 /// The maximum length of [`MUTANT_CONDITIONS`].
 const MAX_MUTANT_CONDITIONS: usize = 20;
 /// The files that newcomers read first, in which every mutant is a statement.
-const WITHOUT_CONDITIONS: [&str; 3] = ["/put.rs", "/get.rs", "/object.rs"];
+const WITHOUT_CONDITIONS: [&str; 3] = ["/quorum/write.rs", "/quorum/read.rs", "/object.rs"];
 
 /// Whether a file belongs to the core, apart from [`MUTANTS`].
 fn is_core(source: &Source) -> bool {
@@ -596,7 +596,7 @@ fn a_mutant_condition_that_is_not_allowed_is_found() {
     assert_eq!(complaints("protocol/src/a.rs", 2, 1), 1);
     assert_eq!(complaints("protocol/src/a.rs", 0, 1), 1);
     assert_eq!(complaints("protocol/src/a.rs", 21, 21), 1);
-    assert_eq!(complaints("protocol/src/requests/put.rs", 1, 1), 1);
+    assert_eq!(complaints("protocol/src/requests/quorum/write.rs", 1, 1), 1);
     assert_eq!(complaints("model/src/a.rs", 1, 0), 0);
 }
 

@@ -17,7 +17,7 @@ use cartwheel_protocol::{
     bucket::Bucket,
     id::{NodeId, Zone},
     key::Partitions,
-    layout::{Command, Layout, Member},
+    ring::{Command, Layout, Member},
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -13,17 +13,17 @@ use crate::{
     invariants::invariant,
     key::{Partition, RecordKey, Shard},
     latency::{self, Access, Latency},
-    layout::view::View,
     message::{Body, Message},
     repair::{
         anti_entropy::trees::Trees,
         corruption::{loss_requests::LossRequests, marks::Marks},
-        hint_index::HintIndex,
+        hinted_handoff::hint_index::HintIndex,
     },
     requests::{
         reply_to::{Receiver, ReplyTo},
         request::Response,
     },
+    ring::view::View,
     step::{Effect, Effects, FreeSpace, Report, SyncToken, Timer},
     versions::object::MergePolicy,
 };

@@ -7,14 +7,14 @@ use crate::{
     id::{AddId, NodeId, RequestId},
     key::{Key, Partition},
     latency::Latency,
-    layout::{
-        reap_page::ReapPage,
-        view::{View, ViewId},
-    },
     merkle::TreeId,
     message::Message,
     repair::barrier::PassScope,
     requests::request::{Request, Response},
+    ring::{
+        reap_page::ReapPage,
+        view::{View, ViewId},
+    },
     versions::object::Object,
 };
 

@@ -15,7 +15,7 @@ use cartwheel_client::{
 use cartwheel_protocol::{
     bucket::{Bucket, Spread},
     key::Partitions,
-    layout::Layout,
+    ring::Layout,
 };
 use clap::value_parser;
 use serde_json::json;

@@ -3,7 +3,7 @@
 use cartwheel_client::{members::name_order, service::Directory};
 use cartwheel_protocol::{
     key::{Key, Partition},
-    layout::Member,
+    ring::Member,
 };
 use serde_json::json;
 

@@ -21,7 +21,7 @@ use cartwheel_harness::{
 use cartwheel_protocol::{
     id::Incarnation,
     object::{Entry, Object},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};

@@ -18,7 +18,7 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
     (
         &["garbage-collection"],
         &[
-            "src/layout/reap_page.rs",
+            "src/ring/reap_page.rs",
             "src/repair/purge.rs",
             "src/repair/reaping.rs",
             "src/requests/in_flight/reap.rs",
@@ -26,12 +26,7 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
     ),
     (
         &["hinted-handoff", "rebalancing", "barriers"],
-        &[
-            "src/repair/hint_index.rs",
-            "src/repair/hint_targets.rs",
-            "src/repair/hints.rs",
-            "src/repair/transfer.rs",
-        ],
+        &["src/repair/hinted_handoff", "src/repair/transfer.rs"],
     ),
     (&["deltas"], &["src/message/delta.rs", "src/versions/delta.rs", "src/versions/change.rs"]),
     (&["membership"], &["src/membership", "src/membership/machine"]),
@@ -41,10 +36,9 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
         &["quorums", "hinted-handoff"],
         &[
             "src/requests/availability.rs",
-            "src/requests/get.rs",
             "src/requests/in_flight",
             "src/requests/mod.rs",
-            "src/requests/put.rs",
+            "src/requests/quorum",
             "src/requests/reply_to.rs",
         ],
     ),
@@ -54,9 +48,9 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
         &["src/repair/catch_up.rs", "src/repair/mod.rs", "src/repair/pages.rs"],
     ),
     (&["ring"], &["src/key.rs"]),
-    (&["ring", "hinted-handoff"], &["src/layout/fallback.rs"]),
+    (&["ring", "hinted-handoff"], &["src/ring/fallback.rs"]),
     (&["ring", "quorums"], &["src/bucket.rs", "src/requests/forward.rs"]),
-    (&["ring", "rebalancing"], &["src/layout", "src/layout/step"]),
+    (&["ring", "rebalancing"], &["src/ring", "src/ring/step"]),
     (&["vector-clocks", "carts"], &["src/versions"]),
     (
         &["vector-clocks", "carts", "garbage-collection"],
@@ -90,7 +84,7 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
         &["ring", "quorums", "vector-clocks", "hinted-handoff"],
         &[
             "src/admission.rs",
-            "src/concerns.rs",
+            "src/dispatch.rs",
             "src/config.rs",
             "src/env.rs",
             "src/invariants.rs",

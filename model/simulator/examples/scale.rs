@@ -14,10 +14,10 @@ use cartwheel_simulator::{
         bucket::BucketName,
         id::AddId,
         key::{Key, Partitions},
-        layout::Command,
         membership::Membership,
         object::Addition,
         request::{Operation, Request, Response},
+        ring::Command,
     },
 };
 

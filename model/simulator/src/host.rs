@@ -13,10 +13,10 @@ use cartwheel_protocol::{
     id::{Incarnation, NodeId},
     key::{Partition, RecordKey},
     latency::Stopwatch,
-    layout::{Command, Member},
     membership::{ClusterClock, Contacts, MemberSyncToken, MemberTimer, Membership, Staged},
     queue::RequestQueue,
     request::Request,
+    ring::{Command, Member},
     shard_of,
     view::{Epoch, View, ViewId},
 };

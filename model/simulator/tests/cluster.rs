@@ -4,9 +4,9 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind, RestoreId},
     id::AddId,
     key::Key,
-    layout::Command,
     object::{Addition, Object},
     request::{Operation, Refusal, Request, Response},
+    ring::Command,
 };
 use cartwheel_simulator::{
     Cluster, DiskSpeed, Network, RequestOutcome, Settings, Span, ZoneLatency,

@@ -9,8 +9,8 @@ use cartwheel_simulator::{
         bucket::BucketName,
         id::{NodeId, PutId},
         key::{Key, Partitions},
-        layout::Command,
         request::{Operation, Request, Response},
+        ring::Command,
         view::View,
     },
 };

@@ -11,7 +11,7 @@ use cartwheel_protocol::{
     reap_page::Reaped,
     record::{HintTargets, Record, Storage as _, Stored},
     request::{Refusal, Response},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
     view::View,
 };
 

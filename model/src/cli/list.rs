@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use cartwheel_protocol::{id::NodeId, layout::Layout};
+use cartwheel_protocol::{id::NodeId, ring::Layout};
 use clap::Args;
 
 use super::{Error, Outcome, atomic};

@@ -6,11 +6,11 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
     id::{AddId, NodeId, Zone},
     key::{Key, Partition, Partitions},
-    layout::{Command, Layout, Member},
     membership::{MemberConfig, Staged, StagedChange},
     mutants::Mutant,
     object::Digest,
     reap_page::{ReapPage, ReapScope, Reapable},
+    ring::{Command, Layout, Member},
     view::View,
 };
 

@@ -6,7 +6,7 @@ use cartwheel_protocol::{
     key::{Partition, RecordKey},
     object::Object,
     record::{Record, Storage, Stored},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 
 use crate::hashed::Hashed;

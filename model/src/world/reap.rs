@@ -7,7 +7,7 @@ use cartwheel_protocol::{
     membership::allowed_floor,
     object::Object,
     reap_page::{ReapPage, Reaped},
-    version::VersionVector,
+    vector_clock::VersionVector,
     view::{View, ViewId},
 };
 

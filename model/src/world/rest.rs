@@ -6,7 +6,7 @@ use cartwheel_protocol::{
     id::AddId,
     key::RecordKey,
     object::{Entry, Object},
-    version::Dot,
+    vector_clock::Dot,
 };
 
 use crate::world::{World, client::Op, ghost::id_of, host::Host, reap::ReapedEntries, turn::Turn};

@@ -7,7 +7,7 @@ use std::{
 
 use cartwheel_protocol::{
     bucket::{Bucket, SYSTEM_BUCKET},
-    layout::Layout,
+    ring::Layout,
 };
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;

@@ -5,7 +5,7 @@ use cartwheel_protocol::{
     id::{AddId, Incarnation, PutId},
     key::{Key, Partition, RecordKey},
     object::{Addition, Entry, Object, Value},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 
 /// The two buckets that every cluster has.

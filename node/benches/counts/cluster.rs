@@ -18,8 +18,8 @@ use cartwheel_protocol::{
     format,
     id::{NodeId, Zone},
     key::{Key, Partitions},
-    layout::{Command, Layout, Member},
     request::Response,
+    ring::{Command, Layout, Member},
     view::{Change, View},
 };
 

@@ -112,7 +112,7 @@ pub use cartwheel_protocol::{
     object::Addition,
     request::Refusal,
     requests::retry::Ambiguity,
-    version::Dot,
+    vector_clock::Dot,
 };
 pub use cartwheel_rpc::{
     TARPC_LOG_FILTER,

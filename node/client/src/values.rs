@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr, time::Duration};
 
 use cartwheel_protocol::{
-    bucket::BucketName, context::Context as CoreContext, id::NodeId, key::Key, version::Dot,
+    bucket::BucketName, context::Context as CoreContext, id::NodeId, key::Key, vector_clock::Dot,
 };
 
 use crate::error::Error;
@@ -189,7 +189,7 @@ mod tests {
     use cartwheel_protocol::{
         context::Binding,
         id::{ClusterId, Incarnation},
-        version::{Actor, VersionVector},
+        vector_clock::{Actor, VersionVector},
     };
 
     use super::*;

@@ -5,7 +5,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, Spread},
     id::{ClusterId, NodeId},
     key::Partitions,
-    layout::Member,
+    ring::Member,
 };
 use serde::{Deserialize, Serialize};
 

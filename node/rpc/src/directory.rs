@@ -6,7 +6,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, RestoreId},
     id::{ClusterId, NodeId},
     key::{Key, Partition},
-    layout::{Layout, Member},
+    ring::{Layout, Member},
     view::{Epoch, View},
 };
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@
 
 use std::{net::SocketAddr, path::PathBuf, thread::available_parallelism};
 
-use cartwheel_protocol::{Config as CoreConfig, MAX_TREE_DEPTH, id::ClusterId, layout::Member};
+use cartwheel_protocol::{Config as CoreConfig, MAX_TREE_DEPTH, id::ClusterId, ring::Member};
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -11,8 +11,8 @@ use std::{
 use cartwheel_protocol::{
     id::NodeId,
     key::Partition,
-    layout::{Command, Layout, Member, Staged, StagedChange},
     membership::{ChangePreview, Disposition},
+    ring::{Command, Layout, Member, Staged, StagedChange},
     view::View,
 };
 use cartwheel_rpc::members::{DiskError, DiskReport, Fit, NewChange, Receiver, name_order};

@@ -10,8 +10,8 @@ use cartwheel_protocol::{
     TreeId,
     id::NodeId,
     key::Partition,
-    layout::Member,
     membership::{Membership, Row, Status, nodes_to_catch_up},
+    ring::Member,
     shard_of,
     view::{View, ViewId},
 };
@@ -201,8 +201,8 @@ mod tests {
         bucket::Bucket,
         id::Zone,
         key::Partitions,
-        layout::{Command, Layout},
         reap_page::Reaped,
+        ring::{Command, Layout},
         view::Change,
     };
 

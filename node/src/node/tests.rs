@@ -20,10 +20,10 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
     id::{AddId, NodeId, Zone},
     key::{Key, Partition, Partitions},
-    layout::{Layout, Member},
     membership::{Ballot, Decree, MemberMessage, Proposal, Stamped},
     object::Addition,
     request::{Operation, Request, Response},
+    ring::{Layout, Member},
     view::View,
 };
 use futures::future::{BoxFuture, Shared};

@@ -8,7 +8,7 @@ use std::{
 
 use cartwheel_protocol::{
     id::NodeId,
-    layout::{Command, Member},
+    ring::{Command, Member},
 };
 use cartwheel_rpc::members::{NewChange, StageError, Standing};
 

@@ -11,7 +11,7 @@ use cartwheel_protocol::{
     id::ClusterId,
     request::{Operation, Refusal, Request, Response},
     requests::stall::MAX_COMMIT_AGE,
-    version::VersionVector,
+    vector_clock::VersionVector,
 };
 use cartwheel_rpc::{
     codec::{Bytes, Frames, MAX_FRAME},

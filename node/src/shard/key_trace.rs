@@ -24,7 +24,7 @@ use cartwheel_protocol::{
     key::RecordKey,
     object::Entry,
     record::{Record, Stored},
-    version::Dot,
+    vector_clock::Dot,
 };
 
 use crate::committer::ShardId;
@@ -137,7 +137,7 @@ mod tests {
         id::{AddId, Incarnation},
         key::{Key, Partition},
         object::{Addition, Object},
-        version::{Actor, VersionVector},
+        vector_clock::{Actor, VersionVector},
     };
 
     use super::*;

@@ -120,7 +120,7 @@ mod tests {
         bucket::{Bucket, Kind},
         id::Zone,
         key::Partitions,
-        layout::{Command, Layout, Member},
+        ring::{Command, Layout, Member},
         view::Change,
     };
 

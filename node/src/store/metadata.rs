@@ -173,7 +173,7 @@ mod tests {
         bucket::Bucket,
         id::{NodeId, Zone},
         key::Partitions,
-        layout::{Layout, Member},
+        ring::{Layout, Member},
         view::View,
     };
 

@@ -14,12 +14,12 @@ use cartwheel_protocol::{
     format::{self, Formats},
     id::{Incarnation, NodeId},
     key::Key,
-    layout::{Command, Staged, StagedChange},
     membership::{
         GossipDigest, IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, MemberMessage,
         Run, Stamped,
     },
     request::{Operation, Request},
+    ring::{Command, Staged, StagedChange},
 };
 use cartwheel_rpc::{
     connect::ConnectionError,

@@ -7,9 +7,9 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
     id::{AddId, NodeId, Zone},
     key::{Key, Partitions},
-    layout::{Layout, Member},
     object::Addition,
     request::{Operation, Request, Response},
+    ring::{Layout, Member},
     view::View,
 };
 

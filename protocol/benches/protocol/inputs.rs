@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cartwheel_protocol::{
     id::{AddId, Incarnation, PutId},
     object::{Addition, Entry, Object, Value},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 use cartwheel_simulator::Rng;
 

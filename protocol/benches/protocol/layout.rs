@@ -6,7 +6,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
     id::{NodeId, Zone},
     key::{Key, Partition, Partitions},
-    layout::{Command, Layout, Member},
+    ring::{Command, Layout, Member},
 };
 use cartwheel_simulator::Rng;
 use criterion::{BenchmarkId, Criterion, Throughput};

@@ -33,13 +33,13 @@ use crate::{
     bucket::{Bucket, BucketName, Kind},
     id::{AddId, NodeId},
     key::{Key, Partition},
-    layout::view::{View, ViewId},
     repair::copies::{CopyPage, CopyQuery},
     requests::request::{Operation, Refusal, Request, Response},
+    ring::view::{View, ViewId},
     versions::{
         context::Context,
         object::{Entry, Object},
-        version::Dot,
+        vector_clock::Dot,
     },
 };
 
@@ -438,7 +438,7 @@ impl core::error::Error for Postponed {}
 #[cfg(feature = "mutants")]
 mod mutants {
     use super::*;
-    use crate::versions::version::VersionVector;
+    use crate::versions::vector_clock::VersionVector;
 
     /// `cutoff-after-barrier`: reads the clocks once the barrier is passed, and then scans.
     pub(super) fn read_clocks_last(

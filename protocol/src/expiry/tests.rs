@@ -8,12 +8,12 @@ use crate::{
     bucket::RestoreId,
     id::{ClusterId, Incarnation, PutId, Zone},
     key::Partitions,
-    layout::{Layout, Member},
     membership::{ClusterClock, LocalTime, MemberMessage, Stamp},
+    ring::{Layout, Member},
     versions::{
         context::Binding,
         object::Addition,
-        version::{Actor, VersionVector},
+        vector_clock::{Actor, VersionVector},
     },
 };
 

@@ -40,12 +40,12 @@ pub use self::{
     size::{message_size_hint, request_size_hint, response_size_hint},
 };
 use crate::{
-    layout::view::View,
     membership::{LastSeenIncarnation, PersistentState, Stamped},
     merkle::KeptTrees,
     message::Message,
     record::Record,
     requests::request::{Request, Response},
+    ring::view::View,
     versions::context::CorruptContext,
 };
 

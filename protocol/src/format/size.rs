@@ -1,9 +1,9 @@
 //! Size estimates, which size output buffers and let drivers bound their queues in bytes.
 
 use crate::{
-    layout::reap_page::{ReapScope, Reapable},
     message::{Body, DeltaBody, Message, Offer, ReadResult},
     requests::request::{Operation, Request, Response},
+    ring::reap_page::{ReapScope, Reapable},
     versions::{delta::Delta, object::Object},
 };
 

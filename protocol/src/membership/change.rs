@@ -5,11 +5,11 @@ use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
 use crate::{
     id::NodeId,
-    layout::{
+    membership::decree::Decree,
+    ring::{
         Command, Layout, LayoutError, Placement, Staged, StagedChange,
         view::{Change, View, ViewId},
     },
-    membership::decree::Decree,
 };
 
 /// A node's self-reported progress. It remains valid even if the node later fails.

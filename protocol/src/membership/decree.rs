@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     format::BASE_VERSION,
-    layout::{Staged, reap_page::Reaped},
+    ring::{Staged, reap_page::Reaped},
     serde_fields::fixed,
 };
 

@@ -8,13 +8,13 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::{
     format::BASE_VERSION,
     id::NodeId,
-    layout::{
-        LayoutHash, Staged,
-        view::{View, ViewId},
-    },
     membership::{
         decree::{Ballot, Proposal, Vote},
         roster::{Beat, Row, RowDigest},
+    },
+    ring::{
+        LayoutHash, Staged,
+        view::{View, ViewId},
     },
     serde_fields::{ascending, ascending_by},
 };

@@ -52,4 +52,4 @@ pub use self::{
         PersistentState,
     },
 };
-pub use crate::layout::{Staged, StagedChange};
+pub use crate::ring::{Staged, StagedChange};

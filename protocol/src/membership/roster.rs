@@ -10,7 +10,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{id::NodeId, layout::view::ViewId, membership::runs::Run, serde_fields::fixed};
+use crate::{id::NodeId, membership::runs::Run, ring::view::ViewId, serde_fields::fixed};
 
 /// A node's membership status. It only advances, and the id of a removed node is never reused.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]

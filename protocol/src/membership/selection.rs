@@ -8,15 +8,15 @@ use core::fmt;
 
 use crate::{
     id::NodeId,
-    layout::{
-        Command, Layout, LayoutError, PartitionCount, Placement, Plan, Staged, StagedChange,
-        view::{Change, View},
-    },
     membership::{
         change::{check_last_command, declares_loss_only, next_layout},
         decree::Decree,
         machine::OldNodes,
         settled::{auto_replaced_node, is_moot, is_settled},
+    },
+    ring::{
+        Command, Layout, LayoutError, PartitionCount, Placement, Plan, Staged, StagedChange,
+        view::{Change, View},
     },
 };
 

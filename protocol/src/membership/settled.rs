@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     id::NodeId,
-    layout::{
+    ring::{
         Command, Layout, Member, Staged, StagedChange,
         view::{Change, View},
     },

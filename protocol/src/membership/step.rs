@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 use crate::{
     format::BASE_VERSION,
     id::NodeId,
-    layout::{
-        Command, Staged,
-        view::{Epoch, View},
-    },
     membership::{
         decree::{Ballot, Vote},
         detector::Evidence,
         message::MemberMessage,
         runs::LastSeenIncarnation,
+    },
+    ring::{
+        Command, Staged,
+        view::{Epoch, View},
     },
     step::Report,
 };

@@ -8,7 +8,7 @@ use crate::{
     versions::{
         delta::Delta,
         object::{Digest, Object},
-        version::{Dot, VersionVector},
+        vector_clock::{Dot, VersionVector},
     },
 };
 

@@ -9,7 +9,7 @@ use super::{Body, Priority};
 use crate::{
     id::{NodeId, RequestId},
     key::Key,
-    versions::{change::Change, delta::Delta, version::VersionVector},
+    versions::{change::Change, delta::Delta, vector_clock::VersionVector},
 };
 
 /// The bodies of delta messages. Each has a counterpart in [`Body`] that carries the whole object.

@@ -115,7 +115,7 @@ mod tests {
         bucket::BucketName,
         id::{Incarnation, NodeId, RequestId},
         key::{Key, Partition},
-        layout::view::ViewId,
+        ring::view::ViewId,
     };
 
     #[test]

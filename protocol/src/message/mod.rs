@@ -15,12 +15,12 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::{AddId, Incarnation, NodeId, RequestId},
     key::{Key, Partition},
-    layout::{
+    merkle::{Branch, Differing, Sum},
+    requests::request::{Request, Response},
+    ring::{
         reap_page::{Reapable, sorted_items},
         view::ViewId,
     },
-    merkle::{Branch, Differing, Sum},
-    requests::request::{Request, Response},
     versions::object::{Digest, Object},
 };
 

@@ -1,8 +1,7 @@
 //! Replica synchronisation and garbage collection: the background work that makes the store
 //! eventually consistent (paper §4.6 and §4.7).
 //!
-//! * `hints.rs`, `hint_targets.rs` and `hint_index.rs`: hinted handoff from fallbacks and former
-//!   owners.
+//! * `hinted_handoff/`: delivery of writes from fallbacks and former owners.
 //! * `transfer.rs`: digest offers and flow control, for hinted handoff and barriers.
 //! * `anti_entropy/`: Merkle-tree exchange between owners.
 //! * `barrier/`: replication of all earlier writes, on request.
@@ -13,16 +12,14 @@
 //! * `copies.rs`: scans for backups.
 //! * `pages.rs`: paging and rate limiting for all of these.
 //!
-//! Read repair belongs to the read path, in `requests/get.rs`.
+//! Read repair belongs to the read path, in `requests/quorum/read.rs`.
 
 pub(crate) mod anti_entropy;
 pub(crate) mod barrier;
 pub(crate) mod catch_up;
 pub(crate) mod copies;
 pub(crate) mod corruption;
-pub(crate) mod hint_index;
-pub(crate) mod hint_targets;
-pub(crate) mod hints;
+pub(crate) mod hinted_handoff;
 pub(crate) mod pages;
 pub(crate) mod purge;
 pub(crate) mod reaping;

@@ -240,7 +240,7 @@ mod tests {
         record::Record,
         versions::{
             object::{MergePolicy, Object, Value},
-            version::{Actor, Dot, VersionVector},
+            vector_clock::{Actor, Dot, VersionVector},
         },
     };
 

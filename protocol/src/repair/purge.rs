@@ -9,10 +9,10 @@ use crate::{
     bucket::Bucket,
     env::Env,
     key::{Key, Partition, RecordKey},
-    layout::view::View,
     record::{Storage, Stored},
     records,
     repair::pages,
+    ring::view::View,
     step::{Effect, Freed, Report},
 };
 

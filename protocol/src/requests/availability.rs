@@ -14,13 +14,12 @@ use crate::{
     id::NodeId,
     key::{Key, Partition, RecordKey},
     latency::Access,
-    layout::view::View,
     message::{ReadResult, Sender},
     requests::{
-        get::Get,
-        put::Put,
+        quorum::{read::Get, write::Put},
         validate::{Placement, default_quorum},
     },
+    ring::view::View,
     versions::object::Object,
 };
 

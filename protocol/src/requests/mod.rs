@@ -3,7 +3,7 @@
 //! [`request`] defines the API and [`limits`] its bounds. A node validates a request
 //! (`validate.rs`) and either forwards it to an owner (`forward.rs`) or coordinates it. The
 //! coordinator applies a write to its own replica (`coordinate.rs`) and tracks the request
-//! (`in_flight/`) until the read or write quorum is reached (`get.rs`, `put.rs`). [`retry`] is the
+//! (`in_flight/`) until the read or write quorum is reached (`quorum/`). [`retry`] is the
 //! client's retry loop, and [`stall`] lets it avoid a node whose disk hangs. [`availability`]
 //! predicts which quorums a node misses while it cannot reach some peers.
 
@@ -15,10 +15,9 @@ pub mod stall;
 
 pub(crate) mod coordinate;
 pub(crate) mod forward;
-pub(crate) mod get;
 pub(crate) mod in_flight;
 mod owners;
-pub(crate) mod put;
+pub(crate) mod quorum;
 pub(crate) mod reply_to;
 pub(crate) mod sizes;
 pub(crate) mod validate;

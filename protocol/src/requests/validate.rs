@@ -12,7 +12,7 @@ use crate::{
     versions::{
         context::Binding,
         object::{Addition, Object},
-        version::VersionVector,
+        vector_clock::VersionVector,
     },
 };
 

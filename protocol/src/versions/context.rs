@@ -8,7 +8,7 @@ use core::fmt;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{id::ClusterId, key::Key, versions::version::VersionVector};
+use crate::{id::ClusterId, key::Key, versions::vector_clock::VersionVector};
 
 /// A causal context: the version vector that a client has read for one key.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]

@@ -4,7 +4,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
     id::{NodeId, Zone},
     key::Partitions,
-    layout::{Layout, Member},
+    ring::{Layout, Member},
 };
 
 /// Creates a member with a pseudo-random id.

@@ -4,7 +4,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind, Spread},
     id::{NodeId, Zone},
     key::{Partition, Partitions},
-    layout::{Command, Layout, LayoutError, Member, PartitionCount, Plan},
+    ring::{Command, Layout, LayoutError, Member, PartitionCount, Plan},
 };
 
 use crate::{

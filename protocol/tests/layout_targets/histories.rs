@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cartwheel_protocol::{
     id::{NodeId, Zone},
-    layout::{Command, Layout},
+    ring::{Command, Layout},
 };
 use proptest::{
     collection::vec, prelude::*, sample::Index, strategy::ValueTree, test_runner::TestRunner,

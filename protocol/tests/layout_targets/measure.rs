@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cartwheel_protocol::{
     id::{NodeId, Zone},
     key::Partition,
-    layout::{Layout, Member},
+    ring::{Layout, Member},
 };
 
 /// A message that describes a missed target.

@@ -4,7 +4,7 @@
 //! hashes are part of the format: after its release, a different placement needs a new wire version
 //! (rule U1).
 
-use cartwheel_protocol::{id::Zone, layout::Command};
+use cartwheel_protocol::{id::Zone, ring::Command};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::clusters::{buckets, form, member};

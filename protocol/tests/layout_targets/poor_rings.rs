@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cartwheel_protocol::layout::Member;
+use cartwheel_protocol::ring::Member;
 
 use crate::{
     clusters::{form, member},

@@ -2,7 +2,7 @@
 
 use cartwheel_protocol::{
     id::NodeId,
-    layout::{Command, Layout},
+    ring::{Command, Layout},
 };
 
 use crate::{

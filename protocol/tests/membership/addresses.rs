@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use cartwheel_protocol::{
     id::{Incarnation, NodeId},
-    layout::{Command, Member},
     membership::{
         Contacts, LastSeenIncarnation, MemberConfig, MemberEffect, MemberInput, MemberMessage,
         Membership, PersistentState, Row, Run,
     },
+    ring::{Command, Member},
 };
 use cartwheel_simulator::scripted::members::{Members, ROUGH, SOUND, bucket, change, with_seeds};
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use cartwheel_protocol::{
     Report,
     id::NodeId,
-    layout::Command,
     membership::{
         Ballot, Decree, MemberConfig, MemberEffect, MemberInput, MemberMessage, MemberSyncToken,
         MemberTimer, Membership, PersistentState, Proposal, Vote,
     },
     reap_page::Reaped,
+    ring::Command,
     view::{View, ViewBump, ViewId},
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change};

@@ -9,9 +9,9 @@ use std::{
 use cartwheel_protocol::{
     Report,
     id::NodeId,
-    layout::{Command, Member, PartitionCount},
     membership::{Decree, Disposition, Evidence, Staged, StagedChange, Status, outcome},
     reap_page::Reaped,
+    ring::{Command, Member, PartitionCount},
     view::{View, ViewId},
 };
 use cartwheel_simulator::scripted::members::{Members, ROUGH, SOUND, bucket, change, with_seeds};

@@ -7,11 +7,11 @@ use cartwheel_protocol::{
     format,
     id::{NodeId, Zone},
     key::Partitions,
-    layout::{Command, Layout, Member},
     membership::{
         Choice, MemberConfig, MemberEffect, MemberEffects, MemberInput, MemberTimer, Membership,
         PersistentState,
     },
+    ring::{Command, Layout, Member},
     view::View,
 };
 use cartwheel_simulator::{

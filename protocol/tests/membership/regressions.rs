@@ -5,12 +5,12 @@ use std::sync::Arc;
 use cartwheel_protocol::{
     id::{Incarnation, NodeId},
     key::Partitions,
-    layout::{Command, Layout},
     membership::{
         Ballot, Beat, Choice, Decree, Disposition, Evidence, MemberConfig, MemberEffect,
         MemberInput, MemberMessage, MemberTimer, Membership, PersistentState, Proposal, Row, Run,
         Staged, StagedChange, Status, Vote,
     },
+    ring::{Command, Layout},
     view::View,
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change, network, with_seeds};

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use cartwheel_protocol::{
     id::NodeId,
-    layout::{Command, LayoutError},
     membership::{
         Decree, Disposition, Evidence, MemberConfig, MemberInput, Membership, PersistentState,
         Staged, StagedChange, outcome,
     },
+    ring::{Command, LayoutError},
     view::{Change, View},
 };
 use cartwheel_simulator::scripted::members::{Members, bucket, change};

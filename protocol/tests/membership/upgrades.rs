@@ -6,12 +6,12 @@ use cartwheel_protocol::{
     format::Formats,
     id::{NodeId, Zone},
     key::Partitions,
-    layout::{Command, Layout, Member},
     membership::{
         Ballot, Decree, Disposition, GossipDigest, MemberConfig, MemberEffect, MemberEffects,
         MemberInput, MemberMessage, MemberTimer, Membership, PersistentState, Proposal, Staged,
         outcome,
     },
+    ring::{Command, Layout, Member},
     view::View,
 };
 use cartwheel_simulator::scripted::members::{bucket, change};

@@ -7,9 +7,9 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind, Spread},
     id::NodeId,
     latency::Access,
-    layout::{Command, Member},
     request::{Operation, Request, Response},
     requests::availability::Connectivity,
+    ring::{Command, Member},
 };
 use cartwheel_simulator::scripted::{Replicas, Setup};
 

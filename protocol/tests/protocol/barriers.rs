@@ -1,8 +1,8 @@
 //! Barriers (rule B1): what a pass counts as proof, and what makes a barrier begin again.
 
 use cartwheel_protocol::{
-    Barrier, BarrierStatus, Input, PassScope, Timer, id::NodeId, layout::Command, record::Stored,
-    request::Operation,
+    Barrier, BarrierStatus, Input, PassScope, Timer, id::NodeId, record::Stored,
+    request::Operation, ring::Command,
 };
 use cartwheel_simulator::scripted::{
     Replicas, Setup,

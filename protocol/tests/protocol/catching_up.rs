@@ -7,8 +7,8 @@ use cartwheel_protocol::{
     Config, Effect, Input, Report,
     id::{ClusterId, NodeId},
     latency::Latency,
-    layout::Command,
     request::Request,
+    ring::Command,
 };
 use cartwheel_simulator::scripted::{NodeEffect, Replicas};
 

@@ -11,8 +11,8 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
     id::{ClusterId, Incarnation, NodeId},
     key::{Partition, Partitions, RecordKey},
-    layout::{Command, Layout},
     record::{HintTargets, Record, Storage, Stored},
+    ring::{Command, Layout},
     view::{Change, View},
 };
 use proptest::{collection::vec, prelude::*};

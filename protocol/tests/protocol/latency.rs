@@ -8,9 +8,9 @@ use cartwheel_protocol::{
     id::{ClusterId, Incarnation, NodeId, Zone},
     key::{Partitions, RecordKey},
     latency::{Access, Coordinators, Latency, Stopwatch, hedge_delay},
-    layout::{Layout, Member},
     record::Record,
     request::{Operation, Request, Response},
+    ring::{Layout, Member},
     view::View,
 };
 

@@ -8,9 +8,9 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketError, BucketName, Conflict, Kind},
     id::{AddId, NodeId},
     key::Partitions,
-    layout::{Command, Layout, LayoutError, Member},
     object::Addition,
     request::{Operation, Refusal, Request, Response},
+    ring::{Command, Layout, LayoutError, Member},
 };
 use cartwheel_simulator::scripted::{Replicas, Setup};
 

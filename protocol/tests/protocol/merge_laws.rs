@@ -11,7 +11,7 @@ use std::{
 use cartwheel_protocol::{
     id::{AddId, Incarnation, PutId},
     object::{Addition, Entry, MergePolicy, Object, Value},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 use proptest::{
     collection::vec,

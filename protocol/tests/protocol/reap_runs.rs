@@ -7,11 +7,11 @@ use cartwheel_protocol::{
     bucket::RestoreId,
     id::{AddId, NodeId},
     key::{Partition, RecordKey},
-    layout::Command,
     object::Object,
     reap_page::ReapPage,
     record::{Record, Stored},
-    version::VersionVector,
+    ring::Command,
+    vector_clock::VersionVector,
 };
 use cartwheel_simulator::scripted::{NodeEffect, Replicas, Setup};
 

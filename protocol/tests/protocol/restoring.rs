@@ -7,11 +7,11 @@ use cartwheel_protocol::{
     bucket::{BucketName, RestoreId},
     id::{AddId, ClusterId, Incarnation, NodeId, PutId},
     key::{Partition, RecordKey},
-    layout::Command,
     object::{Addition, Entry, Object, Value},
     record::Record,
     request::{Operation, Refusal, Request, Response},
-    version::{Actor, Dot, VersionVector},
+    ring::Command,
+    vector_clock::{Actor, Dot, VersionVector},
     view::View,
 };
 use cartwheel_simulator::scripted::{Replicas, Setup};

@@ -43,9 +43,9 @@ use cartwheel_protocol::{
     bucket::Spread,
     context::Context,
     id::{AddId, NodeId, Zone},
-    layout::{Command as LayoutCommand, Member},
     record::Stored,
     request::Response,
+    ring::{Command as LayoutCommand, Member},
 };
 use cartwheel_simulator::scripted::{Flight, Replicas, Setup};
 use goldenscript::{ArgumentConsumer, Command};

@@ -7,7 +7,7 @@ use cartwheel_protocol::{
     id::{AddId, ClusterId, Incarnation, PutId},
     key::Key,
     object::{Entry, Object, Value},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 use proptest::{collection::vec, prelude::*};
 use xxhash_rust::xxh3::xxh3_128;

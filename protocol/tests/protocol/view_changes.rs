@@ -6,9 +6,9 @@ use cartwheel_protocol::{
     Config, Effects, Input, Replica, Timer,
     id::{ClusterId, Incarnation, NodeId},
     key::{Key, RecordKey},
-    layout::Command,
     record::Record,
     request::Operation,
+    ring::Command,
     view::View,
 };
 

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 use cartwheel_args::duration_in;
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
-    layout::Command,
+    ring::Command,
 };
 
 use super::{

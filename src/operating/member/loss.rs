@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use cartwheel_client::members::{ChangePreview, LoadChange, Members, ViewSeen};
 use cartwheel_protocol::{
     bucket::{Bucket, Kind, RestoreId, Spread},
-    layout::Command,
+    ring::Command,
 };
 
 pub(super) const ACCEPT_LOSS: &str = "--accept-loss";

@@ -22,7 +22,7 @@ use cartwheel_client::{
 use cartwheel_protocol::{
     format::Formats,
     id::{NodeId, Zone},
-    layout::{Command, Member, StagedChange},
+    ring::{Command, Member, StagedChange},
 };
 
 pub(crate) use self::{

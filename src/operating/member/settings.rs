@@ -3,7 +3,7 @@
 use cartwheel_args::format_duration;
 use cartwheel_protocol::{
     bucket::{Bucket, Spread},
-    layout::Command,
+    ring::Command,
 };
 
 use super::loss::Loss;

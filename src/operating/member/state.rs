@@ -11,8 +11,8 @@ use cartwheel_client::{
 };
 use cartwheel_protocol::{
     id::NodeId,
-    layout::{Command, Layout, Staged, StagedChange},
     membership::is_moot,
+    ring::{Command, Layout, Staged, StagedChange},
 };
 
 use crate::{

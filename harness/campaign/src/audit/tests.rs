@@ -3,7 +3,7 @@
 use cartwheel_protocol::{
     id::Incarnation,
     object::{Addition, Entry},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 
 use super::*;

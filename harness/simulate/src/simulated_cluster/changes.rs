@@ -7,7 +7,7 @@ use std::{
 
 use cartwheel_simulator::{
     Cluster as Simulation,
-    protocol::{id::NodeId, layout::Command, membership::StagedChange, view::View},
+    protocol::{id::NodeId, membership::StagedChange, ring::Command, view::View},
 };
 
 use super::{Role, SimulatedCluster};

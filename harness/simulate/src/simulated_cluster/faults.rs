@@ -9,7 +9,7 @@ use std::{
 
 use cartwheel_simulator::{
     Cut, Link as SimulatedLink,
-    protocol::{ReapRun, id::AddId, layout::Command},
+    protocol::{ReapRun, id::AddId, ring::Command},
 };
 
 use super::{Reaping, Role, SimulatedCluster};

@@ -7,7 +7,7 @@ use cartwheel_protocol::{
     id::{AddId, Incarnation, PutId},
     key::Key,
     object::{Addition, Digest, Entry, Object, Value},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 
 use super::require;

@@ -2,8 +2,8 @@
 
 use cartwheel_protocol::{
     id::NodeId,
-    layout::{Command, StagedChange},
     membership::{MemberEffect, MemberMessage, Membership, PersistentState},
+    ring::{Command, StagedChange},
     view::ViewId,
 };
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cartwheel_protocol::{
-    Content, Input, Message, Offer, id::NodeId, key::Partition, layout::Layout, view::View,
+    Content, Input, Message, Offer, id::NodeId, key::Partition, ring::Layout, view::View,
 };
 
 use super::require;
@@ -125,7 +125,7 @@ fn names(nodes: &[NodeId]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_protocol::{bucket::Bucket, id::Zone, key::Partitions, layout::Member};
+    use cartwheel_protocol::{bucket::Bucket, id::Zone, key::Partitions, ring::Member};
 
     use super::*;
 

@@ -8,7 +8,7 @@ use cartwheel_protocol::{
     object::{Entry, Object, Value},
     record::{Storage, Stored},
     request::Response,
-    version::{Dot, VersionVector},
+    vector_clock::{Dot, VersionVector},
     view::{View, ViewId},
 };
 

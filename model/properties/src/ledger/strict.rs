@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use cartwheel_protocol::{
-    bucket::Bucket, id::AddId, key::RecordKey, object::Object, record::Stored, version::Dot,
+    bucket::Bucket, id::AddId, key::RecordKey, object::Object, record::Stored, vector_clock::Dot,
     view::ViewId,
 };
 

@@ -4,7 +4,7 @@ use cartwheel_protocol::{
     key::{Key, Partition},
     object::Addition,
     record::Record,
-    version::{Actor, VersionVector},
+    vector_clock::{Actor, VersionVector},
 };
 
 use super::*;

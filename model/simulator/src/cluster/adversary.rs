@@ -9,10 +9,10 @@ use cartwheel_protocol::{
     FreeSpace, ReplicationPath,
     id::NodeId,
     key::RecordKey,
-    layout::Command,
     membership::MemberMessage,
     record::Stored,
     request::{Operation, Request},
+    ring::Command,
 };
 
 use super::{Cluster, Purpose};

@@ -7,8 +7,8 @@
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, RestoreId, Spread},
     id::Zone,
-    layout::{Command, Member, Plan},
     membership::{Disposition, Membership, Staged, StagedChange},
+    ring::{Command, Member, Plan},
     view::View,
 };
 

@@ -13,10 +13,10 @@ use cartwheel_protocol::{
     expiry::{Expiry, ExpiryAction, ExpiryInput, ExpiryTask},
     id::{AddId, NodeId, PutId},
     key::{Key, RecordKey},
-    layout::Command,
     object::{Addition, Entry},
     record::Stored,
     request::{Operation, Refusal, Request, Response},
+    ring::Command,
     shard_of,
 };
 

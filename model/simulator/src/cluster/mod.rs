@@ -35,11 +35,11 @@ use cartwheel_protocol::{
     Effect, Input, ReplicationPath,
     id::NodeId,
     key::Partitions,
-    layout::{Layout, LayoutError, Member},
     membership::{MemberEffect, MemberInput, MemberTimer, PersistentState, Stamped},
     mutants,
     record::Stored,
     request::{Refusal, Request, Response},
+    ring::{Layout, LayoutError, Member},
     shard_of,
     view::{View, ViewId},
 };

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use cartwheel_protocol::{
     Input, ReapRun,
-    layout::Command,
     membership::{Disposition, MemberInput, Membership, Staged, StagedChange},
+    ring::Command,
     view::View,
 };
 

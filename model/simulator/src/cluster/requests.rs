@@ -12,7 +12,7 @@ use cartwheel_protocol::{
     limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
     object::{Addition, Entry, Object, Value},
     request::{Operation, Request},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 
 use super::{Cluster, commands::SPARE_BUCKET};

@@ -11,8 +11,8 @@ use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     format::{Formats, decode_persistent_state, encode_persistent_state},
     id::NodeId,
-    layout::Command,
     membership::{Decree, MemberInput, MemberMessage, MemberTimer, Proposal, StagedChange},
+    ring::Command,
 };
 
 use super::{Cluster, Purpose};

@@ -7,10 +7,10 @@ use cartwheel_protocol::{
     Report,
     id::{AddId, NodeId},
     key::Partition,
-    layout::Command,
     membership::{Staged, StagedChange},
     object::Digest,
     reap_page::{ReapPage, ReapScope, Reapable},
+    ring::Command,
 };
 use cartwheel_simulator::scripted::{
     members::{Members, ROUGH, SOUND, bucket, change, network, with_seeds},

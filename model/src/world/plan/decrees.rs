@@ -6,8 +6,8 @@ use cartwheel_protocol::{
     bucket::{RestoreId, Spread},
     id::{NodeId, Zone},
     key::Partition,
-    layout::{Command, Layout, Member},
     membership::{Decree, Staged, StagedChange, outcome},
+    ring::{Command, Layout, Member},
     view::View,
 };
 

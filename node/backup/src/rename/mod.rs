@@ -20,7 +20,7 @@ use cartwheel_protocol::{
     bucket::RestoreId,
     id::{AddId, Incarnation},
     object::{Addition, Entry, Object},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -12,7 +12,7 @@ use cartwheel_client::{
 };
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, RestoreId},
-    layout::Command,
+    ring::Command,
 };
 
 use super::unreachable;

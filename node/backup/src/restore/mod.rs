@@ -514,7 +514,7 @@ mod tests {
         bucket::{Bucket, Conflict, Spread},
         id::{ClusterId, NodeId, Zone},
         key::Partitions,
-        layout::{Command, Layout, Member},
+        ring::{Command, Layout, Member},
         view::View,
     };
 

@@ -17,9 +17,9 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use cartwheel_protocol::{
     bucket::Bucket,
     key::{Key, Partition},
-    layout::Member,
     request::Refusal,
     requests::retry::DIRECTORY_MAX_AGE,
+    ring::Member,
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},

@@ -11,9 +11,9 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
     id::{Incarnation, NodeId, PutId, Zone},
     key::{Key, Partition, Partitions},
-    layout::{Command, Layout, Member},
     object::{Entry, Object, Value},
-    version::{Actor, Dot, VersionVector},
+    ring::{Command, Layout, Member},
+    vector_clock::{Actor, Dot, VersionVector},
     view::{Change, View, ViewId},
 };
 

@@ -2,7 +2,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
     id::Zone,
     key::{Partition, Partitions},
-    layout::{Layout, Member},
+    ring::{Layout, Member},
     view::View,
 };
 

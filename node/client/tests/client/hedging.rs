@@ -14,7 +14,7 @@ use cartwheel_protocol::{
     object::{Entry, Object, Value},
     request::{Refusal, Response},
     requests::retry::MAX_TOKENS,
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 use futures::future::{join_all, select_all};
 use tokio::{sync::Notify, time::timeout};

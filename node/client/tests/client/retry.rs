@@ -14,7 +14,7 @@ use cartwheel_protocol::{
     key::Key,
     object::{Addition, Entry, Object},
     request::{Operation, Refusal, Request, Response},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 
 use crate::support::{Act, CLUSTER, Cluster, WRITTEN, node_id, until};

@@ -22,9 +22,9 @@ use cartwheel_protocol::{
     format,
     id::{ClusterId, NodeId, Zone},
     key::{Partition, Partitions},
-    layout::{Layout, Member},
     membership::Run,
     request::{Request, Response},
+    ring::{Layout, Member},
     view::View,
 };
 use cartwheel_rpc::{

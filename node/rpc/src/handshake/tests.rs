@@ -3,7 +3,7 @@
 use cartwheel_protocol::{
     bucket::{Bucket, Spread},
     id::{Incarnation, Zone},
-    layout::Member,
+    ring::Member,
 };
 
 use super::*;

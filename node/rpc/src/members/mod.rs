@@ -15,8 +15,8 @@ mod staged;
 
 use std::{cmp::Ordering, fmt};
 
-pub use cartwheel_protocol::layout::{Command, Member, StagedChange};
-use cartwheel_protocol::{bucket::Bucket, id::NodeId, layout::Layout};
+pub use cartwheel_protocol::ring::{Command, Member, StagedChange};
+use cartwheel_protocol::{bucket::Bucket, id::NodeId, ring::Layout};
 use serde::{Deserialize, Serialize};
 
 pub use self::{

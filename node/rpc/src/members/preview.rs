@@ -1,6 +1,6 @@
 //! Previews of the effect of staged changes on the layout.
 
-use cartwheel_protocol::{layout::PartitionCount, membership};
+use cartwheel_protocol::{membership, ring::PartitionCount};
 use serde::{Deserialize, Serialize};
 
 use crate::members::Receiver;

@@ -8,7 +8,7 @@ use std::fmt;
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, RestoreId},
     id::NodeId,
-    layout::{Command, StagedChange},
+    ring::{Command, StagedChange},
 };
 
 use crate::members::{Members, NewChange};
@@ -182,7 +182,7 @@ mod tests {
     use cartwheel_protocol::{
         bucket::{Kind, Spread},
         id::Zone,
-        layout::Member,
+        ring::Member,
     };
 
     use super::*;

@@ -3,7 +3,7 @@
 use cartwheel_protocol::{
     bucket::{BucketName, SYSTEM_BUCKET},
     id::Zone,
-    layout::{Command, Member, StagedChange},
+    ring::{Command, Member, StagedChange},
 };
 use serde::{Deserialize, Serialize};
 

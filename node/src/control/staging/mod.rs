@@ -9,8 +9,8 @@ use std::{
 
 use cartwheel_protocol::{
     id::NodeId,
-    layout::{Command, LayoutError},
     membership::{self, Disposition, Membership, Staged, StagedChange},
+    ring::{Command, LayoutError},
     view::View,
 };
 use cartwheel_rpc::members::{ChangePreview, DiskError, NewChange, StageError, Standing};

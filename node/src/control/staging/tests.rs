@@ -4,8 +4,8 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
     id::Zone,
     key::{Partition, Partitions},
-    layout::{Layout, Member},
     membership::{Evidence, MemberConfig, MemberInput, PersistentState},
+    ring::{Layout, Member},
     view::Change,
 };
 use cartwheel_rpc::members::{DiskReport, Fit, Receiver};

@@ -11,9 +11,9 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
     id::{ClusterId, PutId, Zone},
     key::{Key, Partitions},
-    layout::{Layout, Member},
     membership::Evidence,
     request::{Operation, Refusal, Request, Response},
+    ring::{Layout, Member},
     view::View,
 };
 use tokio::sync::{Notify, mpsc};

@@ -8,7 +8,7 @@ use cartwheel_protocol::{
     key::Key,
     object::{self, Addition, Object},
     record::HintTargets,
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
     view::ViewId,
 };
 use proptest::prelude::*;

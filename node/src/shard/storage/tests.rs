@@ -7,7 +7,7 @@ use cartwheel_protocol::{
     id::{Incarnation, NodeId},
     key::Key,
     record::HintTargets,
-    version::{Actor, Dot},
+    vector_clock::{Actor, Dot},
     view::ViewId,
 };
 

@@ -13,8 +13,8 @@ use std::{
 use cartwheel_protocol::{
     format::Formats,
     id::{ClusterId, NodeId},
-    layout::Layout,
     membership::Run,
+    ring::Layout,
 };
 use cartwheel_rpc::{
     bootstrap::{BootstrapId, NewCluster, WaitingNode},

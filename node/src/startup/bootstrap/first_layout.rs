@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind, SYSTEM_BUCKET},
-    layout::{Layout, LayoutError},
+    ring::{Layout, LayoutError},
 };
 use cartwheel_rpc::bootstrap::{NewCluster, WaitingNode};
 
@@ -114,7 +114,7 @@ pub(super) mod tests {
         bucket::{Conflict, Spread},
         id::{NodeId, Zone},
         key::Partitions,
-        layout::Member,
+        ring::Member,
     };
 
     use super::*;

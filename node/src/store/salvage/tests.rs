@@ -6,9 +6,9 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName},
     id::{Incarnation, Zone},
     key::{Key, Partition},
-    layout::{Layout, Member},
     membership::{PersistentState, Run},
     record::Record,
+    ring::{Layout, Member},
     view::ViewId,
 };
 

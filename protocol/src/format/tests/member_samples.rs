@@ -8,15 +8,15 @@ use crate::{
     format::BASE_VERSION,
     id::{AddId, Incarnation, NodeId, Zone},
     key::{Partition, Partitions},
-    layout::{
-        Command, Layout, LayoutHash, Member,
-        reap_page::{ReapPage, Reaped},
-        view::{Change, View, ViewBump, ViewId},
-    },
     membership::{
         Ballot, Beat, ClusterClock, Decree, GossipDigest, Label, LastSeenIncarnation, LocalTime,
         MemberMessage, PersistentState, Proposal, Row, RowDigest, Run, Staged, StagedChange,
         Stamped, Status, Vote,
+    },
+    ring::{
+        Command, Layout, LayoutHash, Member,
+        reap_page::{ReapPage, Reaped},
+        view::{Change, View, ViewBump, ViewId},
     },
 };
 

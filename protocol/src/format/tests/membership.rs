@@ -16,8 +16,8 @@ use crate::{
     bucket::Bucket,
     format::*,
     key::Partitions,
-    layout::{Command, Layout, reap_page::Reaped, view::Change},
     membership::{Ballot, Decree, GossipDigest, MemberMessage, Vote, outcome},
+    ring::{Command, Layout, reap_page::Reaped, view::Change},
 };
 
 proptest! {

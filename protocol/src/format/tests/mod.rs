@@ -20,10 +20,10 @@ use super::*;
 use crate::{
     id::{Incarnation, RequestId},
     key::{Key, Partition, RecordKey},
-    layout::reap_page::{ReapScope, Reapable},
     merkle::{Branch, MAX_DEPTH, Sum},
     message::{Body, DeltaBody},
-    versions::{delta::Delta, version::VersionVector},
+    ring::reap_page::{ReapScope, Reapable},
+    versions::{delta::Delta, vector_clock::VersionVector},
 };
 
 /// An encoder and its decoder.

@@ -7,20 +7,20 @@ use crate::{
     cart::Session,
     id::{AddId, ClusterId, Incarnation, NodeId, PutId, RequestId},
     key::{Key, Partition},
-    layout::{
-        reap_page::{ReapScope, Reapable},
-        view::{ViewBump, ViewId},
-    },
     merkle::{Branch, KeptTrees, Sum, Tree, TreeId},
     message::{Body, DeltaBody, Message, Offer, ReadResult, Receipt},
     record::{HintTargets, Record},
     requests::request::{Operation, Refusal, Request, Response},
+    ring::{
+        reap_page::{ReapScope, Reapable},
+        view::{ViewBump, ViewId},
+    },
     versions::{
         change::Change,
         context::{Binding, Context},
         delta::Delta,
         object::{Addition, Digest, Entry, Object, Value},
-        version::{Actor, Dot, VersionVector},
+        vector_clock::{Actor, Dot, VersionVector},
     },
 };
 

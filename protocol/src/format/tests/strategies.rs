@@ -13,20 +13,20 @@ use crate::{
     bucket::BucketName,
     id::{AddId, ClusterId, Incarnation, NodeId, PutId, RequestId},
     key::{Key, Partition, RecordKey},
-    layout::{
-        reap_page::{ReapScope, Reapable},
-        view::{ViewBump, ViewId},
-    },
     merkle::{Branch, MAX_DEPTH, Sum},
     message::{Body, DeltaBody, Message, Offer, ReadResult, Receipt},
     record::{HintTargets, Record},
     requests::request::{Operation, Request, Response},
+    ring::{
+        reap_page::{ReapScope, Reapable},
+        view::{ViewBump, ViewId},
+    },
     versions::{
         change::Change,
         context::{Binding, Context},
         delta::Delta,
         object::{Addition, Digest, Entry, Object, Value},
-        version::{Actor, Dot, VersionVector},
+        vector_clock::{Actor, Dot, VersionVector},
     },
 };
 

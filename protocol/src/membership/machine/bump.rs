@@ -26,14 +26,14 @@
 use alloc::sync::Arc;
 
 use crate::{
-    layout::{
-        reap_page::Reaped,
-        view::{View, ViewId},
-    },
     membership::{
         decree::Decree,
         machine::{Membership, clocks::ReapRequest},
         step::MemberEffects,
+    },
+    ring::{
+        reap_page::Reaped,
+        view::{View, ViewId},
     },
 };
 

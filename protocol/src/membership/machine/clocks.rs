@@ -10,14 +10,14 @@ use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
 use crate::{
     id::{AddId, NodeId},
-    layout::{
-        reap_page::ReapPage,
-        view::{View, ViewId},
-    },
     membership::{
         machine::Membership,
         message::MemberMessage,
         step::{MemberEffect, MemberEffects},
+    },
+    ring::{
+        reap_page::ReapPage,
+        view::{View, ViewId},
     },
 };
 

@@ -5,16 +5,16 @@ use alloc::{sync::Arc, vec::Vec};
 
 use crate::{
     id::NodeId,
-    layout::{
-        LayoutHash, Staged,
-        view::{View, ViewId},
-    },
     membership::{
         machine::Membership,
         message::{GossipDigest, MemberMessage},
         roster::{Beat, Row, Status},
         runs::LastSeenIncarnation,
         step::{Choice, MemberEffect, MemberEffects, MemberTimer},
+    },
+    ring::{
+        LayoutHash, Staged,
+        view::{View, ViewId},
     },
 };
 

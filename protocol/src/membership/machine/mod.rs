@@ -21,10 +21,6 @@ use crate::{
     format::Formats,
     id::NodeId,
     invariants::{debug_invariant, invariant},
-    layout::{
-        Command, Staged,
-        view::{Epoch, View, ViewId},
-    },
     membership::{
         decree::Ballot,
         detector::{Detector, Evidence},
@@ -37,6 +33,10 @@ use crate::{
             Choice, MemberEffect, MemberEffects, MemberInput, MemberSyncToken, MemberTimer,
             PersistentState,
         },
+    },
+    ring::{
+        Command, Staged,
+        view::{Epoch, View, ViewId},
     },
 };
 

@@ -4,7 +4,6 @@ use alloc::{sync::Arc, vec::Vec};
 
 use crate::{
     id::NodeId,
-    layout::view::ViewId,
     membership::{
         change::Progress,
         detector::Evidence,
@@ -12,6 +11,7 @@ use crate::{
         message::MemberMessage,
         step::{MemberEffect, MemberEffects},
     },
+    ring::view::ViewId,
     step::Report,
 };
 

@@ -7,8 +7,8 @@ use super::{BarrierStatus, PassScope, pass::Pass};
 use crate::{
     env::Env,
     id::{Incarnation, NodeId},
-    layout::view::View,
     record::Storage,
+    ring::view::View,
 };
 
 /// The running and the queued pass of a shard.

@@ -8,8 +8,8 @@ use alloc::{
 use crate::{
     id::{NodeId, RequestId},
     key::RecordKey,
-    layout::view::Epoch,
     requests::reply_to::ReplyTo,
+    ring::view::Epoch,
 };
 
 /// The pending accept-loss requests, by request id.

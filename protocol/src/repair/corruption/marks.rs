@@ -13,7 +13,7 @@ use crate::{
     id::NodeId,
     invariants::debug_invariant,
     key::{Partition, RecordKey},
-    layout::view::Epoch,
+    ring::view::Epoch,
 };
 
 /// A bounded table of the records that are marked as corrupt.

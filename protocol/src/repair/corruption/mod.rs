@@ -31,11 +31,11 @@ use crate::{
     env::Env,
     id::NodeId,
     key::RecordKey,
-    layout::view::ViewId,
     message::{Body, Sender},
     record::{Record, Storage, Stored},
     records,
     repair::pages,
+    ring::view::ViewId,
     step::{Effect, Report, Timer},
     versions::object::Object,
 };

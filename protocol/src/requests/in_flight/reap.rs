@@ -16,7 +16,7 @@ use crate::{
     record::Storage,
     records,
     requests::{
-        put::Put,
+        quorum::write::Put,
         request::{Refusal, Response},
     },
 };

@@ -5,7 +5,7 @@ use core::time::Duration;
 use crate::{
     env::Env,
     latency::Access,
-    requests::{get::Get, put::Put},
+    requests::quorum::{read::Get, write::Put},
 };
 
 /// The number of response timeouts for which a sloppy read waits for its owners. At their floor

@@ -11,7 +11,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind},
     id::{AddId, Incarnation, PutId},
     object::{Addition, MergePolicy, Object, Value},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 use proptest::{collection::vec, prelude::*, sample::Index};
 

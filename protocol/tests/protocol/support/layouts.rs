@@ -6,7 +6,7 @@ use cartwheel_protocol::{
     bucket::Bucket,
     id::{NodeId, Zone},
     key::Partitions,
-    layout::{Layout, Member},
+    ring::{Layout, Member},
     view::View,
 };
 

@@ -10,7 +10,7 @@ use cartwheel_protocol::{
     key::{Partition, RecordKey},
     object::{Entry, Object, Value},
     record::{Record, Storage, Stored},
-    version::{Actor, Dot, VersionVector},
+    vector_clock::{Actor, Dot, VersionVector},
 };
 
 /// Records in memory, and the keys that scans have returned.

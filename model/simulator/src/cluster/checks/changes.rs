@@ -6,8 +6,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     id::NodeId,
-    layout::{Command, Layout},
     membership::{Evidence, MemberInput, Staged, StagedChange},
+    ring::{Command, Layout},
     view::{Change, View},
 };
 

@@ -280,7 +280,7 @@ fn handoffs<'a>(host: &'a Host, view: &View) -> Vec<(&'a RecordKey, NodeId)> {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_protocol::{id::AddId, key::Key, object::Object, version::VersionVector};
+    use cartwheel_protocol::{id::AddId, key::Key, object::Object, vector_clock::VersionVector};
 
     use super::*;
     use crate::Settings;

@@ -12,7 +12,7 @@ use cartwheel_protocol::{
     reap_page::{ReapScope, Reapable},
     record::{Record, Stored},
     shard_of,
-    version::Actor,
+    vector_clock::Actor,
     view::{View, ViewId},
 };
 

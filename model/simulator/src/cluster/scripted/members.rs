@@ -15,12 +15,12 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
     id::NodeId,
     key::Partitions,
-    layout::{Command, Member},
     membership::{
         Evidence, MemberEffect, MemberInput, MemberMessage, Membership, PersistentState, Staged,
         StagedChange, Status, nodes_to_catch_up,
     },
     mutants,
+    ring::{Command, Member},
     view::{View, ViewId},
 };
 

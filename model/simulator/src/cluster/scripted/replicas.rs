@@ -6,11 +6,11 @@ use cartwheel_protocol::{
     Config, Effect, Input, Message, ReapRun, Replica, Report, Timer,
     id::{AddId, Incarnation, NodeId},
     key::RecordKey,
-    layout::Command,
     mutants,
     reap_page::ReapPage,
     record::Stored,
     request::{Request, Response},
+    ring::Command,
     view::{Change, View, ViewId},
 };
 

@@ -7,7 +7,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, Spread},
     id::{ClusterId, NodeId, Zone},
     key::Partitions,
-    layout::{Command, Layout, Member},
+    ring::{Command, Layout, Member},
     view::View,
 };
 

@@ -1,4 +1,4 @@
-//! Layouts: partitioning and replica placement (paper §4.2, §4.3, §4.7 and §6.2, strategy 3).
+//! The ring: partitioning and replica placement (paper §4.2, §4.3, §4.7 and §6.2, strategy 3).
 //!
 //! # Contents of a layout
 //!
@@ -52,7 +52,6 @@
 
 mod command;
 mod error;
-#[expect(clippy::module_inception, reason = "it defines the type that the directory is about")]
 mod layout;
 mod plan;
 

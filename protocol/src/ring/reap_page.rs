@@ -9,11 +9,11 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::{
     id::AddId,
     key::{Key, Partition},
-    layout::view_id::ViewId,
+    ring::view_id::ViewId,
     serde_fields::{ascending, ascending_by},
     versions::{
         object::{Digest, Object},
-        version::Actor,
+        vector_clock::Actor,
     },
 };
 
@@ -134,7 +134,7 @@ mod tests {
     use super::*;
     use crate::{
         id::Incarnation,
-        versions::version::{Dot, VersionVector},
+        versions::vector_clock::{Dot, VersionVector},
     };
 
     /// Regression: an empty record stayed on one owner forever, while the other owners had none.

@@ -11,7 +11,7 @@ use crate::{
     bucket::{Bucket, BucketError, BucketName, Conflict, Kind, RestoreId, Spread},
     id::{NodeId, Zone},
     key::{Partition, Partitions},
-    layout::command::Member,
+    ring::command::Member,
     serde_fields::fixed,
 };
 

@@ -4,7 +4,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{format::BASE_VERSION, layout::command::Command, serde_fields::fixed};
+use crate::{format::BASE_VERSION, ring::command::Command, serde_fields::fixed};
 
 /// A staged change. It spreads by gossip and waits until a decree settles it.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]

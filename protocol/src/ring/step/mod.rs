@@ -16,7 +16,7 @@ use crate::{
     bucket::{Bucket, BucketError, BucketName, Spread},
     id::{NodeId, Zone},
     key::Partitions,
-    layout::{
+    ring::{
         command::{Command, Member},
         error::LayoutError,
         layout::{Layout, LayoutHash, sizes_of},
@@ -82,7 +82,7 @@ impl Layout {
     /// in use, would span fewer zones than both `n` and this layout's zone count, or fewer than a
     /// bucket with spread `zone` must write to (rule L0).
     ///
-    /// [`Plan::below_quorum`]: crate::layout::Plan::below_quorum
+    /// [`Plan::below_quorum`]: crate::ring::Plan::below_quorum
     pub fn step(&self, commands: &[Command], accept_loss: bool) -> Result<Self, LayoutError> {
         let next = self.derive(commands, Placement::Balanced)?;
         if !accept_loss {

@@ -13,14 +13,14 @@ use crate::{
     id::NodeId,
     invariants::{are_distinct, invariant},
     key::RecordKey,
-    layout::view::{View, ViewId},
     message::Sender,
     requests::{
         owners::are_outdated,
         request::{Refusal, Response},
         validate::Placement,
     },
-    versions::{change::Change, object::Object, version::VersionVector},
+    ring::view::{View, ViewId},
+    versions::{change::Change, object::Object, vector_clock::VersionVector},
 };
 
 /// The state of an in-flight write.
@@ -375,7 +375,7 @@ mod tests {
     use crate::{
         id::Zone,
         key::{Key, Partitions},
-        layout::{Layout, Member},
+        ring::{Layout, Member},
     };
 
     /// A sloppy write keeps its slots in a new view, in which a former owner is a fallback.

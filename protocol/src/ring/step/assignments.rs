@@ -5,7 +5,7 @@ use core::{cmp::Reverse, ops::Range};
 
 use crate::{
     id::NodeId,
-    layout::{
+    ring::{
         fallback::tie,
         step::share::{SLOT, Shares, whole_slots},
     },

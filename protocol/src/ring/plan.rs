@@ -6,7 +6,7 @@ use core::fmt;
 use crate::{
     id::NodeId,
     key::{Partition, Partitions},
-    layout::layout::Layout,
+    ring::layout::Layout,
 };
 
 /// The difference between two layouts.

@@ -5,7 +5,7 @@ use core::fmt;
 use crate::{
     bucket::{BucketError, BucketName},
     id::{NodeId, Zone},
-    layout::{command::Member, layout::Layout},
+    ring::{command::Member, layout::Layout},
 };
 
 /// The reason why a layout change was rejected. The original layout is unchanged.

@@ -15,7 +15,6 @@ use crate::{
     invariants::invariant,
     key::RecordKey,
     latency::Access,
-    layout::view::{View, ViewId},
     message::ReadResult,
     record::Storage,
     requests::{
@@ -23,11 +22,12 @@ use crate::{
         request::{Refusal, Response},
         validate::Placement,
     },
+    ring::view::{View, ViewId},
     versions::{
         context::{Binding, Context},
         delta::Delta,
         object::{MergePolicy, Object},
-        version::VersionVector,
+        vector_clock::VersionVector,
     },
 };
 

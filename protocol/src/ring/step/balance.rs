@@ -3,7 +3,7 @@
 use alloc::{collections::VecDeque, vec, vec::Vec};
 use core::cmp::Reverse;
 
-use crate::layout::step::assignments::{Assignments, Link, VACANT};
+use crate::ring::step::assignments::{Assignments, Link, VACANT};
 
 /// The number of candidate partitions that are compared to find the cheapest move.
 const CANDIDATES_COMPARED: usize = 32;

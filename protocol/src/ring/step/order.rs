@@ -3,7 +3,7 @@
 
 use alloc::{collections::VecDeque, vec, vec::Vec};
 
-use crate::layout::step::assignments::{Assignments, Link};
+use crate::ring::step::assignments::{Assignments, Link};
 
 /// The maximum number of passes over all partitions when optimizing second owners.
 const SECOND_PASSES: usize = 8;
