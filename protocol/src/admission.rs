@@ -5,7 +5,6 @@ use crate::{
     env::Env,
     key::{Key, Partition, RecordKey},
     message::{Body, Sender},
-    record::Storage,
     requests::{
         limits::MAX_KEY,
         request::{Operation, Refusal, Request, Response},
@@ -16,12 +15,7 @@ use crate::{
 
 /// Returns whether to handle a message in this view. Notifies the sender if it should retry at
 /// another node or in a newer view.
-pub(crate) fn admit<S: Storage>(
-    env: &mut Env<'_, S>,
-    from: Sender,
-    partition: Partition,
-    body: &Body,
-) -> bool {
+pub(crate) fn admit(env: &mut Env<'_>, from: Sender, partition: Partition, body: &Body) -> bool {
     let is_wrong = |key: &Key| !belongs_to(env, partition, key);
     if partition.0 >= env.view.partitions().count() || body.key().is_some_and(is_wrong) {
         // The peer is faulty. Storing this record would put it where no read can find it.
@@ -59,7 +53,7 @@ pub(crate) fn admit<S: Storage>(
 
 /// Returns whether to compare or merge one of a peer's offers, as [`admit`] does for a message
 /// about a single key.
-pub(crate) fn accepts_offer<S>(env: &Env<'_, S>, key: &RecordKey) -> bool {
+pub(crate) fn accepts_offer(env: &Env<'_>, key: &RecordKey) -> bool {
     let is_served = |bucket: &Bucket| {
         mutant!(DeletedBucketServes, return true);
         !bucket.is_deleted()
@@ -67,7 +61,7 @@ pub(crate) fn accepts_offer<S>(env: &Env<'_, S>, key: &RecordKey) -> bool {
     belongs_to(env, key.partition, &key.key) && env.bucket(key).is_some_and(is_served)
 }
 
-fn belongs_to<S>(env: &Env<'_, S>, partition: Partition, key: &Key) -> bool {
+fn belongs_to(env: &Env<'_>, partition: Partition, key: &Key) -> bool {
     key.name.len() <= MAX_KEY && env.view.partitions().of(key) == partition
 }
 

@@ -14,6 +14,7 @@ use crate::{
     key::{Partition, RecordKey, Shard},
     latency::{self, Access, Latency},
     message::{Body, Message},
+    record::Storage,
     repair::{
         anti_entropy::trees::Trees,
         corruption::{loss_requests::LossRequests, marks::Marks},
@@ -29,7 +30,7 @@ use crate::{
 };
 
 /// The replica's identity, view, storage and effect list, borrowed for one step.
-pub(crate) struct Env<'a, S> {
+pub(crate) struct Env<'a> {
     pub(crate) me: NodeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) config: &'a Config,
@@ -46,13 +47,13 @@ pub(crate) struct Env<'a, S> {
     /// The known corrupt records. Any read may add to them.
     pub(crate) marks: &'a mut Marks,
     pub(crate) loss_requests: &'a mut LossRequests,
-    pub(crate) storage: &'a mut S,
+    pub(crate) storage: &'a mut dyn Storage,
     pub(crate) hints: &'a mut HintIndex,
     pub(crate) trees: &'a mut Trees,
     pub(crate) effects: &'a mut Effects,
 }
 
-impl<'a, S> Env<'a, S> {
+impl<'a> Env<'a> {
     pub(crate) fn merge_policy(&self, bucket: &Bucket) -> MergePolicy {
         MergePolicy::of(bucket)
     }

@@ -126,14 +126,14 @@ pub(crate) struct KeyPageReply {
 }
 
 /// Reads a page, beginning with the key `from`.
-pub(crate) fn read<S: Storage>(storage: &S, from: RecordKey, limit: PageLimit) -> Page {
+pub(crate) fn read(storage: &dyn Storage, from: RecordKey, limit: PageLimit) -> Page {
     read_filtered(storage, from, None, limit, |_| false, |_| true)
 }
 
 /// Reads a page of a partition, starting after the key `after` if given, and returns the records
 /// that `keep` accepts.
-pub(crate) fn read_partition<S: Storage>(
-    storage: &S,
+pub(crate) fn read_partition(
+    storage: &dyn Storage,
     partition: Partition,
     after: Option<&Key>,
     limit: PageLimit,
@@ -149,8 +149,8 @@ pub(crate) fn read_partition<S: Storage>(
 
 /// Reads a page of one bucket in a partition, or of all buckets, starting after the key `after` if
 /// given. The page ends with the bucket, so a small bucket is cheap beside a large one.
-pub(crate) fn read_buckets<S: Storage>(
-    storage: &S,
+pub(crate) fn read_buckets(
+    storage: &dyn Storage,
     partition: Partition,
     only: Option<&BucketName>,
     after: Option<&Key>,
@@ -175,8 +175,8 @@ impl From<Page> for PartitionPage {
 
 /// Reads records up to the limit or the first one that `is_beyond` the range, and returns those
 /// that `keep` accepts.
-fn read_filtered<S: Storage>(
-    storage: &S,
+fn read_filtered(
+    storage: &dyn Storage,
     from: RecordKey,
     until: Option<Partition>,
     limit: PageLimit,
@@ -223,7 +223,7 @@ pub(crate) fn size_of(stored: &Stored) -> usize {
 
 /// Schedules the next page after transferring `bytes`. The pause enforces the rate limit and lasts
 /// at least `min_ms`.
-pub(crate) fn pause<S>(env: &mut Env<'_, S>, timer: Timer, min_ms: u32, bytes: usize) {
+pub(crate) fn pause(env: &mut Env<'_>, timer: Timer, min_ms: u32, bytes: usize) {
     let rate = u64::from(env.config.move_bytes_per_s.max(1));
     let took_ms = bytes as u64 * 1_000 / rate;
     env.pause(timer, min_ms.max(u32::try_from(took_ms).unwrap_or(u32::MAX)));

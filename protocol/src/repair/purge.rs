@@ -9,7 +9,7 @@ use crate::{
     bucket::Bucket,
     env::Env,
     key::{Key, Partition, RecordKey},
-    record::{Storage, Stored},
+    record::Stored,
     records,
     repair::pages,
     ring::view::View,
@@ -24,7 +24,7 @@ pub(crate) fn deleted_buckets(view: &View) -> impl Iterator<Item = &Bucket> {
 }
 
 /// Drops one page of records, beginning with `from`. Returns the start of the next page, if any.
-pub(super) fn drop_page<S: Storage>(env: &mut Env<'_, S>, from: RecordKey) -> Option<RecordKey> {
+pub(super) fn drop_page(env: &mut Env<'_>, from: RecordKey) -> Option<RecordKey> {
     let mut next = Some(from);
     let mut freed = Freed::default();
     let mut read_bytes = 0;
@@ -53,7 +53,7 @@ pub(super) fn drop_page<S: Storage>(env: &mut Env<'_, S>, from: RecordKey) -> Op
 }
 
 /// Returns the first position after `key`'s bucket at which a deleted bucket may have a record.
-fn skip_live_buckets<S>(env: &Env<'_, S>, key: &RecordKey) -> Option<RecordKey> {
+fn skip_live_buckets(env: &Env<'_>, key: &RecordKey) -> Option<RecordKey> {
     let names = || deleted_buckets(env.view).map(|bucket| &bucket.name);
     let (partition, name) = match names().filter(|name| **name > key.key.bucket).min() {
         Some(name) => (key.partition, name),

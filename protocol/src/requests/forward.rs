@@ -16,7 +16,6 @@ use crate::{
     key::RecordKey,
     latency::Access,
     message::Body,
-    record::Storage,
     requests::{
         reply_to::{Caller, ReplyTo},
         request::{Refusal, Request, Response},
@@ -64,9 +63,9 @@ impl Forwards {
     }
 
     /// Forwards a request to the owner `to`.
-    pub(crate) fn start<S: Storage>(
+    pub(crate) fn start(
         &mut self,
-        env: &mut Env<'_, S>,
+        env: &mut Env<'_>,
         Caller { id, reply_to }: Caller,
         to: NodeId,
         Placement { key, bucket, quorum }: Placement<'_>,
@@ -90,9 +89,9 @@ impl Forwards {
 
     /// Relays the owner's response to the client. After a node-specific refusal, may instead return
     /// the request for local coordination.
-    pub(crate) fn respond<S: Storage>(
+    pub(crate) fn respond(
         &mut self,
-        env: &mut Env<'_, S>,
+        env: &mut Env<'_>,
         from: NodeId,
         id: RequestId,
         response: Response,
@@ -133,11 +132,7 @@ impl Forwards {
 
     /// Handles a forwarding timeout: returns the request for local coordination if it is
     /// idempotent.
-    pub(crate) fn take_back<S: Storage>(
-        &mut self,
-        env: &mut Env<'_, S>,
-        id: RequestId,
-    ) -> Option<TakenBack> {
+    pub(crate) fn take_back(&mut self, env: &mut Env<'_>, id: RequestId) -> Option<TakenBack> {
         let forwarded = self.table.get(&id)?;
         env.report_silence(forwarded.to);
         let operation = &forwarded.request.operation;
@@ -158,7 +153,7 @@ impl Forwards {
     }
 
     /// Cancels a forwarded read without replying.
-    pub(crate) fn abandon_read<S: Storage>(&mut self, env: &mut Env<'_, S>, id: RequestId) {
+    pub(crate) fn abandon_read(&mut self, env: &mut Env<'_>, id: RequestId) {
         if self.table.get(&id).is_some_and(|forwarded| forwarded.request.operation.is_read()) {
             self.remove(id);
             env.cancel_timer(Timer::Fallback(id));
@@ -167,7 +162,7 @@ impl Forwards {
     }
 
     /// Fails a forwarded request as unavailable when its deadline expires.
-    pub(crate) fn deadline<S: Storage>(&mut self, env: &mut Env<'_, S>, id: RequestId) {
+    pub(crate) fn deadline(&mut self, env: &mut Env<'_>, id: RequestId) {
         if let Some(Forwarded { reply_to, key, quorum, .. }) = self.remove(id) {
             env.cancel_timer(Timer::Fallback(id));
             let response = Response::Refused(Refusal::Unavailable { have: 0, need: quorum });

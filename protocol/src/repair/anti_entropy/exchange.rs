@@ -8,7 +8,6 @@ use crate::{
     id::NodeId,
     key::Key,
     merkle::{Branch, Sum, TreeId},
-    record::Storage,
     repair::anti_entropy::tree_scan,
     step::{Compared, Effect, Report},
 };
@@ -68,9 +67,9 @@ pub(super) struct ComparedPairs(BTreeSet<(TreeId, NodeId)>);
 
 impl ComparedPairs {
     /// Reports how the exchange of a tree with a partner ended.
-    pub(super) fn report<S>(
+    pub(super) fn report(
         &mut self,
-        env: &mut Env<'_, S>,
+        env: &mut Env<'_>,
         tree: TreeId,
         with: NodeId,
         outcome: Compared,
@@ -82,7 +81,7 @@ impl ComparedPairs {
     }
 
     /// Reports when every tree has been compared with every partner while a node is draining.
-    pub(super) fn report_all<S: Storage>(&self, env: &mut Env<'_, S>) {
+    pub(super) fn report_all(&self, env: &mut Env<'_>) {
         let is_compared = |tree| {
             let partners = tree_scan::owners(env).partners(tree);
             partners.into_iter().all(|partner| self.0.contains(&(tree, partner)))

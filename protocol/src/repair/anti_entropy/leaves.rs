@@ -49,7 +49,7 @@ impl<'a> Leaves<'a> {
     /// Reads a page after a key, and keeps the records under the leaves.
     pub(super) fn read(
         &self,
-        storage: &impl Storage,
+        storage: &dyn Storage,
         partition: Partition,
         after: Option<&Key>,
         limit: PageLimit,

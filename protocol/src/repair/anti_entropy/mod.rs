@@ -36,7 +36,7 @@ use crate::{
     key::{Key, RecordKey},
     merkle::{Branch, Differing, Sum, Tree, TreeId},
     message::Body,
-    record::{Storage, Stored},
+    record::Stored,
     records::{self, Merged},
     repair::{
         anti_entropy::{
@@ -79,7 +79,7 @@ impl AntiEntropy {
     /// the partners, so a key comparison resumes at its current page: reaping bumps the view so
     /// often that a restarted comparison might never finish. The pause between rotations also
     /// continues, or every reap round would trigger a comparison of all trees.
-    pub(crate) fn adopt<S: Storage>(&mut self, env: &mut Env<'_, S>, is_bump: bool) {
+    pub(crate) fn adopt(&mut self, env: &mut Env<'_>, is_bump: bool) {
         let is_idle = self.last.is_none()
             && self.open.is_none()
             && self.sent.is_empty()
@@ -97,7 +97,7 @@ impl AntiEntropy {
 
     /// Handles the timer: sends the next page of keys if one is due. Otherwise it times out the
     /// outstanding requests, and starts the next exchange or batch of roots.
-    pub(crate) fn timeout<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+    pub(crate) fn timeout(&mut self, env: &mut Env<'_>) {
         if let Some(Exchange { stage: Stage::Keys { leaves, after, sent: false }, .. }) = &self.open
         {
             let leaves = leaves.clone();
@@ -125,14 +125,14 @@ impl AntiEntropy {
 
     /// Takes the next differing pair from the queue. Each node has its own order: a stale owner and
     /// its partners would otherwise all repair the same tree at once, with the same objects.
-    fn next_differing<S>(&mut self, env: &Env<'_, S>) -> Option<Pair> {
+    fn next_differing(&mut self, env: &Env<'_>) -> Option<Pair> {
         let rank = |pair: &&Pair| xxh3_64_with_seed(&pair.tree.partition.0.to_le_bytes(), env.me.0);
         let pair = *self.differing.iter().min_by_key(rank)?;
         self.differing.take(&pair)
     }
 
     /// Sends the next roots of the rotation.
-    fn send_roots<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+    fn send_roots(&mut self, env: &mut Env<'_>) {
         if self.last.is_none() {
             env.trees.equal.begin_rotation();
         }
@@ -150,7 +150,7 @@ impl AntiEntropy {
         }
     }
 
-    fn report<S>(&mut self, env: &mut Env<'_, S>, pair: Pair, outcome: Compared) {
+    fn report(&mut self, env: &mut Env<'_>, pair: Pair, outcome: Compared) {
         if outcome == Compared::Equal && env.config.anti_entropy_skips_equal {
             env.trees.equal.insert(pair);
         }
@@ -162,7 +162,7 @@ impl AntiEntropy {
 
     /// Reports a pair whose partner's root matched `sent`. If the local tree has changed since, the
     /// trees are not known to be equal, although no earlier write is missing.
-    fn report_match<S>(&mut self, env: &mut Env<'_, S>, pair: Pair, sent: Sum) {
+    fn report_match(&mut self, env: &mut Env<'_>, pair: Pair, sent: Sum) {
         if root_of(env, pair.tree) == Some(sent) {
             return self.report(env, pair, Compared::Equal);
         }
@@ -170,7 +170,7 @@ impl AntiEntropy {
         self.report(env, pair, Compared::Missed);
     }
 
-    fn send_root<S: Storage>(&mut self, env: &mut Env<'_, S>, pair: Pair) {
+    fn send_root(&mut self, env: &mut Env<'_>, pair: Pair) {
         let root = root_of(env, pair.tree).filter(|_| !env.is_suspected(pair.partner));
         let Some(root) = root else {
             return self.report(env, pair, Compared::Missed);
@@ -181,7 +181,7 @@ impl AntiEntropy {
 
     /// Returns the next pair that is due, in the order of trees and then partners. Returns `None`
     /// at the end of the rotation.
-    fn next_pair<S: Storage>(&self, env: &Env<'_, S>) -> Option<Pair> {
+    fn next_pair(&self, env: &Env<'_>) -> Option<Pair> {
         let last_tree = self.last.map(|last| last.tree);
         let same = last_tree.filter(|tree| env.trees.tree(*tree).is_some());
         let mut pairs = same.into_iter().chain(env.trees.after(last_tree)).flat_map(|tree| {
@@ -195,7 +195,7 @@ impl AntiEntropy {
 
     /// Sets the timer, either as a response timeout or as the pause before the next page, exchange
     /// or rotation. The pause grows with `moved`, the bytes just transferred.
-    fn pause<S: Storage>(&self, env: &mut Env<'_, S>, moved: usize) {
+    fn pause(&self, env: &mut Env<'_>, moved: usize) {
         let config = env.config;
         let has_page =
             matches!(&self.open, Some(Exchange { stage: Stage::Keys { sent: false, .. }, .. }));
@@ -215,7 +215,7 @@ impl AntiEntropy {
     }
 
     /// Ends the open exchange, whose last page transferred `moved` bytes.
-    fn end<S: Storage>(&mut self, env: &mut Env<'_, S>, outcome: Compared, moved: usize) {
+    fn end(&mut self, env: &mut Env<'_>, outcome: Compared, moved: usize) {
         if let Some(exchange) = self.open.take() {
             self.report(env, exchange.pair, outcome);
         }
@@ -224,9 +224,9 @@ impl AntiEntropy {
 
     /// Handles the response to a hash comparison. `of` echoes the sum of the hashes sent.
     /// `differing` is `None` if the partner's tree is incomplete.
-    pub(crate) fn compared<S: Storage>(
+    pub(crate) fn compared(
         &mut self,
-        env: &mut Env<'_, S>,
+        env: &mut Env<'_>,
         partner: NodeId,
         tree: TreeId,
         of: Sum,
@@ -245,9 +245,9 @@ impl AntiEntropy {
         }
     }
 
-    fn compared_roots<S: Storage>(
+    fn compared_roots(
         &mut self,
-        env: &mut Env<'_, S>,
+        env: &mut Env<'_>,
         pair: Pair,
         root: Sum,
         differing: Option<&[Differing]>,
@@ -269,7 +269,7 @@ impl AntiEntropy {
     }
 
     /// Descends one level into the differing branches, or starts comparing keys at the leaves.
-    fn descend<S: Storage>(&mut self, env: &mut Env<'_, S>, differing: Option<&[Differing]>) {
+    fn descend(&mut self, env: &mut Env<'_>, differing: Option<&[Differing]>) {
         let Some(exchange) = &mut self.open else { return };
         let Stage::Descending { depth, leaves, .. } = &mut exchange.stage else { return };
         let depth = *depth;
@@ -301,7 +301,7 @@ impl AntiEntropy {
     }
 
     /// Ends an exchange in which no key differed, after the roots were compared again.
-    fn confirmed<S: Storage>(&mut self, env: &mut Env<'_, S>, differing: Option<&[Differing]>) {
+    fn confirmed(&mut self, env: &mut Env<'_>, differing: Option<&[Differing]>) {
         let Some(Exchange { pair, root, found, stage: Stage::Confirming(sent) }) = &self.open
         else {
             return;
@@ -322,12 +322,7 @@ impl AntiEntropy {
     }
 
     /// Sends the digests of the next page of keys. If no leaf differs, ends the key comparison.
-    fn send_keys<S: Storage>(
-        &mut self,
-        env: &mut Env<'_, S>,
-        leaves: Arc<[Branch]>,
-        after: Option<Key>,
-    ) {
+    fn send_keys(&mut self, env: &mut Env<'_>, leaves: Arc<[Branch]>, after: Option<Key>) {
         if leaves.is_empty() {
             return self.end_keys(env, 0);
         }
@@ -355,7 +350,7 @@ impl AntiEntropy {
 
     /// Ends the key comparison, whose last page transferred `moved` bytes. If no key differed, the
     /// roots are compared again.
-    fn end_keys<S: Storage>(&mut self, env: &mut Env<'_, S>, moved: usize) {
+    fn end_keys(&mut self, env: &mut Env<'_>, moved: usize) {
         let Some(exchange) = &mut self.open else { return };
         let pair = exchange.pair;
         let found = exchange.found;
@@ -369,12 +364,7 @@ impl AntiEntropy {
 
     /// Merges the objects in the partner's response to a page of keys, and sends the objects that
     /// the partner requests.
-    pub(crate) fn merge_reply<S: Storage>(
-        &mut self,
-        env: &mut Env<'_, S>,
-        partner: NodeId,
-        reply: KeyPageReply,
-    ) {
+    pub(crate) fn merge_reply(&mut self, env: &mut Env<'_>, partner: NodeId, reply: KeyPageReply) {
         let partition = reply.id.partition;
         let pair = Pair { tree: reply.id, partner };
         let exchange = self.open.as_mut().filter(|exchange| exchange.pair == pair);
@@ -420,13 +410,13 @@ impl AntiEntropy {
 }
 
 /// This node's root of a tree, if the tree is complete.
-fn root_of<S>(env: &Env<'_, S>, tree: TreeId) -> Option<Sum> {
+fn root_of(env: &Env<'_>, tree: TreeId) -> Option<Sum> {
     env.trees.tree(tree).map(|tree| tree.sum(Branch::ROOT, env.config.tree_depth))
 }
 
 /// Lets rotations skip a pair for the rest of the period while its tree is busy. Nothing is
 /// deferred while a node drains, because it waits for a conclusive exchange of every pair (H3).
-fn defer_while_busy<S>(env: &mut Env<'_, S>, pair: Pair) {
+fn defer_while_busy(env: &mut Env<'_>, pair: Pair) {
     let period_ms = env.config.anti_entropy_busy_ms;
     if period_ms == 0 || !env.view.layout().draining().is_empty() {
         return;
@@ -437,7 +427,7 @@ fn defer_while_busy<S>(env: &mut Env<'_, S>, pair: Pair) {
     }
 }
 
-fn send_sums<S>(env: &mut Env<'_, S>, pair: Pair, sums: Arc<[(Branch, Sum)]>) {
+fn send_sums(env: &mut Env<'_>, pair: Pair, sums: Arc<[(Branch, Sum)]>) {
     env.send(
         pair.partner,
         pair.tree.partition,
@@ -459,8 +449,8 @@ fn differing_children(tree: &Tree, branch: Branch, theirs: &[(u8, Sum)], full: u
 }
 
 /// Reads a page of the records under some leaves.
-pub(super) fn read_leaves<S: Storage>(
-    env: &Env<'_, S>,
+pub(super) fn read_leaves(
+    env: &Env<'_>,
     TreeId { partition, n }: TreeId,
     leaves: &[Branch],
     after: Option<&Key>,
@@ -470,8 +460,8 @@ pub(super) fn read_leaves<S: Storage>(
 }
 
 /// Responds to a peer's hashes with the branches that differ in the local tree.
-pub(crate) fn compare<S: Storage>(
-    env: &mut Env<'_, S>,
+pub(crate) fn compare(
+    env: &mut Env<'_>,
     from: NodeId,
     id: TreeId,
     sums: &[(Branch, Sum)],
@@ -495,7 +485,7 @@ pub(crate) fn compare<S: Storage>(
 
 /// Responds to a peer's page of digests with the objects that differ and the keys that the peer
 /// should send. A node without the complete tree does not respond.
-pub(crate) fn compare_keys<S: Storage>(env: &mut Env<'_, S>, from: NodeId, page: &KeyPage) {
+pub(crate) fn compare_keys(env: &mut Env<'_>, from: NodeId, page: &KeyPage) {
     let KeyPage { id, leaves, after, until, keys } = page;
     if env.trees.tree(*id).is_none() {
         return;

@@ -11,7 +11,7 @@ use crate::{
     env::Env,
     key::Partition,
     merkle::TreeId,
-    record::{Storage, Stored},
+    record::Stored,
     records,
     repair::{
         anti_entropy::trees::{Scanned, TreeOwners},
@@ -24,13 +24,13 @@ use crate::{
 const PAGE_GAP_MS: u32 = 1;
 
 /// Returns the assignment of trees to nodes in the current view.
-pub(crate) fn owners<'a, S>(env: &Env<'a, S>) -> TreeOwners<'a> {
+pub(crate) fn owners<'a>(env: &Env<'a>) -> TreeOwners<'a> {
     TreeOwners { view: env.view, me: env.me }
 }
 
 /// Starts building the trees that a new view assigns to this node. `is_first` is true for the first
 /// view after startup.
-pub(crate) fn adopt<S: Storage>(env: &mut Env<'_, S>, is_first: bool) {
+pub(crate) fn adopt(env: &mut Env<'_>, is_first: bool) {
     if env.config.anti_entropy_every_ms == 0 {
         return;
     }
@@ -44,7 +44,7 @@ pub(crate) fn adopt<S: Storage>(env: &mut Env<'_, S>, is_first: bool) {
 }
 
 /// Scans one page of records, and sets the timer for the next.
-pub(crate) fn scan_page<S: Storage>(env: &mut Env<'_, S>) {
+pub(crate) fn scan_page(env: &mut Env<'_>) {
     let owners = owners(env);
     if env.trees.is_complete() && env.config.tree_rescan_every_ms > 0 {
         env.trees.queue_rescan();
@@ -76,7 +76,7 @@ pub(crate) fn scan_page<S: Storage>(env: &mut Env<'_, S>) {
     }
 }
 
-fn schedule_rescan<S: Storage>(env: &mut Env<'_, S>) {
+fn schedule_rescan(env: &mut Env<'_>) {
     if env.config.tree_rescan_every_ms > 0 {
         env.set_timer(Timer::Trees, env.config.tree_rescan_every_ms);
     }

@@ -7,7 +7,6 @@ use super::{BarrierStatus, PassScope, pass::Pass};
 use crate::{
     env::Env,
     id::{Incarnation, NodeId},
-    record::Storage,
     ring::view::View,
 };
 
@@ -27,7 +26,7 @@ pub(crate) struct Passes {
 impl Passes {
     /// Starts or queues a pass. The request is ignored during a layout change, while a record may
     /// be corrupt, and until the Merkle trees match the records again.
-    pub(crate) fn request<S: Storage>(&mut self, env: &mut Env<'_, S>, scope: PassScope) {
+    pub(crate) fn request(&mut self, env: &mut Env<'_>, scope: PassScope) {
         if self.session.is_none() {
             let is_stable = env.view.next().is_none() && env.view.lists(env.me);
             let is_intact = env.marks.len() == 0 && !env.marks.has_more();
@@ -41,7 +40,7 @@ impl Passes {
     }
 
     /// Finishes the pass `number`, whose fsync has completed.
-    pub(crate) fn synced<S: Storage>(&mut self, env: &mut Env<'_, S>, number: u64) {
+    pub(crate) fn synced(&mut self, env: &mut Env<'_>, number: u64) {
         if number == self.started && self.running.take().is_some() {
             self.finished = number;
             self.maybe_start(env);
@@ -73,7 +72,7 @@ impl Passes {
         }
     }
 
-    fn maybe_start<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+    fn maybe_start(&mut self, env: &mut Env<'_>) {
         if self.running.is_none()
             && let Some(scope) = self.queued.take()
         {

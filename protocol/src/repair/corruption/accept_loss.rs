@@ -18,7 +18,7 @@ use crate::{
     env::Env,
     id::{NodeId, RequestId},
     key::RecordKey,
-    record::{Record, Storage},
+    record::Record,
     records,
     repair::corruption::{self, Marked},
     requests::{
@@ -29,12 +29,7 @@ use crate::{
 };
 
 /// Starts an operator's request to accept the loss of a record.
-pub(crate) fn start<S: Storage>(
-    env: &mut Env<'_, S>,
-    caller: Caller,
-    key: RecordKey,
-    timeout_ms: u32,
-) {
+pub(crate) fn start(env: &mut Env<'_>, caller: Caller, key: RecordKey, timeout_ms: u32) {
     if env.loss_requests.is_full(env.config.max_loss_requests) {
         return env.reply(caller.reply_to, &key, Response::Refused(Refusal::Overloaded));
     }
@@ -45,14 +40,14 @@ pub(crate) fn start<S: Storage>(
 }
 
 /// Records that another owner's copy is corrupt too.
-pub(crate) fn add_lost<S: Storage>(env: &mut Env<'_, S>, owner: NodeId, key: &RecordKey) {
+pub(crate) fn add_lost(env: &mut Env<'_>, owner: NodeId, key: &RecordKey) {
     env.loss_requests.add_lost(key, owner, env.view.id().epoch());
     drop_mark_if_due(env, key);
 }
 
 /// Accepts the loss by clearing the corruption mark, once all other owners have responded. Requests
 /// for a record that is no longer marked are refused.
-pub(crate) fn drop_mark_if_due<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey) {
+pub(crate) fn drop_mark_if_due(env: &mut Env<'_>, key: &RecordKey) {
     for id in env.loss_requests.open_for(key) {
         let Some(Marked { record, found, others, .. }) = corruption::marked(env, key) else {
             end(env, id, Response::Refused(Refusal::NotCorrupt));
@@ -68,7 +63,7 @@ pub(crate) fn drop_mark_if_due<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey
 }
 
 /// Clears the corruption mark. The client gets its response after the fsync.
-fn drop_mark<S: Storage>(env: &mut Env<'_, S>, id: RequestId, key: &RecordKey, record: Record) {
+fn drop_mark(env: &mut Env<'_>, id: RequestId, key: &RecordKey, record: Record) {
     let before = record.object.clone();
     env.marks.forget(key);
     records::write(env, key, &before, Some(Record { corrupt: None, ..record }));
@@ -77,7 +72,7 @@ fn drop_mark<S: Storage>(env: &mut Env<'_, S>, id: RequestId, key: &RecordKey, r
 }
 
 /// Counts the other owners that have responded in this epoch, with an intact or a corrupt copy.
-fn count_responses<S>(env: &Env<'_, S>, id: RequestId, others: &[NodeId]) -> usize {
+fn count_responses(env: &Env<'_>, id: RequestId, others: &[NodeId]) -> usize {
     let epoch = env.view.id().epoch();
     let Some(request) = env.loss_requests.get(id) else { return 0 };
     let merged = env.marks.merged(&request.key);
@@ -87,7 +82,7 @@ fn count_responses<S>(env: &Env<'_, S>, id: RequestId, others: &[NodeId]) -> usi
 }
 
 /// Responds to the client once the cleared mark is fsynced.
-pub(crate) fn synced<S: Storage>(env: &mut Env<'_, S>, id: RequestId) {
+pub(crate) fn synced(env: &mut Env<'_>, id: RequestId) {
     let Some(request) = env.loss_requests.get(id) else { return };
     let key = request.key.clone();
     if let Some(bucket) = env.bucket(&key) {
@@ -97,7 +92,7 @@ pub(crate) fn synced<S: Storage>(env: &mut Env<'_, S>, id: RequestId) {
 }
 
 /// Fails a request at its deadline, unless it has cleared the mark and only awaits the fsync.
-pub(crate) fn deadline<S: Storage>(env: &mut Env<'_, S>, id: RequestId) {
+pub(crate) fn deadline(env: &mut Env<'_>, id: RequestId) {
     let Some(request) = env.loss_requests.get(id).filter(|request| !request.is_written) else {
         return;
     };
@@ -108,7 +103,7 @@ pub(crate) fn deadline<S: Storage>(env: &mut Env<'_, S>, id: RequestId) {
     end(env, id, Response::Refused(Refusal::OwnersSilent { answered, owners }));
 }
 
-fn end<S: Storage>(env: &mut Env<'_, S>, id: RequestId, response: Response) {
+fn end(env: &mut Env<'_>, id: RequestId, response: Response) {
     if let Some(request) = env.loss_requests.remove(id) {
         env.cancel_timer(Timer::Deadline(id));
         env.reply(request.reply_to, &request.key, response);

@@ -32,7 +32,7 @@ use crate::{
     id::NodeId,
     key::RecordKey,
     message::{Body, Sender},
-    record::{Record, Storage, Stored},
+    record::{Record, Stored},
     records,
     repair::pages,
     ring::view::ViewId,
@@ -57,7 +57,7 @@ pub(crate) struct Marked<'a> {
 
 /// Retries repairs in a new view, which may unblock them. The first view after startup also starts
 /// a search of all records for corruption marks.
-pub(crate) fn adopt<S: Storage>(env: &mut Env<'_, S>, is_first: bool) {
+pub(crate) fn adopt(env: &mut Env<'_>, is_first: bool) {
     if is_first {
         env.marks.search();
     }
@@ -73,7 +73,7 @@ pub(crate) fn adopt<S: Storage>(env: &mut Env<'_, S>, is_first: bool) {
 }
 
 /// Searches one page of records for corruption marks, and attempts the next batch of repairs.
-pub(crate) fn repair_some<S: Storage>(env: &mut Env<'_, S>) {
+pub(crate) fn repair_some(env: &mut Env<'_>) {
     env.marks.disarm_timer();
     search_page(env);
     let was_searching = env.marks.is_searching();
@@ -102,7 +102,7 @@ pub(crate) fn repair_some<S: Storage>(env: &mut Env<'_, S>) {
 
 /// Retries the pending accept-loss requests. Copies of the keys in `batch` are not requested here,
 /// because the caller does that.
-fn retry_loss_requests<S: Storage>(env: &mut Env<'_, S>, batch: &[RecordKey]) {
+fn retry_loss_requests(env: &mut Env<'_>, batch: &[RecordKey]) {
     for key in env.loss_requests.open_keys() {
         if !batch.contains(&key) {
             request_copies(env, &key);
@@ -111,7 +111,7 @@ fn retry_loss_requests<S: Storage>(env: &mut Env<'_, S>, batch: &[RecordKey]) {
     }
 }
 
-fn search_page<S: Storage>(env: &mut Env<'_, S>) {
+fn search_page(env: &mut Env<'_>) {
     let Some(from) = env.marks.next_page() else { return };
     let page =
         pages::read(env.storage, from, pages::PageLimit::new(env.config, env.config.handoff_page));
@@ -132,7 +132,7 @@ fn search_page<S: Storage>(env: &mut Env<'_, S>) {
 
 /// Reads an owned record that is marked as corrupt. For any other record, removes its key from the
 /// repair table and returns `None`.
-pub(crate) fn marked<'a, S: Storage>(env: &mut Env<'a, S>, key: &RecordKey) -> Option<Marked<'a>> {
+pub(crate) fn marked<'a>(env: &mut Env<'a>, key: &RecordKey) -> Option<Marked<'a>> {
     let stored = records::read(env, key);
     let bucket = env.bucket(key).filter(|bucket| env.owns(key, bucket));
     let (Stored::Found(record), Some(bucket)) = (stored, bucket) else {
@@ -158,7 +158,7 @@ pub(crate) fn marked<'a, S: Storage>(env: &mut Env<'a, S>, key: &RecordKey) -> O
 
 /// Requests the other owners' copies of a marked record. In the view in which the corruption was
 /// found, requests a view bump instead.
-pub(crate) fn request_copies<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey) {
+pub(crate) fn request_copies(env: &mut Env<'_>, key: &RecordKey) {
     let Some(Marked { found, others, .. }) = marked(env, key) else { return };
     if !is_newer(env.view.id(), found) {
         env.marks.want_view();
@@ -172,7 +172,7 @@ pub(crate) fn request_copies<S: Storage>(env: &mut Env<'_, S>, key: &RecordKey) 
 
 /// Sends this node's copy to an owner that repairs its own. A marked record is sent too: it holds
 /// the writes that were acknowledged since the corruption.
-pub(crate) fn send_copy<S: Storage>(env: &mut Env<'_, S>, to: NodeId, key: RecordKey) {
+pub(crate) fn send_copy(env: &mut Env<'_>, to: NodeId, key: RecordKey) {
     let (object, corrupt) = match records::read(env, &key) {
         Stored::Absent => (Object::new(), false),
         Stored::Found(record) => (record.object, record.corrupt.is_some()),
@@ -183,8 +183,8 @@ pub(crate) fn send_copy<S: Storage>(env: &mut Env<'_, S>, to: NodeId, key: Recor
 
 /// Merges another owner's copy into a marked record, and removes the mark in the same step once
 /// enough intact copies are merged. A corrupt copy counts only towards accepting the loss.
-pub(crate) fn merge_copy<S: Storage>(
-    env: &mut Env<'_, S>,
+pub(crate) fn merge_copy(
+    env: &mut Env<'_>,
     from: Sender,
     key: &RecordKey,
     copy: &Object,
@@ -218,7 +218,7 @@ pub(crate) fn merge_copy<S: Storage>(
 
 /// Returns whether a response counts towards repairing corruption detected in view `found`. The
 /// sender's and the local view must both be newer than `found`, and in the same epoch.
-fn counts<S>(env: &Env<'_, S>, from: Sender, found: ViewId) -> bool {
+fn counts(env: &Env<'_>, from: Sender, found: ViewId) -> bool {
     let mine = env.view.id();
     if !is_newer(mine, found) || from.view.epoch() != mine.epoch() {
         return false;
@@ -238,8 +238,8 @@ mod mutants {
     use super::*;
 
     /// `repair-from-fallback`: adds the key's fallbacks to the sources of its repair.
-    pub(super) fn with_fallbacks<S>(
-        env: &Env<'_, S>,
+    pub(super) fn with_fallbacks(
+        env: &Env<'_>,
         key: &RecordKey,
         bucket: &Bucket,
         mut sources: Vec<NodeId>,

@@ -13,7 +13,6 @@ use crate::{
     id::RequestId,
     key::RecordKey,
     message::ReadResult,
-    record::Storage,
     records,
     requests::{
         quorum::write::Put,
@@ -25,7 +24,7 @@ impl InFlight {
     /// Discards all in-memory objects, because they could resurrect deleted data after the reap
     /// round (T1). Writes continue with the stored object, and reads query their replicas again.
     /// Reads that have already replied are ended, as are all requests to a deleted bucket.
-    pub(crate) fn forget_objects<S: Storage>(&mut self, env: &mut Env<'_, S>) {
+    pub(crate) fn forget_objects(&mut self, env: &mut Env<'_>) {
         let mut ended = self.restart_puts(env);
         ended.extend(self.restart_gets(env));
         for id in ended {
@@ -41,7 +40,7 @@ impl InFlight {
 
     /// Replaces each put's object with the stored one and retransmits it. Returns the puts that
     /// must end instead.
-    fn restart_puts<S: Storage>(&mut self, env: &mut Env<'_, S>) -> Vec<RequestId> {
+    fn restart_puts(&mut self, env: &mut Env<'_>) -> Vec<RequestId> {
         let mut ended = Vec::new();
         for (id, (_, put)) in &mut self.puts {
             if is_deleted(env, &put.key) || !reload_object(env, put) {
@@ -60,7 +59,7 @@ impl InFlight {
 
     /// Discards the responses of sloppy gets and queries their replicas again. Returns the gets
     /// that must end instead.
-    fn restart_gets<S: Storage>(&mut self, env: &mut Env<'_, S>) -> Vec<RequestId> {
+    fn restart_gets(&mut self, env: &mut Env<'_>) -> Vec<RequestId> {
         let mut ended = Vec::new();
         for (id, (_, get)) in &mut self.gets {
             mutant!(ReapKeepsReadsInMemory, continue);
@@ -81,7 +80,7 @@ impl InFlight {
 
     /// Ends a request early. A write without a reply has an unknown outcome. A read without a reply
     /// is ended only if its bucket is deleted.
-    fn abandon<S: Storage>(&mut self, env: &mut Env<'_, S>, id: RequestId) {
+    fn abandon(&mut self, env: &mut Env<'_>, id: RequestId) {
         if let Some((reply_to, put)) = self.puts.remove(&id)
             && !put.replied
         {
@@ -101,7 +100,7 @@ impl InFlight {
 /// Replaces a put's object with the stored one, and returns whether that includes the write. A
 /// record that was handed off or corrupted in the meantime may since have been written by nodes
 /// that never saw it.
-fn reload_object<S: Storage>(env: &mut Env<'_, S>, put: &mut Put) -> bool {
+fn reload_object(env: &mut Env<'_>, put: &mut Put) -> bool {
     let stored = records::read_result(env, &put.key);
     mutant!(ReapKeepsWritesInMemory, return true);
     let ReadResult::Found(object) = stored else { return false };
@@ -114,7 +113,7 @@ fn reload_object<S: Storage>(env: &mut Env<'_, S>, put: &mut Put) -> bool {
 }
 
 /// Whether the key's bucket is deleted, so that its records are purged.
-fn is_deleted<S>(env: &Env<'_, S>, key: &RecordKey) -> bool {
+fn is_deleted(env: &Env<'_>, key: &RecordKey) -> bool {
     mutant!(DeletedBucketServes, return false);
     env.view.is_deleted(&key.key.bucket)
 }

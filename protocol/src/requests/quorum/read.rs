@@ -16,7 +16,6 @@ use crate::{
     key::RecordKey,
     latency::Access,
     message::ReadResult,
-    record::Storage,
     requests::{
         owners::are_outdated,
         request::{Refusal, Response},
@@ -146,7 +145,7 @@ impl Get {
 
     /// Returns whether a sloppy read lacks the responses of R owners. If it counts zones, those
     /// owners must be in R zones, or in all of the owners' zones if they are fewer (Q4).
-    pub(crate) fn is_degraded<S>(&self, env: &Env<'_, S>, bucket: &Bucket) -> bool {
+    pub(crate) fn is_degraded(&self, env: &Env<'_>, bucket: &Bucket) -> bool {
         let quorum = usize::from(self.quorum);
         let lacks_zones = || {
             let zones = env.view.zones(self.readable_among(&self.owners));
@@ -160,7 +159,7 @@ impl Get {
     /// Returns whether the read must withhold a degraded response, because a connected owner may
     /// still respond (Q4). One such owner is worth the wait even if the read stays degraded: it may
     /// be the only one with a copy.
-    pub(crate) fn must_wait<S>(&self, env: &Env<'_, S>, bucket: &Bucket) -> bool {
+    pub(crate) fn must_wait(&self, env: &Env<'_>, bucket: &Bucket) -> bool {
         mutant!(ReadNeverAwaitsOwners, return false);
         let may_respond = |owner: &NodeId| {
             mutant!(ReadAwaitsDisconnected, return true);
@@ -178,7 +177,7 @@ impl Get {
 
     /// Returns the response for the client: the merged object if the quorum is met, otherwise
     /// `Unavailable`.
-    pub(crate) fn response<S: Storage>(&self, env: &Env<'_, S>, bucket: &Bucket) -> Response {
+    pub(crate) fn response(&self, env: &Env<'_>, bucket: &Bucket) -> Response {
         let has_quorum = self.has_quorum();
         mutant!(WaitingReadTimesOut, let has_quorum = has_quorum && !self.must_wait(env, bucket));
         if !has_quorum {
@@ -247,7 +246,7 @@ impl Get {
     /// Defers the owners that the quorum does not need. The coordinator prefers the nearest, but
     /// takes one from each zone first if the read counts zones. Among equally near ones it prefers
     /// those whose ids follow its own, so that most reads go to the same peers and batch well.
-    pub(crate) fn defer_owners<S>(&mut self, env: &Env<'_, S>, bucket: &Bucket) {
+    pub(crate) fn defer_owners(&mut self, env: &Env<'_>, bucket: &Bucket) {
         let distance = |owner: NodeId| env.distance(owner, &self.owners, Access::Read);
         let rank = |owner: NodeId| (distance(owner), owner.0.wrapping_sub(env.me.0));
         let counts_zones = self.counts_zones(bucket);
