@@ -6,7 +6,6 @@ use std::{
     fs::File,
     io::{self, BufWriter},
     path::Path,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -16,6 +15,7 @@ use cartwheel_checker::{
     cas_register,
     writable::{ERROR_KIND, ErrorKind, HTTP, PINNED, STALL, Stall, VIA},
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::fault::{Fault, NodeNumber};
 
@@ -350,7 +350,7 @@ impl Recorder {
     /// # Errors
     /// Returns the first I/O error since recording started.
     pub fn finish(self) -> io::Result<()> {
-        let log = self.log.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let log = self.log.into_inner();
         match (log.failed, log.sink) {
             (Some(error), _) => Err(error),
             (None, Sink::File(writer)) => {
@@ -363,7 +363,7 @@ impl Recorder {
 
     /// Returns the in-memory history, or an empty one if the recorder wrote to a file.
     pub fn into_history(self) -> History {
-        match self.log.into_inner().unwrap_or_else(PoisonError::into_inner).sink {
+        match self.log.into_inner().sink {
             Sink::Memory(history) => history,
             Sink::File(_) => History::default(),
         }
@@ -371,7 +371,7 @@ impl Recorder {
 
     fn log(&self) -> MutexGuard<'_, Log> {
         // Ignore poisoning: the recorded events are still valid after a panic.
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        self.log.lock()
     }
 }
 

@@ -1,13 +1,9 @@
 //! The mutant table: how many seeds it takes to detect each mutant.
 
-use std::{
-    path::Path,
-    sync::{Mutex, PoisonError},
-    thread,
-    time::Duration,
-};
+use std::{path::Path, thread, time::Duration};
 
 use cartwheel_simulator::protocol::mutants::Mutant;
+use parking_lot::Mutex;
 
 use super::{Failure, Scenario, Shrinking, play, save_as};
 
@@ -43,16 +39,16 @@ pub fn kill_all(
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
                 loop {
-                    let next = left.lock().unwrap_or_else(PoisonError::into_inner).next();
+                    let next = left.lock().next();
                     let Some(mutant) = next else { return };
                     let kill = kill(*mutant, max);
                     on_progress(&kill);
-                    kills.lock().unwrap_or_else(PoisonError::into_inner).push(kill);
+                    kills.lock().push(kill);
                 }
             });
         }
     });
-    let mut kills = kills.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut kills = kills.into_inner();
     kills.sort_by_key(|kill| kill.mutant);
     kills
 }

@@ -8,7 +8,6 @@ use std::{
     fmt,
     ops::Range,
     sync::{
-        Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
         mpsc,
     },
@@ -20,6 +19,7 @@ use cartwheel_simulator::{
     Counts, REPLICATION_PATHS,
     protocol::{ReplicationPath, mutants::Mutant},
 };
+use parking_lot::Mutex;
 
 use super::{Failure, Fork, Kind, Played, Scenario, Shares, play};
 use crate::{
@@ -138,7 +138,7 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
                     }
                     let seed = Seed { number: seed, fork: None };
                     let result = play_seed(seed, batch.mutant);
-                    let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut seen = seen.lock();
                     let rare = seen.rare(&result.moments);
                     drop(seen);
                     // The receiver outlives the workers, so sending cannot fail.

@@ -10,13 +10,14 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use cartwheel_client::{AddId, Client, Line, NodeReport, Options, Target};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -78,7 +79,7 @@ impl Shopper {
 
     /// Returns the totals so far.
     pub fn tally(&self) -> Tally {
-        self.ledger().tally()
+        self.ledger.lock().tally()
     }
 
     /// Returns the key of the cart with this number. Carts are numbered from 1.
@@ -86,17 +87,13 @@ impl Shopper {
         format!("{}-{cart}", self.prefix)
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn fill_next_cart(&self, client: &Client) {
         let cart = self.carts.fetch_add(1, Ordering::Relaxed) + 1;
         let handle = client.cart_with(self.cart_name(cart), options());
         for sku in ITEMS {
             match handle.add(sku, 1).await {
-                Ok(added) => self.ledger().acknowledge(cart, added.add_id),
-                Err(_) => self.ledger().fail(),
+                Ok(added) => self.ledger.lock().acknowledge(cart, added.add_id),
+                Err(_) => self.ledger.lock().fail(),
             }
         }
         self.check(client, cart).await;
@@ -107,7 +104,7 @@ impl Shopper {
         let mut last = 0;
         loop {
             sleep(RECHECK_EVERY).await;
-            let next = self.ledger().next_cart(last, only_unverified);
+            let next = self.ledger.lock().next_cart(last, only_unverified);
             if let Some(cart) = next {
                 self.check(client, cart).await;
                 last = cart;
@@ -117,7 +114,7 @@ impl Shopper {
 
     /// Reads a cart from a quorum, and from every node if that read misses an addition.
     async fn check(&self, client: &Client, cart: u64) {
-        let expected = self.ledger().additions(cart);
+        let expected = self.ledger.lock().additions(cart);
         let name = self.cart_name(cart);
         let mut reading = Reading::default();
         if let Ok(shown) = client.cart_with(name.as_str(), options()).show().await {
@@ -130,7 +127,7 @@ impl Shopper {
             reading.found.extend(stored);
             reading.is_complete = true;
         }
-        self.ledger().record(cart, &expected, &reading);
+        self.ledger.lock().record(cart, &expected, &reading);
     }
 }
 

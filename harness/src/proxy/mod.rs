@@ -9,14 +9,10 @@
 mod links;
 mod pump;
 
-use std::{
-    io,
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use cartwheel_client::ports::reserve;
+use parking_lot::Mutex;
 use tokio::{
     io::AsyncReadExt,
     net::{TcpListener, TcpSocket, TcpStream},
@@ -116,7 +112,7 @@ impl Proxy {
 
     /// Leads new connections to this address; `None` refuses them.
     pub fn set_target(&self, target: Option<SocketAddr>) {
-        *self.target.lock().unwrap_or_else(PoisonError::into_inner) = target;
+        *self.target.lock() = target;
     }
 }
 
@@ -171,7 +167,7 @@ async fn connect(mut dialer: TcpStream, shared: Shared) {
     if refused(&there) || refused(&back) {
         return pump::reset(&dialer);
     }
-    let target = *shared.target.lock().unwrap_or_else(PoisonError::into_inner);
+    let target = *shared.target.lock();
     let Some(target) = target else { return pump::reset(&dialer) };
     let Ok(node) = TcpStream::connect(target).await else { return pump::reset(&dialer) };
     pump::both_ways(dialer, node, hello, there, back).await;

@@ -5,7 +5,7 @@ use std::{
     panic::{self, AssertUnwindSafe, catch_unwind},
     path::Path,
     process,
-    sync::{Mutex, PoisonError, mpsc},
+    sync::mpsc,
     thread,
     time::Duration,
 };
@@ -25,6 +25,7 @@ use cartwheel_model::{
     reduction::Reductions,
 };
 use cartwheel_simulate::{Seed, Shrinking, play, play_recorded};
+use parking_lot::Mutex;
 
 use crate::{
     job::{Catalogue, Job, Outcome, PresetText, Record, Reply, Request, VERSION},
@@ -56,7 +57,7 @@ pub(crate) fn serve() -> ! {
         let text = payload.downcast_ref::<String>().map(String::as_str);
         let text = text.or(payload.downcast_ref::<&str>().copied()).unwrap_or_default();
         let location = info.location().map(ToString::to_string).unwrap_or_default();
-        let mut first = PANIC.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut first = PANIC.lock();
         first.get_or_insert_with(|| format!("panicked at {location}: {text}"));
     }));
     say!("{VERSION}");
@@ -68,7 +69,7 @@ pub(crate) fn serve() -> ! {
     });
     for line in requests {
         let answered = catch_unwind(AssertUnwindSafe(|| answer(serde_json::from_str(&line)?)));
-        let panic = PANIC.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let panic = PANIC.lock().take();
         send(&match (answered, panic) {
             // Shrinking also tries scenarios that fail in other ways.
             (Ok(Ok(reply @ Reply::Explained { .. })), _) | (Ok(Ok(reply)), None) => reply,

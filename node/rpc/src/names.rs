@@ -9,12 +9,12 @@ use std::{
     collections::BTreeMap,
     io,
     net::{SocketAddr, ToSocketAddrs},
-    sync::{Mutex, MutexGuard, PoisonError},
     thread,
     time::Duration,
 };
 
 use futures::{StreamExt, future::ready, stream::FuturesUnordered};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::watch,
     time::{Instant, timeout, timeout_at},
@@ -133,7 +133,7 @@ impl Resolver {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<Name>>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.lock()
     }
 }
 

@@ -1,6 +1,8 @@
 //! Backlog: bounds the bytes queued for the disk, and blocks shards that would exceed the bound.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::sync::Gate;
 
@@ -38,7 +40,7 @@ impl Backlog {
         // `leave` frees the bytes before it takes the lock, so no wakeup is lost.
         while !state.has_closed && !self.try_enter(bytes) {
             state.is_awaited = true;
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
         }
     }
 
@@ -51,7 +53,7 @@ impl Backlog {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

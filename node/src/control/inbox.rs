@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         mpsc::{self, Receiver, RecvTimeoutError, Sender},
     },
     time::{Duration, Instant},
@@ -21,6 +21,7 @@ use cartwheel_rpc::{
     reaping::{ReapError, ReapSeen},
 };
 use metrics::Counter;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::{Checked, Survey};
@@ -124,7 +125,7 @@ impl ControlInbox {
             Report::Responded(node) => self.evidence(Evidence::Responded(node)),
             Report::Silent(node) => self.evidence(Evidence::Silent(node)),
             Report::Newer(node) => {
-                let mut newer = self.gates.newer.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut newer = self.gates.newer.lock();
                 if newer.insert(node) {
                     self.send(ControlEvent::Newer);
                 }
@@ -215,7 +216,7 @@ impl ControlReceiver {
 
     /// Returns and clears the set of peers with newer views.
     pub(crate) fn newer(&self) -> BTreeSet<NodeId> {
-        std::mem::take(&mut self.gates.newer.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.gates.newer.lock())
     }
 
     fn release(&self, event: ControlEvent) -> ControlEvent {

@@ -1,12 +1,9 @@
 //! Memory engine: a non-persistent store, for tests and disposable nodes.
 
-use std::{
-    collections::BTreeMap,
-    ops::Bound,
-    sync::{PoisonError, RwLock},
-};
+use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 
 use super::{Batch, DiskSpace, Engine, EngineError, Entry};
 
@@ -27,7 +24,7 @@ impl MemoryEngine {
 // Lock poisoning is ignored: a panic may leave a batch half applied, but it also stops the node.
 impl Engine for MemoryEngine {
     fn read(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        Ok(self.map.read().unwrap_or_else(PoisonError::into_inner).get(key).cloned())
+        Ok(self.map.read().get(key).cloned())
     }
 
     fn scan(
@@ -40,13 +37,13 @@ impl Engine for MemoryEngine {
             return Ok(Vec::new());
         }
         let range = (Bound::Included(from), until.map_or(Bound::Unbounded, Bound::Excluded));
-        let map = self.map.read().unwrap_or_else(PoisonError::into_inner);
+        let map = self.map.read();
         let entries = map.range::<[u8], _>(range).take(limit);
         Ok(entries.map(|(key, value)| (key.clone(), Ok(value.clone()))).collect())
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
-        let mut map = self.map.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.map.write();
         for (key, value) in batch {
             match value {
                 Some(value) => map.insert(key, value),
@@ -57,7 +54,7 @@ impl Engine for MemoryEngine {
     }
 
     fn size_bytes(&self) -> Result<u64, EngineError> {
-        let map = self.map.read().unwrap_or_else(PoisonError::into_inner);
+        let map = self.map.read();
         Ok(map.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum())
     }
 

@@ -15,11 +15,12 @@
 
 use std::{
     mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use cartwheel_protocol::FreeSpace;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::engine::{Batch, DiskSpace, Engine, EngineError, Layer};
@@ -130,7 +131,7 @@ impl Space {
 
     /// Returns the latest measurement.
     pub(crate) fn measured(&self) -> Measured {
-        let State { level, free_bytes, reserve_bytes, .. } = *self.lock();
+        let State { level, free_bytes, reserve_bytes, .. } = *self.state.lock();
         Measured { free_bytes, reserve_bytes, level }
     }
 
@@ -139,7 +140,7 @@ impl Space {
         // Query the disk before locking, so that a hung disk does not block other threads.
         let space = self.engine.space();
         let compaction_bytes = self.engine.compaction_bytes();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let free_bytes = match space {
             Ok(space) => space.free_bytes,
             Err(error) => {
@@ -176,17 +177,8 @@ impl Space {
 
     /// Age of the running commit; zero if none is running.
     pub(crate) fn commit_age(&self) -> Duration {
-        lock(&self.commit).map_or(Duration::ZERO, |began| began.elapsed())
+        self.commit.lock().map_or(Duration::ZERO, |began| began.elapsed())
     }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
-    }
-}
-
-/// Locks a mutex and ignores poisoning, because a panic cannot leave these values inconsistent.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// An engine whose commits are monitored.
@@ -201,10 +193,10 @@ impl Layer for WatchedEngine {
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
-        *lock(&self.space.commit) = Some(Instant::now());
+        *self.space.commit.lock() = Some(Instant::now());
         self.space.measure(batch.bytes() as u64);
         let done = self.engine.commit(batch);
-        *lock(&self.space.commit) = None;
+        *self.space.commit.lock() = None;
         done
     }
 }
@@ -242,7 +234,7 @@ mod tests {
         }
 
         fn set(&self, free_bytes: Option<u64>) {
-            *self.free_bytes.lock().expect("the lock is not poisoned") = free_bytes;
+            *self.free_bytes.lock() = free_bytes;
         }
     }
 
@@ -253,19 +245,19 @@ mod tests {
 
         fn commit(&self, batch: Batch) -> Result<(), EngineError> {
             drop(self.held.lock());
-            let mut free = self.free_bytes.lock().expect("the lock is not poisoned");
+            let mut free = self.free_bytes.lock();
             *free = free.map(|free| free.saturating_sub(AMPLIFIED * batch.bytes() as u64));
             self.records.commit(batch)
         }
 
         fn space(&self) -> Result<DiskSpace, EngineError> {
-            let free = *self.free_bytes.lock().expect("the lock is not poisoned");
+            let free = *self.free_bytes.lock();
             let free_bytes = free.ok_or_else(|| EngineError::Failed("no response".into()))?;
             Ok(DiskSpace { free_bytes, total_bytes: self.total_bytes })
         }
 
         fn compaction_bytes(&self) -> u64 {
-            *lock(&self.compaction_bytes)
+            *self.compaction_bytes.lock()
         }
     }
 
@@ -277,13 +269,13 @@ mod tests {
         let disk = Disk::new(100 << 30, free_bytes);
         let reported = Arc::new(Mutex::new(Vec::new()));
         let sink = reported.clone();
-        let notify = move |level| sink.lock().expect("the lock is not poisoned").push(level);
+        let notify = move |level| sink.lock().push(level);
         let space = Space::new(disk.clone(), reserve_bytes, notify).expect("it can be measured");
         (disk.clone(), WatchedEngine { engine: disk, space: Arc::new(space) }, reported)
     }
 
     fn reported(reported: &Mutex<Vec<FreeSpace>>) -> Vec<FreeSpace> {
-        reported.lock().expect("the lock is not poisoned").clone()
+        reported.lock().clone()
     }
 
     #[test]
@@ -308,7 +300,7 @@ mod tests {
     #[test]
     fn reserve_includes_space_for_the_next_compaction() {
         let (disk, watched, _) = watched(10_000, Some(800));
-        *lock(&disk.compaction_bytes) = 1_600;
+        *disk.compaction_bytes.lock() = 1_600;
         for (free, level) in
             [(2_400, Ample), (2_399, Short), (1_599, Critical), (1_799, Critical), (1_800, Short)]
         {
@@ -367,7 +359,7 @@ mod tests {
         let (disk, watched, _) = watched(8_000, Some(2_000));
         let age = || watched.space.commit_age();
         std::thread::scope(|scope| {
-            let held = disk.held.lock().expect("the lock is not poisoned");
+            let held = disk.held.lock();
             let commits = scope.spawn(|| commit(&watched, 10));
             let began = Instant::now();
             let least = Duration::from_millis(5);

@@ -12,13 +12,14 @@ use std::{
     convert::Infallible,
     io::{self, ErrorKind},
     net::{IpAddr, Ipv6Addr, SocketAddr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use cartwheel_rpc::handshake::Refused;
 use futures::FutureExt;
 use metrics::counter;
+use parking_lot::Mutex;
 use tokio::{
     net::{TcpListener, TcpSocket, TcpStream},
     task::{JoinHandle, yield_now},
@@ -98,17 +99,17 @@ impl Connections {
 
     /// Returns the number of open connections of both kinds.
     pub(crate) fn open(&self) -> usize {
-        lock(&self.table).tasks.len()
+        self.table.lock().tasks.len()
     }
 
     /// Evicts connections if a new one would not fit. Once they are closed, returns the address of
     /// the first.
     async fn make_room(&self) -> Option<IpAddr> {
-        if self.room(&lock(&self.table)) < NEARLY_FULL {
+        if self.room(&self.table.lock()) < NEARLY_FULL {
             yield_now().await;
         }
         let victims = {
-            let mut table = lock(&self.table);
+            let mut table = self.table.lock();
             if self.room(&table) > 0 {
                 return None;
             }
@@ -135,10 +136,10 @@ impl Connections {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let id = lock(&self.table).insert(from);
+        let id = self.table.lock().insert(from);
         // The table must not be locked here: a runtime that is shutting down drops the future.
         let task = tokio::spawn(serve(Connection { id, table: self.table.clone() }).boxed());
-        if let Some(entry) = lock(&self.table).tasks.get_mut(&id) {
+        if let Some(entry) = self.table.lock().tasks.get_mut(&id) {
             *entry = Some(task);
         }
     }
@@ -154,7 +155,7 @@ impl Connection {
     /// Makes an RPC connection established, unless `max` others are or it has just been evicted.
     /// If `max` is always within the port's limit, established connections are never evicted.
     pub(crate) fn establish(&self, max: usize) -> Result<(), Refused> {
-        let mut table = lock(&self.table);
+        let mut table = self.table.lock();
         if table.established.len() < max && table.set_established(self.id, true) {
             return Ok(());
         }
@@ -163,7 +164,7 @@ impl Connection {
 
     /// Records that an HTTP request has arrived.
     pub(crate) fn begin_request(&self) {
-        if let Some(activity) = lock(&self.table).established.get_mut(&self.id) {
+        if let Some(activity) = self.table.lock().established.get_mut(&self.id) {
             activity.is_busy = true;
         }
     }
@@ -171,13 +172,13 @@ impl Connection {
     /// Records the end of an HTTP request. The connection is established if the request was
     /// authenticated and succeeded, and otherwise anonymous.
     pub(crate) fn end_request(&self, succeeded: bool) {
-        lock(&self.table).set_established(self.id, succeeded);
+        self.table.lock().set_established(self.id, succeeded);
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        lock(&self.table).remove(self.id);
+        self.table.lock().remove(self.id);
     }
 }
 
@@ -287,10 +288,6 @@ impl Table {
     }
 }
 
-fn lock(table: &Mutex<Table>) -> MutexGuard<'_, Table> {
-    table.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 #[cfg(test)]
 mod tests {
     use tokio::sync::oneshot;
@@ -362,7 +359,7 @@ mod tests {
             all.push(open(&connections, host, |_| {}).await);
         }
         assert_eq!(closed(&all), [0, 1]);
-        assert_eq!(lock(&connections.table).anonymous.len(), 2);
+        assert_eq!(connections.table.lock().anonymous.len(), 2);
     }
 
     #[test]

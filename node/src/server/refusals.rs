@@ -8,15 +8,13 @@ use std::{
     collections::BTreeSet,
     fmt,
     net::{IpAddr, SocketAddr},
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Instant,
 };
 
 use cartwheel_protocol::{id::NodeId, membership::Run};
 use cartwheel_rpc::handshake::HandshakeError;
+use parking_lot::Mutex;
 
 use crate::system::log::RateLimit;
 
@@ -117,7 +115,7 @@ impl Refusals {
     /// Only a node can cause this warning, so it is exempt from the rate limit.
     pub(crate) fn note_duplicate(&self, address: &str, run: Run) {
         let node = format!("{} at {address}", run.incarnation);
-        if self.logged().insert((Sender::At(IpAddr::from([0, 0, 0, 0])), node)) {
+        if self.logged.lock().insert((Sender::At(IpAddr::from([0, 0, 0, 0])), node)) {
             tracing::warn!(
                 address, %run,
                 "another process claims this node's id and is waiting for this one to stop: its \
@@ -128,14 +126,10 @@ impl Refusals {
 
     fn should_warn(&self, from: Sender, reason: String) -> bool {
         let reason = (from, reason);
-        let mut logged = self.logged();
+        let mut logged = self.logged.lock();
         !logged.reasons.contains(&reason)
             && logged.rate.allows(Instant::now())
             && logged.insert(reason)
-    }
-
-    fn logged(&self) -> MutexGuard<'_, Logged> {
-        self.logged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,14 +3,12 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
 use cartwheel_protocol::{Compared, TreeId};
+use parking_lot::Mutex;
 
 /// A shard's anti-entropy status, readable from other threads.
 #[derive(Debug, Default)]
@@ -34,10 +32,6 @@ pub(crate) struct TreeExchanges {
 }
 
 impl Exchanges {
-    fn trees(&self) -> MutexGuard<'_, BTreeMap<TreeId, TreeExchanges>> {
-        self.trees.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Resets the status for a new view, which may have different owners. `left`, the number of
     /// partitions to scan, is stored first so that a thread that sees the new `rotation` cannot
     /// mistake unbuilt trees for complete ones.
@@ -64,7 +58,7 @@ impl Exchanges {
             Compared::Differed(keys) => keys.into(),
             Compared::Missed => return,
         };
-        let mut trees = self.trees();
+        let mut trees = self.trees.lock();
         let seen = trees.entry(tree).or_insert(TreeExchanges { last: now, repaired: 0 });
         seen.last = now;
         seen.repaired += repaired;
@@ -85,7 +79,7 @@ impl Exchanges {
     /// Returns the time since the tree's last exchange and the total number of differing keys
     /// found.
     pub(crate) fn of(&self, tree: TreeId) -> Option<(Duration, u64)> {
-        self.trees().get(&tree).map(|seen| (seen.last.elapsed(), seen.repaired))
+        self.trees.lock().get(&tree).map(|seen| (seen.last.elapsed(), seen.repaired))
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
     future::poll_fn,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -18,6 +18,7 @@ use futures::{
     future::BoxFuture,
     task::{ArcWake, AtomicWaker, waker_ref},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
 
 /// The most bytes that a borrower writes to a connection. Framing and encrypting more would delay a
@@ -126,7 +127,7 @@ impl Lent {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

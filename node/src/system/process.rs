@@ -1,13 +1,8 @@
 //! Process settings: death with the parent process, the umask, and the memory limit.
 
-use std::{
-    fs, io,
-    path::Path,
-    sync::{LazyLock, Mutex, PoisonError},
-    thread,
-    time::Duration,
-};
+use std::{fs, io, path::Path, sync::LazyLock, thread, time::Duration};
 
+use parking_lot::Mutex;
 use rustix::process::{Signal, getpid, getppid, kill_process};
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
@@ -62,7 +57,7 @@ fn within_cgroups(bytes: u64, read: impl Fn(&Path) -> Option<String>) -> u64 {
 /// Resident memory of this process, if the system reports it.
 pub(crate) fn resident_bytes() -> Option<u64> {
     static SYSTEM: LazyLock<Mutex<System>> = LazyLock::new(|| Mutex::new(System::new()));
-    let mut system = SYSTEM.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut system = SYSTEM.lock();
     let pid = Pid::from_u32(std::process::id());
     let memory = ProcessRefreshKind::nothing().without_tasks().with_memory();
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, memory);

@@ -26,7 +26,7 @@ use tokio::{
 };
 
 use super::{
-    Dialer, lock,
+    Dialer,
     window::{MAX_BATCHES, SendWindow},
 };
 use crate::sync::lend;
@@ -168,7 +168,7 @@ impl<'a> Calls<'a> {
             }
             let now = Instant::now();
             self.window.acknowledged(now);
-            lock(&link.outage).acknowledged(now.into_std());
+            link.outage.lock().acknowledged(now.into_std());
         }
         Ok(self.in_flight.len() < before)
     }

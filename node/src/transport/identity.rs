@@ -2,7 +2,7 @@
 //! incarnations detect rolled-back and duplicated stores (rule I3).
 
 use std::sync::{
-    Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+    Arc,
     atomic::{AtomicU8, AtomicU64, Ordering},
 };
 
@@ -18,6 +18,7 @@ use cartwheel_rpc::{
     handshake::{Hello, HelloResponse, Kind},
     tls::Tls,
 };
+use parking_lot::RwLock;
 
 /// The identity that a node presents in handshakes.
 #[derive(Clone, Debug)]
@@ -133,22 +134,22 @@ impl Incarnations {
 
     /// Returns a copy with the store's incarnation history replaced by `past`.
     pub(crate) fn with_history(&self, past: IncarnationHistory) -> Self {
-        Self::new(past, self.read().clone())
+        Self::new(past, self.known.read().clone())
     }
 
     /// Returns the last seen incarnation of a peer.
     pub(crate) fn last(&self, node: NodeId) -> Option<LastSeenIncarnation> {
-        self.read().last(node).cloned()
+        self.known.read().last(node).cloned()
     }
 
     /// Returns the last seen incarnations of all peers.
     pub(crate) fn known(&self) -> Vec<LastSeenIncarnation> {
-        self.read().iter().cloned().collect()
+        self.known.read().iter().cloned().collect()
     }
 
     /// Records incarnations learned from gossip.
     pub(crate) fn learn(&self, gossiped: impl Iterator<Item = LastSeenIncarnation>) {
-        let mut known = self.write();
+        let mut known = self.known.write();
         gossiped.for_each(|last_seen| known.learn(last_seen));
     }
 
@@ -160,19 +161,11 @@ impl Incarnations {
         address: &str,
         past: &IncarnationHistory,
     ) -> Result<(), LastSeenIncarnation> {
-        self.write().take(node, address, past)
+        self.known.write().take(node, address, past)
     }
 
     /// Returns whether a newer incarnation of `node` has been seen.
     pub(crate) fn is_outdated(&self, node: NodeId, run: &Run) -> bool {
-        self.read().is_outdated(node, run)
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, LastSeenIncarnations> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, LastSeenIncarnations> {
-        self.known.write().unwrap_or_else(PoisonError::into_inner)
+        self.known.read().is_outdated(node, run)
     }
 }

@@ -21,7 +21,7 @@ mod window;
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -33,6 +33,7 @@ use cartwheel_rpc::{
 };
 use futures::FutureExt;
 use metrics::counter;
+use parking_lot::Mutex;
 use tokio::{
     sync::watch,
     task::{JoinError, JoinSet},
@@ -196,7 +197,7 @@ impl TcpPeers {
     pub(crate) fn unreachable(&self) -> Vec<NodeId> {
         let now = Instant::now();
         let routes = self.routes.borrow();
-        let down = routes.iter().filter(|(_, link)| lock(&link.outage).has_lasted(now));
+        let down = routes.iter().filter(|(_, link)| link.outage.lock().has_lasted(now));
         down.map(|(node, _)| *node).collect()
     }
 
@@ -204,14 +205,14 @@ impl TcpPeers {
     pub(crate) fn connect_errors(&self) -> Vec<(Arc<str>, String)> {
         let routes = self.routes.borrow();
         let connect_error =
-            |link: &Arc<Link>| Some((link.address.clone(), lock(&link.connect_error).clone()?));
+            |link: &Arc<Link>| Some((link.address.clone(), link.connect_error.lock().clone()?));
         routes.values().filter_map(connect_error).collect()
     }
 
     /// Returns the last connection error of a peer, if it is disconnected.
     pub(crate) fn connect_error(&self, peer: NodeId) -> Option<String> {
         let link = self.routes.borrow().get(&peer).cloned()?;
-        lock(&link.connect_error).clone()
+        link.connect_error.lock().clone()
     }
 
     /// Returns the counters of each peer.
@@ -222,7 +223,7 @@ impl TcpPeers {
     /// Closes all connections and discards queued messages.
     pub(crate) async fn shutdown(&self) {
         self.set_peers([]);
-        let mut tasks = std::mem::take(&mut *lock(&self.tasks));
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
         while let Some(ended) = tasks.join_next().await {
             note_panic(ended);
         }
@@ -237,7 +238,7 @@ impl TcpPeers {
             events: self.events.clone(),
             link: link.clone(),
         };
-        let mut tasks = lock(&self.tasks);
+        let mut tasks = self.tasks.lock();
         while let Some(ended) = tasks.try_join_next() {
             note_panic(ended);
         }
@@ -304,7 +305,7 @@ impl Dialer {
                     backoff = self.limits.min_backoff;
                     was_reported = false;
                     self.link.open(welcome.format);
-                    lock(&self.link.outage).opened(Instant::now());
+                    self.link.outage.lock().opened(Instant::now());
                     tracing::debug!(peer = %self.node, "connected");
                     self.events.on_opened(self.node, round_trip);
                     min_round_trip = min_round_trip.min(round_trip);
@@ -312,12 +313,12 @@ impl Dialer {
                         lend(feed(self.clone(), stream, welcome.format, min_round_trip)).await;
                     self.link.close();
                     let has_timed_out = matches!(closed, ConnectionError::Silent(_));
-                    lock(&self.link.outage).closed(has_timed_out, Instant::now());
+                    self.link.outage.lock().closed(has_timed_out, Instant::now());
                     closed
                 }
                 Err(closed) => closed,
             };
-            *lock(&self.link.connect_error) = Some(closed.to_string());
+            *self.link.connect_error.lock() = Some(closed.to_string());
             if !was_reported || is_behind(&closed) {
                 self.events.on_closed(self.node, &closed);
                 was_reported = true;
@@ -372,8 +373,4 @@ impl Dialer {
 /// Returns whether the peer refused this node because this node's store is stale.
 fn is_behind(closed: &ConnectionError) -> bool {
     matches!(closed, ConnectionError::Handshake(HandshakeError::Refused(Refused::Behind(_))))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

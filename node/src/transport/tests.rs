@@ -35,7 +35,7 @@ use tokio::{
 
 use super::{
     Dialer, Dropped, Identity, Incarnations, LASTING, Limits, Link, PeerEvents, PeerTransport,
-    TcpPeers, is_behind, lock,
+    TcpPeers, is_behind,
 };
 use crate::{
     server::{
@@ -322,7 +322,7 @@ async fn idle_link_that_drops_batches_is_detected_and_stays_unreachable_while_it
     let is_reconnected = || peers.counts()[0].1.opened > 2 && peers.connected() == [node_id(0)];
     until("two connections have timed out", is_reconnected).await;
     let link = peers.routes.borrow()[&node_id(0)].clone();
-    assert!(lock(&link.outage).has_lasted(Instant::now() + LASTING));
+    assert!(link.outage.lock().has_lasted(Instant::now() + LASTING));
     silent.abort();
 }
 
@@ -336,8 +336,8 @@ async fn acknowledged_probe_ends_the_outage_of_an_idle_link() {
     let link = peers.routes.borrow()[&node_id(0)].clone();
     let earlier = Instant::now().checked_sub(LASTING).unwrap();
     for _ in 0..2 {
-        lock(&link.outage).closed(true, earlier);
-        lock(&link.outage).opened(earlier);
+        link.outage.lock().closed(true, earlier);
+        link.outage.lock().opened(earlier);
     }
     assert_eq!(peers.unreachable(), [node_id(0)]);
     until("a probe is acknowledged", || peers.unreachable().is_empty()).await;

@@ -1,15 +1,13 @@
 //! The stop signal: ends a campaign early, on ctrl-c or after a failure.
 
-use std::{
-    pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{pin::pin, sync::Arc};
 
 use futures::{
     FutureExt,
     channel::oneshot::{self, Receiver, Sender},
     future::{Either, Shared, select},
 };
+use parking_lot::Mutex;
 
 /// A stop signal. Clones share it.
 #[derive(Clone, Debug)]
@@ -29,12 +27,12 @@ impl Default for Stop {
 impl Stop {
     /// Requests the stop.
     pub fn request(&self) {
-        self.sender().take();
+        self.sender.lock().take();
     }
 
     /// Whether the stop was requested.
     pub fn is_requested(&self) -> bool {
-        self.sender().is_none()
+        self.sender.lock().is_none()
     }
 
     /// Waits until the stop is requested.
@@ -48,9 +46,5 @@ impl Stop {
             Either::Left(_) => None,
             Either::Right((done, _)) => Some(done),
         }
-    }
-
-    fn sender(&self) -> MutexGuard<'_, Option<Sender<()>>> {
-        self.sender.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

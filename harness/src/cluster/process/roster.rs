@@ -1,12 +1,9 @@
 //! The roster: maps slots to node ids and lists the members, without an async lock.
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use cartwheel_client::{NodeId, parse_node_id};
+use parking_lot::Mutex;
 
 use crate::fault::NodeNumber;
 
@@ -33,7 +30,7 @@ impl Roster {
     /// Puts a node into a slot. Its id is given as text; returns `None` if that is no id.
     pub fn maybe_put(&self, slot: NodeNumber, id: &str) -> Option<u64> {
         let NodeId(node) = parse_node_id(id)?;
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.slots.insert(node, slot);
         table.nodes.insert(slot, node);
         Some(node)
@@ -41,46 +38,46 @@ impl Roster {
 
     /// Notes an address that the node in a slot advertises or listens on.
     pub fn set_address(&self, slot: NodeNumber, address: SocketAddr) {
-        self.table().addresses.insert(address, slot);
+        self.table.lock().addresses.insert(address, slot);
     }
 
     /// Notes the address of a slot's HTTP port.
     pub fn set_http_address(&self, slot: NodeNumber, address: SocketAddr) {
-        self.table().http_addresses.insert(slot, address);
+        self.table.lock().http_addresses.insert(slot, address);
     }
 
     /// The address of a slot's HTTP port, if it has one.
     pub fn http_address(&self, slot: NodeNumber) -> Option<SocketAddr> {
-        self.table().http_addresses.get(&slot).copied()
+        self.table.lock().http_addresses.get(&slot).copied()
     }
 
     /// Empties a slot.
     pub fn remove(&self, slot: NodeNumber) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.nodes.remove(&slot);
         table.members.retain(|member| *member != slot);
     }
 
     /// Makes the present nodes members for which `is_member` is true.
     pub fn set_members(&self, is_member: impl Fn(u64) -> bool) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let members = table.nodes.iter().filter(|(_, node)| is_member(**node));
         table.members = members.map(|(slot, _)| *slot).collect();
     }
 
     /// The slots of the members, in order.
     pub fn members(&self) -> Vec<NodeNumber> {
-        self.table().members.clone()
+        self.table.lock().members.clone()
     }
 
     /// The id of the node in a slot now.
     pub fn node(&self, slot: NodeNumber) -> Option<u64> {
-        self.table().nodes.get(&slot).copied()
+        self.table.lock().nodes.get(&slot).copied()
     }
 
     /// The slot in which a node is or was.
     pub fn slot(&self, node: u64) -> Option<NodeNumber> {
-        self.table().slots.get(&node).copied()
+        self.table.lock().slots.get(&node).copied()
     }
 
     /// The slot in which a node is now.
@@ -90,17 +87,13 @@ impl Roster {
 
     /// The slot of the node that advertises or listens on an address.
     pub fn slot_at(&self, address: &str) -> Option<NodeNumber> {
-        self.table().addresses.get(&address.parse().ok()?).copied()
+        self.table.lock().addresses.get(&address.parse().ok()?).copied()
     }
 
     /// The id of every past and present node, with the name of its slot.
     pub(super) fn names(&self) -> Vec<(String, String)> {
-        let table = self.table();
+        let table = self.table.lock();
         table.slots.iter().map(|(id, slot)| (NodeId(*id).to_string(), slot.to_string())).collect()
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

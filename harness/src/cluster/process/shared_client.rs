@@ -1,6 +1,6 @@
 //! One instance of the client library, shared by all workers of a campaign, or of one zone.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use cartwheel_checker::cart::Shown;
@@ -9,6 +9,7 @@ use cartwheel_client::{
     LocalReplica, NodeId, Options, Target, Update, service::Directory,
 };
 use cartwheel_simulator::protocol::requests::retry::Failure;
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use crate::{
@@ -55,7 +56,7 @@ impl SharedClient {
     /// connected again when it is next used.
     pub fn reconnect(&self, addresses: Vec<String>) {
         let connected = Arc::new(Connected { addresses, client: OnceCell::new() });
-        *self.connected.lock().unwrap_or_else(PoisonError::into_inner) = connected;
+        *self.connected.lock() = connected;
     }
 
     /// The library's client, connected when it is first used.
@@ -63,7 +64,7 @@ impl SharedClient {
     /// # Errors
     /// No node tells the layout.
     pub async fn connect(&self) -> Result<Client, Error> {
-        let connected = Arc::clone(&self.connected.lock().unwrap_or_else(PoisonError::into_inner));
+        let connected = Arc::clone(&self.connected.lock());
         let connect = || {
             let config =
                 ClientConfig { connecting: self.connecting.clone(), ..ClientConfig::default() };

@@ -1,6 +1,5 @@
 //! Supervision of long-running operations: membership changes, rolling restarts and reap rounds.
 
-use std::sync::PoisonError;
 use std::{
     path::Path,
     sync::atomic::Ordering,
@@ -139,7 +138,7 @@ impl ProcessCluster {
         let Ok(client) = self.client.connect().await else { return false };
         let up_to = made_before(self.operators_clock(), older_than);
         {
-            let mut newest = self.reaped_up_to.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut newest = self.reaped_up_to.lock();
             *newest = Some(up_to).max(*newest);
         }
         matches!(client.reap_at(address, Some(up_to), ANSWER_WITHIN).await, Ok(Ok(())))

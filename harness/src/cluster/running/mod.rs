@@ -8,7 +8,7 @@ mod fault_file;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -18,6 +18,7 @@ use cartwheel_client::{
     Client, ConnectOptions, NodeId, NodeReport, Tls, members::Member, service::Directory,
 };
 use futures::future::LocalBoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 pub use commands::Commands;
@@ -167,7 +168,7 @@ impl RunningCluster {
     }
 
     fn seats(&self) -> MutexGuard<'_, Vec<Member>> {
-        self.seats.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seats.lock()
     }
 
     /// Follows membership changes that others make. New members are numbered in the order of their

@@ -11,14 +11,14 @@ use cartwheel_protocol::{
     requests::retry::Expected,
 };
 
-use super::{InFlight, Route, Routes, lock};
+use super::{InFlight, Route, Routes};
 use crate::{members::Member, service::Directory};
 
 impl Routes {
     /// Returns the expected timing of an operation at a node; zero for a seed.
     pub(crate) fn expected(&self, route: &Route, operation: &Operation) -> Expected {
         let Some(node) = route.member else { return Expected::default() };
-        let latencies = lock(&self.latencies);
+        let latencies = self.latencies.lock();
         Expected {
             round_trip: latencies.round_trip(node),
             response: latencies.expected(node, Access::of(operation)),
@@ -29,7 +29,7 @@ impl Routes {
     pub(crate) fn record_response(&self, response: &Response, request: &InFlight) {
         if let Some(node) = request.route.member {
             let sent = request.sent - self.started;
-            lock(&self.latencies).responded(node, response, sent, self.now());
+            self.latencies.lock().responded(node, response, sent, self.now());
         }
     }
 
@@ -39,7 +39,7 @@ impl Routes {
         let connection = self.endpoint(source).open_connection();
         let local = self.local.as_ref().and_then(|local| local.id());
         let members = directory.members.iter();
-        let mut latencies = lock(&self.latencies);
+        let mut latencies = self.latencies.lock();
         latencies.set_members(members.map(|member| (member.id, &*member.zone.0)));
         if let Some(local) = local {
             latencies.connected(local, Duration::ZERO);
@@ -50,13 +50,13 @@ impl Routes {
     }
 
     pub(super) fn sort_by_distance(&self, members: &mut [&Member]) {
-        lock(&self.latencies).sort(members, |member| member.id);
+        self.latencies.lock().sort(members, |member| member.id);
     }
 
     /// Pings those owners in the background whose round trip is due to be measured. This also opens
     /// the connections that a failover needs.
     pub(super) fn maybe_ping(self: &Arc<Self>, owners: &[&Member], now: Instant) {
-        let mut latencies = lock(&self.latencies);
+        let mut latencies = self.latencies.lock();
         for owner in owners {
             if latencies.start_ping(owner.id, now - self.started) {
                 let routes = self.clone();
@@ -74,7 +74,7 @@ impl Routes {
         let connection = self.member_connection(address).await?;
         let sent = Instant::now();
         connection.clock(self.connecting.handshake).await.map_err(|closed| closed.to_string())?;
-        lock(&self.latencies).pinged(connection.node(), sent.elapsed());
+        self.latencies.lock().pinged(connection.node(), sent.elapsed());
         Ok(())
     }
 }

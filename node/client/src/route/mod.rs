@@ -13,7 +13,7 @@ use std::{
     cmp,
     collections::{BTreeMap, HashSet},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
@@ -27,6 +27,7 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::{handshake::HandshakeError, names};
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{runtime::Handle, time::sleep};
 
 use crate::{
@@ -144,7 +145,7 @@ impl Routes {
     }
 
     pub(crate) fn directory(&self) -> Option<Arc<Directory>> {
-        lock(&self.directory).clone()
+        self.directory.lock().clone()
     }
 
     /// Returns the time since the client was created.
@@ -153,7 +154,7 @@ impl Routes {
     }
 
     pub(crate) fn budget(&self) -> MutexGuard<'_, RetryBudget<Route>> {
-        lock(&self.budget)
+        self.budget.lock()
     }
 
     /// Returns the nodes that can be asked: the owners and then the other members, each from near
@@ -169,7 +170,7 @@ impl Routes {
         now: Instant,
     ) -> Vec<Candidate<Route>> {
         let local = self.local.as_ref().and_then(|local| local.id());
-        let newest_ended = *lock(&self.newest_ended);
+        let newest_ended = *self.newest_ended.lock();
         let candidate = |address: &str, member: Option<NodeId>, is_owner| {
             let endpoint = self.endpoint(address);
             Candidate {
@@ -218,7 +219,7 @@ impl Routes {
         if route.member? != connection.node() || self.cluster()? != connection.cluster() {
             return None;
         }
-        lock(&self.latencies).connected(connection.node(), connection.round_trip);
+        self.latencies.lock().connected(connection.node(), connection.round_trip);
         Some(connection)
     }
 
@@ -234,7 +235,7 @@ impl Routes {
         };
         let found = connection.node();
         if listed.any(|member| member.id == found) {
-            lock(&self.latencies).connected(found, connection.round_trip);
+            self.latencies.lock().connected(found, connection.round_trip);
             return Ok(connection);
         }
         Err(HandshakeError::WrongNode { expected: first, found }.to_string())
@@ -251,7 +252,7 @@ impl Routes {
         if let Some(connection) = endpoint.open_connection().filter(is_ours) {
             return Ok(connection);
         }
-        if let Some((at, why)) = &*lock(&endpoint.failed)
+        if let Some((at, why)) = &*endpoint.failed.lock()
             && at.elapsed() < REDIAL_AFTER
         {
             return Err(why.clone());
@@ -272,7 +273,7 @@ impl Routes {
     /// Counts a request in flight until the guard is dropped.
     pub(crate) fn track(self: &Arc<Self>, route: Route, expected: Duration) -> InFlight {
         let sent = Instant::now();
-        let mut unanswered = lock(&route.endpoint.unanswered);
+        let mut unanswered = route.endpoint.unanswered.lock();
         if unanswered.count == 0 {
             unanswered.since = Some(sent);
         }
@@ -304,7 +305,7 @@ impl Routes {
                 addresses.extend(directory.members.iter().map(|member| member.address.to_string()));
             }
             let now = Instant::now();
-            *lock(&self.refreshed) = Some(now);
+            *self.refreshed.lock() = Some(now);
             addresses.sort_by_cached_key(|address| self.is_unpromising(address, now));
             addresses.dedup();
             let mut first_error = None;
@@ -330,7 +331,7 @@ impl Routes {
         timeout: Duration,
     ) -> Result<Arc<Directory>, String> {
         let fetched = self.directory_of(address, timeout).await?;
-        let mut known = lock(&self.directory);
+        let mut known = self.directory.lock();
         let newer = known.take().filter(|known| known.epoch() > fetched.epoch());
         let directory = known.insert(newer.unwrap_or_else(|| Arc::new(fetched))).clone();
         drop(known);
@@ -354,7 +355,7 @@ impl Routes {
 
     /// Fetches the directory again in the background, unless that was done within `max_age`.
     pub(crate) fn maybe_refresh(self: &Arc<Self>, max_age: Duration) {
-        let mut refreshed = lock(&self.refreshed);
+        let mut refreshed = self.refreshed.lock();
         if refreshed.is_some_and(|at| at.elapsed() < max_age) {
             return;
         }
@@ -400,13 +401,15 @@ impl Routes {
     /// Returns whether an address has failed recently, or is still being resolved.
     fn is_unpromising(&self, address: &str, now: Instant) -> bool {
         names::is_unresolved(address)
-            || lock(&self.endpoints)
+            || self
+                .endpoints
+                .lock()
                 .get(address)
                 .is_some_and(|endpoint| endpoint.has_failed_recently(now))
     }
 
     fn endpoint(&self, address: &str) -> Arc<Endpoint> {
-        let mut endpoints = lock(&self.endpoints);
+        let mut endpoints = self.endpoints.lock();
         let known = endpoints.get(address).cloned();
         known.unwrap_or_else(|| {
             let new = Arc::new(Endpoint { address: address.to_owned(), ..Endpoint::default() });
@@ -429,7 +432,7 @@ impl Route {
     /// The number of bytes that have arrived of an answer that is not complete yet; 0 where it is
     /// not certain for which request it is.
     pub(crate) fn received(&self) -> usize {
-        let is_only_one = lock(&self.endpoint.unanswered).count == 1;
+        let is_only_one = self.endpoint.unanswered.lock().count == 1;
         let connection = self.endpoint.open_connection().filter(|_| is_only_one);
         connection.map_or(0, |connection| connection.received())
     }
@@ -441,9 +444,9 @@ impl Route {
 
     /// Records an answer.
     pub(crate) fn mark_ok(&self) {
-        *lock(&self.endpoint.failed) = None;
+        *self.endpoint.failed.lock() = None;
         self.endpoint.is_suspected.store(false, Ordering::Relaxed);
-        lock(&self.endpoint.unanswered).since = Some(Instant::now());
+        self.endpoint.unanswered.lock().since = Some(Instant::now());
     }
 }
 
@@ -471,7 +474,7 @@ impl Endpoint {
     /// Returns the dial in progress, or starts one. It runs in a task of its own, so a dial that
     /// takes longer than one request waits still yields a connection for the next.
     fn dial(self: &Arc<Self>, connecting: ConnectOptions) -> Shared<Dial> {
-        let mut dialling = lock(&self.dialling);
+        let mut dialling = self.dialling.lock();
         if let Some(dial) = dialling.as_ref().and_then(WeakShared::upgrade) {
             return dial;
         }
@@ -485,7 +488,7 @@ impl Endpoint {
     /// Stops using a connection. It closes when its requests in flight have ended: the node may
     /// only be paused, and closing it now would make the outcome of their writes unknown.
     fn discard(&self, dead: &Arc<Connection>) {
-        if lock(&self.connection).take_if(|current| Arc::ptr_eq(current, dead)).is_some() {
+        if self.connection.lock().take_if(|current| Arc::ptr_eq(current, dead)).is_some() {
             self.generation.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -499,14 +502,14 @@ impl Endpoint {
             None => Connection::open(&self.address, &connecting).await.map(Arc::new),
         };
         let opened = opened.map_err(|closed| closed.to_string());
-        *lock(&self.connection) = opened.clone().ok();
-        *lock(&self.failed) = opened.clone().err().map(|why| (Instant::now(), why));
-        *lock(&self.dialling) = None;
+        *self.connection.lock() = opened.clone().ok();
+        *self.failed.lock() = opened.clone().err().map(|why| (Instant::now(), why));
+        *self.dialling.lock() = None;
         opened
     }
 
     fn mark_failed(&self, why: &str) {
-        *lock(&self.failed) = Some((Instant::now(), why.to_owned()));
+        *self.failed.lock() = Some((Instant::now(), why.to_owned()));
     }
 
     fn is_avoided(&self, now: Instant) -> bool {
@@ -514,12 +517,12 @@ impl Endpoint {
     }
 
     fn has_failed_recently(&self, now: Instant) -> bool {
-        let failed = lock(&self.failed).as_ref().map(|(at, _)| *at);
+        let failed = self.failed.lock().as_ref().map(|(at, _)| *at);
         failed.is_some_and(|at| now.saturating_duration_since(at) < FAILURE_PENALTY)
     }
 
     fn is_silent(&self, now: Instant, newest_ended: Option<Instant>) -> bool {
-        let unanswered = lock(&self.unanswered);
+        let unanswered = self.unanswered.lock();
         let silent_since = unanswered.since.filter(|_| unanswered.count > 0);
         silent_since.is_some_and(|at| {
             let waited = now.saturating_duration_since(at);
@@ -531,7 +534,7 @@ impl Endpoint {
     }
 
     fn open_connection(&self) -> Option<Arc<Connection>> {
-        lock(&self.connection).as_ref().filter(|connection| connection.is_open()).cloned()
+        self.connection.lock().as_ref().filter(|connection| connection.is_open()).cloned()
     }
 }
 
@@ -552,7 +555,7 @@ impl InFlight {
     pub(crate) fn end(mut self) {
         self.has_ended = true;
         if let Some(routes) = self.routes.upgrade() {
-            let mut newest = lock(&routes.newest_ended);
+            let mut newest = routes.newest_ended.lock();
             *newest = (*newest).max(Some(self.sent));
         }
     }
@@ -560,7 +563,7 @@ impl InFlight {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        let mut unanswered = lock(&self.route.endpoint.unanswered);
+        let mut unanswered = self.route.endpoint.unanswered.lock();
         let is_abandoned = !self.has_ended
             && unanswered.since.is_some_and(|at| at.elapsed() >= unanswered.silent_after());
         unanswered.count -= 1;
@@ -569,10 +572,6 @@ impl Drop for InFlight {
             routes.suspect(self.route.address());
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ fn routes() -> Arc<Routes> {
         ranked.into_iter().zip(1..).map(|(node, rank)| (node, format!("n{rank}").into()));
     let directory = Directory::new(ClusterId(1), &view, &addresses.collect());
     let routes = Routes::new(ConnectOptions::default(), Vec::new());
-    *lock(&routes.directory) = Some(Arc::new(directory));
+    *routes.directory.lock() = Some(Arc::new(directory));
     Arc::new(routes)
 }
 
@@ -86,14 +86,14 @@ fn an_answer_ends_the_silence_and_a_failure_is_worse_than_it() {
 async fn node_with_an_abandoned_request_is_tried_last_until_it_answers() {
     let routes = routes();
     let given_up = routes.track(route(&routes, "n1"), Duration::ZERO);
-    lock(&given_up.route.endpoint.unanswered).since = Some(Instant::now() - SILENT_AFTER);
+    given_up.route.endpoint.unanswered.lock().since = Some(Instant::now() - SILENT_AFTER);
     drop(given_up);
     let much_later = Instant::now() + 10 * FAILURE_PENALTY;
     assert_eq!(candidates_at(&routes, much_later), ["n2", "n3", "n4", "n1"]);
     route(&routes, "n1").mark_ok();
     assert_eq!(candidates_at(&routes, much_later), ["n1", "n2", "n3", "n4"]);
     let ended = routes.track(route(&routes, "n1"), Duration::ZERO);
-    lock(&ended.route.endpoint.unanswered).since = Some(Instant::now() - SILENT_AFTER);
+    ended.route.endpoint.unanswered.lock().since = Some(Instant::now() - SILENT_AFTER);
     ended.end();
     assert_eq!(candidates_at(&routes, much_later), ["n1", "n2", "n3", "n4"], "it has answered");
 }
@@ -133,7 +133,7 @@ fn nearest_owner_is_tried_first_until_its_response_is_overdue() {
     let ms = Duration::from_millis;
     let directory = routes.directory().expect("a layout");
     let ranked = directory.layout().preference_list(Partition(0), 3);
-    let mut latencies = lock(&routes.latencies);
+    let mut latencies = routes.latencies.lock();
     latencies.set_members(ranked.iter().copied().zip(["c", "b", "a", "a"]));
     for (node, round_trip) in [(ranked[0], 140), (ranked[1], 70), (ranked[3], 1)] {
         latencies.connected(node, ms(round_trip));

@@ -1,9 +1,8 @@
 //! Token expiry as operators see it: tokens that expire soon, and expired ones that are still sent.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Token, Tokens};
 
@@ -25,7 +24,7 @@ impl ExpiredUses {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -11,11 +11,12 @@ mod validity;
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use humantime::format_rfc3339_seconds;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tokio_rustls::{
     TlsAcceptor, TlsConnector,
@@ -250,7 +251,7 @@ impl Tls {
     /// some of them have been copied so far, are tried again at every check.
     fn refresh(&self) -> MutexGuard<'_, Read> {
         let Shared { dir, read } = &*self.0;
-        let mut read = read.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut read = read.lock();
         if read.checked_at.elapsed() < RELOAD_INTERVAL {
             return read;
         }

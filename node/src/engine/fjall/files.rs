@@ -7,10 +7,10 @@ use std::{
     fs::{self, DirEntry},
     io,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
 };
 
 use fjall::{AbstractTree, Database, Keyspace};
+use parking_lot::Mutex;
 
 use super::{
     NEEDED_FILES, compactor,
@@ -71,7 +71,7 @@ impl OpenFiles {
     }
 
     fn check_journals(&self, db: &Database) -> Result<(), EngineError> {
-        let mut current = self.journal.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.journal.lock();
         let count_before = db.journal_count();
         let found = journals(&self.store.path)?;
 

@@ -13,11 +13,13 @@ mod latencies;
 
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
+
+use parking_lot::Mutex;
 
 use self::{
     controller::{Controller, Limits, Tick},
@@ -137,7 +139,7 @@ impl Throttle {
 
     /// Recomputes the allowance. `open` is the number of client requests in flight.
     fn tick(&self, open: usize) {
-        let mut controller = self.controller.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut controller = self.controller.lock();
         let pages = self.pages.load(Ordering::Relaxed);
         let latencies = self.meters.each_ref().map(Meter::take);
         for (done, counts) in self.done.iter().zip(&latencies) {
@@ -169,7 +171,7 @@ impl Throttle {
     }
 
     pub(crate) fn stats(&self) -> ThrottleStats {
-        let controller = self.controller.lock().unwrap_or_else(PoisonError::into_inner);
+        let controller = self.controller.lock();
         ThrottleStats {
             allowance: controller.allowance(),
             latencies: controller.latencies(),

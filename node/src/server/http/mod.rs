@@ -11,7 +11,7 @@ use std::{
     net::SocketAddr,
     path::PathBuf,
     pin::pin,
-    sync::{Arc, Mutex, OnceLock, PoisonError, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -34,6 +34,7 @@ use cartwheel_rpc::{
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{counter, gauge};
+use parking_lot::Mutex;
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::watch,
@@ -111,7 +112,7 @@ pub(crate) struct Pages {
 impl Pages {
     /// Sets the reason that the endpoints report while the node is not serving yet.
     pub(crate) fn wait_for(&self, why: String) {
-        *self.wait_reason.lock().unwrap_or_else(PoisonError::into_inner) = why;
+        *self.wait_reason.lock() = why;
     }
 
     /// Installs the routes for all paths other than `/health` and `/ready`.
@@ -134,7 +135,7 @@ impl Pages {
     /// Returns the response of a node that is not serving yet: `status` with the reason for the
     /// wait, or 503 if no reason has been set.
     fn waiting(&self, status: StatusCode) -> (StatusCode, String) {
-        let why = self.wait_reason.lock().unwrap_or_else(PoisonError::into_inner);
+        let why = self.wait_reason.lock();
         if why.is_empty() {
             return (StatusCode::SERVICE_UNAVAILABLE, "the node is starting\n".to_owned());
         }
@@ -194,7 +195,7 @@ async fn serve_connection(
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_BYTES);
     let request_began = Mutex::new(Instant::now());
-    let began = || request_began.lock().unwrap_or_else(PoisonError::into_inner);
+    let began = || request_began.lock();
     let admission = Admission::new(&pages.shutdown);
     let service = service_fn(|request| {
         *began() = Instant::now();

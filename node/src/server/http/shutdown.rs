@@ -9,7 +9,7 @@ use std::{
     convert::Infallible,
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, ready},
@@ -28,6 +28,7 @@ use axum::{
 use bytes::Bytes;
 use cartwheel_rpc::error_code::ErrorCode;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, copy, sink},
     sync::watch,
@@ -166,7 +167,7 @@ impl<'a> Admission<'a> {
         let mut response = match self.shutdown.admitted.enter() {
             None => refusal(),
             Some(in_flight) => {
-                *self.lock() = Some(in_flight);
+                *self.in_flight.lock() = Some(in_flight);
                 let is_received = Arc::new(AtomicBool::new(request.body().is_end_stream()));
                 let request = request.map(|body| Upload { body, is_received: is_received.clone() });
                 let handler = routes.clone().call(request);
@@ -187,12 +188,8 @@ impl<'a> Admission<'a> {
     /// the drain may stay for as long as the port is open.
     pub(super) async fn keep_alive_ended(&self) {
         self.shutdown.reached(Stage::Draining).await;
-        let stage = if self.lock().is_some() { Stage::Draining } else { Stage::Closed };
+        let stage = if self.in_flight.lock().is_some() { Stage::Draining } else { Stage::Closed };
         self.shutdown.linger_after(stage).await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<InFlight<'a>>> {
-        self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

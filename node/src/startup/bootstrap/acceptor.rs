@@ -6,7 +6,6 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -20,6 +19,7 @@ use cartwheel_rpc::{
     bootstrap::{BootstrapId, NewCluster, WaitingNode},
     handshake::{Hello, HelloResponse, Kind, Refused, Welcome},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 
 /// How long a waiting node is remembered after its last probe. It exceeds a round of probes.
@@ -145,7 +145,7 @@ impl Acceptor {
 
     /// Locks the state, from which it removes the expired contacts.
     fn state(&self) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let now = Instant::now();
         state.contacts.retain(|_, probed| now.duration_since(*probed) < CONTACT_TTL);
         state

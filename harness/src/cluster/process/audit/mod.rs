@@ -6,17 +6,13 @@
 mod freeze;
 mod reader;
 
-use std::{
-    collections::BTreeSet,
-    path::PathBuf,
-    sync::{MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use cartwheel_campaign::{
     audit::{Audit, Judge, Moment},
     driver::CampaignPlan,
 };
+use parking_lot::MutexGuard;
 
 pub use self::reader::{ReadStore, StoreContents};
 use self::{
@@ -96,7 +92,7 @@ impl ProcessCluster {
     }
 
     pub(super) fn auditor(&self) -> MutexGuard<'_, Option<Auditor>> {
-        self.auditor.lock().unwrap_or_else(PoisonError::into_inner)
+        self.auditor.lock()
     }
 
     /// Notes the disks that a fault is about to lose, if any. A `wait` loses its disks only later.

@@ -1,13 +1,10 @@
 //! Rolling upgrades: restarts nodes on another binary, and records which one each node runs.
 
-use std::{
-    collections::BTreeMap,
-    sync::{MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Context as _;
 use cartwheel_campaign::driver::RunningSince;
+use parking_lot::MutexGuard;
 
 use crate::{
     cluster::{Cluster as _, process::ProcessCluster},
@@ -52,6 +49,6 @@ impl ProcessCluster {
 
     /// Each node's first binary and every change, in order.
     pub(crate) fn versions(&self) -> MutexGuard<'_, BTreeMap<NodeNumber, Vec<RunningSince>>> {
-        self.versions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.versions.lock()
     }
 }

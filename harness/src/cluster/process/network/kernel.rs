@@ -4,11 +4,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use anyhow::{Context as _, ensure};
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::{
@@ -91,7 +91,7 @@ impl KernelNetwork {
         let host = Host::in_namespace(&path);
         let end = End::Node(node);
         bring_up(&host, "eth0", end).await?;
-        self.state().namespaces.insert(node, namespace);
+        self.state.lock().namespaces.insert(node, namespace);
         self.install(&BTreeSet::from([end])).await?;
         Ok((host, SocketAddr::from((end.address(), PORT))))
     }
@@ -100,7 +100,7 @@ impl KernelNetwork {
     pub(crate) async fn begin(&self, id: usize, fault: &Fault) -> anyhow::Result<bool> {
         let rules = Rule::of(id, fault);
         let ends: BTreeSet<_> = rules.iter().map(|rule| rule.to).collect();
-        self.state().rules.extend(rules);
+        self.state.lock().rules.extend(rules);
         self.install(&ends).await?;
         Ok(!ends.is_empty())
     }
@@ -111,25 +111,25 @@ impl KernelNetwork {
         if ends.is_empty() {
             return Ok(());
         }
-        self.state().rules.retain(|rule| rule.fault != id);
+        self.state.lock().rules.retain(|rule| rule.fault != id);
         self.install(&ends).await?;
         let hosts: Vec<_> = ends.iter().filter_map(|end| self.host(*end)).collect();
         let counts = try_join_all(hosts.iter().map(|host| nftables::packets(host, id))).await?;
         let packets = counts.into_iter().sum();
-        self.state().ended.push(FaultPackets { fault: fault.clone(), packets });
+        self.state.lock().ended.push(FaultPackets { fault: fault.clone(), packets });
         Ok(())
     }
 
     /// Returns the measurements so far.
     pub(crate) fn report(&self) -> NetworkReport {
-        NetworkReport { faults: self.state().ended.clone() }
+        NetworkReport { faults: self.state.lock().ended.clone() }
     }
 
     /// Brings the tables of these ends up to date.
     async fn install(&self, ends: &BTreeSet<End>) -> anyhow::Result<()> {
         let table = |end: &End| {
             let host = self.host(*end)?;
-            let state = self.state();
+            let state = self.state.lock();
             let rules: Vec<_> =
                 state.rules.iter().filter(|rule| rule.to == *end).copied().collect();
             Some((host, rules))
@@ -148,14 +148,10 @@ impl KernelNetwork {
             (End::Clients, None) => Some(Host::default()),
             (End::Clients, Some(_)) => None,
             (End::Node(node), None) => {
-                Some(Host::in_namespace(&self.state().namespaces.get(&node)?.path()))
+                Some(Host::in_namespace(&self.state.lock().namespaces.get(&node)?.path()))
             }
             (End::Node(node), Some(hosts)) => hosts.get(node).map(|(host, _)| host),
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,12 +4,13 @@ use std::{
     collections::{BTreeMap, btree_map::Entry},
     io,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use cartwheel_client::AddressTranslator;
 use cartwheel_simulator::ZoneLatency;
+use parking_lot::Mutex;
 
 use crate::{
     fault::{Link, NodeNumber, ZoneNumber},
@@ -46,7 +47,7 @@ impl Zones {
         addresses: impl IntoIterator<Item = SocketAddr>,
         links: &Links,
     ) {
-        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.lock();
         for (peer, peer_zone) in nodes.values() {
             let latency = self.latency.one_way(zone.0, peer_zone.0);
             for (from, to) in [(node, *peer), (*peer, node)] {
@@ -62,7 +63,7 @@ impl Zones {
     }
 
     fn one_way(&self, from: ZoneNumber, to: SocketAddr) -> Duration {
-        let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = self.nodes.lock();
         nodes.get(&to).map_or(Duration::ZERO, |(_, zone)| self.latency.one_way(from.0, zone.0))
     }
 }
@@ -74,7 +75,7 @@ impl AddressTranslator for ClientRoutes {
         if latency.is_zero() {
             return Ok(address.to_owned());
         }
-        let mut proxies = self.proxies.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut proxies = self.proxies.lock();
         let proxy = match proxies.entry((target, latency)) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(Proxy::delaying(target, latency)?),
