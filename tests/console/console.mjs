@@ -1,10 +1,13 @@
 // The console of `cartwheel dev` in a browser. A cart diverges in a split and merges again. Then
 // the shopper runs while a node is killed and healed, and a cart is looked up meanwhile.
-// Arguments: the browser, the console's port, and optionally a file for a picture of it on a phone.
+// Last, the network is split after a member was removed.
+// Arguments: the browser, the binary, the console's port, and optionally a file for a picture of
+// the console on a phone.
 import assert from "node:assert";
+import { execFileSync } from "node:child_process";
 import { chromium } from "playwright-core";
 
-const [executablePath, port, picture] = process.argv.slice(2);
+const [executablePath, binary, port, picture] = process.argv.slice(2);
 const browser = await chromium.launch({ executablePath });
 try {
   const viewport = { width: 390, height: 800 };
@@ -64,6 +67,16 @@ try {
   await page.getByText("hints 0", { exact: true }).waitFor();
   await page.getByText("All replicas are identical.").waitFor();
   await page.getByText(/^acknowledged([1-9][\d,]*)verified\1unverified0lost0/).waitFor();
+
+  const { nodes } = await (await page.request.get(`${url}/v1/status`)).json();
+  execFileSync(binary, ["member", "remove", "n5", "--force", "--node", nodes[0].address]);
+  await page.locator("#sides .name", { hasText: "n5" }).waitFor({ state: "detached" });
+  await press("Split the network");
+  await page.getByText(/^split: n[1-4], n[1-4] cannot reach n[1-4], n[1-4]$/).waitFor();
+  const refusal = { status: 503, json: { error: "too few nodes" } };
+  await page.route("**/items", route => route.fulfill(refusal));
+  await press("Add milk on the left");
+  await page.getByText("too few nodes", { exact: true }).waitFor();
   assert.deepEqual(errors, []);
   console.log("the console: all is as it should be");
 } finally {

@@ -480,7 +480,10 @@ async function control(path, value, method = "PUT", node = null) {
   const request = { method, headers, body: JSON.stringify(value) };
   const response = await fetch(path, request).catch(() => null);
   byId("problem").hidden = Boolean(response?.ok);
-  byId("problem").textContent = await response?.text() ?? "cartwheel dev is not running.";
+  // The nodes describe an error in JSON, and `cartwheel dev` in plain text.
+  const isJson = response?.headers.get("content-type")?.includes("json");
+  const problem = isJson ? (await response.json()).error : await response?.text();
+  byId("problem").textContent = response ? problem ?? "" : "cartwheel dev is not running.";
   await updateDev();
   await updateStory();
 }
@@ -489,9 +492,12 @@ async function control(path, value, method = "PUT", node = null) {
 async function updateDev() {
   const { status, body } = await get("/dev/state");
   if (status !== 200 || !body) return status === 0;
-  faults = body.faults;
-  const others = Object.keys(faults).filter(name => !body.split.includes(name));
-  split = body.split.length ? [body.split, others] : null;
+  // A node that has left the cluster may still run, but belongs to neither side.
+  const isListed = ([name]) => !cluster || cluster.nodes.some(node => node.name === name);
+  faults = Object.fromEntries(Object.entries(body.faults).filter(isListed));
+  const halves = [true, false]
+    .map(isLeft => Object.keys(faults).filter(name => body.split.includes(name) === isLeft));
+  split = halves.every(side => side.length) ? halves : null;
   showShopper(body);
   showCluster();
   return true;
@@ -536,7 +542,11 @@ async function updateLookup() {
 
 /** After a failure the story keeps its last replicas, and the verdict says what is wrong. */
 async function updateStory() {
-  if (Object.keys(faults).length < MIN_STORY_NODES) return;
+  if (!split && Object.keys(faults).length < MIN_STORY_NODES) {
+    story.found = null;
+    byId("story").hidden = true;
+    return;
+  }
   await updateCopies(story);
   showCluster();
 }
