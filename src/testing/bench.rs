@@ -28,6 +28,9 @@ pub(crate) fn run(Args { bench: args, certificate }: &Args) -> Result<Exit, Fail
     if tls.is_some() && args.against.is_empty() {
         output::warning("TLS is used only with --against");
     }
+    if cfg!(debug_assertions) {
+        output::warning("a debug build is several times slower; measure one built with --release");
+    }
 
     let report = bench::run(args, &binary::path()?, tls)
         .map_err(|error| Failure::crashed(format!("{error:#}")))?
