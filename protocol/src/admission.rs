@@ -21,6 +21,7 @@ pub(crate) fn admit(env: &mut Env<'_>, from: Sender, partition: Partition, body:
         // The peer is faulty. Storing this record would put it where no read can find it.
         return false;
     }
+
     if !env.view.is_member(env.me) && !body.is_response() {
         // This node is not a member. Refuse forwarded requests explicitly, so that they are retried
         // elsewhere.
@@ -30,11 +31,13 @@ pub(crate) fn admit(env: &mut Env<'_>, from: Sender, partition: Partition, body:
         }
         return false;
     }
+
     // Reject data from a sender that has not joined yet or whose disk was declared lost.
     let is_forwarding = matches!(body, Body::Forward { .. } | Body::ForwardOk { .. });
     if !env.view.lists(from.node) && !is_forwarding {
         return false;
     }
+
     // A peer in an older view must not take a purged record for "not found" (T1).
     let is_deleted = body.key().is_some_and(|key| env.view.is_deleted(&key.bucket));
     mutant!(DeletedBucketServes, let is_deleted = false);
@@ -42,6 +45,7 @@ pub(crate) fn admit(env: &mut Env<'_>, from: Sender, partition: Partition, body:
         env.send(from.node, partition, Body::Outdated);
         return false;
     }
+
     if env.view.is_fenced(from.view) && body.carries_object() {
         mutant!(ReapWithoutFence, return true);
         // The object predates a reap round and could resurrect deleted data (T1).

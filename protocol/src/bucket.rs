@@ -235,6 +235,7 @@ impl Bucket {
         if self.n == 0 || self.n > Self::MAX_N {
             return Err(BucketError::N(self.n));
         }
+
         let quorums = [
             ("r", self.r),
             ("w", self.w),
@@ -246,9 +247,12 @@ impl Bucket {
                 return Err(BucketError::Quorum(field, value));
             }
         }
+
+        // A strict read must share an owner with every strict write.
         if self.strict_r + self.strict_w <= self.n {
             return Err(BucketError::StrictOverlap);
         }
+
         if self.kind == Kind::Cart && (self.cancelled_bound as usize) < 2 * Self::MAX_CART_ENTRIES {
             return Err(BucketError::CancelledBound(self.cancelled_bound));
         }

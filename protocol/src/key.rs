@@ -138,6 +138,7 @@ impl Key {
             bytes[1 + bucket.len()..].copy_from_slice(&self.name);
             return xxh3_128(bytes);
         }
+
         let mut hasher = Xxh3::new();
         hasher.update(&[bucket.len() as u8]);
         hasher.update(bucket);

@@ -85,6 +85,7 @@ pub async fn drive<S: Store>(
     let mut backoff = Backoff::new(timeout);
     let mut cause = None;
     let mut step = Step::Get;
+
     loop {
         let began = store.now();
         let left = deadline.saturating_sub(began);
@@ -112,6 +113,7 @@ pub async fn drive<S: Store>(
             Step::Done(Outcome::Aborted(current)) => return Err(Failure::Aborted(current)),
             Step::Done(Outcome::Unknown) => return Err(Failure::Unknown(None)),
         };
+
         step = match result {
             Ok(step) => {
                 backoff.observe(store.now().saturating_sub(began));

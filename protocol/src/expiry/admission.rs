@@ -27,6 +27,7 @@ pub fn admit(
         let age_ms = u128::from(now_ms.saturating_sub(time_ms));
         bucket.expire_after().is_some_and(|period| age_ms > period.as_millis() / 2)
     };
+
     let time_ms = match (&mut request.operation, bucket.expire_after()) {
         (Operation::Put { time_us, .. }, period) => {
             if period.is_some() || clock.time(now).is_agreed {
@@ -62,6 +63,7 @@ pub fn admit(
             _,
         ) => return Ok(()),
     };
+
     if clock.challenge_ms(now).is_some_and(|now_ms| is_too_old(time_ms, now_ms)) {
         return Err(Refusal::NotReady);
     }

@@ -238,6 +238,7 @@ impl Expiry {
             (Stage::Reading(_) | Stage::Removing(_), ExpiryInput::Response(_)) => None,
             (stage, input) => panic!("the driver passed {input:?} to a task at {stage:?}"),
         };
+
         if let Some(next) = next {
             return Ok(vec![next]);
         }

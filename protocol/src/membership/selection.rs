@@ -192,6 +192,7 @@ impl<'a> Selector<'a> {
         if is_settled(self.view, staged) || is_moot(self.layout, command) || is_withdrawn {
             return Disposition::Done;
         }
+
         let evicted = auto_replaced_node(staged).filter(|old| !self.suspected.contains(old));
         if let Some(old) = evicted {
             return Disposition::Lives(old);
@@ -202,6 +203,8 @@ impl<'a> Selector<'a> {
         if selection.commands.len() == MAX_COMMANDS {
             return Disposition::Later;
         }
+
+        // A command's validity depends on those before it, so they are tried together.
         let selected = selection.commands.iter().filter_map(Staged::command);
         let commands: Vec<Command> = selected.chain([command]).cloned().collect();
         let before = selection.trial.as_ref().unwrap_or(self.layout);
@@ -209,6 +212,7 @@ impl<'a> Selector<'a> {
             check_last_command(before, &next, *accept_loss, *force)?;
             Ok(next)
         });
+
         match tried {
             Ok(next) => {
                 selection.commands.push(staged.clone());
@@ -252,6 +256,7 @@ pub(crate) fn amendment(view: &View, staged: &[Staged], suspected: &[NodeId]) ->
     let is_withdrawn = |id| withdrawal(id).is_some();
     let withdrawals = applied.iter().filter_map(|of| Some((withdrawal(of.id)?.id, of.id)));
     let (withdrawals, withdrawn): (Vec<u128>, Vec<u128>) = withdrawals.unzip();
+
     let below_quorum = Plan::below_quorum(view.layout(), suspected);
     let additions = unsettled().filter(|staged| {
         let StagedChange::Change { accept_loss, .. } = &staged.change else { return false };
@@ -263,6 +268,8 @@ pub(crate) fn amendment(view: &View, staged: &[Staged], suspected: &[NodeId]) ->
     if withdrawn.is_empty() && additions.is_empty() {
         return None;
     }
+
+    // A command may have depended on a withdrawn one, so each is validated again.
     let mut commands: Vec<Staged> = Vec::new();
     for staged in applied.iter().filter(|staged| !withdrawn.contains(&staged.id)) {
         push_if_it_applies(view.layout(), &mut commands, staged);

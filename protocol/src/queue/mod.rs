@@ -167,6 +167,7 @@ impl<C> RequestQueue<C> {
             self.shed.push(call);
             return None;
         }
+
         let lane = self.lanes.entry(id.clone());
         let lane = lane.or_insert_with(|| Lane::new(&id, &self.config, now));
         if lane.is_busy() || self.window.must_park(&id, now) {
@@ -183,6 +184,7 @@ impl<C> RequestQueue<C> {
             let is_probe = lane.start(now);
             return Some(self.start(id, call, Vec::new(), is_probe, now));
         }
+
         self.schedule(&id);
         None
     }
@@ -244,12 +246,14 @@ impl<C> RequestQueue<C> {
         let Some(running) = self.running.remove(&number) else {
             unreachable!("the replica replied to request {number}, which is not in flight");
         };
+
         if matches!(response, Response::Written { .. }) && !running.others.is_empty() {
             self.count_shared(&running);
         }
         if running.is_probe && !matches!(response, Response::Refused(_)) {
             self.overtake(number, &running.lane);
         }
+
         let Running { lane: id, first, others, is_overtaken, .. } = running;
         let count = 1 + others.len();
         let mut calls = iter::once(first).chain(others);
@@ -260,6 +264,8 @@ impl<C> RequestQueue<C> {
             unreachable!("a lane with running requests is kept");
         };
         entry.get_mut().end(is_overtaken);
+
+        // Only a request that certainly had no effect may be split and started again.
         if let Response::Refused(refusal) = response {
             let is_definite = refusal.is_definite();
             mutant!(UnknownOutcomeIsSplit, let is_definite = true);
@@ -276,6 +282,7 @@ impl<C> RequestQueue<C> {
                 }
             }
         }
+
         Self::schedule_entry(entry, &mut self.due);
         calls.zip(iter::repeat_n(response, count))
     }
@@ -291,6 +298,7 @@ impl<C> RequestQueue<C> {
             }
             is_kept
         });
+
         for (_, id, is_overtaken) in &abandoned {
             let lane = self.lanes.get_mut(id).expect("a lane with running requests is kept");
             lane.end(*is_overtaken);
@@ -394,12 +402,14 @@ impl<C> RequestQueue<C> {
         let mut request = Request { timeout_ms, ..first.request.clone() };
         self.shares.enter(&lane);
         let running = Running { lane, first, others, is_probe, is_overtaken: false };
+
         if !running.others.is_empty() {
             let add: Vec<Addition> = running.additions().cloned().collect();
             mutant!(SharedChangeDropsAddition, let add = add[..add.len() - 1].to_vec());
             let add = add.into();
             request.operation = Operation::Change { cancel: [].into(), add, context: None };
         }
+
         self.last_number += u64::from(self.shards);
         self.running.insert(self.last_number, running);
         Start { number: self.last_number, request }

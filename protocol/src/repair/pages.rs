@@ -187,11 +187,13 @@ fn read_filtered(
     let mut bytes = 0;
     let mut left = limit.records;
     let mut from = from;
+
     loop {
         let count = left.min((limit.records - left).clamp(MIN_READ, MAX_READ));
         left -= count;
         let read = storage.scan(&from, until, count);
         let may_have_more = read.len() == count;
+
         let mut last = None;
         for (place, stored) in read {
             if is_beyond(&place) {
@@ -206,6 +208,7 @@ fn read_filtered(
                 return Page { records, last };
             }
         }
+
         match last.filter(|_| may_have_more) {
             Some(last) if left > 0 => from = last.successor(),
             last => return Page { records, last },

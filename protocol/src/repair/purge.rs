@@ -28,6 +28,7 @@ pub(super) fn drop_page(env: &mut Env<'_>, from: RecordKey) -> Option<RecordKey>
     let mut next = Some(from);
     let mut freed = Freed::default();
     let mut read_bytes = 0;
+
     for _ in 0..env.config.tree_page {
         let found = next.take().and_then(|from| env.storage.scan(&from, None, 1).pop());
         let Some((key, stored)) = found else { break };
@@ -46,6 +47,7 @@ pub(super) fn drop_page(env: &mut Env<'_>, from: RecordKey) -> Option<RecordKey>
             break;
         }
     }
+
     if freed != Freed::default() {
         env.effects.push(Effect::Report(Report::Reaped(freed)));
     }

@@ -99,9 +99,11 @@ impl Forwards {
         if self.table.get(&id).is_none_or(|forwarded| forwarded.to != from) {
             return None;
         }
+
         let Forwarded { reply_to, key, request, quorum, .. } = self.remove(id)?;
         env.cancel_timer(Timer::Fallback(id));
         env.cancel_timer(Timer::Deadline(id));
+
         match response {
             Response::Refused(refusal) if refusal.is_node_specific() => {
                 // The request may have been delivered twice, and only the second delivery refused.

@@ -65,6 +65,7 @@ fn check_operation(operation: &Operation, bucket: &Bucket) -> Result<(), Refusal
     if kind != bucket.kind {
         return Err(Refusal::WrongKind(bucket.kind));
     }
+
     match operation {
         Operation::Put { value, .. } if value.len() > MAX_VALUE => {
             Err(Refusal::ValueTooLong(value.len()))

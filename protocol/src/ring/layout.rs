@@ -175,6 +175,7 @@ fn fingerprint(layout: &Layout) -> LayoutHash {
     let mut hasher = Xxh3::new();
     hasher.update(&number.to_le_bytes());
     hasher.update(&partitions.count().to_le_bytes());
+
     for list in [members, draining] {
         hasher.update(&(list.len() as u64).to_le_bytes());
         for member in list.iter() {
@@ -185,6 +186,7 @@ fn fingerprint(layout: &Layout) -> LayoutHash {
             hasher.update(&member.weight.to_le_bytes());
         }
     }
+
     hasher.update(&(buckets.len() as u64).to_le_bytes());
     for bucket in buckets.iter() {
         update_text(&mut hasher, bucket.name.as_str());
@@ -209,6 +211,7 @@ fn fingerprint(layout: &Layout) -> LayoutHash {
         let restore = bucket.restore.map_or(0, |RestoreId(restore)| restore.get());
         hasher.update(&restore.to_le_bytes());
     }
+
     hasher.update(&[*width]);
     for owner in owners.iter() {
         hasher.update(&owner.to_le_bytes());
@@ -282,6 +285,7 @@ impl TryFrom<LayoutParts> for Layout {
         }
         check_members(&members, &draining)?;
         check_buckets(&buckets)?;
+
         let largest = sizes_of(&buckets).last().copied().unwrap_or(0);
         let width = usize::from(largest).min(members.len());
         if owners.len() != width * partitions.count() as usize {
@@ -296,6 +300,8 @@ impl TryFrom<LayoutParts> for Layout {
                 return Err("a partition has an owner twice");
             }
         }
+
+        // The decoded hash is not trusted, but computed again from the content.
         let layout = Self {
             number,
             hash,
@@ -322,6 +328,7 @@ fn check_members(members: &[Member], draining: &[Member]) -> Result<(), &'static
     if draining.iter().any(|member| is_member(member.id)) {
         return Err("a node is both a member and draining");
     }
+
     let allowed = 1..=Member::MAX_WEIGHT;
     if members.iter().chain(draining).any(|member| !allowed.contains(&member.weight)) {
         return Err("a member's weight is zero or too large");

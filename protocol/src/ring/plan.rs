@@ -117,6 +117,7 @@ impl SizePlan {
         let owners = |layout: &Layout, partition| -> Vec<NodeId> {
             layout.owners(partition).take(usize::from(n)).collect()
         };
+
         for partition in after.partitions().iter() {
             let old = owners(before, partition);
             let new = owners(after, partition);
@@ -130,11 +131,13 @@ impl SizePlan {
                 }
                 moves.push(Move { partition, from, to });
             }
+
             let spanned = after.zones_spanned(partition, n);
             if spanned < zones {
                 zones_short.push(ZoneSpan { partition, zones: spanned });
             }
         }
+
         Self { n, moves, loads: loads(n, before, after), zones_short }
     }
 }

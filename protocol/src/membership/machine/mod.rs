@@ -142,6 +142,7 @@ impl Membership {
         let mut roster = Roster::default();
         let row = Row::new(me, config.name.clone(), config.address.clone());
         roster.add(Row { run: config.run, ..row });
+
         Self {
             me,
             config,
@@ -174,6 +175,7 @@ impl Membership {
         let before = self.view_id();
         let promised = self.acceptor.promised;
         let is_start = matches!(input, MemberInput::Start(_));
+
         match input {
             MemberInput::Start(saved) => self.start(saved, effects),
             MemberInput::Message { from, message } => self.receive(from, message, effects),
@@ -208,6 +210,7 @@ impl Membership {
             MemberInput::Chosen(Choice::Backoff, number) => self.set_backoff_timer(number, effects),
             MemberInput::Clock { asker, now_ms } => self.send_clock(asker, now_ms, effects),
         }
+
         if !is_start {
             self.assert_invariants(before, promised);
         }

@@ -47,6 +47,7 @@ impl Membership {
             | Report::Reaped(_)
             | Report::ReapEnded { .. } => return,
         }
+
         self.update_own_row(effects);
         self.stage_own_forget();
         self.stage_forget_of_predecessor();

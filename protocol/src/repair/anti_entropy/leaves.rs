@@ -59,6 +59,7 @@ impl<'a> Leaves<'a> {
         let mut bytes = 0;
         let mut left = limit.records;
         let mut since_seek = 0;
+
         loop {
             let from = match self.next(&last) {
                 Next::End => return PartitionPage { records, last: None },
@@ -68,10 +69,12 @@ impl<'a> Leaves<'a> {
                     RecordKey { partition, key }
                 }
             };
+
             let count = left.min(since_seek).clamp(MIN_READ, MAX_READ);
             let read = storage.scan(&from, Some(Partition(partition.0 + 1)), count);
             let may_have_more = read.len() == count;
             (left, since_seek) = (left.saturating_sub(count), since_seek + count);
+
             for (place, stored) in read {
                 bytes += pages::size_of(&stored);
                 last = place.key;
@@ -84,6 +87,7 @@ impl<'a> Leaves<'a> {
                     return PartitionPage { records, last: Some(last) };
                 }
             }
+
             if left == 0 || !may_have_more {
                 return PartitionPage { records, last: may_have_more.then_some(last) };
             }

@@ -279,6 +279,7 @@ impl AntiEntropy {
         let (Some(differing), Some(tree)) = (differing, env.trees.tree(pair.tree)) else {
             return self.end(env, Compared::Missed, 0);
         };
+
         let mut deeper = Vec::new();
         for (branch, theirs) in differing.iter().filter(|(branch, _)| branch.depth == depth) {
             if depth == full || theirs.is_empty() {
@@ -288,11 +289,13 @@ impl AntiEntropy {
             let differs = differing_children(tree, *branch, theirs, full);
             if depth + 1 == full { leaves.extend(differs) } else { deeper.extend(differs) }
         }
+
         if deeper.is_empty() {
             let resume = self.resume.take_if(|resume| resume.pair == pair);
             exchange.found = resume.as_ref().map_or(0, |resume| resume.found);
             return self.send_keys(env, leaves.into(), resume.map(|resume| resume.after));
         }
+
         let sums: Arc<[_]> =
             deeper.iter().map(|branch| (*branch, tree.sum(*branch, full))).collect();
         exchange.stage = Stage::Descending { depth: depth + 1, sent: Sum::of_all(&sums), leaves };
@@ -374,11 +377,13 @@ impl AntiEntropy {
         if *after != reply.after || is_regression {
             return;
         }
+
         self.backoff_exponent = 0;
         let leaves = leaves.clone();
         let is_new = |key: &&Key| reply.objects.iter().all(|(known, _)| known != *key);
         let differ = reply.objects.len() + reply.wanted.iter().filter(is_new).count();
         exchange.found = exchange.found.saturating_add(differ as u32);
+
         let mut moved = 0;
         for (key, object) in reply.objects.iter() {
             if env.view.partitions().of(key) != partition {
@@ -391,6 +396,7 @@ impl AntiEntropy {
                 Merged::Held | Merged::UnknownBucket | Merged::NoSpace => {}
             }
         }
+
         for key in reply.wanted.iter() {
             let key = RecordKey { partition, key: key.clone() };
             if let Stored::Found(record) = env.storage.read(&key) {
@@ -399,6 +405,7 @@ impl AntiEntropy {
                 env.send(partner, partition, body);
             }
         }
+
         if reply.next.is_none() {
             return self.end_keys(env, moved);
         }
@@ -490,6 +497,8 @@ pub(crate) fn compare_keys(env: &mut Env<'_>, from: NodeId, page: &KeyPage) {
     if env.trees.tree(*id).is_none() {
         return;
     }
+
+    // Either side's page may end first, and keys can be compared only as far as both reach.
     let mut theirs: BTreeMap<&Key, Digest> =
         keys.iter().map(|(key, digest)| (key, *digest)).collect();
     let PartitionPage { records: found, last: mut next } =
@@ -497,6 +506,7 @@ pub(crate) fn compare_keys(env: &mut Env<'_>, from: NodeId, page: &KeyPage) {
     if next.is_none() || (until.is_some() && *until < next) {
         next.clone_from(until);
     }
+
     let mut objects = Vec::new();
     let mut wanted = Vec::new();
     for (key, stored) in found {
@@ -517,8 +527,11 @@ pub(crate) fn compare_keys(env: &mut Env<'_>, from: NodeId, page: &KeyPage) {
         }
         objects.push((key, record.object));
     }
+
+    // The peer's remaining keys in that range are missing here.
     let is_covered = |key: &&Key| next.as_ref().is_none_or(|next| *key <= next);
     wanted.extend(theirs.into_keys().filter(is_covered).cloned());
+
     let after = after.clone();
     let objects = objects.into();
     let body = Body::KeysOk { n: id.n, after, next, objects, wanted: wanted.into() };

@@ -50,6 +50,7 @@ pub(crate) fn scan_page(env: &mut Env<'_>) {
         env.trees.queue_rescan();
     }
     let Some(from) = env.trees.next_page(owners) else { return schedule_rescan(env) };
+
     let page =
         pages::read(env.storage, from, pages::PageLimit::new(env.config, env.config.tree_page));
     for (key, stored) in page.records {
@@ -69,6 +70,7 @@ pub(crate) fn scan_page(env: &mut Env<'_>) {
         let end = Partition(env.view.partitions().count());
         env.trees.pass_below(owners, end);
     }
+
     if env.trees.is_complete() {
         schedule_rescan(env);
     } else {

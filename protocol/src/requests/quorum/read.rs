@@ -125,6 +125,8 @@ impl Get {
             return false;
         }
         invariant!(!self.strict || self.is_owner(from), "strict reads count owners (Q2)");
+
+        // Only a node's first response counts, because messages may be duplicated.
         let place = self.results.binary_search_by_key(&from, |(node, _)| *node);
         if let Err(at) = place {
             self.results.insert(at, (from, result));
@@ -191,6 +193,7 @@ impl Get {
             let quorum = self.quorum;
             return Response::Refused(Refusal::Unavailable { have, need: quorum });
         }
+
         let policy = env.merge_policy(bucket);
         let object = self.merged(policy);
         let binding = Binding::new(env.config.cluster, &self.key.key);
@@ -198,10 +201,12 @@ impl Get {
         mutant!(PutPredatesReplaced, let has_time = false);
         let time_us = has_time.then(|| object.values().first().map(|value| value.time_us));
         let context = Context::new(binding, object.seen().clone()).with_time(time_us.flatten());
+
         let owners = self.readable_count_of(&self.owners) as u8;
         let fallbacks = self.readable_count_of(&self.fallbacks) as u8;
         let degraded = self.is_degraded(env, bucket);
         mutant!(DegradedUnreported, let degraded = false);
+
         // The floor is the present one: a reap round may have begun during the read.
         let floor = env.view.reaped().floor;
         mutant!(ReadReportsStaleFloor, let floor = mutants::floor_at_start(self, env.view));
@@ -218,6 +223,7 @@ impl Get {
             ReadResult::Found(object) => *object != merged,
             ReadResult::Corrupt => false,
         };
+
         let is_behind = |node: &NodeId| self.behind.contains(node);
         let stale = self
             .results
@@ -255,6 +261,7 @@ impl Get {
             counts_zones
                 && self.owners.iter().any(|other| is_in_zone(*other) && rank(*other) < rank(owner))
         };
+
         let mut owners = self.owners.clone();
         owners.sort_unstable_by_key(|owner| (repeats_zone(*owner), rank(*owner)));
         owners.drain(..owners.len().min(self.quorum.into()));

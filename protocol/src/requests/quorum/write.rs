@@ -132,14 +132,19 @@ impl Put {
             }
             return;
         }
+
+        // The next layout's owners form a quorum of their own, apart from the slots (L2).
         if self.next.contains(&holder) && !self.next_acked.contains(&holder) {
             self.next_acked.push(holder);
         }
+
+        // A slot is filled by its owner or, in a sloppy write, by a fallback that was asked for it.
         let Some(slot) = self.slots.iter().find(|slot| slot.owner == owner) else { return };
         let is_its_fallback = slot.fallbacks.contains(&holder) && !self.strict;
         if holder != owner && !is_its_fallback {
             return;
         }
+
         let ack = Ack { owner, holder };
         if self.filled.contains(&ack) {
             mutant!(CountDuplicateAcks, self.filled.push(ack));
@@ -156,6 +161,7 @@ impl Put {
                 self.filled.push(ack);
             }
         }
+
         invariant!(are_distinct(&self.filled, |ack| ack.owner), "a slot counts once (Q1)");
         invariant!(are_distinct(&self.filled, |ack| ack.holder), "a node counts once (Q1)");
     }
@@ -168,6 +174,7 @@ impl Put {
         let zones = |filled: &[Ack]| view.zones(filled.iter().map(|ack| ack.holder));
         let after = |ack: &Ack| if ack.owner == late.owner { late } else { *ack };
         let after: Vec<Ack> = self.filled.iter().map(after).collect();
+
         let is_owner = !late.is_from_fallback();
         let is_better = if self.by_zone {
             zones(&after) >= zones(&self.filled) + usize::from(!is_owner)
@@ -199,10 +206,12 @@ impl Put {
             mutant!(CountAcksInOneZone, return true);
             !self.by_zone || view.zones(nodes) >= quorum
         };
+
         let mut holders = self.filled.iter().map(|ack| ack.holder);
         if self.filled.len() < quorum || !spans_zones(&mut holders) {
             return false;
         }
+
         mutant!(QuorumInOldLayoutOnly, return true);
         // In a joint view, a strict write also needs a quorum of the next layout's owners (L2).
         if self.strict && !self.next.is_empty() {
@@ -233,6 +242,8 @@ impl Put {
             }
             return Response::Refused(Refusal::Unavailable { have: counted, need: self.quorum });
         }
+
+        // The coordinator's durable copy is reported even if it fills no slot.
         let mut nodes: SmallVec<[NodeId; 4]> = self.filled.iter().map(|ack| ack.holder).collect();
         nodes.extend(self.durable_here.then_some(me));
         nodes.sort_unstable();

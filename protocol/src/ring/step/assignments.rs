@@ -97,16 +97,19 @@ impl Assignments {
         let weights: Vec<u32> = nodes.iter().map(|node| node.weight).collect();
         let zones: Vec<u16> = nodes.iter().map(|node| node.zone).collect();
         let shares = Shares { weights: &weights, zones: &zones, zone_count, partitions };
+
         let mut ends: Vec<usize> =
             sizes.iter().map(|&size| usize::from(size).min(nodes.len())).collect();
         ends.dedup();
         let levels: Vec<Level> = ends.iter().map(|&end| Level::new(end, &shares)).collect();
         let width = ends.last().copied().unwrap_or(0);
         let level_of = (0..width).map(|rank| ends.partition_point(|&end| end <= rank)).collect();
+
         let rows = vec![VACANT; partitions as usize * width];
         let co_owner_ranks = ends.iter().copied().find(|&end| end > 1).unwrap_or(width);
         let co_owned = vec![0; nodes.len() * nodes.len()];
         let is_uneven = zone_count > 1 && weights.iter().any(|weight| *weight != weights[0]);
+
         Self {
             ids,
             zones,

@@ -342,6 +342,7 @@ impl Assignments {
         for &source in &queue {
             seen[usize::from(source)] = true;
         }
+
         while let Some(donor) = queue.pop_front() {
             for partition in self.partitions() {
                 let Some(rank) = self.rank_of(partition, donor) else { continue };

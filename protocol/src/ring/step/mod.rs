@@ -214,6 +214,7 @@ impl Draft {
             | Command::Weight(..)
             | Command::Zone(..) => false,
         };
+
         match command {
             Command::Join(member) => self.join(member.clone())?,
             Command::Leave(id) | Command::Remove(id) => {
@@ -319,12 +320,14 @@ impl Draft {
         if self.buckets.is_empty() {
             return Err(LayoutError::NoBuckets);
         }
+
         let members: Vec<Member> = self.members.into_values().collect();
         let buckets: Vec<Bucket> = self.buckets.into_values().collect();
         let sizes = sizes_of(&buckets);
         let mut table = empty_assignments(&members, before.partitions, &sizes);
         mutant!(PlacementIgnoresZones, mutants::merge_zones(&mut table, &members, &sizes, before));
         keep_assignments(&mut table, &members, before, &self.successors);
+
         let is_new = |(_, member): &(usize, &Member)| !self.successors.contains_key(&member.id);
         let newcomers = members.iter().enumerate().filter(is_new).map(|(at, _)| at as u16);
         let only_grows = self.only_grows && !before.members.is_empty();
@@ -340,6 +343,7 @@ impl Draft {
                 Placement::Trial => table.fill_rest(),
             }
         }
+
         let width = table.width();
         let owners = table.into_rows();
         let layout = Layout {

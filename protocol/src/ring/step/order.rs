@@ -64,6 +64,7 @@ impl Assignments {
         for &source in &queue {
             seen[usize::from(source)] = true;
         }
+
         while let Some(from) = queue.pop_front() {
             for partition in self.partitions().filter(|&p| self.row(p)[0] == from) {
                 for rank in self.ranks(0).skip(1) {
@@ -76,6 +77,8 @@ impl Assignments {
                         queue.push_back(node);
                         continue;
                     }
+
+                    // The goal is reached. Along the chain, only the two ends change their counts.
                     let mut node = node;
                     firsts[usize::from(node)] += 1;
                     while let Some(Link { from, partition }) = found_by[usize::from(node)] {
@@ -103,6 +106,7 @@ impl Assignments {
             let row = self.row(partition);
             seconds[pair(row[0], row[1])] += 1;
         }
+
         let level = usize::from(self.levels[0].end == 1);
         let ranks = self.ranks(level);
         let choices = ranks.start.max(1)..ranks.end;
@@ -122,6 +126,7 @@ impl Assignments {
                 else {
                     continue;
                 };
+
                 let node = row[best];
                 seconds[pair(first, second)] -= 1;
                 seconds[pair(first, node)] += 1;
