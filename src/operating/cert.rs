@@ -87,6 +87,8 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
              at least two labels, as in '*.shop.example'"
         )));
     }
+
+    // The role travels as one of the certificate's names.
     let mut names = vec![role.role().name().to_owned(), "localhost".to_owned()];
     names.push("127.0.0.1".to_owned());
     names.extend(host.iter().cloned());
@@ -99,11 +101,13 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
     // OpenSSL's strict mode, the default since Python 3.13, requires this extension.
     params.use_authority_key_identifier_extension = true;
+
     create_dir(dir)?;
     let ca_key = if has_ca(dir)? { read_ca_key(dir)? } else { create_ca(dir)? };
     let issuer = Issuer::new(ca_params(&ca_key), ca_key);
     let key = KeyPair::generate().map_err(Failure::crashed)?;
     let certificate = params.signed_by(&key, &issuer).map_err(Failure::crashed)?;
+
     let holder_dir = dir.join(name);
     create_dir(&holder_dir)?;
     let is_renewal = holder_dir.join("tls.crt").exists();
@@ -112,10 +116,13 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     write(&holder_dir.join("tls.crt"), &certificate.pem(), 0o644)?;
     let root = fs::read_to_string(dir.join(CA_CERTIFICATE)).map_err(Failure::crashed)?;
     write(&holder_dir.join(CA_CERTIFICATE), &root, 0o644)?;
+
+    // Reading the files back shows that a node can load them.
     let expiry = Tls::read(&holder_dir).map_err(Failure::crashed)?.expiry();
     if expiry.ca < expiry.certificate {
         output::warning("the CA expires before this certificate does; rotate the CA");
     }
+
     let valid_for = format_duration(*valid_for);
     let outcome =
         if is_renewal { "replaced the key and certificate" } else { "created a certificate" };

@@ -124,6 +124,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         connecting: ConnectOptions { tls: args.certificate.read()?, ..ConnectOptions::default() },
         timeout: args.timeout,
     };
+
     let began = Instant::now();
     let mut reported = String::new();
     let warn = |why: &ConnectionError| {
@@ -136,6 +137,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let bootstrapped = block_on(async {
         bootstrap_cluster(&address, &options, warn).await.map_err(|why| failure(&address, &why))
     })?;
+
     if !bootstrapped.is_new {
         check_existing(args, &bootstrapped)?;
     }
@@ -180,15 +182,18 @@ fn report(args: &Args, address: &str, bootstrapped: &Bootstrapped) -> Result<(),
     let quorum = directory.buckets().map(|bucket| bucket.r.max(bucket.w)).max();
     let quorum = quorum.map_or(1, usize::from);
     let has_quorum = members.len() >= quorum;
+
     if args.json {
         return output::json(&json!({ "cluster": cluster.to_string(), "node": node.to_string(),
             "is_new": is_new, "members": members, "has_quorum": has_quorum, "zones": zones,
             "spread": spread.to_string() }));
     }
+
     if !is_new {
         output::line(format!("cluster {cluster} already exists; nothing was changed"));
         return Ok(());
     }
+
     output::line(format!("bootstrapped cluster {cluster}; members: {}", members.join(", ")));
     if zones.len() > 1 {
         let effect = match spread {

@@ -138,6 +138,7 @@ impl Reaper<'_> {
     ) -> Result<ReapSeen, Failure> {
         let within = self.args.target.timeout;
         let name = &row.name;
+
         // The nodes before it may have had nothing to reap, and then have not found out that it is
         // away.
         let away = ReapSeen { end: Some(ReapEnd::Away(row.node)), ..ReapSeen::default() };
@@ -153,6 +154,7 @@ impl Reaper<'_> {
                 Failure::new(Exit::Failed, format!("{name} could not start reaping: {why}"))
             })?,
         }
+
         let mut said = Instant::now();
         let mut silent_since = None;
         loop {
@@ -168,10 +170,12 @@ impl Reaper<'_> {
                 seen => seen.map_err(failure)?,
             };
             silent_since = None;
+
             let Some(permille) = seen.permille else {
                 self.print(|| format!("{name}: {}", self.summary(&seen)));
                 return Ok(seen);
             };
+
             if Instant::now() >= deadline {
                 let why = format!(
                     "{name} is still reaping after {}; see `cartwheel reap --show`",

@@ -84,6 +84,7 @@ async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
     let dir = open(path)?;
     let client = args.target.connect().await?;
     verify(&dir)?;
+
     let mode = if args.merge { Mode::Merge } else { Mode::Fill };
     let names = select(args, &dir);
     let plan = Restore::plan(&client, &dir, &names, mode, args.target.timeout).await;
@@ -94,17 +95,21 @@ async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
              which kept only one addition per cart"
         ));
     }
+
     let can_abort = plan.merged_buckets().is_empty();
     plan.close().await.map_err(|error| {
         let is_refused = matches!(error, BackupError::Refused(_));
         if is_refused { failure(error) } else { unfinished(&failure(error), can_abort) }
     })?;
     let restored = fill(plan).await.map_err(|error| unfinished(&failure(error), can_abort))?;
+
     let differences = compare_settings(&client, &dir, &names).await.map_err(|why| {
         let unknown = "the restore is complete, but settings may differ from the backup's";
         Failure::new(Exit::Unknown, format!("{unknown}: {why}"))
     })?;
     report(args, &restored, &differences)?;
+
+    // A complete restore is still only as good as its backup.
     let mut at_risk = dir.manifest().buckets_at_risk();
     at_risk.retain(|name| args.bucket.as_deref().is_none_or(|only| only == *name));
     if at_risk.is_empty() {

@@ -78,6 +78,7 @@ fn print_members(directory: &Directory, as_json: bool) -> Result<Exit, Failure> 
     };
     let mut seats: Vec<&Member> = directory.members.iter().collect();
     seats.sort_by(|a, b| name_order(&a.name, &b.name));
+
     if as_json {
         let member = |seat: &Member| {
             json!({ "name": seat.name, "id": seat.id.to_string(), "zone": seat.zone,
@@ -88,6 +89,7 @@ fn print_members(directory: &Directory, as_json: bool) -> Result<Exit, Failure> 
         output::json(&json!({ "layout": layout.number(), "members": members }))?;
         return Ok(Exit::Done);
     }
+
     output::line(format!(
         "layout {}, {} partitions, {} replicas each",
         layout.number(),

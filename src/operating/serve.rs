@@ -193,15 +193,18 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
         list_options();
         return Ok(Exit::Done);
     }
+
     let mut flags = Flags::default();
     for Given { name, value } in &args.given {
         flags.add(name, value).map_err(Failure::arguments)?;
     }
     let config =
         NodeConfig::from_layers(args.config.as_deref(), flags).map_err(Failure::arguments)?;
+
     let is_json = config.log_format == "json";
     start_logging(is_json)?;
     let _close_log = CloseLog;
+
     let failure = match cartwheel_node::run(config, Some(Arc::new(http_api)), expire::run_if_due) {
         Ok(reason) => {
             tracing::info!("{reason}");
@@ -210,6 +213,7 @@ pub(crate) fn run(args: Args) -> Result<Exit, Failure> {
         Err(error) if error.is_configuration() => Failure::arguments(error),
         Err(error) => Failure::crashed(error),
     };
+
     // The caller would print the failure itself, and wait for standard error.
     if is_json {
         tracing::error!("{failure}");

@@ -73,6 +73,7 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>) -> Results {
             (_, _) => {}
         }
     }
+
     let last_read: Option<&Event> = last_read.as_ref().map(Borrow::borrow);
     let Some(read) = last_read.filter(|read| read.value != Value::Nil) else {
         return unknown("Set was never read".to_owned());
@@ -80,6 +81,7 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>) -> Results {
     let Some(returned) = read.value.elements() else {
         return unknown(format!("event {}: {} is not a collection", read.index, read.value));
     };
+
     let returned: BTreeSet<&Value> = returned.into_iter().collect();
     count(&attempts.iter().collect(), &acknowledged.iter().collect(), &returned)
         .unwrap_or_else(unknown)

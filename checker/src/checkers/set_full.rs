@@ -191,6 +191,7 @@ impl Elements {
             None if event.value == Value::Nil => Vec::new(),
             None => return Err(odd()),
         };
+
         self.reads += 1;
         let read = self.reads;
         for element in returned {
@@ -204,6 +205,7 @@ impl Elements {
                 self.expected.push(*number);
             }
         }
+
         self.invocations.push(read, began);
         let records = &mut self.records;
         self.expected.retain(|number| {

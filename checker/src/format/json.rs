@@ -98,6 +98,7 @@ impl<R: BufRead> Array<R> {
         if !is_separated && self.visible()?.is_some() {
             return Err(self.malformed("expected `,` or `]`".to_owned()));
         }
+
         let mut event = Draft::new(self.position);
         let visitor = EventVisitor { event: &mut event, keys: Keys::Any, value: PhantomData };
         let value =
@@ -110,6 +111,7 @@ impl<R: BufRead> Array<R> {
             }
             Err(error) => Err(message(&error)),
         };
+
         let position = self.position;
         self.position += 1;
         event

@@ -128,6 +128,7 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     if args.mutants {
         return args.kill(mutant);
     }
+
     if let Some(path) = &args.replay {
         let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
         let scenario: Scenario =
@@ -138,12 +139,14 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     if let Some(number) = args.seed {
         return Ok(args.play_one(&Seed { number, fork: args.fork }.scenario(), mutant));
     }
+
     let seeds = args.seeds.clone().map_or_else(fresh_seeds, |SeedRange(seeds)| seeds);
     let jobs = args.jobs.map_or_else(processors, usize::from);
     say(&format!("seeds from {}, {jobs} at a time", seeds.start));
     let shard = args.shard;
     let within = args.time_limit;
     let batch = Batch { seeds, shard, jobs, within, stop: args.stop.clone(), mutant };
+
     let mut progress = Progress::new(args.time_limit);
     let mut reported = 0;
     let summary = play_batch(&batch, |summary| {
@@ -159,11 +162,14 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
         });
     });
     progress.finish();
+
     say(&table(&summary, jobs));
     let left = summary.left.as_ref().filter(|_| args.seeds.is_some());
     left.inspect(|left| say(&args.continuation(left)));
     let uncovered = if args.must_cover { summary.uncovered() } else { Vec::new() };
     uncovered.iter().for_each(|gap| say(gap));
+
+    // The first failure is run again to shrink and explain it.
     if let Some((seed, _)) = summary.failures.first() {
         args.play_one(&seed.scenario(), mutant);
         return Ok(1);
@@ -230,6 +236,7 @@ impl SimulateArgs {
         let fork = scenario.fork;
         let seed = Seed { number, fork };
         let lasted = played.lasted.as_secs_f64();
+
         let Some(failure) = &played.failure else {
             let events = played.counts.events;
             let trace = played.trace;
@@ -239,10 +246,13 @@ impl SimulateArgs {
             ));
             return 0;
         };
+
         self.is_violated.store(true, Ordering::SeqCst);
         let command = self.rerun_command(seed);
         say(&format!("{command} fails after {lasted:.1} s ({})", failure.kind.name()));
+        // Shrinking can take long, so the original scenario is saved first.
         self.save_failed(scenario);
+
         let (smallest, failure) = shrink(scenario, &played, failure, mutant);
         let saved = self.save_failed(&smallest);
         say(explain(&smallest, &failure, mutant).trim_end());
@@ -310,6 +320,7 @@ fn table(summary: &Summary, jobs: usize) -> String {
     let hours = lasted.as_secs_f64() / 3_600.0;
     let took = took.as_secs_f64();
     let speed = summary.speed(jobs);
+
     let faults: Vec<String> =
         faults.iter().map(|(name, count)| format!("{count} {name}")).collect();
     let faults = if faults.is_empty() { "none".to_owned() } else { faults.join(", ") };
@@ -322,6 +333,7 @@ fn table(summary: &Summary, jobs: usize) -> String {
         format!(", {count} × {} (the first at seed {first})", kind.name())
     });
     let kinds: String = kinds.collect();
+
     [
         format!("  clusters {clusters} in {took:.0} s, {:.0} per second", *clusters as f64 / took),
         format!("  time     {hours:.2} h simulated, {speed:.0} × real time per thread"),

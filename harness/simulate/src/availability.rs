@@ -118,16 +118,20 @@ impl Scenario {
         let left = if schedule.quiet_at_ms.is_empty() { 0 } else { shrinking.count() };
         let members = schedule.nodes.saturating_sub(left).max(MIN_MEMBERS);
         let owners = |bucket: &Bucket| members.min(bucket.n.into());
+
         let asked = clients.quorums.map_or(0, |quorums| quorums.max);
         let mut buckets = self.buckets();
         buckets.retain(|bucket| self.is_used(bucket));
         let largest = |quorum: fn(&Bucket) -> u8| {
             buckets.iter().map(|bucket| quorum(bucket).max(asked.min(bucket.n))).max()
         };
+
         let floor = Duration::from_millis(cluster.fallback_after_ms.into());
         let fallback_after = fallback_delay(self.max_response_time(), floor);
         let plan = CampaignPlan { r: largest(|of| of.r), w: largest(|of| of.w), ..self.plan() };
         let mut quorums = plan.quorums(fallback_after)?;
+
+        // The bucket that tolerates the fewest failures sets the bound.
         let mut max_unavailable = usize::MAX;
         for bucket in &buckets {
             let reads = if quorums.has_registers { bucket.r.max(bucket.strict_r) } else { 0 };

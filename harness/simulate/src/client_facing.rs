@@ -118,6 +118,7 @@ impl Scenario {
         self.schedule = Schedule::generate(self.seed, &params);
         self.maybe_separate_zones(rng);
         self.draw_lines(rng);
+
         let Self { cluster, clients, .. } = self;
         (cluster.n, cluster.other_n, cluster.partitions) = (3, 3, 1 << rng.between(1, 3));
         (cluster.fallbacks, cluster.checks_liveness, cluster.reaping) = (true, false, None);
@@ -125,6 +126,7 @@ impl Scenario {
         cluster.anti_entropy_rest_ms = rng.between(1_000, 2_000) as u32;
         cluster.limits = draw_limits(&CHOICES, rng);
         cluster.limits.extend(draw_limits(&[SHARED_CHANGES], rng));
+
         cluster.network = rng.chance(0.5).then(|| Network {
             delay_us: Span::new(50, rng.between(200, 5_000)),
             lost_ppm: rng.below(50),
@@ -133,6 +135,7 @@ impl Scenario {
         });
         let sync_us = Span::new(100, rng.between(500, 10_000));
         cluster.disk = rng.chance(0.5).then_some(DiskSpeed { sync_us, ..DiskSpeed::SOUND });
+
         clients.workload = if rng.chance(0.9) { Workload::Cart } else { Workload::PaperCart };
         (clients.concurrency, clients.rate) = (rng.between(12, 20), 80);
         (clients.carts, clients.cart_size) = (rng.between(1, 4) as usize, rng.between(5, 20));

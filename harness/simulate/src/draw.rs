@@ -84,6 +84,7 @@ impl Scenario {
         scenario.clients.roams = rng.chance(0.5);
         // A live campaign always restarts a node to skew its clock.
         scenario.cluster.clock_restart_ppm = Some(*rng.pick(&[250_000, 1_000_000]).unwrap_or(&0));
+
         // These judge what clients see. The faults that are added below would excuse most of it.
         match rng.below(32) {
             _ if has_registers(seed) => {}
@@ -94,6 +95,7 @@ impl Scenario {
             11 => return scenario.with_hot_cart(&mut rng),
             _ => {}
         }
+
         let mut rng = Rng::of(seed, STREAM + 1);
         match rng.below(16) {
             0 | 1 => scenario.target_reaping(&mut rng),
@@ -113,6 +115,7 @@ impl Scenario {
             15 => scenario.target_commands(&mut rng),
             _ => {}
         }
+
         // Choose these settings independently, so that every kind of scenario is tested with them.
         let mut rng = Rng::of(seed, STREAM + 2);
         scenario.cluster.limits.extend(draw_limits(&CHOICES, &mut rng));
@@ -133,6 +136,8 @@ impl Scenario {
         if scenario.schedule.faults.iter().any(takes_out) && rng.chance(0.5) {
             scenario.cluster.adversary.get_or_insert_default().hangs_disks = true;
         }
+
+        // Separate random streams keep one choice from shifting the numbers that the others draw.
         if has_registers(seed) && !scenario.accepts_losses() {
             scenario.use_registers(&mut Rng::of(seed, STREAM + 3));
         }
@@ -206,6 +211,7 @@ impl Scenario {
     fn draw_extremes(&mut self, rng: &mut Rng) {
         let Self { cluster, schedule, .. } = self;
         cluster.limits.extend(draw_limits(&BATCHES, rng));
+
         // A scenario without an adversary must stay writable.
         let Some(adversary) = &mut cluster.adversary else { return };
         if rng.chance(0.25) {
@@ -219,6 +225,7 @@ impl Scenario {
             adversary.uses_all_commands = true;
             adversary.upgrades = rng.chance(0.7);
         }
+
         // Large clusters are slow to simulate, so their runs are short.
         let large = if cluster.reaping.is_some() { 0.4 } else { 0.15 };
         if schedule.faults.is_empty() && rng.chance(large) {
@@ -229,6 +236,7 @@ impl Scenario {
                 schedule.nodes = 18;
             }
         }
+
         if cluster.reaping.is_some() && rng.chance(0.5) {
             adversary.retry_ppm = 5_000 * u64::from(cluster.gossip_every_ms);
         }
@@ -301,6 +309,7 @@ impl Scenario {
         // Prefer the usual N = 3. With more owners than zones, one zone's loss could cost a quorum.
         let n = if zones > 1 || rng.chance(0.6) { 3 } else { rng.between(1, MAX_N.into()) as u8 };
         let mut cluster = draw_cluster(n, zones > 1, &mut rng);
+
         let mut clients = ClientPlan {
             workload: if rng.chance(0.7) { Workload::Cart } else { Workload::PaperCart },
             concurrency: rng.between(2, 12),
@@ -318,10 +327,12 @@ impl Scenario {
             burst_every_ms: None,
             quorums: None,
         };
+
         let storm = Storm::draw(&mut rng);
         if let Some(storm) = storm {
             storm.apply(&mut cluster, &mut clients, &mut rng);
         }
+
         let nemeses = storm.map_or(&[][..], Storm::nemeses);
         let max_interval_ms = if storm.is_some() { 600 } else { 2_000 };
         let schedule = draw_schedule(seed, [nodes, zones], n, nemeses, max_interval_ms, &mut rng);
@@ -473,9 +484,11 @@ fn draw_schedule(
         let is_asked = only.is_empty() || only.contains(&nemesis.name);
         is_asked && is_drawn(nemesis) && nemesis.needs.iter().all(|need| has(*need))
     };
+
     let mut nemeses: Vec<&'static Nemesis> = NEMESES.iter().filter(may_act).copied().collect();
     rng.shuffle(&mut nemeses);
     nemeses.truncate(rng.between(1, 5) as usize);
+
     let params = ScheduleParams {
         nodes,
         zones,

@@ -20,12 +20,15 @@ pub fn explain(scenario: &Scenario, failure: &Failure, mutant: Option<Mutant>) -
         // Writing to a string cannot fail.
         let _ = writeln!(report, "  {head:<8} {text:.MAX_COLUMNS$}{rest}");
     };
+
     line("failure", &failure.to_string());
     if let Kind::Violation(property) = failure.kind {
         line("expected", property.meaning());
     } else {
         line("", failure.kind.meaning());
     }
+
+    // The scenario is run again, now tracing the subject of the failure.
     let played = play_watching(scenario, mutant, failure.subject.clone());
     if !played.entry_events.is_empty() {
         let skipped = played.entry_events.len().saturating_sub(MAX_LINES);
@@ -40,6 +43,7 @@ pub fn explain(scenario: &Scenario, failure: &Failure, mutant: Option<Mutant>) -
         line("nodes", "at the end");
         played.nodes.iter().for_each(|node| line("", node));
     }
+
     if !played.proposer_steps.is_empty() {
         line("rounds", "the last requests of proposers for its key");
         played.proposer_steps.iter().for_each(|step| line("", step));
@@ -52,6 +56,7 @@ pub fn explain(scenario: &Scenario, failure: &Failure, mutant: Option<Mutant>) -
         line("steps", "the last ones about views, votes and the progress of shards");
         played.member_steps.iter().for_each(|step| line("", step));
     }
+
     if let Some(adversary) = scenario.cluster.adversary {
         line(
             "targeted",
@@ -61,6 +66,7 @@ pub fn explain(scenario: &Scenario, failure: &Failure, mutant: Option<Mutant>) -
     if let Some(ms) = scenario.cluster.out_of_memory_after_ms {
         line("pauses", &format!("stop only the disk, whose node is out of memory after {ms} ms"));
     }
+
     let actions = actions(scenario);
     line("actions", &format!("client operations and faults: {}", actions.len()));
     actions.iter().take(MAX_LINES).for_each(|action| line("", action));

@@ -164,10 +164,13 @@ pub(super) fn play_with(
     cluster.set_uses_other(scenario.cluster.uses_other);
     cluster.set_request_quorums(scenario.clients.quorums);
     cluster.set_reaping(scenario.cluster.reaping);
+
     let recorder = Recorder::in_memory();
     let plan = &scenario.plan();
     let workload = Some(plan.workload);
     Setup { workload, ..Setup::default() }.record(&recorder);
+
+    // A panic is reported as a failure of the scenario, like any other finding.
     let run = catch_unwind(AssertUnwindSafe(|| cluster.drive(plan, &recorder, &Stop::default())));
     if let Ok(Some(run)) = &run {
         let missing = run.final_phase.missing.clone();
@@ -175,6 +178,7 @@ pub(super) fn play_with(
         Ending { missing_evidence: missing, unexpected_errors, ..Ending::default() }
             .record(&recorder);
     }
+
     let intervals = recorder.faults();
     let history = recorder.into_history();
     let mut faults = Vec::new();
@@ -195,6 +199,7 @@ pub(super) fn play_with(
             first_finding(scenario, &history, judgement, availability.refused)
         }
     };
+
     let simulation = cluster.simulation();
     // End the trace at the entry's last change only if that change explains the failure. Stale
     // reads, denied writes and violations are explained by the final steps.
@@ -210,6 +215,7 @@ pub(super) fn play_with(
     for line in behaviour.iter_mut().flat_map(|behaviour| &mut behaviour.description) {
         *line = with_node_names(line);
     }
+
     Played {
         failure,
         counts: simulation.counts(),
@@ -313,9 +319,11 @@ fn cart_anomaly(scenario: &Scenario, history: &History, check: &cart::Results) -
         (Kind::Unseen, check.unseen_count, &check.unseen),
         (Kind::Misreported, check.misreported_count, &check.misreported),
     ];
+
     let is_allowed = |kind| kind == Kind::Resurrected && may_resurrect(scenario);
     let (kind, count, list) =
         found.into_iter().find(|(kind, count, _)| *count > 0 && !is_allowed(*kind))?;
+
     let first = list.first().cloned().unwrap_or_default();
     let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
     let subject = if kind == Kind::Diverged {

@@ -266,6 +266,7 @@ impl Scenario {
             mutant,
             ..Settings::new(*seed, schedule.nodes)
         };
+
         let core = &mut settings.core;
         core.fallbacks = cluster.fallbacks;
         core.fallback_after_ms = cluster.fallback_after_ms;
@@ -282,6 +283,7 @@ impl Scenario {
         if cluster.abandons_reaps {
             (core.reap_waits, core.reap_retry_ms) = (0, 1);
         }
+
         for (name, value) in &cluster.limits {
             if let Some(limit) = core.limit_mut(name) {
                 *limit = *value;

@@ -125,6 +125,7 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
     let next = AtomicU64::new(batch.seeds.start + shard);
     let (sender, results) = mpsc::channel();
     let seen = Mutex::new(Seen::default());
+
     thread::scope(|scope| {
         for _ in 0..batch.jobs.max(1) {
             let sender = sender.clone();
@@ -151,6 +152,8 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
                 }
             });
         }
+
+        // The loop below ends only when every sender is gone.
         drop(sender);
         for result in results {
             summary.add(result);
@@ -158,6 +161,7 @@ pub fn play_batch(batch: &Batch, mut on_progress: impl FnMut(&Summary)) -> Summa
             on_progress(&summary);
         }
     });
+
     summary.failures.sort_by_key(|(seed, _)| *seed);
     let next = next.into_inner();
     summary.left = (next < batch.seeds.end).then(|| next - shard..batch.seeds.end);

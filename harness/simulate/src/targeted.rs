@@ -110,6 +110,7 @@ impl Scenario {
     pub(super) fn target_sources(&mut self, rng: &mut Rng) {
         let mut adversary = self.make_small(rng);
         self.plan_faults(1, &[], rng);
+
         let nodes = self.schedule.nodes;
         let node = NodeNumber(rng.below(nodes as u64) as usize);
         let fault = match rng.below(4) {
@@ -136,6 +137,7 @@ impl Scenario {
                 None
             }
         };
+
         let at_ms = rng.between(1_000, 2_000);
         let for_ms = 1_500;
         self.schedule.faults.extend(fault.map(|fault| Planned::new(at_ms, for_ms, fault)));
@@ -237,6 +239,7 @@ impl Scenario {
             may_lose: 0,
         };
         self.schedule = Schedule::generate(self.seed, &params);
+
         let Self { cluster, clients, .. } = &mut self;
         (cluster.checks_liveness, cluster.gossip_every_ms) = (false, 500);
         // Every restart makes the run begin again.
@@ -248,6 +251,7 @@ impl Scenario {
         cluster.limits.insert("backup-page".to_owned(), rng.between(8, 64) as usize);
         cluster.reaping =
             rng.chance(0.3).then_some(Reaping { every_ms: 20_000, older_than_ms: 60_000 });
+
         cluster.adversary = Some(Adversary {
             expires: true,
             block_ppm: adversary.block_ppm / 16,
@@ -266,6 +270,7 @@ impl Scenario {
             [&[], &[], &["membership"], &["membership", "kill"], &["kill", "disk-full"]];
         let zones = if rng.chance(0.25) { 3 } else { 1 };
         self.plan_faults(zones, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
+
         let Self { cluster, clients, schedule, .. } = &mut self;
         if schedule.faults.is_empty() {
             let node = NodeNumber(rng.below(schedule.nodes as u64) as usize);
@@ -282,6 +287,7 @@ impl Scenario {
             // A short timeout has catch-up read all sources at once.
             cluster.retry_ms = None;
         }
+
         let bytes_per_s = NonZeroU64::new(32 << 10 << rng.below(4));
         cluster.network = Some(Network { bytes_per_s, ..Network::SOUND });
         cluster.cold_values_per_s = Some(rng.between(40, 80));
@@ -290,6 +296,7 @@ impl Scenario {
         cluster.limits.insert("page-bytes".to_owned(), 2 << 10 << rng.below(3));
         let (name, values) = EAGER_BYTES;
         cluster.limits.extend(rng.pick(values).map(|value| (name.to_owned(), *value)));
+
         cluster.runs_barriers = rng.chance(0.2);
         cluster.reaping = rng.chance(0.2).then_some(Reaping { every_ms: 1_000, older_than_ms: 1 });
         // With an adversary, even an idle one, writes may time out.
@@ -303,6 +310,7 @@ impl Scenario {
     fn make_small(&mut self, rng: &mut Rng) -> Adversary {
         let nemeses: [&[&str]; 4] = [&[], &["membership"], &["membership"], &["partition"]];
         self.plan_faults(1, rng.pick(&nemeses).copied().unwrap_or_default(), rng);
+
         let Self { cluster, clients, .. } = self;
         (cluster.n, cluster.other_n, cluster.partitions) = (3, 3, 1 << rng.between(0, 2));
         (cluster.fallbacks, cluster.reaping) = (true, None);
@@ -311,15 +319,18 @@ impl Scenario {
         cluster.fallback_after_ms = rng.between(30, 400) as u32;
         cluster.handoff_every_ms = rng.between(200, 1_000) as u32;
         cluster.retry_ms = Some(rng.between(40, 300) as u32);
+
         let delay_us = Span::new(100, rng.between(500, 5_000));
         cluster.network = Some(Network { delay_us, duplicated_ppm: 10_000, ..Network::SOUND });
         let slow_ppm = sometimes(0.6, 100_000, rng);
         let slow_us = Span::new(10_000, 200_000);
         cluster.disk = Some(DiskSpeed { slow_ppm, slow_us, ..DiskSpeed::SOUND });
+
         clients.workload = if rng.chance(0.6) { Workload::Cart } else { Workload::PaperCart };
         (clients.concurrency, clients.rate) = (rng.between(8, 24), 100);
         (clients.carts, clients.cart_size) = (rng.between(1, 4) as usize, rng.between(1, 4));
         (clients.adds, clients.removes, clients.strict) = (55, 10, 90);
+
         Adversary {
             block_us: rng.between(50_000, 1_500_000),
             block_ppm: rng.between(50_000, 400_000),

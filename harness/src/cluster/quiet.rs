@@ -76,16 +76,19 @@ fn waits_for(reports: &[NodeReport]) -> Vec<String> {
         }
         waits.extend(busy(name, &members.shards));
     }
+
     views.sort_unstable();
     views.dedup();
     if views.len() > 1 {
         waits.push(format!("nodes disagree on the view: {}", views.join(" and ")));
     }
+
     waits.sort_unstable();
     waits.dedup();
     if !waits.is_empty() {
         return waits;
     }
+
     waits = hints(reports);
     waits.extend(trees(reports));
     waits

@@ -164,6 +164,7 @@ async fn serve(
 ) -> anyhow::Result<()> {
     let stop = Stop::default();
     let interrupts = tokio::spawn(runtime::request_on_interrupt(stop.clone()));
+
     let first_http_port = args.first_port().map(|first| first + HTTP_OFFSET);
     let partitions = (u32::from(args.nodes) * 4).next_power_of_two().max(MIN_PARTITIONS);
     let mut spec = ClusterSpec {
@@ -179,9 +180,11 @@ async fn serve(
         return Ok(());
     };
     let cluster = cluster?;
+
     let addresses = cluster.addresses().iter().map(ToString::to_string);
     let client = Client::connect(addresses).await.context("the shopper cannot connect")?;
     let shopper = Shopper::default();
+
     let (requests, mut received) = mpsc::channel(1);
     let faults = Faults::default();
     let console = args.first_port().map(|first| local(first + PAGE_OFFSET));
@@ -193,6 +196,7 @@ async fn serve(
             listener.with_context(|| format!("the console cannot listen on {console}"))?;
         pages.spawn(page::serve(listener, nodes, faults.clone(), requests, shopper.clone()));
     }
+
     say(&greeting(&Started {
         nodes: cluster.addresses(),
         console,
@@ -200,6 +204,7 @@ async fn serve(
         dir,
         is_temporary: args.data.is_none(),
     }));
+
     let apply_faults = async {
         loop {
             tokio::select! {
@@ -213,6 +218,7 @@ async fn serve(
         () = stdin_closed(), if args.until_stdin_closes => {}
         () = shopper.run(&client) => {}
     }
+
     say("Stopping the cluster.");
     cluster.stop().await;
     interrupts.abort();

@@ -141,6 +141,7 @@ async fn accept(listener: TcpListener, shared: Shared) {
 /// Serves one connection, from its first byte to its last. Errors are not reported: both ends see
 /// that the connection is closed.
 async fn connect(mut dialer: TcpStream, shared: Shared) {
+    // The link's faults depend on who dials, which only the first bytes tell.
     let mut hello = Vec::new();
     let who = loop {
         match (shared.identify)(&hello) {
@@ -153,6 +154,7 @@ async fn connect(mut dialer: TcpStream, shared: Shared) {
             Ok(_) => {}
         }
     };
+
     let (there, back) = match who {
         Some(peer) => {
             let there = Link { from: peer, to: shared.node };
@@ -167,6 +169,7 @@ async fn connect(mut dialer: TcpStream, shared: Shared) {
     if refused(&there) || refused(&back) {
         return pump::reset(&dialer);
     }
+
     let target = *shared.target.lock();
     let Some(target) = target else { return pump::reset(&dialer) };
     let Ok(node) = TcpStream::connect(target).await else { return pump::reset(&dialer) };

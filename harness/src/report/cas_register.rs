@@ -92,6 +92,7 @@ fn explain(violation: &Violation, faults: &Faults) -> Story {
         "client {}'s {result}{node}{time}, but {register} could only hold {values}.",
         operation.process
     );
+
     let mut operations: Vec<_> = violation.context.iter().chain([operation]).collect();
     operations.sort_by_key(|operation| operation.invoked);
     let to_ns = operation.completed.unwrap_or(operation.invoked).time_ns;
@@ -99,6 +100,7 @@ fn explain(violation: &Violation, faults: &Faults) -> Story {
     if !faults.is_empty() {
         text += &format!(" The operations that show this overlap {}.", story::named(&faults, true));
     }
+
     let bars: Vec<_> = operations.iter().map(|other| bar(other, other == &operation)).collect();
     let step = |(operation, bar): (&&Operation, &lanes::Bar)| Step {
         from_ns: operation.invoked.time_ns,
@@ -107,6 +109,7 @@ fn explain(violation: &Violation, faults: &Faults) -> Story {
         what: format!("{}: {}", bar.label, bar.note),
         role: if bar.kind == lanes::Kind::Violation { Role::Proof } else { Role::Write },
     };
+
     Story {
         class: "violation",
         text,

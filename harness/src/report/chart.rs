@@ -53,6 +53,7 @@ impl Timeline {
                 lanes.entry(node).or_default().push(interval);
             }
         }
+
         let mut svg = String::new();
         let mut top = 0.0;
         if self.has_anomalies() {
@@ -69,6 +70,7 @@ impl Timeline {
         if !network.is_empty() {
             top += self.lane(&mut svg, "network", top, &network, &[]);
         }
+
         let mut keys = vec![
             ("kill", "killed"),
             ("pause", "paused"),
@@ -97,6 +99,7 @@ impl Timeline {
         if is_crowded {
             bars = self.unlabelled(faults, "", top + 2.0, ROW - 4.0);
         }
+
         for interval in faults.iter().filter(|_| !is_crowded) {
             let (left, right) = self.span(interval);
             let label = bar_label(&interval.fault);
@@ -108,10 +111,13 @@ impl Timeline {
             } else {
                 ("label", left - length)
             };
+
+            // A bar and its label take the first row in which they overlap nothing.
             let free = row_ends.iter().position(|end| *end <= left.min(start));
             let row = free.unwrap_or(row_ends.len());
             row_ends.resize(row_ends.len().max(row + 1), 0.0);
             row_ends[row] = right.max(start + length);
+
             let y = top + row as f64 * ROW;
             let _ = write!(
                 bars,
@@ -128,6 +134,7 @@ impl Timeline {
                 escape(&label),
             );
         }
+
         let height = row_ends.len().max(1) as f64 * ROW;
         *svg += &lane_frame(name, top, height);
         *svg += &self.unlabelled(shaded, " shade", top, height);

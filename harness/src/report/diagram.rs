@@ -25,6 +25,8 @@ pub(super) fn render(all: &[Step]) -> String {
         *at < MAX_STEPS || matches!(step.role, Role::Write | Role::Fault | Role::Proof)
     };
     let steps: Vec<_> = all.iter().enumerate().filter(is_drawn).map(|(_, step)| step).collect();
+
+    // Times are placed by rank, so that steps in quick succession stay apart.
     let mut times: Vec<_> = steps.iter().map(|step| step.from_ns).collect();
     times.extend(steps.iter().filter_map(|step| step.to_ns));
     times.sort_unstable();
@@ -33,6 +35,7 @@ pub(super) fn render(all: &[Step]) -> String {
         let rank = times.partition_point(|other| *other < time_ns);
         LEFT + (RIGHT - LEFT) * rank as f64 / (times.len().max(2) - 1) as f64
     };
+
     let mut rows = String::new();
     for (row, step) in steps.iter().enumerate() {
         let top = row as f64 * ROW;
@@ -54,6 +57,7 @@ pub(super) fn render(all: &[Step]) -> String {
             what = escape(&step.what),
         );
     }
+
     let roles = [Role::Write, Role::Fault, Role::Concurrent, Role::Copy, Role::Read, Role::Proof];
     let roles = roles.into_iter().filter(|role| steps.iter().any(|step| step.role == *role));
     let omitted = match all.len() - steps.len() {

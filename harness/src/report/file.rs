@@ -159,6 +159,7 @@ fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result
         let events = read_events(path).map_err(note).into_iter().flatten();
         events.map_while(move |event| event.map_err(note).ok())
     };
+
     let (mut verdict, mut results) = match full {
         Some(options) => {
             let results = set_full::check(events, options);
@@ -170,6 +171,7 @@ fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result
         }
     };
     let duplicated = duplicates::check(events()).duplicated_count;
+
     if let Some(error) = unreadable.take() {
         if !matches!(error, ReadError::Truncated { .. }) {
             verdict = Verdict::Unknown;
@@ -185,6 +187,7 @@ fn check_set(path: &Path, full: Option<set_full::Options>) -> serde_json::Result
         results["valid?"] = serde_json::to_value(verdict)?;
         results["error"] = error.to_string().into();
     }
+
     let mut summary = Summary::new(verdict, path.display().to_string(), results["error"].as_str());
     summary.properties = property::of_set(full, verdict, &results);
     if duplicated > 0 {

@@ -18,6 +18,7 @@ pub(super) fn render(results: &Results<impl Check>, summary: &Summary) -> anyhow
     let mut suite = TestSuite::new(format!("campaign {}", results.workload));
     suite.set_time(Duration::from_secs(results.time_limit_s));
     suite.add_property(("seed", results.seed.to_string().as_str()));
+
     let explanations = summary.explanations().into_iter();
     let explanation: String =
         explanations.map(|(label, text)| format!("{label}: {text}\n")).collect();
@@ -37,6 +38,7 @@ pub(super) fn render(results: &Results<impl Check>, summary: &Summary) -> anyhow
         status.set_message(format!("{sentence}; reproduce: {}", results.command));
         suite.add_test_case(TestCase::new(*claim, status));
     }
+
     let mut conclusive = TestCaseStatus::success();
     let totals = results.judged.check.totals();
     if let Some(error) = totals.error.or_else(|| results.judged.undecided()) {
@@ -48,6 +50,7 @@ pub(super) fn render(results: &Results<impl Check>, summary: &Summary) -> anyhow
         conclusive.set_message(error);
     }
     suite.add_test_case(TestCase::new("the history is conclusive", conclusive));
+
     let mut report = Report::new("cartwheel");
     report.add_test_suite(suite);
     to_xml(&report)

@@ -55,10 +55,12 @@ pub(super) fn render(bars: &[Bar], verdict: &str) -> String {
         let place = places.iter().find(|(other, _)| *other == moment);
         LEFT + place.map_or(needed, |(_, x)| *x) * (width - LEFT - RIGHT) / needed
     };
+
     // An operation with an unknown outcome never ends, so it gets a lane of its own.
     let lane_of = |bar: &Bar| (bar.process, bar.to.is_none().then_some(bar.from));
     let lanes: BTreeSet<_> = bars.iter().map(lane_of).collect();
     let height = TOP + lanes.len() as f64 * LANE;
+
     let mut svg = String::new();
     for (row, lane) in lanes.iter().enumerate() {
         let top = TOP + row as f64 * LANE;
@@ -100,6 +102,7 @@ pub(super) fn render(bars: &[Bar], verdict: &str) -> String {
             }
         }
     }
+
     let kinds: BTreeSet<_> = bars.iter().map(|bar| bar.kind).collect();
     format!(
         r#"<figure class="lanes"><figcaption><span>Selected operations on this key, in order, not to

@@ -72,10 +72,12 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
     let is_conclusive = check.error.is_none();
     let evidence =
         |violations, checked, noun| Evidence { violations, checked, noun, is_conclusive };
+
     let invented = check.phantom_count + check.denied_count;
     let invalid_items = [(check.duplicated_count, "duplicate item"), (invented, "phantom item")];
     let invalid_items = invalid_items.iter().filter(|(count, _)| *count > 0);
     let invalid_items: Vec<_> = invalid_items.map(|(count, noun)| counted(*count, noun)).collect();
+
     let lost = check.lost.len() as u64;
     let acknowledged = thousands(check.acknowledged_count);
     let mut kept = not_lost(lost, check.required_count, check.acknowledged_count, is_conclusive);
@@ -97,6 +99,7 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
             counted(excused.write_count, "write")
         );
     }
+
     let removals = history.removals.saturating_sub(check.excused.unwrap_or_default().removal_count);
     // Says how the reads that were checked differ from those of the row `reads`.
     let with_final_reads = |mut property: Property| {
@@ -105,6 +108,7 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
         }
         property
     };
+
     let fresh = if check.fresh_reads {
         with_final_reads(Property::new(
             "no read was stale",
@@ -129,9 +133,11 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
             violation,
         )
     };
+
     let diverged = check.diverged.len() as u64;
     // Replicas that could not be compared are unknown, which is worse than not exercised.
     let compared = if is_conclusive { check.compared_count } else { check.cart_count };
+
     let mut properties = vec![
         kept,
         Property::new(
@@ -151,6 +157,7 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
             format!("the replicas of {} diverged", counted(diverged, "cart")),
         ),
     ];
+
     // Other stores and the register workloads have neither sessions nor lines.
     let cart::ShownCounts { line_count, session_read_count, .. } = check.shown;
     if session_read_count > 0 {
@@ -238,6 +245,7 @@ pub(super) fn of_set(
     let evidence =
         |violations, checked| Evidence { violations, checked, noun: "element", is_conclusive };
     let lost = count("lost-count");
+
     let Some(options) = full else {
         let unexpected = count("unexpected-count");
         let acknowledged = count("acknowledged-count");
@@ -250,6 +258,7 @@ pub(super) fn of_set(
             ),
         ];
     };
+
     let stable = count("stable-count");
     let mut properties = vec![Property::new(
         "no element was lost",

@@ -108,11 +108,13 @@ impl Sources<'_> {
         let addition = Addition::new(self, cart, example.map_or("", |(add_id, _)| add_id));
         let mut writes = addition.operations.iter().rev().filter(|it| it.is_ok() && !it.is_read());
         let write = writes.find(|it| example.is_none() || addition.is_written_by(it));
+
         let copies = || addition.operations.iter().filter(|it| it.is_final && it.is_local);
         let interval = write.zip(copies().next());
         let interval = interval.map(|(write, read)| addition.interval(write, read));
         let interval = interval.unwrap_or_default();
         let mut steps = interval.steps();
+
         let mut text = if let Some((_, holders)) = example {
             steps.extend(addition.writes());
             steps.extend(addition.reads(|read| read.is_final && read.is_local));
@@ -132,6 +134,7 @@ impl Sources<'_> {
             let nodes = listed(nodes, "and");
             format!("{nodes} have the same items in {cart}, but their digests differ.")
         };
+
         if let Some(write) = write {
             let what = match example {
                 Some(_) if addition.is_added_by(write) => "It",
@@ -459,6 +462,7 @@ impl<'a> Addition<'a> {
         };
         let reads = self.operations.iter().copied().filter(|o| o.is_read() && o.is_ok());
         let reads: Vec<_> = reads.filter(|read| is_relevant(read)).collect();
+
         // A write of the item ends a run, so that the steps show which reads came after it.
         let writes: Vec<_> = self.operations.iter().filter(|o| self.is_written_by(o)).collect();
         let key = |read: &Operation| {
@@ -466,6 +470,7 @@ impl<'a> Addition<'a> {
             let proof = is_proof(read).then_some(read.invoked.index);
             (self.is_returned_by(read), read.is_final, proof, after.count())
         };
+
         let step = |run: &[&Operation]| {
             let first = run[0];
             let result = if self.is_returned_by(first) { "present" } else { "missing" };
@@ -487,6 +492,7 @@ impl<'a> Addition<'a> {
                 role,
             }
         };
+
         reads.chunk_by(|one, other| key(one) == key(other)).map(step).collect()
     }
 }

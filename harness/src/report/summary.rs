@@ -66,6 +66,7 @@ impl Summary {
         summary.properties = check.properties(history, &writable);
         summary.properties.extend(ending.sla.as_ref().map(statistics::sla));
         summary.reasons.extend(judged.undecided().map(|error| ("inconclusive", error)));
+
         if let Some(violation) = &ending.violation {
             summary.properties.push(property::invariants(true, totals.error.is_none()));
             // A violation begins with the name of its invariant, which says the opposite.
@@ -73,12 +74,14 @@ impl Summary {
                 violation.split_once(": ").map(|(name, how)| format!("\"{name}\" failed: {how}"));
             summary.reasons.insert(0, ("invariant", text.unwrap_or_else(|| violation.clone())));
         }
+
         summary.diagnosis = check.diagnose(history, &writable, traces);
         if let Some(found) = &ending.audit {
             let after_losses = summary.properties.len().min(1);
             summary.properties.insert(after_losses, audit::property(found, totals.error.is_none()));
             audit::explain(found, &mut summary.diagnosis);
         }
+
         summary.note_excuses(&writable);
         let untested = check.never_succeeded();
         if !untested.is_empty() {
@@ -209,6 +212,7 @@ impl Summary {
             };
             if colour { format!("\u{1b}[{code}m{text}\u{1b}[0m") } else { text.to_owned() }
         };
+
         let status = match self.verdict {
             Verdict::Valid => Status::Holds,
             Verdict::Invalid => Status::Violated,
@@ -219,6 +223,7 @@ impl Summary {
         for Property { status, sentence, .. } in &self.properties {
             lines.push(format!("  {} {sentence}", paint(*status, status.mark())));
         }
+
         for (label, text) in self.explanations() {
             let mut text = wrap(&text, TEXT_WIDTH);
             if !verbose && text.len() > MAX_LINES {
@@ -227,6 +232,7 @@ impl Summary {
             }
             lines.extend(paragraph(label, &text));
         }
+
         lines.extend(self.facts.iter().map(|(label, text)| row(label, text)));
         if verbose {
             lines.push(String::new());
@@ -327,6 +333,7 @@ fn campaign_details(results: &Results<impl Check>) -> Vec<Row> {
     let mut rows = Vec::new();
     // Lost additions are on too few nodes as well, but that is not allowed.
     let is_intact = results.judged.check.totals().lost.is_none_or(|lost| lost == 0);
+
     if let Some(ms) = results.quiet_after_ms {
         rows.push(("convergence", format!("{} ms after the faults were healed", thousands(ms))));
     }
@@ -341,11 +348,13 @@ fn campaign_details(results: &Results<impl Check>) -> Vec<Row> {
         let pauses = counted(results.quiet_points, "pause");
         rows.push(("quiet points", format!("{pauses} for the cluster to converge")));
     }
+
     let mut completed = results.faults.clone();
     completed.retain(|name, count| name.ends_with("-completed") && *count > 0);
     if !completed.is_empty() {
         rows.push(("membership", list(&completed)));
     }
+
     if let Some(against) = &results.against {
         rows.extend(against.nodes.iter().map(|(name, node)| ("node", format!("{name} is {node}"))));
         rows.push(("key prefix", against.key_prefix.clone()));

@@ -189,6 +189,7 @@ fn adapt(
         usize::from(needed) <= replicas,
         "the quorums of the bucket '{name}' need {needed} nodes, and the cluster has {nodes}"
     );
+
     for (flag, quorum) in [("--r", plan.r), ("--w", plan.w)] {
         if let Some(quorum) = quorum.filter(|quorum| usize::from(*quorum) > replicas) {
             let allowed = format!("1 to {replicas}, the number of replicas in this cluster");
@@ -200,6 +201,7 @@ fn adapt(
         let allowed = format!("at least {}, because the bucket's W exceeds a majority", bucket.w);
         return Err(BadArguments::field("--w", w, allowed).into());
     }
+
     Ok(CampaignPlan {
         // A round of anti-entropy takes as long as the cluster's other data demands.
         repair_interval: None,

@@ -32,6 +32,7 @@ pub(super) async fn drive(
     let gate = Gate::default();
     let campaign = Campaign { cluster, plan, recorder, stop, gate: &gate, epoch };
     let mut run = Box::pin(stall::record_during(cluster, recorder, disk, campaign.drive()));
+
     let mut shows = tokio::time::interval(SHOW_EVERY);
     let mut is_final = false;
     let mut last_shown = began;
@@ -52,6 +53,7 @@ pub(super) async fn drive(
             }
         }
     };
+
     progress.finish();
     run.samples.stalls = recorder.stalls();
     if let Some(disk) = disk

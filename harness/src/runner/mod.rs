@@ -74,12 +74,14 @@ fn run_one(
     let args = &args.with_schedule_applied()?.with_hosts_applied();
     let seed = args.seed();
     say(&format!("seed {seed}"));
+
     let target = Target::of(args)?;
     let args = target.as_ref().map_or(args, |target| &target.args);
     let plan = args.plan(seed)?;
     args.http_notice().inspect(|notice| say(notice));
     let binaries =
         binaries::identify(args, &plan, binary).map_err(|why| BadArguments(format!("{why:#}")))?;
+
     if args.on == Backend::Processes
         && let Err(why) = DiskKind::for_nemeses(&plan.schedule.nemeses()).prepare()
     {
@@ -92,6 +94,7 @@ fn run_one(
         let flag = if target.is_some() { "--target" } else { "--network kernel" };
         bail!(BadArguments(format!("{flag}: {why:#}")));
     }
+
     let context = RunContext::create(args, series)?;
     let campaign = || {
         let context = &context;
@@ -111,6 +114,8 @@ fn run_one(
         runtime.shutdown_background();
         ended
     };
+
+    // Even a campaign that panics must be concluded with an outcome.
     let ended = catch_unwind(AssertUnwindSafe(campaign));
     let ended = ended.unwrap_or_else(|_| Err(anyhow!("the campaign panicked (see its log)")));
     Ok(context.conclude(ended))
@@ -141,8 +146,10 @@ async fn run_on_processes(
         disk,
         ..ClusterSpec::in_dir(binary, args.nodes.into(), dir.path())
     };
+
     context.announce(&format!("{} nodes, ", spec.nodes), plan);
     let recorder = begin_history(dir, &args.setup(plan))?;
+
     let mut epoch = Duration::ZERO;
     let mut network = None;
     let mut names = Vec::new();
@@ -170,6 +177,7 @@ async fn run_on_processes(
             (run, cluster.unexpected_errors())
         }
     };
+
     let key_traces = Some(KeyTraces { dir: &spec.logs, epoch, names });
     let can_simulate = !args.skip_simulator && args.network == NetworkKind::Proxy;
     let reproduce = can_simulate.then_some(simulated::also_fails as _);
@@ -183,6 +191,7 @@ async fn run_on_processes(
         ..Observations::default()
     };
     let totals = check_history(args, plan, context, recorder, run, &seen)?;
+
     if let Some(cluster) = cluster
         && let Err(error) = cluster.keep_disks().await
     {

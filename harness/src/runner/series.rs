@@ -45,8 +45,10 @@ pub(super) fn run(
     let mut entries = Vec::new();
     let mut outcomes = Vec::new();
     let mut left = seeds.clone();
+    // The reports are written now and after each seed, so that a killed series leaves them behind.
     write(&dir, &[], unfinished(args, &left))?;
     dir.make_latest()?;
+
     let mut written = Ok(());
     for seed in seeds.clone().take_while(|_| !runtime::was_interrupted()) {
         let later = seed + 1..seeds.end;
@@ -56,6 +58,7 @@ pub(super) fn run(
             let written = write(&dir, &entries, unfinished(args, &later));
             written.unwrap_or_else(|error| say(&format!("{error:#}")));
         };
+
         let one = CampaignArgs { seed: Some(seed), seeds: None, ..args.clone() };
         let outcome =
             run_one(&one, &on_violation).unwrap_or_else(|error| Outcome::of_error(&error));
@@ -63,11 +66,13 @@ pub(super) fn run(
         if !(outcome.exit_code == UNKNOWN && runtime::was_interrupted()) {
             left = later;
         }
+
         entries.push(Entry::new(seed, &outcome));
         written = write(&dir, &entries.iter().collect::<Vec<_>>(), unfinished(args, &left));
         if is_refused && outcomes.is_empty() {
             return Ok(outcome);
         }
+
         if let Some(run) =
             outcome.dir.as_ref().filter(|_| outcome.exit_code == 0 && !args.keep_data)
         {
@@ -79,6 +84,7 @@ pub(super) fn run(
             break;
         }
     }
+
     say(&format!("\n{}", table(&entries.iter().collect::<Vec<_>>())));
     say(&format!("\nsummary.md and junit.xml are in {}", relative(dir.path()).display()));
     let failed = written.err().map(|error| format!("the reports are out of date: {error:#}"));

@@ -295,11 +295,13 @@ impl Schedule {
         {
             *is_exhausted = true;
         }
+
         let tally = &mut self.tallies[lane as usize];
         tally.spent += took;
         tally.longest = tally.longest.max(took);
         tally.finished += 1;
         tally.compared += u64::from(differs.is_some());
+
         if differs != Some(true) {
             return;
         }
@@ -307,12 +309,14 @@ impl Schedule {
         if let Job::Simulate { seed, .. } = job {
             self.differing_seeds.push(seed.to_string());
         }
+
         let Some(preset) = job.preset() else { return };
         if lane == Lane::Drawn {
             self.differing_drawn.push(preset.name.clone());
         } else if !self.differing_presets.insert(preset.name.clone()) {
             return;
         }
+        // A preset on which the builds differ is worth a longer walk.
         self.deeper_walks.push_back((preset.clone(), FIRST_STEPS * 4));
     }
 

@@ -118,6 +118,7 @@ fn catalogue(subjects: &[String]) -> Catalogue {
     let is_changed = |subject: &str| subjects.iter().any(|name| name == subject);
     let is_focus =
         |preset: &Preset| Subject::of(&preset.name).is_some_and(|it| is_changed(it.name));
+
     let mut catalogue = Catalogue::default();
     let mut presets: Vec<&Preset> = Preset::all().iter().collect();
     presets.sort_by_key(|preset| (!is_focus(preset), preset.states));
@@ -132,12 +133,15 @@ fn catalogue(subjects: &[String]) -> Catalogue {
             catalogue.probes.push(search(PROBE_STATES));
         }
     }
+
     // These are too large to exhaust here.
     catalogue.all.extend(Preset::nightly().iter().map(text_of));
+
     for preset in atomic::PRESETS.iter().filter(|preset| preset.states <= MAX_ATOMIC_STATES) {
         let list = if is_changed(ATOMIC) { &mut catalogue.focus } else { &mut catalogue.searches };
         list.push((Job::Atomic(preset.name.to_owned()), preset.states));
     }
+
     for (variant, max_states) in fast_variants() {
         let states = Preset::named(&variant.name).and_then(|preset| preset.states);
         let cost = VARIANT_PENALTY + states.map_or(max_states, |states| states * VARIANT_GROWTH);

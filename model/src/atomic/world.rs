@@ -157,6 +157,7 @@ impl World {
             Progress::Running(running) => running,
             Progress::Ended => unreachable!("an operation that has ended has no events"),
         };
+
         let step = self.deliver(model, &mut running, operation, event);
         let reaction = self.react(model, &mut running, operation, step);
         match (&reaction, event) {
@@ -178,6 +179,7 @@ impl World {
             }
             (Reaction::End(None), _) => {}
         }
+
         if model.reductions.has(Reduction::ReplacedPuts) {
             self.forget_replaced_puts(model);
         }

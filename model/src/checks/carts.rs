@@ -43,6 +43,7 @@ impl World {
         let tasks = shown.iter().filter_map(|added| self.setup.plan.task(Op::of(added.add_id.0)?));
         let (settings, plain): (Vec<_>, Vec<_>) =
             tasks.partition(|task| task.kind == TaskKind::Set);
+
         if settings.len() > 1 {
             observer.note(Witness::ConcurrentSettings);
         }
@@ -52,6 +53,8 @@ impl World {
         if shown.len() > 1 {
             observer.exercise(Property::QuantitiesAreRight.into());
         }
+
+        // Concurrent settings do not add up: the largest wins, and plain additions count on top.
         let set = settings.iter().map(|task| u64::from(task.quantity)).max().unwrap_or(0);
         let expected = set + plain.iter().map(|task| u64::from(task.quantity)).sum::<u64>();
         let lines = lines(shown);
@@ -66,6 +69,7 @@ impl World {
             );
             self.ghost.make_mut().violate(Property::QuantitiesAreRight, why);
         }
+
         if let Some((setting, left)) = self.unreplaced(&Vec::from_iter(shown), observer) {
             let why =
                 format!("The read {op} shows {setting} beside {left}, which it must replace.");
@@ -124,6 +128,7 @@ impl World {
             }
             return;
         }
+
         if !read.from_session.is_empty() {
             observer.note(Witness::SessionSupplied);
             if response.owners == 0 {
@@ -133,6 +138,7 @@ impl World {
         if !read.hidden.is_empty() {
             observer.note(Witness::SessionHid);
         }
+
         if self.writes_of(op.client, WriteStatus::Acknowledged).next().is_some() {
             observer.exercise(Property::SessionsSeeOwnChanges.into());
         }
@@ -140,6 +146,7 @@ impl World {
             let why = format!("The read {op} {what}.");
             self.ghost.make_mut().violate(Property::SessionsSeeOwnChanges, why);
         }
+
         if known_removed != 0 {
             observer.exercise(Property::SessionsReviveNothing.into());
         }

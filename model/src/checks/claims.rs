@@ -124,6 +124,7 @@ impl World {
         if view.epoch() != newest.id().epoch() || self.may_forget_writes() {
             return;
         }
+
         let is_missing = |op: &Op| {
             let key = self.record_key(*op);
             let Some(next) = newest.next_owners(key.partition, n) else { return false };
@@ -138,6 +139,7 @@ impl World {
             self.count_holders(*op, |other| other == at) == 0
                 && self.count_holders(*op, is_next) < self.write_quorum(*op).into()
         };
+
         let promised = self.acknowledged().filter(|write| self.ghost.lost_since(write) == 0);
         let missing =
             promised.map(|write| write.op).filter(|op| self.is_strict(*op)).find(is_missing);

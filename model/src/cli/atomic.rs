@@ -52,6 +52,7 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
     if let Some(name) = &args.no_reduction {
         reductions.switch_off(name, &Reduction::OF_ATOMIC)?;
     }
+
     let mut outcome = Outcome::Holds;
     for preset in presets {
         let config = match mutant {
@@ -66,6 +67,7 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
             (Verdict::Violated(_), Some(_)) => ("caught", true),
             (Verdict::Holds | Verdict::Vacuous(_), Some(_)) => ("NOT CAUGHT", false),
         };
+
         args.is_violated.fetch_or(!is_expected, Ordering::SeqCst);
         let seconds = report.elapsed.as_secs_f64();
         writeln!(out, "{:24} {:>9} states {seconds:>6.1} s  {result}", preset.name, report.states)?;
@@ -78,6 +80,7 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
             outcome = Outcome::Violated;
         }
     }
+
     // The premise is a preset's witnesses, without which it is vacuous.
     if outcome == Outcome::Holds && mutant.is_none() {
         writeln!(out, "\nProperties exercised:\n  ✓ {LINEARIZABLE}")?;

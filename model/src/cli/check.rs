@@ -45,12 +45,14 @@ impl Check {
                  {mutant}`"
             ));
         }
+
         let names: Vec<&str> = match mutant.and_then(Caught::of) {
             _ if !self.presets.is_empty() => self.named_presets(),
             Some(caught) => vec![caught.preset],
             None if self.fast => fast_presets().iter().map(|preset| preset.name.as_str()).collect(),
             None => Preset::all().iter().map(|preset| preset.name.as_str()).collect(),
         };
+
         let settings = self.all_settings();
         let find = |name: &str| {
             let preset = Preset::find(name, &settings)?;
@@ -60,6 +62,7 @@ impl Check {
         if self.presets.is_empty() {
             all.sort_by_key(|scenario| scenario.preset.states.unwrap_or(u64::MAX));
         }
+
         match all.first().map(Scenario::checked_mutant) {
             Some(Err(no_mutants)) => Err(no_mutants.to_string()),
             Some(Ok(_)) | None => Ok(all),
@@ -149,6 +152,7 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
     if HAS_MUTANTS {
         writeln!(out, "MUTANT BUILD")?;
     }
+
     let begun = Instant::now();
     let mut worst = Outcome::Holds;
     let mut explored = 0;
@@ -156,6 +160,7 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
     let mut outgrown = Vec::new();
     let mut violations = Vec::new();
     let mut ticks = Ticks::default();
+
     let table = Table::begin(&scenarios, out)?;
     out.flush()?;
     explore_all(check, &scenarios, |event| {
@@ -196,9 +201,11 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
         }
         out.flush()
     })?;
+
     if check.verbose {
         write_rules(out)?;
     }
+
     if check.is_suite() && explored == scenarios.len() {
         writeln!(out)?;
         let mut found = variants::explore(check, &mut worst, out)?;
@@ -210,12 +217,14 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
             violations.push(violation);
         }
     }
+
     if worst == Outcome::Holds && check.mutant.is_none() {
         ticks.write_properties(check.verbose, out)?;
     }
     if violations.is_empty() {
         ticks.write_losses(out)?;
     }
+
     let total = scenarios.len();
     let elapsed = begun.elapsed();
     let verdict = verdict(check, worst, &ticks, !violations.is_empty());

@@ -106,6 +106,7 @@ fn explore(
         }
         !is_over.load(Ordering::Relaxed)
     };
+
     let plan = &scenario.preset.plan;
     let limits = check.limits();
     if let Some(steps) = check.steps {
@@ -114,6 +115,7 @@ fn explore(
     if mutant.is_some() {
         return shortest(plan, mutant, limits);
     }
+
     let mut report = exhaust(plan, mutant, limits, threads, &mut on_progress);
     if let Verdict::Violated(found) = &report.verdict {
         check.is_violated.store(true, Ordering::SeqCst);

@@ -95,6 +95,7 @@ pub(super) fn explore(
     let scenarios = variants(if check.fast { MAX_VARIED_STATES_FAST } else { MAX_VARIED_STATES });
     writeln!(out, "\nVariants of small presets, each with one line changed: {}", scenarios.len())?;
     out.flush()?;
+
     let limited = Check { max_states: MAX_STATES, ..check.clone() };
     let mut states = 0;
     let mut cut = 0;
@@ -118,6 +119,7 @@ pub(super) fn explore(
         }
         Ok(())
     })?;
+
     let ended = if violation.is_some() { "one fails" } else { "no violation" };
     writeln!(out, "{:.1?}, {states} states, {ended}; {cut} were cut short", begun.elapsed())?;
     Ok(violation)

@@ -25,12 +25,14 @@ pub(crate) fn draw(start: &World, actions: &[Action]) -> String {
          <rect width='{width}' height='{height}' fill='#fff'/>"
     );
     let mut put = |text: String| svg.push_str(&text);
+
     for (at, node) in start.setup().nodes.iter().enumerate() {
         let x = x(at);
         let node = start.setup().renamed(&node.to_string());
         put(format!("<text x='{x}' y='20' text-anchor='middle'>{node}</text>"));
         put(format!("<line x1='{x}' y1='{TOP}' x2='{x}' y2='{height}' stroke='#bbb'/>"));
     }
+
     let mut world = start.clone();
     for (row, action) in actions.iter().enumerate() {
         let y = TOP + ROW * (row + 1);
@@ -74,10 +76,12 @@ pub(crate) fn draw(start: &World, actions: &[Action]) -> String {
         }
         world.apply(*action, &mut ());
     }
+
     if let Some(property) = world.violation() {
         let y = TOP + ROW * (actions.len() + 1);
         put(format!("<text x='6' y='{y}' style='fill:#c00'>violated: {property}</text>"));
     }
+
     svg.write_str("</svg>").expect("a String takes all");
     svg
 }

@@ -127,6 +127,7 @@ fn node_state(world: &World, at: usize) -> String {
     if !suspected.is_empty() {
         notes.push(format!("suspects {}", names(&suspected)));
     }
+
     let records: Vec<String> = keys(world)
         .filter(|key| host.disk.cell(key).or(host.disk.durable_cell(key)).is_some())
         .map(|key| {
@@ -182,6 +183,7 @@ fn history(start: &World, actions: &[Action], op: Op) -> String {
     let mut seen = Acknowledgements::default();
     let mut acknowledgement = None;
     let mut losses = String::new();
+
     for (action, step) in actions.iter().zip(1..) {
         let before = world.clone();
         if let Action::Restart(at) = action {
@@ -201,12 +203,14 @@ fn history(start: &World, actions: &[Action], op: Op) -> String {
                 acknowledgement = Some(text);
             }
         }
+
         let is_in = |state: &World, at: usize| has(&world, op, key, state.hosts[at].disk.cell(key));
         let lost = nodes(&world, |at| is_in(&before, at) && !is_in(&world, at));
         if !lost.is_empty() {
             losses += &format!(" Step {step} removed it from {}.", names(&lost));
         }
     }
+
     let outcome =
         acknowledgement.unwrap_or_else(|| match world.ghost.write(op).map(|write| write.status) {
             Some(WriteStatus::Acknowledged) => "was acknowledged before step 1".into(),

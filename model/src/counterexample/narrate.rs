@@ -37,10 +37,12 @@ pub(super) fn narrate(before: &World, action: Action, subjects: &[Op]) -> Vec<St
     let mut after = before.clone();
     let mut effects = Effects::default();
     after.apply(action, &mut effects);
+
     let mut lines = vec![headline(before, action)];
     if after.newest_number() != before.newest_number() {
         lines.push(new_view(&after, after.newest()));
     }
+
     for at in 0..before.hosts.len() {
         for key in keys(before) {
             let Some(mut line) = stored(before, &after, action, at, key) else { continue };
@@ -52,9 +54,11 @@ pub(super) fn narrate(before: &World, action: Action, subjects: &[Op]) -> Vec<St
             lines.push(line);
         }
     }
+
     let effects = effects.0.iter();
     lines.extend(effects.filter_map(|(node, one)| effect(before, action, *node, one)));
     lines.dedup();
+
     let is_delivery = matches!(action, Action::Deliver(_) | Action::Duplicate(_));
     let sends = after.network.packets().iter().any(|new| !before.network.packets().contains(new));
     if is_delivery && lines.len() == 1 && !sends && after.hosts == before.hosts {

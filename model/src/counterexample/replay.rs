@@ -108,11 +108,13 @@ impl Replay {
         if lines.next().map(|(_, line)| line) != Some(TITLE) {
             return Err(wrong(1, format!("a replay file begins with `{TITLE}`")));
         }
+
         let mut preset = None;
         let mut settings = Vec::new();
         let mut mutant = None;
         let mut expected = None;
         let mut commit = String::new();
+        // The header ends at the first empty line.
         for (at, line) in lines.by_ref().take_while(|(_, line)| !line.is_empty()) {
             match line.split_once(": ") {
                 _ if line.starts_with('#') => {}
@@ -132,11 +134,13 @@ impl Replay {
                 Some(_) | None => return Err(wrong(at, format!("`{line}` is not understood"))),
             }
         }
+
         let (at, name) = preset.ok_or_else(|| wrong(2, "it names no preset".into()))?;
         let preset = Preset::find(name, &settings).map_err(|why| wrong(at, why))?;
         if let Plan::Decrees(_) = preset.plan {
             return Err(wrong(at, "traces of decrees cannot be replayed".into()));
         }
+
         let is_action = |(_, line): &(usize, &str)| !line.is_empty() && !line.starts_with('#');
         let actions = lines.filter(is_action).map(|(at, line)| (at, line.to_owned())).collect();
         let scenario = Scenario { preset, mutant };

@@ -197,6 +197,7 @@ impl Cluster {
     fn gossip_and_check(&self) -> Option<(Property, String)> {
         const LOOKAHEAD: &str =
             "The model then dropped the messages in flight and let every member gossip twice";
+
         let mut cluster = self.clone();
         cluster.lose_messages();
         cluster.gossip_everywhere();
@@ -209,6 +210,7 @@ impl Cluster {
             let why = format!("{LOOKAHEAD}. Afterwards {}, but {}.", knows(0), knows(other));
             return Some((Property::GossipConverges, why));
         }
+
         for (node, host) in cluster.members() {
             let view = host.membership.as_ref().and_then(|membership| membership.view());
             if self.ghost.wanted_above(node) >= view.map(|view| view.id()) {
@@ -216,6 +218,7 @@ impl Cluster {
                 return Some((Property::ViewBumpsComplete, why));
             }
         }
+
         (0..ROUNDS).for_each(|_| cluster.propose_everywhere());
         let (node, _) = cluster.members().find(|(_, host)| host.saved.accepted.is_some())?;
         let why =

@@ -396,12 +396,14 @@ impl Cluster {
         {
             self.ghost.make_mut().violate(Property::ChangesReachQuorum, why);
         }
+
         let slowest_ms = self.setup.slow_clock.map_or(NOW_MS, |slow| slow.time_ms);
         let latest_ms = slowest_ms.saturating_sub(MIN_AGE_MS);
         let completed = self.ghost.make_mut().view_installed(node, view, latest_ms);
         if completed {
             observer.note(Witness::RoundCompleted);
         }
+
         if view.reaped().fence == Some(id) && view.page().is_none() {
             observer.note(Witness::Unfit);
         }
@@ -415,6 +417,7 @@ impl Cluster {
         if id.layout > 1 && view.next().is_none() {
             observer.note(Witness::Changed);
         }
+
         host.unreported.clear();
         if self.setup.reports {
             self.ghost.make_mut().awaits(view, self.setup.shards);

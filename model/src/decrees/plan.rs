@@ -130,10 +130,12 @@ impl DecreePlan {
         let count = if self.owners < self.members { 8 } else { 1 };
         let partitions = Partitions::new(count).expect("a power of two");
         let members = nodes.iter().map(|node| member(*node));
+
         let key = Key::new(name, *b"k");
         let item = Reapable { key, digest: Digest(0), scope: ReapScope::Whole };
         let page = ReapPage { partition: Partition(0), items: [item].into() };
         let layout = Layout::form(members, partitions, [bucket]).expect("the layout forms");
+
         let config = |node: &NodeId| {
             let Member { name, address, .. } = member(*node);
             Arc::new(MemberConfig { shards: self.shards, ..MemberConfig::new(&name, &address) })
@@ -143,6 +145,7 @@ impl DecreePlan {
             let change = StagedChange::Change { command, accept_loss: false, force: true };
             StagedAt { at: *at, staged: Staged { id: number as u128 + 1, base: 1, change } }
         };
+
         DecreeSetup {
             configs: nodes.iter().map(config).collect(),
             mutant,

@@ -66,6 +66,7 @@ fn walk<S: Describe>(
     let mut generated = 0;
     let mut depth = 0;
     let mut verdict = Verdict::Incomplete("the step limit");
+
     'paths: while generated < steps {
         let mut state = start.clone();
         let mut path = Vec::new();
@@ -99,6 +100,7 @@ fn walk<S: Describe>(
             }
         }
     }
+
     Report {
         verdict,
         states: seen.len() as u64,

@@ -123,12 +123,14 @@ fn preset(faults: &[&Fault]) -> (String, String) {
     let name = if let [single] = names[..] { format!("{single}-alone") } else { names.join("+") };
     let has_read = !WITHOUT_READ.contains(&name.as_str());
     let causes: Vec<_> = faults.iter().map(|fault| fault.what).collect();
+
     let has_removal = name != WITHOUT_REMOVAL;
     let workload = match (has_removal, has_read) {
         (true, true) => "A removal, an addition and a read race",
         (true, false) => "A removal and an addition race",
         (false, _) => "An addition races",
     };
+
     let removal = if has_removal { ", cancel c1.1 at n1" } else { "" };
     let retry = if has("retry") { " retry n3" } else { "" };
     let read = if has_read { ", get at n3" } else { "" };

@@ -149,6 +149,7 @@ pub(super) fn decree(text: &str) -> Result<PlannedDecree, ErrorMessage> {
     let mut owners = Vec::new();
     let mut after = None;
     let mut finishes = false;
+
     for part in text.split(',') {
         let mut words = Words::of(part);
         let word = words.expect("a command")?;
@@ -188,6 +189,7 @@ pub(super) fn decree(text: &str) -> Result<PlannedDecree, ErrorMessage> {
             return Err(format!("unexpected `{word}` in `{}`", part.trim()));
         }
     }
+
     let decree = PlannedDecree::change(commands, &owners);
     let decree = if finishes { PlannedDecree::finish() } else { decree };
     Ok(after.map_or(decree.clone(), |op: Op| decree.after(op.client, op.step)))

@@ -223,6 +223,7 @@ fn check_task(plan: &WorldPlan, task: &Task, last_read: Option<u8>) -> Result<()
         (Some(Kind::Register), Kind::Cart) => return Err("this needs `kind: register`".into()),
         _ => {}
     }
+
     if task.time_ms > 0 && !task.kind.is_entry() {
         return Err("only a task that puts or adds has a `time`".into());
     }
@@ -233,10 +234,12 @@ fn check_task(plan: &WorldPlan, task: &Task, last_read: Option<u8>) -> Result<()
     if !task.batch.is_empty() && !adds(task) {
         return Err("only `add` and `change` take a `batch`".into());
     }
+
     let is_repeatable = |op: &Op| plan.task(*op).is_some_and(|of| adds(of) && of.key == task.key);
     if let Some(op) = task.repeated().find(|op| !is_repeatable(op)) {
         return Err(format!("{op} is not a task that adds to the same key"));
     }
+
     let source = if let TaskKind::Cancel(op) = task.kind {
         plan.task(op).map(|added| added.key)
     } else {

@@ -64,6 +64,7 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             writeln!(f, "{key}: {value}")?;
         }
     }
+
     let optional = [
         ("strict-r", plan.strict_r),
         ("strict-w", plan.strict_w),
@@ -73,6 +74,7 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         value.map_or(Ok(()), |value| writeln!(f, "{key}: {value}"))?;
     }
     plan.required.iter().try_for_each(|property| writeln!(f, "require: {property}"))?;
+
     if !plan.key_owners.is_empty() {
         let owners: Vec<String> = plan.key_owners.iter().map(|of| Nodes(of).to_string()).collect();
         writeln!(f, "key-owners: {}", owners.join(", "))?;
@@ -92,6 +94,7 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     for (line, _) in flags.into_iter().filter(|(_, is_set)| *is_set) {
         writeln!(f, "{line}")?;
     }
+
     for decree in &plan.decrees {
         write!(f, "decree: {decree}")?;
         if !decree.owners.is_empty() {
@@ -99,6 +102,7 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         }
         writeln!(f, "{}", decree.after.map_or_else(String::new, |op| format!(", after {op}")))?;
     }
+
     for script in &plan.clients {
         let key = match script.kind {
             ClientKind::Stops => "client",
@@ -108,6 +112,7 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tasks: Vec<String> = script.tasks.iter().map(ToString::to_string).collect();
         writeln!(f, "{key}: {}", tasks.join(", "))?;
     }
+
     if let Some(op) = plan.begins_after {
         writeln!(f, "begins-after: {op}")?;
     }
@@ -118,6 +123,7 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     for Suspicion { node, other } in &plan.possible_suspicions {
         writeln!(f, "may-suspect: {}", Nodes(&[*node, *other]))?;
     }
+
     if let Some(Reaper { node, after, up_to }) = plan.reaper {
         write!(f, "reaper: n{} after {after}", node + 1)?;
         writeln!(f, "{}", up_to.map_or_else(String::new, |op| format!(" up-to {op}")))?;

@@ -104,6 +104,7 @@ pub(crate) fn configuration(plan: &WorldPlan) -> String {
     if let Some(entries) = plan.clock_entries {
         text += &format!(", vector clocks truncated to {entries}");
     }
+
     let fallbacks = plan.owners..plan.initial_members();
     if !plan.key_owners.is_empty() {
         text += &format!("; {} members, {} partitions", plan.initial_members(), plan.partitions);
@@ -111,6 +112,7 @@ pub(crate) fn configuration(plan: &WorldPlan) -> String {
         text += "; fallbacks:";
         text.extend(fallbacks.map(|at| format!(" n{}", at + 1)));
     }
+
     let budgets: Vec<String> = Budget::ALL
         .into_iter()
         .filter(|kind| plan.budgets.left(*kind) > 0)

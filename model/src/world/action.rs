@@ -309,6 +309,7 @@ impl World {
         if !host.is_up() && comes_back {
             actions.push(Action::Restart(node));
         }
+
         let may_lose = !host.is_lost && is_among(&self.setup.plan.faulty_disks);
         if may_lose && self.left(Budget::Wipe) > 0 {
             actions.push(Action::Wipe(node));

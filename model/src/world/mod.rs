@@ -92,6 +92,7 @@ impl World {
             reap_views: Hashed::new(Vec::new()),
             setup: Hashed::new(setup),
         };
+
         for at in 0..world.hosts.len() {
             let is_behind = plan.behind.contains(&(at as u8));
             let decreed = world.setup.decreed_views[usize::from(plan.decreed)];
@@ -104,6 +105,7 @@ impl World {
             }
             world.start(at, &mut ());
         }
+
         for Suspicion { node, other } in plan.suspicions.iter().copied() {
             world.suspect(node, other, true, &mut ());
         }
@@ -114,6 +116,7 @@ impl World {
                 }
             }
         }
+
         if let Some(op) = plan.begins_after {
             world.warm_up_to(op);
         }
@@ -434,8 +437,10 @@ impl World {
         {
             self.mark_dirty();
         }
+
         self.hosts[at] = turn.host.clone();
         self.record_reaped(at, &turn);
+
         for act in &turn.acts {
             match act {
                 Act::Input(input) => {
@@ -466,6 +471,7 @@ impl World {
                 }
             }
         }
+
         if turn.host.refuses_merges() {
             self.mark_dirty();
         }

@@ -131,6 +131,7 @@ impl Turn {
             None
         };
         let view = given.or(view);
+
         let mut after = host.clone();
         let host = after.make_mut();
         let mut acts = Vec::new();
@@ -143,6 +144,7 @@ impl Turn {
             }
             Cause::Sync => host.sync(setup, view, &mut acts),
         }
+
         let skips_empty = setup.plan.reductions.has(Reduction::EmptySync);
         let is_instant = |batch: &Hashed<Batch>| is_safe || (skips_empty && batch.is_empty());
         while host.is_up() && host.disk.tail().first().is_some_and(is_instant) {
@@ -167,6 +169,7 @@ impl Host {
         let mut effects = Vec::new();
         replica.step(&mut self.disk, input.clone(), &mut effects);
         let node = replica.id();
+
         self.reads.note_input(view, &input);
         let claimed = view.map(|view| {
             let mut exercised = self.check_claims(setup, view, &input, &effects)?;
@@ -175,6 +178,7 @@ impl Host {
             }
             Ok(exercised)
         });
+
         acts.push(Act::Input(input));
         let mut tokens: Vec<SyncToken> = Vec::new();
         let is_reap = |effect: &Effect| matches!(effect, Effect::Report(Report::Reaped(_)));
@@ -199,6 +203,8 @@ impl Host {
             acts.push(Act::Effect(effect));
         }
         self.pauses.retain(|timer| self.timers.contains(timer));
+
+        // These describe the step's writes, so they are read before the step ends.
         let drops_hint = self.disk.drops_hint();
         let repairs_record = self.disk.repairs_record();
         let forgets_cancel = self.disk.forgets_cancel();
@@ -207,6 +213,7 @@ impl Host {
             let written = Written { batch, drops_hint, forgets_cancel, repairs_record, reaped };
             acts.push(Act::Write(written));
         }
+
         match claimed {
             Some(Err(violation)) => acts.push(Act::FalseClaim(violation)),
             Some(Ok(exercised)) if !exercised.is_empty() => acts.push(Act::TrueClaims(exercised)),

@@ -51,11 +51,13 @@ pub async fn back_up(
         cluster: format!("{:016x}", directory.cluster),
         partitions: directory.partitions(),
     };
+
     let merger = Merger::new(&buckets);
     let cluster = Cluster { client: client.clone(), directory: directory.clone(), timeout };
     let mut collectors = cluster.collectors();
     let mut walk = Walk::new(NewBackup::begin(path)?, origin);
     let mut coverage = Coverage::default();
+
     while !walk.left().is_empty() {
         // Most partitions have one range. What is left of a large one is read as it is written.
         let begins = collectors.iter_mut().zip(walk.left()).map(|(collector, partition)| {
@@ -71,6 +73,7 @@ pub async fn back_up(
             on_progress(walk.end()?);
         }
     }
+
     walk.complete(&buckets, coverage)
 }
 

@@ -164,6 +164,7 @@ impl Caller {
         if self.barrier.observe(statuses) {
             return Round::Complete;
         }
+
         let name = |node: NodeId| {
             let row = self.nodes.iter().find(|row| row.node == node.0);
             row.map_or_else(|| node.to_string(), |row| row.name.clone())
@@ -179,6 +180,7 @@ impl Caller {
                 (None, PassScope::Everything) => format!("{node} is comparing Merkle trees"),
             }
         };
+
         let mut waits_for: Vec<String> = self.barrier.unfinished(statuses).map(describe).collect();
         for status in statuses.iter().filter(|status| status.session.is_none()) {
             waits_for.push(format!("{} is scanning its records", name(status.node)));
@@ -188,6 +190,7 @@ impl Caller {
         }
         waits_for.sort_unstable();
         waits_for.dedup();
+
         if statuses.iter().any(|status| status.overdue.is_some()) {
             // The next survey names the cause, if it is a cut.
             self.nodes.clear();

@@ -109,6 +109,7 @@ pub async fn bootstrap_cluster(
         let refused = HandshakeError::Refused(Refused::HasCluster { cluster, node });
         return Err(ConnectionError::from(refused).into());
     }
+
     let how = ConnectOptions { cluster: Some(cluster), ..options.connecting.clone() };
     let began = Instant::now();
     let mut ready = Vec::new();

@@ -100,6 +100,7 @@ impl Bodies {
             let why = "Content-Encoding is not supported; send the body as it is";
             return Err(Failure::new(ErrorCode::UnsupportedMediaType, why));
         }
+
         let max_bytes = match head.method {
             Method::PUT => MAX_VALUE,
             Method::POST => MAX_JSON_BYTES,
@@ -114,17 +115,21 @@ impl Bodies {
             Some(announced) => announced as usize,
             None => max_bytes,
         };
+
+        // A small body needs no reservation, so it never waits behind large ones.
         let mut chunks = body.into_data_stream();
         let mut bytes = Vec::new();
         if self.read_up_to(SMALL_BYTES, &mut chunks, &mut bytes).await? {
             return Ok(Buffered { bytes: bytes.into(), reservation: None });
         }
+
         let _receiving = self.receiving.reserve(limit).await;
         bytes.reserve_exact(limit.saturating_sub(bytes.len()));
         if !self.read_up_to(limit, &mut chunks, &mut bytes).await? {
             return Err(too_long());
         }
         bytes.shrink_to_fit();
+
         let mut reserving = pin!(self.processing.reserve(COPIES * bytes.len()));
         loop {
             match timeout(REPORT_EVERY, &mut reserving).await {

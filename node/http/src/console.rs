@@ -51,11 +51,13 @@ pub(crate) async fn status(
     let ring = client.refresh().await?;
     // The API's own node lists the members, because another one might be paused.
     let members = client.members_at(&api.node.to_string(), NODE_TIMEOUT).await?;
+
     let connecting = api.connecting();
     let rows = members.rows.iter().filter(|row| row.status != "removed");
     let answers = rows
         .map(async |row| (row.clone(), verdict::state_of(row, &connecting, NODE_TIMEOUT).await));
     let answers = join_all(answers).await;
+
     let node = |(row, answer): &(MemberStatus, verdict::Answer)| {
         let mut node = json!({ "name": row.name, "address": row.address, "zone": row.zone,
             "status": row.status });
@@ -74,6 +76,7 @@ pub(crate) async fn status(
         }
         node
     };
+
     let verdict = verdict::verdict(&members, &answers);
     Ok(Answer(json!({
         "healthy": verdict.is_healthy,
@@ -111,11 +114,13 @@ pub(crate) async fn copies(
     if key.len() > MAX_KEY {
         return Err(Error::Refused(Refusal::KeyTooLong(key.len())).into());
     }
+
     let client = api.client().await?;
     let ring = client.refresh().await?;
     let owners = ring.owners_of(&bucket, key.as_bytes()).unwrap_or_default();
     let partition = ring.partition_of(&bucket, key.as_bytes());
     let is_cart = ring.bucket(&bucket).is_some_and(|bucket| bucket.kind == Kind::Cart);
+
     let fallbacks = ring.members.iter().filter(|member| !owners.contains(member));
     let copies = owners.iter().copied().chain(fallbacks).map(async |node| {
         let options = Options::bucket(bucket.as_str()).with_timeout(NODE_TIMEOUT);
@@ -125,6 +130,7 @@ pub(crate) async fn copies(
         let is_listed = is_owner || replica.as_ref().is_ok_and(|replica| replica.is_stored);
         is_listed.then_some((&node.name, is_owner, replica))
     });
+
     let (copies, writers) = join(join_all(copies), writers(client, &ring)).await;
     let copies = copies.into_iter().flatten().map(|(name, is_owner, replica)| {
         let mut copy = describe(replica, &writers);

@@ -76,6 +76,7 @@ impl Outbound for ShardOutbound {
         if self.waiting.is_empty() && self.replies.is_empty() {
             return;
         }
+
         let replies = self.replies.iter().map(|(_, it)| format::response_size_hint(&it.response));
         let bytes = std::mem::take(&mut self.bytes) + replies.sum::<usize>();
         let mut peers = Vec::new();
@@ -90,6 +91,7 @@ impl Outbound for ShardOutbound {
                 Err(Dropped::NotConnected | Dropped::UnknownPeer) => self.unconnected.increment(1),
             }
         }
+
         let transport = self.transport.clone();
         let replies = std::mem::take(&mut self.replies);
         let wake = move || {

@@ -219,16 +219,20 @@ impl Reaping {
     pub(super) fn shard_ended(&mut self, ended: &ShardRun) -> Option<ReapOrder> {
         let ShardRun { shard, end, partition, rounds, given_up } = *ended;
         let run = self.run.as_mut().filter(|run| run.order.shard == shard)?;
+
         self.rounds += u64::from(rounds);
         self.given_up += u64::from(given_up);
         let [all, abandoned] = &self.counters;
         all.increment(rounds.into());
         abandoned.increment(given_up.into());
+
         if end == ReapEnd::Done && usize::from(shard) + 1 < self.shards.len() {
             run.order.shard += 1;
             run.order.run.from = Partition(0);
             return Some(run.order);
         }
+
+        // A scheduled run that meets the same obstacle again is not reported again.
         let is_repeated = run.is_scheduled && self.obstacle == Some(end);
         if let Some(schedule) = self.schedule.filter(|_| run.is_scheduled) {
             self.obstacle = (end != ReapEnd::Done).then_some(end);
@@ -237,6 +241,7 @@ impl Reaping {
                 (end != ReapEnd::Done).then_some((run.order, self.rounds, self.given_up));
             self.schedule_next(schedule.every, end);
         }
+
         (self.run, self.end) = (None, Some(end));
         let Self { begun, rounds, given_up, .. } = *self;
         self.outcome = (!is_repeated).then(|| {

@@ -150,8 +150,10 @@ impl Space {
                 return;
             }
         };
+
         let reserve_bytes = compaction_bytes.saturating_add(self.headroom_bytes);
         let before = state.level;
+        // Recovering from a level takes a margin, so that the level does not flap at its threshold.
         let is_below = |threshold: u64, level| {
             let margin = if before >= level { (threshold / MARGIN).min(MAX_MARGIN) } else { 0 };
             free_bytes.saturating_sub(pending_bytes) < threshold.saturating_add(margin)
@@ -163,11 +165,13 @@ impl Space {
         } else {
             FreeSpace::Ample
         };
+
         if state.failed {
             tracing::info!("problem ended: free space cannot be measured");
         }
         *state = State { level, free_bytes, reserve_bytes, failed: false };
         self.engine.set_short_of_space(level != FreeSpace::Ample);
+
         if level == before {
             return;
         }

@@ -185,6 +185,8 @@ impl NodeHandle {
         else {
             return Vec::new();
         };
+
+        // The last result is reused while the epoch and the unreachable peers stay the same.
         let epoch = view.id().epoch();
         let unreachable = suspected.into_iter().chain(self.peers.unreachable()).collect();
         if let Some(last) = &*self.quorum_check.borrow()
@@ -193,6 +195,7 @@ impl NodeHandle {
         {
             return last.missed.clone();
         }
+
         let links = Connectivity {
             me: self.id(),
             view: &view,
@@ -207,6 +210,7 @@ impl NodeHandle {
         };
         let accesses = [(Access::Write, "write"), (Access::Read, "read")];
         let missed: Vec<_> = accesses.into_iter().filter_map(describe).collect();
+
         let check = QuorumCheck { epoch, unreachable, missed: missed.clone() };
         self.quorum_check.send_replace(Some(check));
         missed
@@ -333,6 +337,7 @@ impl NodeHandle {
         if let Some(version) = self.wire_version() {
             counts.push(("wire-version".into(), version.into()));
         }
+
         if let Ok(bytes) = self.engine().size_bytes() {
             counts.push((Status::STORE_BYTES.into(), bytes));
         }
@@ -344,6 +349,7 @@ impl NodeHandle {
             ("short-of-space".into(), u64::from(space.is_short())),
             (Status::REFUSES_REPLICATION.into(), u64::from(level == FreeSpace::Critical)),
         ]);
+
         let memory = self.router.memory();
         counts.extend([
             ("memory-bytes".into(), memory.budget_bytes() as u64),
@@ -355,6 +361,7 @@ impl NodeHandle {
             let waiting = memory.part(part).in_use();
             counts.push((format!("memory-{name}-bytes"), waiting as u64));
         }
+
         let stats = self.throttle.stats();
         counts.extend([
             ("background-allowance-percent".into(), (stats.allowance * 100.0).round() as u64),
@@ -368,6 +375,7 @@ impl NodeHandle {
             counts.push((format!("foreground-{kind}-us"), latency.recent_us as u64));
             counts.push((format!("foreground-{kind}-usual-us"), latency.baseline_us as u64));
         }
+
         let freed = self.shards.iter().map(|shard| shard.freed.sums());
         let freed = freed.fold(Freed::default(), Freed::and);
         counts.extend([
@@ -376,6 +384,7 @@ impl NodeHandle {
             ("reaped-clock-entries".into(), freed.clock_entries),
             ("reaped-bytes".into(), freed.bytes),
         ]);
+
         for (peer, sent) in self.peers.counts() {
             counts.push((format!("sent-to-{peer}"), sent.sent));
             counts.push((format!("dropped-to-{peer}"), sent.full + sent.unconnected));

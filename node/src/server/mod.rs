@@ -324,12 +324,14 @@ async fn serve<S: NodeService>(
         tracing::debug!(%from, %error, "cannot set socket options");
         return;
     }
+
     let handshake_timeout = common.limits.handshake;
     let mut stream =
         match tls::accept(common.identity.tls.as_ref(), stream, handshake_timeout).await {
             Ok(stream) => stream,
             Err(error) => return common.refusals.note_connection(from, &error.into()),
         };
+
     let role = tls::role(&stream);
     let receive = handshake::receive(&mut stream, handshake_timeout, |hello| {
         match Role::check(role, hello) {
@@ -346,6 +348,7 @@ async fn serve<S: NodeService>(
             return;
         }
     };
+
     let closed = stages.clone();
     let serving = async {
         match hello.kind {
@@ -365,6 +368,7 @@ async fn serve<S: NodeService>(
             Kind::Bootstrap { .. } => {}
         }
     };
+
     // Write completed responses before closing.
     tokio::select! {
         biased;
@@ -409,6 +413,7 @@ impl Common {
             }
             Some(_) | None => {}
         }
+
         let max = if is_peer {
             peer_limit(&self.limits)
         } else if matches!(hello.kind, Kind::Client { origin: Some(_) }) && role == Some(Role::Node)
@@ -420,6 +425,7 @@ impl Common {
             self.limits.connections
         };
         connection.establish(max)?;
+
         let format = self.identity.formats_for(&hello.kind).highest_common(hello.formats)?;
         let incarnations = &self.identity.incarnations;
         if let Kind::Peer { node, address, past } = &hello.kind {

@@ -85,6 +85,7 @@ impl KeyTrace {
             Stored::Absent | Stored::Corrupt => &[],
         };
         let after = after.map_or(&[][..], |record| record.object.entries());
+
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let mut lines = String::new();
         let time_us = now.as_micros();
@@ -103,6 +104,7 @@ impl KeyTrace {
                 key.key, self.cause
             );
         }
+
         if let Err(error) = self.append(&lines) {
             tracing::warn!(path = %self.path.display(), %error, "cannot write the key trace");
         }

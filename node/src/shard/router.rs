@@ -117,6 +117,7 @@ impl Router {
             self.dropped_requests.increment(1);
             return refused(Refusal::Overloaded);
         }
+
         let partition = partitions.of(&request.key);
         let arrived = Instant::now();
         let is_read = request.operation.is_read();
@@ -129,11 +130,13 @@ impl Router {
             }
             Err(Refused::Stopped) => return refused(Refusal::NotReady),
         }
+
         // The outcome is unknown if the shard stops before it replies.
         let mut waiting = CancelOnDrop(is_read.then(|| self.inbox(partition)));
         let unknown = || refused(Refusal::Unavailable { have: 0, need: 1 });
         let reply = receiver.await.unwrap_or_else(|_| unknown());
         waiting.0 = None;
+
         // Definite refusals are fast under any load, so they would skew the latency samples.
         if !matches!(&reply.response, Response::Refused(refusal) if refusal.is_definite()) {
             let kind = if is_read { Foreground::Read } else { Foreground::Write };

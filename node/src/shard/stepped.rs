@@ -54,10 +54,12 @@ impl SteppedShard {
         let config = NodeConfig { shards: 1, memory_mib: 1 << 10, ..NodeConfig::default() };
         let core = config.core(ClusterId(1));
         let memory = Arc::new(Memory::from_config(&config));
+
         let (inbox, receiver) = inbox(config.message_queue, config.message_queue, &memory);
         let woken = inbox.clone();
         let wake = move |_, _| woken.notify(ShardEvent::Durable).expect("the shard is running");
         let (sender, commits) = CommitSender::without_committer();
+
         let overlay = Overlay::new(engine.clone(), ShardId(0));
         let mut shard = Shard::new(Parts {
             id: ShardId(0),
@@ -76,6 +78,7 @@ impl SteppedShard {
             metrics: ShardMetrics::new(),
         });
         shard.now = shard.started + CLOCK_LEAD;
+
         let mut this = Self { shard, inbox, commits, engine };
         this.adopt(view);
         this

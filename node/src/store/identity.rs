@@ -61,18 +61,22 @@ pub(crate) fn read_identity(data: &Path) -> Result<(StoreId, Option<Binding>), S
         }
         Err(source) => return Err(StoreError::Io { path, source }),
     };
+
     let bad = |reason: String| StoreError::Identity { path: path.clone(), reason };
     let fields = verified(&text).map_err(&bad)?;
+
     // An intact file that cannot be parsed was written by another version, so it is not corrupt.
     let other = |found| StoreError::OtherFormat { path: data.to_owned(), found };
     let unparsable = |error: toml::de::Error| {
         other(format!("{IDENTITY} has other fields ({})", error.message().replace('\n', " ")))
     };
+    // The format is read by itself first, because another format may have other fields.
     let FormatHeader { format } = toml::from_str(fields).map_err(unparsable)?;
     if format != FORMAT {
         return Err(other(format!("it has format {format}")));
     }
     let identity: Identity = toml::from_str(fields).map_err(unparsable)?;
+
     let id = parse_node_id(&identity.id).ok_or_else(|| {
         bad(format!("invalid id {}: expected n and 1 to 16 hexadecimal digits", identity.id))
     })?;

@@ -60,6 +60,7 @@ pub(super) async fn feed(
     let client::NewClient { client, dispatch } =
         PeerClient::new(config, Frames::of_dialler(format).over(stream));
     let mut dispatch = pin!(dispatch);
+
     let mut calls = Calls {
         dialer: &dialer,
         client: &client,
@@ -68,6 +69,7 @@ pub(super) async fn feed(
         in_flight: VecDeque::new(),
     };
     let mut timer = pin!(sleep_until(calls.window.deadline()));
+
     let closed = poll_fn(|cx| {
         dialer.link.register_sender(cx.waker());
         // The queue is shared, so it may hold much more than a borrower's own messages.
@@ -100,6 +102,7 @@ pub(super) async fn feed(
             timer.as_mut().reset(calls.window.deadline());
         }
     });
+
     let Err(closed): Result<Infallible, _> = closed.await;
     closed
 }

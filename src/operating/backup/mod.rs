@@ -119,6 +119,7 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
     let at_risk = manifest.buckets_at_risk();
     // A write with a larger quorum than this has a copy on a node that was read in full.
     let incomplete = coverage.max_incomplete;
+
     if as_json {
         output::json(&json!({
             "directory": dir.path(), "id": manifest.id, "cluster": manifest.origin.cluster,
@@ -131,6 +132,7 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
         }))?;
         return Ok(if at_risk.is_empty() { Exit::Done } else { Exit::Unknown });
     }
+
     output::line(format!(
         "{}: {} records, {}; buckets: {}",
         dir.path().display(),
@@ -147,6 +149,7 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
     for bucket in &coverage.closed {
         output::line(format!("closed for a restore: {bucket}"));
     }
+
     if !at_risk.is_empty() {
         let cause = if coverage.is_unsettled {
             "the nodes did not agree on the layout in time; take another backup".to_owned()

@@ -122,6 +122,7 @@ impl CartChecker {
             }
             ProcessState::Idle => {}
         }
+
         let ArgumentSpans { cart, items, cancel } = event.argument;
         let cart = self.carts.intern(cart.hash, batch.text(cart.text));
         let (state, mut recorder) = self.cart_and_recorder(cart);
@@ -132,10 +133,12 @@ impl CartChecker {
         if let Some(session) = event.session {
             self.shown.begin(session, cart, add, &cancel)?;
         }
+
         if event.operation != CartOperation::Read {
             self.gaps.begin(event.time);
         }
         self.counts[event.operation as usize].count += 1;
+
         let pending = Pending {
             operation: event.operation,
             cart,
@@ -165,6 +168,7 @@ impl CartChecker {
             let ended = event.operation.name();
             return Err(format!("process {process} invoked {began} but completed {ended}"));
         }
+
         let counts = &mut self.counts[event.operation as usize];
         match outcome {
             EventType::Ok => counts.ok_count += 1,
@@ -174,6 +178,7 @@ impl CartChecker {
         if let Some(session) = pending.session {
             self.shown.end(session, pending.cart);
         }
+
         if event.operation == CartOperation::Read {
             if pending.final_read || event.final_read {
                 self.track_final_read(batch, event, &pending);
@@ -183,6 +188,7 @@ impl CartChecker {
                 EventType::Fail | EventType::Info | EventType::Invoke => Ok(()),
             };
         }
+
         let Pending { cart: number, invoked, strict, session, add, cancel, .. } = pending;
         match outcome {
             EventType::Ok => {
@@ -234,11 +240,13 @@ impl CartChecker {
             final_read: pending.final_read || event.final_read,
             local,
         };
+
         let Self { carts, timeline, found, shown, .. } = self;
         let cart = &mut carts.list[pending.cart as usize];
         if cart.hash != name.hash {
             return Err(format!("process {} completed a read of another cart", event.process));
         }
+
         let mut recorder = Recorder { timeline, found, cart: pending.cart };
         let mut returned = cart.read(batch, batch.items(items), read, &mut recorder);
         if let Some(spans) = event.shown {
@@ -246,6 +254,8 @@ impl CartChecker {
                 ShownRead { read, session: pending.session, returned: &returned, batch, spans };
             shown.check(cart, read, &mut recorder);
         }
+
+        // Final reads are kept, so that the nodes can be compared at the end.
         if !read.local {
             if let Some(node) = event.node.filter(|_| read.final_read && !read.strict) {
                 returned.sort_unstable();

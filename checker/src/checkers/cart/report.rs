@@ -123,11 +123,13 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
     let unseen = names(Class::Unseen);
     let misreported = names(Class::Misreported);
     let stale = names(Class::Stale);
+
     let diverged = diverged(&checker);
     let unread = unread(&checker);
     let worst_stale = worst_stale(&checker, found);
     let acknowledged_count = count(&checker, was_acknowledged);
     let error = explain(&checker, count(&checker, Addition::is_acknowledged), &unread);
+
     let sound =
         [&lost, &resurrected, &phantom, &duplicated, &denied, &stale_strict, &unseen, &misreported]
             .into_iter()
@@ -137,6 +139,7 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
     let compared_count = checker.carts.list.iter().filter(|cart| is_compared(cart)).count() as u64;
     let is_all_compared = compared_count == checker.carts.list.len() as u64 && error.is_none();
     let conclusive = if error.is_none() { Verdict::Valid } else { Verdict::Unknown };
+
     Results {
         valid: Verdict::from_bool(sound).and(conclusive),
         error,
@@ -251,15 +254,18 @@ fn differences(checker: &CartChecker, cart: &Cart) -> Option<Diverged> {
         }
     }
     holders.retain(|_, nodes| nodes.len() < cart.copies.len());
+
     // Compare digests too: a difference in hidden state can surface after a later merge or retry.
     let digests = cart.copies.iter().filter_map(|copy| Some((copy.node, copy.digest.as_deref()?)));
     let mut digests: BTreeMap<u32, &str> = digests.collect();
     if digests.values().all(|digest| digests.values().next() == Some(digest)) {
         digests.clear();
     }
+
     if holders.is_empty() && digests.is_empty() {
         return None;
     }
+
     let name = |node: &u32| checker.nodes[*node as usize].clone();
     let names = |nodes: Vec<u32>| {
         let mut names: Vec<_> = nodes.iter().map(name).collect();

@@ -122,6 +122,7 @@ impl Cart {
             }
             self.maybe_cancelled(addition);
         }
+
         let Some(addition) = add else { return };
         let state = &mut self.additions[addition as usize];
         let first = !state.is_acknowledged();
@@ -130,6 +131,8 @@ impl Cart {
         if first_strict {
             state.acknowledged_strictly = moment;
         }
+
+        // No read is required to return an addition that may have been cancelled.
         if state.maybe_cancelled {
             return;
         }
@@ -247,13 +250,16 @@ impl Cart {
             }
             return;
         }
+
         state.returned_in = read.number;
         state.returned = true;
         state.in_final_read |= read.final_read;
+
         let unknown = state.attempts == 0 || state.content != content;
         if unknown && !std::mem::replace(&mut state.phantom, true) {
             recorder.record(Class::Phantom, addition, Moment::NEVER, read.invoked);
         }
+
         // Guarantees: "Once replicas have converged, a removed addition stays removed."
         let forbidden = match (read.final_read, read.strict) {
             (true, _) => state.cancelled,
@@ -269,6 +275,7 @@ impl Cart {
         } else if cancelled < read.invoked && !read.local {
             self.stale(addition, cancelled, read.invoked, recorder);
         }
+
         for kind in read.kinds() {
             self.end_miss(kind, addition, recorder);
         }

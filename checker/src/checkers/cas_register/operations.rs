@@ -97,6 +97,7 @@ pub(super) fn by_key(
             counts.remove(&key);
         }
     };
+
     let mut open = BTreeMap::new();
     let mut has_keys = None;
     for (position, event) in events.enumerate() {
@@ -131,6 +132,8 @@ pub(super) fn by_key(
             return Err(malformed(format!("process {process} has no open operation")));
         }
     }
+
+    // Operations that never completed may still have taken effect.
     open.into_values().for_each(|(key, operation)| collect(key, operation));
     if !keys.is_empty() || !counts.is_empty() {
         return Err("the file changed while it was being checked".to_owned());

@@ -251,6 +251,7 @@ impl Faults {
         {
             return Some(all.clone());
         }
+
         let moved = self.moved.iter().filter(|(_, until)| **until >= time).map(|(node, _)| *node);
         let mut all = Disturbance { moved: moved.collect(), ..Disturbance::default() };
         for fault in self.recent.iter().filter(|fault| fault.recovered() >= time) {
@@ -269,6 +270,7 @@ impl Faults {
             all.has_clock_skew |= fault.f == CLOCK_SKEW;
             all.has_overload |= fault.f == OVERLOAD;
         }
+
         let all = Arc::new(all);
         self.cached = Some((time, all.clone()));
         Some(all)

@@ -65,6 +65,7 @@ impl Log {
         let mut log = Self::default();
         let mut open = BTreeMap::new();
         let mut end = 0;
+
         for event in events {
             let event: &Event = event.borrow();
             end = end.max(event.time);
@@ -89,10 +90,12 @@ impl Log {
                 Process::Named(_) => log.nemesis.push(event.clone()),
             }
         }
+
         // A write that never completed has timed out, unless the history ends before its deadline.
         log.writes.extend(open.into_values().filter(|write| write.deadline < end));
         log.writes.sort_by_key(|write| write.invoked);
         log.stalls.sort_by_key(|stall| stall.from);
+
         let mut puts = BTreeMap::new();
         for put in log.writes.iter().filter(|_| quorums.has_registers) {
             let count = puts.entry(put.key()).or_insert(0);

@@ -69,6 +69,7 @@ impl Quorums {
         let sloppy = self.sloppy.as_ref().filter(|_| write.client != ClientKind::Strict);
         let can_coordinate =
             |node| sloppy.is_some_and(|quorum| quorum.can_coordinate(node, faults, during));
+
         if self.has_registers {
             let Some(via) = write.via().filter(|_| !during.may_change_view) else {
                 // The put may have gone through any node.
@@ -79,6 +80,7 @@ impl Quorums {
                     && (has_owners || can_coordinate(node))
             });
         }
+
         if has_owners {
             return true;
         }
@@ -87,6 +89,7 @@ impl Quorums {
             // Guarantees: "A client that never fails over is only as available as its node."
             return contacted.is_some_and(can_coordinate);
         }
+
         let known = if write.is_http { &during.has_gateway } else { &during.has_coordinator };
         *known.get_or_init(|| {
             // Then the owners still have a quorum. The client skips at most its preferred node and

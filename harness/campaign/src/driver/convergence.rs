@@ -206,6 +206,7 @@ impl Campaign<'_> {
         let mut watched: Vec<String> = survey.keys().cloned().collect();
         // Reads that alternate between stuck replicas are no progress, so only new states count.
         let mut seen = BTreeSet::new();
+
         while survey.values().any(is_pending) {
             for cart in &watched {
                 for (node, shown) in &survey[cart].answers {
@@ -215,12 +216,14 @@ impl Campaign<'_> {
                     }
                 }
             }
+
             if surveyed >= changed + plan.quiet_within {
                 return true;
             }
             if changed >= began + plan.quiet_within {
                 break;
             }
+
             watched.retain(|cart| is_pending(&survey[cart]));
             let pause = ((cluster.now() - began) / 4).clamp(CHECK_EVERY, MAX_PAUSE);
             cluster.sleep_until(cluster.now() + pause).await;

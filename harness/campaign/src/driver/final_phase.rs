@@ -70,6 +70,7 @@ impl Campaign<'_> {
         let not_ready = cluster.ready().await.err().map(|error| format!("{error:#}"));
         // Count before hinted handoff and repair hide the missing copies.
         let under_replicated = self.count_under_replicated().await;
+
         let (health, mut missing) = match not_ready {
             Some(reason) => (Health::NotReady, vec![reason]),
             None => {
@@ -77,6 +78,7 @@ impl Campaign<'_> {
                 (if reasons.is_empty() { Health::Settled } else { Health::Unsettled }, reasons)
             }
         };
+
         let mut outcome = match clients {
             Clients::Carts => self.read_carts(processes, health, healed).await,
             Clients::Registers(registers) => {
@@ -87,6 +89,7 @@ impl Campaign<'_> {
             }
         };
         missing.append(&mut outcome.missing);
+
         // A cluster that has shrunk below N members may have no write quorum left.
         // Guarantees: "a write needs any W reachable nodes"
         let has_shrunk = cluster.members().len() < plan.schedule.nodes.min(plan.n.into());
@@ -121,6 +124,7 @@ impl Campaign<'_> {
         let mut addition = CartValue::Add { cart: PROBE_CART.to_owned(), item };
         let options = CallOptions { r: plan.r, w: plan.w, ..self.only_at(node) };
         let versions = VersionCounts::default();
+
         loop {
             let is_last = cluster.now() >= deadline;
             let written: Result<(), CallError> = match clients {
@@ -132,12 +136,14 @@ impl Campaign<'_> {
                 Clients::Registers(registers) => registers.probe(node, options).await,
             };
             let Err(error) = written else { return Ok(()) };
+
             if is_last {
                 let seconds = plan.quiet_within.as_secs();
                 return Err(format!(
                     "after healing, {node} took no write for {seconds} s: {error}"
                 ));
             }
+
             let renewed = error.floor_ms.and_then(|floor_ms| generator.renew(&addition, floor_ms));
             addition = renewed.unwrap_or(addition);
             cluster.sleep_until(cluster.now() + CHECK_EVERY).await;

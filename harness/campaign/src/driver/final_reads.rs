@@ -195,6 +195,7 @@ impl Campaign<'_> {
             local,
             ..Invocation::by(process)
         };
+
         let mut planned = Vec::new();
         if matches!(reads, Reads::All | Reads::Replicas) {
             planned.extend(copies.replicas().into_iter().map(|node| (node, true)));
@@ -210,6 +211,7 @@ impl Campaign<'_> {
                 recorder.unanswered_read(cluster.now(), &invocation(*node, false), cart, error);
             }
         }
+
         let mut failed = Vec::new();
         let quorum = (reads == Reads::FromAllOwners).then_some(copies.owners.len() as u8);
         for (node, local) in planned {

@@ -165,6 +165,7 @@ impl Campaign<'_> {
             samples: RefCell::default(),
             versions: VersionCounts::default(),
         };
+
         let workers = (0..self.plan.concurrency)
             .map(|thread| Worker::new(self, thread, &shared, clients).run());
         let (orders, ordered) = mpsc::unbounded();
@@ -173,10 +174,12 @@ impl Campaign<'_> {
         // Unlike `join_all` this polls only the workers that were woken.
         let workers = workers.collect::<FuturesOrdered<_>>().collect::<Vec<_>>();
         let (processes, injected, ()) = join3(workers, injector.run(), bursts.run(ordered)).await;
+
         let shared_additions = self.shared_additions().await;
         let mut samples = shared.samples.take();
         samples.is_partial = self.stop.is_requested();
         let have_all_reads_failed = self.recorder.have_all_reads_failed();
+
         let mut final_phase = match injected.failed {
             Some(failed) => FinalPhase::unknown(vec![failed]),
             None => self.final_phase(&processes, clients).await,
@@ -187,6 +190,7 @@ impl Campaign<'_> {
         {
             final_phase.missing.extend(registers.missing_evidence());
         }
+
         let completed = self.cluster.completed();
         let quiet_points = injected.quiet_points;
         Run {

@@ -164,6 +164,7 @@ impl CampaignPlan {
         if !self.workload.has_carts() || self.timeout < Self::min_timeout(&self.zone_latency) {
             return None;
         }
+
         let Schedule { nodes, zones, .. } = self.schedule;
         let by_zone = self.spread == Spread::Zone;
         let majority = majority(self.n);
@@ -177,16 +178,19 @@ impl CampaignPlan {
             size = size.max(self.r.unwrap_or(majority));
             per_skip *= 2;
         }
+
         let sloppy = SloppyQuorum {
             size: size.into(),
             domains: (0..nodes).map(|node| if by_zone { node % zones } else { node }).collect(),
             // The other half of the timeout is left for the write itself.
             max_skipped: (self.timeout / 2).div_duration_f64(per_skip) as usize,
         };
+
         // With fewer zones than replicas, one owner may be the only one in its zone.
         let owners = nodes.min(self.n.into());
         let domains = if by_zone { owners.min(zones) } else { owners };
         let max_unavailable = domains.checked_sub(size.max(majority).into());
+
         let timeout_ns = i64::try_from(self.timeout.as_nanos()).unwrap_or(i64::MAX);
         Some(Quorums { timeout_ns, max_unavailable, sloppy: Some(sloppy), has_registers })
     }

@@ -147,6 +147,7 @@ impl<'a> Registers<'a> {
         let record = |event_type, request, error: Option<&str>| {
             recorder.register(cluster.now(), &invocation, event_type, key, request, error);
         };
+
         record(EventType::Invoke, request, None);
         let result = match (action, self.call(key, action, options).await) {
             (AtomicAction::Read, Ok(CallResponse::Value(value))) => {
@@ -166,11 +167,13 @@ impl<'a> Registers<'a> {
             (AtomicAction::Read, Err(error)) => Err(CallError { definite: true, ..error }),
             (_, Err(error)) => Err(error),
         };
+
         let (current, completed) = result.inspect_err(|error| {
             let outcome = if error.definite { EventType::Fail } else { EventType::Info };
             record(outcome, request, Some(&error.message));
         })?;
         record(EventType::Ok, completed, None);
+
         self.generator.borrow_mut().observed(key, current);
         if !invocation.final_read {
             *self.successes.borrow_mut().entry(request.f()).or_default() += 1;

@@ -187,6 +187,7 @@ impl Record {
             return Ok(Self::default());
         };
         let setup = setup?;
+
         let mut ending =
             Err("the history has no end event: its campaign did not finish".to_owned());
         let mut unreadable = None;
@@ -196,12 +197,15 @@ impl Record {
                 ending = parsed;
             }
         });
+
+        // The end event is found in passing, so the events are consumed even without a check.
         let writable = if let Some(quorums) = &setup.quorums {
             Some(writable::check(events, quorums))
         } else {
             events.for_each(drop);
             setup.not_judged.as_ref().map(Writable::unjudged)
         };
+
         // A stall is recorded only when it is over, so an incomplete history may lack an excuse.
         Ok(match unreadable.map_or(ending, |error| Err(error.to_string())) {
             Ok(ending) => Self { setup, ending, writable, error: None },
@@ -221,6 +225,7 @@ impl<C: Check> Judged<C> {
             record.ending.sla = None;
             record.ending.missing_evidence.insert(0, why.clone());
         }
+
         let always_writable = match record.setup.require {
             Some(Required::Availability) => Some(record.availability()),
             None => record.writable,
@@ -229,6 +234,7 @@ impl<C: Check> Judged<C> {
         if setup.fresh_reads {
             check.require_fresh_reads();
         }
+
         let totals = check.totals();
         if ending.missing_evidence.is_empty() {
             ending
@@ -244,6 +250,7 @@ impl<C: Check> Judged<C> {
         ending
             .missing_evidence
             .extend(malformed.filter(|error| totals.error.as_ref() != Some(error)));
+
         let doubts: Vec<_> =
             ending.unexpected_errors.iter().chain(&ending.missing_evidence).collect();
         let mut verdict = totals.verdict;
@@ -252,6 +259,7 @@ impl<C: Check> Judged<C> {
             let reasons: Vec<_> = doubts.into_iter().chain(&totals.error).cloned().collect();
             *check.conclusion_mut().1 = Some(reasons.join("; "));
         }
+
         if let Some(found) = &always_writable
             && (setup.require.is_some() || found.verdict() == Verdict::Invalid)
         {
@@ -261,6 +269,7 @@ impl<C: Check> Judged<C> {
         verdict =
             verdict.and(Verdict::from_bool(ending.audit.iter().all(|it| it.short_count == 0)));
         verdict = verdict.and(ending.sla.as_ref().map_or(Verdict::Valid, |sla| sla.valid));
+
         *check.conclusion_mut().0 = verdict;
         Self { check, always_writable, ending, require: setup.require }
     }

@@ -144,6 +144,7 @@ impl<'a> Attempt<'a> {
             // The same number of faults must fit into less time.
             every = every * (self.planner.end_ms - start_ms) / room;
         }
+
         for period in 0..periods {
             let at_ms = start_ms + period * every + self.planner.rng.below(every / 2);
             if at_ms < self.planner.calm_until_ms {
@@ -163,6 +164,7 @@ impl<'a> Attempt<'a> {
                 }
             }
         }
+
         self.planner.make_way_for_barriers();
         (self.planner.faults, self.planner.quiet_at_ms)
     }

@@ -62,6 +62,7 @@ impl CasGenerator {
         {
             return (*key, AtomicAction::Read);
         }
+
         let unused = self.key_count();
         let index = thread as usize % self.active.len();
         let active = &mut self.active[index];
@@ -70,6 +71,7 @@ impl CasGenerator {
             *active = ActiveKey { key: unused, ..ActiveKey::default() };
         }
         active.operations += 1;
+
         let proposed = active.proposed;
         let new = proposed + 1;
         let action = match self.rng.below(5) {

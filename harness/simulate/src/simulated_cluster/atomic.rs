@@ -57,6 +57,7 @@ impl SimulatedCluster {
         let is_read = action == AtomicAction::Read;
         let start = if is_read { Proposer::read } else { Proposer::update };
         let proposer = start(ProposerId(rng.bits()), self.proposer_config);
+
         let key = key_of(&call.bucket, &call.key, self.uses_other);
         let r = self.draw_quorum(&key, Access::Read, true);
         let w = self.draw_quorum(&key, Access::Write, true);
@@ -64,6 +65,7 @@ impl SimulatedCluster {
         let change = |old: &atomic::Versioned| {
             action.new_value(old.value.as_deref()).map_or(Update::Abort, Update::Set)
         };
+
         let failed = |definite, cause: Option<Failure>| {
             let message = cause.map_or("contention".to_owned(), |cause| cause.to_string());
             Err(CallError::new(definite, message))
@@ -78,6 +80,7 @@ impl SimulatedCluster {
             Err(atomic::Failure::Rejected(cause)) => failed(true, Some(cause)),
             Err(atomic::Failure::Unknown(cause)) => failed(false, cause),
         };
+
         self.simulation_mut()
             .record_result(|behaviour| behaviour.result(format_args!("{action}: {result:?}")));
         result

@@ -132,10 +132,12 @@ impl SimulatedCluster {
             change.tried = Some(now);
             change.command.clone()
         };
+
         let id = self.new_id();
         let is_lost = |old| self.state().changes.lost.contains(old);
         let accept_loss = matches!(&command, Command::Replace { old, .. } if is_lost(old));
         let staged = stage(&mut self.simulation_mut(), id, &command, accept_loss);
+
         let mut state = self.state();
         let change = &mut state.changes.pending[at];
         (change.id, change.refused) = match staged {

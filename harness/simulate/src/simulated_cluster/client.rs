@@ -42,20 +42,24 @@ impl SimulatedCluster {
         if let Action::Atomic(action) = call.action {
             return Box::pin(self.execute_atomic(&call, action)).await;
         }
+
         let key = key_of(&call.bucket, &call.key, self.uses_other);
         let is_cart = call.bucket == CART_BUCKET;
         let operation = self.operation(call.action)?;
         let strict = call.strict;
         let quorum = call.quorum.or_else(|| self.draw_quorum(&key, Access::of(&operation), strict));
         let request = Request::new(key.clone(), operation.clone(), quorum, strict);
+
         let binding = Binding::new(self.simulation().settings().core.cluster, &key);
         let resumed = call.token.map(|token| Session::resume(&token, binding)).transpose();
         let mut session =
             resumed.map_err(|error| CallError::new(true, error.to_string()))?.unwrap_or_default();
+
         if self.sends_probes {
             self.try_foreign_context(&request, call.node, call.timeout).await;
         }
         let response = self.attempt(request, call.zone, call.node, call.only, call.timeout).await;
+
         Ok(match response? {
             Response::Found { object, degraded, forgotten, .. } if is_cart => {
                 let read = session.show(&object, forgotten, strict);
@@ -302,10 +306,12 @@ impl Routing for Routes<'_> {
             cluster.latencies(zone).sort(&mut owners, |node| *node);
             cluster.latencies(zone).sort(&mut members, |node| *node);
         }
+
         let simulation = cluster.simulation();
         let hosts = owners.iter().chain(&members).filter_map(|node| {
             Some((NodeNumber(simulation.host_of(*node)?), owners.contains(node)))
         });
+
         let mut candidates: Vec<Candidate<NodeNumber>> = Vec::new();
         for (node, is_owner) in hosts.chain(preferred.map(|node| (node, members.is_empty()))) {
             if candidates.iter().all(|listed| listed.node != node) {

@@ -31,11 +31,13 @@ impl SimulatedCluster {
         if !self.can_begin(fault) {
             return false;
         }
+
         let before = (self.simulation().now_us(), self.simulation().counts().by_path);
         self.state().ways_before.insert(id, before);
         self.state().active.insert(id, fault.clone());
         self.maybe_hang(fault);
         let changed = self.enforce();
+
         match fault {
             Fault::Kill(_)
             | Fault::Pause(_)

@@ -355,6 +355,7 @@ impl ClusterSpec {
         ]
         .map(str::to_owned)
         .to_vec();
+
         let (seeds, joins) = match origin {
             Origin::Bootstrap(seeds) => (seeds, true),
             Origin::Store => (&[][..], false),
@@ -368,6 +369,7 @@ impl ClusterSpec {
             arguments.extend(["--seed".to_owned(), seed.to_string()]);
         }
         arguments.extend(joins.then(|| "--join".to_owned()));
+
         if let Some(dir) = self.certificate(&node.number.to_string()) {
             arguments.extend(["--tls".to_owned(), path(&dir, remote::TLS)]);
         }
@@ -382,6 +384,7 @@ impl ClusterSpec {
             let dir = path(&self.key_trace(node.number), remote::TRACE);
             arguments.extend(["--key-trace".to_owned(), dir]);
         }
+
         for (name, value) in &self.options {
             // The flags of switches have no values.
             arguments.extend(["--option".to_owned(), format!("{name}={value}")]);

@@ -169,11 +169,13 @@ impl FaultFile {
             "running each fault once may take {}; raise --time-limit or lower --fault-every",
             format_duration(longest_round)
         );
+
         let pause_ms = pause.as_millis() as u64;
         let mut rng = Rng::of(seed, STREAM);
         let mut planned = Vec::new();
         let mut round: Vec<&Definition> = Vec::new();
         let mut at_ms = 0;
+
         loop {
             if round.is_empty() {
                 round.extend(&self.faults);
@@ -185,6 +187,7 @@ impl FaultFile {
             if Duration::from_millis(at_ms + for_ms) > time_limit {
                 return Ok(planned);
             }
+
             let nodes = match definition.scope {
                 Scope::Node => rng.pick(nodes).copied().into_iter().collect(),
                 Scope::Cluster => nodes.to_vec(),

@@ -46,12 +46,14 @@ impl CampaignArgs {
         let mut line = line.into_iter();
         let binary = line.next().filter(|binary| Path::new(binary).is_relative());
         let binary = binary.map(|binary| binary.to_string_lossy().into_owned());
+
         let mut definition = definition();
         let matches = definition.try_get_matches_from_mut(line.skip_while(|w| w != "campaign"))?;
         let flags = definition.get_arguments().filter(|flag| {
             let id = flag.get_id().as_str();
             !OUTPUT_FLAGS.contains(&id) && !REPLACED_FLAGS.contains(&id)
         });
+
         let mut typed = Typed { binary, ..Typed::default() };
         for flag in flags {
             let id = flag.get_id().as_str();

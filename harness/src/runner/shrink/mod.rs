@@ -124,6 +124,7 @@ impl Reruns<'_> {
             return Ok(false);
         }
         let Some(output) = self.runtime.block_on(self.execute(schedule))? else { return Ok(false) };
+
         let error = String::from_utf8_lossy(&output.stderr);
         let error = error.trim().trim_start_matches("error: ");
         let exited_with = |code: u8| output.status.code() == Some(code.into());
@@ -148,6 +149,7 @@ impl Reruns<'_> {
             }
             None => format!("no verdict ({}): {error}", output.status),
         };
+
         let has_failed = failure.is_some();
         self.finished.push(Rerun { schedule: schedule.clone(), failure });
         say(&format!("run {}: {}: {result}", self.finished.len(), size(schedule)));
@@ -161,12 +163,14 @@ impl Reruns<'_> {
         fs::create_dir_all(&self.store)
             .and_then(|()| fs::write(&file, json))
             .with_context(|| file.display().to_string())?;
+
         let mut command = Command::new(self.binary);
         command.args(["campaign", "--skip-simulator"]).args(self.flags);
         command.arg("--schedule").arg(&file).arg("--store").arg(&self.store);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).process_group(0);
         die_with_harness(command.as_std_mut());
         let mut child = command.spawn().with_context(|| self.binary.display().to_string())?;
+
         let mut pipe = child.stderr.take().context("the campaign has no stderr")?;
         let mut stderr = Vec::new();
         let wait = async {
@@ -179,7 +183,9 @@ impl Reruns<'_> {
             }
             child.wait().await.map(|_| None)
         };
+        // The pipe is drained meanwhile, because a full one would block the campaign.
         let (status, _) = tokio::try_join!(wait, tokio::io::copy(&mut pipe, &mut stderr))?;
+
         fs::remove_file(&file).with_context(|| file.display().to_string())?;
         Ok(status.map(|status| Output { status, stdout: Vec::new(), stderr }))
     }

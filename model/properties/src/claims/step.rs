@@ -119,6 +119,7 @@ impl<S: Storage> Step<'_, S> {
             // The message was checked in the step that prepared it.
             return Ok(());
         }
+
         require(message.view() == self.view.id(), ResponsesMatchStorage, || {
             format!("{node} is in {}, and sends {message} in {}", self.view.id(), message.view())
         })?;
@@ -126,6 +127,7 @@ impl<S: Storage> Step<'_, S> {
         if message.claims_fitness() && matches!(self.input, Input::View(_)) {
             self.check_fit(read_record)?;
         }
+
         let Some(content) = message.content() else { return Ok(()) };
         let partition = message.partition();
         let place = |key: &Key| RecordKey { partition, key: key.clone() };
@@ -223,9 +225,11 @@ impl<S: Storage> Step<'_, S> {
         let Some(bucket) = self.view.bucket(&key.key.bucket) else {
             return require(false, AcksMatchDisk, why);
         };
+
         let before = object_of(&self.before(key));
         let is_merged = has_merged(&object_of(&stored), &before, carried, bucket);
         require(is_merged, AcksMatchDisk, why)?;
+
         // A hint without a target list from this view is handed off to all owners.
         let Stored::Found(record) = &stored else { return Ok(()) };
         let Some(targets) =
@@ -233,6 +237,7 @@ impl<S: Storage> Step<'_, S> {
         else {
             return Ok(());
         };
+
         let owners = || self.view.all_owners(key.partition, bucket.n);
         let is_same_zone =
             |owner| bucket.spread == Spread::Node || self.view.zone(owner) == self.view.zone(node);
@@ -251,6 +256,7 @@ impl<S: Storage> Step<'_, S> {
         require(is_intact, ResponsesMatchStorage, || {
             format!("{node} sends {message}, in which an object does not match its digest")
         })?;
+
         if let Some(Content::Receipts(receipts)) = self.received() {
             return require(
                 receipts.contains(&(*digest, Receipt::Wanted)),
@@ -264,6 +270,7 @@ impl<S: Storage> Step<'_, S> {
         {
             return Ok(());
         }
+
         let key = RecordKey { partition: message.partition(), key: key.clone() };
         let stored = self.storage.read(&key);
         let is_stored = object.as_ref().map_or_else(
@@ -492,11 +499,13 @@ fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bu
     let is_remembered = |add_id: &AddId| {
         is_cancelled(after, *add_id) || (is_full && after.cancelled().first() > Some(add_id))
     };
+
     let is_removed = |dot: Dot| {
         let is_omitted =
             omitted.binary_search(&dot).is_ok() || base.is_some_and(|base| base.covers(dot));
         has_seen(object, dot) && !is_live(object, dot) && !is_omitted
     };
+
     let has_lost = |value: &Value| {
         let stamp = |value: &Value| (value.time_us, value.put_id);
         after.values().into_iter().any(|winner| stamp(winner) >= stamp(value))
@@ -513,11 +522,13 @@ fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bu
                 }
             }
     };
+
     // A full list need not remember the request's cancellations, but they must have taken effect.
     let is_change_applied = |base: &VersionVector| {
         base.dots().iter().all(|dot| has_seen(before, *dot) && has_seen(after, *dot))
             && !after.additions().iter().any(|added| is_cancelled(object, added.add_id))
     };
+
     base.is_none_or(is_change_applied)
         && object.seen().dots().iter().all(|dot| has_seen(after, *dot))
         && object.cancelled().iter().all(is_remembered)

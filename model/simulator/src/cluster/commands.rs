@@ -34,6 +34,7 @@ impl Cluster {
         let Some(process) = &self.hosts[host].process else { return };
         let staged: Vec<Staged> = process.membership.staged().cloned().collect();
         let Some(view) = process.membership.view().cloned() else { return };
+
         let mut changes = self.clean_up(&process.membership, &view, &staged);
         if !self.is_adversary_paused {
             let mut rng = self.random(Purpose::Adversary, host as u64);
@@ -49,6 +50,7 @@ impl Cluster {
                 );
             }
         }
+
         changes.retain(|change| !(self.hosts[host].has_old_binary && is_new(change)));
         let is_withdrawn = |id| staged.iter().any(|of| of.change == StagedChange::Withdraw(id));
         for change in changes {
@@ -75,6 +77,7 @@ impl Cluster {
         let quorum = |rng: &mut Rng| rng.between(1, template.n.into()) as u8;
         let changes_spread = self.settings.adversary.is_some_and(|of| of.changes_spread);
         let kinds = if self.uses_all_commands() { 14 } else { 10 };
+
         let command = match (rng.below(kinds), dead) {
             (0, _) => Command::Weight(node, 1 << rng.below(3)),
             (1, _) => {

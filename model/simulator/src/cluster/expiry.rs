@@ -102,11 +102,13 @@ impl Cluster {
         }
         self.expiries.next_us = self.now_us + TURN_US;
         let mut rng = self.random(Purpose::Expiry, 0);
+
         let is_over =
             |(_, until_us): &mut (_, u64)| self.is_adversary_paused || self.now_us >= *until_us;
         if let Some((side, _)) = self.expiries.split.take_if(is_over) {
             self.set_cut(&side, None);
         }
+
         let wrong = usize::from(self.settings.seed.is_multiple_of(3));
         if self.is_adversary_paused {
             // No restart may disturb a cluster that is expected to become quiet.
@@ -117,6 +119,7 @@ impl Cluster {
             let skew_ms = rng.between(0, 4 * PERIOD_MS) as i64 - 2 * PERIOD_MS as i64;
             self.set_clock(wrong, if rng.chance(0.5) { 0 } else { skew_ms });
         }
+
         self.disturb_expiry(&mut rng);
         self.expiries.run = match self.expiries.run.take() {
             Some(run) => self.advance_run(run, &mut rng),
@@ -161,21 +164,25 @@ impl Cluster {
     fn disturb_expiry(&mut self, rng: &mut Rng) {
         let expiring = self.settings.buckets.iter().filter(|of| of.expire_after_s.is_some());
         let Some(bucket) = rng.pick(&Vec::from_iter(expiring)).copied().cloned() else { return };
+
         if rng.chance(0.1) {
             let key = Key::new(bucket.name.clone(), format!("k{}", self.requests).as_bytes());
             self.write_expiring(rng.below(self.hosts.len() as u64) as usize, key, false, rng);
         }
+
         let due_ms = self.wall_clock_ms() - PERIOD_MS;
         let is_due = |write: &&Write| (due_ms..due_ms + 1_000).contains(&AddId(write.id).time_ms());
         let due = self.expiries.writes.values().filter(is_due).filter(|_| rng.chance(0.04));
         for key in Vec::from_iter(due.map(|write| write.key.clone())) {
             self.revive(key, false, rng);
         }
+
         let workers = self.expiries.run.iter().flat_map(|run| &run.workers);
         let unsent = workers.filter(|worker| worker.request.is_none()).filter_map(Worker::key);
         for key in Vec::from_iter(unsent.filter(|_| rng.chance(0.3)).cloned()) {
             self.revive(key, true, rng);
         }
+
         let current = self.newest_view().and_then(|view| view.bucket(&bucket.name));
         let is_on = current.is_some_and(|current| current.expire_after_s.is_some());
         if rng.chance(if is_on { 0.001 } else { 0.03 }) {
@@ -340,10 +347,12 @@ impl Cluster {
             let about = Some((key.clone(), id));
             Err(Violation { property: Property::OnlyIdleKeysExpire, about, why })
         };
+
         let named = self.named_by(&key, &removal.operation);
         let Some((newest, newest_ms)) = named.iter().max_by_key(|(_, time_ms)| **time_ms) else {
             return Ok(());
         };
+
         let now_ms = self.wall_clock_ms();
         let due_ms = newest_ms + PERIOD_MS;
         if now_ms < due_ms {
@@ -352,6 +361,7 @@ impl Cluster {
         if !read.may_expire {
             return violation(*newest, "expired after expiry was turned off".to_owned());
         }
+
         for write in self.expiries.writes.values().filter(|write| write.key == key.key) {
             let age_ms = now_ms - write.sent_ms;
             let seen_ms = if write.is_strict { due_ms.max(read.sent_ms) } else { due_ms };
@@ -366,6 +376,7 @@ impl Cluster {
                 return violation(write.id, format!("expired {age_ms} ms after it was written"));
             }
         }
+
         self.expiries.writes.retain(|_, write| !named.contains_key(&write.id));
         Ok(())
     }

@@ -161,6 +161,7 @@ impl Cluster {
             }
             return;
         }
+
         let mut delay_us = wire.link.delay_us;
         if let Some(rate) = wire.link.bytes_per_s {
             let transfer_us = envelope.bytes() * 1_000_000 / rate.max(1);
@@ -172,10 +173,12 @@ impl Cluster {
             wire.busy_until_us = now + backlog_us + transfer_us;
             delay_us += backlog_us + transfer_us;
         }
+
         if self.withhold(to, sender, &envelope) {
             return;
         }
         let Some(blocked_us) = self.adversary_delay(from, to, &envelope) else { return };
+
         let network = self.settings.network;
         let mut rng = self.random(Purpose::Delay, to as u64);
         delay_us += self.zone_delay_us(self.hosts[from].zone, to);
@@ -188,6 +191,7 @@ impl Cluster {
             delay_us = wire.last_arrival_us - now;
             self.transfers.longest_queue_us = self.transfers.longest_queue_us.max(delay_us);
         }
+
         delay_us += blocked_us;
         if rng.below(1_000_000) < network.late_ppm {
             self.counts.late += 1;
@@ -195,6 +199,7 @@ impl Cluster {
             self.note_delay(late_us);
             delay_us += late_us;
         }
+
         let envelope = if self.settings.encodes_messages {
             let crosses_zones = self.hosts[from].zone != self.hosts[to].zone;
             envelope.encode_and_decode(self.hosts[to].id(), crosses_zones, &mut self.traffic)

@@ -275,6 +275,7 @@ impl Cluster {
             let _guard = mutants::enable(None);
             Layout::form(members.clone(), partitions, settings.buckets.clone())?
         };
+
         let view = View::new(Arc::new(layout));
         let saved = Arc::new(PersistentState::new(Arc::new(view)));
         let hosts = members.into_iter().zip(&settings.zones).map(|(member, zone)| {
@@ -285,6 +286,7 @@ impl Cluster {
             host.disk.sync(1);
             host
         });
+
         Ok(Self {
             hosts: hosts.collect(),
             seeds: (0..settings.zones.len().min(3)).collect(),

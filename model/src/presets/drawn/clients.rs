@@ -79,10 +79,12 @@ pub(super) fn draw(draft: &mut Draft<'_>) -> Vec<String> {
     } else {
         "client"
     };
+
     let has_second_key = draft.keys > 1 && !has_sessions;
     let mut names = Vec::new();
     let mut on_second_key = Vec::new();
     let mut additions: [Vec<String>; 2] = Default::default();
+
     for (client, script) in story.split(" | ").enumerate() {
         let mut tasks = Vec::new();
         let mut read = None;

@@ -172,10 +172,12 @@ impl Draft<'_> {
             self.line("members", members);
         }
         self.nodes = members;
+
         let decrees = self.draw_decrees();
         self.line("outsiders", self.nodes - members);
         let bucket = self.draw_buckets(owners, members);
         let tasks = self.draw_clients(bucket);
+
         for (number, decree) in decrees.iter().enumerate() {
             let waits = self.chance(if number == 0 { 60 } else { 10 });
             let after = format!(", after {}", self.rng.pick(&tasks).name);
@@ -185,6 +187,7 @@ impl Draft<'_> {
             self.line("decreed", 1);
             self.maybe(70, "behind", Self::some_nodes);
         }
+
         self.maybe(30, "reaper", |draft| {
             let reaper = format!("{} after {}", draft.node(), draft.rng.pick(&tasks).name);
             let up_to = format!(" up-to {}", draft.rng.pick(&tasks).name);
@@ -193,12 +196,14 @@ impl Draft<'_> {
         self.maybe(30, "slow-clock", |draft| {
             format!("{} {}", draft.node(), times::time(draft.rng))
         });
+
         let first_client = tasks.iter().take_while(|task| task.name.starts_with("c1.")).count();
         if self.chance(25) {
             let last = self.up_to(first_client);
             self.line("begins-after", format!("c1.{last}"));
             self.maybe(50, "unreachable", Self::node);
         }
+
         self.draw_faults();
         self.draw_settings();
     }
@@ -212,11 +217,13 @@ impl Draft<'_> {
         } else {
             self.maybe(12, "conflict", |_| "last-write-wins");
         }
+
         self.maybe(60, "r", |draft| draft.up_to(owners));
         self.maybe(60, "w", |draft| draft.up_to(owners));
         if self.chance(25) {
             self.draw_overlapping_quorums(["strict-r", "strict-w"], owners);
         }
+
         if members > owners && self.chance(25) {
             let partitions = *self.rng.pick(&[2, 4]);
             self.line("partitions", partitions);
@@ -226,6 +233,7 @@ impl Draft<'_> {
                 (0..keys).map(|key| of_key(key % partitions).join(" ")).collect();
             self.maybe(70, "key-owners", |_| lists.join(", "));
         }
+
         if self.chance(15) {
             // Layouts spread the owners over zones, so only the other nodes' zones are free.
             let count = 1 + self.up_to(2);
@@ -241,6 +249,7 @@ impl Draft<'_> {
                 self.line("decree", "finish");
             }
         }
+
         if self.chance(55) {
             let others = self.up_to(owners + 1);
             self.line("other-owners", others);
@@ -291,6 +300,7 @@ impl Draft<'_> {
         let leave = if members.len() > 1 { 25 } else { 0 };
         let forget = if former.is_empty() { 0 } else { 100 };
         let weights = [30, 6, 20, leave, forget, 8, 3, 3];
+
         let (command, removes, adds) = match self.rng.weighted(&weights) {
             0 => (format!("replace {old} by {new}"), true, true),
             1 => {
@@ -305,6 +315,7 @@ impl Draft<'_> {
             6 => (format!("address {old}"), false, false),
             _ => ("delete-bucket".into(), false, false),
         };
+
         if removes {
             former.push(members.remove(place));
         }

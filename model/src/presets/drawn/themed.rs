@@ -111,6 +111,7 @@ impl<'a> Draft<'a> {
             // Late additions meet the floor of a reap round.
             themes.push(Reap);
         }
+
         let has = |theme| themes.contains(&theme);
         let owners = 1 + rng.weighted(&[15, 55, if has(Trees) { 50 } else { 25 }]);
         let needs_fallback = has(Hints) || has(Timeout) || has(NonOwners);
@@ -150,11 +151,13 @@ impl<'a> Draft<'a> {
         if self.fallbacks > 1 && self.rng.random_ratio(50, 100) {
             self.line("first-fallback", 1);
         }
+
         match self.is_cart {
             true => self.line("kind", "cart"),
             false if self.rng.random_ratio(15, 100) => self.line("conflict", "last-write-wins"),
             false => {}
         }
+
         if self.has(Quorums) {
             self.w = 1 + self.rng.random_range(0..self.owners);
             let least = self.owners + 1 - self.w;
@@ -162,6 +165,7 @@ impl<'a> Draft<'a> {
             self.line("r", least + more);
             self.line("w", self.w);
         }
+
         if self.keys > 1 {
             self.line("keys", 2);
             let others = ["tree-page", "reap-page", "max-marks", "repair-parallel"];
@@ -169,6 +173,7 @@ impl<'a> Draft<'a> {
             let page = if moves { "handoff-page" } else { *self.rng.pick(&others) };
             self.line(page, 1);
         }
+
         if self.has(Zones) {
             // A bucket cannot ask for more zones than its owners have.
             let owners = (0..self.owners).map(|owner| owner % self.w.max(2)).collect::<Vec<_>>();
@@ -177,6 +182,7 @@ impl<'a> Draft<'a> {
             self.line("zones", zones.collect::<Vec<_>>().join(" "));
             self.line("spread", "zone");
         }
+
         if self.rng.random_ratio(25, 100) {
             let owners = self.rng.random_range(1..=3);
             self.line("other-owners", owners);
@@ -192,6 +198,7 @@ impl<'a> Draft<'a> {
         } else {
             String::new()
         };
+
         let new = node(self.members());
         let old = node(self.rng.random_range(0..self.owners));
         let replace = format!("replace {old} by {new}");
@@ -205,8 +212,10 @@ impl<'a> Draft<'a> {
             5 => (format!("join {new}"), vec!["abort"]),
             _ => (replace.clone(), vec!["abort", &*replace, "finish"]),
         };
+
         self.line("decree", format!("{first}{after}"));
         then.into_iter().for_each(|decree| self.line("decree", decree));
+
         if self.rng.random_ratio(50, 100) {
             let count = 1 + self.rng.random_range(0..2);
             self.line("catch-up", count);
@@ -251,6 +260,7 @@ impl<'a> Draft<'a> {
         } else if self.rng.random_ratio(8, 100) {
             self.line("slow-disks", "yes");
         }
+
         for (theme, budget, count) in
             [(Wipe, "wipe", 1), (Rollback, "rollback", 1), (Fill, "fill", 3)]
         {
@@ -258,6 +268,7 @@ impl<'a> Draft<'a> {
                 self.line(budget, count);
             }
         }
+
         let mut bumps = rounds;
         if self.has(Corrupt) {
             let count = 1 + self.rng.weighted(&[70, 30]);
@@ -285,6 +296,7 @@ impl<'a> Draft<'a> {
             let lossy = self.rng.random_range(0..all);
             self.line("lossy", node(lossy));
         }
+
         for (theme, budget) in [(Timeout, "replica-timeout"), (Retry, "retry")] {
             if self.has(theme) {
                 self.line(budget, 1);
@@ -294,6 +306,7 @@ impl<'a> Draft<'a> {
         if self.has(Deadline) || is_late {
             self.line("deadline", 1);
         }
+
         if self.has(Limits) {
             let limit = *self.rng.pick(&LIMITS);
             self.line(limit, 1);
@@ -327,6 +340,7 @@ impl<'a> Draft<'a> {
             String::new()
         };
         self.line("reaper", format!("{reaper} after {after}{up_to}"));
+
         let count = if self.keys > 1 || self.rng.random_ratio(15, 100) { 2 } else { 1 };
         // A round whose floor is lowered is retried.
         let has_slow_clock = self.is_cart && self.rng.random_ratio(30, 100);
@@ -336,6 +350,7 @@ impl<'a> Draft<'a> {
             self.line("slow-clock", format!("{slow} {time}"));
         }
         self.line("reap", count + usize::from(has_slow_clock));
+
         // Most reaping bugs need a prior deletion, which takes many steps.
         if !self.has(Change) && self.rng.random_ratio(50, 100) {
             self.line("begins-after", end_of_first);

@@ -89,6 +89,7 @@ impl Setup {
         if let Ok(view) = first_view(plan, &nodes, mutant) {
             decreed[0] = Arc::new(view);
         }
+
         let views = with_bumps(&decreed, &nodes, plan.budgets.left(Budget::ViewBump));
         let keys = keys_in(&decreed[0], &bucket.name, &partitions);
         let other_partitions = vec![partitions[0]; plan.others.keys.into()];

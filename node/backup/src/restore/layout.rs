@@ -69,21 +69,25 @@ pub(super) async fn change(
     if restores.is_empty() {
         return Ok(());
     }
+
     let pending = |directory: &Directory| -> Vec<Command> {
         let due = restores
             .iter()
             .filter(|(name, id)| step.applies(*id, directory.restore_of(name.as_str())));
         due.map(|(name, id)| step.command(name.clone(), *id)).collect()
     };
+
     let directory = client.refresh().await.map_err(unreachable)?;
     let sets = pending(&directory);
     if sets.is_empty() {
         return wait_for_all(client, directory.layout().number(), timeout).await;
     }
+
     let changes = new.into_iter().map(Command::BucketCreate).chain(sets);
     let changes: Vec<_> = changes.map(NewChange::of).collect();
     let staged = client.stage(changes.clone(), false, timeout).await.map_err(unreachable)?;
     staged.map_err(|why| BackupError::Refused(why.to_string()))?;
+
     let ended = poll(async || {
         let is_undone = is_any_undone(client, &changes, timeout).await;
         client.refresh().await.ok().filter(|now| is_undone || pending(now).is_empty())
@@ -93,6 +97,7 @@ pub(super) async fn change(
         let why = "the layout change was withdrawn, or undone by another restore or an abort";
         return Err(BackupError::Cluster(why.to_owned()));
     }
+
     wait_for_all(client, directory.layout().number(), timeout).await
 }
 

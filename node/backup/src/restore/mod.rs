@@ -121,6 +121,7 @@ impl<'a> Restore<'a> {
             Ok(settled) => settled?,
             Err(_elapsed) => client.refresh().await.map_err(unreachable)?,
         };
+
         let mut targets = BTreeMap::new();
         for (old, new) in buckets {
             let name = BucketName::parse(new).map_err(BackupError::Refused)?;
@@ -130,12 +131,14 @@ impl<'a> Restore<'a> {
                 targets.insert(old.clone(), target(dir, &directory, old, bucket, mode)?);
             }
         }
+
         // The outcome is decided in the reserved bucket, without which no bucket would open again.
         if let Some(system) = directory.bucket(SYSTEM_BUCKET) {
             check_size(&directory, system)?;
             // A restore needs every node. This finds an absent one even if all targets are new.
             scan(client, slice::from_ref(system), timeout, async |_| Ok(())).await?;
         }
+
         for Target { bucket, restore, state, .. } in targets.values() {
             if *state == State::Closed
                 && is_aborted(client, bucket.name.as_str(), *restore, timeout).await?
@@ -143,6 +146,7 @@ impl<'a> Restore<'a> {
                 return Err(unfinished(bucket.name.as_str()));
             }
         }
+
         let plan = Self { client, dir, timeout, targets, cancelled: Cancelled::new() };
         plan.check_existing().await?;
         Ok(plan)
@@ -332,9 +336,13 @@ pub async fn abort(
         let outcome = decide(client, name.as_str(), restore, Outcome::Aborted, timeout).await?;
         outcomes.insert(name.to_string(), outcome);
     }
+
+    // The fence comes before the deletion, so that a restore that still runs cannot write behind
+    // it.
     let mut aborted = directory.restores();
     aborted.retain(|(name, _)| outcomes[name.as_str()] == Outcome::Aborted);
     layout::change(client, Vec::new(), Step::Fence, &aborted, timeout).await?;
+
     let buckets: Vec<_> =
         aborted.iter().filter_map(|(name, _)| directory.bucket(name.as_str())).cloned().collect();
     let delete = async |records: Merged| {
@@ -350,6 +358,7 @@ pub async fn abort(
         writer.finish().await
     };
     scan(client, &buckets, timeout, delete).await?;
+
     let mut ended = directory.restores();
     ended.retain(|(name, _)| outcomes[name.as_str()] != Outcome::Merge);
     layout::change(client, Vec::new(), Step::Open, &ended, timeout).await?;
@@ -406,6 +415,7 @@ fn target(
     bucket.check().map_err(|why| BackupError::Refused(format!("bucket {name}: {why}")))?;
     check_size(directory, &bucket)?;
     check_no_period(directory, &bucket.name)?;
+
     let id_of = |mode, layout| {
         let suffix = if mode == Mode::Merge { " merge" } else { "" };
         restore_id(&format!("{} {old}{suffix}", dir.manifest().id), layout)
@@ -414,6 +424,8 @@ fn target(
         let why = format!("bucket {name} loses additions, because it has last-write-wins");
         return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
     }
+
+    // An interrupted restore resumes in its original mode, which only its id records.
     if let Some(restore) = directory.restore_of(name) {
         let began_in =
             |mode: &Mode| (0..directory.layout().number()).any(|at| id_of(*mode, at) == restore);
@@ -421,6 +433,7 @@ fn target(
         let mode = mode.ok_or_else(|| unfinished(name))?;
         return Ok(Target { bucket, restore, mode, state: State::Closed });
     }
+
     let state = match directory.bucket(name) {
         None => State::Missing,
         Some(known) if is_compatible(known, &bucket) => State::Open,

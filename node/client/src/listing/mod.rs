@@ -208,6 +208,7 @@ impl Listing<'_> {
         if bucket.is_closed() {
             return Err(Incomplete::Failed(Error::Refused(Refusal::Closed)));
         }
+
         let (Partition(first), mut after) = match cursor {
             Cursor::StartOf(partition) => (*partition, None),
             Cursor::After(name) => {
@@ -215,6 +216,7 @@ impl Listing<'_> {
                 (directory.view.partitions().of(&key), Some(key))
             }
         };
+
         let end = directory.partitions().min(first.saturating_add(self.window));
         let mut reads = Vec::new();
         for partition in (first..end).map(Partition) {
@@ -223,6 +225,7 @@ impl Listing<'_> {
                 CopyQuery { partition, bucket: only, after: after.take(), with_values: false };
             reads.push(self.read_partition(directory, bucket, query, deadline));
         }
+
         let next = (end < directory.partitions()).then_some(Cursor::StartOf(Partition(end)));
         let mut round = Round { keys: Vec::new(), finished: 0, next };
         for KeyPage { keys, next } in try_join_all(reads).await? {
@@ -233,12 +236,14 @@ impl Listing<'_> {
             }
             round.finished += 1;
         }
+
         let limit = if bucket.is_atomic { self.limit.min(MAX_ATOMIC_KEYS) } else { self.limit };
         if round.keys.len() > limit {
             round.keys.truncate(limit);
             round.finished = 0;
             round.next = round.keys.last().map(|last| Cursor::After(last[..].into()));
         }
+
         if bucket.is_atomic {
             round.keys = self.without_deleted(round.keys).await.map_err(Incomplete::Failed)?;
         }

@@ -221,6 +221,7 @@ fn merged_page_ends_with_the_shortest_and_omits_only_keys_known_to_be_deleted() 
         next: Some(on_other.clone()),
         ..page(2, Phase::Old, other)
     };
+
     let view = view(Phase::Old);
     let bucket = bucket();
     let mut tally = Tally::new(&view, &bucket, Partition(0), true);
@@ -228,6 +229,7 @@ fn merged_page_ends_with_the_shortest_and_omits_only_keys_known_to_be_deleted() 
     assert_eq!(tally.check_quorum(), Err(Error::Unavailable { have: 1, need: 2 }));
     assert_eq!(tally.add(NodeId(2), other), Ok(()));
     assert_eq!(tally.check_quorum(), Ok(()));
+
     let merged = tally.into_page();
     assert_eq!(merged.next.as_ref(), Some(&on_other));
     assert_eq!(merged.keys, [corrupt, rewritten, on_one, on_other].into());

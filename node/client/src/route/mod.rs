@@ -182,6 +182,7 @@ impl Routes {
                 node: Route { endpoint, member },
             }
         };
+
         let directory = self.directory();
         if let Target::Only(node) = target {
             let member = directory.as_ref().and_then(|directory| directory.member(node));
@@ -190,6 +191,7 @@ impl Routes {
         let Some(directory) = &directory else {
             return self.seeds.iter().map(|seed| candidate(seed, None, true)).collect();
         };
+
         let mut owners = directory.owners(key);
         self.sort_by_distance(&mut owners);
         self.maybe_ping(&owners, now);
@@ -198,9 +200,11 @@ impl Routes {
         if only_best && target == Target::Owners && candidates.iter().any(|it| !it.is_avoided) {
             return candidates;
         }
+
         let mut members: Vec<_> = directory.members.iter().collect();
         self.sort_by_distance(&mut members);
         candidates.extend(members.iter().map(|it| candidate(&it.address, Some(it.id), false)));
+        // The owners are members too, so only the first entry of each endpoint is kept.
         let mut listed = HashSet::new();
         candidates.retain(|it| listed.insert(Arc::as_ptr(&it.node.endpoint)));
         candidates

@@ -69,6 +69,7 @@ impl Publisher {
     /// shows is already enforced.
     fn publish(&self, result: Result<Tokens, TokenError>, now_s: u64) {
         let mut report = TokenReport::new(self.report.borrow().in_use.clone());
+        // A missing file revokes all tokens, whereas an unreadable one changes none.
         let result = match result {
             Err(error) if error.is_missing() => Ok(Tokens::default()),
             result => result,
@@ -86,6 +87,7 @@ impl Publisher {
                 report.problems.push(problem);
             }
         }
+
         let tokens = self.tokens.borrow().clone();
         if !tokens.has_valid(now_s) {
             let cause = match &self.path {
@@ -98,6 +100,7 @@ impl Publisher {
         }
         report.problems.extend(tokens.expiry_problems(&self.expired_uses, now_s));
         report.next_expiry_s = tokens.next_expiry_s(now_s);
+
         self.report.send_replace(report);
     }
 }

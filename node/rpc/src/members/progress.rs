@@ -57,6 +57,7 @@ impl Members {
         if let (Some(next), true) = (view.next, view.in_progress.contains(&id)) {
             return self.progress_towards(next);
         }
+
         let drains =
             matches!(change.change.command(), Some(Command::Leave(node)) if self.drains(node.0));
         let withdrawn = withdraws(&change.change);
@@ -74,6 +75,7 @@ impl Members {
                 (false, false) => Progress::GivenUp { layout: view.layout },
             };
         }
+
         match self.staged.iter().find(|change| change.id == id) {
             Some(change) => Progress::Staged(change.why.clone()),
             None => Progress::Unknown,

@@ -328,8 +328,10 @@ impl Configs {
             let why = format!("the certificate has none of the names {names}");
             return Err(TlsError::new(&chain_file, why));
         };
+
         let key = PrivateKeyDer::from_pem_file(&key_file);
         let key = key.map_err(|error| TlsError::new(&key_file, error))?;
+
         let cas = certificates(&ca_file)?;
         let mut roots = RootCertStore::empty();
         for (ca, _) in &cas {
@@ -338,6 +340,7 @@ impl Configs {
         let ca_validity = issuer_validity(&chain, validity, cas).map_err(|error| {
             TlsError::new(&chain_file, format!("no CA in ca.crt accepts the certificate ({error})"))
         })?;
+
         Self::new(chain, &key, roots, role, validity, ca_validity).map_err(|error| {
             if matches!(error, rustls::Error::InconsistentKeys(_)) {
                 TlsError::new(&key_file, "the key does not match the certificate in tls.crt")

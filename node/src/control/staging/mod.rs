@@ -47,6 +47,7 @@ pub(super) fn check(
     if matches!(Snapshot::new(me, membership).standing, Standing::Removed) {
         return Err(StageError::Removed);
     }
+
     let base = view.layout().number();
     let mut new = Vec::with_capacity(changes.len());
     for change in changes {
@@ -56,6 +57,8 @@ pub(super) fn check(
     if let Some(why) = new.iter().find_map(|staged| replaces_by_member(view, staged)) {
         return Err(StageError::Invalid(why));
     }
+
+    // The new changes are judged together with those that are already staged.
     let known: Vec<Staged> = membership.staged().cloned().collect();
     let fresh = new.iter().filter(|new| known.iter().all(|known| known.id != new.id));
     let all: Vec<Staged> = known.iter().chain(fresh).cloned().collect();
@@ -64,6 +67,7 @@ pub(super) fn check(
     }
     let effect = membership.preview(&all).ok_or(StageError::NoView)?;
     let mut preview = preview(membership, &new, &all, &effect)?;
+
     let living = new.iter().find_map(|new| membership.live_owner_declared_lost(&new.change));
     if let Some(node) = living {
         let why = format!(
@@ -73,9 +77,12 @@ pub(super) fn check(
         );
         return Err(StageError::Refused { why, preview: Box::new(preview) });
     }
+
     if !only_plan && changes.iter().all(|change| change.skips_disk_check) {
         return Ok(Checked::Allowed { staged: new, preview });
     }
+
+    // A survey of the disks is needed only if the new changes move data to some node.
     let before = final_layout(view, &membership.preview(&known).ok_or(StageError::NoView)?);
     let movement = Movement::new(view, before, final_layout(view, &effect));
     let Some(survey) = survey else {
@@ -92,6 +99,7 @@ pub(super) fn check(
         nodes.extend(newest);
         return Ok(Checked::NeedsSurvey(nodes));
     };
+
     preview.receivers = movement.receivers(survey);
     let suspected = membership.suspected();
     let is_dead = |node| match survey.get(&node) {

@@ -192,8 +192,10 @@ async fn serve_connection(
         Some(tls) => timeout(HEADER_TIMEOUT, tls.accept_anonymous(stream)).await??,
         None => stream.into(),
     };
+
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(HEADER_BYTES);
+
     let request_began = Mutex::new(Instant::now());
     let began = || request_began.lock();
     let admission = Admission::new(&pages.shutdown);
@@ -207,6 +209,7 @@ async fn serve_connection(
             sleep_until(deadline()).await;
         }
     };
+
     let (mut stream, watchdog) = slow_readers::watch(stream);
     let memory = || pages.serving().map(|(node, _)| node.memory());
     let served = async {
@@ -218,12 +221,14 @@ async fn serve_connection(
         }
         serving.await
     };
+
     tokio::select! {
         biased;
         served = served => served?,
         () = watchdog.evicted(memory) => return Err("the client reads too slowly".into()),
         () = stalled => return Err("the client has stalled".into()),
     }
+
     drop(admission);
     pages.shutdown.discard_input(stream).await;
     Ok(())
@@ -291,6 +296,8 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
         let why = "this process records its metrics elsewhere\n".to_owned();
         return (StatusCode::NOT_FOUND, why);
     };
+
+    // These values are sampled at each scrape instead of being recorded when they change.
     gauge!("cartwheel_build_info", "version" => VERSION).set(1.0);
     gauge!("cartwheel_hints").set(node.hints() as f64);
     if let Some(view) = node.snapshot().view.as_deref() {
@@ -310,6 +317,7 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     gauge!("cartwheel_pending").set(node.pending() as f64);
     gauge!("cartwheel_tree_partitions_left").set(node.trees_left() as f64);
     gauge!("cartwheel_most_clock_entries").set(node.clock_entries() as f64);
+
     let seen = server.counts();
     gauge!("cartwheel_connections").set(seen.connections as f64);
     counter!("cartwheel_connections_refused_total").absolute(seen.refused_connections);
@@ -319,6 +327,7 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     counter!("cartwheel_overloaded_requests_total").absolute(overloaded);
     counter!("cartwheel_shared_additions_total").absolute(node.shared_additions());
     counter!("cartwheel_overloaded_batches_total").absolute(seen.overloaded_batches);
+
     if let Ok(bytes) = node.engine().size_bytes() {
         gauge!("cartwheel_store_bytes").set(bytes as f64);
     }
@@ -328,6 +337,7 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
     gauge!("cartwheel_free_space_reserve_bytes").set(reserve_bytes as f64);
     gauge!("cartwheel_commit_running_seconds").set(node.space.commit_age().as_secs_f64());
     gauge!("cartwheel_short_of_space").set(f64::from(u8::from(space.is_short())));
+
     let memory = node.router.memory();
     gauge!("cartwheel_memory_budget_bytes").set(memory.budget_bytes() as f64);
     gauge!("cartwheel_memory_waiting_limit_bytes").set(memory.waiting_limit() as f64);
@@ -336,6 +346,7 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
         let waiting = memory.part(part).in_use();
         gauge!("cartwheel_memory_bytes", "part" => name).set(waiting as f64);
     }
+
     let stats = node.throttle.stats();
     gauge!("cartwheel_background_allowance").set(stats.allowance);
     counter!("cartwheel_background_pages_total").absolute(stats.pages);
@@ -345,6 +356,7 @@ async fn metrics_page(State(pages): State<Weak<Pages>>) -> (StatusCode, String) 
         gauge!("cartwheel_foreground_usual_seconds", "kind" => *kind)
             .set(latency.baseline_us / 1e6);
     }
+
     (StatusCode::OK, recorder.render())
 }
 

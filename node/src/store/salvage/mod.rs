@@ -84,6 +84,8 @@ impl Salvage {
             // A copied store may lack the lock file, or be on a file system without locking.
             Ok(Ok(()) | Err(TryLockError::Error(_))) | Err(_) => {}
         }
+
+        // The identity file may be damaged too, in which case the directories tell the engine.
         let identity = match read_identity(data) {
             Err(error @ StoreError::OtherFormat { .. }) => return Err(error),
             read => read.ok(),
@@ -92,6 +94,7 @@ impl Salvage {
         let found = EngineKind::ON_DISK.into_iter().find(|kind| kind.dir(data).exists());
         let kind = bound.or(found).unwrap_or(EngineKind::Sled);
         let (engine, loss) = open_copy(kind, &kind.dir(data), copy)?;
+
         let identity = identity
             .map(|(store, binding)| (store.id, store.name, binding.map(|binding| binding.cluster)));
         let (view, newer) = match readable(|| Ok(read_membership(engine.as_ref()))) {
@@ -100,6 +103,7 @@ impl Salvage {
             Some(Err(_)) | None => (None, None),
         };
         let runs = readable(|| Incarnations::read(engine.as_ref()));
+
         let copy = copy.to_owned();
         let salvage = Self { engine, identity, view, runs, loss, corrupt: Cell::new(0), copy };
         if let Some(newer) = newer {

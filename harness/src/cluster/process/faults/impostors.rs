@@ -26,12 +26,14 @@ impl ProcessCluster {
             let slot = slots.get(&number).context("there is no such slot")?;
             (slot.listen, slot.address)
         };
+
         let name = format!("impostor-{}", id + 1);
         let spec = ClusterSpec {
             data: self.spec.data.join(&name),
             logs: self.spec.logs.join(&name),
             ..ClusterSpec::in_dir(&self.spec.binary, NODES, &self.spec.data)
         };
+
         let mut prepared = spec.prepare().await?;
         let seeds: Vec<_> = prepared.iter().map(|node| node.listen).collect();
         let origin = Origin::Bootstrap(&seeds);
@@ -40,11 +42,13 @@ impl ProcessCluster {
         processes.iter_mut().try_for_each(NodeProcess::start)?;
         spec.bootstrap(seeds[0], &ConnectOptions::default(), processes.iter_mut().collect())
             .await?;
+
         // It moves only now: a node without a cluster would join that of the members who dial it.
         processes[0].kill().await?;
         prepared[0].listen = listen;
         processes[0] = spec.process(&prepared[0], address, Origin::Store);
         processes[0].start()?;
+
         let deadline = Instant::now() + READY_WITHIN;
         while let Err(why) = takes_writes(&address.to_string()).await {
             for process in &mut processes {
@@ -57,6 +61,7 @@ impl ProcessCluster {
             }
             tokio::time::sleep(RETRY_EVERY).await;
         }
+
         self.foreign_processes().insert(number, processes);
         Ok(())
     }

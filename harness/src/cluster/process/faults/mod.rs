@@ -221,6 +221,7 @@ impl ProcessCluster {
         let Some(slot) = slots.get_mut(&number).filter(|slot| slot.is_in_use()) else {
             return Ok(false);
         };
+
         let mut changed = false;
         let has_ended = self.poll_unexpected_exit(slot)?.is_some();
         let process = &mut slot.process;
@@ -232,10 +233,12 @@ impl ProcessCluster {
             process.kill().await?;
             changed = true;
         }
+
         if !down && !process.is_up() {
             process.start()?;
             changed = true;
         }
+
         if process.is_up() && paused != process.is_paused() {
             process.pause(paused).await?;
             changed = true;

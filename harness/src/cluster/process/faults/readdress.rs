@@ -20,6 +20,7 @@ impl ProcessCluster {
         let serves = |slot: &NodeSlot| {
             slot.role == Role::Serves && !slot.is_corrupt && !is_replacement(slot)
         };
+
         let mut moved = Vec::new();
         {
             let mut slots = self.slots.lock().await;
@@ -38,6 +39,7 @@ impl ProcessCluster {
                 moved.push(*number);
             }
         }
+
         for number in &moved {
             // One whose join is not decided yet goes on with it.
             self.start_by_seeds(*number, true).await?;
@@ -45,6 +47,7 @@ impl ProcessCluster {
         for number in &moved {
             self.enforce_on_process(*number).await?;
         }
+
         let slots = self.slots.lock().await;
         // Clients cannot learn the new addresses from a node that is dead, corrupt or leaving.
         let has_stayed =

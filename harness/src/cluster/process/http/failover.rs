@@ -59,6 +59,7 @@ impl Failover {
         let mut started = 0;
         let mut next_at = Instant::now();
         let mut may_retry = true;
+
         loop {
             let now = Instant::now();
             // A retry without the time to succeed could only turn a refusal into a timeout.
@@ -76,6 +77,7 @@ impl Failover {
                 next_at = now + self.hedge_delay;
                 continue;
             }
+
             let (node, ended) = tokio::select! {
                 biased;
                 Some(ended) = running.next() => ended,
@@ -90,17 +92,20 @@ impl Failover {
                 }
                 Err(failed) => failed,
             };
+
             failed.error.definite |= effect == Effect::None;
             may_retry &= !failed.is_final;
             may_retry &= failed.error.definite || effect != Effect::AtMostOnce;
             if !failed.is_overload() {
                 waiting.push_back(node);
             }
+            // Until every node has been tried, a failure starts the next attempt without delay.
             if started < self.nodes.len() {
                 next_at = Instant::now();
             }
             failure = failure.into_iter().chain([failed]).max_by_key(Failed::precedence);
         }
+
         let untried = || CallError::new(true, "no node could be tried in time");
         Err(failure.map_or_else(untried, |failed| failed.error))
     }

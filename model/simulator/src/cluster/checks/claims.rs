@@ -39,6 +39,7 @@ impl Cluster {
         if !self.checks_claims() {
             return;
         }
+
         let at = &mut self.hosts[host];
         let node = at.id();
         let Some(process) = &mut at.process else { return };
@@ -46,6 +47,7 @@ impl Cluster {
         let Shard { replica, view, reads, .. } = &mut process.shards[usize::from(shard)];
         reads.note_input(view.as_deref(), input);
         let Some(view) = view else { return };
+
         let written = at.disk.written().map(|(key, before, _)| (key.clone(), before.clone()));
         let mut written: Vec<(RecordKey, Stored)> = written.collect();
         written.reverse();
@@ -54,6 +56,7 @@ impl Cluster {
         let durable = &|key: &RecordKey| storage.disk.durable(key).clone();
         let mut checked =
             Step { node, view, input, effects, written: &written, storage, durable }.check();
+
         if let Some((key, _)) = written.first().filter(|_| is_audit_due) {
             let read = |query: &CopyQuery| replica.copies(storage, query).expect("it has a view");
             checked = checked.and_then(|()| check_backup(node, view, storage, key.partition, read));
@@ -61,6 +64,7 @@ impl Cluster {
                 checked = checked.and_then(|()| check_digest(&key.key, object, Object::digest));
             }
         }
+
         let checked = checked.and(reads.check(node, view, storage, effects).map(drop));
         let checked = checked.and(self.check_equal_pairs(host, shard, input, effects));
         self.record_violation(checked);
@@ -78,12 +82,14 @@ impl Cluster {
         let at = &mut self.hosts[host];
         let Some(process) = &mut at.process else { return Ok(()) };
         let Shard { replica, view, equal, .. } = &mut process.shards[usize::from(shard)];
+
         for (key, before, after) in at.disk.written() {
             let bucket = view.as_ref().and_then(|view| view.bucket(&key.key.bucket));
             if let Some(bucket) = bucket.filter(|_| object_of(before) != object_of(after)) {
                 equal.retain(|(tree, _)| tree.partition != key.partition || tree.n != bucket.n);
             }
         }
+
         for effect in effects {
             let Effect::Report(report) = effect else { continue };
             if let Report::Compared { tree, with, outcome: Compared::Equal } = report {
@@ -92,6 +98,7 @@ impl Cluster {
                 equal.clear();
             }
         }
+
         if replica.equal_exchanges() <= equal.len() {
             return Ok(());
         }

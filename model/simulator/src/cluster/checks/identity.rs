@@ -23,6 +23,7 @@ impl Cluster {
         let past = store.past.begin(Incarnation(u64::MAX), store.commits);
         let knows_more =
             |peer: &Host| peer.disk.peer_progress.get(&at.id()) > Some(&store.progress());
+
         let mut heard = Vec::new();
         let mut is_behind = false;
         for (index, peer) in self.hosts.iter().enumerate().filter(|(_, peer)| peer.is_responsive())
@@ -40,6 +41,7 @@ impl Cluster {
                 )));
             }
         }
+
         let claim = judge(at.id(), &past, &heard);
         let verdict = match claim {
             Claim::Held(_) => "in use",

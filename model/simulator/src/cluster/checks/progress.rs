@@ -87,6 +87,7 @@ impl Cluster {
         let mut rng = self.random(Purpose::Adversary, 0);
         self.end_faults();
         let Some(outage) = self.take_out_minority(first, &mut rng) else { return Ok(false) };
+
         let mut waited_us = POLL_US;
         let violation = loop {
             self.run_without_clients(began_us + waited_us);
@@ -102,6 +103,7 @@ impl Cluster {
                 Err(_) => waited_us = PATIENCE_US.min(waited_us + POLL_US.max(waited_us / 4)),
             }
         };
+
         let why = format!(
             "if {outage} from {:.1} s on and all other faults end, then {} s later {violation}",
             began_us as f64 / 1e6,
@@ -181,11 +183,14 @@ impl Cluster {
         let down = members.iter().filter(|member| self.live(member.id).is_none());
         let mut out: Vec<String> = down.map(|of| format!("{} stays down", of.name)).collect();
         let spare = ((members.len() - 1) / 2).checked_sub(out.len())?;
+
         let live = members.iter().filter(|member| self.live(member.id).is_some());
         let mut hosts: Vec<usize> = live.filter_map(|member| self.host_of(member.id)).collect();
         rng.shuffle(&mut hosts);
+        // The sort is stable, so the hosts after `first` stay shuffled.
         hosts.sort_by_key(|host| Some(*host) != first);
         hosts.truncate(if rng.chance(0.7) { spare.min(1) } else { spare });
+
         for host in hosts {
             let how = match rng.pick(&[Outage::Down, Outage::Down, Outage::Paused, Outage::Full])? {
                 Outage::Down => {

@@ -80,6 +80,7 @@ impl Cluster {
         let process = at.process.as_ref().filter(|_| self.settings.core.fallbacks)?;
         let write = process.writes.get(&number).filter(|of| !of.is_strict && of.quorum == 2)?;
         let view = at.view_of(write.key.partition)?;
+
         let members = view.layout().members();
         let others = members.iter().filter(|member| {
             member.id != at.id() && (!write.by_zone || Some(&member.zone) != view.zone(at.id()))
@@ -88,6 +89,7 @@ impl Cluster {
         if members.len() > MAX_PROBED_MEMBERS {
             others = vec![*Rng::of(number, host as u64).pick(&others)?];
         }
+
         Some(others.into_iter().try_for_each(|member| {
             let peer = Replica::new(member.id, Incarnation(u64::MAX), self.settings.core.clone());
             if is_acknowledged(process, write.shard, number, [at.id(), member.id], peer, view) {
@@ -114,10 +116,12 @@ fn is_acknowledged(
 ) -> bool {
     let is_probed = |id: &RequestId| id.number == number && id.caller == id.coordinator;
     let is_probed_timer = |timer: &Timer| matches!(timer, Timer::Fallback(id) if is_probed(id));
+
     let coordinator = &process.shards[usize::from(shard)];
     let mut timer = coordinator.timers.keys().copied().find(is_probed_timer);
     let mut replicas = [coordinator.replica.clone(), peer];
     let mut stores: [BTreeMap<RecordKey, Record>; 2] = Default::default();
+
     let mut inputs = VecDeque::from([(1, Input::View(view.clone()))]);
     for (_, pending_sync) in &process.pending_syncs {
         if let PendingSync::Shard(_, token @ SyncToken::Coordinated(id, _)) = pending_sync
@@ -126,6 +130,7 @@ fn is_acknowledged(
             inputs.push_back((0, Input::Synced(token.clone())));
         }
     }
+
     // Each timeout tries at least one more fallback, and retries all of them once none is left.
     for _ in 0..2 * view.listed().len() {
         inputs.extend(timer.take().map(|timer| (0, Input::Timeout(timer))));
