@@ -94,7 +94,7 @@ pub(crate) fn get(timeout_ms: u32) -> Request {
 pub(crate) async fn greet(address: &str, kind: Kind) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let cluster = Some(CLUSTER);
-    let formats = Formats::SUPPORTED;
+    let formats = Formats { newest: format::BASE_VERSION, ..Formats::SUPPORTED };
     let hello = Hello { kind, cluster, formats };
     handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await.unwrap();
     stream

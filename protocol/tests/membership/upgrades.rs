@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cartwheel_protocol::{
-    format::Formats,
+    format::{BASE_VERSION, Formats},
     id::{NodeId, Zone},
     key::Partitions,
     membership::{
@@ -110,7 +110,7 @@ fn a_rollback_after_staging_postpones_the_proposal() {
 fn gossip_to_an_old_node_omits_the_command() {
     let mut node = Node::start([Some(OLD), Some(NEW), None]);
     node.step(MemberInput::Stage(upgrade()));
-    for (peer, expected) in [(2, OLD), (3, NEW), (4, OLD)] {
+    for (peer, expected) in [(2, BASE_VERSION), (3, NEW), (4, BASE_VERSION)] {
         let digest = GossipDigest { row_digests: [].into(), staged: [].into() };
         let message = MemberMessage::Gossip { digest, view: None };
         let effects = node.step(MemberInput::Message { from: NodeId(peer), message });

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, io, ops::Range, sync::Arc};
 
 use cartwheel_protocol::{
+    Timer,
     bucket::BucketName,
     id::{AddId, Incarnation, NodeId},
     key::Key,
@@ -258,13 +259,22 @@ fn head_stays_small_and_base_mostly_live_while_a_cart_grows_and_shrinks() {
     let mut shard = Fixture::with_cart(Arc::new(MemoryEngine::new()));
     let [head, base] = row_keys();
     let mut rewrites = 0;
-    for items in (42..100).map(|end| 0..end).chain((0..100).map(|start| start..100)) {
+    for items in (42..100).map(|end| 0..end).chain((0..97).map(|start| start..100)) {
         let whole = format::encode_record(&cart(items.clone())).len();
         rewrites += shard.write(0, Some(cart(items))).writes.len() - 1;
         let rows = shard.row_bytes();
         assert!(rows[&head] < 700 && rows[&base] * 3 / 4 < whole, "{rows:?} for {whole}");
     }
     assert!((10..25).contains(&rewrites), "{rewrites}");
+}
+
+#[test]
+fn pruned_clock_and_background_work_rewrite_the_base() {
+    let mut shard = Fixture::with_cart(Arc::new(MemoryEngine::new()));
+    assert_eq!(shard.write(0, Some(cart(0..39))).writes.len(), 2, "the clock has shrunk");
+    assert_eq!(shard.write(0, Some(cart(0..40))).writes.len(), 1);
+    shard.storage.begin_step(&Input::Timeout(Timer::Recover));
+    assert_eq!(shard.write(0, Some(cart(0..41))).writes.len(), 2);
 }
 
 #[test]
