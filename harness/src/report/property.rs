@@ -90,8 +90,9 @@ pub(super) fn of_carts(check: &cart::Results, history: &History) -> Vec<Property
         };
     } else if kept.status == Status::Holds && check.required_count < check.acknowledged_count {
         let required = thousands(check.required_count);
+        let removed = thousands(check.acknowledged_count - check.required_count);
         kept.sentence =
-            format!("{}: {required} of {acknowledged} checked, the rest removed", kept.claim);
+            format!("{}: {required} checked; clients removed the other {removed}", kept.claim);
     }
     if let Some(excused) = check.excused {
         kept.sentence += &format!(
