@@ -222,3 +222,11 @@ fn failing_block_is_named_and_its_processes_are_stopped() {
         assert!(!String::from_utf8_lossy(&output.stdout).contains("survived"), "{output:?}");
     }
 }
+
+#[test]
+fn rust_in_the_readme_is_an_excerpt_of_a_doctest() {
+    let (_, rest) = include_str!("../README.md").split_once("```rust\n").expect("a block");
+    let (block, _) = rest.split_once("```").expect("the block ends");
+    let doctest = include_str!("../node/client/src/lib.rs").replace("//! ", "").replace("//!", "");
+    assert!(doctest.contains(block), "the client's example no longer has:\n{block}");
+}
