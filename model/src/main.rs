@@ -19,7 +19,8 @@ struct Line {
 
 fn main() -> ExitCode {
     // Nothing can be done if even an error cannot be printed.
-    let code = match Line::try_parse().map(|line| run(&line.args, &mut io::stdout())) {
+    let code = match Line::try_parse().map(|line| run(&line.args.in_checkout(), &mut io::stdout()))
+    {
         Ok(Ok(outcome)) => outcome.code(),
         Ok(Err(error)) => {
             let _ = writeln!(io::stderr(), "error: {error}");

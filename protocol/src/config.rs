@@ -60,8 +60,8 @@ pub struct Config {
     /// Period in which a tree that is being written is compared only once, in milliseconds. The
     /// default leaves half of a minute for the rotation. With 0, every rotation compares it.
     pub anti_entropy_busy_ms: u32,
-    /// Whether equal trees are remembered, and skipped until they change. Most exhaustive presets
-    /// disable this, because it adds states, and a rotation would recheck their only tree anyway.
+    /// Whether equal trees are remembered, and skipped until they change. Only the largest
+    /// preset with trees and some saved scenarios disable this.
     pub anti_entropy_skips_equal: bool,
     /// Timeout for a partner's response in an anti-entropy exchange, in milliseconds.
     pub anti_entropy_timeout_ms: u32,

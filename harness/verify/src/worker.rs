@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, bail};
 use cartwheel_model::{
     atomic,
-    cli::{fast_variants, growth_limit, shrunk, write_counterexample},
+    cli::{IN_CHECKOUT, fast_variants, growth_limit, shrunk, write_counterexample},
     counterexample::replay::Scenario,
     explore::{
         Limits, Report, Verdict, exhaust_recorded, random_walks_recorded,
@@ -267,10 +267,7 @@ fn scenario_of(job: &Job) -> cartwheel_simulate::Scenario {
 /// Returns the reason why the search of a built-in preset shows less than it should.
 fn doubt(preset: &Preset, report: &Report) -> Option<String> {
     match report.verdict {
-        Verdict::Complete => {
-            let missing = preset.shows.iter().find(|it| report.witnesses.count(**it) == 0)?;
-            Some(vacuous(missing))
-        }
+        Verdict::Complete => preset.missing(&report.witnesses).first().map(vacuous),
         Verdict::Incomplete(limit) => {
             let declared = preset.states.unwrap_or_default();
             Some(format!("declares {declared} states, but reached {limit} at {}", report.states))
@@ -303,7 +300,7 @@ fn explain_preset(job: &Job, directory: &Path) -> anyhow::Result<Reply> {
     let indices = found.steps.iter().map(|step| step.index).collect();
     let job = Job::Path { preset: text_of(&preset), indices };
     let mut out = out.into_bytes();
-    write_counterexample(&Scenario { preset, mutant: None }, &found, false, &mut out)?;
+    write_counterexample(&Scenario { preset, mutant: None }, &found, IN_CHECKOUT, false, &mut out)?;
     Ok(Reply::Explained { text: String::from_utf8(out)?, job })
 }
 

@@ -121,6 +121,7 @@ impl World {
     /// so that a record that it leaves on a non-owner is detected.
     fn hand_off_and_compare(&mut self) {
         self.reaches(Self::is_handed_off, Self::hand_off);
+        self.fire_if_set(Timer::BusyTrees);
         self.fire_everywhere(Timer::AntiEntropy);
     }
 

@@ -251,9 +251,9 @@ pub(super) fn write_details(
     if check.verbose {
         report::witnesses(report, out)?;
     }
-    for witness in report::missing(scenario, report) {
+    for event in scenario.preset.missing(&report.witnesses) {
         if matches!(report.verdict, Verdict::Complete) && scenario.mutant.is_none() {
-            writeln!(out, "  the check is vacuous; this never happened: {witness}")?;
+            writeln!(out, "  the check is vacuous; this never happened: {event}")?;
         }
     }
     match &report.verdict {
@@ -268,16 +268,18 @@ pub(super) fn write_details(
             writeln!(out, "  stopped by {limit}; no violation was found until then{advice}")
         }
         Verdict::Violated(found) => {
-            write_counterexample(scenario, found, check.verbose, out)?;
+            write_counterexample(scenario, found, check.program, check.verbose, out)?;
             check.save.as_deref().map_or(Ok(()), |dir| save(dir, scenario, found, out))
         }
     }
 }
 
-/// Writes a counterexample with its scenario; `verbose` adds every input and effect.
+/// Writes a counterexample with its scenario. `program` is the command that runs this build of
+/// the model, and `verbose` adds every input and effect.
 pub fn write_counterexample(
     scenario: &Scenario,
     found: &Counterexample,
+    program: &str,
     verbose: bool,
     out: &mut dyn Write,
 ) -> io::Result<()> {
@@ -302,18 +304,18 @@ pub fn write_counterexample(
         let paragraph = "This preset fails on purpose.".split(' ').chain(words);
         writeln!(out, "{}\n", wrap(paragraph, ""))?;
     }
-    writeln!(out, "In the browser: {}", explore_command(scenario))?;
+    writeln!(out, "In the browser: {program} {}", explore_command(scenario))?;
     writeln!(out, "                http://127.0.0.1:3000{}", found.address())
 }
 
-/// The command that serves a scenario in the Explorer.
+/// The subcommand that serves a scenario in the Explorer.
 fn explore_command(scenario: &Scenario) -> String {
     let settings = scenario.preset.settings.iter().map(|setting| {
         let quote = if setting.contains(' ') { "'" } else { "" };
         format!(" --set {quote}{setting}{quote}")
     });
     let mutant = scenario.mutant.map(|mutant| format!(" --mutant {mutant}"));
-    let begin = format!("cartwheel model explore {}", scenario.preset.name);
+    let begin = format!("explore {}", scenario.preset.name);
     settings.chain(mutant).fold(begin, |command, part| command + &part)
 }
 

@@ -10,7 +10,7 @@ use cartwheel_protocol::{Content, Effect, Input, MESSAGE_KINDS, SyncToken, Timer
 pub enum Witness {
     /// A write was acknowledged.
     Acknowledged,
-    /// A write was acknowledged while fewer than w owners held it, so that fallbacks counted.
+    /// A write was acknowledged while it was on w disks only if hints are counted.
     FallbackCounted,
     /// A read showed more than one value.
     Siblings,
@@ -76,7 +76,7 @@ pub enum Witness {
     TwoDots,
     /// A cancelled addition was missing from a later read.
     Cancelled,
-    /// A value was missing from a read after a later put replaced it.
+    /// An entry was missing from a read after another write had replaced or removed it.
     Replaced,
     /// A node created a second actor for a key within one incarnation.
     FreshActor,

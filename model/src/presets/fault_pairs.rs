@@ -2,7 +2,7 @@
 //!
 //! A cart has N = 3, R = W = 2 and one fallback. One client removes her item, while another adds
 //! one and reads the cart. Each preset requires that its faults take effect, that one path has all
-//! of them, and that no acknowledged write is lost unless W disks are.
+//! of them, and that no acknowledged write is lost.
 
 /// The file that declares the size of each preset, relative to the repository.
 pub(super) const STATES_PATH: &str = "model/presets/fault-pairs.states";
@@ -33,9 +33,16 @@ const PAIRED: [Fault; 8] = [
     },
     Fault { name: "wipe", what: "a lost disk", lines: &["wipe: 1", "shows: a disk is lost"] },
     Fault {
-        name: "rollback",
-        what: "a rolled-back disk",
-        lines: &["rollback: 1", "shows: a disk is rolled back"],
+        name: "replica-timeout",
+        what: "a slow owner whose timeout brings in the fallback",
+        lines: &[
+            // These settings decide what a timeout does: it backs off, and widens a read.
+            "node-config: yes",
+            "replica-timeout: 1",
+            "handoff: 1",
+            "shows: w is met by a fallback",
+            "shows: a hint is delivered",
+        ],
     },
     Fault {
         name: "fill",
@@ -99,9 +106,15 @@ const SINGLE: [Fault; 3] = [
 /// The faults that are also checked all at once.
 const TRIPLE: [&str; 3] = ["crash", "drop", "handoff"];
 
-/// The presets that would take more than 20 minutes with the read.
-const WITHOUT_READ: [&str; 6] =
-    ["crash+retry", "rollback+retry", "fill+retry", "corrupt-alone", "leave-alone", "reap-alone"];
+/// The presets that omit the read, to keep them small. `model/README.md` gives the limit.
+const WITHOUT_READ: [&str; 6] = [
+    "crash+retry",
+    "replica-timeout+retry",
+    "fill+retry",
+    "corrupt-alone",
+    "leave-alone",
+    "reap-alone",
+];
 
 /// The preset that also omits the removal. It has 9 million states without it.
 const WITHOUT_REMOVAL: &str = "leave-alone";
@@ -139,17 +152,18 @@ fn preset(faults: &[&Fault]) -> (String, String) {
         format!("client: add at n2{retry}{read}"),
         "begins-after: c1.1".to_owned(),
     ];
-    lines.extend(faults.iter().flat_map(|fault| fault.lines).map(ToString::to_string));
+    for line in faults.iter().flat_map(|fault| fault.lines).map(ToString::to_string) {
+        if !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
     if faults.len() > 1 {
         lines.push("shows: one path spends every budget".to_owned());
     }
     if has_read {
         lines.push("shows: a cancelled addition is gone".to_owned());
     }
-    let loses_w_disks = has("wipe") && has("rollback");
-    if !loses_w_disks {
-        lines.push("require: no acknowledged write is lost".to_owned());
-    }
+    lines.push("require: no acknowledged write is lost".to_owned());
     let states = STATES.lines().find_map(|line| line.strip_prefix(&name)?.strip_prefix(':'));
     lines.extend(states.map(|states| format!("states:{states}")));
     (name, lines.join("\n") + "\n")

@@ -91,6 +91,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "forward-read-twice"
         "forward-then-local"
         "any-coordinator"
+        "ring-node-config"
     ]
     "quorums": "Sloppy and strict reads and writes, and read repair" [
         "owners-crash"
@@ -118,6 +119,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "read-before-join"
         "write-before-join"
         "reads-in-a-row"
+        "quorums-node-config"
     ]
     "vector-clocks": "Dots, siblings, contexts and deletes" [
         "restart"
@@ -133,6 +135,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "delete-elsewhere"
         "delete-late-ack"
         "delete-then-put"
+        "clocks-node-config"
     ]
     "hinted-handoff": "Fallbacks store hints and deliver them to the owners" [
         "default-cart"
@@ -160,6 +163,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "hint-beside-records"
         "hint-backlog"
         "hint-full-owner"
+        "hints-node-config"
     ]
     "barriers": "Waiting until earlier writes are on all their owners" [
         "barrier-hint"
@@ -169,6 +173,8 @@ const SUBJECTS: &[Subject] = subjects! {
         "barrier-corruption"
         "barrier-change"
         "two-barriers"
+        "barrier-equal-trees"
+        "barrier-node-config"
     ]
     "carts": "Additions, retries, removals, settings and sessions" [
         "cart-retry"
@@ -187,6 +193,8 @@ const SUBJECTS: &[Subject] = subjects! {
         "session-hints"
         "session-reap"
         "session-bound"
+        "session-below-floor"
+        "cart-node-config"
     ]
     "deltas": "Changes of carts, and deltas of large objects" [
         "delta-gap"
@@ -206,6 +214,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "large-object-reap"
         "large-object-replace"
         "large-object-read"
+        "delta-node-config"
     ]
     "merkle-trees": "Anti-entropy between owners" [
         "cart-trees"
@@ -224,6 +233,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "last-write-trees"
         "trees-crash"
         "trees-two-survivors"
+        "trees-node-config"
     ]
     "rebalancing": "Catch-up and draining while the ring changes" [
         "cart-change"
@@ -258,6 +268,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "former-owner-digests"
         "drain-digests"
         "other-source"
+        "replace-node-config"
     ]
     "corruption": "Corrupt records and rolled-back disks" [
         "corrupt-speculative-read"
@@ -280,6 +291,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "cart-corruption"
         "corrupt-one-of-two"
         "last-write-corruption"
+        "corrupt-node-config"
     ]
     "garbage-collection": "Reaping of tombstones and deleted buckets" [
         "bucket-deleted"
@@ -312,6 +324,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "own-write-returns"
         "reap-batch"
         "reap-slow-clock"
+        "reap-node-config"
     ]
     "membership": "Gossip, and Paxos on ring layouts" [
         "two-proposers"

@@ -29,7 +29,10 @@ use std::{fs, io, sync::LazyLock};
 use self::files::File;
 pub use self::files::Subject;
 use crate::{
-    decrees::DecreePlan, observer::Witness, property::Property, suggest::suggest,
+    decrees::DecreePlan,
+    observer::{Witness, Witnesses},
+    property::Property,
+    suggest::suggest,
     world::plan::WorldPlan,
 };
 
@@ -169,6 +172,16 @@ impl Preset {
             }
             Plan::Decrees(_) => Property::OF_DECREES.to_vec(),
         }
+    }
+
+    /// Returns what makes a complete search vacuous: each `shows` event that did not occur, and
+    /// each `require` property that was not exercised.
+    pub fn missing(&self, seen: &Witnesses) -> Vec<String> {
+        let events = self.shows.iter().filter(|event| seen.count(**event) == 0);
+        let mut required = self.properties();
+        required.retain(|it| Property::OPT_IN.contains(it) && !seen.exercised().contains(*it));
+        let premises = required.iter().map(|property| format!("the premise of `{property}`"));
+        events.map(ToString::to_string).chain(premises).collect()
     }
 
     /// Whether it is small enough for every test run.

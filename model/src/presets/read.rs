@@ -32,7 +32,12 @@ pub(super) struct Line<'a> {
     pub(super) value: &'a str,
 }
 
-impl Line<'_> {
+impl<'a> Line<'a> {
+    fn new(number: Option<usize>, key: &'a str, value: &'a str) -> Self {
+        let key = if key.trim() == "n" { "owners" } else { key.trim() };
+        Self { number, key, value: value.trim() }
+    }
+
     fn number(&self) -> Result<u8, ErrorMessage> {
         self.value.parse().map_err(|_| format!("`{}` is not a number from 0 to 255", self.value))
     }
@@ -95,13 +100,13 @@ pub(super) fn lines<'a>(
         let (key, value) = line
             .split_once(':')
             .ok_or_else(|| format!("line {}: `{line}` is not `key: value`", at + 1))?;
-        lines.push(Line { number: Some(at + 1), key: key.trim(), value: value.trim() });
+        lines.push(Line::new(Some(at + 1), key, value));
     }
     for setting in settings {
         let (key, value) = setting
             .split_once('=')
             .ok_or_else(|| format!("--set {setting}: expected NAME=VALUE, such as crash=2"))?;
-        lines.push(Line { number: None, key: key.trim(), value: value.trim() });
+        lines.push(Line::new(None, key, value));
     }
     Ok(lines)
 }
@@ -164,12 +169,18 @@ fn world_plan(lines: &[Line<'_>]) -> Result<WorldPlan, ErrorMessage> {
     for line in lines {
         match set_world(&mut plan, line) {
             Ok(true) => {}
+            Ok(false) if line.key == "partition" => return Err(line.wrong(NO_PARTITION)),
             Ok(false) => return Err(line.wrong(&unknown(line.key, WORLD_KEYS))),
             Err(why) => return Err(line.wrong(&why)),
         }
     }
     Ok(plan)
 }
+
+/// The error for `partition`, which is a fault in campaigns.
+const NO_PARTITION: &str = "unknown name; messages are always delayed arbitrarily, so express a \
+                            network partition by its effects: `replica-timeout=1`, `drop=1` or \
+                            `suspects=n1 n3` (`partitions` is the number of slices of the ring)";
 
 /// The keys of the data model besides budgets, for suggestions.
 const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind conflict r w \
@@ -182,13 +193,13 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           read-all-one-in max-siblings max-cart-entries max-loss-requests \
                           tree-page reap-page max-marks repair-parallel max-pending max-replied \
                           max-object-bytes large-object-bytes page-bytes key-owners slow-clock \
-                          no-reduction session eager-bytes";
+                          no-reduction session eager-bytes node-config";
 
 /// Returns the error for a key that is neither among `keys` nor a budget.
 fn unknown(key: &str, keys: &str) -> ErrorMessage {
     let names: Vec<&str> = keys.split(' ').chain(Budget::ALL.map(Budget::name)).collect();
     // The paper's N is the first thing that people try.
-    let meant = if key.eq_ignore_ascii_case("n") { "owners" } else { key };
+    let meant = if key == "N" { "owners" } else { key };
     let all = format!("expected one of: {}", names.join(", "));
     format!("unknown name; {}", suggest(meant, names, &all))
 }
@@ -227,6 +238,7 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         }
         "trees" => plan.trees = line.flag()?,
         "skip-equal" => plan.skips_equal = line.flag()?,
+        "node-config" => plan.has_node_config = line.flag()?,
         "slow-disks" => plan.slow_disks = line.flag()?,
         "slow" => plan.slow = line.nodes()?,
         "begins-after" => plan.begins_after = Some(Words::of(line.value).op()?),

@@ -20,12 +20,13 @@ use crate::{
 pub(super) struct Words<'a>(std::iter::Peekable<std::str::SplitWhitespace<'a>>);
 
 /// The kinds of tasks that need no argument, by the words that name them.
-const KINDS: [(&str, TaskKind); 10] = [
+const KINDS: [(&str, TaskKind); 11] = [
     ("get", TaskKind::Get),
     ("put", TaskKind::Put),
     ("put-forged", TaskKind::PutForeign),
     ("delete", TaskKind::Delete),
     ("add", TaskKind::Add),
+    ("add-with-context", TaskKind::AddWithContext),
     ("add-forged", TaskKind::AddForeign),
     ("cancel-shown", TaskKind::CancelShown),
     ("change", TaskKind::Change),

@@ -86,7 +86,8 @@ fn write_world(plan: &WorldPlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         ("conflict: last-write-wins", plan.conflict == Conflict::LastWriteWins),
         ("spread: zone", plan.spread == Spread::Zone),
         ("trees: yes", plan.trees),
-        ("skip-equal: yes", plan.skips_equal),
+        ("skip-equal: no", !plan.skips_equal),
+        ("node-config: yes", plan.has_node_config),
         ("slow-disks: yes", plan.slow_disks),
     ];
     for (line, _) in flags.into_iter().filter(|(_, is_set)| *is_set) {

@@ -15,7 +15,6 @@ use crate::{
     counterexample::replay::Scenario,
     explore::{Report, Verdict},
     mutants::Caught,
-    observer::Witness,
     world::plan::WorldPlan,
 };
 
@@ -128,12 +127,6 @@ pub(crate) fn witnesses(report: &Report, out: &mut dyn Write) -> io::Result<()> 
     report.seen().try_for_each(|(witness, count)| writeln!(out, "{count:>14} × {witness}"))
 }
 
-/// The witnesses that a preset needs and that were not seen.
-pub(crate) fn missing(scenario: &Scenario, report: &Report) -> Vec<Witness> {
-    let needs = scenario.preset.shows.iter().copied();
-    needs.filter(|witness| report.witnesses.count(*witness) == 0).collect()
-}
-
 /// The outcome that a report stands for. With a mutant its declared property must be violated.
 pub(crate) fn outcome(scenario: &Scenario, report: &Report) -> Outcome {
     match (&report.verdict, scenario.mutant) {
@@ -144,7 +137,9 @@ pub(crate) fn outcome(scenario: &Scenario, report: &Report) -> Outcome {
         }
         (Verdict::Violated(_), None) | (Verdict::Complete, Some(_)) => Outcome::Violated,
         (Verdict::Incomplete(_), _) => Outcome::Incomplete,
-        (Verdict::Complete, None) if !missing(scenario, report).is_empty() => Outcome::Violated,
+        (Verdict::Complete, None) if !scenario.preset.missing(&report.witnesses).is_empty() => {
+            Outcome::Violated
+        }
         (Verdict::Complete, None) => Outcome::Holds,
     }
 }

@@ -154,6 +154,11 @@ impl Disk {
         })
     }
 
+    /// Whether the record of a key is stored for other nodes.
+    pub(crate) fn has_hint(&self, key: &RecordKey) -> bool {
+        self.cell(key).and_then(Cell::record).is_some_and(|record| record.hint_targets.is_some())
+    }
+
     /// Whether the step in progress removes a hint.
     pub(crate) fn drops_hint(&self) -> bool {
         let removed = self.open.iter().filter(|(_, cell)| cell.is_none()).map(|(key, _)| key);

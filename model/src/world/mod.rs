@@ -293,7 +293,7 @@ impl World {
         host.start(id, &config);
         if let Some(saved) = host.saved_view {
             let view = self.view(saved).clone();
-            if !self.newest().is_member(id) {
+            if self.setup.views[0].is_member(id) && !self.newest().is_member(id) {
                 observer.note(Witness::RemovedReturns);
             }
             self.install_view(at, view, observer);
@@ -328,7 +328,7 @@ impl World {
     fn crash(&mut self, at: usize, keep: usize, observer: &mut dyn Observer) {
         let tail = self.hosts[at].disk.tail();
         let loses = tail[keep..].iter().any(|batch| !batch.is_empty());
-        if keep > 0 {
+        if tail[..keep].iter().any(|batch| !batch.is_empty()) {
             observer.note(Witness::CrashKept);
         }
         self.hosts[at].make_mut().crash(keep);

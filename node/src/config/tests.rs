@@ -193,3 +193,13 @@ fn a_mutant_needs_a_build_that_has_them() {
     assert_eq!(parse("mutant = \"expire-hints\"").is_ok(), HAS_MUTANTS);
     assert_eq!(parse("mutant = \"skip-fsync\"").is_ok(), HAS_MUTANTS);
 }
+
+/// The model and the simulator compare their settings with the same value.
+#[test]
+fn a_default_node_has_the_core_settings_that_are_verified() {
+    let read_all_one_in = CoreConfig::NODE_READ_ALL_ONE_IN;
+    let verified = CoreConfig { read_all_one_in, ..CoreConfig::new(ClusterId(1)) };
+    let core = NodeConfig::default().core(ClusterId(1));
+    // The shards divide the rate limit among them.
+    assert_eq!(CoreConfig { move_bytes_per_s: verified.move_bytes_per_s, ..core }, verified);
+}

@@ -415,7 +415,6 @@ impl Draft<'_> {
     fn draw_settings(&mut self) {
         self.maybe(30, "trees", |_| "yes");
         self.maybe(30, "distant", Self::some_nodes);
-        self.line("skip-equal", "yes");
         self.maybe(15, "deeper-trees", Self::node);
         for (work, max) in BACKGROUND {
             self.maybe(90, work.name(), |draft| draft.up_to(max));

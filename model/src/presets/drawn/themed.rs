@@ -271,7 +271,6 @@ impl<'a> Draft<'a> {
         }
         if self.has(Trees) {
             self.line("trees", "yes");
-            self.line("skip-equal", "yes");
             let count = 1 + self.rng.random_range(0..2);
             self.line("anti-entropy", count);
         }

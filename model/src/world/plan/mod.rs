@@ -95,8 +95,10 @@ pub struct WorldPlan {
     pub(crate) faulty_disks: Vec<u8>,
     /// The nodes whose Merkle trees are one level deeper, since the depth is a per-node setting.
     pub(crate) deeper_trees: Vec<u8>,
-    /// Whether anti-entropy skips trees that it found equal, as real nodes do. It adds states.
+    /// Whether anti-entropy skips trees that it found equal, as real nodes do.
     pub(crate) skips_equal: bool,
+    /// Whether replicas have the settings of a default node, and not the scaled-down ones.
+    pub(crate) has_node_config: bool,
     /// The nodes to which all others have measured a long latency. If there is none, nothing is
     /// measured.
     pub(crate) distant: Vec<u8>,
@@ -180,7 +182,8 @@ impl WorldPlan {
             crashing: Vec::new(),
             faulty_disks: Vec::new(),
             deeper_trees: Vec::new(),
-            skips_equal: false,
+            skips_equal: true,
+            has_node_config: false,
             distant: Vec::new(),
             reaper: None,
             slow_clock: None,

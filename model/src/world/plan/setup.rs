@@ -78,6 +78,39 @@ pub(crate) fn other_bucket(plan: &WorldPlan, name: &str) -> Bucket {
     Bucket { strict_r: or(r, bucket.strict_r), strict_w: or(w, bucket.strict_w), ..bucket }
 }
 
+/// Returns the configuration of a default node.
+fn node_config() -> Config {
+    Config { read_all_one_in: Config::NODE_READ_ALL_ONE_IN, ..Config::new(CLUSTER) }
+}
+
+/// Returns the configuration of a plan's replicas. `docs/reference/model-limits.md` lists how it
+/// differs from a node's.
+fn config(plan: &WorldPlan) -> Config {
+    let mut config = node_config();
+    // The model has no time, so it would never come to rest between two scheduled scans.
+    config.tree_rescan_every_ms = 0;
+    if !plan.has_node_config {
+        config.read_all_one_in = 1;
+        config.anti_entropy_busy_ms = 0;
+        config.anti_entropy_batch = 1;
+        config.page_doublings = 0;
+        config.retransmit_doublings = 0;
+        config.tree_depth = 1;
+        config.tree_page = 2;
+    }
+
+    if !plan.trees {
+        config.anti_entropy_every_ms = 0;
+    }
+    config.anti_entropy_skips_equal = plan.skips_equal;
+    config.clock_entries = plan.clock_entries.map(usize::from);
+    for (name, value) in &plan.limits {
+        *config.limit_mut(name).expect("the preset was read") = *value;
+    }
+    config.backup_page = config.backup_page.min(config.handoff_page).min(2);
+    config
+}
+
 impl Setup {
     /// The setup of a plan whose replicas run `mutant`, or the correct protocol.
     pub fn new(plan: &WorldPlan, mutant: Option<Mutant>) -> Self {
@@ -93,29 +126,12 @@ impl Setup {
         let keys = keys_in(&decreed[0], &bucket.name, &partitions);
         let other_partitions = vec![partitions[0]; plan.others.keys.into()];
         let other_keys = keys_in(&decreed[0], &other_bucket(plan, "a").name, &other_partitions);
-        let mut config = Config::new(CLUSTER);
-        // The model has no time: these intervals only switch anti-entropy on or off and disable
-        // scheduled partition scans.
-        config.anti_entropy_every_ms = u32::from(plan.trees);
-        config.anti_entropy_busy_ms = 0;
-        config.anti_entropy_batch = 1;
-        config.anti_entropy_skips_equal = plan.skips_equal;
-        config.page_doublings = 0;
-        config.retransmit_doublings = 0;
-        config.tree_rescan_every_ms = 0;
-        config.tree_depth = 1;
-        config.tree_page = 2;
-        for (name, value) in &plan.limits {
-            *config.limit_mut(name).expect("the preset was read") = *value;
-        }
-        config.backup_page = config.backup_page.min(config.handoff_page).min(2);
-        config.clock_entries = plan.clock_entries.map(usize::from);
         Self {
             plan: plan.clone(),
             must_catch_up: views.all.iter().map(|view| nodes_to_catch_up(view)).collect(),
             views: views.all,
             decreed_views: views.decreed,
-            config: Arc::new(config),
+            config: Arc::new(config(plan)),
             mutant,
             bucket,
             keys,
@@ -229,6 +245,34 @@ mod tests {
     use cartwheel_protocol::id::Incarnation;
 
     use super::*;
+    use crate::presets::Subject;
+
+    /// Returns the names of the settings in which a plan's replicas differ from a default node.
+    fn differences(plan: &WorldPlan) -> Vec<String> {
+        let of_node = format!("{:?}", node_config());
+        let of_plan = format!("{:?}", config(plan));
+        let differing = of_node.split(", ").zip(of_plan.split(", ")).filter(|(a, b)| a != b);
+        differing.filter_map(|(field, _)| Some(field.split_once(':')?.0.to_owned())).collect()
+    }
+
+    #[test]
+    fn every_difference_from_a_node_is_documented() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/model-limits.md");
+        let page = std::fs::read_to_string(path).expect("the page exists");
+        let rows = page.lines().skip_while(|line| !line.starts_with("| Setting |"));
+        let rows = rows.skip(1).take_while(|line| !line.is_empty());
+        let documented: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
+        assert_eq!(differences(&WorldPlan::new(3, 1, Kind::Cart)), documented);
+    }
+
+    #[test]
+    fn every_subject_with_data_has_a_preset_with_the_settings_of_a_node() {
+        for subject in Subject::all().iter().filter(|subject| subject.name != "membership") {
+            let all = subject.presets().map(|preset| differences(preset.world()));
+            let fewest = all.min_by_key(Vec::len).expect("a subject has presets");
+            assert_eq!(fewest, ["backup_page", "tree_rescan_every_ms"], "{}", subject.name);
+        }
+    }
 
     #[test]
     fn nodes_are_named_by_their_place() {
