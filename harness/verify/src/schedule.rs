@@ -224,6 +224,15 @@ impl Schedule {
             (tally.committed() / self.share(*lane), tally.started)
         };
         let lane = open.min_by_key(used).expect("there are always more seeds");
+        self.next_of(lane)
+    }
+
+    /// Returns the next saved scenario, if one is left. A pass needs all of them.
+    pub(crate) fn next_saved(&mut self) -> Option<(Lane, Task)> {
+        (!self.saved.is_empty()).then(|| self.next_of(Lane::Saved))
+    }
+
+    fn next_of(&mut self, lane: Lane) -> (Lane, Task) {
         let number = self.tally(lane).started;
         self.tallies[lane as usize].started += 1;
         let first = self.seed * SEEDS_PER_RUN;
