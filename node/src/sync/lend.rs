@@ -4,6 +4,9 @@
 //! task [`lend`]s its future, and a shard that wakes the future within [`borrow`] also polls it.
 //! The task remains the *owner*: it handles every other wakeup, such as a readable socket or a
 //! timer, and takes over whatever a borrower leaves. Neither waits for the other's poll.
+//!
+//! In version 0.5.0 this gives 1.11 times the puts per second, as the median of nine alternating
+//! rounds of `bench --operation put --keys 10000` on two cores. A single client gains nothing.
 
 use std::{
     cell::{Cell, RefCell},
