@@ -12,6 +12,7 @@ use crate::{
 
 /// Arguments of `cartwheel bench`.
 #[derive(clap::Args)]
+#[command(mut_arg("tls", |tls| tls.hide_short_help(true)))]
 pub(crate) struct Args {
     #[command(flatten)]
     bench: BenchArgs,
