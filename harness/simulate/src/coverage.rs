@@ -92,7 +92,7 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("window::MIN_CHANGES", Test("src/queue/tests.rs")),
     ("window::MEMORY_PER_WINDOW", Test("src/queue/tests.rs")),
     ("window::MAX_CARTS", Test("src/queue/tests.rs")),
-    ("ring::MAX_MEMBERS", Test("tests/protocol/limits.rs")),
+    ("layout::MAX_MEMBERS", Test("tests/protocol/limits.rs")),
     ("mod::MAX_SCANS", Test("src/expiry/tests.rs")),
     ("window::MAX_TASKS", Test("src/expiry/tests.rs")),
 ];
