@@ -198,7 +198,9 @@ proptest! {
 
     #[test]
     fn rows_behave_like_plain_storage(
-        kind in prop::sample::select(&[EngineKind::Memory, EngineKind::Fjall, EngineKind::Sled][..]),
+        kind in prop::sample::select(
+            &[EngineKind::Memory, EngineKind::Fjall, EngineKind::Sled][..]
+        ),
         steps in prop::collection::vec((0..2_u8, step()), 1..150),
     ) {
         compare_with_plain_storage(kind, steps);
