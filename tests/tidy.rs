@@ -40,7 +40,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("backup", &["client", "protocol"]),
     ("campaign", &["args", "checker", "environment", "protocol"]),
     ("simulate", &["args", "atomic", "campaign", "checker", "simulator"]),
-    ("harness", &["args", "campaign", "checker", "client", "simulate", "simulator"]),
+    ("traffic", &["campaign", "client"]),
+    ("harness", &["args", "campaign", "checker", "client", "simulate", "simulator", "traffic"]),
     ("verify", &["args", "model", "protocol", "simulate"]),
 ];
 

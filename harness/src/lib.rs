@@ -1,22 +1,20 @@
 //! The test harness for real nodes: fault-injection campaigns, benchmarks and development clusters.
 //!
 //! A [`cluster`] is a set of `cartwheel serve` processes on this machine, and the links between
-//! them pass through a fault-injecting TCP [`proxy`]. The [`runner`] runs the workloads, nemeses
-//! and driver of [`cartwheel_campaign`] against it, as Jepsen would, and writes a [`report`].
-//! [`mod@bench`] measures such a cluster, and [`dev`] keeps one running for interactive use.
+//! them pass through a fault-injecting [proxy](cartwheel_traffic::proxy). The [`runner`] runs the
+//! workloads, nemeses and driver of [`cartwheel_campaign`] against it, as Jepsen would, and writes
+//! a [`report`]. [`mod@bench`] measures such a cluster, and [`dev`] keeps one running for
+//! interactive use.
 //!
 //! The modules import downwards: `runner` uses `cluster` and `report`, which know neither it nor
 //! each other.
 
 pub mod backend;
 pub mod bench;
-mod burst;
 pub mod cluster;
 pub mod dev;
-mod http;
 mod options;
 mod orphans;
-pub mod proxy;
 pub mod report;
 mod run_dir;
 pub mod runner;

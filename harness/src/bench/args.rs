@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use cartwheel_args::{duration_in, size_in};
-use clap::{Args, ValueEnum};
+use cartwheel_traffic::load::{Api, Load, Operation, Requests, Workload};
+use clap::Args;
 
 use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
 
@@ -130,36 +131,32 @@ impl BenchArgs {
         }
     }
 
+    /// Returns the load that the arguments ask for.
+    pub(super) fn load(&self, warm_up: Duration, time: Duration) -> Load {
+        Load { clients: self.clients as usize, rate: self.rate, warm_up, time }
+    }
+
+    /// Returns the requests that the arguments ask for.
+    pub(super) fn requests<'a>(&'a self, api: Api<'a>) -> Requests<'a> {
+        // In a running cluster, the keys must not be an application's. Each API has its own keys,
+        // so that it does not enlarge the other's carts or registers.
+        let prefix = match api {
+            Api::Client(_) if self.against.is_empty() => "key",
+            Api::Client(_) => "cartwheel-bench",
+            Api::Http(_) => "http",
+        };
+        let Self { seed, keys, r, w, .. } = *self;
+        let value_bytes = self.value_size as usize;
+        let workload = Workload { seed, keys, prefix, bucket: &self.bucket, value_bytes, r, w };
+        Requests { workload, api }
+    }
+
     /// The operations to measure, each with its number of clients.
     pub(super) fn plan(&self) -> Vec<(Operation, u64)> {
         let all = self.clients;
         match self.operation {
             Some(operation) => vec![(operation, all)],
             None => vec![(Operation::Put, all), (Operation::Put, 1), (Operation::Get, all)],
-        }
-    }
-}
-
-/// An operation that is measured.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub enum Operation {
-    /// Write a value without reading.
-    Put,
-    /// Read a value that is there.
-    Get,
-    /// Read a value and write another with its context.
-    Update,
-    /// Add to a cart (in the bucket `carts`).
-    CartAdd,
-}
-
-impl Operation {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Put => "put",
-            Self::Get => "get",
-            Self::Update => "update",
-            Self::CartAdd => "cart-add",
         }
     }
 }

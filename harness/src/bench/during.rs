@@ -13,16 +13,12 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
+use cartwheel_traffic::load::{self, Api, Measured, Operation, Outcome};
 use futures::future::{Either, join, select};
 use serde::Serialize;
 use tokio::time::{sleep, sleep_until};
 
-use super::{
-    BenchArgs, Operation,
-    load::{self, Load, Measured, WARM_UP},
-    report::Row,
-    requests::{Requests, Sampler},
-};
+use super::{BenchArgs, WARM_UP, report::Row};
 use crate::{
     cluster::{Cluster, process::ProcessCluster},
     fault::{Fault, NEMESES, Need, Nemesis},
@@ -112,40 +108,37 @@ pub(super) async fn measure(
     fault: &Fault,
 ) -> anyhow::Result<FaultReport> {
     let operation = args.operation.unwrap_or(Operation::CartAdd);
-    let requests = Requests { args, operation, client: cluster.client() };
+    let requests = args.requests(Api::Client(&cluster.client().library));
     if operation != Operation::CartAdd {
         args.progress(&format!("writing {} keys …", args.keys));
-        requests.fill().await?;
+        requests.fill(args.keys).await?;
     }
     args.progress(&format!("{} before, during and after {fault} …", operation.name()));
 
     let time = args.time_limit;
     let warm_up = time.min(WARM_UP);
-    let load = Load::new(args, warm_up, time * PHASES.len() as u32);
-    let sampler = Sampler::new(args);
+    let load = args.load(warm_up, time * PHASES.len() as u32);
     let measured = RefCell::new(PHASES.map(|_| Measured::new(time)));
     let successes = RefCell::new(Vec::new());
     let start = Instant::now();
     // Offsets from `start`; phase i lasts from bounds[i] to bounds[i + 1].
     let bounds = [0, 1, 2, 3].map(|phase| warm_up + time * phase);
-    let operate = async |client, due: Instant| {
-        let (key, number) = sampler.next(client);
-        let result = requests.operate(key, number).await;
-        if result.is_ok() {
+    let record = |due: Instant, outcome: &Outcome| {
+        if outcome.is_ok() {
             successes.borrow_mut().push(start.elapsed());
         }
         if let Some(phase) = (0..PHASES.len()).rfind(|phase| start + bounds[*phase] <= due) {
-            measured.borrow_mut()[phase].record(due.elapsed(), result.clone());
+            measured.borrow_mut()[phase].record(due.elapsed(), outcome);
         }
-        result
     };
+
     let inject = async {
         sleep_until((start + bounds[1]).into()).await;
         ensure!(cluster.begin(0, fault).await?, "it had no effect");
         sleep_until((start + bounds[2]).into()).await;
         cluster.end(0).await
     };
-    let run = pin!(join(load::run(&load, &operate, async || {}), inject));
+    let run = pin!(join(load::measure(&load, &requests, operation, &|| {}, &record), inject));
     let mut unsent = match select(run, pin!(poll(cluster))).await {
         Either::Left(((whole, injected), _)) => injected.map(|()| whole.unsent),
         Either::Right((error, _)) => Err(error),

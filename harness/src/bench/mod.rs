@@ -3,36 +3,36 @@
 //! By default it starts a cluster of processes and measures puts and gets, one [`Row`] each;
 //! `--against` uses a running cluster instead. `compare` alternates the same load between
 //! the client library and the HTTP API, and `during` measures around a fault.
-//! These modes issue `requests` from the closed or open loop in `load`.
+//! All modes generate their requests with [`cartwheel_traffic::load`].
 
 mod args;
 mod compare;
 mod during;
-mod http;
-mod load;
 mod report;
-mod requests;
 
-use std::{cell::Cell, fs, path::Path};
+use std::{cell::Cell, fs, path::Path, time::Duration};
 
 use anyhow::Context;
 use cartwheel_campaign::driver::Stop;
 use cartwheel_client::{ConnectOptions, Tls};
+use cartwheel_traffic::{
+    client::LazyClient,
+    load::{self, Api, Operation, Requests},
+};
 use futures::future::join;
 
-pub use args::{BenchArgs, Operation};
+pub use args::BenchArgs;
 pub use during::{FaultReport, Phase};
 pub use report::{Comparison, Report, Row};
 
 use crate::{
-    bench::{
-        load::{Load, WARM_UP},
-        requests::{Requests, Sampler},
-    },
-    cluster::process::{ClusterSpec, NetworkKind, ProcessCluster, SharedClient},
+    cluster::process::{ClusterSpec, NetworkKind, ProcessCluster},
     fault::Need,
     runtime,
 };
+
+/// The time before a measurement in which the load runs unmeasured.
+const WARM_UP: Duration = Duration::from_secs(2);
 
 /// Runs the benchmark that the arguments select, and returns `None` if it is interrupted. Call it
 /// from the main thread, outside any async runtime. `tls` is the certificate for `--against`.
@@ -93,7 +93,9 @@ async fn measure(
         let name = operation.name();
         args.progress(&format!("{name} with {clients} clients, {:?} …", args.time_limit));
         let args = BenchArgs { clients, ..args.clone() };
-        let row = target.measure(&args, operation).await?;
+        let requests = args.requests(Api::Client(&target.client));
+        target.fill(&args, &requests, operation).await?;
+        let row = target.measure(&args, &requests, operation, args.time_limit.min(WARM_UP)).await;
         let is_down = row.ok_count == 0;
         rows.push(row);
         if is_down {
@@ -114,7 +116,7 @@ fn cluster_spec(args: &BenchArgs, binary: &Path, dir: &Path) -> ClusterSpec {
 struct Target {
     /// The cluster, if the benchmark started it. Only then is its CPU time known.
     own: Option<ProcessCluster>,
-    client: SharedClient,
+    client: LazyClient,
 }
 
 impl Target {
@@ -131,7 +133,7 @@ impl Target {
         tls: Option<Tls>,
     ) -> anyhow::Result<Self> {
         let client =
-            SharedClient::new(addresses, ConnectOptions { tls, ..ConnectOptions::default() });
+            LazyClient::new(addresses, ConnectOptions { tls, ..ConnectOptions::default() });
         let layout = client.connect().await.context("no node is reachable")?.directory();
         let name = &args.bucket;
         anyhow::ensure!(
@@ -154,29 +156,40 @@ impl Target {
         }
     }
 
-    /// Measures one operation.
-    async fn measure(&self, args: &BenchArgs, operation: Operation) -> anyhow::Result<Row> {
-        let sampler = Sampler::new(args);
-        let requests = Requests { args, operation, client: &self.client };
+    /// Writes the keys or carts that an operation expects.
+    async fn fill(
+        &self,
+        args: &BenchArgs,
+        requests: &Requests<'_>,
+        operation: Operation,
+    ) -> anyhow::Result<()> {
         if operation == Operation::Get && !args.skip_fill {
-            requests.fill().await?;
+            requests.fill(args.keys).await?;
         }
         if args.items + args.removals > 0 && !args.skip_fill {
             args.progress(&format!("filling {} carts …", args.keys));
-            requests.fill_carts().await?;
+            let workload = &requests.workload;
+            workload.fill_carts(&self.client, args.items.into(), args.removals.into()).await?;
         }
+        Ok(())
+    }
+
+    /// Measures one operation, and the CPU time that the nodes spend on it.
+    async fn measure(
+        &self,
+        args: &BenchArgs,
+        requests: &Requests<'_>,
+        operation: Operation,
+        warm_up: Duration,
+    ) -> Row {
         let pids = self.pids().await;
-        let time = args.time_limit;
-        let load = Load::new(args, time.min(WARM_UP), time);
         let cpu_before = Cell::new(None);
-        let operate = |client, _| {
-            let (key, number) = sampler.next(client);
-            requests.operate(key, number)
-        };
-        let warm = async || cpu_before.set(report::cpu_time(&pids));
-        let measured = load::run(&load, operate, warm).await;
+        let on_warm = || cpu_before.set(report::cpu_time(&pids));
+        let load = args.load(warm_up, args.time_limit);
+        let measured = load::measure(&load, requests, operation, &on_warm, &|_, _| {}).await;
+
         let cpu = cpu_before.get().zip(report::cpu_time(&pids));
         let cpu = cpu.map(|(before, after)| after.saturating_sub(before));
-        Ok(Row::new(args, operation, &measured, cpu))
+        Row::new(args, operation, &measured, cpu)
     }
 }

@@ -2,10 +2,11 @@
 
 use std::{fmt::Write as _, time::Duration};
 
+use cartwheel_traffic::load::{Measured, Operation};
 use serde::Serialize;
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
-use crate::bench::{BenchArgs, FaultReport, Operation, load::Measured};
+use crate::bench::{BenchArgs, FaultReport};
 
 /// All measurements of one run, and the arguments that matter for them.
 #[derive(Clone, Debug, Serialize)]

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use cartwheel_checker::cart::Shown;
 use cartwheel_client::{
-    Atomic, AtomicError, Cart, Client, ClientConfig, ConnectOptions, Context, Error, Kind,
-    LocalReplica, NodeId, Options, Target, Update, service::Directory,
+    Atomic, AtomicError, Cart, Client, ConnectOptions, Context, Error, Kind, LocalReplica, NodeId,
+    Options, Target, Update, service::Directory,
 };
 use cartwheel_simulator::protocol::requests::retry::Failure;
-use parking_lot::Mutex;
-use tokio::sync::OnceCell;
+use cartwheel_traffic::client::LazyClient;
 
 use crate::{
     cluster::{
@@ -24,39 +23,17 @@ use crate::{
 /// One client of the library and its connections, for all clients of a cluster.
 pub struct SharedClient {
     roster: Arc<Roster>,
-    connecting: ConnectOptions,
-    connected: Mutex<Arc<Connected>>,
-}
-
-/// The addresses that the client is given, and the client once it is connected.
-#[derive(Default)]
-struct Connected {
-    addresses: Vec<String>,
-    client: OnceCell<Client>,
+    pub(crate) library: LazyClient,
 }
 
 impl SharedClient {
-    /// A client for a running cluster, of which some nodes' addresses are known.
-    pub fn new(addresses: Vec<String>, connecting: ConnectOptions) -> Self {
-        Self::with_roster(addresses, Arc::default(), connecting)
-    }
-
     /// A client for the nodes of a roster. The addresses are those of its first nodes.
     pub fn with_roster(
         addresses: Vec<String>,
         roster: Arc<Roster>,
         connecting: ConnectOptions,
     ) -> Self {
-        let client = Self { roster, connecting, connected: Mutex::default() };
-        client.reconnect(addresses);
-        client
-    }
-
-    /// Gives the client other addresses, as an operator does after all nodes have moved. It is
-    /// connected again when it is next used.
-    pub fn reconnect(&self, addresses: Vec<String>) {
-        let connected = Arc::new(Connected { addresses, client: OnceCell::new() });
-        *self.connected.lock() = connected;
+        Self { roster, library: LazyClient::new(addresses, connecting) }
     }
 
     /// The library's client, connected when it is first used.
@@ -64,13 +41,7 @@ impl SharedClient {
     /// # Errors
     /// No node tells the layout.
     pub async fn connect(&self) -> Result<Client, Error> {
-        let connected = Arc::clone(&self.connected.lock());
-        let connect = || {
-            let config =
-                ClientConfig { connecting: self.connecting.clone(), ..ClientConfig::default() };
-            Box::pin(Client::connect_with(&connected.addresses, config))
-        };
-        connected.client.get_or_try_init(connect).await.cloned()
+        self.library.connect().await
     }
 
     /// Executes one operation.

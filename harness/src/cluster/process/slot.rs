@@ -4,11 +4,11 @@
 use std::{net::SocketAddr, path::PathBuf};
 
 use cartwheel_client::ports::Reservation;
+use cartwheel_traffic::proxy::Proxy;
 
 use crate::{
     cluster::process::{Disk, Host, HttpPort, NodeProcess, Prepared},
     fault::{NodeNumber, ZoneNumber},
-    proxy::Proxy,
 };
 
 /// A slot of a cluster of processes. One node after another may be there: a wiped disk makes a new

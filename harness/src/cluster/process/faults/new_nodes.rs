@@ -7,11 +7,11 @@ use cartwheel_client::{
     NodeId, Zone,
     members::{Command, Member},
 };
+use cartwheel_traffic::proxy::Proxy;
 
 use crate::{
     cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, SEEDS},
     fault::{NodeNumber, Rejoin, ZoneNumber},
-    proxy::Proxy,
 };
 
 impl ProcessCluster {

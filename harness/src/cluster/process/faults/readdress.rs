@@ -56,7 +56,7 @@ impl ProcessCluster {
             let addresses = moved.iter().filter_map(|number| slots.get(number));
             let addresses: Vec<_> = addresses.map(|slot| slot.address.to_string()).collect();
             for client in self.zone_clients.iter().chain([&self.client]) {
-                client.reconnect(addresses.clone());
+                client.library.reconnect(addresses.clone());
             }
         }
         Ok(!moved.is_empty())

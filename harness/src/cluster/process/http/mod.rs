@@ -25,6 +25,7 @@ use cartwheel_simulator::protocol::{
     latency::hedge_delay,
     requests::retry::{GRACE, HEDGE_DELAY},
 };
+use cartwheel_traffic::http::{HttpClient, SendError};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -35,7 +36,6 @@ use crate::{
         process::{ANSWER_WITHIN, Roster},
     },
     fault::NodeNumber,
-    http::{HttpClient, SendError},
 };
 
 /// The greatest value of the parameter `timeout_ms`.

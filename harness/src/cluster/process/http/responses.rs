@@ -10,14 +10,12 @@ use cartwheel_checker::{
     cart::{self, Item, Shown},
     writable::ErrorKind,
 };
+use cartwheel_traffic::http::SendError;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::failover::Failed;
-use crate::{
-    cluster::{CallError, CallResponse},
-    http::SendError,
-};
+use crate::cluster::{CallError, CallResponse};
 
 /// The field that every successful response of a cart route has.
 #[derive(Deserialize)]

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use anyhow::ensure;
 use cartwheel_client::AddressTranslator;
 use cartwheel_simulator::ZoneLatency;
+use cartwheel_traffic::proxy::{Links, Proxy};
 
 pub(crate) use kernel::KernelNetwork;
 pub use kernel::{FaultPackets, NetworkReport};
@@ -22,7 +23,6 @@ use self::zones::Zones;
 use crate::{
     cluster::process::{Hosts, HttpPort, Prepared, Roster},
     fault::{Fault, Need, ZoneNumber},
-    proxy::{Links, Proxy},
 };
 
 /// The kind of network between the nodes of a cluster.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use cartwheel_client::handshake::{Hello, Kind, first_frame};
+use cartwheel_traffic::proxy::{Dialer, Identify, Links, Proxy};
 
 use crate::{
     cluster::process::{Prepared, Roster},
     fault::{Connections, Fault, Link, LinkFault},
-    proxy::{Dialer, Identify, Links, Proxy},
 };
 
 /// Starts a proxy that leads to a node; with port 0 the system chooses one.

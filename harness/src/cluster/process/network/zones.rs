@@ -10,12 +10,10 @@ use std::{
 
 use cartwheel_client::AddressTranslator;
 use cartwheel_simulator::ZoneLatency;
+use cartwheel_traffic::proxy::{Links, Proxy};
 use parking_lot::Mutex;
 
-use crate::{
-    fault::{Link, NodeNumber, ZoneNumber},
-    proxy::{Links, Proxy},
-};
+use crate::fault::{Link, NodeNumber, ZoneNumber};
 
 /// The zones of the nodes, and the latency between them.
 #[derive(Debug)]

@@ -9,43 +9,43 @@
 //! No client takes another operation after the time limit. Those in flight end within their
 //! timeout, and the backlog of an open loop is counted as *unsent*.
 
+mod http;
+mod requests;
+mod workload;
+
 use std::{
     cell::{Cell, RefCell},
     future::Future,
     time::{Duration, Instant},
 };
 
-use futures::future::join_all;
+use cartwheel_campaign::rng::Rng;
+use futures::future::{LocalBoxFuture, join_all};
 use hdrhistogram::Histogram;
 
-use crate::bench::BenchArgs;
+pub use http::HttpApi;
+pub use requests::{Api, Outcome, Requests};
+pub use workload::{Operation, Workload};
 
 /// The longest latency that is recorded as it is, in nanoseconds: two minutes.
 const MAX_LATENCY_NS: u64 = 120_000_000_000;
-/// The default warm-up time.
-pub(super) const WARM_UP: Duration = Duration::from_secs(2);
 
 /// The load on a cluster.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Load {
+pub struct Load {
     /// The number of clients, each with one operation in flight.
-    pub(super) clients: usize,
+    pub clients: usize,
     /// The number of operations due per second (open loop); `None` for the closed loop.
-    pub(super) rate: Option<u64>,
+    pub rate: Option<u64>,
     /// The time at the beginning in which nothing is measured.
-    pub(super) warm_up: Duration,
+    pub warm_up: Duration,
     /// The time that is measured.
-    pub(super) time: Duration,
+    pub time: Duration,
 }
 
 impl Load {
-    /// The load that the arguments ask for.
-    pub(super) fn new(args: &BenchArgs, warm_up: Duration, time: Duration) -> Self {
-        Self { clients: args.clients as usize, rate: args.rate, warm_up, time }
-    }
-
     /// Returns the number of operations that are due within `time`; 0 for the closed loop.
-    pub(super) fn due_within(&self, time: Duration) -> u64 {
+    pub fn due_within(&self, time: Duration) -> u64 {
         let rate = u128::from(self.rate.unwrap_or(0));
         (time.as_nanos() * rate).div_ceil(Duration::from_secs(1).as_nanos()) as u64
     }
@@ -53,24 +53,24 @@ impl Load {
 
 /// The measurements of one load.
 #[derive(Clone, Debug)]
-pub(super) struct Measured {
+pub struct Measured {
     /// The time from the first operation that counts to the last answer.
-    pub(super) elapsed: Duration,
+    pub elapsed: Duration,
     /// Latencies of operations that succeeded, in nanoseconds.
-    pub(super) latencies: Histogram<u64>,
+    pub latencies: Histogram<u64>,
     /// The number of operations that failed, in the warm-up too.
-    pub(super) failed: u64,
+    pub failed: u64,
     /// The error of one of them.
-    pub(super) failure: Option<String>,
+    pub failure: Option<String>,
     /// How many of the failed operations began in the warm-up.
     failed_in_warm_up: u64,
     /// The number of operations that were due, but found no free client within the time limit.
-    pub(super) unsent: u64,
+    pub unsent: u64,
 }
 
 impl Measured {
     /// Creates an empty measurement of an interval of this length.
-    pub(super) fn new(elapsed: Duration) -> Self {
+    pub fn new(elapsed: Duration) -> Self {
         let Ok(latencies) = Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3) else {
             unreachable!("the bounds are valid constants")
         };
@@ -78,7 +78,7 @@ impl Measured {
     }
 
     /// Records the latency of a successful operation, or counts a failure.
-    pub(super) fn record(&mut self, latency: Duration, result: Result<(), String>) {
+    pub fn record(&mut self, latency: Duration, result: &Outcome) {
         match result {
             Ok(()) => {
                 let nanos = u64::try_from(latency.as_nanos()).unwrap_or(MAX_LATENCY_NS);
@@ -86,34 +86,59 @@ impl Measured {
             }
             Err(error) => {
                 self.failed += 1;
-                self.failure = Some(error);
+                self.failure = Some(error.clone());
             }
         }
     }
 
     /// Operations that succeeded per second.
-    pub(super) fn per_second(&self) -> f64 {
+    pub fn per_second(&self) -> f64 {
         self.latencies.len() as f64 / self.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
     }
 
     /// A quantile of the latencies, in milliseconds; `None` if no operation succeeded.
-    pub(super) fn quantile_ms(&self, part: f64) -> Option<f64> {
+    pub fn quantile_ms(&self, part: f64) -> Option<f64> {
         (!self.latencies.is_empty()).then(|| self.latencies.value_at_quantile(part) as f64 / 1e6)
     }
 
     /// Whether any operation succeeded after the warm-up, and no more failed or stayed unsent.
-    pub(super) fn is_valid(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let unserved = self.failed - self.failed_in_warm_up + self.unsent;
         self.latencies.len() >= unserved.max(1)
     }
 }
 
+/// Measures an operation on uniformly random keys. `on_warm` is called when the warm-up ends, and
+/// `on_outcome` after every operation, with the time at which it was due.
+pub fn measure<'a>(
+    load: &'a Load,
+    requests: &'a Requests<'a>,
+    operation: Operation,
+    on_warm: &'a dyn Fn(),
+    on_outcome: &'a dyn Fn(Instant, &Outcome),
+) -> LocalBoxFuture<'a, Measured> {
+    let Workload { seed, keys, .. } = requests.workload;
+    let rngs: Vec<_> =
+        (0..load.clients as u64).map(|client| RefCell::new(Rng::of(seed, client))).collect();
+    let operate = move |client: usize, due| {
+        let mut rng = rngs[client].borrow_mut();
+        let key = rng.below(keys);
+        let number = rng.bits();
+        async move {
+            let outcome = requests.operate(operation, key, number).await;
+            on_outcome(due, &outcome);
+            outcome
+        }
+    };
+    Box::pin(run(load, operate, on_warm))
+}
+
 /// Generates the load. `operate` performs one operation of a client, which was due at the given
-/// time. `warm` runs concurrently with the load once the warm-up has ended.
-pub(super) async fn run<F: Future<Output = Result<(), String>>>(
+/// time.
+async fn run<F: Future<Output = Outcome>>(
     load: &Load,
     operate: impl Fn(usize, Instant) -> F,
-    warm: impl AsyncFnOnce(),
+    on_warm: impl FnOnce(),
 ) -> Measured {
     let began = Instant::now();
     let counted = began + load.warm_up;
@@ -132,13 +157,13 @@ pub(super) async fn run<F: Future<Output = Result<(), String>>>(
             if is_warm || result.is_err() {
                 let mut all = all.borrow_mut();
                 all.failed_in_warm_up += u64::from(!is_warm);
-                all.record(due.elapsed(), result);
+                all.record(due.elapsed(), &result);
             }
         }
     });
     let warming = async {
         tokio::time::sleep_until(counted.into()).await;
-        warm().await;
+        on_warm();
     };
     futures::future::join(join_all(clients), warming).await;
     Measured { elapsed: counted.elapsed(), unsent: total - due.next.get(), ..measured.into_inner() }
@@ -196,7 +221,7 @@ mod tests {
                 }
                 Ok(())
             },
-            async || {},
+            || {},
         )
         .await;
         // Sixty operations were due in the stall; a loop that only looks at its own calls sees one.
@@ -224,7 +249,7 @@ mod tests {
                     if client == 0 { Err("refused".to_owned()) } else { Ok(()) }
                 }
             },
-            async || warm.set(warm.get() + 1),
+            || warm.set(warm.get() + 1),
         )
         .await;
         assert_eq!((most.get(), warm.get()), (3, 1));
@@ -240,7 +265,7 @@ mod tests {
             tokio::time::sleep(load.time).await;
             Ok(())
         };
-        let measured = run(&load, outlast_the_limit, async || {}).await;
+        let measured = run(&load, outlast_the_limit, || {}).await;
         let sent = measured.latencies.len();
         assert!(sent <= 2, "two clients sent {sent} operations");
         assert_eq!(sent + measured.unsent, 50);
@@ -251,7 +276,7 @@ mod tests {
     async fn idle_clients_do_not_wait_for_turns_after_the_time_limit() {
         // The last client's turn would come after more than a quarter of an hour.
         let load = Load { clients: 1_000, rate: Some(1), warm_up: Duration::ZERO, time: 50 * MS };
-        let running = run(&load, |_, _| async { Ok(()) }, async || {});
+        let running = run(&load, |_, _| async { Ok(()) }, || {});
         let measured = tokio::time::timeout(120_000 * MS, running).await.expect("the load ends");
         assert_eq!(measured.latencies.len() + measured.unsent, 1);
     }
@@ -262,8 +287,8 @@ mod tests {
         assert!(!measured.is_valid());
         assert_eq!(measured.quantile_ms(0.99), None);
 
-        measured.record(MS, Ok(()));
-        measured.record(MS, Err("refused".to_owned()));
+        measured.record(MS, &Ok(()));
+        measured.record(MS, &Err("refused".to_owned()));
         assert!(measured.is_valid());
         measured.unsent = 1;
         assert!(!measured.is_valid());

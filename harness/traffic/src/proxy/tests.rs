@@ -5,16 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use cartwheel_campaign::fault::{Link, NodeNumber};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
     time::timeout,
 };
 
-use crate::{
-    fault::{Link, NodeNumber},
-    proxy::{Dialer, Identify, Links, Proxy},
-};
+use crate::proxy::{Dialer, Identify, Links, Proxy};
 
 const PEER: NodeNumber = NodeNumber(1);
 const NODE: NodeNumber = NodeNumber(0);

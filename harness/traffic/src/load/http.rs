@@ -11,11 +11,11 @@ use serde::Deserialize;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::{BenchArgs, Operation, requests::TIMEOUT};
+use super::workload::{Operation, TIMEOUT, Workload};
 use crate::http::HttpClient;
 
 /// The HTTP ports of the nodes.
-pub(super) struct HttpApi {
+pub struct HttpApi {
     client: HttpClient,
     addresses: Vec<SocketAddr>,
 }
@@ -27,29 +27,31 @@ struct Register {
 }
 
 impl HttpApi {
-    pub(super) fn new(addresses: Vec<SocketAddr>) -> Self {
+    /// Creates a client of these ports, without TLS or an access token.
+    pub fn new(addresses: Vec<SocketAddr>) -> Self {
         Self { client: HttpClient::new(None, None), addresses }
     }
 
     /// Performs one operation on a key. `number` selects the node, as a load balancer would.
     pub(super) async fn operate(
         &self,
-        args: &BenchArgs,
+        workload: &Workload<'_>,
         operation: Operation,
         key: u64,
         number: u64,
     ) -> anyhow::Result<()> {
         let address = self.addresses[number as usize % self.addresses.len()];
-        // Each side has its own keys, so that it does not enlarge the other's carts or registers.
-        let register = format!("http://{address}/v1/buckets/{}/keys/http-{key}", args.bucket);
-        let r = args.r.map(|r| format!("r={r}"));
-        let w = args.w.map(|w| format!("w={w}"));
+        let key = workload.name(key);
+        let register = format!("http://{address}/v1/buckets/{}/keys/{key}", workload.bucket);
+        let r = workload.r.map(|r| format!("r={r}"));
+        let w = workload.w.map(|w| format!("w={w}"));
         let get = || self.send(Request::get(with_query(&register, &[&r])), String::new());
         let put = |context: Option<String>| {
             let context = context.map(|context| format!("context={context}"));
             let request = Request::put(with_query(&register, &[&w, &context]));
-            self.send(request, "z".repeat(args.value_size as usize))
+            self.send(request, "z".repeat(workload.value_bytes))
         };
+
         match operation {
             Operation::Put => put(None).await?,
             Operation::Get => get().await?,
@@ -58,7 +60,7 @@ impl HttpApi {
                 put(context).await?
             }
             Operation::CartAdd => {
-                let url = with_query(&format!("http://{address}/v1/carts/http-{key}/items"), &[&w]);
+                let url = with_query(&format!("http://{address}/v1/carts/{key}/items"), &[&w]);
                 let request = Request::post(url).header(CONTENT_TYPE, "application/json");
                 let addition = json!({ "sku": "milk", "add_id": Uuid::now_v7().to_string() });
                 self.send(request, addition.to_string()).await?

@@ -10,8 +10,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use cartwheel_campaign::fault::Overload;
 use cartwheel_client::{Addition, Cart, Client, Error, new_add_id};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{
+    FutureExt as _, StreamExt as _, TryStreamExt as _,
+    future::{RemoteHandle, join},
+    stream,
+};
 use tokio::{task::JoinSet, time::sleep_until};
 
 /// The number of items in each cart.
@@ -27,12 +32,31 @@ const MAX_IN_FLIGHT: usize = 50_000;
 const FILL_CONCURRENCY: usize = 8;
 /// How late the generator may send an addition. Catching up further would prolong a burst.
 const MAX_LAG: Duration = Duration::from_millis(250);
+/// The time after which a burst moves to new carts, before a reap can make its ids too old.
+const RENEW_EVERY: Duration = Duration::from_secs(5);
 
-/// The writers of some large carts. Clones share the carts.
-#[derive(Clone)]
-pub(crate) struct BurstWriters {
-    carts: Arc<[Cart]>,
-    items: Arc<[Addition]>,
+/// Starts a burst on the current tokio runtime. It lasts until its handle is dropped.
+pub fn start(client: Client, overload: Overload) -> RemoteHandle<()> {
+    let (task, handle) = burst(client, overload).remote_handle();
+    tokio::spawn(task);
+    handle
+}
+
+async fn burst(client: Client, Overload { carts, per_s }: Overload) {
+    let periods = stream::unfold(Instant::now(), |start| async move {
+        sleep_until(start.into()).await;
+        Some((start, start + RENEW_EVERY))
+    });
+    let send = |start| {
+        let writers = BurstWriters::new(&client, carts.get().into());
+        async move {
+            let offered = writers.clone().offer(per_s.get().into(), start, RENEW_EVERY);
+            if let (Err(error), ()) = join(writers.fill(), offered).await {
+                tracing::info!(%error, "some carts of a burst have stayed small");
+            }
+        }
+    };
+    periods.for_each_concurrent(None, send).await;
 }
 
 /// Returns new additions of `count` different items.
@@ -53,15 +77,22 @@ pub(crate) async fn fill(
     stream::iter(carts).map(Ok).try_for_each_concurrent(FILL_CONCURRENCY, change).await
 }
 
+/// The writers of some large carts. Clones share the carts.
+#[derive(Clone)]
+struct BurstWriters {
+    carts: Arc<[Cart]>,
+    items: Arc<[Addition]>,
+}
+
 impl BurstWriters {
     /// Chooses `carts` unused carts. No request is made.
-    pub(crate) fn new(client: &Client, carts: usize) -> Self {
+    fn new(client: &Client, carts: usize) -> Self {
         let cart = |_| client.cart(format!("burst-{:x}", new_add_id().0));
         Self { carts: (0..carts).map(cart).collect(), items: items(ITEMS).into() }
     }
 
     /// Brings the carts to their full size.
-    pub(crate) async fn fill(&self) -> Result<(), Error> {
+    async fn fill(&self) -> Result<(), Error> {
         fill(self.carts.iter().cloned(), &self.items, REMOVALS).await
     }
 
@@ -75,7 +106,7 @@ impl BurstWriters {
 
     /// Sends `per_s` additions per second from `start` on, and returns when all have ended. Those
     /// that the generator cannot send in time are left out. Dropping the future abandons them all.
-    pub(crate) async fn offer(self, per_s: f64, start: Instant, time: Duration) {
+    async fn offer(self, per_s: f64, start: Instant, time: Duration) {
         let mut in_flight = JoinSet::new();
         for number in 0..(per_s * time.as_secs_f64()) as usize {
             let due = start + Duration::from_secs_f64(number as f64 / per_s);

@@ -11,6 +11,7 @@ mod pump;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
+use cartwheel_campaign::fault::{Link, NodeNumber};
 use cartwheel_client::ports::reserve;
 use parking_lot::Mutex;
 use tokio::{
@@ -21,10 +22,7 @@ use tokio::{
 
 pub use links::{LinkState, Links};
 
-use crate::{
-    fault::{Link, NodeNumber},
-    proxy::links::LinkView,
-};
+use crate::proxy::links::LinkView;
 
 /// The longest first frame, in bytes. A dialer that sends more without saying who it is counts as
 /// a client.

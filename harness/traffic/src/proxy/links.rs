@@ -2,9 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use cartwheel_campaign::fault::Link;
 use tokio::sync::watch;
-
-use crate::fault::Link;
 
 /// The state of one link. The default is a sound one.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -99,8 +98,9 @@ impl LinkView {
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_campaign::fault::{Link, NodeNumber};
+
     use super::{LinkState, Links};
-    use crate::fault::{Link, NodeNumber};
 
     #[test]
     fn healing_restores_links_but_not_closed_connections() {

@@ -35,14 +35,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_IDLE: Duration = Duration::from_secs(20);
 
 /// A client of the nodes' HTTP ports.
-pub(crate) struct HttpClient {
+pub struct HttpClient {
     client: Client<Connector, Body>,
     access_token: Option<String>,
 }
 
 /// The reason why a request got no response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SendError {
+pub enum SendError {
     /// The request was not sent, so it has no effect.
     #[error("not sent: {0}")]
     NotSent(String),
@@ -53,14 +53,26 @@ pub(crate) enum SendError {
 
 impl HttpClient {
     /// Creates a client. With `tls`, every connection uses HTTPS, whatever the scheme of its URL.
-    pub(crate) fn new(tls: Option<Tls>, access_token: Option<String>) -> Self {
+    pub fn new(tls: Option<Tls>, access_token: Option<String>) -> Self {
         let mut builder = Client::builder(TokioExecutor::new());
         Self { client: builder.pool_idle_timeout(MAX_IDLE).build(Connector { tls }), access_token }
     }
 
     /// Sends a request, and returns its response of any status. Dropping the future closes the
     /// connection.
-    pub(crate) async fn send(
+    ///
+    /// # Errors
+    /// No complete response arrived in time.
+    pub fn send(
+        &self,
+        request: Builder,
+        body: String,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<Response<Bytes>, SendError>> {
+        Box::pin(self.exchange(request, body, within))
+    }
+
+    async fn exchange(
         &self,
         mut request: Builder,
         body: String,

@@ -1,0 +1,55 @@
+//! An instance of the client library that connects on first use, and can be given new addresses.
+
+use std::sync::Arc;
+
+use cartwheel_client::{Client, ClientConfig, ConnectOptions, Error};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+
+/// A [`Client`] that is connected when it is first used.
+pub struct LazyClient {
+    options: ConnectOptions,
+    current: Mutex<Arc<Connection>>,
+}
+
+/// The addresses that the client is given, and the client once it is connected.
+struct Connection {
+    addresses: Vec<String>,
+    client: OnceCell<Client>,
+}
+
+impl Connection {
+    fn to(addresses: Vec<String>) -> Arc<Self> {
+        Arc::new(Self { addresses, client: OnceCell::new() })
+    }
+}
+
+impl LazyClient {
+    /// Creates a client from the addresses (`HOST:PORT`) of some of a cluster's nodes.
+    pub fn new(addresses: Vec<String>, options: ConnectOptions) -> Self {
+        Self { options, current: Mutex::new(Connection::to(addresses)) }
+    }
+
+    /// Gives the client other addresses, as an operator does after all nodes have moved. It is
+    /// connected again when it is next used.
+    pub fn reconnect(&self, addresses: Vec<String>) {
+        *self.current.lock() = Connection::to(addresses);
+    }
+
+    /// Returns the client, and connects it first if necessary.
+    ///
+    /// # Errors
+    /// No node responds with the layout.
+    pub fn connect(&self) -> BoxFuture<'_, Result<Client, Error>> {
+        Box::pin(async {
+            let current = Arc::clone(&self.current.lock());
+            let connect = || {
+                let config =
+                    ClientConfig { connecting: self.options.clone(), ..ClientConfig::default() };
+                Box::pin(Client::connect_with(&current.addresses, config))
+            };
+            current.client.get_or_try_init(connect).await.cloned()
+        })
+    }
+}

@@ -1,0 +1,59 @@
+//! Sends the operations of a benchmark through the client library or over HTTP.
+
+use anyhow::anyhow;
+use futures::{StreamExt as _, TryStreamExt as _, future::LocalBoxFuture, stream};
+
+use super::{
+    http::HttpApi,
+    workload::{Operation, Workload},
+};
+use crate::client::LazyClient;
+
+/// The number of concurrent puts that load the keys before a measurement.
+const FILL_CONCURRENCY: usize = 256;
+
+/// The result of one operation, with the message of its error.
+pub type Outcome = Result<(), String>;
+
+/// The API through which requests are sent.
+#[derive(Clone, Copy)]
+pub enum Api<'a> {
+    /// The client library.
+    Client(&'a LazyClient),
+    /// The HTTP ports of the nodes.
+    Http(&'a HttpApi),
+}
+
+/// The requests of a workload through one API.
+pub struct Requests<'a> {
+    /// What is requested.
+    pub workload: Workload<'a>,
+    /// Where the requests are sent.
+    pub api: Api<'a>,
+}
+
+impl Requests<'_> {
+    /// Writes the first `keys` keys once, so that gets find something.
+    ///
+    /// # Errors
+    /// A put fails.
+    pub fn fill(&self, keys: u64) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        let puts = stream::iter(0..keys).map(|key| self.operate(Operation::Put, key, key));
+        let failed = |error| anyhow!("the keys cannot be written: {error}");
+        Box::pin(puts.buffer_unordered(FILL_CONCURRENCY).map_err(failed).try_collect())
+    }
+
+    /// Performs one operation on a key. `number` determines the value, or over HTTP the node.
+    pub(super) async fn operate(&self, operation: Operation, key: u64, number: u64) -> Outcome {
+        match self.api {
+            Api::Client(client) => {
+                let done = self.workload.call(client, operation, key, number).await;
+                done.map_err(|error| error.to_string())
+            }
+            Api::Http(http) => {
+                let done = http.operate(&self.workload, operation, key, number).await;
+                done.map_err(|error| format!("{error:#}"))
+            }
+        }
+    }
+}

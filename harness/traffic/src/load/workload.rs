@@ -1,0 +1,123 @@
+//! The keys, values and operations of a benchmark, and their calls to the client library.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use cartwheel_campaign::workload::CART_BUCKET;
+use cartwheel_client::{Error, Kind, Options};
+use clap::ValueEnum;
+use futures::future::LocalBoxFuture;
+
+use crate::{burst, client::LazyClient};
+
+/// Timeout of one operation.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// An operation that is measured.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub enum Operation {
+    /// Write a value without reading.
+    Put,
+    /// Read a value that is there.
+    Get,
+    /// Read a value and write another with its context.
+    Update,
+    /// Add to a cart (in the bucket `carts`).
+    CartAdd,
+}
+
+impl Operation {
+    /// Returns its name on the command line and in reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Put => "put",
+            Self::Get => "get",
+            Self::Update => "update",
+            Self::CartAdd => "cart-add",
+        }
+    }
+}
+
+/// The data and the quorums of a benchmark.
+#[derive(Clone, Copy, Debug)]
+pub struct Workload<'a> {
+    /// The seed from which each client derives its own sequence of keys.
+    pub seed: u64,
+    /// The number of keys.
+    pub keys: u64,
+    /// The keys are named `PREFIX-0`, `PREFIX-1` and so on.
+    pub prefix: &'a str,
+    /// The bucket of all operations but [`Operation::CartAdd`].
+    pub bucket: &'a str,
+    /// The length of each value.
+    pub value_bytes: usize,
+    /// The read quorum; `None` for the bucket's.
+    pub r: Option<u8>,
+    /// The write quorum; `None` for the bucket's.
+    pub w: Option<u8>,
+}
+
+impl Workload<'_> {
+    /// Adds `items` items to the cart of every key, and makes it remember `removals` removals.
+    ///
+    /// # Errors
+    /// A cart cannot be changed.
+    pub fn fill_carts<'a>(
+        &'a self,
+        client: &'a LazyClient,
+        items: usize,
+        removals: usize,
+    ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+        Box::pin(async move {
+            let client = client.connect().await?;
+            let carts = (0..self.keys).map(|key| client.cart(self.name(key)));
+            burst::fill(carts, &burst::items(items), removals)
+                .await
+                .context("cannot fill the carts")
+        })
+    }
+
+    /// Calls the client library as an application does.
+    pub(super) async fn call(
+        &self,
+        client: &LazyClient,
+        operation: Operation,
+        key: u64,
+        number: u64,
+    ) -> Result<(), Error> {
+        let client = client.connect().await?;
+        let key = self.name(key);
+        let bucket = if operation == Operation::CartAdd { CART_BUCKET } else { self.bucket };
+        let options = Options::bucket(bucket).with_quorums(self.r, self.w).with_timeout(TIMEOUT);
+
+        match operation {
+            Operation::Put => {
+                client.put(key, None, &self.value(number), &options).await?;
+            }
+            Operation::Get if client.bucket(&options).await?.kind == Kind::Cart => {
+                client.cart_with(key, options).show().await?;
+            }
+            Operation::Get => {
+                client.get(key, &options).await?;
+            }
+            Operation::Update => {
+                let context = client.get(&key, &options).await?.context;
+                client.put(key, Some(&context), &self.value(number), &options).await?;
+            }
+            Operation::CartAdd => {
+                client.cart_with(key, options).add("milk", 1).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn name(&self, key: u64) -> String {
+        format!("{}-{key}", self.prefix)
+    }
+
+    fn value(&self, number: u64) -> Vec<u8> {
+        let mut value = number.to_le_bytes().to_vec();
+        value.resize(self.value_bytes, 0x5a);
+        value
+    }
+}
