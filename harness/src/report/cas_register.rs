@@ -9,11 +9,10 @@ use cartwheel_checker::{
 
 use super::{
     explained::{Diagnosis, Explained, Headline, Row},
-    faults::Faults,
-    history::History,
-    lanes,
+    history::{History, faults::Faults},
     property::{Evidence, Property},
     story::{self, MAX_PER_CLASS, Role, Step, Story},
+    svg::lanes,
 };
 use crate::words::{counted, listed, seconds, thousands};
 

@@ -4,30 +4,24 @@
 //! All of them show the same list of properties. The checkers decide the verdict; this module only
 //! explains it, from their results and from the history.
 
-mod aggregates;
 mod audit;
-mod availability;
 pub(crate) mod brief;
 mod cart;
 mod cas_register;
-mod chart;
 mod diagnosis;
-mod diagram;
 mod explained;
 mod failure;
-mod faults;
 mod file;
 mod history;
 pub(crate) mod junit;
-mod lanes;
 mod markdown;
 mod page;
 mod pattern;
 mod property;
-mod staleness;
 mod statistics;
 mod story;
 mod summary;
+mod svg;
 
 use std::fs;
 

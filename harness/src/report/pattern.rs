@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{
+use super::history::{
+    Operation,
     faults::{Fault, Faults},
-    history::Operation,
 };
 use crate::words::{seconds, thousands};
 

@@ -5,11 +5,9 @@ use cartwheel_checker::{Verdict, writable::ClientKind};
 use serde::Serialize;
 
 use super::{
-    aggregates::Latencies,
     explained::{Explained, Row},
-    history::History,
+    history::{History, aggregates::Latencies, staleness::Reads},
     property::{Property, Status},
-    staleness::Reads,
 };
 use crate::words::{counted, millis, percent, thousands};
 

@@ -13,8 +13,10 @@ use cartwheel_checker::{
 };
 
 use super::{
-    faults::{Fault, Faults},
-    history::{Moment, Operation},
+    history::{
+        Moment, Operation,
+        faults::{Fault, Faults},
+    },
     pattern::Pattern,
 };
 use crate::words::{counted, listed, seconds};

@@ -243,7 +243,7 @@ fn a_page_has_one_count_of_additions_and_one_meaning_of_stale() {
 
 #[test]
 fn a_fault_begins_when_it_has_taken_effect_and_equal_faults_may_overlap() {
-    let mut faults = faults::Faults::default();
+    let mut faults = history::faults::Faults::default();
     let [off, on] = POWER;
     for (f, time) in [off, off, off, off, on, on, on, on].into_iter().zip(0..) {
         faults.observe(Event::nemesis(f, "n1").at(0, time));

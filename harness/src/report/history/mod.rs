@@ -1,6 +1,11 @@
 //! The history as reports need it: invocations paired with their completions, and counts of the
 //! operations that each property was checked on.
 
+pub(super) mod aggregates;
+mod availability;
+pub(super) mod faults;
+pub(super) mod staleness;
+
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
@@ -15,7 +20,7 @@ use cartwheel_checker::{
     writable::{self, ClientKind},
 };
 
-use super::{
+use self::{
     aggregates::{Columns, Latencies},
     availability::Availability,
     faults::Faults,

@@ -14,7 +14,7 @@ const MIN_PER_COLUMN: u64 = 10;
 
 /// A distribution of latencies, to `DIGITS` significant digits. Its maximum is exact.
 #[derive(Clone, Debug)]
-pub(super) struct Latencies<const DIGITS: u8 = 3> {
+pub(crate) struct Latencies<const DIGITS: u8 = 3> {
     micros: Histogram<u64>,
     max_us: u64,
 }
@@ -26,7 +26,7 @@ impl<const DIGITS: u8> Default for Latencies<DIGITS> {
 }
 
 impl<const DIGITS: u8> Latencies<DIGITS> {
-    pub(super) fn record(&mut self, ms: f64) {
+    pub(crate) fn record(&mut self, ms: f64) {
         let us = (ms * 1e3).round() as u64;
         self.micros.record(us).expect("the histogram grows to any latency in nanoseconds");
         self.max_us = self.max_us.max(us);
@@ -38,7 +38,7 @@ impl<const DIGITS: u8> Latencies<DIGITS> {
     }
 
     /// Returns a quantile in milliseconds, by the nearest-rank method; `None` without latencies.
-    pub(super) fn quantile_ms(&self, share: f64) -> Option<f64> {
+    pub(crate) fn quantile_ms(&self, share: f64) -> Option<f64> {
         let us = self.micros.value_at_quantile(share).min(self.max_us);
         (!self.micros.is_empty()).then(|| us as f64 / 1e3)
     }
@@ -47,19 +47,19 @@ impl<const DIGITS: u8> Latencies<DIGITS> {
 /// Operations by their time of completion, in columns of equal width from time 0. The width doubles
 /// whenever the history outgrows the columns.
 #[derive(Clone, Debug)]
-pub(super) struct Columns {
+pub(crate) struct Columns {
     width_ns: i64,
-    pub(super) all: Vec<Column>,
+    pub(crate) all: Vec<Column>,
 }
 
 /// The operations that completed within one column.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Column {
-    pub(super) ok: u32,
-    pub(super) failed: u32,
-    pub(super) unknown: u32,
+pub(crate) struct Column {
+    pub(crate) ok: u32,
+    pub(crate) failed: u32,
+    pub(crate) unknown: u32,
     /// The latencies of the successful operations.
-    pub(super) latencies: Latencies<2>,
+    pub(crate) latencies: Latencies<2>,
 }
 
 impl Default for Columns {
@@ -71,7 +71,7 @@ impl Default for Columns {
 }
 
 impl Columns {
-    pub(super) fn record(&mut self, time_ns: i64, outcome: EventType, latency_ms: Option<f64>) {
+    pub(crate) fn record(&mut self, time_ns: i64, outcome: EventType, latency_ms: Option<f64>) {
         while time_ns / self.width_ns >= MAX_COLUMNS as i64 {
             self.widen();
         }
@@ -89,7 +89,7 @@ impl Columns {
     }
 
     /// Returns columns that are wide enough for their rates and quantiles to mean something.
-    pub(super) fn smoothed(&self) -> Self {
+    pub(crate) fn smoothed(&self) -> Self {
         let total: u64 = self.all.iter().map(|column| u64::from(column.total())).sum();
         let max = ((total / MIN_PER_COLUMN) as usize).max(2 * MIN_COLUMNS);
         let mut smoothed = self.clone();
@@ -100,7 +100,7 @@ impl Columns {
     }
 
     /// The time that the columns cover.
-    pub(super) fn seconds(&self) -> f64 {
+    pub(crate) fn seconds(&self) -> f64 {
         self.all.len() as f64 * self.width_ns as f64 / 1e9
     }
 
@@ -121,7 +121,7 @@ impl Columns {
 }
 
 impl Column {
-    pub(super) fn total(&self) -> u32 {
+    pub(crate) fn total(&self) -> u32 {
         self.ok + self.failed + self.unknown
     }
 }

@@ -11,8 +11,10 @@ use cartwheel_campaign::{
     history::FaultInterval,
 };
 
-use super::{aggregates::Column, history::History};
-use crate::words::{escape, thousands};
+use crate::{
+    report::history::{History, aggregates::Column},
+    words::{escape, thousands},
+};
 
 const WIDTH: f64 = 1_136.0;
 /// The left and right ends of the time axis.
@@ -30,7 +32,7 @@ const MARK: f64 = 3.0;
 const MAX_LABELLED: usize = 24;
 
 /// The operations and anomalies of a campaign, by time.
-pub(super) struct Timeline {
+pub(crate) struct Timeline {
     /// The length of the time axis.
     seconds: f64,
     columns: Vec<Column>,
@@ -40,13 +42,13 @@ pub(super) struct Timeline {
 impl Timeline {
     /// Takes the operations without the final reads. An anomaly that is later than all of them is
     /// drawn at the end of the axis.
-    pub(super) fn new(history: &History, anomalies_ns: Vec<i64>) -> Self {
+    pub(crate) fn new(history: &History, anomalies_ns: Vec<i64>) -> Self {
         let columns = history.columns.smoothed();
         Self { seconds: columns.seconds(), columns: columns.all, anomalies_ns }
     }
 
     /// Draws a lane for each node, one for the network, and one for anomalies if there are any.
-    pub(super) fn faults(&self, nodes: usize, faults: &[FaultInterval]) -> String {
+    pub(crate) fn faults(&self, nodes: usize, faults: &[FaultInterval]) -> String {
         let mut lanes: BTreeMap<_, Vec<_>> = (0..nodes).map(|n| (NodeNumber(n), vec![])).collect();
         for interval in faults {
             for node in affected_nodes(&interval.fault) {
@@ -166,7 +168,7 @@ impl Timeline {
     }
 
     /// Draws operations per second, stacked by outcome.
-    pub(super) fn throughput(&self) -> String {
+    pub(crate) fn throughput(&self) -> String {
         let per_second = self.columns.len() as f64 / self.seconds;
         let totals = self.columns.iter().map(|c| f64::from(c.total()));
         let peak = totals.fold(0.0, f64::max) * per_second;
@@ -191,7 +193,7 @@ impl Timeline {
     }
 
     /// Draws the latency of successful operations on a logarithmic scale.
-    pub(super) fn latency(&self) -> String {
+    pub(crate) fn latency(&self) -> String {
         let of = |share| self.columns.iter().map(move |c| c.latencies.quantile_ms(share));
         let low = of(0.5).flatten().fold(10.0, f64::min).max(0.1).log10().floor();
         let high = of(0.99).flatten().fold(10.0, f64::max).log10().ceil().max(low + 1.0);
@@ -281,7 +283,7 @@ impl Timeline {
 }
 
 /// Renders a legend from CSS classes and their meanings.
-pub(super) fn legend(keys: &[(&str, &str)]) -> String {
+pub(crate) fn legend(keys: &[(&str, &str)]) -> String {
     let key =
         |(class, text): &(&str, &str)| format!(r#"<span><i class="{class}"></i>{text}</span>"#);
     keys.iter().map(key).collect()

@@ -5,23 +5,23 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use cartwheel_checker::EventType;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::history::Operation;
+use super::Operation;
 
 /// Counts of the cart reads before the final phase.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Reads {
-    pub(super) ok: u64,
+pub(crate) struct Reads {
+    pub(crate) ok: u64,
     /// The successful reads that missed an addition or a removal that was acknowledged before they
     /// began. A read may miss an addition once a removal of it has been invoked.
-    pub(super) stale: u64,
+    pub(crate) stale: u64,
     /// `None` if no read says whether it was degraded.
-    pub(super) degraded: Option<u64>,
+    pub(crate) degraded: Option<u64>,
 }
 
 /// Follows the writes of a history, to tell which of its reads are stale.
 #[derive(Debug, Default)]
-pub(super) struct Staleness {
-    pub(super) reads: Reads,
+pub(crate) struct Staleness {
+    pub(crate) reads: Reads,
     carts: HashMap<String, Cart>,
     /// The additions that were lost. As in the checker, missing one of them is not staleness.
     lost: HashSet<u64>,
@@ -38,7 +38,7 @@ struct Cart {
 }
 
 impl Staleness {
-    pub(super) fn new(lost: &[String]) -> Self {
+    pub(crate) fn new(lost: &[String]) -> Self {
         Self { lost: lost.iter().map(|add_id| hash(add_id)).collect(), ..Self::default() }
     }
 
@@ -75,7 +75,7 @@ impl Staleness {
     }
 
     /// The number of items whose removal was acknowledged; `None` if no cart was written.
-    pub(super) fn removed_count(&self) -> Option<u64> {
+    pub(crate) fn removed_count(&self) -> Option<u64> {
         let removals = self.carts.values().flat_map(|cart| cart.removed.values());
         (!self.carts.is_empty()).then(|| removals.flatten().count() as u64)
     }

@@ -31,7 +31,7 @@ const NOUNS: [(&str, &str); 12] = [
 
 /// The faults in the order of their beginnings.
 #[derive(Debug, Default)]
-pub(super) struct Faults {
+pub(crate) struct Faults {
     all: Vec<Fault>,
     /// The previous event, unless it was a repetition.
     previous: Option<(String, Value)>,
@@ -39,16 +39,16 @@ pub(super) struct Faults {
 
 /// One fault. It displays as `the kill of n2`.
 #[derive(Debug)]
-pub(super) struct Fault {
+pub(crate) struct Fault {
     /// A noun: `kill`, `power loss`.
-    pub(super) kind: String,
+    pub(crate) kind: String,
     /// The nodes that it affects most, such as the minority side of a partition. A partition
     /// without two sides has none.
-    pub(super) nodes: Vec<String>,
+    pub(crate) nodes: Vec<String>,
     /// Negative if the history has no times.
-    pub(super) from_ns: i64,
+    pub(crate) from_ns: i64,
     /// `None` if it never ended.
-    pub(super) to_ns: Option<i64>,
+    pub(crate) to_ns: Option<i64>,
     /// The event that began it.
     begin: (String, Value),
 }
@@ -57,7 +57,7 @@ impl Faults {
     /// Takes the next event of the nemesis. As in Jepsen, each may be recorded twice: before and
     /// after it takes effect. A fault begins at the second record, because a node may acknowledge
     /// writes until then.
-    pub(super) fn observe(&mut self, event: Event) {
+    pub(crate) fn observe(&mut self, event: Event) {
         let Event { f, value, time, .. } = &event;
         if !is_fault_event(f) {
             return;
@@ -79,18 +79,18 @@ impl Faults {
         }
     }
 
-    pub(super) fn all(&self) -> &[Fault] {
+    pub(crate) fn all(&self) -> &[Fault] {
         &self.all
     }
 
     /// The faults that were active at any time in this span.
-    pub(super) fn between(&self, from_ns: i64, to_ns: i64) -> impl Iterator<Item = &Fault> {
+    pub(crate) fn between(&self, from_ns: i64, to_ns: i64) -> impl Iterator<Item = &Fault> {
         let begun = self.all.iter().take_while(move |fault| (0..=to_ns).contains(&fault.from_ns));
         begun.filter(move |fault| fault.to_ns.is_none_or(|end| from_ns <= end))
     }
 
     /// The number of faults of each kind.
-    pub(super) fn counts(&self) -> BTreeMap<&str, u64> {
+    pub(crate) fn counts(&self) -> BTreeMap<&str, u64> {
         let mut counts = BTreeMap::new();
         self.all.iter().for_each(|fault| *counts.entry(fault.kind.as_str()).or_default() += 1);
         counts
@@ -114,7 +114,7 @@ impl Fault {
     }
 
     /// Whether the fault can have destroyed data that a node stored at `stored_ns`.
-    pub(super) fn can_destroy(&self, stored_ns: i64) -> bool {
+    pub(crate) fn can_destroy(&self, stored_ns: i64) -> bool {
         match self.begin.0.as_str() {
             "corrupt" | "power-off" => stored_ns <= self.from_ns,
             "start-clone" => self.from_ns <= stored_ns && Some(stored_ns) <= self.to_ns,
@@ -124,7 +124,7 @@ impl Fault {
 
     /// Returns when the fault erased what `node` stored at `stored_ns`, if it did. The history does
     /// not say whether a removed node returned with its disk, so every removal counts.
-    pub(super) fn erases(&self, node: &str, stored_ns: i64) -> Option<i64> {
+    pub(crate) fn erases(&self, node: &str, stored_ns: i64) -> Option<i64> {
         let (f, value) = &self.begin;
         let erased_ns = match f.as_str() {
             "wipe" | DESTROY_DISKS => self.from_ns,

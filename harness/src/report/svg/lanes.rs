@@ -24,21 +24,21 @@ const GAP: f64 = 10.0;
 const CHARACTER: f64 = 7.0;
 
 /// One operation.
-pub(super) struct Bar {
-    pub(super) process: u64,
-    pub(super) from: Moment,
+pub(crate) struct Bar {
+    pub(crate) process: u64,
+    pub(crate) from: Moment,
     /// `None` if it may take effect at any later time.
-    pub(super) to: Option<Moment>,
+    pub(crate) to: Option<Moment>,
     /// The text inside the bar.
-    pub(super) label: String,
+    pub(crate) label: String,
     /// The text below the bar.
-    pub(super) note: String,
-    pub(super) kind: Kind,
+    pub(crate) note: String,
+    pub(crate) kind: Kind,
 }
 
 /// What a bar's colour shows.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Write,
     Observation,
     Unknown,
@@ -47,7 +47,7 @@ pub(super) enum Kind {
 }
 
 /// Draws the bars. A vertical line with the text `verdict` marks the completion of the violation.
-pub(super) fn render(bars: &[Bar], verdict: &str) -> String {
+pub(crate) fn render(bars: &[Bar], verdict: &str) -> String {
     let places = places(bars);
     let needed = places.last().map_or(0.0, |(_, x)| *x).max(GAP);
     let width = MIN_WIDTH.max(LEFT + needed + RIGHT);

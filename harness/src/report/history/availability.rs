@@ -9,25 +9,25 @@ use std::collections::BTreeMap;
 use cartwheel_campaign::driver::FIRST_BURST_PROCESS;
 use cartwheel_checker::writable::ClientKind;
 
-use super::history::Operation;
+use super::Operation;
 use crate::words::percent;
 
 /// The availability of a history's reads and writes, without bursts and final reads.
 #[derive(Debug, Default)]
-pub(super) struct Availability {
+pub(crate) struct Availability {
     /// The number of clients. After an unknown outcome, a client adds it to its process number. If
     /// it is 0, which means unknown, each process counts as a client.
-    pub(super) concurrency: u64,
+    pub(crate) concurrency: u64,
     /// The end of the latest quiet point, during which the clients were held back.
-    pub(super) resumed_ns: i64,
-    pub(super) cart_reads: Uptime,
-    pub(super) cart_writes: BTreeMap<ClientKind, Uptime>,
+    pub(crate) resumed_ns: i64,
+    pub(crate) cart_reads: Uptime,
+    pub(crate) cart_writes: BTreeMap<ClientKind, Uptime>,
     all_writes: Uptime,
 }
 
 /// The time for which one kind of operation was available, summed over the clients.
 #[derive(Debug, Default)]
-pub(super) struct Uptime {
+pub(crate) struct Uptime {
     available_us: u64,
     total_us: u64,
     /// When each client's latest operation completed, and whether it succeeded.
@@ -56,7 +56,7 @@ impl Availability {
 
     /// Returns the headline figure: that of the sloppy cart clients that may fail over or, if there
     /// are none, of all clients.
-    pub(super) fn writes(&self) -> &Uptime {
+    pub(crate) fn writes(&self) -> &Uptime {
         self.cart_writes.get(&ClientKind::Failover).unwrap_or(&self.all_writes)
     }
 }
@@ -74,12 +74,12 @@ impl Uptime {
     }
 
     /// Returns the available share from 0 to 1; `None` if no time was measured.
-    pub(super) fn fraction(&self) -> Option<f64> {
+    pub(crate) fn fraction(&self) -> Option<f64> {
         (self.total_us > 0).then(|| self.available_us as f64 / self.total_us as f64)
     }
 
     /// Formats the same share as a percentage.
-    pub(super) fn percent(&self) -> Option<String> {
+    pub(crate) fn percent(&self) -> Option<String> {
         (self.total_us > 0).then(|| percent(self.available_us, self.total_us))
     }
 }
@@ -93,7 +93,7 @@ mod tests {
         cart::{CartValue, Item},
     };
 
-    use super::{super::history::History, *};
+    use super::{super::History, *};
 
     /// Returns the events of an addition. Times are in milliseconds.
     fn add(process: u64, from: i64, to: i64, outcome: EventType) -> Vec<Event> {

@@ -5,11 +5,11 @@
 
 use std::fmt::Write as _;
 
-use super::{
-    chart::legend,
-    story::{Role, Step},
+use super::chart::legend;
+use crate::{
+    report::story::{Role, Step},
+    words::{counted, escape, seconds},
 };
-use crate::words::{counted, escape, seconds};
 
 const WIDTH: f64 = 1_100.0;
 /// The left and right ends of the bars. Labels follow the bars.
@@ -20,7 +20,7 @@ const ROW: f64 = 24.0;
 const MAX_STEPS: usize = 20;
 
 /// Draws the steps of a story.
-pub(super) fn render(all: &[Step]) -> String {
+pub(crate) fn render(all: &[Step]) -> String {
     let is_drawn = |(at, step): &(usize, &Step)| {
         *at < MAX_STEPS || matches!(step.role, Role::Write | Role::Fault | Role::Proof)
     };

@@ -4,12 +4,11 @@
 use std::fmt::Write as _;
 
 use super::{
-    chart::Timeline,
-    diagram,
     explained::{Explained, Finished, Headline},
     property::{Property, Status},
     story::Story,
     summary::Summary,
+    svg::{chart::Timeline, diagram},
 };
 use crate::words::{escape, millis, thousands};
 
