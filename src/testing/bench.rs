@@ -47,5 +47,8 @@ pub(crate) fn run(Args { bench: args, certificate }: &Args) -> Result<Exit, Fail
         return Ok(Exit::Done);
     };
     let counts = format!("{ok_count} ok, {failed_count} failed, {unsent_count} not sent");
-    Err(Failure::new(Exit::Unknown, format!("too few {operation} requests succeeded: {counts}")))
+    Err(Failure::new(
+        Exit::Unknown,
+        format!("too few {operation} requests succeeded, or for too short a time: {counts}"),
+    ))
 }

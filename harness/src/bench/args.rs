@@ -22,8 +22,9 @@ const COMPARISONS: [&str; 2] = ["http", "during"];
   cartwheel bench --during kill                  # latency and write gap around a fault
   cartwheel bench --against 127.0.0.1:7400 --json
 
-Exit codes: 0 measured, 2 interrupted or most requests failed or were never sent (which --during
-allows), 254 bad arguments, 255 the cluster cannot be reached or filled.")]
+Exit codes: 0 measured, 2 interrupted, most requests failed or were never sent, or failures took
+most of the time (which --during allows), 254 bad arguments, 255 the cluster cannot be reached or
+filled.")]
 pub struct BenchArgs {
     /// Duration of each measurement
     #[arg(long, default_value = "10s", value_name = "DURATION",

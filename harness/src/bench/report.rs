@@ -49,7 +49,7 @@ pub struct Row {
     pub failure: Option<String>,
     /// The number of operations that were due, but found no free client within the time limit.
     pub unsent_count: u64,
-    /// Whether any operation succeeded after the warm-up, and no more failed or stayed unsent.
+    /// Whether the latencies describe most of the load: see [`Measured::is_valid`].
     pub valid: bool,
     /// The median latency, in milliseconds.
     pub p50_ms: Option<f64>,

@@ -66,6 +66,8 @@ pub struct Measured {
     failed_in_warm_up: u64,
     /// The number of operations that were due, but found no free client within the time limit.
     pub unsent: u64,
+    /// The mean time that a client spent after the warm-up in operations that failed.
+    time_in_failures: Duration,
 }
 
 impl Measured {
@@ -74,7 +76,15 @@ impl Measured {
         let Ok(latencies) = Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3) else {
             unreachable!("the bounds are valid constants")
         };
-        Self { elapsed, latencies, failed: 0, failure: None, failed_in_warm_up: 0, unsent: 0 }
+        Self {
+            elapsed,
+            latencies,
+            failed: 0,
+            failure: None,
+            failed_in_warm_up: 0,
+            unsent: 0,
+            time_in_failures: Duration::ZERO,
+        }
     }
 
     /// Records the latency of a successful operation, or counts a failure.
@@ -102,9 +112,11 @@ impl Measured {
     }
 
     /// Whether any operation succeeded after the warm-up, and no more failed or stayed unsent.
+    /// A closed loop sends few operations to a cluster that hangs, so the failures must also have
+    /// taken less than half of the clients' time.
     pub fn is_valid(&self) -> bool {
         let unserved = self.failed - self.failed_in_warm_up + self.unsent;
-        self.latencies.len() >= unserved.max(1)
+        self.latencies.len() >= unserved.max(1) && self.time_in_failures < self.elapsed / 2
     }
 }
 
@@ -152,8 +164,13 @@ async fn run<F: Future<Output = Outcome>>(
     let all = &measured;
     let clients = (0..load.clients).map(|client| async move {
         while let Some(due) = due.next().await {
-            let is_warm = Instant::now() >= counted;
+            let sent = Instant::now();
+            let is_warm = sent >= counted;
             let result = operate(client, due).await;
+            if result.is_err() {
+                let waited = sent.max(counted).elapsed();
+                all.borrow_mut().time_in_failures += waited / load.clients as u32;
+            }
             if is_warm || result.is_err() {
                 let mut all = all.borrow_mut();
                 all.failed_in_warm_up += u64::from(!is_warm);
@@ -203,7 +220,10 @@ impl Due {
 
 #[cfg(test)]
 mod tests {
-    use std::{cell::Cell, time::Duration};
+    use std::{
+        cell::Cell,
+        time::{Duration, Instant},
+    };
 
     use super::{Load, Measured, run};
 
@@ -294,5 +314,21 @@ mod tests {
         assert!(!measured.is_valid());
         measured.failed_in_warm_up = 1;
         assert!(measured.is_valid());
+    }
+
+    #[tokio::test]
+    async fn closed_loop_is_invalid_if_the_cluster_hangs_after_many_successes() {
+        let load = Load { clients: 2, rate: None, warm_up: Duration::ZERO, time: 1_000 * MS };
+        let began = Instant::now();
+        let sent = Cell::new(0);
+        let hang_after_twenty = |_, _| async {
+            if sent.replace(sent.get() + 1) < 20 {
+                return Ok(());
+            }
+            tokio::time::sleep(load.time + 10 * began.elapsed()).await;
+            Err("timed out".to_owned())
+        };
+        let measured = run(&load, hang_after_twenty, || {}).await;
+        assert!(!measured.is_valid(), "{} of {} failed", measured.failed, sent.get());
     }
 }
