@@ -10,6 +10,7 @@ use std::{
     collections::VecDeque,
     fs::{self, File, TryLockError},
     io,
+    ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
     sync::Arc,
@@ -66,6 +67,8 @@ pub struct Records<'a> {
     store: &'a Salvage,
     /// The engine key at which the next page begins.
     from: Option<Bytes>,
+    /// The engine keys of the unread bases whose heads were in an unreadable range before `from`.
+    bases: Option<Range<Bytes>>,
     page: VecDeque<(RecordKey, Object)>,
 }
 
@@ -150,7 +153,7 @@ impl Salvage {
 
     /// Reads all records.
     pub fn records(&self) -> Records<'_> {
-        Records { store: self, from: Some(start_of(0)), page: VecDeque::new() }
+        Records { store: self, from: Some(start_of(0)), bases: None, page: VecDeque::new() }
     }
 
     fn scan(&self, from: &[u8], limit: usize) -> Option<Vec<Entry>> {
@@ -208,10 +211,23 @@ impl Records<'_> {
             store.count_corrupt();
             let readable = later_keys(from).find(|key| store.scan(key, 1).is_some());
             self.from = readable.or_else(|| next_partition(from));
+            let end = self.from.clone().unwrap_or_else(|| start_of(Partitions::MAX));
+            self.bases = Some(rows::base_key(from)..rows::base_key(&end));
             return;
         };
-        self.from = page.last().map(|(key, _)| Bytes::from([key.as_ref(), &[0]].concat()));
+        self.from = key_after(&page);
         self.page.extend(page.into_iter().filter_map(|entry| store.decode(entry)));
+    }
+
+    /// Reads the first page of a range of bases, whose heads have been counted as corrupt.
+    fn read_bases(&mut self, Range { start, end }: Range<Bytes>) {
+        let scan = |limit| readable(|| self.store.engine.scan(&start, Some(&end), limit));
+        let page = scan(PAGE).or_else(|| scan(1)).unwrap_or_default();
+        self.bases = key_after(&page).map(|start| start..end);
+        self.page.extend(page.into_iter().filter_map(|(at, base)| {
+            let key = format::parse_record_key(&at[1..]).ok()?;
+            Some((key, rows::decode_base(&at, &base.ok()?).ok()?))
+        }));
     }
 }
 
@@ -220,8 +236,12 @@ impl Iterator for Records<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         while self.page.is_empty() {
-            let from = self.from.take()?;
-            self.read(&from);
+            if let Some(bases) = self.bases.take() {
+                self.read_bases(bases);
+            } else {
+                let from = self.from.take()?;
+                self.read(&from);
+            }
         }
         self.page.pop_front()
     }
@@ -230,6 +250,11 @@ impl Iterator for Records<'_> {
 /// Runs a read of the engine; `None` if it fails. The engines panic on some corrupt pages.
 fn readable<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Option<T> {
     catch_unwind(AssertUnwindSafe(read)).ok()?.ok()
+}
+
+/// Returns the engine key at which the next page begins, unless this one is empty.
+fn key_after(page: &[Entry]) -> Option<Bytes> {
+    page.last().map(|(key, _)| [key.as_ref(), &[0]].concat().into())
 }
 
 /// Returns the first engine key of a partition.

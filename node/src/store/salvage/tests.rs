@@ -23,6 +23,8 @@ use crate::{
 };
 
 const KEYS: u32 = 100;
+/// Enough records for a table of many blocks.
+const TABLE_RECORDS: u32 = 4_000;
 
 fn place(number: u32) -> RecordKey {
     let bucket = BucketName::new("default").expect("a name");
@@ -166,21 +168,25 @@ fn corrupt_version_file_is_corruption_and_the_store_is_still_read() {
     assert!(corruption.is_some_and(|corruption| corruption.contains("version file")));
 }
 
-#[test]
-fn corrupt_table_block_does_not_hide_the_rest_of_its_partition() {
-    const RECORDS: u32 = 4_000;
-
+/// Creates a fjall store of one partition, and flips a bit among its main rows.
+fn store_with_corrupt_table_block(has_bases: bool) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     // With so little memory, the next commit flushes the records to a table.
     let options = Options { cache_bytes: 1 << 18, ..Options::default() };
     let engine = empty_store(dir.path(), EngineKind::Fjall, &options);
     let mut batch = Batch::new();
-    for number in 0..RECORDS {
+    for number in 0..TABLE_RECORDS {
         let place = RecordKey { partition: Partition(0), ..place(number) };
         let (key, value) = entry(&place, &Record::default());
+        if has_bases {
+            let key = rows::base_key(&key);
+            let base = checksum::seal(&key, &format::encode_record(&Record::default()));
+            batch.write(key, Some(base));
+        }
         batch.write(key, value);
     }
     engine.commit(batch).expect("it is written");
+
     let mut filler = Batch::new();
     filler.write(Bytes::from_static(&[0xf0]), Some(vec![0; 60_000].into()));
     // A commit waits for the previous flush once the next memtable is full.
@@ -188,6 +194,7 @@ fn corrupt_table_block_does_not_hide_the_rest_of_its_partition() {
         engine.commit(filler.clone()).expect("it is written");
     }
     drop(engine);
+
     // Try every table, because compaction may have moved the records.
     for table in fs::read_dir(dir.path().join("fjall/keyspaces/1/tables")).expect("a directory") {
         let table = table.expect("an entry").path();
@@ -198,9 +205,24 @@ fn corrupt_table_block_does_not_hide_the_rest_of_its_partition() {
             fs::write(table, bytes).expect("a file");
         }
     }
-    let (records, corruption) = salvage(dir.path());
-    assert!((RECORDS / 4 * 3..RECORDS).contains(&records), "{records} records");
+    dir
+}
+
+#[test]
+fn corrupt_table_block_does_not_hide_the_rest_of_its_partition() {
+    let (records, corruption) = salvage(store_with_corrupt_table_block(false).path());
+    assert!((TABLE_RECORDS / 4 * 3..TABLE_RECORDS).contains(&records), "{records} records");
     assert!(corruption.is_some_and(|corruption| corruption.contains("key ranges")));
+}
+
+#[test]
+fn bases_stand_in_for_the_heads_in_a_corrupt_table_block() {
+    let dir = store_with_corrupt_table_block(true);
+    let store = Salvage::open(dir.path(), &dir.path().join("copy")).expect("it opens");
+    let keys: Vec<_> = store.records().map(|(key, _)| key).collect();
+    assert_eq!(keys.len(), TABLE_RECORDS as usize);
+    assert!(keys.is_sorted_by(|one, next| one < next), "a backup merges stores in key order");
+    assert!(store.corruption([]).is_some_and(|corruption| corruption.contains("key ranges")));
 }
 
 #[test]
