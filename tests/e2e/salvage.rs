@@ -48,7 +48,9 @@ fn corrupt_and_absent_stores_count_against_w() {
             let command = ["backup", "--to", &to, "--bucket", "default", "--from-stores"];
             let (code, said) = cartwheel(&[&command, stores].concat());
             assert!(code == exit && said.contains(&format!(" {KEYS} records")), "{code}: {said}");
-            let verified = format!("all checksums match\n{said}");
+            let report: String =
+                said.split_inclusive('\n').filter(|line| !line.starts_with("warning: ")).collect();
+            let verified = format!("all checksums match\n{report}");
             assert_eq!(cartwheel(&["backup", "verify", &to]), (code, verified));
             said
         };
@@ -58,6 +60,7 @@ fn corrupt_and_absent_stores_count_against_w() {
         corrupt(&cluster.store(0), &value(1));
         let said = salvage("one-corrupt", &stores, 0);
         assert!(said.contains("corrupt: n1 ") && said.contains("present W"), "{said}");
+        assert!(said.contains("bring back deleted data"), "{said}");
         let said = salvage("one-corrupt-one-absent", &stores[..2], 2);
         assert!(said.contains("unavailable: n3 ") && said.contains("may be missing"), "{said}");
         corrupt(&cluster.store(1), &value(3));

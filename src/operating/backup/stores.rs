@@ -68,11 +68,21 @@ pub(super) fn run(args: &Args, to: &Path) -> Result<Exit, Failure> {
     })?;
     let buckets = select_buckets(view.layout(), args.bucket.as_deref()).map_err(failure)?;
     let origin = Origin { cluster: cluster.to_string(), partitions: view.partitions().count() };
+
     let stores = Salvaged { stores, view };
     let mut shown = Progress::new("partitions");
     let dir = back_up_stores(stores, backup, origin, &buckets, |at| show(&mut shown, at));
     drop(shown);
-    report(&dir.map_err(failure)?, args.target.json)
+
+    // A corrupt store is merged, because it may have the only copy of an addition.
+    let dir = dir.map_err(failure)?;
+    if !dir.manifest().coverage.corrupt.is_empty() {
+        output::warning(
+            "a corrupt store can yield old versions of records, and so bring back deleted data; \
+             leave it out if the other stores are enough",
+        );
+    }
+    report(&dir, args.target.json)
 }
 
 /// Names the stores that were set aside in `dirs` and are not among them. They are not included
