@@ -37,17 +37,23 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>) -> Results {
         let is_read = event.f == "read" && event.event_type == EventType::Ok;
         let Some(elements) = event.value.elements().filter(|_| is_read) else { continue };
         read = true;
-        let mut frequencies: HashMap<&Value, u64> = HashMap::with_capacity(elements.len());
-        for element in elements {
-            *frequencies.entry(element).or_default() += 1;
-        }
-        for (element, count) in frequencies.into_iter().filter(|(_, count)| *count > 1) {
+        for (element, count) in repeated(elements) {
             let most: &mut u64 = duplicated.entry(element.to_string()).or_default();
             *most = count.max(*most);
         }
     }
     let valid = if read { Verdict::from_bool(duplicated.is_empty()) } else { Verdict::Unknown };
     Results { valid, duplicated_count: duplicated.len(), duplicated }
+}
+
+/// Returns the elements that occur more than once, with their counts. It is not generic, so that it
+/// is optimized with this crate.
+fn repeated(elements: Vec<&Value>) -> Vec<(&Value, u64)> {
+    let mut frequencies: HashMap<&Value, u64> = HashMap::with_capacity(elements.len());
+    for element in elements {
+        *frequencies.entry(element).or_default() += 1;
+    }
+    frequencies.into_iter().filter(|(_, count)| *count > 1).collect()
 }
 
 #[cfg(test)]
