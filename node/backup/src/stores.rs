@@ -44,7 +44,9 @@ pub fn back_up_stores(
         }
         on_progress(walk.end()?);
     }
-    drop(records);
+
+    // A progress bar must be gone before the stores report on themselves.
+    drop((records, on_progress));
     walk.complete(buckets, stores.close())
 }
 

@@ -33,6 +33,14 @@ impl Stores for Salvaged {
     /// Counts every node of the view whose store is absent or corrupt. A store that has lost its
     /// identity still contributes records, but its node counts as unavailable.
     fn close(self) -> Coverage {
+        // A corrupt store is merged, because it may have the only copy of an addition.
+        if self.stores.iter().any(|store| store.corruption(&self.stores).is_some()) {
+            output::warning(
+                "a corrupt store can yield old versions of records, and so bring back deleted \
+                 data; to avoid that, back up without it, and check that the exit code is 0",
+            );
+        }
+
         let mut coverage = Coverage::default();
         for node in self.view.listed() {
             let name = match self.view.member(node) {
@@ -71,18 +79,8 @@ pub(super) fn run(args: &Args, to: &Path) -> Result<Exit, Failure> {
 
     let stores = Salvaged { stores, view };
     let mut shown = Progress::new("partitions");
-    let dir = back_up_stores(stores, backup, origin, &buckets, |at| show(&mut shown, at));
-    drop(shown);
-
-    // A corrupt store is merged, because it may have the only copy of an addition.
-    let dir = dir.map_err(failure)?;
-    if !dir.manifest().coverage.corrupt.is_empty() {
-        output::warning(
-            "a corrupt store can yield old versions of records, and so bring back deleted data; \
-             leave it out if the other stores are enough",
-        );
-    }
-    report(&dir, args.target.json)
+    let dir = back_up_stores(stores, backup, origin, &buckets, move |at| show(&mut shown, at));
+    report(&dir.map_err(failure)?, args.target.json)
 }
 
 /// Names the stores that were set aside in `dirs` and are not among them. They are not included
