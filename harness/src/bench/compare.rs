@@ -62,9 +62,9 @@ async fn run_rounds(args: &BenchArgs, target: &Target) -> anyhow::Result<Vec<Com
 /// Waits until a side accepts a write, then writes every key.
 async fn fill(requests: &Requests<'_>) -> anyhow::Result<()> {
     let began = Instant::now();
-    while let Err(error) = requests.fill(1).await {
+    while let Err(error) = requests.fill(0..1).await {
         ensure!(began.elapsed() < READY_TIMEOUT, error);
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    requests.fill(requests.workload.keys).await
+    requests.fill(1..requests.workload.keys).await
 }

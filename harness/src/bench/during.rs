@@ -111,7 +111,7 @@ pub(super) async fn measure(
     let requests = args.requests(Api::Client(&cluster.client().library));
     if operation != Operation::CartAdd {
         args.progress(&format!("writing {} keys …", args.keys));
-        requests.fill(args.keys).await?;
+        requests.fill(0..args.keys).await?;
     }
     args.progress(&format!("{} before, during and after {fault} …", operation.name()));
 

@@ -164,7 +164,7 @@ impl Target {
         operation: Operation,
     ) -> anyhow::Result<()> {
         if operation == Operation::Get && !args.skip_fill {
-            requests.fill(args.keys).await?;
+            requests.fill(0..args.keys).await?;
         }
         if args.items + args.removals > 0 && !args.skip_fill {
             args.progress(&format!("filling {} carts …", args.keys));

@@ -1,5 +1,7 @@
 //! Sends the operations of a benchmark through the client library or over HTTP.
 
+use std::ops::Range;
+
 use anyhow::anyhow;
 use futures::{StreamExt as _, TryStreamExt as _, future::LocalBoxFuture, stream};
 
@@ -33,12 +35,12 @@ pub struct Requests<'a> {
 }
 
 impl Requests<'_> {
-    /// Writes the first `keys` keys once, so that gets find something.
+    /// Writes the keys with these numbers once, so that gets find something.
     ///
     /// # Errors
     /// A put fails.
-    pub fn fill(&self, keys: u64) -> LocalBoxFuture<'_, anyhow::Result<()>> {
-        let puts = stream::iter(0..keys).map(|key| self.operate(Operation::Put, key, key));
+    pub fn fill(&self, keys: Range<u64>) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        let puts = stream::iter(keys).map(|key| self.operate(Operation::Put, key, key));
         let failed = |error| anyhow!("the keys cannot be written: {error}");
         Box::pin(puts.buffer_unordered(FILL_CONCURRENCY).map_err(failed).try_collect())
     }
