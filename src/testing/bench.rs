@@ -49,6 +49,6 @@ pub(crate) fn run(Args { bench: args, certificate }: &Args) -> Result<Exit, Fail
     let counts = format!("{ok_count} ok, {failed_count} failed, {unsent_count} not sent");
     Err(Failure::new(
         Exit::Unknown,
-        format!("too few {operation} requests succeeded, or for too short a time: {counts}"),
+        format!("too few {operation} requests succeeded, or failures took half the time: {counts}"),
     ))
 }

@@ -48,8 +48,8 @@ fn corrupt_and_absent_stores_count_against_w() {
             let command = ["backup", "--to", &to, "--bucket", "default", "--from-stores"];
             let (code, said) = cartwheel(&[&command, stores].concat());
             assert!(code == exit && said.contains(&format!(" {KEYS} records")), "{code}: {said}");
-            let report: String =
-                said.split_inclusive('\n').filter(|line| !line.starts_with("warning: ")).collect();
+            let is_in_report = |line: &&str| !line.starts_with("warning: a corrupt store can");
+            let report: String = said.split_inclusive('\n').filter(is_in_report).collect();
             let verified = format!("all checksums match\n{report}");
             assert_eq!(cartwheel(&["backup", "verify", &to]), (code, verified));
             said
