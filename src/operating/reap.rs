@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use cartwheel_args::{duration_in, format_duration};
 use cartwheel_client::{
-    Client, Error,
+    Client, Connection, ConnectionError, Error, NodeId,
     members::{MemberStatus, Members},
     reaping::{Freed, ReapEnd, ReapSeen, made_before},
 };
@@ -124,7 +124,8 @@ impl Reaper<'_> {
     ) -> Vec<NodeProgress<'b>> {
         let mut nodes = Vec::new();
         for row in rows {
-            let seen = self.client.reaping_at(&row.address, self.args.target.timeout).await;
+            let seen =
+                self.call(row, async |node| node.reaping(self.args.target.timeout).await).await;
             nodes.push(NodeProgress { row, seen: seen.ok() });
         }
         nodes
@@ -144,12 +145,13 @@ impl Reaper<'_> {
         let away = ReapSeen { end: Some(ReapEnd::Away(row.node)), ..ReapSeen::default() };
         let begin = async {
             // The node derives the minimum age from `up_to`, so a fast clock here must not count.
-            let clock = UNIX_EPOCH + self.client.clocks_at(&row.address, within).await?.wall;
+            let clocks = self.call(row, async |node| node.clock(within).await).await?;
+            let clock = UNIX_EPOCH + clocks.wall;
             let up_to = made_before(clock.min(SystemTime::now()), self.args.older_than);
-            self.client.reap_at(&row.address, Some(up_to), within).await
+            self.call(row, async |node| node.reap(Some(up_to), within).await).await
         };
         match begin.await {
-            Err(Error::Unreachable(_) | Error::Unknown(_)) => return Ok(away),
+            Err(Error::Unreachable(_)) => return Ok(away),
             begun => begun.map_err(failure)?.map_err(|why| {
                 Failure::new(Exit::Failed, format!("{name} could not start reaping: {why}"))
             })?,
@@ -158,7 +160,7 @@ impl Reaper<'_> {
         let mut said = Instant::now();
         let mut silent_since = None;
         loop {
-            let seen = match self.client.reaping_at(&row.address, within).await {
+            let seen = match self.call(row, async |node| node.reaping(within).await).await {
                 // A single late answer does not mean that the node is away.
                 Err(Error::Unreachable(_)) => {
                     if silent_since.get_or_insert_with(Instant::now).elapsed() >= within {
@@ -189,6 +191,16 @@ impl Reaper<'_> {
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
+    }
+
+    /// Makes one call at the node of `row`, and at no other node that has its address (I1).
+    async fn call<T>(
+        &self,
+        row: &MemberStatus,
+        call: impl AsyncFnOnce(&Connection) -> Result<T, ConnectionError>,
+    ) -> Result<T, Error> {
+        let node = Some(NodeId(row.node));
+        self.client.call_at(&row.address, node, self.args.target.timeout, call).await
     }
 
     fn print(&self, line: impl Fn() -> String) {

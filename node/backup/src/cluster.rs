@@ -184,7 +184,7 @@ impl Nodes for Cluster {
     }
 
     async fn copies(&self, node: &NodeInfo, query: CopyQuery) -> Result<CopyPage, String> {
-        let answer = self.client.copies_at(&node.address, query, self.timeout).await;
+        let answer = self.client.copies_at(&node.address, node.id, query, self.timeout).await;
         answer.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

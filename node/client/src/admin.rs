@@ -70,7 +70,8 @@ impl Client {
     /// # Errors
     /// Returns [`Error::Unreachable`] if the node does not respond within `timeout`.
     pub async fn members_at(&self, address: &str, timeout: Duration) -> Result<Members, Error> {
-        self.call_at(address, timeout, async |connection| connection.members(timeout).await).await
+        self.call_at(address, None, timeout, async |connection| connection.members(timeout).await)
+            .await
     }
 
     /// Returns the status of the node at `address`.
@@ -79,18 +80,28 @@ impl Client {
     /// Returns [`Error::Unreachable`] if the node does not respond within `timeout`.
     #[doc(hidden)]
     pub async fn status_at(&self, address: &str, timeout: Duration) -> Result<Status, Error> {
-        self.call_at(address, timeout, async |connection| connection.status(timeout).await).await
+        self.call_at(address, None, timeout, async |connection| connection.status(timeout).await)
+            .await
     }
 
-    /// Makes one call at the node at this address.
-    pub(crate) async fn call_at<T>(
+    /// Makes one call at `address`. A caller that means a particular node must pass it as `node`,
+    /// so that the call is not sent to another one (I1).
+    ///
+    /// # Errors
+    /// Returns [`Error::Unreachable`] if that node does not respond within `timeout`.
+    #[doc(hidden)]
+    pub async fn call_at<T>(
         &self,
         address: &str,
+        node: Option<NodeId>,
         timeout: Duration,
         call: impl AsyncFnOnce(&Connection) -> Result<T, ConnectionError>,
     ) -> Result<T, Error> {
         let calling = async {
-            let connection = self.routes().connection(address).await?;
+            let connection = match node {
+                Some(_) => self.routes().member_connection(address, node).await?,
+                None => self.routes().connection(address).await?,
+            };
             call(&connection).await.map_err(|closed| {
                 if matches!(closed, ConnectionError::Silent(_)) {
                     self.routes().suspect(address);
@@ -122,7 +133,7 @@ impl Client {
             was_sent = true;
             call(connection).await
         };
-        let result = self.call_at(address, timeout, send).await;
+        let result = self.call_at(address, None, timeout, send).await;
         match result {
             Err(Error::Unreachable(why)) if was_sent => {
                 Err(Error::Unknown(Ambiguity::Silence(why)))
@@ -141,14 +152,10 @@ impl Client {
         let members = self.members(timeout).await?;
         let rows = members.rows.iter().filter(|row| is_listed(row, &members)).cloned();
         let asking = rows.map(|row| async {
-            let answer = self.members_at(&row.address, left(deadline)).await;
-            let answer = answer.map_err(|error| error.to_string());
-            let members = answer.and_then(|members| {
-                let answers = NodeId(members.node);
-                let is_it = members.node == row.node;
-                if is_it { Ok(members) } else { Err(format!("node {answers} has that address")) }
-            });
-            NodeReport { row, members }
+            let timeout = left(deadline);
+            let call = async |connection: &Connection| connection.members(timeout).await;
+            let answer = self.call_at(&row.address, Some(NodeId(row.node)), timeout, call).await;
+            NodeReport { row, members: answer.map_err(|error| error.to_string()) }
         });
         Ok(futures::future::join_all(asking).await)
     }
@@ -230,7 +237,7 @@ impl Client {
         let stage =
             async |connection: &Connection| connection.stage(changes, only_plan, timeout).await;
         if only_plan {
-            return self.call_at(address, timeout, stage).await;
+            return self.call_at(address, None, timeout, stage).await;
         }
         self.change_at(address, timeout, stage).await
     }
@@ -280,7 +287,8 @@ impl Client {
     /// # Errors
     /// Returns [`Error::Unreachable`] if the node does not respond.
     pub async fn reaping_at(&self, address: &str, timeout: Duration) -> Result<ReapSeen, Error> {
-        self.call_at(address, timeout, async |connection| connection.reaping(timeout).await).await
+        self.call_at(address, None, timeout, async |connection| connection.reaping(timeout).await)
+            .await
     }
 
     /// Merges an object from a backup into a bucket that is closed for `restore`, or with `None`
@@ -301,7 +309,7 @@ impl Client {
         self.write(key, Operation::Restore { restore, object }, &options.clone().strict()).await
     }
 
-    /// Returns one page of the records that the node at `address` stores for a partition, hints
+    /// Returns one page of the records that `node` at `address` stores for a partition, hints
     /// included, or a [`CopyError`] if the node rejects the query. With TLS this requires an admin
     /// certificate.
     ///
@@ -311,11 +319,12 @@ impl Client {
     pub async fn copies_at(
         &self,
         address: &str,
+        node: NodeId,
         query: CopyQuery,
         timeout: Duration,
     ) -> Result<Result<CopyPage, CopyError>, Error> {
-        self.call_at(address, timeout, async |connection| connection.copies(query, timeout).await)
-            .await
+        let copies = async |connection: &Connection| connection.copies(query, timeout).await;
+        self.call_at(address, Some(node), timeout, copies).await
     }
 }
 

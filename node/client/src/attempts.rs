@@ -163,8 +163,10 @@ async fn connect(
     if let Some(connection) = routes.open_connection(route) {
         return Ok(connection);
     }
+    let node = if route.is_pinned { route.member } else { None };
     // Boxed, so that it does not enlarge the future of every attempt.
-    let dial = Box::pin(tokio::time::timeout(timeout, routes.member_connection(route.address())));
+    let dial =
+        Box::pin(tokio::time::timeout(timeout, routes.member_connection(route.address(), node)));
     dial.await.unwrap_or_else(|_| Err(format!("no connection within {timeout:?}")))
 }
 

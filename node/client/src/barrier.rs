@@ -252,7 +252,7 @@ async fn poll_node(
 ) -> Result<Vec<BarrierStatus>, Round> {
     let name = &row.name;
     let call = async |connection: &Connection| connection.barrier(request, timeout).await;
-    match client.call_at(&row.address, timeout, call).await {
+    match client.call_at(&row.address, Some(NodeId(row.node)), timeout, call).await {
         Ok(shards) if shards.first().is_some_and(|of| of.node.0 == row.node) => Ok(shards),
         Ok(_) => Err(Round::Waiting(vec![format!("{name} is not serving")])),
         Err(why) => Err(Round::Waiting(vec![format!("{name} is unreachable ({why})")])),

@@ -25,11 +25,8 @@ impl Client {
     }
 
     /// Returns the clocks of the node at `address`.
-    ///
-    /// # Errors
-    /// Returns [`Error::Unreachable`] if the node does not respond.
-    #[doc(hidden)]
-    pub async fn clocks_at(&self, address: &str, timeout: Duration) -> Result<Clocks, Error> {
-        self.call_at(address, timeout, async |connection| connection.clock(timeout).await).await
+    async fn clocks_at(&self, address: &str, timeout: Duration) -> Result<Clocks, Error> {
+        self.call_at(address, None, timeout, async |connection| connection.clock(timeout).await)
+            .await
     }
 }

@@ -304,10 +304,10 @@ impl Connection {
     }
 
     /// Returns this node's wall clock and the cluster's time.
-    pub(crate) fn clock(
-        &self,
-        timeout: Duration,
-    ) -> BoxFuture<'_, Result<Clocks, ConnectionError>> {
+    ///
+    /// # Errors
+    /// Returns [`ConnectionError`] if the connection is lost or the call times out.
+    pub fn clock(&self, timeout: Duration) -> BoxFuture<'_, Result<Clocks, ConnectionError>> {
         boxed_call(timeout, |context| self.api.clock(context))
     }
 }

@@ -173,11 +173,7 @@ impl Driver<'_> {
     ) -> Result<T, String> {
         let silent = || self.describe(Postponed::Silent(node));
         let address = &self.directory.member(node).ok_or_else(silent)?.address;
-        let call = async |at: &Connection| Ok((at.node(), call(at).await?));
-        match self.client.call_at(address, ONE_NODE_TIMEOUT, call).await {
-            Ok((responder, response)) if responder == node => Ok(response),
-            Ok(_) | Err(_) => Err(silent()),
-        }
+        self.client.call_at(address, Some(node), ONE_NODE_TIMEOUT, call).await.map_err(|_| silent())
     }
 
     fn describe(&self, why: Postponed) -> String {

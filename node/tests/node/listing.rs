@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use cartwheel_client::{
-    Client, Error, Options,
+    Client, Error, NodeId, Options,
     copies::{CopyError, CopyQuery},
 };
 use cartwheel_node::EngineKind;
@@ -14,7 +14,7 @@ use cartwheel_protocol::{
 };
 
 use crate::{
-    changes::client,
+    changes::{client, id},
     cluster::{Cluster, TIMEOUT},
 };
 
@@ -90,6 +90,7 @@ async fn scan_after_an_oversized_key_is_refused() {
     let bucket = BucketName::new("default").expect("a valid name");
     let after = Some(Key::new(bucket, vec![0; MAX_KEY + 1]));
     let query = CopyQuery { partition: Partition(0), bucket: None, after, with_values: false };
-    let page = client.copies_at(&cluster.configs[0].listen.to_string(), query, TIMEOUT).await;
+    let node = NodeId(id(&cluster, 0));
+    let page = client.copies_at(&cluster.configs[0].listen.to_string(), node, query, TIMEOUT).await;
     assert!(matches!(page, Ok(Err(CopyError::Invalid(_)))), "{page:?}");
 }

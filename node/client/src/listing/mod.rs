@@ -326,7 +326,7 @@ impl Listing<'_> {
         }
         // A call without time would mark a healthy node as failed.
         let timeout = left(deadline).max(RETRY_PAUSE);
-        (owner, self.client.copies_at(&owner.address, query.clone(), timeout).await)
+        (owner, self.client.copies_at(&owner.address, owner.id, query.clone(), timeout).await)
     }
 }
 

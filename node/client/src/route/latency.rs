@@ -71,7 +71,7 @@ impl Routes {
     }
 
     async fn ping(&self, address: &str) -> Result<(), String> {
-        let connection = self.member_connection(address).await?;
+        let connection = self.member_connection(address, None).await?;
         let sent = Instant::now();
         connection.clock(self.connecting.handshake).await.map_err(|closed| closed.to_string())?;
         self.latencies.lock().pinged(connection.node(), sent.elapsed());

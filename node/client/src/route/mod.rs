@@ -6,6 +6,10 @@
 //! A connection on which a probe times out is discarded and the node is dialled again: after a
 //! partition that drops packets, TCP's retransmission backoff can keep the old connection silent
 //! for as long again as the partition lasted.
+//!
+//! A connection that reaches an unexpected node is replaced too, because its host name may resolve
+//! differently by now (I1). It stays in the pool until the new dial ends: the cached layout may be
+//! what is outdated, and that node can supply a newer one.
 
 mod latency;
 
@@ -47,7 +51,7 @@ const SILENT_AFTER: Duration = Duration::from_millis(10);
 const OVERTAKEN_THRESHOLD: usize = 8;
 /// The interval between probes of a suspected node.
 const PROBE_EVERY: Duration = Duration::from_millis(100);
-/// The pause after a failed dial before the same node is dialled again.
+/// The pause after a dial that failed or reached the wrong node, before the next one.
 const REDIAL_AFTER: Duration = Duration::from_millis(20);
 
 /// A client's knowledge of a cluster.
@@ -72,6 +76,8 @@ pub(crate) struct Route {
     endpoint: Arc<Endpoint>,
     /// The member that the layout lists at the address; `None` for a seed.
     pub(crate) member: Option<NodeId>,
+    /// Whether only that member may be asked, even if the layout lists another at its address.
+    pub(crate) is_pinned: bool,
 }
 
 /// The opening of a connection.
@@ -89,7 +95,10 @@ struct Endpoint {
     generation: AtomicU64,
     /// The dial in progress, which all requests share.
     dialling: Mutex<Option<WeakShared<Dial>>>,
-    failed: Mutex<Option<(Instant, String)>>,
+    /// The end of the last dial, and its result.
+    dialled: Mutex<Option<(Instant, Result<(), String>)>>,
+    /// The time of the last failure, of a dial or of a request.
+    failed: Mutex<Option<Instant>>,
     unanswered: Mutex<Unanswered>,
 }
 
@@ -179,7 +188,7 @@ impl Routes {
                 is_owner,
                 is_overdue: endpoint.is_silent(now, newest_ended),
                 is_local: member.is_some() && member == local,
-                node: Route { endpoint, member },
+                node: Route { endpoint, member, is_pinned: matches!(target, Target::Only(_)) },
             }
         };
 
@@ -227,46 +236,76 @@ impl Routes {
         Some(connection)
     }
 
-    /// Returns the connection for requests to a member's address. An address proves nothing: if
-    /// another node answers there than the layout lists, requests go elsewhere (I1).
-    pub(crate) async fn member_connection(&self, address: &str) -> Result<Arc<Connection>, String> {
-        let connection = self.connection(address).await?;
-        let directory = self.directory();
-        let members = directory.iter().flat_map(|directory| &directory.members);
-        let mut listed = members.filter(|member| *member.address == *address).peekable();
-        let Some(first) = listed.peek().map(|member| member.id) else {
-            return Ok(connection);
-        };
-        let found = connection.node();
-        if listed.any(|member| member.id == found) {
-            self.latencies.lock().connected(found, connection.round_trip);
-            return Ok(connection);
-        }
-        Err(HandshakeError::WrongNode { expected: first, found }.to_string())
+    /// Returns the connection to `node` at an address or, with `None`, to a member that the layout
+    /// lists there. Fails if another node answers (I1).
+    pub(crate) async fn member_connection(
+        &self,
+        address: &str,
+        node: Option<NodeId>,
+    ) -> Result<Arc<Connection>, String> {
+        let connection = self.pooled_or_dialled(address, node).await?;
+        self.check_node(address, node, connection.node()).map_err(|wrong| wrong.to_string())?;
+        self.latencies.lock().connected(connection.node(), connection.round_trip);
+        Ok(connection)
     }
 
-    /// Returns the connection to an address, and dials it if there is none. Whichever node answers,
-    /// it is of this client's cluster.
+    /// Returns the connection to whichever node of this client's cluster answers at an address.
     pub(crate) async fn connection(&self, address: &str) -> Result<Arc<Connection>, String> {
+        self.pooled_or_dialled(address, None).await
+    }
+
+    /// Returns the connection to an address. Dials it if there is none, or if the pooled one fails
+    /// [`Routes::check_node`]; the new one may fail that check too.
+    async fn pooled_or_dialled(
+        &self,
+        address: &str,
+        node: Option<NodeId>,
+    ) -> Result<Arc<Connection>, String> {
         let endpoint = self.endpoint(address);
         let cluster = self.cluster();
         let is_ours = |connection: &Arc<Connection>| {
             cluster.is_none_or(|cluster| connection.cluster() == cluster)
         };
-        if let Some(connection) = endpoint.open_connection().filter(is_ours) {
-            return Ok(connection);
+
+        let recent_dial = endpoint.recent_dial();
+        let mut wrong_node = None;
+        if let Some(pooled) = endpoint.open_connection().filter(is_ours) {
+            if recent_dial.is_some() || self.check_node(address, node, pooled.node()).is_ok() {
+                return Ok(pooled);
+            }
+            wrong_node = Some(pooled.node());
         }
-        if let Some((at, why)) = &*endpoint.failed.lock()
-            && at.elapsed() < REDIAL_AFTER
-        {
-            return Err(why.clone());
+        if let Some(Err(why)) = recent_dial {
+            return Err(why);
         }
+
         let connecting = ConnectOptions { cluster, ..self.connecting.clone() };
-        let connection = endpoint.dial(connecting).await?;
+        let connection = endpoint.dial(connecting, wrong_node).await?;
         // The dial may have begun before the cluster was known.
         Some(connection)
             .filter(is_ours)
             .ok_or_else(|| "the node belongs to another cluster".to_owned())
+    }
+
+    /// Checks that `found` is `node` or, with `None`, that the layout expects no other node at
+    /// `address`.
+    fn check_node(
+        &self,
+        address: &str,
+        node: Option<NodeId>,
+        found: NodeId,
+    ) -> Result<(), HandshakeError> {
+        let mut allowed = Vec::from_iter(node);
+        if node.is_none()
+            && let Some(directory) = self.directory()
+        {
+            let listed = directory.members.iter().filter(|member| *member.address == *address);
+            allowed.extend(listed.map(|member| member.id));
+        }
+        if allowed.is_empty() || allowed.contains(&found) {
+            return Ok(());
+        }
+        Err(HandshakeError::WrongNode { expected: allowed[0], found })
     }
 
     /// Records a failure: for a while the other nodes are tried first.
@@ -477,12 +516,16 @@ impl Eq for Route {}
 impl Endpoint {
     /// Returns the dial in progress, or starts one. It runs in a task of its own, so a dial that
     /// takes longer than one request waits still yields a connection for the next.
-    fn dial(self: &Arc<Self>, connecting: ConnectOptions) -> Shared<Dial> {
+    fn dial(
+        self: &Arc<Self>,
+        connecting: ConnectOptions,
+        wrong_node: Option<NodeId>,
+    ) -> Shared<Dial> {
         let mut dialling = self.dialling.lock();
         if let Some(dial) = dialling.as_ref().and_then(WeakShared::upgrade) {
             return dial;
         }
-        let dial = self.clone().open(connecting).boxed().shared();
+        let dial = self.clone().open(connecting, wrong_node).boxed().shared();
         *dialling = dial.downgrade();
         drop(dialling);
         tokio::spawn(dial.clone());
@@ -497,23 +540,39 @@ impl Endpoint {
         }
     }
 
-    async fn open(self: Arc<Self>, connecting: ConnectOptions) -> Result<Arc<Connection>, String> {
+    /// Opens a connection, which replaces a pooled one to `wrong_node` or to another cluster.
+    async fn open(
+        self: Arc<Self>,
+        connecting: ConnectOptions,
+        wrong_node: Option<NodeId>,
+    ) -> Result<Arc<Connection>, String> {
         // Another dial may have ended since the caller looked.
-        let fits =
-            |open: &Arc<Connection>| connecting.cluster.is_none_or(|id| id == open.cluster());
+        let fits = |open: &Arc<Connection>| {
+            connecting.cluster.is_none_or(|id| id == open.cluster())
+                && Some(open.node()) != wrong_node
+        };
         let opened = match self.open_connection().filter(fits) {
             Some(connection) => Ok(connection),
             None => Connection::open(&self.address, &connecting).await.map(Arc::new),
         };
         let opened = opened.map_err(|closed| closed.to_string());
         *self.connection.lock() = opened.clone().ok();
-        *self.failed.lock() = opened.clone().err().map(|why| (Instant::now(), why));
+        *self.failed.lock() = opened.is_err().then(Instant::now);
+        *self.dialled.lock() = Some((Instant::now(), opened.clone().map(drop)));
         *self.dialling.lock() = None;
         opened
     }
 
     fn mark_failed(&self, why: &str) {
-        *self.failed.lock() = Some((Instant::now(), why.to_owned()));
+        tracing::trace!(address = %self.address, why, "a call failed");
+        *self.failed.lock() = Some(Instant::now());
+    }
+
+    /// Returns the result of a dial that ended within [`REDIAL_AFTER`]. Failed requests do not
+    /// extend that pause, or a busy client would never dial again.
+    fn recent_dial(&self) -> Option<Result<(), String>> {
+        let (ended, result) = self.dialled.lock().clone()?;
+        (ended.elapsed() < REDIAL_AFTER).then_some(result)
     }
 
     fn is_avoided(&self, now: Instant) -> bool {
@@ -521,7 +580,7 @@ impl Endpoint {
     }
 
     fn has_failed_recently(&self, now: Instant) -> bool {
-        let failed = self.failed.lock().as_ref().map(|(at, _)| *at);
+        let failed = *self.failed.lock();
         failed.is_some_and(|at| now.saturating_duration_since(at) < FAILURE_PENALTY)
     }
 

@@ -30,7 +30,7 @@ fn routes() -> Arc<Routes> {
 }
 
 fn route(routes: &Routes, address: &str) -> Route {
-    Route { endpoint: routes.endpoint(address), member: None }
+    Route { endpoint: routes.endpoint(address), member: None, is_pinned: false }
 }
 
 fn ranked(routes: &Arc<Routes>, only_best: bool, now: Instant) -> Vec<String> {
@@ -144,4 +144,12 @@ fn nearest_owner_is_tried_first_until_its_response_is_overdue() {
     let waiting = routes.track(route(&routes, "n3"), ms(70));
     assert_eq!(candidates_at(&routes, waiting.sent + ms(139)), ["n3", "n2", "n1", "n4"]);
     assert_eq!(candidates_at(&routes, waiting.sent + ms(140)), ["n2", "n1", "n3", "n4"]);
+}
+
+#[tokio::test]
+async fn failed_request_does_not_postpone_the_next_dial() {
+    let routes = Routes::new(ConnectOptions::default(), Vec::new());
+    routes.mark_failed("no-port", "an earlier failure");
+    let why = routes.connection("no-port").await.expect_err("the address is malformed");
+    assert!(why.contains("expected HOST:PORT"), "{why}");
 }

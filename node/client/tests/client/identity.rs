@@ -1,14 +1,24 @@
 //! Node identity: requests are not sent to an unexpected node at a member's address (rule I1).
 
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use cartwheel_client::{Client, Options};
+use cartwheel_client::{
+    AddressTranslator, Client, ClientConfig, Connection, Error, Options, Target,
+};
 use cartwheel_protocol::{
     id::{ClusterId, NodeId},
     request::{Refusal, Response},
 };
 
 use crate::support::{Act, CLUSTER, Cluster, WRITTEN, node_id};
+
+const SHORT: Duration = Duration::from_millis(200);
+const LONG: Duration = Duration::from_secs(30);
 
 /// Acknowledged additions lay in another cluster, whose node had been started at a dead member's
 /// address.
@@ -35,4 +45,78 @@ async fn wrong_node_gets_no_requests(of: ClusterId, id: NodeId) {
     let options = Options::bucket("carts").with_timeout(Duration::from_secs(10));
     client.cart_with("ann", options).add("milk", 2).await.unwrap();
     assert_eq!(stranger.requests(), []);
+}
+
+/// Outdated DNS records: each address in the map leads to another one.
+#[derive(Debug)]
+struct StaleDns(Mutex<BTreeMap<String, String>>);
+
+impl AddressTranslator for StaleDns {
+    fn translate(&self, address: &str) -> io::Result<String> {
+        Ok(self.0.lock().unwrap().get(address).map_or(address, String::as_str).to_owned())
+    }
+}
+
+/// Returns a client whose pooled connection for the first node reaches the second, although a new
+/// dial would reach the first.
+async fn with_a_wrong_connection(cluster: &Cluster) -> Client {
+    let record = (cluster.addresses[0].clone(), cluster.addresses[1].clone());
+    let dns = Arc::new(StaleDns(Mutex::new([record].into())));
+    let mut config = ClientConfig::default();
+    config.connecting.address_translator = Some(dns.clone());
+    let client = Client::connect_with(cluster.addresses.clone(), config).await.unwrap();
+
+    let refused = responder(&client, &cluster.addresses[0], Some(node_id(0))).await.unwrap_err();
+    assert!(refused.to_string().contains("expected node"), "{refused}");
+    dns.0.lock().unwrap().clear();
+    client
+}
+
+/// Returns the node that an administrative call reaches.
+async fn responder(client: &Client, address: &str, node: Option<NodeId>) -> Result<NodeId, Error> {
+    client.call_at(address, node, LONG, async |at: &Connection| Ok(at.node())).await
+}
+
+#[tokio::test]
+async fn request_dials_again_after_reaching_the_wrong_node() {
+    let cluster = Cluster::start().await;
+    let client = with_a_wrong_connection(&cluster).await;
+    cluster.nodes[0].will([Act::Answer(WRITTEN)]);
+    let options = Options::bucket("carts").with_timeout(LONG).at(Target::Only(node_id(0)));
+    let cart = client.cart_with("ann", options);
+    let recovers = async {
+        while cart.add("milk", 2).await.is_err() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(LONG, recovers).await.expect("the connection is replaced");
+    assert_eq!(cluster.nodes[1].requests(), []);
+}
+
+#[tokio::test]
+async fn admin_call_dials_again_after_reaching_the_wrong_node() {
+    let cluster = Cluster::start().await;
+    for node in [Some(node_id(0)), None] {
+        let client = with_a_wrong_connection(&cluster).await;
+        let recovers = async {
+            while responder(&client, &cluster.addresses[0], node).await != Ok(node_id(0)) {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(LONG, recovers).await.expect("the connection is replaced");
+    }
+}
+
+#[tokio::test]
+async fn request_for_one_member_is_not_sent_to_another_that_took_its_address() {
+    let cluster = Cluster::start().await;
+    let shared = cluster.addresses[1].as_str();
+    for node in &cluster.nodes {
+        node.directory.lock().unwrap().as_mut().unwrap().members[0].address = shared.into();
+    }
+    let client = Client::connect([shared]).await.unwrap();
+    cluster.nodes[1].will([Act::Answer(WRITTEN)]);
+    let options = Options::bucket("carts").with_timeout(SHORT).at(Target::Only(node_id(0)));
+    client.cart_with("ann", options).add("milk", 2).await.unwrap_err();
+    assert_eq!(cluster.nodes[1].requests(), []);
 }

@@ -61,7 +61,8 @@ pub(crate) enum Act {
 pub(crate) struct Node {
     acts: Mutex<VecDeque<Act>>,
     requests: Mutex<Vec<Request>>,
-    directory: Mutex<Option<Directory>>,
+    /// The layout that the node reports.
+    pub(crate) directory: Mutex<Option<Directory>>,
     /// The cluster state that the node reports.
     pub(crate) members: Mutex<Members>,
     /// Whether the link to the node carries about 1 MiB a second.
