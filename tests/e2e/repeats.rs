@@ -178,7 +178,9 @@ async fn repeated_leave_follows_the_first_and_is_withdrawn_with_it() {
     let list = ["member", "list", "--node", &second];
     until(&list, "in progress");
     let (code, said) = leave(&second);
-    assert!(code == 2 && said.contains("repeat the command"), "{code}: {said}");
+    assert_eq!(code, 2, "{said}");
+    let (_, advice) = said.split_once("repeat the command with the node id ").expect(&said);
+    let id = advice.split_whitespace().next().expect("an id");
 
     // Other commands neither wait for that change, nor claim what it makes impossible.
     check(
@@ -188,6 +190,7 @@ async fn repeated_leave_follows_the_first_and_is_withdrawn_with_it() {
             (&["member", "weight", "n1", "2", "--force", "--wait", "0s"], 2, "timed out"),
             (&["member", "weight", "n1", "1"], 1, "is still staged"),
             (&["member", "weight", "n4", "1"], 1, "n4 is leaving"),
+            (&["member", "weight", id, "1"], 1, "n4 is leaving"),
             (&["member", "join", "n4"], 1, "n4 is leaving"),
             (&["member", "join", "n1", "--zone", "z2"], 1, "in zone z1"),
         ],

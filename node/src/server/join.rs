@@ -58,7 +58,7 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
             Some(Some(old)) => {
                 // A member that has lost its disk is not suspected at once.
                 if conflict_since.get_or_insert_with(Instant::now).elapsed() >= LASTING {
-                    node.join_problem.send_replace(Some(name_in_use(&me.name, old)));
+                    node.join_problem.send_replace(Some(name_in_use(&me, old)));
                 }
                 tokio::time::sleep(MIN_PAUSE).await;
                 continue;
@@ -72,11 +72,11 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
             node.control.notify(ControlEvent::Join(Command::Join(me)));
             break;
         };
-        let Member { name, zone, .. } = &me;
+        let Member { id, zone, .. } = &me;
         let zone = if &*zone.0 == DEFAULT_ZONE { String::new() } else { format!(" --zone {zone}") };
         let problem = format!(
             "waits to join, because {why}; resolve that, or run `cartwheel member join \
-             {name}{zone} --force`"
+             {id}{zone} --force`"
         );
         node.join_problem.send_replace(Some(problem));
         let joined = snapshots.wait_for(|snapshot| snapshot.standing != Standing::Joining);
@@ -87,11 +87,12 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
     node.join_problem.send_replace(None);
 }
 
-fn name_in_use(name: &str, member: NodeId) -> String {
+fn name_in_use(me: &Member, member: NodeId) -> String {
+    let Member { id, name, .. } = me;
     format!(
         "waits to join, because the live member {member} is also named {name}; restart the waiting \
          node with another --name and an empty data directory or, if it is to take that member's \
-         place, run `cartwheel member replace {name} {name}`"
+         place, run `cartwheel member replace {member} {id}`"
     )
 }
 

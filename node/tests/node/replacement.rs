@@ -129,7 +129,8 @@ async fn both_nodes_of_one_name_report_the_conflict_in_turn() {
         let is_reported = || cluster.node(node).status().problems.concat().contains(advice);
         within(advice, async || is_reported().then_some(())).await;
     };
-    reports(&cluster, namesake, "`cartwheel member replace n3 n3`").await;
+    let [old, new] = [2, namesake].map(|node| id(&cluster, node));
+    reports(&cluster, namesake, &format!("`cartwheel member replace n{old:x} n{new:x}`")).await;
 
     cluster.kill(2).await;
     is_member(&client(&cluster, &[0]).await, id(&cluster, namesake)).await;

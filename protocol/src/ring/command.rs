@@ -140,7 +140,7 @@ impl Command {
     }
 
     /// The nodes that the command refers to, at most two.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
         let nodes = match self {
             Self::Join(member) => [Some(member.id), None],
             Self::Replace { old, new } => [Some(*old), Some(new.id)],

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use cartwheel_client::{
     Client, Progress,
-    members::{Command, Members, NewChange},
+    members::{Command, Members, NewChange, StagedChange},
 };
 use cartwheel_protocol::id::NodeId;
 use serde_json::json;
@@ -26,13 +26,28 @@ pub(super) struct Follower<'a> {
     before: &'a State,
     flags: &'a ChangeFlags,
     deadline: Instant,
+    /// The advice on how to repeat the command.
+    repeat: String,
     /// The last line of progress.
     shown: String,
 }
 
 impl<'a> Follower<'a> {
-    pub(super) fn new(client: &'a Client, before: &'a State, flags: &'a ChangeFlags) -> Self {
-        Self { client, before, flags, deadline: Instant::now() + flags.wait, shown: String::new() }
+    pub(super) fn new(
+        client: &'a Client,
+        before: &'a State,
+        changes: &[StagedChange],
+        flags: &'a ChangeFlags,
+    ) -> Self {
+        let deadline = Instant::now() + flags.wait;
+        Self {
+            client,
+            before,
+            flags,
+            deadline,
+            repeat: repeat_advice(changes),
+            shown: String::new(),
+        }
     }
 
     /// Waits until a layout with `change` is active.
@@ -54,8 +69,8 @@ impl<'a> Follower<'a> {
                 Progress::GivenUp { .. } => return Err(Failure::new(Exit::Failed, progress)),
                 Progress::Unknown if last_known.elapsed() >= UNKNOWN_TIMEOUT => {
                     let why = "the change is neither staged nor part of the layout; the node that \
-                        staged it may have stopped before gossiping it; repeat the command";
-                    return Err(Failure::new(Exit::Unknown, why));
+                        staged it may have stopped before gossiping it";
+                    return Err(Failure::new(Exit::Unknown, format!("{why}; {}", self.repeat)));
                 }
                 Progress::Unknown
                 | Progress::Staged(_)
@@ -158,7 +173,8 @@ impl<'a> Follower<'a> {
     async fn pause(&self) -> Result<(), Failure> {
         if Instant::now() >= self.deadline {
             let state = if self.shown.is_empty() { "staged" } else { &self.shown };
-            let advice = "the change continues in the background; repeat the command to follow it";
+            let advice =
+                format!("the change continues in the background; to follow it, {}", self.repeat);
             return Err(Failure::new(Exit::Unknown, format!("timed out ({state}); {advice}")));
         }
         tokio::time::sleep(POLL_EVERY).await;
@@ -170,5 +186,16 @@ impl<'a> Follower<'a> {
         let Some(why) = no_majority(members, &self.flags.target).await? else { return Ok(()) };
         let pending = "the change stays pending, and continues if a majority returns";
         Err(Failure::new(Exit::Unknown, format!("{why}; {pending}")))
+    }
+}
+
+/// Returns the advice to repeat a command with ids, since a new node may have taken a name by then.
+fn repeat_advice(changes: &[StagedChange]) -> String {
+    let nodes = changes.iter().filter_map(StagedChange::command).flat_map(Command::nodes);
+    let ids: Vec<String> = nodes.map(|node| node.to_string()).collect();
+    match &ids[..] {
+        [] => "repeat the command".to_owned(),
+        [id] => format!("repeat the command with the node id {id}"),
+        ids => format!("repeat the command with the node ids {}", ids.join(" ")),
     }
 }

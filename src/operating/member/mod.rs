@@ -53,7 +53,7 @@ use state::State;
 A node that is started with --seed and --join joins automatically. A change needs a majority of the
 members. It needs --force if it leaves fewer members than a bucket's N or quorums, or if a node is
 not known to have the disk space for what it receives; removing or replacing a dead member only
-warns about disk space. After a timeout, repeat the command to follow its change.
+warns about disk space. After a timeout, repeat the command with node ids to follow its change.
 
 Exit codes: 0 the change is complete, 1 it was refused or withdrawn, 2 it may be in progress.")]
 pub(crate) struct MemberArgs {
@@ -205,12 +205,7 @@ impl MemberCommand {
             Self::Zone { member, zone, .. } => {
                 Command::Zone(id(member)?, Zone(zone.as_str().into()))
             }
-            Self::Forget { member, .. } => {
-                // Another node may have the name by now.
-                let node =
-                    all.draining_node(member).map_or_else(|| find_departing(all, member), Ok)?;
-                Command::Forget(NodeId(node.node))
-            }
+            Self::Forget { member, .. } => Command::Forget(departing(member)?),
             Self::FinalizeUpgrade { .. } => Command::Upgrade(Formats::SUPPORTED.newest),
             Self::Withdraw { id, .. } => {
                 return Ok(vec![StagedChange::Withdraw(change_id(all, id)?)]);
@@ -248,8 +243,15 @@ pub(crate) fn member(args: &MemberArgs) -> Result<Exit, Failure> {
     })
 }
 
-/// The node of that name or id.
+/// Returns the node of that name or id. A shared name is refused, except that a member is preferred
+/// to nodes that only wait to join.
 pub(crate) fn find<'a>(members: &'a Members, node: &str) -> Result<&'a MemberStatus, Failure> {
+    let mut named = namesakes(members, node)?;
+    if named.iter().any(|row| members.lists(row.node)) {
+        named.retain(|row| members.lists(row.node));
+    }
+    check_unique(&named)?;
+
     members.node(node).ok_or_else(|| {
         let known = members.rows.iter().filter(|row| row.status != "removed");
         let mut names: Vec<&str> = known.map(|row| row.name.as_str()).collect();
@@ -260,8 +262,35 @@ pub(crate) fn find<'a>(members: &'a Members, node: &str) -> Result<&'a MemberSta
 
 /// Like [`find`], but also finds a node that has left, so that its command can be repeated.
 fn find_departing<'a>(members: &'a Members, node: &str) -> Result<&'a MemberStatus, Failure> {
-    let former = members.rows.iter().find(|row| row.name == node);
-    find(members, node).or_else(|unknown| former.ok_or(unknown))
+    if members.node(node).is_none()
+        && let Some(former) = members.rows.iter().find(|row| row.name == node)
+    {
+        return Ok(former);
+    }
+    find(members, node)
+}
+
+/// Returns the nodes with this name that are not removed. Fails if a draining node shares it,
+/// because a repeated command would mean that node, and a new command the other.
+fn namesakes<'a>(members: &'a Members, name: &str) -> Result<Vec<&'a MemberStatus>, Failure> {
+    let named: Vec<_> =
+        members.rows.iter().filter(|row| row.name == name && row.status != "removed").collect();
+    if named.iter().any(|row| members.drains(row.node)) {
+        check_unique(&named)?;
+    }
+    Ok(named)
+}
+
+/// Fails if a name could mean several nodes, and lists their ids.
+fn check_unique(named: &[&MemberStatus]) -> Result<(), Failure> {
+    let [first, _, ..] = named else { return Ok(()) };
+    let choices: Vec<String> = named
+        .iter()
+        .map(|row| format!("{} ({}, at {})", NodeId(row.node), row.status, row.address))
+        .collect();
+    let name = &first.name;
+    let choices = choices.join(" or ");
+    Err(Failure::arguments(format!("several nodes are named {name}; use an id: {choices}")))
 }
 
 /// Returns the zone of a joining node. A guess could make one data centre count as two zones.
@@ -286,16 +315,19 @@ fn seat(row: &MemberStatus, zone: &str, weight: u32) -> Member {
 /// A replacement, in which the new node takes the zone and the weight of the old one. If both have
 /// the same name, their states tell them apart.
 fn replace(all: &Members, old: &str, new: &str) -> Result<Command, Failure> {
-    let first_of = |name: &str, states: &[&str], except: Option<u64>| {
-        let named = || all.rows.iter().filter(|row| row.name == name && Some(row.node) != except);
-        states.iter().find_map(|state| {
-            named().filter(|row| row.status == *state).min_by_key(|row| row.is_suspected)
-        })
-    };
-    let new = first_of(new, &["joining", "up"], None).map_or_else(|| find(all, new), Ok)?;
+    let mut successors = namesakes(all, new)?;
+    let status =
+        if successors.iter().any(|row| row.status == "joining") { "joining" } else { "up" };
+    successors.retain(|row| row.status == status);
+    check_unique(&successors)?;
+    let new = successors.pop().map_or_else(|| find(all, new), Ok)?;
+
     // A removed namesake may be from an earlier replacement, so it does not show that this is done.
-    let old = first_of(old, &["up", "leaving"], Some(new.node))
-        .map_or_else(|| find_departing(all, old), Ok)?;
+    let mut predecessors = namesakes(all, old)?;
+    predecessors.retain(|row| row.node != new.node && all.lists(row.node));
+    check_unique(&predecessors)?;
+    let old = predecessors.pop().map_or_else(|| find_departing(all, old), Ok)?;
+
     let zone = old.zone.clone().unwrap_or_else(|| "z1".to_owned());
     let weight = old.weight.unwrap_or(1);
     Ok(Command::Replace { old: NodeId(old.node), new: seat(new, &zone, weight) })
@@ -370,7 +402,7 @@ async fn apply(
         return Ok(Exit::Done);
     }
 
-    let mut follower = Follower::new(client, state, flags);
+    let mut follower = Follower::new(client, state, &changes, flags);
     if missing.is_empty() {
         follower.show("the layout already has this change");
     }

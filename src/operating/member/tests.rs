@@ -1,6 +1,6 @@
 //! Arguments of member and bucket commands, and the changes that they become.
 
-use cartwheel_client::members::StagedSeen;
+use cartwheel_client::members::{StagedSeen, ViewSeen};
 use cartwheel_protocol::bucket::Bucket;
 use clap::Parser as _;
 
@@ -53,23 +53,54 @@ fn names_prefer_members_and_ids_match_any_node() {
     assert!(unknown.message.contains("unknown node 'n9'"), "{}", unknown.message);
 }
 
+/// Returns the message with which the arguments of `cartwheel member` are refused.
+fn refusal_of(line: &str, all: &Members) -> String {
+    let command = Cli::parse_from(format!("member {line}").split(' ')).args.command;
+    let Ok(flags) = command.flags() else { panic!("{line} changes nothing") };
+    command.changes(all, flags).expect_err(line).message
+}
+
 #[test]
-fn forget_resolves_a_name_to_the_draining_node() {
+fn name_that_a_draining_node_shares_is_refused() {
     let mut all = members();
-    let drains = |node| MemberStatus { node, is_suspected: node == 8, ..all.rows[2].clone() };
-    let former = [drains(7), drains(8)];
-    all.rows.splice(0..0, former);
-    let view = cartwheel_client::members::ViewSeen { draining: vec![7, 8], ..Default::default() };
-    all.view = Some(view);
-    let forgets = commands(&["member", "forget", "n2"], &all);
-    assert_eq!(forgets, [Command::Forget(NodeId(8))], "the one that is away");
-    assert_eq!(find(&all, "n2").map(|row| row.node).ok(), Some(2), "all else is for the member");
+    all.rows[3] = MemberStatus { node: 8, status: "leaving".into(), ..all.rows[2].clone() };
+    all.view = Some(ViewSeen { draining: vec![8], ..ViewSeen::default() });
+    for line in [
+        "join n2",
+        "leave n2",
+        "remove n1 n2",
+        "forget n2",
+        "weight n2 3",
+        "zone n2 c",
+        "replace n2 n1",
+        "replace n1 n2",
+        "replace n2 n2",
+    ] {
+        let said = refusal_of(line, &all);
+        assert!(said.contains("n2 (up, at") && said.contains("n8 (leaving, at"), "{line}: {said}");
+    }
+    assert_eq!(commands(&["member", "leave", "n8"], &all), [Command::Leave(NodeId(8))]);
+    assert_eq!(commands(&["member", "forget", "n8"], &all), [Command::Forget(NodeId(8))]);
+
+    assert_eq!(all.draining_text(8), "n2 is draining");
+    all.rows[3].is_suspected = true;
     let said = all.draining_text(8);
-    assert!(
-        said.contains("n8") && said.contains("`cartwheel member forget n2 --accept-loss`"),
-        "{said}"
-    );
-    assert_eq!(all.draining_text(7), "n2 is draining");
+    assert!(said.contains("`cartwheel member forget n8 --accept-loss`"), "{said}");
+}
+
+#[test]
+fn name_of_two_members_or_two_waiting_nodes_is_refused() {
+    let mut all = members();
+    all.rows[1] = MemberStatus { node: 8, ..all.rows[2].clone() };
+    for line in ["leave n2", "replace n2 n2"] {
+        assert!(refusal_of(line, &all).starts_with("several nodes"), "{line}");
+    }
+
+    let mut all = members();
+    all.rows[2] = MemberStatus { node: 8, ..all.rows[3].clone() };
+    for line in ["join n2", "replace n1 n2"] {
+        assert!(refusal_of(line, &all).starts_with("several nodes"), "{line}");
+    }
 }
 
 #[test]

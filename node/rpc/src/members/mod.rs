@@ -200,14 +200,6 @@ impl Members {
         })
     }
 
-    /// Finds a draining former member by name. If several have the name, a suspected one is
-    /// preferred.
-    pub fn draining_node(&self, text: &str) -> Option<&MemberStatus> {
-        let named = |row: &&MemberStatus| row.name == text && self.drains(row.node);
-        let away = self.rows.iter().filter(named).find(|row| row.is_suspected);
-        away.or_else(|| self.rows.iter().find(named))
-    }
-
     /// Describes a draining node in one line, with advice for the operator if it is unreachable.
     pub fn draining_text(&self, node: u64) -> String {
         let name = self.name_of(node);
@@ -222,12 +214,12 @@ impl Members {
             return format!(
                 "the former {name} ({id}) is down, and will be forgotten once its replacement has \
                  completed anti-entropy; to forget it now, run \
-                 `cartwheel member forget {name} --accept-loss`"
+                 `cartwheel member forget {id} --accept-loss`"
             );
         }
         format!(
             "{name} ({id}) is draining but down; restart it or, if its disk is lost, run \
-             `cartwheel member forget {name} --accept-loss`"
+             `cartwheel member forget {id} --accept-loss`"
         )
     }
 
