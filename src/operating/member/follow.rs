@@ -55,6 +55,7 @@ impl<'a> Follower<'a> {
         let mut last_known = Instant::now();
         loop {
             let members = self.poll().await?;
+            self.before.check_withdrawal(&change.change, &members)?;
             let mut progress = members.progress(change);
             if progress == Progress::Unknown {
                 progress = self.progress_by_layout(&members, change);

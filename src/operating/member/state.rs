@@ -53,7 +53,9 @@ impl State {
     /// Refuses a command that the nodes would drop although it has not taken effect, or that
     /// competes with a staged change.
     pub(super) fn check_possible(&self, change: &StagedChange) -> Result<(), Failure> {
-        let Some(command) = change.command() else { return Ok(()) };
+        let Some(command) = change.command() else {
+            return self.check_withdrawal(change, &self.members);
+        };
         let text = command.to_string();
         let sets_value =
             matches!(command, Command::Weight(..) | Command::Zone(..) | Command::BucketCreate(_));
@@ -63,6 +65,36 @@ impl State {
         }
         let refusal = |why| Failure::new(Exit::Failed, format!("nothing was changed: {why}"));
         self.check(self.newest_layout(), command).map(drop).map_err(refusal)
+    }
+
+    /// Fails if `change` withdraws an upgrade whose wire version is in use according to `now`. The
+    /// version rises when the upgrade begins, and never falls (rule U1).
+    pub(super) fn check_withdrawal(
+        &self,
+        change: &StagedChange,
+        now: &Members,
+    ) -> Result<(), Failure> {
+        if let StagedChange::Withdraw(id) = change
+            && let Some(version) = self.upgrade_version(*id)
+            && now.view.as_ref().is_some_and(|view| view.wire_version >= version)
+        {
+            let why =
+                format!("the wire version is already raised to {version}, which is permanent");
+            return Err(Failure::new(Exit::Failed, why));
+        }
+        Ok(())
+    }
+
+    /// Returns the wire version of the running or staged change `id`, if it is an upgrade.
+    fn upgrade_version(&self, id: u128) -> Option<u8> {
+        let running = self.directory.view.change().commands.iter().find(|it| it.id == id);
+        if let Some(Command::Upgrade(version)) = running.and_then(|it| it.change.command()) {
+            return Some(*version);
+        }
+        // Nodes report only the text of a staged change, in which a comma ends the command.
+        let staged = self.members.staged.iter().find(|it| it.id == id)?;
+        let text = staged.text.split(',').next()?;
+        (0..=u8::MAX).find(|version| Command::Upgrade(*version).to_string() == text)
     }
 
     /// Returns whether `layout` has the effect of `command`, or the reason why it never will.

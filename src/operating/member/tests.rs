@@ -1,7 +1,19 @@
 //! Arguments of member and bucket commands, and the changes that they become.
 
-use cartwheel_client::members::{StagedSeen, ViewSeen};
-use cartwheel_protocol::bucket::Bucket;
+use std::sync::Arc;
+
+use cartwheel_client::{
+    Directory,
+    members::{StagedSeen, ViewSeen},
+};
+use cartwheel_protocol::{
+    bucket::Bucket,
+    id::ClusterId,
+    key::Partitions,
+    membership::{Decree, outcome},
+    ring::{Layout, Staged},
+    view::View,
+};
 use clap::Parser as _;
 
 use super::*;
@@ -156,4 +168,38 @@ fn bucket_with_a_staged_change_cannot_be_changed_again() {
     };
     assert!(!is_allowed("carts", Disposition::Next));
     assert!(is_allowed("carts", Disposition::Done) && is_allowed("cart", Disposition::Next));
+}
+
+#[test]
+fn upgrade_cannot_be_withdrawn_once_the_version_is_raised() {
+    let seats = ["n1", "n2", "n3"].into_iter().zip(1..).map(|(name, node)| {
+        let address = format!("{name}:1");
+        seat(&MemberStatus { node, name: name.into(), address, ..MemberStatus::default() }, "a", 1)
+    });
+    let layout =
+        Layout::form(seats, Partitions::new(1).expect("a valid count"), Bucket::built_in())
+            .expect("a valid layout");
+    let view = View::new(Arc::new(layout));
+    let directory = |view: &View| Arc::new(Directory::new(ClusterId(1), view, &[].into()));
+    let at_version = |wire_version| Members {
+        view: Some(ViewSeen { wire_version, ..ViewSeen::default() }),
+        ..Members::default()
+    };
+    let change =
+        StagedChange::Change { command: Command::Upgrade(4), accept_loss: true, force: false };
+    let withdrawal = StagedChange::Withdraw(7);
+
+    // The upgrade is only staged when the command starts, but overtakes the withdrawal.
+    let staged = vec![StagedSeen { id: 7, text: change.to_string(), ..StagedSeen::default() }];
+    let state = State { members: Members { staged, ..at_version(3) }, directory: directory(&view) };
+    assert!(state.check_possible(&withdrawal).is_ok());
+    assert!(state.check_withdrawal(&withdrawal, &at_version(4)).is_err());
+
+    // The upgrade is in progress when the command starts.
+    let commands = [Staged { id: 7, base: 1, change }].into();
+    let decree = Decree::Joint { commands, withdrawn: [].into(), reaped: view.reaped() };
+    let joint = outcome(&view, &decree).expect("a valid decree");
+    let state = State { members: at_version(4), directory: directory(&joint) };
+    assert!(state.check_possible(&withdrawal).is_err_and(|refused| refused.exit == Exit::Failed));
+    assert!(state.check_possible(&StagedChange::Withdraw(8)).is_ok());
 }
