@@ -37,8 +37,8 @@ fn check(path: &Path) {
 }
 
 fn file_to_verdict(c: &mut Criterion) {
-    // An unoptimized build only tests that the benchmark works.
-    let shape = if cfg!(debug_assertions) { SMALL } else { MILLION };
+    // `cargo test` omits this flag, and criterion then only tests that the benchmark works.
+    let shape = if std::env::args().any(|word| word == "--bench") { MILLION } else { SMALL };
     let dir = LazyCell::new(|| tempfile::tempdir().expect("a temporary directory"));
     let history = LazyCell::new(|| {
         let path = dir.path().join("history.jsonl");

@@ -17,7 +17,7 @@ use std::{
 
 use cartwheel_allocator as _;
 use cartwheel_client::{AddId, Addition, Cart, Client, Options, new_add_id};
-use cartwheel_node::{EngineKind, NodeConfig};
+use cartwheel_node::{EngineKind, IS_OPTIMIZED, NodeConfig};
 use cartwheel_protocol::bucket::{Bucket, BucketName, Conflict, Kind};
 use criterion::{
     BenchmarkGroup, BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group,
@@ -42,7 +42,7 @@ const VALUE: [u8; 100] = [0x5a; 100];
 
 const CART_CLIENTS: u64 = 4;
 /// An unoptimized build only tests that the benchmarks work; it needs minutes to fill large carts.
-const CART_ITEMS: [usize; 3] = if cfg!(debug_assertions) { [1, 5, 20] } else { [1, 100, 900] };
+const CART_ITEMS: [usize; 3] = if IS_OPTIMIZED { [1, 100, 900] } else { [1, 5, 20] };
 
 #[derive(Clone, Copy)]
 struct Quorum {

@@ -55,3 +55,6 @@ pub use server::http::{Routes, Site};
 pub use shard::SteppedShard;
 pub use store::{Records, Salvage, StoreError, StoreId, format_store, set_aside_stores, store_id};
 pub use system::{log, process::memory_bytes};
+
+/// Whether the node is compiled with optimizations, as in every profile but `dev` and `test`.
+pub const IS_OPTIMIZED: bool = !matches!(env!("NODE_OPT_LEVEL").as_bytes(), b"0");

@@ -29,8 +29,8 @@ pub(crate) fn run(Args { bench: args, certificate }: &Args) -> Result<Exit, Fail
     if tls.is_some() && args.against.is_empty() {
         output::warning("TLS is used only with --against");
     }
-    if cfg!(debug_assertions) {
-        output::warning("a debug build is several times slower; measure one built with --release");
+    if !cartwheel_node::IS_OPTIMIZED {
+        output::warning("an unoptimized build is several times slower; measure a --release build");
     }
 
     let report = bench::run(args, &binary::path()?, tls)
