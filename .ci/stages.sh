@@ -2,7 +2,7 @@
 #
 # A script or test that cannot run a check prints "skipped: REASON". A skip is an error unless
 # "STAGE: REASON" matches the extended regular expression in EXPECTED_SKIPS.
-export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never} CARGO_INCREMENTAL=0 RUST_BACKTRACE=1
+export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never} RUST_BACKTRACE=1
 set -o pipefail
 timings=()
 skips=()

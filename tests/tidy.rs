@@ -1,6 +1,6 @@
 //! Architecture checks: dependencies between crates, the `mutants` feature and the form of mutants,
 //! unreachable files, opaque protocol messages, hand-written `Hash` implementations, the stages of
-//! the workflows, and the guarantees that the checkers' excuses quote.
+//! the workflows, debug assertions, and the guarantees that the checkers' excuses quote.
 //!
 //! Each check is a function over text with a test of its own; one test runs them all on the tree.
 
@@ -365,6 +365,20 @@ fn check_core_links_no_std(source: &Source) -> Vec<Complaint> {
     complaints
 }
 
+/// Tests enable debug assertions only in the package `cartwheel-protocol`.
+fn check_debug_assertions_are_run(source: &Source) -> Vec<Complaint> {
+    let path = &source.path;
+    if ["protocol/src/", "protocol/tests/", file!()].iter().any(|start| path.starts_with(start)) {
+        return Vec::new();
+    }
+    let words = ["debug_assert!", "debug_assert_", "debug_assertions"];
+    code_lines(source)
+        .into_iter()
+        .filter(|(_, line)| words.iter().any(|word| line.contains(word)))
+        .map(|(number, _)| format!("{path}:{number}: debug assertions are off here; use assert!"))
+        .collect()
+}
+
 /// The public workflows list stages by name, so each must list every stage of its script.
 fn check_stages_are_run(script: &str, workflow: &str) -> Vec<Complaint> {
     let lists = script.lines().filter(|line| line.starts_with("stages"));
@@ -462,6 +476,7 @@ fn the_tree_is_tidy() {
         complaints.extend(check_mutants_are_run(source, &script));
         complaints.extend(check_form_of_mutants(source));
         complaints.extend(check_core_links_no_std(source));
+        complaints.extend(check_debug_assertions_are_run(source));
         complaints.extend(check_drivers_name_no_message(source));
         complaints.extend(check_excuses_quote_guarantees(source, &guarantees));
     }
@@ -521,6 +536,13 @@ fn a_driver_that_names_a_message_is_found() {
     let other =
         source("node/src/shard.rs", "Input::Message { from, message }\nMessage::partition()\n");
     assert_eq!(check_drivers_name_no_message(&other).len(), 0);
+}
+
+#[test]
+fn a_debug_assertion_that_tests_would_skip_is_found() {
+    let text = "debug_assert!(a);\ndebug_assert_eq!(a, b);\ncfg!(debug_assertions);\nassert!(a);";
+    assert_eq!(check_debug_assertions_are_run(&source("protocol/atomic/src/a.rs", text)).len(), 3);
+    assert_eq!(check_debug_assertions_are_run(&source("protocol/src/a.rs", text)).len(), 0);
 }
 
 #[test]

@@ -18,7 +18,7 @@ jobs:
         stage:
           [presets, verify, simulator, mutants, campaigns, cas, console, memory, scale, fuzz,
            benchmarks, docs, drills, kernel, hosts, power, upgrade, targets, overloaded, deployments,
-           manifests, dist, controls, zones, bursts, barriers, openapi, movement]
+           manifests, dist, controls, zones, bursts, barriers, openapi, movement, assertions]
     steps:
       - uses: actions/checkout@v4
         with:
