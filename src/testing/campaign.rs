@@ -8,7 +8,7 @@ use cartwheel_harness::{
     cluster::process::StoreContents,
     runner::{self, CampaignArgs},
 };
-use cartwheel_node::Salvage;
+use cartwheel_node::{IS_OPTIMIZED, Salvage};
 
 use crate::{
     binary,
@@ -24,7 +24,9 @@ pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
         parse_address(address).map_err(|why| Failure::arguments(invalid(why)))?;
     }
     serve::check_node_options(&args.node_options())?;
-    let args = args.clone().with_command_line(std::env::args_os()).map_err(Failure::arguments)?;
+    let mut args =
+        args.clone().with_command_line(std::env::args_os()).map_err(Failure::arguments)?;
+    args.is_unoptimized = !IS_OPTIMIZED;
     let outcome = runner::run(&args, &binary::path()?, read_store);
     let exit = Exit::of_code(outcome.exit_code);
     match outcome.error {

@@ -133,7 +133,7 @@ fn sloppy_gets_and_puts_are_not_linearizable_even_without_faults() {
 fn the_papers_cart_loses_no_addition_and_at_most_brings_removed_ones_back() {
     let store = tempfile::tempdir().expect("a directory");
     let arguments = ["--workload", "paper-cart", "--nemesis", "kill,pause", "--time-limit", "8s"];
-    let more = ["--seed", "5", "--fault-every", "1500ms"];
+    let more = ["--seed", "5", "--fault-every", "1500ms", "--rate", "400"];
     let (code, results, said) = campaign(store.path(), &[&arguments[..], &more].concat());
     assert_eq!(results["workload"], "paper-cart");
     assert!(results["acknowledged-count"].as_u64() > Some(30), "too little was tried: {said}");
@@ -171,6 +171,8 @@ fn ctrl_c_ends_a_campaign_with_verdict_unknown_and_keeps_its_files() {
     assert!(acknowledged > 0, "{results}");
     assert!(file("history.jsonl").lines().count() as u64 >= 2 * acknowledged, "{said}");
     assert!(said.contains("interrupted") && said.contains("--seed 9"), "{said}");
+    let rate = if cartwheel_node::IS_OPTIMIZED { "--rate 400" } else { "--rate 40" };
+    assert!(results["command"].as_str().is_some_and(|it| it.ends_with(rate)), "{results}");
     let data = fs::read_dir(store.path().join("latest/data")).expect("data folders are kept");
     for node in data {
         // A node that still runs holds the lock of its store.

@@ -78,6 +78,7 @@ fn run_one(
     let target = Target::of(args)?;
     let args = target.as_ref().map_or(args, |target| &target.args);
     let plan = args.plan(seed)?;
+    args.rate_notice().inspect(|notice| say(notice));
     args.http_notice().inspect(|notice| say(notice));
     let binaries =
         binaries::identify(args, &plan, binary).map_err(|why| BadArguments(format!("{why:#}")))?;

@@ -1,5 +1,6 @@
-//! The shortest command that reproduces a campaign: the seed, and the flags that differ from their
-//! defaults. The flags come from the parsed command line, so a new flag needs no code here.
+//! The shortest command that reproduces a campaign: the seed, the flags that differ from their
+//! defaults, and the rate, whose default depends on the build. The flags come from the parsed
+//! command line, so a new flag needs no code here.
 
 use std::{ffi::OsString, ops::Range, path::Path};
 
@@ -10,7 +11,7 @@ use super::{Backend, CampaignArgs};
 /// Flags that only affect the output.
 const OUTPUT_FLAGS: [&str; 4] = ["store", "keep_data", "verbose", "skip_simulator"];
 /// Flags whose values the harness replaces for each run.
-const REPLACED_FLAGS: [&str; 4] = ["seed", "seeds", "on", "schedule"];
+const REPLACED_FLAGS: [&str; 5] = ["seed", "seeds", "on", "schedule", "rate"];
 /// Flags whose defaults come from the file of `--schedule`.
 const ADOPTED_FLAGS: [&str; 3] = ["nodes", "zones", "time_limit"];
 /// Flags whose defaults come from the file of `--target`.
@@ -79,6 +80,7 @@ impl CampaignArgs {
         if self.on == Backend::Simulator {
             flags.extend(["--on", "simulator"].map(str::to_owned));
         }
+        flags.extend(["--rate".to_owned(), self.rate().to_string()]);
         flags
     }
 
@@ -94,6 +96,7 @@ impl CampaignArgs {
 
     fn command_with(&self, seeds: &str) -> String {
         let mut command = match self.mutant() {
+            Some(_) if self.is_unoptimized => "cargo run --features mutants --".to_owned(),
             Some(_) => "cargo run --release --features mutants --".to_owned(),
             None => quoted(self.typed.binary.as_deref().unwrap_or("cartwheel")),
         };
@@ -105,7 +108,7 @@ impl CampaignArgs {
             command += &format!(" --schedule {}", quoted(&path.display().to_string()));
         }
         command.extend(self.typed.words.iter().map(|word| format!(" {}", quoted(word))));
-        command
+        format!("{command} --rate {}", self.rate())
     }
 }
 

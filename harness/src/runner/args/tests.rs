@@ -21,7 +21,7 @@ fn parse(words: &str) -> Result<CampaignArgs, String> {
 fn run(args: &CampaignArgs) -> String {
     let dir = parse("").expect("defaults").store;
     let keep_data = false;
-    format!("{:?}", CampaignArgs { store: dir, keep_data, ..args.clone() })
+    format!("{:?}", CampaignArgs { store: dir, keep_data, rate: Some(args.rate()), ..args.clone() })
 }
 
 #[test]
@@ -90,12 +90,28 @@ fn the_printed_command_reproduces_all_flags() {
 fn the_printed_command_omits_defaults_and_output_flags() {
     let command = |words| parse(words).expect("good arguments").command(9);
     let defaults = "--nodes 5 --nemesis partition,pause,kill --add-fraction 0.50 --on processes";
-    assert_eq!(command(defaults), "cartwheel campaign --seed 9");
-    assert_eq!(command("--time-limit 1m"), "cartwheel campaign --seed 9", "the default is 60s");
+    assert_eq!(command(defaults), "cartwheel campaign --seed 9 --rate 400");
+    assert_eq!(command("--time-limit 1m"), "cartwheel campaign --seed 9 --rate 400", "1m is 60s");
     assert_eq!(
         command("--seeds 1..20 --nodes=7 --store elsewhere --keep-data -v"),
-        "cartwheel campaign --seed 9 --nodes 7"
+        "cartwheel campaign --seed 9 --nodes 7 --rate 400"
     );
+}
+
+#[test]
+fn unoptimized_build_lowers_only_the_default_rate_of_live_campaigns() {
+    for (words, is_unoptimized, rate) in
+        [("", true, 40), ("", false, 400), ("--rate 400", true, 400), ("--on simulator", true, 400)]
+    {
+        let args = CampaignArgs { is_unoptimized, ..parse(words).expect("good arguments") };
+        assert_eq!(args.plan(1).expect("a plan").rate, f64::from(rate), "{words}");
+        assert_eq!(args.rate_notice().is_some(), rate == 40, "{words}");
+
+        let shrinking = args.flags_beside_schedule().join(" ");
+        for rerun in [args.command(1), args.on_simulator().command(1), shrinking] {
+            assert!(rerun.ends_with(&format!("--rate {rate}")), "{rerun}");
+        }
+    }
 }
 
 #[test]
@@ -231,10 +247,13 @@ fn schedule_file_sets_the_defaults_and_flags_override_them() {
 #[test]
 fn shrinking_keeps_all_flags_but_those_of_the_schedule() {
     let flags = |words| parse(words).expect(words).flags_beside_schedule().join(" ");
-    assert_eq!(flags("--target t.toml --nodes 3 --single-faults --seeds 1..3"), "--target t.toml");
+    assert_eq!(
+        flags("--target t.toml --nodes 3 --single-faults --seeds 1..3"),
+        "--target t.toml --rate 400"
+    );
     assert_eq!(
         flags("--on simulator --w 1 --time-limit 9s --nemesis kill"),
-        "--w 1 --on simulator"
+        "--w 1 --on simulator --rate 400"
     );
     for words in ["--shrink dir --rate 5", "--shrink-for 1m", "--shrink-for 1m --rate 5"] {
         assert!(parse(words).expect_err(words).contains("--shrink"));

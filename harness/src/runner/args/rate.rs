@@ -1,0 +1,44 @@
+//! The flag `--rate`, whose default depends on the build.
+
+use super::{Backend, CampaignArgs};
+
+/// The default number of operations per second.
+const DEFAULT: u64 = 400;
+/// The default of a live campaign in an unoptimized build, which two cores sustain without stalls.
+const UNOPTIMIZED_DEFAULT: u64 = 40;
+
+impl CampaignArgs {
+    /// Returns the number of operations per second.
+    pub(in crate::runner) fn rate(&self) -> u64 {
+        if self.is_rate_lowered() { UNOPTIMIZED_DEFAULT } else { self.rate.unwrap_or(DEFAULT) }
+    }
+
+    /// Returns a line that says that the build has lowered the rate, if it has.
+    pub(in crate::runner) fn rate_notice(&self) -> Option<String> {
+        if !self.is_rate_lowered() {
+            return None;
+        }
+        Some(format!(
+            "unoptimized build: {UNOPTIMIZED_DEFAULT} operations per second; a build with \
+             --release tests harder, at {DEFAULT}"
+        ))
+    }
+
+    /// Returns the same campaign in the simulator, at the same rate.
+    pub(in crate::runner) fn on_simulator(&self) -> Self {
+        Self { on: Backend::Simulator, rate: Some(self.rate()), ..self.clone() }
+    }
+
+    /// Whether the lower default applies. The simulator's virtual time is the same in any build.
+    fn is_rate_lowered(&self) -> bool {
+        self.is_unoptimized && self.rate.is_none() && self.on == Backend::Processes
+    }
+}
+
+/// Returns the help of the flag.
+pub(super) fn help() -> String {
+    format!(
+        "Operations per second, across all clients [default: {DEFAULT}, or {UNOPTIMIZED_DEFAULT} \
+         for a live campaign in an unoptimized build]"
+    )
+}
