@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use cartwheel_campaign::driver::{AdditionTraces, Check, Judged, Results};
+use cartwheel_campaign::driver::{AdditionTraces, Check, Judged, LOW_DISK, Results};
 use cartwheel_checker::{
     Verdict,
     writable::{ClientKind, Writable},
@@ -34,6 +34,10 @@ pub(super) const MAX_LINES: usize = 5;
 const LABEL_WIDTH: usize = 14;
 /// The width at which explanations are wrapped, so that lines fit in 100 columns.
 const TEXT_WIDTH: usize = 82;
+/// The lowest rate that is suggested to a starved campaign.
+const MIN_SUGGESTED_RATE: u64 = 10;
+/// A suggested campaign has at least this many operations, so that enough writes can be judged.
+const MIN_SUGGESTED_OPERATIONS: u64 = 900;
 
 /// A verdict and its explanation.
 #[derive(Debug)]
@@ -103,6 +107,9 @@ impl Summary {
         let mut summary = Self::of_judged(&results.judged, subject, history, &results.traces);
         if backend == Backend::Simulator && ending.violation.is_none() {
             summary.properties.push(property::invariants(false, check.totals().error.is_none()));
+        }
+        if backend == Backend::Processes {
+            summary.reasons.extend(remedy_for_stalls(results).map(|text| ("remedy", text)));
         }
         summary.reasons.extend(lacking(results));
         if let Some(name) = results.target.as_ref().filter(|_| check.allows_stale_reads()) {
@@ -276,6 +283,25 @@ fn subject(results: &Results<impl Check>, backend: Backend) -> String {
     nodes.extend(results.target.as_ref().map(|name| format!(" of {name}")));
     let mutant = results.mutant.as_ref().map(|name| format!(", mutant {name}")).unwrap_or_default();
     format!("{workload} workload, {nodes}, {time_limit_s} s, seed {seed}{mutant}")
+}
+
+/// Suggests a quarter of the load, if the machine was too slow for availability to be judged.
+fn remedy_for_stalls(results: &Results<impl Check>) -> Option<String> {
+    let writable = results.judged.always_writable.as_ref()?;
+    if !writable.is_starved() || writable.stalled.contains_key(LOW_DISK) {
+        return None;
+    }
+    let rate = results.rate / 4;
+    if rate < MIN_SUGGESTED_RATE {
+        return Some("try a machine with less load".to_owned());
+    }
+
+    let mut flags = format!("--rate {rate}");
+    let min_time_s = MIN_SUGGESTED_OPERATIONS.div_ceil(rate);
+    if results.time_limit_s < min_time_s {
+        flags += &format!(" --time-limit {min_time_s}s");
+    }
+    Some(format!("try {flags}, or a machine with less load"))
 }
 
 /// Reports how many acknowledged additions each node lacks, if the carts did not converge.

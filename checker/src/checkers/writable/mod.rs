@@ -50,6 +50,8 @@ const MIN_JUDGED_PERCENT: u64 = 20;
 const MAX_STALLED_PERCENT: u64 = 50;
 /// The number of instants at which that percentage is sampled.
 const SAMPLES: i64 = 1_000;
+/// The words with which a reason blames stalls for a lack of evidence.
+const STARVED: &str = "stalls of the machine excused";
 /// The maximum number of refused writes that are described in detail. All are counted.
 const MAX_DESCRIBED: usize = 100;
 
@@ -104,7 +106,7 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>, quorums: &Quo
     found.refused_count = violations.len() as u64;
     found.refused = violations.iter().take(MAX_DESCRIBED).map(|it| it.refused.clone()).collect();
     if violations.is_empty() {
-        found.not_judged = lack_of_evidence(&log, quorums, found.judged_count, outside_bursts);
+        found.not_judged = lack_of_evidence(&log, quorums, &found, outside_bursts);
     }
     found
 }
@@ -122,11 +124,22 @@ pub fn judged(
 }
 
 /// Returns why the judged writes are too few to show availability, if they are.
-fn lack_of_evidence(log: &Log, quorums: &Quorums, judged: u64, writes: u64) -> Option<String> {
-    let stalled = stalled_percent(log, quorums);
-    if stalled > MAX_STALLED_PERCENT {
-        Some(format!("stalls of the machine excused {stalled}% of the time"))
-    } else if judged < MIN_JUDGED {
+fn lack_of_evidence(log: &Log, quorums: &Quorums, found: &Writable, writes: u64) -> Option<String> {
+    let percent = stalled_percent(log, quorums);
+    if percent > MAX_STALLED_PERCENT {
+        return Some(format!("{STARVED} {percent}% of the time"));
+    }
+    let why = too_few(found.judged_count, writes)?;
+    let stalled: u64 = found.stalled.values().sum();
+    if too_few(found.judged_count + stalled, writes).is_none() {
+        return Some(format!("{why}, and {STARVED} {stalled} more"));
+    }
+    Some(why)
+}
+
+/// Returns why `judged` of `writes` are too few, if they are.
+fn too_few(judged: u64, writes: u64) -> Option<String> {
+    if judged < MIN_JUDGED {
         Some(format!("fewer than {MIN_JUDGED} writes had to succeed"))
     } else if judged * 100 < writes * MIN_JUDGED_PERCENT {
         Some(format!("only {judged} of {writes} writes had to succeed"))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::{ErrorKind, Excuse};
+use super::{ErrorKind, Excuse, STARVED};
 use crate::{history::Value, verdict::Verdict};
 
 /// The results of the availability checker.
@@ -65,6 +65,11 @@ impl Writable {
     /// Returns the results for a history whose availability cannot be judged.
     pub fn unjudged(why: impl Into<String>) -> Self {
         Self { not_judged: Some(why.into()), ..Self::default() }
+    }
+
+    /// Whether availability was not judged because the machine stalled too often.
+    pub fn is_starved(&self) -> bool {
+        self.not_judged.as_ref().is_some_and(|why| why.contains(STARVED))
     }
 
     /// Returns why the history does not show a recovery from overload, although it has no

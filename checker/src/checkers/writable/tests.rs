@@ -166,6 +166,14 @@ fn too_few_judged_writes_give_no_verdict() {
 }
 
 #[test]
+fn stalls_are_blamed_only_if_enough_writes_had_been_judged_without_them() {
+    let check = |end| check_writes(&[stall(0, 100)], successes(0..end), &OWNERS);
+    assert!(check(10).is_starved(), "{:?}", check(10).not_judged);
+    assert!(check(10).not_judged.is_some_and(|why| why.starts_with("fewer than 100 writes")));
+    assert!(!check(9).is_starved(), "{:?}", check(9).not_judged);
+}
+
+#[test]
 fn stalls_must_leave_half_of_the_time_under_faults() {
     let why = |stall| {
         let faults = [(10, "kill", "n1".into()), (20, "start", "n1".into()), stall];

@@ -102,6 +102,9 @@ pub struct Results<C = cart::Results> {
     pub target: Option<String>,
     /// The duration of the workload, in seconds.
     pub time_limit_s: u64,
+    /// The planned number of operations per second. The file has it only as part of `command`.
+    #[serde(skip)]
+    pub rate: u64,
     /// The number of faults that took effect, by nemesis, and the number of completed membership
     /// changes, under keys such as `joins-completed`.
     pub faults: BTreeMap<&'static str, u64>,
@@ -146,6 +149,7 @@ impl<C> Results<C> {
             against: None,
             target: None,
             time_limit_s: plan.time_limit.as_secs(),
+            rate: plan.rate as u64,
             faults: NEMESES
                 .iter()
                 .map(|nemesis| (nemesis.name, 0))

@@ -4,7 +4,9 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::{Check, Ending, FinalPhase, Judged, Record, Required, Run, SlaResults, TraceStep},
+    driver::{
+        Check, Ending, FinalPhase, Judged, LOW_DISK, Record, Required, Run, SlaResults, TraceStep,
+    },
     fault::{Kill, NodeNumber},
 };
 use cartwheel_checker::{
@@ -176,6 +178,23 @@ fn writes_that_were_not_judged_are_reported_with_the_cause() {
     for text in [summary.lines(false, false).join("\n"), page, markdown::render(&summary)] {
         assert!(text.contains(expected), "{text}");
     }
+}
+
+#[test]
+fn starved_campaign_names_a_lower_rate() {
+    let events = events(false);
+    let text = |why, cause: &str, rate| {
+        let mut results = Results { rate, time_limit_s: 10, ..results(&events, &[]) };
+        let stalled = [(cause.to_owned(), 2)].into();
+        results.judged.always_writable = Some(Writable { stalled, ..Writable::unjudged(why) });
+        report(&events, &results, Backend::Processes).0.lines(false, false).join("\n")
+    };
+    let starved = "stalls of the machine excused 90% of the time";
+    assert!(text(starved, "cpu-wait", 400).contains("try --rate 100, or"));
+    assert!(text(starved, "cpu-wait", 60).contains("try --rate 15 --time-limit 60s, or"));
+    assert!(text(starved, "cpu-wait", 15).contains("try a machine with less load"));
+    assert!(!text(starved, LOW_DISK, 400).contains("remedy"));
+    assert!(!text("it snowed", "cpu-wait", 400).contains("remedy"));
 }
 
 #[test]
