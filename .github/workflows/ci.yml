@@ -57,7 +57,7 @@ jobs:
           EXPECTED_SKIPS: ${{ matrix.skips }}
         run: |
           source .ci/stages.sh
-          stage campaign cargo run --locked --release -- campaign
+          stage campaign cargo run --locked -- campaign
           stage tests cargo test --locked --workspace
           summary
 
