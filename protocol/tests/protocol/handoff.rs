@@ -52,6 +52,16 @@ fn config() -> Config {
     Config { page_bytes: WINDOW_BYTES, ..Config::new(ClusterId(7)) }
 }
 
+/// Returns how long a handoff may take once a link has stopped losing messages. The holder ignores
+/// one receipt per backoff step, each after the longest timeout, before it sends a lost object
+/// again (H4). The hints behind that object then need a scan.
+fn max_recovery_ms() -> u64 {
+    let config = config();
+    let max_timeout_ms = u64::from(config.transfer_timeout_ms) << config.retransmit_doublings;
+    let retransmissions = u64::from(config.retransmit_doublings) + 1;
+    retransmissions * max_timeout_ms + 2 * u64::from(config.handoff_every_ms)
+}
+
 impl Cluster {
     fn new(config: Config, partitions: u32) -> Self {
         let small = Bucket::new(BucketName::new(SMALL).expect("a name"), Kind::Register, 1);
@@ -310,6 +320,27 @@ fn lost_offer_is_repeated_although_later_ones_are_acknowledged() {
 }
 
 #[test]
+fn object_lost_after_many_lost_offers_is_sent_again_in_bounded_time() {
+    let mut cluster = Cluster::with_former_owner(config(), 1);
+    cluster.delay_ms = None;
+    cluster.run_for(120_000);
+
+    // The link delivers one repeated offer, and loses the object that the owner then requests.
+    cluster.delay_ms = Some(1);
+    cluster.step(HOLDER, Input::Timeout(Timer::Transfer(UNHEALTHY)));
+    cluster.delay_ms = None;
+    cluster.run_for(10);
+    assert_eq!(cluster.objects_sent_to(UNHEALTHY), 1);
+    assert_eq!(cluster.records(UNHEALTHY), []);
+
+    cluster.delay_ms = Some(1);
+    cluster.run_for(max_recovery_ms());
+    assert_eq!(cluster.objects_sent_to(UNHEALTHY), 2);
+    assert_eq!(cluster.records(UNHEALTHY).len(), 1);
+    assert_eq!(cluster.records(HOLDER), []);
+}
+
+#[test]
 fn hints_are_handed_off_although_view_bumps_keep_interrupting_their_count() {
     // With few partitions, even the count of one takes longer than a view lasts.
     for (partitions, handoff_page) in [(64, 4), (8, 1)] {
@@ -420,8 +451,10 @@ proptest! {
                 prop_assert!(holder.hints() == cluster.recount() || !is_intact);
             }
         }
+
+        let was_lossy = events.iter().any(|event| matches!(event, Event::SetDelay(None)));
         cluster.delay_ms = Some(1);
-        cluster.run_for(20_000);
+        cluster.run_for(if was_lossy { max_recovery_ms() } else { 20_000 });
         prop_assert_eq!(cluster.recount(), 0);
         prop_assert_eq!(cluster.replicas[&HOLDER].hints(), 0);
         prop_assert!(!cluster.replicas[&HOLDER].is_counting_hints());
