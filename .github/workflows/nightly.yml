@@ -18,7 +18,8 @@ jobs:
         stage:
           [presets, verify, simulator, mutants, campaigns, cas, console, memory, scale, fuzz,
            benchmarks, docs, drills, kernel, hosts, power, upgrade, targets, overloaded, deployments,
-           manifests, dist, controls, zones, bursts, barriers, openapi, movement, assertions]
+           manifests, dist, controls, zones, bursts, barriers, openapi, movement, assertions,
+           os_errors]
     steps:
       - uses: actions/checkout@v4
         with:

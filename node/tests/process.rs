@@ -19,7 +19,10 @@ use cartwheel_client::{
     BootstrapOptions, Client, Error, Options, bootstrap_cluster,
     ports::{Reservation, reserve},
 };
-use cartwheel_node::{EngineKind, NodeConfig, config::Flags, format_store, run};
+use cartwheel_node::{
+    EngineKind, NodeConfig, Salvage, StoreError, config::Flags, engine, format_store, open_checked,
+    run,
+};
 use cartwheel_protocol::request::Refusal;
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
 
@@ -73,6 +76,7 @@ fn child() {
 fn spawn(config: &Path, nest: bool) -> Process {
     let mut command = Command::new(std::env::current_exe().expect("this test's program"));
     command.args(["--exact", "child", "--ignored", "--nocapture"]).env(CONFIG, config);
+    command.current_dir(config.parent().expect("a directory"));
     if nest {
         command.env("CARTWHEEL_TEST_NEST", "1");
     } else {
@@ -231,4 +235,39 @@ fn files_of_a_node_are_private_whatever_its_umask() {
         let mode = std::fs::metadata(data.join(name)).expect("it exists").permissions().mode();
         assert_eq!(mode & 0o077, 0, "{name:?} has mode {mode:o}");
     }
+}
+
+#[test]
+fn store_without_lock_files_stays_locked_while_its_node_is_paused_and_opens_afterwards() {
+    let one = One::with(|config| config.engine = Some(EngineKind::Fjall));
+    let process = one.start(false);
+    kill_process(pid(&process), Signal::STOP).expect("it runs");
+    let data = one.dir.path().join("data");
+    for name in ["lock", "fjall/lock"] {
+        std::fs::remove_file(data.join(name)).expect("it exists");
+    }
+
+    let salvage = || Salvage::open(&data, &data.with_extension("copy"));
+    assert!(matches!(salvage(), Err(StoreError::InUse { .. })));
+    let second = open_checked(&data, EngineKind::Fjall, &engine::Options::default());
+    assert!(matches!(second, Err(StoreError::InUse { .. })));
+
+    drop(process);
+    assert_eq!(salvage().expect("it opens").corruption([]), None);
+    drop(one.start(false));
+}
+
+#[test]
+fn node_whose_working_directory_is_renamed_stops_and_keeps_its_store() {
+    let one = One::with(|config| {
+        config.engine = Some(EngineKind::Fjall);
+        config.data = "data".into();
+    });
+    let mut process = one.start(false);
+    let elsewhere = tempfile::tempdir().expect("a directory");
+    std::fs::rename(&one.dir, &elsewhere).expect("it is renamed");
+    one.wait("the node has stopped", || !one.is_listening());
+    assert_eq!(process.0.wait().expect("it ends").code(), Some(cartwheel_node::EXIT_FAIL_STOP));
+    std::fs::rename(&elsewhere, &one.dir).expect("it is renamed");
+    drop(one.start(false));
 }

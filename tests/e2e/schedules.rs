@@ -165,7 +165,9 @@ fn corrupt_files_lose_nothing() {
         let path = store.path().join(format!("latest/nodes/{node}.log"));
         fs::read_to_string(path).expect("a log")
     });
-    let reports = |log: &String| log.contains("corrupt record") || log.contains("is corrupt");
+    let reports = |log: &String| {
+        ["corrupt record", "corrupt block", "is corrupt"].iter().any(|text| log.contains(text))
+    };
     assert!(logs.iter().any(reports), "{logs:?}\n{said}");
     assert!(results["acknowledged-count"].as_u64() > Some(60), "{said}");
 }

@@ -61,7 +61,11 @@ pub async fn back_up(
     while !walk.left().is_empty() {
         // Most partitions have one range. What is left of a large one is read as it is written.
         let begins = collectors.iter_mut().zip(walk.left()).map(|(collector, partition)| {
-            let query = first_page(partition, &buckets);
+            let mut query = first_page(partition, &buckets);
+            if only.is_none() {
+                // A query for all buckets also makes the nodes scrub their stores (R2).
+                query.bucket = None;
+            }
             collector.begin(query.partition);
             async {
                 let range = collector.range(&query, &merger).await;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    DiskSpace, EngineError,
+    DiskSpace, EngineError, Options,
     ledger::{self, Ledger},
 };
 use crate::system::durable;
@@ -28,9 +28,10 @@ pub(crate) fn unfinished_dir(path: &Path) -> PathBuf {
 /// directory, which is fsynced and then renamed, so a crash never leaves a partial store at `path`.
 pub(super) fn create_if_absent(
     path: &Path,
+    options: &Options,
     create: impl FnOnce(&Path) -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
-    if !is_absent_or_empty(path)? {
+    if !options.may_create || !is_absent_or_empty(path)? {
         return Ok(());
     }
     let temporary = unfinished_dir(path);
@@ -122,36 +123,40 @@ fn is_file(entry: &DirEntry) -> io::Result<bool> {
     Ok(entry.file_type()?.is_file() || entry.path().is_file())
 }
 
-/// Runs the scan `page`, and [marks the store](mark_if_corrupt) if the scan fails on corrupt data.
-pub(super) fn list<T>(
+/// Runs `read`, and repeats it once after an I/O error or a bad block. If both attempts meet a bad
+/// block, marks the store in `path` as corrupt. Engines read little at startup, so without the mark
+/// the node would reopen the store and stop on the same block again.
+pub(super) fn read_or_mark<T>(
     path: &Path,
-    page: impl Fn() -> Result<T, EngineError>,
+    read: impl Fn() -> Result<T, EngineError>,
 ) -> Result<T, EngineError> {
-    // Retry once: after a transient read error, the data on disk is still intact.
-    page().or_else(|_| page()).inspect_err(|error| mark_if_corrupt(path, error))
-}
-
-/// Writes the corruption marker if `error`, which stops the node, reports corrupt data. Engines
-/// read little at startup, so without the marker the node would reopen the store and crash on the
-/// same data again.
-pub(super) fn mark_if_corrupt(path: &Path, error: &EngineError) {
-    if let EngineError::Corrupt(what) = error {
-        mark_corrupt(path, what);
+    match read() {
+        Err(EngineError::Io(_)) => read(),
+        Err(EngineError::BadBlock(_)) => {
+            let second = read();
+            if let Err(EngineError::BadBlock(what)) = &second {
+                mark_corrupt(path, what);
+            }
+            second
+        }
+        first => first,
     }
 }
 
 /// Writes the corruption marker, after which the store in `path` opens only for a salvage.
 pub(crate) fn mark_corrupt(path: &Path, what: &str) {
-    if !path.join(CORRUPT_FILE).exists()
-        && let Err(error) = durable::write(&path.join(CORRUPT_FILE), &format!("{what}\n"))
+    let marker = path.join(CORRUPT_FILE);
+    // A full disk may still have room for an empty file.
+    if !marker.exists()
+        && durable::write(&marker, &format!("{what}\n")).is_err()
+        && let Err(error) = durable::write(&marker, "")
     {
         tracing::error!(%error, what, "failed to write the corruption marker");
     }
 }
 
-/// Refuses a store that is marked as corrupt or lacks one of the `needed` files. If such a file is
-/// missing, the engine would silently create an empty store and lose all data.
-pub(super) fn check_files(path: &Path, needed: &[&str]) -> Result<(), EngineError> {
+/// Refuses a store that is marked as corrupt.
+pub(super) fn check_mark(path: &Path) -> Result<(), EngineError> {
     let marker = path.join(CORRUPT_FILE);
     match fs::read(&marker) {
         Ok(what) => {
@@ -160,11 +165,17 @@ pub(super) fn check_files(path: &Path, needed: &[&str]) -> Result<(), EngineErro
             let what = what.trim_end();
             let reason =
                 format!("corruption was detected while it was in use: {what} (recorded in {file})");
-            return Err(EngineError::CannotOpen { path: path.to_owned(), reason });
+            Err(EngineError::CannotOpen { path: path.to_owned(), reason })
         }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error.into()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error.into()),
     }
+}
+
+/// Refuses a store that is marked as corrupt or lacks one of the `needed` files. If such a file is
+/// missing, the engine would silently create an empty store and lose all data.
+pub(super) fn check_files(path: &Path, needed: &[&str]) -> Result<(), EngineError> {
+    check_mark(path)?;
     for name in needed {
         if !path.join(name).try_exists()? {
             let reason = format!("the file {name} is missing");

@@ -82,8 +82,12 @@ impl<L: Layer> Engine for L {
         Layer::size_bytes(self)
     }
 
-    fn check_presence(&self) -> Result<(), EngineError> {
-        self.below().check_presence()
+    fn check(&self) -> Result<(), EngineError> {
+        self.below().check()
+    }
+
+    fn scrub_table(&self, below: u64) -> Result<Option<u64>, EngineError> {
+        self.below().scrub_table(below)
     }
 
     fn reclaimable_bytes(&self) -> u64 {

@@ -84,7 +84,7 @@ struct Threads {
     control: ControlInbox,
     peers: Arc<TcpPeers>,
     snapshot: watch::Receiver<Snapshot>,
-    _shards: Shards,
+    shards: Shards,
 }
 
 impl Threads {
@@ -142,7 +142,7 @@ impl Threads {
         };
         let saved = Arc::new(PersistentState::new(view.clone()));
         Control::new(parts, Some(saved)).spawn(common.fail_stop).unwrap();
-        Self { engine, releases, router, recorder, control, peers, snapshot, _shards: shards }
+        Self { engine, releases, router, recorder, control, peers, snapshot, shards }
     }
 
     /// Waits until the `number`th commit has begun. The committer has then announced all earlier
@@ -363,4 +363,26 @@ async fn view_reaches_peers_shards_and_clients_only_after_its_commit() {
         views.iter().position(|view| view.id() == sent.id()).unwrap()
     };
     assert_waits_for_each_commit(&node, submit, count_adopted).await;
+}
+
+#[tokio::test]
+async fn backup_starts_the_repair_of_a_corrupt_record() {
+    let view = view(UNREACHABLE);
+    let node = Threads::start(preference_list(&view)[0], &view);
+    let statuses = node.shards.statuses();
+    let status = &statuses[0];
+    node.shard_barrier().await;
+    until("the scans after a start have ended", || {
+        !status.is_scanning_for_corruption.load(Ordering::Relaxed) && status.exchanges.left() == 0
+    })
+    .await;
+
+    let place = view.place(cart());
+    let mut batch = Batch::new();
+    batch.write(crate::store::engine_key(&place), Some("corrupt".into()));
+    node.engine.memory.commit(batch).unwrap();
+    let query =
+        CopyQuery { partition: place.partition, bucket: None, after: None, with_values: true };
+    assert_eq!(node.router.copies(query).await.unwrap().corrupt, [cart()]);
+    until("the record awaits repair", || status.unrepaired.load(Ordering::Relaxed) == 1).await;
 }

@@ -445,7 +445,11 @@ impl NodeService for NodeHandle {
             name: self.store.name.clone(),
             ..Members::default()
         };
-        members.unwrap_or_else(nothing)
+        let mut members = members.unwrap_or_else(nothing);
+        for shard in &mut members.shards {
+            shard.is_scanning_for_corruption |= self.watchdog.is_scrubbing();
+        }
+        members
     }
 
     async fn stage(
@@ -487,7 +491,16 @@ impl NodeService for NodeHandle {
     }
 
     async fn copies(&self, query: CopyQuery) -> Result<CopyPage, CopyError> {
+        // A full backup begins with this page.
+        if query.partition.0 == 0
+            && query.bucket.is_none()
+            && query.after.is_none()
+            && query.with_values
+        {
+            self.watchdog.request_scrub();
+        }
         let page = self.router.copies(query).await?;
+
         // Throttle scans like other background work, in proportion to the page size.
         let share = page.size_hint().min(FULL_PAGE_BYTES) as f64 / FULL_PAGE_BYTES as f64;
         tokio::time::sleep(self.throttle.page_pause().mul_f64(share)).await;

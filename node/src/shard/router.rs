@@ -16,7 +16,7 @@ use cartwheel_protocol::{
     id::NodeId,
     key::{Partition, Partitions},
     limits::MAX_KEY,
-    request::{Refusal, Request, Response},
+    request::{Operation, Refusal, Request, Response},
     view::View,
 };
 use cartwheel_rpc::copies::CopyError;
@@ -33,6 +33,9 @@ use crate::{
     sync::Drain,
     system::clock::WallClock,
 };
+
+/// The timeout for reading a record that a backup has found corrupt.
+const LOCAL_READ_MS: u32 = 1_000;
 
 /// A guard that tells the shard to cancel a read if it is dropped before the reply arrives.
 struct CancelOnDrop<'a>(Option<&'a Inbox>);
@@ -156,10 +159,39 @@ impl Router {
         if query.after.as_ref().is_some_and(|key| key.name.len() > MAX_KEY) {
             return Err(CopyError::Invalid(format!("a key has at most {MAX_KEY} bytes")));
         }
+
+        let is_backup = query.with_values;
         let (reply, receiver) = oneshot::channel();
         let queued = self.inbox(query.partition).notify(ShardEvent::Copies { query, reply });
         queued.map_err(|_: Refused| CopyError::Busy)?;
-        receiver.await.map_err(|_| CopyError::Busy)?.ok_or(CopyError::NoView)
+        let page = receiver.await.map_err(|_| CopyError::Busy)?.ok_or(CopyError::NoView)?;
+        if is_backup {
+            self.start_repairs(&page).await?;
+        }
+        Ok(page)
+    }
+
+    /// Reads the corrupt records of a page, which starts their repair (W1). A scan changes nothing.
+    async fn start_repairs(&self, page: &CopyPage) -> Result<(), CopyError> {
+        for key in &page.corrupt {
+            // Only a record that already awaits repair has a copy in the page.
+            if page.copies.iter().any(|(copied, _)| copied == key) {
+                continue;
+            }
+            let read = Request {
+                key: key.clone(),
+                operation: Operation::GetLocal,
+                quorum: None,
+                strict: false,
+                timeout_ms: LOCAL_READ_MS,
+            };
+            if let Response::Refused(refusal) = self.request(read).await.response
+                && ![Refusal::Corrupt, Refusal::UnknownBucket].contains(&refusal)
+            {
+                return Err(CopyError::Busy);
+            }
+        }
+        Ok(())
     }
 
     /// Requests a barrier pass of every shard, if a scope is given, and then returns their

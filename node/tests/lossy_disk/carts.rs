@@ -1,6 +1,6 @@
 //! Power losses while a real shard writes a large cart, whose head and base must stay a pair.
 
-use std::sync::Arc;
+use std::{ops::RangeInclusive, sync::Arc};
 
 use cartwheel_node::SteppedShard;
 use cartwheel_protocol::{
@@ -15,21 +15,21 @@ use cartwheel_protocol::{
 
 use crate::{on_each_engine, open};
 
-const NODE: NodeId = NodeId(1);
+pub(crate) const NODE: NodeId = NodeId(1);
 /// The size of an item's attributes. Every third or fourth addition rewrites the base.
 const ATTRIBUTE_BYTES: usize = 700;
 /// Enough additions for the base to be split into chunks.
-const ADDITIONS: u64 = 110;
+pub(crate) const ADDITIONS: u64 = 110;
 
-fn view() -> Arc<View> {
+pub(crate) fn view() -> Arc<View> {
     let zone = Zone("z1".into());
     let member = Member { id: NODE, name: "n1".into(), address: "n1:1".into(), zone, weight: 1 };
     let layout = Layout::form([member], Partitions::DEFAULT, Bucket::built_in());
     Arc::new(View::new(Arc::new(layout.unwrap())))
 }
 
-fn call(shard: &mut SteppedShard, operation: Operation) -> Response {
-    let key = Key::new(BucketName::new("carts").unwrap(), *b"ann");
+pub(crate) fn call(shard: &mut SteppedShard, cart: &str, operation: Operation) -> Response {
+    let key = Key::new(BucketName::new("carts").unwrap(), cart.as_bytes());
     let request = Request { key, operation, quorum: Some(1), strict: false, timeout_ms: 1_000 };
     let mut reply = shard.queue(request);
     shard.turn();
@@ -38,9 +38,12 @@ fn call(shard: &mut SteppedShard, operation: Operation) -> Response {
     reply.try_recv().unwrap().response
 }
 
-fn addition(number: u64) -> Operation {
-    let attributes = Some(format!(r#"{{"note":"{}"}}"#, "x".repeat(ATTRIBUTE_BYTES)).into());
-    let add = [Addition { attributes, ..Addition::new(AddId(number.into()), "milk", 1) }].into();
+pub(crate) fn additions(numbers: RangeInclusive<u64>) -> Operation {
+    let addition = |number: u64| {
+        let attributes = Some(format!(r#"{{"note":"{}"}}"#, "x".repeat(ATTRIBUTE_BYTES)).into());
+        Addition { attributes, ..Addition::new(AddId(number.into()), "milk", 1) }
+    };
+    let add = numbers.map(addition).collect();
     Operation::Change { cancel: [].into(), add, context: None }
 }
 
@@ -61,7 +64,7 @@ fn large_cart_keeps_every_acknowledged_addition() {
             if has_loss {
                 disks.power_loss_before_change(1 + number % 5, "before", "after", number);
             }
-            let response = call(&mut shard, addition(number));
+            let response = call(&mut shard, "ann", additions(number..=number));
             assert!(matches!(response, Response::Written { .. }), "{response}");
             if !has_loss {
                 continue;
@@ -72,7 +75,7 @@ fn large_cart_keeps_every_acknowledged_addition() {
                 acknowledged = number;
             }
 
-            let response = call(&mut start("after"), Operation::GetLocal);
+            let response = call(&mut start("after"), "ann", Operation::GetLocal);
             let Response::Held { object, .. } = response else { panic!("{kind}: {response}") };
             let found = object.additions().len() as u64;
             assert!((acknowledged..=number).contains(&found), "{kind}: {found} of {number}");

@@ -69,11 +69,12 @@ struct Effects {
 }
 
 impl Effects {
-    /// Opens a corrupt store, checks that it hides no loss, and counts the outcome.
+    /// Opens a corrupt store in two attempts, as a node does. Checks that it hides no loss, and
+    /// counts the outcome.
     fn check(&mut self, kind: EngineKind, dir: &Path, what: &str) {
-        let engine = match open(kind, dir) {
+        let engine = match open(kind, dir).or_else(|_| open(kind, dir)) {
             Ok(engine) => engine,
-            Err(EngineError::CannotOpen { .. } | EngineError::Corrupt(_)) => {
+            Err(EngineError::CannotOpen { .. } | EngineError::BadBlock(_)) => {
                 self.refused += 1;
                 return;
             }
@@ -85,7 +86,7 @@ impl Effects {
             Ok(page) => {
                 assert_eq!(page.len(), KEYS, "{what}: a scan returned the wrong key count")
             }
-            Err(EngineError::Corrupt(_)) => {}
+            Err(EngineError::BadBlock(_)) => {}
             Err(error) => panic!("{what}: {error}"),
         }
         if reads.contains(&None) { self.corrupt += 1 } else { self.nothing += 1 }
@@ -95,7 +96,7 @@ impl Effects {
 /// Returns whether a key has its latest value; `None` if the value is reported as corrupt.
 fn is_whole(engine: &dyn Engine, number: usize, what: &str) -> Option<bool> {
     match engine.read(&key(number)) {
-        Err(EngineError::Corrupt(_)) => None,
+        Err(EngineError::Corrupt(_) | EngineError::BadBlock(_)) => None,
         Err(error) => panic!("{what}: {error}"),
         Ok(Some(sealed)) if checksum::open(&key(number), &sealed).is_err() => None,
         Ok(found) => Some(found == Some(value(number, ROUNDS - 1))),
@@ -205,7 +206,7 @@ fn store_found_corrupt_at_runtime_is_not_reopened() {
         log.read_exact_at(&mut byte, at).expect("it can be read");
         log.write_all_at(&[byte[0] ^ 1], at).expect("it can be written");
         let engine = SledEngine::open(&path).expect("startup skips this segment");
-        let Err(EngineError::Corrupt(reason)) = engine.scan(&[], None, 2 * VALUES) else {
+        let Err(EngineError::BadBlock(reason)) = engine.scan(&[], None, 2 * VALUES) else {
             continue;
         };
         drop(engine);

@@ -9,14 +9,13 @@ use std::{
 use bytes::Bytes;
 use cartwheel_node::{
     EngineKind::{self, Fjall, Sled},
-    Options, Salvage,
+    Salvage,
     engine::{self, Batch, EngineError},
 };
-use tokio::{sync::mpsc, time::timeout};
 
 use crate::{
     changes::{client, converge},
-    cluster::{Cluster, TIMEOUT, add},
+    cluster::{Cluster, add},
     flips,
 };
 
@@ -29,10 +28,48 @@ fn engines_notice_that_a_file_is_gone() {
         let dir = tempfile::tempdir().expect("a directory");
         let store = kind.dir(dir.path());
         let engine = engine::open(kind, &store, &engine::Options::default()).expect("a store");
-        engine.check_presence().expect("it is complete");
+        engine.check().expect("it is complete");
         fs::rename(store.join(name), dir.path().join("elsewhere")).expect("it exists");
-        let checked = engine.check_presence();
-        assert!(matches!(checked, Err(EngineError::Vanished(_))), "{kind}/{name}: {checked:?}");
+        let checked = engine.check();
+        if ["0.jnl", "commits", "db"].contains(&name) {
+            assert!(matches!(checked, Err(EngineError::Vanished(_))), "{kind}/{name}: {checked:?}");
+        } else {
+            assert!(matches!(checked, Err(EngineError::Missing(_))), "{kind}/{name}: {checked:?}");
+        }
+    }
+}
+
+#[test]
+fn truncated_journal_has_vanished_even_if_it_grows_again() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = Fjall.dir(dir.path());
+    let engine = engine::open(Fjall, &store, &engine::Options::default()).expect("a store");
+    engine.commit(Batch::new()).expect("it commits");
+    engine.check().expect("it is complete");
+    let journal = File::options().write(true).open(store.join("0.jnl")).expect("it exists");
+    let length = journal.metadata().expect("it exists").len();
+    for length in [length - 1, length] {
+        journal.set_len(length).expect("it is writable");
+        assert!(matches!(engine.check(), Err(EngineError::Vanished(_))));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_whose_files_are_moved_away_and_back_stops_and_returns() {
+    for (kind, name) in [(Fjall, "fjall/keyspaces"), (Fjall, "fjall"), (Sled, "sled/conf")] {
+        let mut cluster = Cluster::start(2, kind).await;
+        cluster.client(0).await.write(&add("ann", 1, "milk", 1)).await;
+        cluster.kill(1).await;
+        let failure = cluster.restart_until_failure(1).await;
+
+        let data = cluster.configs[1].data.clone();
+        fs::rename(data.join(name), data.join("elsewhere")).expect("it exists");
+        assert!(failure.await.contains(name));
+        fs::rename(data.join("elsewhere"), data.join(name)).expect("it exists");
+
+        cluster.kill(1).await;
+        cluster.restart(1).await.expect("the store is intact");
+        assert_eq!(cluster.client(1).await.cart("ann").await, [("milk".to_owned(), 1)]);
     }
 }
 
@@ -43,19 +80,19 @@ fn journal_rotation_is_no_loss_but_losing_the_new_journal_is() {
     let options = engine::Options { cache_bytes: 32 << 20, ..engine::Options::default() };
     let engine = engine::open(Fjall, &store, &options).expect("a store");
     create(&store, "9.jnl");
-    engine.check_presence().expect("a foreign file is not the journal");
+    engine.check().expect("a foreign file is not the journal");
     fs::remove_file(store.join("9.jnl")).expect("it exists");
 
     for byte in (0..=u8::MAX).take_while(|_| store.join("0.jnl").exists()) {
         let mut batch = Batch::new();
         batch.write(Bytes::from_static(b"k"), Some(vec![byte; 1 << 20].into()));
         engine.commit(batch).expect("it commits");
-        engine.check_presence().expect("only fjall has deleted files");
+        engine.check().expect("only fjall has deleted files");
     }
     assert!(!store.join("0.jnl").exists(), "the journal has rotated");
     let mut journals = (1..100).map(|id| store.join(format!("{id}.jnl")));
     fs::remove_file(journals.rfind(|path| path.exists()).expect("a journal")).expect("it exists");
-    assert!(matches!(engine.check_presence(), Err(EngineError::Vanished(_))));
+    assert!(matches!(engine.check(), Err(EngineError::Vanished(_))));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -65,16 +102,13 @@ async fn node_whose_store_is_swapped_for_a_copy_stops_and_does_not_return() {
         let data = cluster.configs[1].data.clone();
         cluster.kill(1).await;
         flips::copy(&data, &data.with_extension("copy"));
-        let (failed, mut failure) = mpsc::unbounded_channel();
-        let on_failure = Box::new(move |why: &str| drop(failed.send(why.to_owned())));
-        let options = Options { on_failure: Some(on_failure), ..Options::default() };
-        cluster.restart_with(1, options).await.expect("it starts");
+        let failure = cluster.restart_until_failure(1).await;
         let client = client(&cluster, &[0]).await;
         converge(&client).await;
 
         fs::rename(&data, data.with_extension("original")).expect("it exists");
         fs::rename(data.with_extension("copy"), &data).expect("it exists");
-        let why = timeout(TIMEOUT, failure.recv()).await.expect("it stops").expect("a reason");
+        let why = failure.await;
         assert!(why.contains("vanished") && why.contains("--join"), "{why}");
         client.barrier(Duration::from_millis(1_500), |_| {}).await.expect_err("a disk is lost");
 

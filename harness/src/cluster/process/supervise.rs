@@ -245,7 +245,7 @@ impl ProcessCluster {
     }
 
     /// What every node that answers knows of the members, with the run that told it.
-    async fn reports(&self) -> Vec<(NodeRun, Members)> {
+    pub(super) async fn reports(&self) -> Vec<(NodeRun, Members)> {
         let running = self.running().await;
         let Ok(client) = self.client.connect().await else { return Vec::new() };
         let asked = running.iter().map(|(run, address)| {

@@ -178,8 +178,8 @@ pub struct ShardSeen {
     pub equal: u64,
     /// The number of corrupt records that have not been repaired yet.
     pub unrepaired: u64,
-    /// Whether the scan for corruption after the last start is still running, so that `unrepaired`
-    /// may be too low.
+    /// Whether the scan for corruption after the last start, or the scrub for a backup, is still
+    /// running. The node may then have more corruption than `unrepaired` shows.
     pub is_scanning_for_corruption: bool,
 }
 

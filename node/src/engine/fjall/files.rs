@@ -5,7 +5,7 @@ use std::{
     collections::HashSet,
     ffi::OsStr,
     fs::{self, DirEntry},
-    io,
+    io, mem,
     path::{Path, PathBuf},
 };
 
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::engine::{
     EngineError, dir, ledger,
-    presence::{Pinned, vanished_if_absent},
+    presence::{Pinned, check_exists, missing_if_absent},
 };
 
 /// The files that an open store writes.
@@ -28,15 +28,21 @@ pub(super) struct OpenFiles {
     ledger: Pinned,
     /// The newest journal at the last check.
     journal: Mutex<Pinned>,
+    /// The older journals, which fjall deletes once their entries are in tables.
+    sealed: Mutex<Vec<Pinned>>,
 }
 
 impl OpenFiles {
     pub(super) fn pin(store: &Path) -> io::Result<Self> {
-        let journal = journals(store)?.pop().ok_or(io::ErrorKind::NotFound)?;
+        let mut journals = journals(store)?;
+        let journal = journals.pop().ok_or(io::ErrorKind::NotFound)?;
+        // fjall may be deleting a sealed journal.
+        let sealed = journals.into_iter().filter_map(|path| Pinned::new(path).ok());
         Ok(Self {
             store: Pinned::new(store.to_owned())?,
             ledger: Pinned::new(store.join(ledger::FILE))?,
             journal: Pinned::new(journal)?.into(),
+            sealed: Mutex::new(sealed.collect()),
         })
     }
 
@@ -44,9 +50,6 @@ impl OpenFiles {
     pub(super) fn check(&self, db: &Database, records: &Keyspace) -> Result<(), EngineError> {
         self.store.check()?;
         self.ledger.check()?;
-        for path in NEEDED_FILES.map(|name| self.store.path.join(name)) {
-            fs::metadata(&path).map_err(vanished_if_absent(&path))?;
-        }
 
         // fjall may replace these files during a check, but a loss is permanent.
         let check = || self.check_journals(db).and_then(|()| self.check_metadata());
@@ -57,21 +60,25 @@ impl OpenFiles {
     /// Checks the lists of tables, and fjall's own keyspace.
     fn check_metadata(&self) -> Result<(), EngineError> {
         let store = &self.store.path;
+        for name in NEEDED_FILES {
+            check_exists(&store.join(name))?;
+        }
         for keyspace in KEYSPACES.map(|name| store.join(name)) {
             let is_version = |entry: &DirEntry| entry.file_name().as_encoded_bytes()[0] == b'v';
             if !entries(&keyspace)?.iter().any(is_version) {
-                return Err(EngineError::Vanished(keyspace.join("v*")));
+                return Err(EngineError::Missing(keyspace.join("v*")));
             }
         }
         let own_tables = store.join(KEYSPACES[0]).join("tables");
         if entries(&own_tables)?.is_empty() {
-            return Err(EngineError::Vanished(own_tables.join("*")));
+            return Err(EngineError::Missing(own_tables.join("*")));
         }
         Ok(())
     }
 
     fn check_journals(&self, db: &Database) -> Result<(), EngineError> {
         let mut current = self.journal.lock();
+        let mut sealed = self.sealed.lock();
         let count_before = db.journal_count();
         let found = journals(&self.store.path)?;
 
@@ -80,14 +87,16 @@ impl OpenFiles {
             let next = journal_id(&current.path).map(|id| id + 1);
             let id = journal_id(path);
             if id == next || id > next && !found.contains(&current.path) {
-                *current = Pinned::new(path.clone())?;
+                sealed.push(mem::replace(&mut *current, Pinned::new(path.clone())?));
             }
         }
-        current.check()?;
+        current.check_append_only()?;
+        sealed.retain(|journal| found.contains(&journal.path));
+        sealed.iter_mut().try_for_each(Pinned::check_append_only)?;
 
         // The count reveals the loss of a sealed journal, or of one that no check has seen.
         if found.len() < count_before.min(db.journal_count()) {
-            return Err(EngineError::Vanished(self.store.path.join("*.jnl")));
+            return Err(EngineError::Missing(self.store.path.join("*.jnl")));
         }
         Ok(())
     }
@@ -99,13 +108,13 @@ fn check_tables(records: &Keyspace) -> Result<(), EngineError> {
     let tables = compactor::tables(records);
     let found: HashSet<_> = entries(&tables)?.iter().map(|it| number(&it.file_name())).collect();
     match version.iter_tables().find(|table| !found.contains(&Some(table.id()))) {
-        Some(table) => Err(EngineError::Vanished(tables.join(table.id().to_string()))),
+        Some(table) => Err(EngineError::Missing(tables.join(table.id().to_string()))),
         None => Ok(()),
     }
 }
 
 fn entries(dir: &Path) -> Result<Vec<DirEntry>, EngineError> {
-    fs::read_dir(dir).and_then(Iterator::collect).map_err(vanished_if_absent(dir))
+    fs::read_dir(dir).and_then(Iterator::collect).map_err(missing_if_absent(dir))
 }
 
 /// Lists the entries of a store at which fjall's recovery would fail or panic. It ignores all other

@@ -32,6 +32,11 @@ pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
     Ok(())
 }
 
+/// Returns whether the version with this number is known to be the keyspace's current one on disk.
+pub(super) fn is_current(keyspace: &Path, number: u64) -> bool {
+    fs::read(keyspace.join(CURRENT)).is_ok_and(|current| current.starts_with(&number.to_le_bytes()))
+}
+
 /// Recomputes the version files' checksums in a *copy* of a store, so that it passes [`verify`].
 pub(in crate::engine) fn accept(copy: &Path) -> io::Result<()> {
     for keyspace in KEYSPACES {

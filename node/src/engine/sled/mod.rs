@@ -28,7 +28,7 @@ use super::{
     chunks::Tags,
     dir,
     ledger::{self, Ledger},
-    presence::Pinned,
+    presence::{Pinned, check_exists},
     values::{Tree, Values, Writes},
 };
 
@@ -42,7 +42,7 @@ pub struct SledEngine {
     /// Log file of sled, opened a second time to sync it.
     log: File,
     path: PathBuf,
-    /// The directory, and the files that a restart needs.
+    /// The directory, and the files that receive commits.
     files: Vec<Pinned>,
     fdatasync: bool,
     /// Number of the last commit.
@@ -66,12 +66,11 @@ impl SledEngine {
     /// # Errors
     /// See [`SledEngine::open`].
     pub fn open_with(path: &Path, options: &Options) -> Result<Self, EngineError> {
-        // sled uses memory beyond its cache. Leave headroom, or large objects exceed the budget.
-        let db = open::open(path, options.cache_bytes / 9 * 5)?;
+        let db = open::open(path, options)?;
         let log = File::open(path.join(LOG_FILE))?;
         let commits = last_commit(&db)?;
         let ledger = Ledger::open_verified(path, commits)?;
-        let files = ["", LOG_FILE, CONFIGURATION_FILE, ledger::FILE].map(|name| path.join(name));
+        let files = ["", LOG_FILE, ledger::FILE].map(|name| path.join(name));
         let engine = Self {
             db,
             log,
@@ -80,7 +79,7 @@ impl SledEngine {
             fdatasync: options.fdatasync,
             commits: AtomicU64::new(commits),
             ledger,
-            values: Values::default(),
+            values: Values::new(options),
         };
         Values::recover(&engine)?;
         Ok(engine)
@@ -106,15 +105,19 @@ impl Engine for SledEngine {
         until: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError> {
-        dir::list(&self.path, || self.values.scan(self, from, until, limit))
+        dir::read_or_mark(&self.path, || self.values.scan(self, from, until, limit))
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
         self.values.commit(self, &batch)
     }
 
-    fn check_presence(&self) -> Result<(), EngineError> {
-        self.files.iter().try_for_each(Pinned::check)
+    fn check(&self) -> Result<(), EngineError> {
+        for file in &self.files {
+            file.check()?;
+        }
+        check_exists(&self.path.join(CONFIGURATION_FILE))?;
+        dir::check_mark(&self.path)
     }
 
     fn size_bytes(&self) -> Result<u64, EngineError> {
@@ -136,7 +139,7 @@ impl Tree for SledEngine {
     const TAGS: Tags = Tags { chunks: 1, inline: &[0], chunked: &[1] };
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        Ok(self.db.get(key)?.map(Bytes::from_owner))
+        dir::read_or_mark(&self.path, || Ok(self.db.get(key)?.map(Bytes::from_owner)))
     }
 
     fn range(
@@ -179,7 +182,7 @@ impl From<sled::Error> for EngineError {
     fn from(error: sled::Error) -> Self {
         match error {
             sled::Error::Io(error) => Self::Io(error),
-            error @ sled::Error::Corruption { .. } => Self::Corrupt(error.to_string()),
+            error @ sled::Error::Corruption { .. } => Self::BadBlock(error.to_string()),
             error @ (sled::Error::CollectionNotFound(_)
             | sled::Error::Unsupported(_)
             | sled::Error::ReportableBug(_)) => Self::Failed(error.to_string()),

@@ -4,13 +4,15 @@
 //! `snap.*.generating` files for snapshots, and panics on some corrupt stores.
 
 use std::{
-    fs, io,
+    fs::{self, File},
+    io,
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     thread,
     time::{Duration, Instant},
 };
 
-use crate::engine::{EngineError, dir};
+use crate::engine::{EngineError, Options, dir};
 
 /// sled's log file, whose synced bytes are the durable data.
 pub(super) const LOG_FILE: &str = "db";
@@ -31,13 +33,16 @@ const UNFINISHED_SUFFIX: &str = ".generating";
 /// Opens the store in `path`, and creates it if `path` is absent or an empty directory.
 ///
 /// On return, all data in the store is durable, including unsynced writes of a killed process.
-pub(super) fn open(path: &Path, cache_bytes: u64) -> Result<sled::Db, EngineError> {
-    dir::create_if_absent(path, |temporary| {
+pub(super) fn open(path: &Path, options: &Options) -> Result<sled::Db, EngineError> {
+    // sled uses memory beyond its cache. Leave headroom, or large objects exceed the budget.
+    let cache_bytes = options.cache_bytes / 9 * 5;
+    dir::create_if_absent(path, options, |temporary| {
         let flushed = open_caught(temporary, cache_bytes)?.and_then(|db| db.flush());
         flushed.map(drop).map_err(|error| cannot_open(path, error))
     })?;
     dir::refuse_foreign(foreign_entries(path)?)?;
     dir::check_files(path, &[CONFIGURATION_FILE, LOG_FILE])?;
+    read_segment_headers(path)?;
     remove_snapshots(path, |name| name.ends_with(UNFINISHED_SUFFIX))?;
     let db = match open_unlocked(path, cache_bytes)? {
         Ok(db) => db,
@@ -49,6 +54,16 @@ pub(super) fn open(path: &Path, cache_bytes: u64) -> Result<sled::Db, EngineErro
     };
     dir::sync_all_below(path)?;
     Ok(db)
+}
+
+/// Reads the start of each segment of the log. If sled fails to read it, it silently discards the
+/// segment and replays the later ones. After this call it finds the headers in the page cache.
+fn read_segment_headers(store: &Path) -> io::Result<()> {
+    let log = File::open(store.join(LOG_FILE))?;
+    for offset in (0..log.metadata()?.len()).step_by(SEGMENT_BYTES) {
+        log.read_exact_at(&mut [0], offset)?;
+    }
+    Ok(())
 }
 
 /// Lists the entries of a store at which sled's recovery would fail or panic. It ignores all other

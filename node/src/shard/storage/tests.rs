@@ -215,7 +215,7 @@ impl Layer for Broken {
     ) -> Result<Vec<Entry>, EngineError> {
         let mut page = self.memory.scan(from, until, limit)?;
         if page.iter().any(|(key, _)| Some(key) == self.keys_at.as_ref()) {
-            return Err(EngineError::Corrupt("a page".to_owned()));
+            return Err(EngineError::BadBlock("a page".to_owned()));
         }
         for (key, value) in &mut page {
             if Some(&*key) == self.value_of.as_ref() {
@@ -262,7 +262,7 @@ fn scan_reports_unreadable_value_as_corrupt_and_continues() {
 }
 
 #[test]
-#[should_panic(expected = "the store cannot be read: the store is corrupt: a page")]
+#[should_panic(expected = "the store cannot be read: the store has a corrupt block: a page")]
 fn scan_failure_stops_the_node() {
     found(&broken(None, Some(&key(1, "b"))), 5);
 }

@@ -80,12 +80,11 @@ impl Salvage {
     /// Returns [`StoreError::InUse`] if a node is running on the store. Also fails if the store has
     /// another format, or cannot be copied or opened.
     pub fn open(data: &Path, copy: &Path) -> Result<Self, StoreError> {
-        match File::open(data.join(LOCK)).map(|file| file.try_lock()) {
-            Ok(Err(TryLockError::WouldBlock)) => {
+        // A copied store may lack the lock file, or be on a file system without locking.
+        for path in [data, &data.join(LOCK)] {
+            if let Ok(Err(TryLockError::WouldBlock)) = File::open(path).map(|it| it.try_lock()) {
                 return Err(StoreError::InUse { path: data.to_owned() });
             }
-            // A copied store may lack the lock file, or be on a file system without locking.
-            Ok(Ok(()) | Err(TryLockError::Error(_))) | Err(_) => {}
         }
 
         // The identity file may be damaged too, in which case the directories tell the engine.

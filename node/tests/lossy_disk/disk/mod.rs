@@ -8,6 +8,7 @@
 //! Files use direct I/O to bypass the page cache. The kernel does not pass `sync_file_range` to
 //! FUSE, so that call gives no durability, just as on a disk with a write cache.
 
+mod faults;
 mod requests;
 
 use std::{
@@ -25,7 +26,10 @@ use fuser::{BackgroundSession, Config, Errno, FileAttr, FileType, INodeNo};
 use rustix::mount::{UnmountFlags, unmount};
 
 use self::requests::Lossy;
-pub(crate) use self::requests::SpaceQuery;
+pub(crate) use self::{
+    faults::{Fault, Filter},
+    requests::SpaceQuery,
+};
 use crate::{image::FileBytes, random::Random};
 
 /// Disables the kernel's caching of attributes and names.
@@ -116,6 +120,16 @@ impl LossyDisks {
         let (sender, receiver) = mpsc::channel();
         locked(&self.state).space_queries = Some(sender);
         receiver
+    }
+
+    /// Plans an OS error.
+    pub(crate) fn inject(&self, fault: Fault) {
+        locked(&self.state).fault = Some(fault);
+    }
+
+    /// Removes the planned error, and returns the operation that it has failed, if any.
+    pub(crate) fn remove_fault(&self) -> Option<String> {
+        locked(&self.state).fault.take()?.hit
     }
 
     /// Returns the total size of all files that were ever unlinked, in bytes.
@@ -229,6 +243,9 @@ struct State {
     space_queries: Option<Sender<SpaceQuery>>,
     /// The unlinked inodes, with their sizes at the time.
     unlinked: HashMap<u64, u64>,
+    fault: Option<Fault>,
+    /// The path within its disk under which each inode was last seen.
+    paths: HashMap<u64, PathBuf>,
 }
 
 struct Loss {
@@ -303,6 +320,8 @@ impl State {
 
     fn look_up(&mut self, parent: u64, name: &OsStr) -> Result<FileAttr, Errno> {
         let number = *self.dir(parent)?.now.get(name).ok_or(Errno::ENOENT)?;
+        let path = self.paths.get(&parent).map(|parent| parent.join(name));
+        self.paths.insert(number, path.unwrap_or_default());
         self.attributes(number)
     }
 
@@ -337,7 +356,7 @@ impl State {
         }
         let number = self.insert(node);
         self.dir(parent)?.change(NameChange::Add(name.to_owned(), number));
-        self.attributes(number)
+        self.look_up(parent, name)
     }
 
     fn remove(&mut self, parent: u64, name: &OsStr, must_be_empty: bool) -> Result<(), Errno> {

@@ -23,6 +23,13 @@ impl Lossy {
         locked(&self.0)
     }
 
+    /// Returns the injected error, if it is due at this operation on the inode.
+    fn fault(&self, request: &Request, operation: &str, ino: INodeNo) -> Option<Errno> {
+        let State { fault, paths, .. } = &mut *self.state();
+        let fault = fault.as_mut()?;
+        fault.apply(request.pid(), format!("{operation} {}", paths.get(&ino.0)?.display())).err()
+    }
+
     /// Locks the state for a write to a file.
     fn writing(&self) -> MutexGuard<'_, State> {
         let mut state = self.state();
@@ -85,17 +92,21 @@ fn reply_empty(reply: ReplyEmpty, answer: Result<(), Errno>) {
 }
 
 impl Filesystem for Lossy {
+    /// Never fails by injection: the kernel would hide the error by looking the name up again.
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         reply_entry(reply, self.state().look_up(parent.0, name));
     }
 
-    fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+    fn getattr(&self, request: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        if let Some(error) = self.fault(request, "stat", ino) {
+            return reply.error(error);
+        }
         reply_attributes(reply, self.state().attributes(ino.0));
     }
 
     fn setattr(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         _mode: Option<u32>,
         _uid: Option<u32>,
@@ -111,18 +122,32 @@ impl Filesystem for Lossy {
         _flags: Option<BsdFileFlags>,
         reply: ReplyAttr,
     ) {
+        if let Some(error) = self.fault(request, "setattr", ino) {
+            return reply.error(error);
+        }
         let mut state = self.changing();
         let sized = size.map_or(Ok(()), |size| state.file(ino.0).map(|file| file.set_len(size)));
         reply_attributes(reply, sized.and_then(|()| state.attributes(ino.0)));
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, _: u32, _: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        _: u32,
+        _: u32,
+        reply: ReplyEntry,
+    ) {
+        if let Some(error) = self.fault(request, "mkdir in", parent) {
+            return reply.error(error);
+        }
         reply_entry(reply, self.changing().add(parent.0, name, Node::Dir(Dir::default())));
     }
 
     fn create(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         _mode: u32,
@@ -130,6 +155,9 @@ impl Filesystem for Lossy {
         _flags: i32,
         reply: ReplyCreate,
     ) {
+        if let Some(error) = self.fault(request, "create in", parent) {
+            return reply.error(error);
+        }
         match self.changing().add(parent.0, name, Node::File(FileBytes::default())) {
             Ok(attributes) => reply.created(
                 &TTL,
@@ -142,21 +170,37 @@ impl Filesystem for Lossy {
         }
     }
 
-    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, request: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        if let Some(error) = self.fault(request, "open", ino) {
+            return reply.error(error);
+        }
         reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
     }
 
-    fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+    fn opendir(&self, request: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+        if let Some(error) = self.fault(request, "opendir", ino) {
+            return reply.error(error);
+        }
+        reply.opened(FileHandle(0), FopenFlags::empty());
+    }
+
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        if let Some(error) = self.fault(request, "unlink in", parent) {
+            return reply.error(error);
+        }
         reply_empty(reply, self.changing().remove(parent.0, name, false));
     }
 
-    fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        if let Some(error) = self.fault(request, "rmdir in", parent) {
+            return reply.error(error);
+        }
         reply_empty(reply, self.changing().remove(parent.0, name, true));
     }
 
     fn rename(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         newparent: INodeNo,
@@ -164,12 +208,15 @@ impl Filesystem for Lossy {
         _: RenameFlags,
         reply: ReplyEmpty,
     ) {
+        if let Some(error) = self.fault(request, "rename in", parent) {
+            return reply.error(error);
+        }
         reply_empty(reply, self.changing().rename((parent.0, name), (newparent.0, newname)));
     }
 
     fn read(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -178,6 +225,9 @@ impl Filesystem for Lossy {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        if let Some(error) = self.fault(request, &format!("read byte {offset} of"), ino) {
+            return reply.error(error);
+        }
         match self.state().file(ino.0) {
             Ok(file) => reply.data(&file.read(offset, size as usize)),
             Err(error) => reply.error(error),
@@ -186,7 +236,7 @@ impl Filesystem for Lossy {
 
     fn write(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -196,6 +246,9 @@ impl Filesystem for Lossy {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        if let Some(error) = self.fault(request, &format!("write {} bytes to", data.len()), ino) {
+            return reply.error(error);
+        }
         match self.writing().file(ino.0) {
             Ok(file) => {
                 file.write(offset, data);
@@ -209,22 +262,31 @@ impl Filesystem for Lossy {
         reply.ok();
     }
 
-    fn fsync(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+    fn fsync(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        if let Some(error) = self.fault(request, "fsync", ino) {
+            return reply.error(error);
+        }
         reply_empty(reply, self.changing().file(ino.0).map(FileBytes::sync));
     }
 
-    fn fsyncdir(&self, _: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+    fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        if let Some(error) = self.fault(request, "fsync", ino) {
+            return reply.error(error);
+        }
         reply_empty(reply, self.changing().dir(ino.0).map(Dir::sync));
     }
 
     fn readdir(
         &self,
-        _: &Request,
+        request: &Request,
         ino: INodeNo,
         _: FileHandle,
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
+        if let Some(error) = self.fault(request, "readdir", ino) {
+            return reply.error(error);
+        }
         let mut state = self.state();
         let names = match state.dir(ino.0) {
             Ok(dir) => dir.now.clone(),
@@ -239,7 +301,10 @@ impl Filesystem for Lossy {
         reply.ok();
     }
 
-    fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
+    fn statfs(&self, request: &Request, ino: INodeNo, reply: ReplyStatfs) {
+        if let Some(error) = self.fault(request, "statfs", ino) {
+            return reply.error(error);
+        }
         let query = SpaceQuery(Some(reply));
         if let Some(interceptor) = &self.state().space_queries {
             // Without a receiver the query is dropped, and thereby answered.

@@ -74,6 +74,7 @@ impl ProcessCluster {
             }
             // One that does not answer, or is not connected to all yet, is asked again.
             if self.check_ready(number, address).await.is_ok()
+                && self.has_scanned(number).await
                 && let Some(slot) = self.slots.lock().await.get_mut(&number)
             {
                 tracing::info!("{number} serves after its store was corrupted");
@@ -81,6 +82,14 @@ impl ProcessCluster {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a node has read all its records since it started. Until then, a corrupt
+    /// block may still stop it (rule R2).
+    async fn has_scanned(&self, number: NodeNumber) -> bool {
+        self.reports().await.iter().any(|(run, members)| {
+            run.slot == number && members.shards.iter().all(|it| !it.is_scanning_for_corruption)
+        })
     }
 
     /// Adopts the nodes that answer in their slots and are not known there, and has them replace

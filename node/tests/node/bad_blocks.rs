@@ -1,0 +1,154 @@
+//! Corruption in the files of a running node: a bad block stops the node and overwrites nothing,
+//! and a backup finds it.
+
+use std::{
+    fs::{self, File},
+    os::unix::fs::FileExt,
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use cartwheel_client::copies::CopyQuery;
+use cartwheel_node::{
+    EngineKind::Fjall,
+    Salvage,
+    engine::{self, Batch, Engine, EngineError, Options},
+};
+use cartwheel_protocol::{id::NodeId, key::Partition, request::Request};
+
+use crate::{
+    changes::{client, converge, id},
+    cluster::{Cluster, TIMEOUT, add},
+    flips,
+};
+
+const TEXT: &str = "oat milk";
+
+/// Opens a store with so little memory that a few KB fill a memtable.
+fn open(data: &Path) -> Result<Arc<dyn Engine>, EngineError> {
+    engine::open(Fjall, &Fjall.dir(data), &Options { cache_bytes: 50 << 10, ..Options::default() })
+}
+
+fn write(engine: &dyn Engine, key: &'static str, value: String) {
+    let mut batch = Batch::new();
+    batch.write(key.into(), Some(value.into()));
+    engine.commit(batch).expect("it commits");
+}
+
+/// Moves all earlier writes to tables: a commit to a full memtable waits for the previous flush.
+fn flush(engine: &dyn Engine) {
+    for _ in 0..4 {
+        write(engine, "~", "~".repeat(20_000));
+    }
+}
+
+/// Corrupts the first occurrence of [`TEXT`] in each table, in place.
+fn corrupt_tables(data: &Path) {
+    let mut has_corrupted = false;
+    for path in flips::files(&data.join("fjall/keyspaces/1/tables")) {
+        let bytes = fs::read(&path).expect("a table");
+        if let Some(at) = bytes.windows(TEXT.len()).position(|part| part == TEXT.as_bytes()) {
+            let table = File::options().write(true).open(path).expect("a table");
+            table.write_all_at(&[bytes[at] ^ 1], at as u64).expect("it is written");
+            has_corrupted = true;
+        }
+    }
+    assert!(has_corrupted, "no table has the text");
+}
+
+#[test]
+fn read_of_a_bad_block_marks_the_store_whether_or_not_the_value_is_chunked() {
+    for repetitions in [1, 10_000] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let engine = open(dir.path()).expect("a store");
+        write(&*engine, "k", TEXT.repeat(repetitions));
+        flush(&*engine);
+        corrupt_tables(dir.path());
+
+        assert!(matches!(engine.read(b"k"), Err(EngineError::BadBlock(_))));
+        engine.check().expect_err("the node stops, whichever thread has read");
+        drop(engine);
+        assert!(matches!(open(dir.path()), Err(EngineError::CannotOpen { .. })));
+    }
+}
+
+#[test]
+fn only_a_salvage_scans_past_a_chunk_in_a_bad_block() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = open(dir.path()).expect("a store");
+    write(&*engine, "a", format!("{0}{TEXT}{0}", " ".repeat(40_000)));
+    write(&*engine, "b", "tea".to_owned());
+    flush(&*engine);
+    corrupt_tables(dir.path());
+    assert!(matches!(engine.scan(b"a", None, 2), Err(EngineError::BadBlock(_))));
+    drop(engine);
+
+    fs::remove_file(dir.path().join("fjall/damaged")).expect("the store was marked");
+    let options = Options { is_temporary: true, ..Options::default() };
+    let engine = engine::open(Fjall, &Fjall.dir(dir.path()), &options).expect("it opens");
+    let page = engine.scan(b"a", None, 2).expect("a page");
+    assert!(matches!(page[..], [(_, Err(_)), (_, Ok(_))]), "{page:?}");
+}
+
+#[test]
+fn scrub_finds_a_bad_block_of_an_overwritten_value() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = open(dir.path()).expect("a store");
+    let scrub = || {
+        let mut below = u64::MAX;
+        while let Some(table) = engine.scrub_table(below)? {
+            below = table;
+        }
+        Ok(())
+    };
+    write(&*engine, "k", TEXT.to_owned());
+    flush(&*engine);
+    write(&*engine, "k", "tea".to_owned());
+    scrub().expect("it is intact");
+
+    corrupt_tables(dir.path());
+    engine.read(b"k").expect("no read needs the block");
+    assert!(matches!(scrub(), Err(EngineError::BadBlock(_))));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backup_stops_two_nodes_with_a_cached_bad_block_and_a_salvage_has_their_other_carts() {
+    let mut cluster = Cluster::start(3, Fjall).await;
+    // Each of these carts has a base that fills a block.
+    for (cart, sku) in [("ann", TEXT), ("bob", "rye loaf"), ("eve", "mint tea")] {
+        let request = Request { quorum: Some(3), ..add(cart, 1, &sku.repeat(1_000), 1) };
+        cluster.client(0).await.write(&request).await;
+    }
+    let mut failures = Vec::new();
+    for node in [1, 2] {
+        cluster.kill(node).await;
+        flush(&*open(&cluster.configs[node].data).expect("an intact store"));
+        failures.push((node, cluster.restart_until_failure(node).await));
+    }
+    // The nodes read every block to build their Merkle trees.
+    let client = client(&cluster, &[0]).await;
+    converge(&client).await;
+
+    for (node, failure) in failures {
+        corrupt_tables(&cluster.configs[node].data);
+        let address = cluster.configs[node].listen.to_string();
+        let first_page =
+            CopyQuery { partition: Partition(0), bucket: None, after: None, with_values: true };
+        let page =
+            client.copies_at(&address, NodeId(id(&cluster, node)), first_page, TIMEOUT).await;
+        assert_eq!(page.expect("a response").expect("a page").corrupt, []);
+        assert!(failure.await.contains("corrupt"));
+    }
+    client.barrier(Duration::from_millis(500), |_| {}).await.expect_err("two disks are corrupt");
+
+    for node in [1, 2] {
+        cluster.kill(node).await;
+        let refused = cluster.restart(node).await.expect_err("it is marked").to_string();
+        assert!(refused.contains("unusable") && refused.contains("--from-stores"), "{refused}");
+        let data = &cluster.configs[node].data;
+        let salvage = Salvage::open(data, &data.with_extension("copy")).expect("it opens");
+        assert_eq!(salvage.records().filter(|(_, cart)| cart.additions().len() == 1).count(), 2);
+        assert!(salvage.corruption([]).is_some());
+    }
+}
