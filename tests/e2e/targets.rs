@@ -305,3 +305,32 @@ fn commands_run_as_the_user_or_the_error_says_why_not() {
         assert!(code == 254 && said.contains(if is_root { as_root } else { otherwise }), "{said}");
     }
 }
+
+#[test]
+fn daemon_in_a_container_sees_no_web_proxy_and_gets_signals() {
+    let in_container = |program| {
+        let mut command = Command::new("setpriv");
+        command.args(["--bounding-set=-sys_ptrace", "--inh-caps=-sys_ptrace", program]);
+        command
+    };
+    let probe = in_container("unshare").args(["--net", "nft", "list", "tables"]).output();
+    if !probe.is_ok_and(|output| output.status.success()) {
+        let reason = "this test needs Linux, root, setpriv and nft";
+        writeln!(std::io::stderr(), "skipped: {reason}").expect("standard error is writable");
+        return;
+    }
+
+    let dir = tempfile::tempdir_in("/tmp").expect("a directory");
+    fs::set_permissions(&dir, fs::Permissions::from_mode(0o777)).expect("permissions");
+    let prepare = "setsid sleep 600 & echo $! >$TARGET_DIR/pid; echo proxy ${http_proxy-unset}";
+    let target = format!("user = 'nobody'\nprepare = '{prepare}; exit 3'{REGISTERS}");
+    fs::write(dir.path().join("toy.toml"), target).expect("a file");
+    let mut command = in_container(env!("CARGO_BIN_EXE_cartwheel"));
+    command.args(["campaign", "--target", "toy.toml"]).current_dir(&dir);
+    let output = command.env("http_proxy", "http://127.0.0.1:9").output().expect("it runs");
+
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains("proxy unset"), "{said}");
+    let pid = fs::read_to_string(dir.path().join("pid")).expect("the daemon has started");
+    assert!(!Path::new(&format!("/proc/{}/net/dev", pid.trim())).exists(), "{pid} is left");
+}

@@ -1,5 +1,6 @@
 //! Clusters of real processes, and the [`Cluster`] interface that they implement.
 
+mod group;
 mod log;
 pub mod process;
 mod quiet;

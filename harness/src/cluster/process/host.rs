@@ -5,10 +5,15 @@ use std::{ffi::OsStr, fmt, process::Stdio, time::Duration};
 use anyhow::{Context as _, ensure};
 use tokio::{process::Command, time::timeout};
 
-use crate::{cluster::process::remote::shell_words, orphans::die_with_harness};
+use crate::{
+    cluster::process::{is_isolated, remote::shell_words},
+    orphans::die_with_harness,
+};
 
 /// The timeout of a command that [`output`] runs.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
+/// The variables that name a web proxy, which no process in our network namespaces can reach.
+const PROXY_VARIABLES: [&str; 4] = ["http_proxy", "https_proxy", "all_proxy", "grpc_proxy"];
 
 /// A place to run commands, given as a command prefix. The default is the harness's own
 /// environment.
@@ -55,9 +60,15 @@ impl Host {
 
     /// Returns a command that runs `program` on this host.
     pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
-        let Some((first, rest)) = self.prefix.split_first() else { return Command::new(program) };
-        let mut command = Command::new(first);
-        command.args(rest).arg(program);
+        let mut words: Vec<_> = self.prefix.iter().map(OsStr::new).collect();
+        words.push(program.as_ref());
+        let mut command = Command::new(words[0]);
+        command.args(&words[1..]);
+        if is_isolated() {
+            for name in PROXY_VARIABLES {
+                command.env_remove(name).env_remove(name.to_uppercase());
+            }
+        }
         command
     }
 }

@@ -9,12 +9,13 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tokio::process::Child;
 
 use crate::fault::Build;
 use crate::{
     cluster::{
+        group::ProcessGroup,
         log::log_tail,
         process::{Host, remote},
     },
@@ -115,6 +116,11 @@ impl NodeProcess {
         self.child.as_ref().and_then(Child::id)
     }
 
+    /// Its process group while it runs.
+    pub(in crate::cluster) fn group(&self) -> Option<ProcessGroup> {
+        self.child.as_ref().and_then(ProcessGroup::of)
+    }
+
     /// Whether it was started and has not ended since, as far as is known.
     pub fn is_up(&self) -> bool {
         self.child.is_some()
@@ -137,7 +143,7 @@ impl NodeProcess {
         Ok(Some(self.describe_exit(status)))
     }
 
-    /// Sends SIGKILL and waits for the end.
+    /// Sends SIGKILL to its process group, and waits until every process has exited.
     ///
     /// # Errors
     /// The system refuses.
@@ -146,7 +152,9 @@ impl NodeProcess {
             return self.kill_remote().await;
         }
         if let Some(mut child) = self.child.take() {
-            child.kill().await.with_context(|| format!("{} cannot be killed", self.name))?;
+            ProcessGroup::kill(&mut child)
+                .await
+                .with_context(|| format!("{} cannot be killed", self.name))?;
         }
         Ok(())
     }
@@ -160,6 +168,16 @@ impl NodeProcess {
         self.signal(signal, name).await?;
         self.paused = pause;
         Ok(())
+    }
+
+    /// Waits until a pause has reached every thread, and fails if it does not.
+    pub(super) async fn await_paused(&self) -> anyhow::Result<()> {
+        let Some(group) = self.group() else { return Ok(()) };
+        if self.is_remote() {
+            self.host.await_node_paused().await
+        } else {
+            group.await_paused(&[]).await
+        }
     }
 
     /// Sends SIGTERM, and SIGKILL if the process takes longer than `patience`, not counting stalls
@@ -225,13 +243,8 @@ impl NodeProcess {
                 }
             };
         }
-        let pid = self.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
-        match pid {
-            Some(pid) => {
-                kill_process(pid, signal).with_context(|| format!("{}: {signal:?}", self.name))
-            }
-            None => Ok(()),
-        }
+        let Some(group) = self.group() else { return Ok(()) };
+        group.signal(signal).with_context(|| format!("{}: SIG{name}", self.name))
     }
 
     fn describe_exit(&self, status: ExitStatus) -> String {

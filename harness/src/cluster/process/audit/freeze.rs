@@ -11,10 +11,13 @@ use std::{
 use rustix::{
     fs::{SeekFrom, seek},
     io::Errno,
-    process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid},
+    process::Signal,
 };
 
-use crate::cluster::process::NodeProcess;
+use crate::cluster::{
+    group::{ProcessGroup, ProcessTable},
+    process::NodeProcess,
+};
 
 /// How long a node may take to stop. A thread first finishes its fsync.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,27 +27,24 @@ const POLL_EVERY: Duration = Duration::from_micros(200);
 /// Processes that were sent SIGSTOP. Dropping this resumes those that no fault has paused. If the
 /// harness is killed instead, its nodes are killed with it.
 pub(super) struct Frozen {
-    /// Each process, and whether it was paused already.
-    processes: Vec<(Pid, bool)>,
+    /// The process group of each node, and whether it was paused already.
+    groups: Vec<(ProcessGroup, bool)>,
 }
 
 impl Frozen {
     pub(super) fn signal<'a>(nodes: impl Iterator<Item = &'a NodeProcess>) -> io::Result<Self> {
-        let pid = |node: &NodeProcess| Pid::from_raw(node.pid()?.try_into().ok()?);
-        let processes = nodes.filter_map(|node| Some((pid(node)?, node.is_paused()))).collect();
-        let frozen = Self { processes };
-        frozen.processes.iter().try_for_each(|(pid, _)| kill_process(*pid, Signal::STOP))?;
+        let groups = nodes.filter_map(|node| Some((node.group()?, node.is_paused()))).collect();
+        let frozen = Self { groups };
+        frozen.groups.iter().try_for_each(|(group, _)| group.signal(Signal::STOP))?;
         Ok(frozen)
     }
 
-    /// Returns whether all processes have stopped or exited in time. The kernel reports a stop only
-    /// when it has reached every thread.
+    /// Returns whether all threads of all processes have stopped or exited in time.
     pub(super) fn await_stopped(&self) -> io::Result<bool> {
         let deadline = Instant::now() + STOP_TIMEOUT;
-        let states = WaitIdOptions::STOPPED | WaitIdOptions::EXITED;
-        let peek = WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        for (pid, _) in &self.processes {
-            while waitid(WaitId::Pid(*pid), states | peek)?.is_none() {
+        let table = ProcessTable::read();
+        for (group, _) in &self.groups {
+            while !group.is_stopped(&table)? {
                 if Instant::now() >= deadline {
                     return Ok(false);
                 }
@@ -57,9 +57,9 @@ impl Frozen {
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        for (pid, _) in self.processes.iter().filter(|(_, was_paused)| !was_paused) {
-            if let Err(error) = kill_process(*pid, Signal::CONT) {
-                tracing::warn!("cannot resume process {pid:?}: {error}");
+        for (group, _) in self.groups.iter().filter(|(_, was_paused)| !was_paused) {
+            if let Err(error) = group.signal(Signal::CONT) {
+                tracing::warn!("cannot resume {group:?}: {error}");
             }
         }
     }
@@ -113,10 +113,9 @@ mod tests {
 
         let frozen = Frozen::signal(nodes.iter()).expect("they run");
         assert!((0..30).any(|_| frozen.await_stopped().expect("they are children")));
-        let processes = frozen.processes.clone();
         drop(frozen);
-        let peek = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG;
-        let is_stopped = |(pid, _)| waitid(WaitId::Pid(pid), peek).expect("a child").is_some();
-        assert!(processes.into_iter().map(is_stopped).eq([false, true]));
+        let table = ProcessTable::read();
+        let groups = nodes.iter().filter_map(NodeProcess::group);
+        assert!(groups.map(|group| group.is_stopped(&table).expect("a child")).eq([false, true]));
     }
 }

@@ -241,6 +241,9 @@ impl ProcessCluster {
 
         if process.is_up() && paused != process.is_paused() {
             process.pause(paused).await?;
+            if paused {
+                process.await_paused().await?;
+            }
             changed = true;
         }
         Ok(changed)

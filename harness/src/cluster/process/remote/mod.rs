@@ -76,6 +76,17 @@ impl Host {
         self.run_script(&script).await.map(drop)
     }
 
+    /// Waits until no thread of the node is running or in an interruptible sleep.
+    pub(super) async fn await_node_paused(&self) -> anyhow::Result<()> {
+        let script = r#"for _ in $(seq 200); do
+                stats=$(for pid in $(running cartwheel); do cat /proc/$pid/task/*/stat || :; done)
+                case $stats in *") "[RS]" "*) sleep 0.1;; *) exit 0;; esac
+            done
+            echo "the node still runs after SIGSTOP" >&2
+            exit 1"#;
+        self.run_script(script).await.map(drop)
+    }
+
     /// Copies the binary to the host, and checks that it runs there.
     async fn upload_binary(&self, binary: &Path) -> anyhow::Result<()> {
         let file = tokio::fs::File::open(binary).await?;
