@@ -15,6 +15,7 @@ pub mod cluster;
 pub mod dev;
 mod options;
 mod orphans;
+pub mod pinned;
 pub mod report;
 mod run_dir;
 pub mod runner;

@@ -6,7 +6,6 @@
 use std::{
     alloc::{GlobalAlloc, Layout, System},
     fs,
-    path::Path,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
 };
 
@@ -57,9 +56,8 @@ fn measure(flags: &str, seconds: u32) -> (usize, [usize; 3]) {
     let matches = command.get_matches_from(flags.split_whitespace());
     let mut args = CampaignArgs::from_arg_matches(&matches).expect("valid flags");
     args.store = store.path().to_owned();
-    let of_campaign = peak_of(|| {
-        assert_eq!(runner::run(&args, Path::new(""), |_, _| unreachable!()).exit_code, 0)
-    });
+    let of_campaign =
+        peak_of(|| assert_eq!(runner::run(&args, |_, _| unreachable!()).exit_code, 0));
 
     let history = store.path().join("latest/history.jsonl");
     let events = read_history(&history).expect("a history");

@@ -33,7 +33,7 @@ pub(crate) fn run(Args { bench: args, certificate }: &Args) -> Result<Exit, Fail
         output::warning("an unoptimized build is several times slower; measure a --release build");
     }
 
-    let report = bench::run(args, &binary::path()?, tls)
+    let report = bench::run(args, binary::pin()?.path(), tls)
         .map_err(|error| Failure::crashed(format!("{error:#}")))?
         .ok_or_else(|| Failure::new(Exit::Unknown, "interrupted"))?;
     if args.json {

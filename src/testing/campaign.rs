@@ -6,12 +6,11 @@ use std::path::Path;
 use cartwheel_campaign::workload::CART_BUCKET;
 use cartwheel_harness::{
     cluster::process::StoreContents,
-    runner::{self, CampaignArgs},
+    runner::{self, CampaignArgs, Platform},
 };
 use cartwheel_node::{IS_OPTIMIZED, Salvage};
 
 use crate::{
-    binary,
     connect::parse_address,
     exit::{Exit, Failure},
     operating::serve,
@@ -19,15 +18,17 @@ use crate::{
 
 /// Runs the campaign, which prints its progress and verdict.
 pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
-    for address in &args.running.against {
-        let invalid = |why| format!("invalid value '{address}' for --against: {why}");
-        parse_address(address).map_err(|why| Failure::arguments(invalid(why)))?;
+    if let Platform::Running(running) = &args.platform {
+        for address in &running.addresses {
+            let invalid = |why| format!("invalid value '{address}' for --against: {why}");
+            parse_address(address).map_err(|why| Failure::arguments(invalid(why)))?;
+        }
     }
     serve::check_node_options(&args.node_options())?;
     let mut args =
         args.clone().with_command_line(std::env::args_os()).map_err(Failure::arguments)?;
     args.is_unoptimized = !IS_OPTIMIZED;
-    let outcome = runner::run(&args, &binary::path()?, read_store);
+    let outcome = runner::run(&args, read_store);
     let exit = Exit::of_code(outcome.exit_code);
     match outcome.error {
         Some(error) => Err(Failure::new(exit, error)),

@@ -7,19 +7,18 @@
 use std::{
     collections::BTreeSet,
     panic::{AssertUnwindSafe, resume_unwind},
-    path::Path,
     time::Duration,
 };
 
 use anyhow::{Context as _, ensure};
 use cartwheel_campaign::driver::{Against, CampaignPlan, PROBE_CART, Setup, Totals};
 use cartwheel_checker::Verdict;
-use cartwheel_client::{Bucket, Spread, Tls};
+use cartwheel_client::{Bucket, Spread};
 use cartwheel_simulator::ZoneLatency;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
-    args::{BadArguments, CampaignArgs},
+    args::{BadArguments, CampaignArgs, Running},
     context::RunContext,
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
@@ -27,7 +26,7 @@ use super::{
 use crate::{
     cluster::{
         Cluster,
-        running::{Commands, FaultFile, RunningCluster, built_in_bucket},
+        running::{Commands, RunningCluster, built_in_bucket},
     },
     progress::say,
     schedule::{Planned, Schedule},
@@ -44,16 +43,14 @@ const HEAL_SCRIPT: &str = "heal.sh";
 /// [`BadArguments`] if the flags do not fit the cluster, or it is unreachable. Any other error if
 /// the results cannot be written or the carts cannot be emptied.
 pub(super) async fn run(
+    running: &Running,
     args: &CampaignArgs,
     plan: &CampaignPlan,
     context: &RunContext<'_>,
 ) -> anyhow::Result<Totals> {
     let RunContext { dir, stop, .. } = context;
-    check_flags(args)?;
-    let tls = args.running.tls.as_deref().map(read_tls).transpose()?;
-    let file = args.running.faults.as_deref().map(read_faults).transpose()?.unwrap_or_default();
-    let addresses = &args.running.against;
-    let cluster = RunningCluster::connect(addresses.clone(), tls, plan.quiet_within, stop.clone());
+    let Running { addresses, tls, faults: file } = running.clone();
+    let cluster = RunningCluster::connect(addresses, tls, plan.quiet_within, stop.clone());
     let cluster = stop.unless(cluster).await.context("interrupted")?;
     let cluster = cluster.map_err(|why| connection_error(&why))?;
     let name = built_in_bucket(plan.workload.bucket());
@@ -136,8 +133,8 @@ fn connection_error(why: &anyhow::Error) -> BadArguments {
 }
 
 /// Checks what can be checked without the cluster.
-fn check_flags(args: &CampaignArgs) -> Result<(), BadArguments> {
-    if let Some(url) = args.running.against.iter().find(|address| address.contains("://")) {
+pub(super) fn check_flags(running: &Running, args: &CampaignArgs) -> Result<(), BadArguments> {
+    if let Some(url) = running.addresses.iter().find(|address| address.contains("://")) {
         let allowed = "the HOST:PORT of a node's --listen, not a URL";
         return Err(BadArguments::field("--against", url, allowed));
     }
@@ -146,11 +143,6 @@ fn check_flags(args: &CampaignArgs) -> Result<(), BadArguments> {
         let allowed = format!("cart, cas-register or cas-sloppy with --against, because {why}");
         return Err(BadArguments::field("--workload", args.workload, allowed));
     }
-    if args.running.faults.is_none() && args.typed.contains("--fault-every") {
-        let value = cartwheel_args::format_duration(args.fault_every);
-        let allowed = "no such flag with --against, or also --faults";
-        return Err(BadArguments::field("--fault-every", value, allowed));
-    }
     let script = args.store.join(HEAL_SCRIPT);
     if script.exists() {
         let script = script.display();
@@ -158,20 +150,6 @@ fn check_flags(args: &CampaignArgs) -> Result<(), BadArguments> {
         return Err(BadArguments::field("--store", args.store.display(), allowed));
     }
     Ok(())
-}
-
-fn read_tls(dir: &Path) -> Result<Tls, BadArguments> {
-    Tls::read(dir).map_err(|why| {
-        let allowed = format!("a directory with tls.crt, tls.key and ca.crt ({why})");
-        BadArguments::field("--tls", dir.display(), allowed)
-    })
-}
-
-fn read_faults(path: &Path) -> Result<FaultFile, BadArguments> {
-    FaultFile::read(path).map_err(|why| {
-        let allowed = format!("[[fault]] tables with name, begin and heal: {why:#}");
-        BadArguments::field("--faults", path.display(), allowed)
-    })
 }
 
 /// Returns the plan with the bucket's quorums, the cluster's size and the user's faults.
@@ -253,7 +231,12 @@ mod tests {
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-    use crate::workload::CART_BUCKET;
+    use crate::{runner::Platform, workload::CART_BUCKET};
+
+    fn check(args: &CampaignArgs) -> Result<(), BadArguments> {
+        let Platform::Running(running) = &args.platform else { panic!("--against is missing") };
+        check_flags(running, &args.resolve()?)
+    }
 
     fn parse(flags: &str) -> Result<CampaignArgs, clap::Error> {
         let line = format!("cartwheel campaign {flags}");
@@ -270,14 +253,14 @@ mod tests {
         }
         for nemeses in ["loss", "kill,pause,partition"] {
             let args = parse(&format!("--against a:1 --nemesis {nemeses}")).expect("valid flags");
-            assert!(args.plan(1).expect_err(nemeses).to_string().contains("--faults"));
+            assert!(check(&args).expect_err(nemeses).to_string().contains("--faults"));
         }
         for flags in ["--tls certs", "--faults f.toml", "--faults f.toml --nodes 3"] {
             assert!(parse(flags).is_err(), "{flags}");
         }
         for (flag, value) in [("--workload", "lww-cart"), ("--fault-every", "1s")] {
             let args = parse(&format!("--against a:1 {flag} {value}")).expect("valid flags");
-            assert!(check_flags(&args).expect_err(flag).to_string().contains(flag));
+            assert!(check(&args).expect_err(flag).to_string().contains(flag));
         }
     }
 
@@ -286,14 +269,17 @@ mod tests {
         let store = tempfile::tempdir().expect("a directory");
         let args = parse("--against a:1").expect("valid flags");
         let args = CampaignArgs { store: store.path().to_owned(), ..args };
-        check_flags(&args).expect("nothing is left");
+        check(&args).expect("nothing is left");
         std::fs::write(store.path().join(HEAL_SCRIPT), "").expect("a file");
-        assert!(check_flags(&args).expect_err("a fault is left").to_string().contains(HEAL_SCRIPT));
+        assert!(check(&args).expect_err("a fault is left").to_string().contains(HEAL_SCRIPT));
     }
 
     #[test]
     fn sloppy_writes_are_judged_by_the_clusters_own_zones_and_distance() {
-        let args = parse("--against a:1 --faults f.toml").expect("valid flags");
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, "[[fault]]\nname = 'f'\nbegin = 'b'\nheal = 'h'").expect("written");
+        let flags = format!("--against a:1 --faults {}", file.path().display());
+        let args = parse(&flags).expect("valid flags");
         let name = BucketName::new(CART_BUCKET).expect("a valid name");
         let sloppy = |spread, round_trip_ms| {
             let bucket = Bucket { spread, ..Bucket::new(name.clone(), Kind::Cart, 3) };

@@ -1,52 +1,72 @@
-//! `--binary`: identifies the binary on which the nodes start, and checks that it is compatible
-//! with the harness's own.
+//! The binaries of a campaign: the harness's own, and that of `--binary`, which must be compatible.
 
-use std::{ops::RangeInclusive, path::Path, process::Stdio, time::Duration};
+use std::{ops::RangeInclusive, process::Stdio, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
 use cartwheel_campaign::driver::{Binaries, Binary, CampaignPlan};
 use tokio::{process::Command, time::timeout};
 
-use super::args::CampaignArgs;
-use crate::{backend::Backend, fault::Nemesis, runtime};
+use super::args::{BadArguments, CampaignArgs};
+use crate::{fault::Nemesis, pinned::PinnedBinary, runtime};
 
 /// The timeout of `--version`.
 const VERSION_WITHIN: Duration = Duration::from_secs(30);
 
-/// Returns the two binaries of a campaign with `--binary` or the nemesis `upgrade`. `own` is the
-/// harness's, which is also the old one unless `--binary` is given.
-///
-/// # Errors
-/// Fails if the file is not a compatible Cartwheel binary.
-pub(super) fn identify(
-    args: &CampaignArgs,
-    plan: &CampaignPlan,
-    own: &Path,
-) -> anyhow::Result<Option<Binaries>> {
-    let upgrades = plan.schedule.nemeses().contains(&Nemesis::UPGRADE);
-    let Some(path) = args.binary.as_deref().or(upgrades.then_some(own)) else { return Ok(None) };
-    ensure!(args.on == Backend::Processes, "--binary needs --on processes");
-    let invalid = || format!("invalid value '{}' for --binary", path.display());
-    let runtime = runtime::of_one_thread()?;
-    let (old, theirs) = runtime.block_on(inspect(path)).with_context(invalid)?;
-    let (new, ours) = runtime.block_on(inspect(own)).context("cannot identify this binary")?;
-    ensure!(
-        theirs.start() <= ours.end() && ours.start() <= theirs.end(),
-        "{}: it supports formats {} to {} and this binary {} to {}; expected a version that has \
-         a format in common with this one",
-        invalid(),
-        theirs.start(),
-        theirs.end(),
-        ours.start(),
-        ours.end()
-    );
-    Ok(Some(Binaries { old, new }))
+/// The builds that all campaigns of one command test.
+pub(super) struct Builds {
+    pub(super) own: PinnedBinary,
+    /// The file of `--binary`.
+    other: Option<PinnedBinary>,
+}
+
+impl Builds {
+    pub(super) fn pin(args: &CampaignArgs) -> anyhow::Result<Self> {
+        let other = args.binary.as_deref().map(|path| {
+            PinnedBinary::open(path).map_err(|why| {
+                let allowed = format!("the path of a Cartwheel binary: {why}");
+                BadArguments::field("--binary", path.display(), allowed)
+            })
+        });
+        let own = PinnedBinary::own().context("cannot open this binary")?;
+        Ok(Self { own, other: other.transpose()? })
+    }
+
+    /// Returns the binary on which the nodes start.
+    pub(super) fn first(&self) -> &PinnedBinary {
+        self.other.as_ref().unwrap_or(&self.own)
+    }
+
+    /// Returns the versions of a campaign with `--binary` or the nemesis `upgrade`.
+    ///
+    /// # Errors
+    /// Fails if the file is not a compatible Cartwheel binary.
+    pub(super) fn identify(&self, plan: &CampaignPlan) -> anyhow::Result<Option<Binaries>> {
+        if self.other.is_none() && !plan.schedule.nemeses().contains(&Nemesis::UPGRADE) {
+            return Ok(None);
+        }
+        let invalid =
+            || format!("invalid value '{}' for --binary", self.first().source().display());
+        let runtime = runtime::of_one_thread()?;
+        let (old, theirs) = runtime.block_on(inspect(self.first())).with_context(invalid)?;
+        let (new, ours) =
+            runtime.block_on(inspect(&self.own)).context("cannot identify this binary")?;
+        ensure!(
+            theirs.start() <= ours.end() && ours.start() <= theirs.end(),
+            "{}: it supports formats {} to {} and this binary {} to {}; expected a version that \
+             has a format in common with this one",
+            invalid(),
+            theirs.start(),
+            theirs.end(),
+            ours.start(),
+            ours.end()
+        );
+        Ok(Some(Binaries { old, new }))
+    }
 }
 
 /// Runs `--version`, and returns the binary with the range of formats that it supports.
-async fn inspect(path: &Path) -> anyhow::Result<(Binary, RangeInclusive<u8>)> {
-    let path = path.canonicalize().context("expected the path of a Cartwheel binary")?;
-    let mut command = Command::new(&path);
+async fn inspect(binary: &PinnedBinary) -> anyhow::Result<(Binary, RangeInclusive<u8>)> {
+    let mut command = Command::new(binary.path());
     let output = command.arg("--version").stdin(Stdio::null()).kill_on_drop(true).output();
     let output = timeout(VERSION_WITHIN, output)
         .await
@@ -61,7 +81,7 @@ async fn inspect(path: &Path) -> anyhow::Result<(Binary, RangeInclusive<u8>)> {
             output.status
         );
     };
-    Ok((Binary { path, version: version.to_owned() }, formats))
+    Ok((Binary { path: binary.source().to_owned(), version: version.to_owned() }, formats))
 }
 
 /// Parses `cartwheel 0.4.0 (formats 3 to 4 on the wire and on disk)`.

@@ -44,7 +44,7 @@ impl<'a> RunContext<'a> {
             dir.make_latest()?;
         }
         dir.write(RESERVE, &"\0".repeat(RESERVE_BYTES))?;
-        let has_local_nodes = args.hosts.is_none() && args.running.against.is_empty();
+        let has_local_nodes = args.platform.has_local_nodes();
         Ok(Self {
             dir,
             stop: Stop::default(),

@@ -1,4 +1,4 @@
-//! `--hosts`: the flags that fit it, and the leases around a campaign.
+//! `--hosts`: the leases around a campaign.
 
 use std::path::Path;
 
@@ -7,32 +7,19 @@ use cartwheel_campaign::driver::{Stop, Totals};
 use cartwheel_checker::Verdict;
 
 use super::args::{BadArguments, CampaignArgs};
-use crate::{
-    cluster::process::{Leases, NetworkKind},
-    progress::say,
-    words::counted,
-};
+use crate::{cluster::process::Leases, progress::say, words::counted};
 
-impl CampaignArgs {
-    /// Returns the arguments with what `--hosts` implies: a node for each host, TLS and nftables.
-    pub(super) fn with_hosts_applied(&self) -> Self {
-        let Some(hosts) = &self.hosts else { return self.clone() };
-        Self { nodes: hosts.count(), network: NetworkKind::Kernel, ..self.clone() }
-    }
-}
-
-/// Runs a campaign while it holds the leases on its hosts, if it has any; `own` is the harness's
-/// binary. A valid campaign fails if a host does not confirm its cleanup.
+/// Runs a campaign while it holds the leases on its hosts, if it has any, and copies `binary` to
+/// them. A valid campaign fails if a host does not confirm its cleanup.
 pub(super) async fn with_leases(
     args: &CampaignArgs,
-    own: &Path,
+    binary: &Path,
     stop: &Stop,
     campaign: impl Future<Output = anyhow::Result<Totals>>,
 ) -> anyhow::Result<Totals> {
-    let Some(hosts) = &args.hosts else { return campaign.await };
+    let Some(hosts) = args.platform.hosts() else { return campaign.await };
     let count = counted(hosts.count().into(), "host");
     say(&format!("copying the binary to {count}"));
-    let binary = args.binary.as_deref().unwrap_or(own);
     let leases = stop.unless(Leases::acquire(hosts, binary)).await.context("interrupted")?;
     let leases = leases.map_err(|why| BadArguments(format!("--hosts: {why:#}")))?;
     let outcome = campaign.await;
@@ -50,7 +37,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
-    use crate::cluster::process::Hosts;
+    use crate::{cluster::process::Hosts, runner::Platform};
 
     #[derive(Parser)]
     struct Command {
@@ -60,9 +47,10 @@ mod tests {
 
     fn refusal(flags: &str) -> Option<String> {
         let host = |n| format!("[[host]]\ncommand = ['false']\naddress = '192.0.2.{n}'\n");
-        let hosts = Some(Hosts::parse(&[1, 2, 3].map(host).concat()).expect("a valid file"));
+        let platform =
+            Platform::Hosts(Hosts::parse(&[1, 2, 3].map(host).concat()).expect("a valid file"));
         let args = Command::parse_from(["campaign"].into_iter().chain(flags.split(' '))).args;
-        let args = CampaignArgs { hosts, ..args }.with_hosts_applied();
+        let args = CampaignArgs { platform, ..args }.resolve().expect("valid flags");
         assert_eq!(args.nodes, 3);
         args.plan(1).err().map(|error| error.to_string())
     }

@@ -14,7 +14,6 @@ use super::{
     network,
 };
 use crate::{
-    backend::Backend,
     cluster::process::NetworkReport,
     history::{FaultInterval, Recorder},
     progress::say,
@@ -73,7 +72,7 @@ pub(super) fn check_history(
     let violation = seen.violation.clone();
     let lost_host = seen.lost_host.clone();
     let mut ending = Ending { unexpected_errors, violation, lost_host, ..Ending::new(plan, &run) };
-    if args.on == Backend::Processes && plan.workload.has_carts() {
+    if !args.platform.is_simulated() && plan.workload.has_carts() {
         let not_run = |why: &str| Audit { not_run: Some(why.to_owned()), ..Audit::default() };
         ending.audit = seen.audit.clone().or(args.why_not_audited().map(not_run));
     }
@@ -128,6 +127,13 @@ fn publish<C: Explained>(
     let against = seen.against.clone();
     let target = seen.target.clone();
     let results = Results { against, target, mutant: args.mutant(), ..results };
-    report::write(dir, &results, args.on, args.flags_beside_schedule(), faults, args.verbose)?;
+    report::write(
+        dir,
+        &results,
+        args.platform.backend(),
+        args.flags_beside_schedule(),
+        faults,
+        args.verbose,
+    )?;
     Ok(results.judged.totals())
 }

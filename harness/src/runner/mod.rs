@@ -22,26 +22,24 @@ mod target;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
-    path::Path,
     time::Duration,
 };
 
-use anyhow::{anyhow, bail};
+use anyhow::{Context as _, anyhow};
 use cartwheel_campaign::driver::{Binaries, CampaignPlan, FinalPhase, Run, Totals, Versions};
 use cartwheel_checker::Verdict;
 
-pub use args::{BadArguments, CampaignArgs, Nemeses, against::AgainstArgs};
+pub use args::{BadArguments, CampaignArgs, Nemeses, Platform, Running, Target};
 pub use outcome::Outcome;
 
 use self::{
+    binaries::Builds,
     context::{OnViolation, RunContext},
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
     key_traces::KeyTraces,
-    target::Target,
 };
 use crate::{
-    backend::Backend,
     cluster::{
         Cluster,
         process::{ClusterSpec, DiskKind, NetworkKind, ProcessCluster, ReadStore, isolate},
@@ -51,65 +49,58 @@ use crate::{
 };
 
 /// Runs one campaign, the series of `--seeds` or the reruns of `--shrink`, on nodes that are
-/// processes of `binary`, and whose stores `read` can read. It must be called from the main thread,
-/// outside any async runtime.
-pub fn run(args: &CampaignArgs, binary: &Path, read: ReadStore) -> Outcome {
-    let outcome = match (&args.shrink, &args.seeds) {
-        (Some(dir), _) => shrink::run(args, dir, binary),
+/// processes of this binary, and whose stores `read` can read. It must be called from the main
+/// thread, outside any async runtime.
+pub fn run(args: &CampaignArgs, read: ReadStore) -> Outcome {
+    try_run(args, read).unwrap_or_else(|error| Outcome::of_error(&error))
+}
+
+fn try_run(args: &CampaignArgs, read: ReadStore) -> anyhow::Result<Outcome> {
+    let args = &args.resolve()?;
+    let builds = &Builds::pin(args)?;
+    match (&args.shrink, &args.seeds) {
+        (Some(dir), _) => shrink::run(args, dir, builds.own.path()),
         (None, Some(seeds)) => {
-            series::run(args, seeds, |args, series| run_one(args, binary, read, Some(series)))
+            series::run(args, seeds, |args, series| run_one(args, builds, read, Some(series)))
         }
-        (None, None) => run_one(args, binary, read, None),
-    };
-    outcome.unwrap_or_else(|error| Outcome::of_error(&error))
+        (None, None) => run_one(args, builds, read, None),
+    }
 }
 
 /// Runs one campaign, and prints its progress and verdict. An error means that it did not start.
 fn run_one(
     args: &CampaignArgs,
-    binary: &Path,
+    builds: &Builds,
     read: ReadStore,
     series: Option<OnViolation<'_>>,
 ) -> anyhow::Result<Outcome> {
-    let args = &args.with_schedule_applied()?.with_hosts_applied();
     let seed = args.seed();
     say(&format!("seed {seed}"));
 
-    let target = Target::of(args)?;
-    let args = target.as_ref().map_or(args, |target| &target.args);
     let plan = args.plan(seed)?;
     args.rate_notice().inspect(|notice| say(notice));
     args.http_notice().inspect(|notice| say(notice));
-    let binaries =
-        binaries::identify(args, &plan, binary).map_err(|why| BadArguments(format!("{why:#}")))?;
-
-    if args.on == Backend::Processes
-        && let Err(why) = DiskKind::for_nemeses(&plan.schedule.nemeses()).prepare()
-    {
-        bail!(BadArguments(format!("--nemesis: {why:#}")));
-    }
-    if args.network == NetworkKind::Kernel
-        && args.hosts.is_none()
-        && let Err(why) = isolate()
-    {
-        let flag = if target.is_some() { "--target" } else { "--network kernel" };
-        bail!(BadArguments(format!("{flag}: {why:#}")));
-    }
+    let refused = |why: anyhow::Error| BadArguments(format!("{why:#}"));
+    let binaries = builds.identify(&plan).map_err(refused)?;
+    prepare(args, &plan).map_err(refused)?;
 
     let context = RunContext::create(args, series)?;
     let campaign = || {
         let context = &context;
         context.dir.write_json("schedule.json", &plan.schedule)?;
         let runtime = runtime::interruptible(&context.stop)?;
-        let ended = if args.on == Backend::Simulator {
-            simulated::run(args, &plan, context)
-        } else if let Some(target) = &target {
-            runtime.block_on(target.run(&plan, context))
-        } else if args.running.against.is_empty() {
-            let campaign = Box::pin(run_on_processes(args, &plan, context, binary, read, binaries));
-            runtime.block_on(hosts::with_leases(args, binary, &context.stop, campaign))
-        } else {
-            runtime.block_on(against::run(args, &plan, context))
+        let ended = match &args.platform {
+            Platform::Proxy | Platform::Kernel | Platform::Hosts(_) => {
+                let campaign =
+                    Box::pin(run_on_processes(args, &plan, context, builds, read, binaries));
+                let binary = builds.first().path();
+                runtime.block_on(hosts::with_leases(args, binary, &context.stop, campaign))
+            }
+            Platform::Target(target) => runtime.block_on(target.run(args, &plan, context)),
+            Platform::Running(running) => {
+                runtime.block_on(against::run(running, args, &plan, context))
+            }
+            Platform::Simulator => simulated::run(args, &plan, context),
         };
         // Nothing is left on the runtime that would have to end.
         runtime.shutdown_background();
@@ -122,30 +113,43 @@ fn run_one(
     Ok(context.conclude(ended))
 }
 
+/// Checks that the platform can run the plan, and enters the namespaces that it needs.
+fn prepare(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<()> {
+    if args.platform.has_local_nodes() {
+        DiskKind::for_nemeses(&plan.schedule.nemeses()).prepare().context("--nemesis")?;
+    }
+    match &args.platform {
+        Platform::Proxy | Platform::Hosts(_) => Ok(()),
+        Platform::Kernel => isolate().context("--network kernel"),
+        Platform::Target(_) => isolate().context("--target"),
+        Platform::Running(running) => Ok(against::check_flags(running, args)?),
+        Platform::Simulator => simulated::settings(args, plan).map(drop).context("--on simulator"),
+    }
+}
+
 async fn run_on_processes(
     args: &CampaignArgs,
     plan: &CampaignPlan,
     context: &RunContext<'_>,
-    binary: &Path,
+    builds: &Builds,
     read: ReadStore,
     binaries: Option<Binaries>,
 ) -> anyhow::Result<Totals> {
     let RunContext { dir, stop, .. } = context;
     let disk = DiskKind::for_nemeses(&plan.schedule.nemeses());
     let spec = ClusterSpec {
-        binary: binaries.as_ref().map_or(binary, |both| &both.old.path).to_owned(),
-        new_binary: binaries.as_ref().map(|both| both.new.path.clone()),
+        new_binary: Some(builds.own.path().to_owned()),
         zones: args.zones.into(),
         zone_latency: plan.zone_latency.clone(),
         buckets: ClusterSpec::buckets_of(plan.workload),
         spread: args.spread,
         first_http_port: (plan.http_clients > 0).then_some(0),
         options: args.options_on_disks(disk != DiskKind::Directory),
-        network: args.network,
-        hosts: args.hosts.clone(),
+        network: args.platform.network(),
+        hosts: args.platform.hosts().cloned(),
         has_key_traces: plan.workload.has_carts(),
         disk,
-        ..ClusterSpec::in_dir(binary, args.nodes.into(), dir.path())
+        ..ClusterSpec::in_dir(builds.first().path(), args.nodes.into(), dir.path())
     };
 
     context.announce(&format!("{} nodes, ", spec.nodes), plan);
@@ -167,7 +171,7 @@ async fn run_on_processes(
             }
             epoch = unix_time().saturating_sub(cluster.now());
             let mut run = drive(cluster, plan, &recorder, context, epoch).await;
-            if let Some(hosts) = &args.hosts {
+            if let Some(hosts) = args.platform.hosts() {
                 lost_host = hosts.lost().await;
             }
             run.node_versions =
@@ -180,7 +184,7 @@ async fn run_on_processes(
     };
 
     let key_traces = Some(KeyTraces { dir: &spec.logs, epoch, names });
-    let can_simulate = !args.skip_simulator && args.network == NetworkKind::Proxy;
+    let can_simulate = !args.skip_simulator && args.platform.network() == NetworkKind::Proxy;
     let reproduce = can_simulate.then_some(simulated::also_fails as _);
     let seen = Observations {
         network,

@@ -184,7 +184,7 @@ mod tests {
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-    use crate::runner::{context::RunContext, run_one};
+    use crate::runner::{Builds, context::RunContext, run_one};
 
     fn parse(store: &Path, flags: &str) -> CampaignArgs {
         let command = CampaignArgs::augment_args(Command::new("campaign")).no_binary_name(true);
@@ -241,7 +241,7 @@ mod tests {
             let store = tempfile::tempdir().expect("a directory");
             let flags = format!("--on simulator --nemesis none --time-limit 2s {flags}");
             let outcome = run(&parse(store.path(), &flags), &SeedRange(7..8), |args, series| {
-                run_one(args, Path::new("unused"), |_, _| unreachable!(), Some(series))
+                run_one(args, &Builds::pin(args)?, |_, _| unreachable!(), Some(series))
             });
             let outcome = outcome.expect("an outcome");
             let dir = outcome.dir.expect("a directory");

@@ -4,14 +4,12 @@
 //! faults of an audit. The cart workload has only the operations that any store can implement: no
 //! strict ones, and no atomic changes.
 
-use std::path::PathBuf;
-
 use anyhow::bail;
 use cartwheel_campaign::driver::{CampaignPlan, FinalPhase, Run, Setup, Totals};
 use cartwheel_checker::Verdict;
 
 use super::{
-    args::{BadArguments, CampaignArgs},
+    args::{BadArguments, CampaignArgs, Target},
     context::RunContext,
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
@@ -20,36 +18,14 @@ use crate::{
     cluster::{
         Cluster as _,
         process::{Disk, DiskKind},
-        third_party::{TargetCluster, TargetFile},
+        third_party::TargetCluster,
     },
     progress::say,
     words::counted,
     workload::Mix,
 };
 
-/// The file of `--target`, and the arguments that it implies.
-#[derive(Debug)]
-pub(super) struct Target {
-    path: PathBuf,
-    file: TargetFile,
-    pub(super) args: CampaignArgs,
-}
-
 impl Target {
-    /// Reads the file of `--target`, if that is given.
-    ///
-    /// # Errors
-    /// The file cannot be used.
-    pub(super) fn of(args: &CampaignArgs) -> Result<Option<Self>, BadArguments> {
-        let Some(path) = args.target.clone() else { return Ok(None) };
-        let file = TargetFile::read(&path).map_err(|why| {
-            let allowed = format!("a usable target file: {why:#}");
-            BadArguments::field("--target", path.display(), allowed)
-        })?;
-        let args = args.with_target_applied(&file);
-        Ok(Some(Self { path, file, args }))
-    }
-
     /// Runs the campaign.
     ///
     /// # Errors
@@ -57,11 +33,12 @@ impl Target {
     /// misbehaves. Any other error if the harness fails.
     pub(super) async fn run(
         &self,
+        args: &CampaignArgs,
         plan: &CampaignPlan,
         context: &RunContext<'_>,
     ) -> anyhow::Result<Totals> {
         let RunContext { dir, stop, .. } = context;
-        let Self { file, args, .. } = self;
+        let file = &self.file;
         let nemeses = plan.schedule.nemeses();
         let mix = Mix { changes: 0.0, strict: 0.0, ..plan.mix.plain() };
         let repair_interval = Some(file.repair_interval);
@@ -84,7 +61,7 @@ impl Target {
             stop.clone(),
         )
         .await?;
-        let run = match stop.unless(self.start(&cluster)).await {
+        let run = match stop.unless(self.start(args, &cluster)).await {
             None => {
                 let why = "interrupted before the nodes answered".to_owned();
                 Ok(Run::nothing(FinalPhase::unknown(vec![why])))
@@ -121,12 +98,11 @@ impl Target {
     }
 
     /// Starts the store, tries its adapter, and checks that the trial left data on the disks.
-    async fn start(&self, cluster: &TargetCluster) -> anyhow::Result<()> {
+    async fn start(&self, args: &CampaignArgs, cluster: &TargetCluster) -> anyhow::Result<()> {
         let name = &self.file.name;
         let started = cluster.start().await;
         started.map_err(|why| BadArguments(format!("{name} did not start: {why:#}")))?;
-        let tried =
-            cluster.try_adapter(self.args.workload, self.args.concurrency, self.args.timeout).await;
+        let tried = cluster.try_adapter(args.workload, args.concurrency, args.timeout).await;
         tried.map_err(|why| {
             let allowed = format!("an adapter that works on the healthy cluster: {why:#}");
             BadArguments::field("--target", self.path.display(), allowed)
@@ -166,7 +142,7 @@ mod tests {
         let matches = command.try_get_matches_from(line.split(' ').skip(1))?;
         let args = CampaignArgs::from_arg_matches(&matches)?;
         let args = args.with_command_line(line.split(' ').map(Into::into))?;
-        let args = Target::of(&args)?.map_or(args, |target| target.args);
+        let args = args.resolve()?;
         args.plan(1)?;
         Ok(args)
     }

@@ -1,7 +1,7 @@
 //! Whether the flags allow the disks to be audited.
 
 use super::{CampaignArgs, IN_MEMORY};
-use crate::{backend::Backend, workload::CART_BUCKET};
+use crate::workload::CART_BUCKET;
 
 impl CampaignArgs {
     /// Returns why the disks are not audited, or `None` if they are.
@@ -9,14 +9,11 @@ impl CampaignArgs {
         let mut options = self.node_option.iter();
         let is_in_memory = options.any(|(name, value)| (&**name, &**value) == IN_MEMORY);
         let reasons = [
-            (self.on == Backend::Simulator, "the simulator checks its disks itself"),
-            (self.target.is_some(), "the harness cannot read a target's files"),
-            (!self.running.against.is_empty(), "the harness did not start the nodes"),
-            (self.hosts.is_some(), "the disks are on other hosts"),
             (self.workload.bucket() != CART_BUCKET, "the workload uses registers"),
             (is_in_memory, "the memory engine has no disk"),
             (self.sla.is_some(), "snapshots would distort the latencies of --sla"),
         ];
-        reasons.into_iter().find_map(|(applies, why)| applies.then_some(why))
+        let of_flags = reasons.into_iter().find_map(|(applies, why)| applies.then_some(why));
+        self.platform.audit_obstacle().or(of_flags)
     }
 }

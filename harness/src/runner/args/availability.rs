@@ -27,11 +27,8 @@ impl CampaignArgs {
             // Guarantees: "The promise of availability does not cover them"
             return Err("atomic registers promise no availability".to_owned());
         }
-        if self.target.is_some() {
-            return Err("the quorums of another store are unknown".to_owned());
-        }
-        if !self.running.against.is_empty() && self.running.faults.is_none() {
-            return Err("the faults are unknown without --faults".to_owned());
+        if let Some(why) = self.platform.availability_obstacle() {
+            return Err(why.to_owned());
         }
         plan.quorums(self.fallback_after()?).ok_or_else(|| {
             let min = format_duration(CampaignPlan::min_timeout(&plan.zone_latency));

@@ -6,7 +6,7 @@ use std::{ffi::OsString, ops::Range, path::Path};
 
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _, parser::ValueSource};
 
-use super::{Backend, CampaignArgs};
+use super::CampaignArgs;
 
 /// Flags that only affect the output.
 const OUTPUT_FLAGS: [&str; 4] = ["store", "keep_data", "verbose", "skip_simulator"];
@@ -22,15 +22,26 @@ const TARGET_FLAGS: [&str; 3] = ["nodes", "workload", "nemesis"];
 pub(in crate::runner) struct Typed {
     /// The binary's name or relative path. An absolute path would not work on another machine.
     binary: Option<String>,
+    /// All flags on the command line, whatever their values.
+    pub(super) given: Vec<String>,
     words: Vec<String>,
     /// The words of those flags that a schedule file does not replace.
     beside_schedule: Vec<String>,
 }
 
 impl Typed {
-    /// Whether this flag was given with a value other than its default.
-    pub(in crate::runner) fn contains(&self, flag: &str) -> bool {
-        self.words.iter().any(|word| word == flag)
+    /// Whether this flag was given, even with its default value.
+    pub(super) fn is_given(&self, flag: &str) -> bool {
+        self.given.iter().any(|given| given == flag)
+    }
+
+    /// Returns a copy whose command lacks these flags, each of which takes one value.
+    pub(super) fn without(&self, flags: &[&str]) -> Self {
+        let mut typed = self.clone();
+        while let Some(at) = typed.words.iter().position(|word| flags.contains(&word.as_str())) {
+            typed.words.drain(at..at + 2);
+        }
+        typed
     }
 }
 
@@ -50,19 +61,17 @@ impl CampaignArgs {
 
         let mut definition = definition();
         let matches = definition.try_get_matches_from_mut(line.skip_while(|w| w != "campaign"))?;
-        let flags = definition.get_arguments().filter(|flag| {
-            let id = flag.get_id().as_str();
-            !OUTPUT_FLAGS.contains(&id) && !REPLACED_FLAGS.contains(&id)
-        });
-
         let mut typed = Typed { binary, ..Typed::default() };
-        for flag in flags {
+        for flag in definition.get_arguments() {
             let id = flag.get_id().as_str();
             let words = words_of(flag, &matches);
-            // Schedule and target files have their own defaults; --against refuses any --nemesis.
+            typed.given.extend(words.first().cloned());
+            if OUTPUT_FLAGS.contains(&id) || REPLACED_FLAGS.contains(&id) {
+                continue;
+            }
+            // Schedule and target files have their own defaults.
             let is_always_needed = (self.schedule.is_some() && ADOPTED_FLAGS.contains(&id))
-                || (self.target.is_some() && TARGET_FLAGS.contains(&id))
-                || (!self.running.against.is_empty() && id == "nemesis");
+                || (self.platform.target().is_some() && TARGET_FLAGS.contains(&id));
             if words.is_empty() || (!is_always_needed && is_default(&words)) {
                 continue;
             }
@@ -77,7 +86,7 @@ impl CampaignArgs {
     /// Returns the flags that repeat the campaign with the faults of any `--schedule`.
     pub(crate) fn flags_beside_schedule(&self) -> Vec<String> {
         let mut flags = self.typed.beside_schedule.clone();
-        if self.on == Backend::Simulator {
+        if self.platform.is_simulated() {
             flags.extend(["--on", "simulator"].map(str::to_owned));
         }
         flags.extend(["--rate".to_owned(), self.rate().to_string()]);
@@ -101,7 +110,7 @@ impl CampaignArgs {
             None => quoted(self.typed.binary.as_deref().unwrap_or("cartwheel")),
         };
         command += &format!(" campaign {seeds}");
-        if self.on == Backend::Simulator {
+        if self.platform.is_simulated() {
             command += " --on simulator";
         }
         if let Some(path) = &self.schedule {

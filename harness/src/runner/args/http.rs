@@ -1,6 +1,6 @@
 //! The clients that use the HTTP API: the flag `--http-fraction`, and where it cannot apply.
 
-use super::{Backend, CampaignArgs, Workload};
+use super::{CampaignArgs, Platform, Workload};
 
 /// The default fraction of clients that use the HTTP API.
 const DEFAULT_FRACTION: f64 = 0.3;
@@ -19,22 +19,16 @@ impl CampaignArgs {
 
     /// Returns a line that says why no client uses the HTTP API, if the user can expect some to.
     pub(in crate::runner) fn http_notice(&self) -> Option<String> {
-        let is_expected = self.http_fraction.map_or(!self.running.against.is_empty(), |f| f > 0.0);
+        let is_expected =
+            self.http_fraction.is_none() && matches!(self.platform, Platform::Running(_));
         let why = self.http_obstacle().filter(|_| is_expected)?;
         Some(format!("no client uses HTTP, because {why}"))
     }
 
-    fn http_obstacle(&self) -> Option<&'static str> {
-        if self.on == Backend::Simulator {
-            Some("simulated nodes have no HTTP API")
-        } else if !self.running.against.is_empty() {
-            Some("a running cluster does not announce its HTTP ports")
-        } else if self.target.is_some() {
-            Some("another store has its own API")
-        } else if !matches!(self.workload, Workload::Cart | Workload::CasRegister) {
-            Some("only the workloads cart and cas-register have HTTP clients")
-        } else {
-            None
+    pub(super) fn http_obstacle(&self) -> Option<&'static str> {
+        if !matches!(self.workload, Workload::Cart | Workload::CasRegister) {
+            return Some("only the workloads cart and cas-register have HTTP clients");
         }
+        self.platform.http_obstacle()
     }
 }

@@ -1,6 +1,6 @@
 //! The flag `--rate`, whose default depends on the build.
 
-use super::{Backend, CampaignArgs};
+use super::CampaignArgs;
 
 /// The default number of operations per second.
 const DEFAULT: u64 = 400;
@@ -24,14 +24,9 @@ impl CampaignArgs {
         ))
     }
 
-    /// Returns the same campaign in the simulator, at the same rate.
-    pub(in crate::runner) fn on_simulator(&self) -> Self {
-        Self { on: Backend::Simulator, rate: Some(self.rate()), ..self.clone() }
-    }
-
     /// Whether the lower default applies. The simulator's virtual time is the same in any build.
     fn is_rate_lowered(&self) -> bool {
-        self.is_unoptimized && self.rate.is_none() && self.on == Backend::Processes
+        self.is_unoptimized && self.rate.is_none() && !self.platform.is_simulated()
     }
 }
 

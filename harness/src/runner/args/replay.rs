@@ -9,7 +9,7 @@ use crate::schedule::Schedule;
 
 impl CampaignArgs {
     /// Returns the arguments with the values of the schedule file, if there is one.
-    pub(in crate::runner) fn with_schedule_applied(&self) -> Result<Self, BadArguments> {
+    pub(super) fn with_schedule_applied(&self) -> Result<Self, BadArguments> {
         let Some(path) = &self.schedule else { return Ok(self.clone()) };
         read(path).and_then(|file| self.with_cluster_of(&file)).map_err(|why| unusable(path, &why))
     }
@@ -22,15 +22,16 @@ impl CampaignArgs {
             Ok(count as u16)
         };
         let mut args = self.clone();
+        args.schedule_file = Some(schedule.clone());
         args.seed = self.seed.or(Some(schedule.seed));
         args.nemesis = Nemeses(schedule.nemeses());
-        if !self.typed.contains("--nodes") {
+        if !self.typed.is_given("--nodes") {
             args.nodes = count("nodes", schedule.nodes, MAX_NODES)?;
         }
-        if !self.typed.contains("--zones") {
+        if !self.typed.is_given("--zones") {
             args.zones = count("zones", schedule.zones, MAX_ZONES)?;
         }
-        if !self.typed.contains("--time-limit") {
+        if !self.typed.is_given("--time-limit") {
             let limit = parse_time_limit(&format!("{}ms", schedule.time_limit_ms));
             args.time_limit = limit.map_err(anyhow::Error::msg).context("time_limit_ms")?;
         }
@@ -38,11 +39,15 @@ impl CampaignArgs {
     }
 
     /// Returns the schedule of a file, with the seed and the time limit of this run.
-    pub(super) fn replayed(&self, path: &Path, seed: u64) -> Result<Schedule, BadArguments> {
+    pub(super) fn replayed(
+        &self,
+        path: &Path,
+        schedule: &Schedule,
+        seed: u64,
+    ) -> Result<Schedule, BadArguments> {
         let params = self.schedule_params();
-        let schedule = read(path).map_err(|why| unusable(path, &why))?;
         schedule.check(&params).map_err(|why| unusable(path, &why.into()))?;
-        Ok(Schedule { seed, time_limit_ms: params.time_limit_ms, ..schedule })
+        Ok(Schedule { seed, time_limit_ms: params.time_limit_ms, ..schedule.clone() })
     }
 }
 

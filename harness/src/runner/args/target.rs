@@ -4,38 +4,35 @@ use cartwheel_args::format_duration;
 
 use super::{BadArguments, CampaignArgs};
 use crate::{
-    cluster::{
-        process::NetworkKind,
-        third_party::{TargetFile, WORKLOADS},
-    },
+    cluster::third_party::{TargetFile, WORKLOADS},
     fault::{Fault, Nemesis, NodeNumber, Rejoin},
     schedule::{MIN_MEMBERS, Planned, Schedule},
 };
 
 impl CampaignArgs {
     /// Returns the arguments with the defaults of a target file.
-    pub(in crate::runner) fn with_target_applied(&self, file: &TargetFile) -> Self {
+    pub(super) fn with_target_applied(&self, file: &TargetFile) -> Self {
         let mut args = self.clone();
-        if !self.typed.contains("--workload") {
+        if !self.typed.is_given("--workload") {
             args.workload = file.workloads()[0];
         }
-        if !self.typed.contains("--nodes") && self.schedule.is_none() {
+        if !self.typed.is_given("--nodes") && self.schedule.is_none() {
             args.nodes = file.nodes.unwrap_or(self.nodes);
         }
         let has_nemeses =
-            self.typed.contains("--nemesis") || self.schedule.is_some() || self.single_faults;
+            self.typed.is_given("--nemesis") || self.schedule.is_some() || self.single_faults;
         if !has_nemeses && !file.faults.is_empty() {
             args.nemesis.0.push(Nemesis::COMMAND);
         }
         // The plan needs a write quorum that fits the cluster, although no adapter sees it.
         args.w = (args.nodes == 1).then_some(1);
-        Self { network: NetworkKind::Kernel, target_file: Some(file.clone()), ..args }
+        args
     }
 
     /// Checks that the target file provides for the workload and the nemeses.
     pub(super) fn check_target(&self) -> Result<(), BadArguments> {
-        let Some(file) = &self.target_file else { return Ok(()) };
-        self.check_platform(&self.nemesis.0)?;
+        let Some(file) = self.platform.target() else { return Ok(()) };
+        self.platform.check_nemeses(&self.nemesis.0)?;
         if !file.workloads().contains(&self.workload) {
             let names: Vec<_> = file.workloads().iter().map(|workload| workload.name()).collect();
             let mut allowed = format!("{}, given the target's `operations`", names.join(" or "));
@@ -66,7 +63,7 @@ impl CampaignArgs {
         &self,
         mut schedule: Schedule,
     ) -> Result<Schedule, BadArguments> {
-        let Some(file) = &self.target_file else { return Ok(schedule) };
+        let Some(file) = self.platform.target() else { return Ok(schedule) };
         for planned in &mut schedule.faults {
             if let Fault::Wipe(wipe) = &mut planned.fault {
                 wipe.way = Rejoin::Replace;
@@ -94,7 +91,7 @@ impl CampaignArgs {
     /// get an equal share of the time limit, but at least enough for each to run once.
     pub(super) fn command_faults(&self, seed: u64) -> Result<(Vec<Planned>, u64), BadArguments> {
         let has_commands = self.nemesis.0.contains(&Nemesis::COMMAND);
-        let Some(file) = self.target_file.as_ref().filter(|_| has_commands) else {
+        let Some(file) = self.platform.target().filter(|_| has_commands) else {
             return Ok((Vec::new(), 0));
         };
         let share = self.time_limit / self.nemesis.0.len() as u32;

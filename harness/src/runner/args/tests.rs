@@ -21,7 +21,9 @@ fn parse(words: &str) -> Result<CampaignArgs, String> {
 fn run(args: &CampaignArgs) -> String {
     let dir = parse("").expect("defaults").store;
     let keep_data = false;
-    format!("{:?}", CampaignArgs { store: dir, keep_data, rate: Some(args.rate()), ..args.clone() })
+    let mut args = CampaignArgs { store: dir, keep_data, rate: Some(args.rate()), ..args.clone() };
+    args.typed.given.clear();
+    format!("{args:?}")
 }
 
 #[test]
@@ -69,7 +71,7 @@ fn the_printed_command_reproduces_all_flags() {
         --cart-size 9 --add-fraction 0.7 --strict-fraction 0.2 \
         --r 2 --w 1 --quiet-within 2m \
         --mutant expire-hints --node-option shards=1 --node-option gossip-every=300ms";
-    let scheduled = "--nodes 1 --nemesis none --schedule s.json --node-option mutant=expire-hints";
+    let scheduled = "--nodes 1 --schedule s.json --node-option mutant=expire-hints";
     let dir = "--store elsewhere --keep-data";
     for words in ["", drawn, scheduled] {
         let args = parse(&format!("{words} {dir} --seed 9")).expect("good arguments");
@@ -155,7 +157,7 @@ fn bad_values_are_named_with_what_is_allowed() {
     }
     let said = |words| {
         let args = parse(words).expect("each flag alone is good");
-        args.plan(1).expect_err(words).to_string()
+        args.resolve().and_then(|args| args.plan(1)).expect_err(words).to_string()
     };
     assert!(said("--nemesis wipe --w 1").contains("--w 2 or more"));
     assert!(said("--zone-latency 9ms").contains("--zones 2 or more"));
@@ -187,6 +189,42 @@ fn bad_values_are_named_with_what_is_allowed() {
 }
 
 #[test]
+fn flag_without_an_effect_is_refused_by_name() {
+    for (mode, flag) in [
+        ("--on simulator", "--network kernel"),
+        ("--on simulator", "--network proxy"),
+        ("--on simulator", "--http-fraction 0.3"),
+        ("--on simulator", "--keep-data"),
+        ("--against a:1", "--http-fraction 1"),
+        ("--against a:1", "--fault-every 3s"),
+        ("--workload paper-cart", "--http-fraction 1"),
+        ("--workload cas-register", "--add-fraction 0.5"),
+        ("--schedule s.json", "--nemesis kill"),
+        ("--schedule s.json", "--fault-every 1s"),
+        ("--nemesis none", "--fault-every 1s"),
+        ("--nemesis none", "--fault-for 1s"),
+        ("--nemesis none", "--single-faults"),
+        ("--nemesis membership,wipe", "--fault-for 1s"),
+        ("--concurrency 2", "--pinned-clients 3"),
+        ("--nodes 3", "--zones 4"),
+        ("--strict-fraction 1", "--r 1"),
+        ("--node-option mutant=a", "--mutant b"),
+    ] {
+        let plan = parse(&format!("{mode} {flag}")).and_then(|args| {
+            args.resolve().and_then(|args| args.plan(1)).map_err(|why| why.to_string())
+        });
+        let error = plan.expect_err(flag);
+        assert!(error.contains(flag.split(' ').next().expect("a name")), "{mode}: {error}");
+    }
+}
+
+#[test]
+fn simulated_rerun_omits_the_flags_that_the_simulator_refuses() {
+    let args = parse("--binary old --nodes 3 --http-fraction 1").expect("flags").on_simulator();
+    assert_eq!(args.command(1), "cartwheel campaign --seed 1 --on simulator --nodes 3 --rate 400");
+}
+
+#[test]
 fn a_network_refuses_what_it_cannot_carry_out() {
     for (words, expected) in [
         ("--nemesis kill,loss", "'loss' needs --network kernel"),
@@ -196,7 +234,6 @@ fn a_network_refuses_what_it_cannot_carry_out() {
         ("--network kernel --nemesis readdress", "'readdress' needs --network proxy"),
         ("--network kernel --nemesis clone", "'clone' needs --network proxy"),
         ("--network kernel --zones 3 --zone-latency 9ms", "only the proxy delays traffic"),
-        ("--network kernel --on simulator", "no such flag with --on simulator"),
         ("--network kernel --long-cut 45s", "--time-limit 65s or more"),
     ] {
         let error = parse(words).expect(words).plan(1).expect_err(words).to_string();
@@ -228,7 +265,7 @@ fn schedule_file_sets_the_defaults_and_flags_override_them() {
         std::fs::write(&file, format!(r#"{{"seed": 4, "faults": [], {fields}}}"#))
             .expect("written");
         let args = parse(&format!("--schedule {} {flags}", file.path().display())).expect(flags);
-        let plan = args.with_schedule_applied().and_then(|args| args.plan(args.seed()));
+        let plan = args.resolve().and_then(|args| args.plan(args.seed()));
         plan.map(|plan| (plan.seed, plan.schedule.nodes, plan.time_limit.as_secs()))
     };
     let fields = r#""nodes": 6, "zones": 3, "time_limit_ms": 9000"#;
@@ -248,8 +285,8 @@ fn schedule_file_sets_the_defaults_and_flags_override_them() {
 fn shrinking_keeps_all_flags_but_those_of_the_schedule() {
     let flags = |words| parse(words).expect(words).flags_beside_schedule().join(" ");
     assert_eq!(
-        flags("--target t.toml --nodes 3 --single-faults --seeds 1..3"),
-        "--target t.toml --rate 400"
+        flags("--network kernel --nodes 3 --single-faults --seeds 1..3"),
+        "--network kernel --rate 400"
     );
     assert_eq!(
         flags("--on simulator --w 1 --time-limit 9s --nemesis kill"),

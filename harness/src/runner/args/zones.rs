@@ -22,7 +22,7 @@ impl CampaignArgs {
         let pairs = ZoneLatency::pairs(self.zones.into());
         let allowed = if pairs == 0 {
             "no such flag, or --zones 2 or more".to_owned()
-        } else if self.network == NetworkKind::Kernel {
+        } else if self.platform.network() == NetworkKind::Kernel {
             "no such flag with --network kernel, because only the proxy delays traffic".to_owned()
         } else if ![1, pairs].contains(&round_trips.len()) {
             format!("one round-trip time, or as many as there are pairs of zones ({pairs})")

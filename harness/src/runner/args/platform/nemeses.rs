@@ -1,9 +1,10 @@
-//! Platforms: which nemeses work with which network, hosts and store.
+//! The nemeses that work on each platform.
 
-use super::{Backend, BadArguments, CampaignArgs};
+use super::Platform;
 use crate::{
-    cluster::{process::NetworkKind, third_party},
+    cluster::third_party,
     fault::{Need, Nemesis},
+    runner::args::BadArguments,
 };
 
 /// The nemeses that work on remote hosts.
@@ -16,9 +17,9 @@ const NEED_PROXY: [&str; 4] = [
     "clone",     // A node's namespace has one address.
 ];
 
-/// What a campaign runs on.
+/// A platform that has nemeses, without its data.
 #[derive(Clone, Copy)]
-enum Platform {
+enum Kind {
     Proxy,
     Kernel,
     Hosts,
@@ -26,22 +27,8 @@ enum Platform {
     Simulator,
 }
 
-impl Platform {
+impl Kind {
     const ALL: [Self; 5] = [Self::Proxy, Self::Kernel, Self::Hosts, Self::Target, Self::Simulator];
-
-    fn of(args: &CampaignArgs) -> Self {
-        if args.target.is_some() {
-            Self::Target
-        } else if args.hosts.is_some() {
-            Self::Hosts
-        } else if args.on == Backend::Simulator {
-            Self::Simulator
-        } else if args.network == NetworkKind::Kernel {
-            Self::Kernel
-        } else {
-            Self::Proxy
-        }
-    }
 
     fn flag(self) -> &'static str {
         match self {
@@ -65,18 +52,29 @@ impl Platform {
     }
 }
 
-impl CampaignArgs {
-    /// Checks that the campaign's platform can carry out these nemeses.
-    pub(super) fn check_platform(&self, nemeses: &[&Nemesis]) -> Result<(), BadArguments> {
-        let platform = Platform::of(self);
+impl Platform {
+    /// Checks that the platform can carry out these nemeses.
+    pub(in crate::runner) fn check_nemeses(
+        &self,
+        nemeses: &[&Nemesis],
+    ) -> Result<(), BadArguments> {
+        let platform = match self {
+            Self::Proxy => Kind::Proxy,
+            Self::Kernel => Kind::Kernel,
+            Self::Hosts(_) => Kind::Hosts,
+            Self::Target(_) => Kind::Target,
+            Self::Simulator => Kind::Simulator,
+            // The user's own faults replace the schedule.
+            Self::Running(_) => return Ok(()),
+        };
         let Some(refused) = nemeses.iter().find(|nemesis| !platform.supports(nemesis)) else {
             return Ok(());
         };
-        let others = Platform::ALL.into_iter().filter(|other| other.supports(refused));
+        let others = Kind::ALL.into_iter().filter(|other| other.supports(refused));
         let supported = Nemesis::all().filter(|nemesis| platform.supports(nemesis));
         Err(BadArguments(format!(
             "the nemesis '{refused}' needs {}; with {} the nemeses are {}",
-            others.map(Platform::flag).collect::<Vec<_>>().join(" or "),
+            others.map(Kind::flag).collect::<Vec<_>>().join(" or "),
             platform.flag(),
             supported.map(|nemesis| nemesis.name).collect::<Vec<_>>().join(", ")
         )))
@@ -101,16 +99,21 @@ mod tests {
 
     #[test]
     fn documented_table_of_nemeses_is_current() {
-        let flags = Platform::ALL.map(|platform| format!("`{}`", platform.flag())).join(" | ");
-        let rule = " --- |".repeat(Platform::ALL.len() + 2);
+        let flags = Kind::ALL.map(|platform| format!("`{}`", platform.flag())).join(" | ");
+        let rule = " --- |".repeat(Kind::ALL.len() + 2);
         let mut table = format!("\n\n| Nemesis | {flags} | Needs |\n|{rule}\n");
         for nemesis in Nemesis::all() {
-            let marks = Platform::ALL.map(|of| if of.supports(nemesis) { "✓" } else { "–" });
+            let marks = Kind::ALL.map(|of| if of.supports(nemesis) { "✓" } else { "–" });
             let needs: Vec<_> = nemesis.needs.iter().copied().filter_map(requirement).collect();
             table += &format!("| `{nemesis}` | {} | {} |\n", marks.join(" | "), needs.join(", "));
         }
         table.push('\n');
-        let page = include_str!("../../../../docs/reference/faults.md");
+        let page = include_str!("../../../../../docs/reference/faults.md");
         assert!(page.contains(&table), "docs/reference/faults.md must have this table:{table}");
+
+        let observed = page.split("\n## ").find(|it| it.starts_with("When a fault counts"));
+        for nemesis in Nemesis::all() {
+            assert!(observed.expect("a section").contains(&format!("`{nemesis}`")), "{nemesis}");
+        }
     }
 }

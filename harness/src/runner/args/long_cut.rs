@@ -1,12 +1,11 @@
-//! The flags `--network` and `--long-cut`.
+//! The flag `--long-cut`.
 
 use std::time::Duration;
 
 use cartwheel_args::format_duration;
 
-use super::{Backend, BadArguments, CampaignArgs};
+use super::{BadArguments, CampaignArgs};
 use crate::{
-    cluster::process::NetworkKind,
     fault::{ClientCut, NodeNumber},
     schedule::{Planned, Schedule, ScheduleParams},
 };
@@ -17,14 +16,6 @@ const BEFORE_LONG_CUT: Duration = Duration::from_secs(5);
 const AFTER_LONG_CUT: Duration = Duration::from_secs(15);
 
 impl CampaignArgs {
-    /// Checks that the network fits the other flags.
-    pub(super) fn check_network(&self) -> Result<(), BadArguments> {
-        if self.network != NetworkKind::Kernel || self.on != Backend::Simulator {
-            return Ok(());
-        }
-        Err(BadArguments::field("--network", "kernel", "no such flag with --on simulator"))
-    }
-
     /// Adds the fault of `--long-cut`, if that is given, to a generated schedule.
     pub(super) fn with_long_cut(
         &self,

@@ -1,0 +1,161 @@
+//! The flags that choose a [`Platform`]. They are parsed here, and no other module sees them.
+
+use std::path::{Path, PathBuf};
+
+use cartwheel_client::Tls;
+use clap::{ArgMatches, Args, Command, FromArgMatches, error::ErrorKind, parser::ValueSource};
+
+use super::{Platform, Running, Target};
+use crate::{
+    backend::Backend,
+    cluster::{
+        process::{Hosts, NetworkKind},
+        running::FaultFile,
+        third_party::TargetFile,
+    },
+    runner::args::BadArguments,
+};
+
+/// The flags that do not apply to another store.
+const CARTWHEEL_FLAGS: &[&str] = &[
+    "against",
+    "tls",
+    "faults",
+    "on",
+    "network",
+    "hosts",
+    "long_cut",
+    "binary",
+    "zones",
+    "zone_latency",
+    "spread",
+    "mutant",
+    "node_option",
+    "sla",
+    "strict_fraction",
+    "http_fraction",
+    "r",
+    "w",
+];
+
+/// The flags that need nodes which the harness starts itself. `--nemesis` has its own error.
+const OWN_CLUSTER_FLAGS: &[&str] = &[
+    "schedule",
+    "on",
+    "binary",
+    "nodes",
+    "zones",
+    "zone_latency",
+    "spread",
+    "network",
+    "hosts",
+    "fault_for",
+    "long_cut",
+    "single_faults",
+    "mutant",
+    "node_option",
+];
+
+#[derive(Args)]
+struct Flags {
+    /// Where to run: processes, or simulator (virtual time)
+    #[arg(long, value_enum, default_value_t = Backend::Processes, value_name = "BACKEND",
+        hide_possible_values = true, help_heading = "Cluster")]
+    on: Backend,
+    /// Network: proxy (loopback, no privileges), or kernel (namespaces, nftables and TLS)
+    #[arg(long, value_enum, default_value_t = NetworkKind::Proxy, value_name = "KIND",
+        hide_possible_values = true, help_heading = "Cluster")]
+    network: NetworkKind,
+    /// Run one node on each host of this TOML file, through ssh or another command prefix
+    #[arg(long, value_name = "FILE", value_parser = Hosts::read, help_heading = "Cluster",
+        conflicts_with_all = ["on", "network", "nodes", "long_cut"])]
+    hosts: Option<Hosts>,
+    /// Test another store, which this TOML file describes, on a kernel network
+    #[arg(long, value_name = "FILE", conflicts_with_all = CARTWHEEL_FLAGS,
+        help_heading = "Cluster")]
+    target: Option<PathBuf>,
+    /// Test the running cluster with these comma-separated nodes, under a random key prefix
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',',
+        conflicts_with_all = OWN_CLUSTER_FLAGS, help_heading = "A running cluster")]
+    against: Vec<String>,
+    /// Directory with tls.crt, tls.key and ca.crt; a client certificate is enough
+    #[arg(long, value_name = "DIR", requires = "against",
+        conflicts_with_all = OWN_CLUSTER_FLAGS, help_heading = "A running cluster")]
+    tls: Option<PathBuf>,
+    /// TOML file of shell commands that begin and heal faults [default: no faults]
+    #[arg(long, value_name = "FILE", requires = "against",
+        conflicts_with_all = OWN_CLUSTER_FLAGS, help_heading = "A running cluster")]
+    faults: Option<PathBuf>,
+}
+
+impl Flags {
+    /// Returns the platform, with the contents of its files.
+    fn into_platform(self) -> Result<Platform, BadArguments> {
+        Ok(if let Some(path) = self.target {
+            Platform::Target(Box::new(Target { file: read_target(&path)?, path }))
+        } else if !self.against.is_empty() {
+            Platform::Running(Running {
+                addresses: self.against,
+                tls: self.tls.as_deref().map(read_tls).transpose()?,
+                faults: self.faults.as_deref().map(read_faults).transpose()?.unwrap_or_default(),
+            })
+        } else if let Some(hosts) = self.hosts {
+            Platform::Hosts(hosts)
+        } else if self.on == Backend::Simulator {
+            Platform::Simulator
+        } else if self.network == NetworkKind::Kernel {
+            Platform::Kernel
+        } else {
+            Platform::Proxy
+        })
+    }
+}
+
+impl FromArgMatches for Platform {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let flags = Flags::from_arg_matches(matches)?;
+        let has_network = matches.value_source("network") == Some(ValueSource::CommandLine);
+        if has_network && flags.on == Backend::Simulator {
+            let why = "--network needs --on processes\n";
+            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, why));
+        }
+        flags
+            .into_platform()
+            .map_err(|why| clap::Error::raw(ErrorKind::ValueValidation, format!("{why}\n")))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+impl Args for Platform {
+    fn augment_args(command: Command) -> Command {
+        Flags::augment_args(command)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Flags::augment_args_for_update(command)
+    }
+}
+
+fn read_target(path: &Path) -> Result<TargetFile, BadArguments> {
+    TargetFile::read(path).map_err(|why| {
+        BadArguments::field("--target", path.display(), format!("a usable target file: {why:#}"))
+    })
+}
+
+fn read_tls(dir: &Path) -> Result<Tls, BadArguments> {
+    Tls::read(dir).map_err(|why| {
+        let allowed = format!("a directory with tls.crt, tls.key and ca.crt ({why})");
+        BadArguments::field("--tls", dir.display(), allowed)
+    })
+}
+
+fn read_faults(path: &Path) -> Result<FaultFile, BadArguments> {
+    FaultFile::read(path).map_err(|why| {
+        let allowed = format!("[[fault]] tables with name, begin and heal: {why:#}");
+        BadArguments::field("--faults", path.display(), allowed)
+    })
+}
