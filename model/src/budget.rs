@@ -77,6 +77,14 @@ impl Budget {
         Self::Propose,
     ];
 
+    /// Those that the membership model implements.
+    pub const OF_DECREES: [Self; 4] = [Self::Crash, Self::ViewBump, Self::Reap, Self::Propose];
+
+    /// Returns those that the data model implements. Its decrees are prescribed, not proposed.
+    pub fn of_worlds() -> Vec<Self> {
+        Self::ALL.into_iter().filter(|budget| *budget != Self::Propose).collect()
+    }
+
     /// Its name in `--set` and in replay files.
     pub const fn name(self) -> &'static str {
         match self {

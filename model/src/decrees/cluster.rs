@@ -119,7 +119,8 @@ impl Cluster {
     }
 
     pub(super) fn may_crash(&self, at: usize) -> bool {
-        self.left(Budget::Crash) > 0 && self.setup.crashing.contains(&(at as u8))
+        let crashing = &self.setup.crashing;
+        self.left(Budget::Crash) > 0 && (crashing.is_empty() || crashing.contains(&(at as u8)))
     }
 
     /// Applies an enabled event.

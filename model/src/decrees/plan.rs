@@ -39,7 +39,7 @@ pub struct DecreePlan {
     pub gossip: bool,
     /// The proposers, in order. If empty, any member may propose within the budget.
     pub proposing: Vec<u8>,
-    /// The members that may crash, within the budget.
+    /// The members that may crash, within the budget. If empty, all may.
     pub crashing: Vec<u8>,
     /// The members whose shards may request a view bump, within the budget.
     pub bumping: Vec<u8>,

@@ -170,7 +170,9 @@ fn world_plan(lines: &[Line<'_>]) -> Result<WorldPlan, ErrorMessage> {
         match set_world(&mut plan, line) {
             Ok(true) => {}
             Ok(false) if line.key == "partition" => return Err(line.wrong(NO_PARTITION)),
-            Ok(false) => return Err(line.wrong(&unknown(line.key, WORLD_KEYS))),
+            Ok(false) => {
+                return Err(line.wrong(&unknown(line.key, WORLD_KEYS, &Budget::of_worlds())));
+            }
             Err(why) => return Err(line.wrong(&why)),
         }
     }
@@ -195,9 +197,14 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           max-object-bytes large-object-bytes page-bytes key-owners slow-clock \
                           no-reduction session eager-bytes node-config";
 
-/// Returns the error for a key that is neither among `keys` nor a budget.
-fn unknown(key: &str, keys: &str) -> ErrorMessage {
-    let names: Vec<&str> = keys.split(' ').chain(Budget::ALL.map(Budget::name)).collect();
+/// Returns the error for a key that is among neither the `keys` nor the `budgets` of a model.
+fn unknown(key: &str, keys: &str, budgets: &[Budget]) -> ErrorMessage {
+    let budgets: Vec<&str> = budgets.iter().map(|budget| budget.name()).collect();
+    if Budget::named(key).is_some() {
+        return format!("this preset's model has only these budgets: {}", budgets.join(", "));
+    }
+
+    let names: Vec<&str> = keys.split(' ').chain(budgets).collect();
     // The paper's N is the first thing that people try.
     let meant = if key == "N" { "owners" } else { key };
     let all = format!("expected one of: {}", names.join(", "));
@@ -273,7 +280,7 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
             let value = if name.starts_with("first-") { line.number()? } else { line.limit()? };
             plan.limits.push((name.to_owned(), value.into()));
         }
-        _ => match Budget::named(line.key) {
+        _ => match Budget::named(line.key).filter(|it| Budget::of_worlds().contains(it)) {
             Some(budget) => plan.budgets = plan.budgets.with(budget, line.number()?),
             None => return Ok(false),
         },
@@ -329,7 +336,9 @@ fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, ErrorMessage> {
     for line in lines {
         match set_decrees(&mut plan, line) {
             Ok(true) => {}
-            Ok(false) => return Err(line.wrong(&unknown(line.key, DECREE_KEYS))),
+            Ok(false) => {
+                return Err(line.wrong(&unknown(line.key, DECREE_KEYS, &Budget::OF_DECREES)));
+            }
             Err(why) => return Err(line.wrong(&why)),
         }
     }
@@ -354,7 +363,7 @@ fn set_decrees(plan: &mut DecreePlan, line: &Line<'_>) -> Result<bool, ErrorMess
         "reaper" => plan.reaper = line.nodes()?.first().copied(),
         "floor" => plan.floor = AddId::first_at(Words::of(line.value).time_ms()?),
         "slow-clock" => plan.slow_clock = Some(slow_clock(line)?),
-        _ => match Budget::named(line.key) {
+        _ => match Budget::named(line.key).filter(|it| Budget::OF_DECREES.contains(it)) {
             Some(budget) => plan.budgets = plan.budgets.with(budget, line.number()?),
             None => return Ok(false),
         },

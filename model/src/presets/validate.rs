@@ -304,5 +304,11 @@ fn check_voters(plan: &DecreePlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
     lines.ensure(plan.shards > 0, &["shards"], "a node needs at least one shard")?;
     let why = format!("expected at most {MAX_RESTARTS}");
     lines.ensure(u32::from(plan.budgets.left(Budget::Crash)) <= MAX_RESTARTS, &["crash"], &why)?;
+
+    let can_bump = !plan.bumping.is_empty();
+    let why = "this needs a line such as `bumping: n1`";
+    lines.ensure(can_bump || plan.budgets.left(Budget::ViewBump) == 0, &["view-bump"], why)?;
+    let why = "this needs a line such as `reaper: n1`";
+    lines.ensure(plan.reaper.is_some() || plan.budgets.left(Budget::Reap) == 0, &["reap"], why)?;
     check_references(plan.members, |_| false, lines)
 }
