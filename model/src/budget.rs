@@ -120,6 +120,16 @@ impl Budget {
 }
 
 impl Budgets {
+    /// The largest budgets.
+    pub(crate) const MAX: Self = Self([u8::MAX; Budget::ALL.len()]);
+
+    /// Lowers each budget to that of `other`, where that is smaller.
+    pub(crate) fn lower_to(&mut self, other: Self) {
+        for (mine, other) in self.0.iter_mut().zip(other.0) {
+            *mine = other.min(*mine);
+        }
+    }
+
     /// How often an event of this kind may still happen.
     pub fn left(self, kind: Budget) -> u8 {
         self.0[kind as usize]

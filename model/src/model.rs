@@ -132,8 +132,9 @@ pub trait State: Clone + fmt::Debug + fmt::Display + Eq + Hash + Send + Sync + '
     /// Returns the property to report if any is violated.
     fn violation(&self) -> Option<Property>;
 
-    /// Reports the witnesses that describe a state and not a step.
-    fn note_witnesses(&self, _observer: &mut dyn Observer) {}
+    /// Records what describes a state and not a step: some witnesses, the budgets that are left
+    /// and the tasks that have begun.
+    fn note_witnesses(&self, tally: &mut Witnesses);
 
     /// Whether a property requires anything of this state, so that it does not hold vacuously.
     fn meets_premise(&self, property: Property) -> bool;
@@ -183,11 +184,12 @@ impl State for World {
         self.meets_premise(property)
     }
 
-    fn note_witnesses(&self, observer: &mut dyn Observer) {
+    fn note_witnesses(&self, tally: &mut Witnesses) {
         if self.is_finished() && self.is_quiet() {
-            observer.note(Witness::Quiet);
+            tally.note(Witness::Quiet);
         }
-        self.note_excused_losses(observer);
+        self.note_excused_losses(tally);
+        self.note_budgets_and_tasks(tally);
     }
 
     fn action_id(&self, action: Action) -> u64 {
@@ -218,6 +220,10 @@ impl State for Cluster {
 
     fn meets_premise(&self, property: Property) -> bool {
         self.meets_premise(property)
+    }
+
+    fn note_witnesses(&self, tally: &mut Witnesses) {
+        tally.min_left.lower_to(self.left);
     }
 
     fn action_id(&self, event: Event) -> u64 {

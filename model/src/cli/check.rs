@@ -263,6 +263,8 @@ pub(super) fn write_details(
     for event in scenario.preset.missing(&report.witnesses) {
         if matches!(report.verdict, Verdict::Complete) && scenario.mutant.is_none() {
             writeln!(out, "  the check is vacuous; this never happened: {event}")?;
+        } else if matches!(report.verdict, Verdict::Incomplete(_)) && check.verbose {
+            writeln!(out, "  this has not happened so far: {event}")?;
         }
     }
     match &report.verdict {

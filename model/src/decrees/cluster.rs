@@ -40,7 +40,7 @@ pub struct Cluster {
     network: Hashed<Vec<Hashed<Packet>>>,
     pub(super) ghost: Hashed<Decrees>,
     /// The remaining event budgets.
-    left: Budgets,
+    pub(crate) left: Budgets,
 }
 
 impl Cluster {

@@ -5,6 +5,8 @@ use std::fmt;
 use cartwheel_properties::PropertySet;
 use cartwheel_protocol::{Content, Effect, Input, MESSAGE_KINDS, SyncToken, Timer};
 
+use crate::budget::Budgets;
+
 /// A coverage event, which shows that an exploration exercises a particular behaviour.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Witness {
@@ -365,16 +367,25 @@ impl fmt::Display for Witness {
     }
 }
 
-/// Number of times that each witness was seen, and the properties whose premises occurred.
+/// What a search has seen: witnesses, premises of properties, spent budgets and begun tasks.
 #[derive(Clone, Debug)]
 pub struct Witnesses {
     counts: [u64; Witness::ALL.len()],
     pub(super) exercised: PropertySet,
+    /// The minimum of each remaining budget over all states.
+    pub(crate) min_left: Budgets,
+    /// The tasks that began on some path, as a set of `Op::bit`s.
+    pub(crate) begun: u64,
 }
 
 impl Default for Witnesses {
     fn default() -> Self {
-        Self { counts: [0; Witness::ALL.len()], exercised: PropertySet::default() }
+        Self {
+            counts: [0; Witness::ALL.len()],
+            exercised: PropertySet::default(),
+            min_left: Budgets::MAX,
+            begun: 0,
+        }
     }
 }
 
@@ -398,5 +409,7 @@ impl Witnesses {
     pub(crate) fn add(&mut self, other: &Self) {
         self.counts.iter_mut().zip(&other.counts).for_each(|(mine, other)| *mine += other);
         self.exercised |= other.exercised;
+        self.min_left.lower_to(other.min_left);
+        self.begun |= other.begun;
     }
 }

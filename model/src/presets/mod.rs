@@ -29,11 +29,12 @@ use std::{fs, io, sync::LazyLock};
 use self::files::File;
 pub use self::files::Subject;
 use crate::{
+    budget::Budget,
     decrees::DecreePlan,
     observer::{Witness, Witnesses},
     property::Property,
     suggest::suggest,
-    world::plan::WorldPlan,
+    world::{client::Op, plan::WorldPlan},
 };
 
 /// A cluster to explore, with its purpose and its required witnesses.
@@ -47,6 +48,10 @@ pub struct Preset {
     pub plan: Plan,
     /// The witnesses that must occur, or the exploration is vacuous.
     pub shows: Vec<Witness>,
+    /// The budgets that only a wrong core can spend. All others must be spent on some path.
+    idle: Vec<Budget>,
+    /// Whether it was generated at random, so that it may have useless budgets and tasks.
+    is_drawn: bool,
     /// The property that it violates on purpose, if it is an example.
     pub expects: Option<Property>,
     /// The approximate number of states, if known. Small presets are explored first.
@@ -174,14 +179,43 @@ impl Preset {
         }
     }
 
-    /// Returns what makes a complete search vacuous: each `shows` event that did not occur, and
-    /// each `require` property that was not exercised.
+    /// Returns what makes a complete search vacuous: each `shows` event that did not occur, each
+    /// `require` property that was not exercised, and each budget or task that no path used.
     pub fn missing(&self, seen: &Witnesses) -> Vec<String> {
         let events = self.shows.iter().filter(|event| seen.count(**event) == 0);
         let mut required = self.properties();
         required.retain(|it| Property::OPT_IN.contains(it) && !seen.exercised().contains(*it));
         let premises = required.iter().map(|property| format!("the premise of `{property}`"));
-        events.map(ToString::to_string).chain(premises).collect()
+        events.map(ToString::to_string).chain(premises).chain(self.unused(seen)).collect()
+    }
+
+    /// Describes the budgets of which no path spent any, and the tasks that no path began.
+    fn unused(&self, seen: &Witnesses) -> Vec<String> {
+        if self.is_drawn {
+            return Vec::new();
+        }
+        let (budgets, clients) = match &self.plan {
+            Plan::World(plan) => (plan.budgets, &plan.clients[..]),
+            Plan::Decrees(plan) => (plan.budgets, &[][..]),
+        };
+
+        let mut unused = Vec::new();
+        for budget in Budget::ALL {
+            let allowed = budgets.left(budget);
+            if allowed > 0 && seen.min_left.left(budget) >= allowed && !self.idle.contains(&budget)
+            {
+                unused.push(format!("an event of the budget `{}`", budget.name()));
+            }
+        }
+        for (script, client) in clients.iter().zip(0..) {
+            for (task, step) in script.tasks.iter().zip(0..) {
+                let op = Op { client, step };
+                if seen.begun & op.bit() == 0 {
+                    unused.push(format!("the task {op}, `{task}`"));
+                }
+            }
+        }
+        unused
     }
 
     /// Whether it is small enough for every test run.

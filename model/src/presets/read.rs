@@ -120,6 +120,8 @@ impl Preset {
             why: String::new(),
             plan: Plan::World(Box::new(WorldPlan::new(1, 0, Kind::Register))),
             shows: Vec::new(),
+            idle: Vec::new(),
+            is_drawn: false,
             expects: None,
             states: None,
             settings: settings.to_vec(),
@@ -127,6 +129,10 @@ impl Preset {
         };
         let mut of_plan = Vec::new();
         for line in lines(text, settings)? {
+            // A budget from the command line must be spent, whatever the file says.
+            if line.number.is_none() {
+                preset.idle.retain(|budget| budget.name() != line.key);
+            }
             if !preset.take_title(&line).map_err(|why| line.wrong(&why))? {
                 of_plan.push(line);
             }
@@ -148,6 +154,11 @@ impl Preset {
                 let states = value.parse().map_err(|_| format!("`{value}` is not a number"))?;
                 self.states = Some(states);
             }
+            "idle" => self.idle.push(Budget::named(value).ok_or_else(|| {
+                let names = Budget::ALL.map(Budget::name);
+                format!("unknown budget `{value}`; {}", suggest_or_list(value, &names))
+            })?),
+            "drawn" => self.is_drawn = line.flag()?,
             "expect" => self.expects = Some(line.property(&Property::OF_WORLDS)?),
             "shows" => self.shows.push(Witness::named(value).ok_or_else(|| {
                 let names = Witness::ALL.map(Witness::name);
@@ -195,7 +206,7 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           read-all-one-in max-siblings max-cart-entries max-loss-requests \
                           tree-page reap-page max-marks repair-parallel max-pending max-replied \
                           max-object-bytes large-object-bytes page-bytes key-owners slow-clock \
-                          no-reduction session eager-bytes node-config";
+                          no-reduction session eager-bytes node-config idle drawn";
 
 /// Returns the error for a key that is among neither the `keys` nor the `budgets` of a model.
 fn unknown(key: &str, keys: &str, budgets: &[Budget]) -> ErrorMessage {
@@ -328,7 +339,7 @@ pub(super) fn spread(name: &str) -> Result<Spread, ErrorMessage> {
 
 /// The keys of the membership model besides budgets, for suggestions.
 const DECREE_KEYS: &str = "voters owners change reports shards gossip proposing crashing bumping \
-                           reaper floor slow-clock no-reduction why shows states";
+                           reaper floor slow-clock no-reduction why shows states idle drawn";
 
 /// Parses a membership-model plan.
 fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, ErrorMessage> {

@@ -31,6 +31,10 @@ impl fmt::Display for Preset {
         reductions
             .switched_off()
             .try_for_each(|off| writeln!(f, "no-reduction: {}", off.name()))?;
+        self.idle.iter().try_for_each(|budget| writeln!(f, "idle: {}", budget.name()))?;
+        if self.is_drawn {
+            writeln!(f, "drawn: yes")?;
+        }
         self.expects.map_or(Ok(()), |property| writeln!(f, "expect: {property}"))?;
         self.shows.iter().try_for_each(|witness| writeln!(f, "shows: {witness}"))?;
         self.states.map_or(Ok(()), |states| writeln!(f, "states: {states}"))

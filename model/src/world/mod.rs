@@ -36,7 +36,7 @@ use cartwheel_protocol::{
 use self::{
     action::{Action, budget_of},
     barrier::Caller,
-    client::{ClientState, TaskKind},
+    client::{ClientState, Op, TaskKind},
     disk::Cell,
     ghost::Ghost,
     host::Host,
@@ -48,7 +48,7 @@ use self::{
 use crate::{
     budget::{Budget, Budgets},
     hashed::Hashed,
-    observer::{Observer, Witness},
+    observer::{Observer, Witness, Witnesses},
     reduction::Reduction,
 };
 
@@ -141,6 +141,22 @@ impl World {
     /// Returns the remaining budget for this kind of event.
     pub fn left(&self, kind: Budget) -> u8 {
         self.left.left(kind)
+    }
+
+    /// Adds the remaining budgets and the tasks that have begun to a tally.
+    pub(crate) fn note_budgets_and_tasks(&self, tally: &mut Witnesses) {
+        let mut left = self.left;
+        // A timer counts even if `idle-handoff` skips it, so that the verdict is the same without.
+        if self.hosts().any(|host| host.timers.contains(&Timer::Handoff)) {
+            left.spend(Budget::Handoff);
+        }
+        tally.min_left.lower_to(left);
+
+        for (state, client) in self.clients.iter().zip(0..) {
+            for step in 0..state.begun {
+                tally.begun |= Op { client, step }.bit();
+            }
+        }
     }
 
     /// Enables this world's mutant until the guard is dropped. The checkers have their own threads,

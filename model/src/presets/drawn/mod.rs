@@ -32,7 +32,7 @@ pub fn draw(seed: u64, number: u64) -> Preset {
     let text = if number.is_multiple_of(2) { flat::text } else { themed::text };
     loop {
         // Some drafts are invalid, for example because no layout fits them.
-        if let Ok(preset) = Preset::checked(&name, &text(&mut rng), &[]) {
+        if let Ok(preset) = Preset::checked(&name, &(text(&mut rng) + "drawn: yes\n"), &[]) {
             return preset;
         }
     }

@@ -17,6 +17,7 @@ pub fn shrink(preset: Preset, fails: &mut dyn FnMut(&Preset) -> bool) -> Preset 
             continue;
         };
         let checked = Preset::checked(&smallest.name, &smaller, &[]).ok();
+        let checked = checked.filter(|preset| preset.is_drawn == smallest.is_drawn);
         // The printer emits some lines even if the parsed text omits them.
         let is_smaller = |preset: &Preset| {
             let smaller = preset.to_string();
