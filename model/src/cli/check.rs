@@ -346,7 +346,7 @@ fn save(
         fs::write(&file, text)?;
         writeln!(out, "saved {}", file.display())
     };
-    write("json", &found.json(&scenario.preset.name))?;
+    write("json", &found.json(&scenario.preset))?;
     if let Some(diagram) = &found.diagram {
         write("svg", diagram)?;
     }

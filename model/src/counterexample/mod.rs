@@ -17,6 +17,7 @@ use crate::{
     decrees::{Cluster, Event},
     model::State,
     observer::Lines,
+    presets::Preset,
     property::Property,
     text::wrap,
     world::{World, action::Action, client::Op},
@@ -108,15 +109,17 @@ impl Counterexample {
             .fold("/#/steps/0".to_owned(), |path, step| format!("{path}/{}", step.index))
     }
 
-    /// The counterexample as JSON: `property`, `why`, `steps` with `action` and `effects`, `end`.
-    pub fn json(&self, preset: &str) -> String {
+    /// The counterexample as JSON: `preset`, its `lines`, `property`, `why`, `steps` with `action`
+    /// and `effects`, `end`.
+    pub fn json(&self, preset: &Preset) -> String {
         let step = |step: &Step| {
             let lines = step.lines(false);
             json!({"action": lines[0], "effects": lines[1..]})
         };
         let steps: Vec<_> = self.steps.iter().map(step).collect();
         let value = json!({
-            "preset": preset,
+            "preset": preset.name,
+            "lines": preset.to_string().lines().collect::<Vec<_>>(),
             "property": self.property.name(),
             "why": self.why,
             "steps": steps,

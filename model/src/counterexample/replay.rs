@@ -1,5 +1,5 @@
 //! Replay files: a header, then one line for each action. A replay fails at a line that names no
-//! enabled action.
+//! enabled action. The header contains the preset unless that is built in.
 
 use std::fmt;
 
@@ -86,8 +86,10 @@ const TITLE: &str = "cartwheel model replay 2";
 pub fn write(scenario: &Scenario, found: &Counterexample, commit: &str) -> String {
     let mut text = format!("{TITLE}\npreset: {}\n", scenario.preset.name);
     let mut line = |line: &str| text.extend([line, "\n"]);
-    for setting in &scenario.preset.settings {
-        line(&format!("set: {setting}"));
+    if Preset::named(&scenario.preset.name).is_some() {
+        scenario.preset.settings.iter().for_each(|setting| line(&format!("set: {setting}")));
+    } else {
+        scenario.preset.to_string().lines().for_each(|own| line(&format!("line: {own}")));
     }
     if let Some(mutant) = scenario.mutant {
         line(&format!("mutant: {mutant}"));
@@ -110,6 +112,7 @@ impl Replay {
         }
 
         let mut preset = None;
+        let mut preset_lines = Vec::new();
         let mut settings = Vec::new();
         let mut mutant = None;
         let mut expected = None;
@@ -119,6 +122,7 @@ impl Replay {
             match line.split_once(": ") {
                 _ if line.starts_with('#') => {}
                 Some(("preset", name)) => preset = Some((at, name)),
+                Some(("line", text)) => preset_lines.push(text),
                 Some(("set", text)) => settings.push(text.to_owned()),
                 Some(("mutant", name)) => {
                     let named = Mutant::named(name);
@@ -136,7 +140,12 @@ impl Replay {
         }
 
         let (at, name) = preset.ok_or_else(|| wrong(2, "it names no preset".into()))?;
-        let preset = Preset::find(name, &settings).map_err(|why| wrong(at, why))?;
+        let preset = if preset_lines.is_empty() {
+            Preset::find(name, &settings)
+        } else {
+            Preset::checked(name, &preset_lines.join("\n"), &settings)
+        };
+        let preset = preset.map_err(|why| wrong(at, why))?;
         if let Plan::Decrees(_) = preset.plan {
             return Err(wrong(at, "traces of decrees cannot be replayed".into()));
         }
