@@ -2,7 +2,10 @@
 //!
 //! `docs/reference/model-limits.md` says why each is sound or what it hides.
 
-use crate::{presets::ErrorMessage, suggest::suggest_or_list};
+use crate::{
+    presets::{ErrorMessage, Plan},
+    suggest::suggest_or_list,
+};
 
 /// A shortcut that skips or merges states.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -57,6 +60,16 @@ impl Reduction {
         Self::WaitingPolls,
         Self::EarlyOwnerWait,
     ];
+
+    /// Whether the model of a plan has this reduction.
+    pub(crate) fn applies_to(self, plan: &Plan) -> bool {
+        match plan {
+            Plan::World(_) => !matches!(self, Self::IgnoredMessages | Self::ReplacedPuts),
+            Plan::Decrees(_) => {
+                matches!(self, Self::IgnoredMessages | Self::MessageSet | Self::EagerSync)
+            }
+        }
+    }
 
     /// Its name in presets and on the command line.
     pub const fn name(self) -> &'static str {

@@ -24,8 +24,9 @@ use crate::{
         replay::{self, Scenario},
     },
     explore::{Limits, MEMORY_LIMIT, Report, STATE_LIMIT, TIME_LIMIT, Verdict},
-    mutants::{Caught, SIMULATED},
+    mutants::Caught,
     presets::{ErrorMessage, Plan, Preset, Subject},
+    reduction::{Reduction, Reductions},
     report::{self, Table, ticks::Ticks},
     text::wrap,
 };
@@ -39,13 +40,6 @@ impl Check {
     /// The explorations that the arguments ask for, the smallest first.
     fn scenarios(&self) -> Result<Vec<Scenario>, ErrorMessage> {
         let mutant = self.mutant.as_deref().map(mutant_named).transpose()?;
-        if let Some(mutant) = mutant.filter(|mutant| SIMULATED.contains(mutant)) {
-            return Err(format!(
-                "the model does not run the code of `{mutant}`; use `cartwheel simulate --mutant \
-                 {mutant}`"
-            ));
-        }
-
         let names: Vec<&str> = match mutant.and_then(Caught::of) {
             _ if !self.presets.is_empty() => self.named_presets(),
             Some(caught) => vec![caught.preset],
@@ -67,6 +61,22 @@ impl Check {
             Some(Err(no_mutants)) => Err(no_mutants.to_string()),
             Some(Ok(_)) | None => Ok(all),
         }
+    }
+
+    /// Refuses the flags that would have no effect on any of these scenarios.
+    fn refuse_unused_flags(&self, scenarios: &[Scenario]) -> Result<(), ErrorMessage> {
+        if self.seed.is_some() && self.steps.is_none() && !self.is_suite() {
+            return Err("--seed needs a random search: add --steps, or use --drawn".into());
+        }
+
+        let mut known = Reduction::OF_PRESETS.to_vec();
+        known.retain(|it| scenarios.iter().any(|scenario| it.applies_to(&scenario.preset.plan)));
+        for setting in self.all_settings() {
+            if let Some(name) = setting.strip_prefix("no-reduction=") {
+                Reductions::default().switch_off(name.trim(), &known)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the lines that the arguments add to each preset.
@@ -99,7 +109,10 @@ impl Check {
 
     /// Returns the number of presets to check in parallel.
     pub(super) fn jobs(&self) -> usize {
-        self.jobs.unwrap_or_else(|| thread::available_parallelism().map_or(1, usize::from))
+        match self.jobs {
+            Some(jobs) => jobs.into(),
+            None => thread::available_parallelism().map_or(1, usize::from),
+        }
     }
 
     pub(super) fn limits(&self) -> Limits {
@@ -143,6 +156,7 @@ fn write_growth(scenario: &Scenario, states: u64, out: &mut dyn Write) -> io::Re
 /// Explores the presets that are asked for, until one violates a property.
 pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcome, Error> {
     let scenarios = check.scenarios()?;
+    check.refuse_unused_flags(&scenarios)?;
     // All presets get the same seed, so that one number repeats the run.
     let seed = check.seed();
     let check = &Check { seed: Some(seed), ..check.clone() };

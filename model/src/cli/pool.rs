@@ -14,7 +14,7 @@ use std::{
 use super::Check;
 use crate::{
     counterexample::{Counterexample, replay::Scenario},
-    explore::{Report, Verdict, exhaust, random_walks, shortest},
+    explore::{Report, Verdict, exhaust, random_walks_within, shortest},
     report::PROGRESS_INTERVAL,
 };
 
@@ -57,7 +57,7 @@ pub(super) fn explore_all(
     let next = AtomicUsize::new(0);
     let is_over = AtomicBool::new(false);
     let workers = check.jobs().clamp(1, scenarios.len().max(1));
-    let threads = check.threads.unwrap_or(check.jobs() / workers);
+    let threads = check.threads.map_or(check.jobs() / workers, usize::from);
     thread::scope(|scope| {
         let (sender, events) = channel();
         for _ in 0..workers {
@@ -110,7 +110,7 @@ fn explore(
     let plan = &scenario.preset.plan;
     let limits = check.limits();
     if let Some(steps) = check.steps {
-        return random_walks(plan, mutant, check.seed(), steps);
+        return random_walks_within(plan, mutant, check.seed(), steps, limits);
     }
     if mutant.is_some() {
         return shortest(plan, mutant, limits);

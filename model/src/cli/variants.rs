@@ -96,7 +96,7 @@ pub(super) fn explore(
     writeln!(out, "\nVariants of small presets, each with one line changed: {}", scenarios.len())?;
     out.flush()?;
 
-    let limited = Check { max_states: MAX_STATES, ..check.clone() };
+    let limited = Check { max_states: check.max_states.min(MAX_STATES), ..check.clone() };
     let mut states = 0;
     let mut cut = 0;
     let mut violation = None;

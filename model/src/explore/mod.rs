@@ -19,7 +19,7 @@ use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 pub use self::{
     checker::{OnProgress, exhaust, exhaust_recorded, shortest},
-    walk::{random_walks, random_walks_recorded},
+    walk::{random_walks, random_walks_recorded, random_walks_within},
 };
 use crate::{
     counterexample::Counterexample,

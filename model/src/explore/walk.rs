@@ -11,7 +11,7 @@ use std::{
 use cartwheel_protocol::mutants::Mutant;
 use rand::{RngExt, SeedableRng, rngs::Xoshiro256PlusPlus};
 
-use super::{Report, Verdict};
+use super::{Limits, Report, STATE_LIMIT, Verdict};
 use crate::{
     counterexample::{Counterexample, Describe},
     decrees::Cluster,
@@ -24,6 +24,8 @@ use crate::{
 
 /// The percentage of steps that are chosen uniformly and not by priority.
 const UNIFORM_PERCENT: u32 = 10;
+/// The number of steps between two checks of the limits of time and memory.
+const POLL_STEPS: u64 = 4_096;
 
 /// Follows random paths from the initial state for `steps` steps, or up to a violation. Finding
 /// none proves nothing.
@@ -32,7 +34,18 @@ const UNIFORM_PERCENT: u32 = 10;
 /// others after everything else (Burckhardt et al., *A Randomized Scheduler with Probabilistic
 /// Guarantees of Finding Bugs*, 2010). Uniform choices would rarely delay a message for long.
 pub fn random_walks(plan: &Plan, mutant: Option<Mutant>, seed: u64, steps: u64) -> Report {
-    random_walks_recorded(plan, mutant, seed, steps, None)
+    walk_plan(plan, mutant, seed, steps, None, None)
+}
+
+/// Like [`random_walks`], and stops early at one of the `limits`.
+pub fn random_walks_within(
+    plan: &Plan,
+    mutant: Option<Mutant>,
+    seed: u64,
+    steps: u64,
+    limits: Limits,
+) -> Report {
+    walk_plan(plan, mutant, seed, steps, Some(limits), None)
 }
 
 /// Like [`random_walks`], and records every step in `behaviour` if there is one.
@@ -46,9 +59,20 @@ pub fn random_walks_recorded(
     steps: u64,
     behaviour: Option<&mut Behaviour>,
 ) -> Report {
+    walk_plan(plan, mutant, seed, steps, None, behaviour)
+}
+
+fn walk_plan(
+    plan: &Plan,
+    mutant: Option<Mutant>,
+    seed: u64,
+    steps: u64,
+    limits: Option<Limits>,
+    behaviour: Option<&mut Behaviour>,
+) -> Report {
     match plan {
-        Plan::World(plan) => walk(&World::new(plan, mutant), seed, steps, behaviour),
-        Plan::Decrees(plan) => walk(&Cluster::new(plan, mutant), seed, steps, behaviour),
+        Plan::World(plan) => walk(&World::new(plan, mutant), seed, steps, limits, behaviour),
+        Plan::Decrees(plan) => walk(&Cluster::new(plan, mutant), seed, steps, limits, behaviour),
     }
 }
 
@@ -56,6 +80,7 @@ fn walk<S: Describe>(
     start: &S,
     seed: u64,
     steps: u64,
+    limits: Option<Limits>,
     mut behaviour: Option<&mut Behaviour>,
 ) -> Report {
     let begun = Instant::now();
@@ -73,6 +98,11 @@ fn walk<S: Describe>(
         priorities.clear();
         generated += 1;
         loop {
+            if let Some(limit) = limits.and_then(|it| reached(it, seen.len(), generated, begun)) {
+                verdict = Verdict::Incomplete(limit);
+                break 'paths;
+            }
+
             let mut actions = Vec::new();
             state.actions(&mut actions);
             let priority = |action: &&S::Action| {
@@ -108,5 +138,16 @@ fn walk<S: Describe>(
         depth,
         elapsed: begun.elapsed(),
         witnesses,
+    }
+}
+
+/// Returns the limit that a walk has reached after `steps` steps through `states` unique states.
+fn reached(limits: Limits, states: usize, steps: u64, begun: Instant) -> Option<&'static str> {
+    if states as u64 >= limits.states {
+        Some(STATE_LIMIT)
+    } else if steps.is_multiple_of(POLL_STEPS) {
+        limits.exceeded(begun.elapsed())
+    } else {
+        None
     }
 }
