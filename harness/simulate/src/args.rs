@@ -31,6 +31,8 @@ use crate::{
 /// The time limit for shrinking.
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(60);
 const MUTANTS_HEADING: &str = "Mutants (require a build with --features mutants)";
+/// The arguments that apply only to a batch of seeds.
+const BATCH_ONLY: [&str; 4] = ["seeds", "time_limit", "shard", "must_cover"];
 /// The header of the mutant table.
 const TABLE_HEADER: &str = "\
 | rule | mutant                           | seeds | by                            | actions |
@@ -40,7 +42,7 @@ const TABLE_HEADER: &str = "\
 #[derive(Clone, Debug, clap::Args)]
 pub struct SimulateArgs {
     /// Run the seeds in this range (TO is excluded) [default: random seeds]
-    #[arg(long, value_name = "FROM..TO", conflicts_with_all = ["seed", "replay"])]
+    #[arg(long, value_name = "FROM..TO")]
     pub seeds: Option<SeedRange>,
     /// Start no more seeds after this time; if some of --seeds are left, the exit code is 2
     #[arg(long, default_value = "60s", value_name = "DURATION",
@@ -48,9 +50,11 @@ pub struct SimulateArgs {
     pub time_limit: Duration,
     /// Number of threads [default: one per CPU core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1_024))]
+    #[arg(conflicts_with_all = ["seed", "replay"])]
     pub jobs: Option<u16>,
     /// Run only the I-th of every N seeds, to split a range across N machines
     #[arg(long, value_name = "I/N", default_value = "1/1", value_parser = parse_shard)]
+    #[arg(requires = "seeds")]
     pub shard: (u64, u64),
     /// Fail unless every kind of fault coincided with every replication path, and enough of each
     /// property was judged (needs thousands of seeds)
@@ -58,12 +62,16 @@ pub struct SimulateArgs {
     pub must_cover: bool,
     /// Run one seed; if it fails, shrink and explain the failure
     #[arg(long, conflicts_with = "replay", help_heading = "Reproducing failures")]
+    #[arg(conflicts_with_all = BATCH_ONLY)]
     pub seed: Option<u64>,
     /// Fork the seed's randomness at a point in time; copy the value from a failure message
     #[arg(long, value_name = "FORK", requires = "seed", help_heading = "Reproducing failures")]
+    // clap waives `requires` if the required argument conflicts with one that is present.
+    #[arg(conflicts_with_all = BATCH_ONLY, conflicts_with_all = ["jobs", "replay", "mutants"])]
     pub fork: Option<Fork>,
     /// Replay a saved scenario
     #[arg(long, value_name = "FILE", help_heading = "Reproducing failures")]
+    #[arg(conflicts_with_all = BATCH_ONLY)]
     pub replay: Option<PathBuf>,
     /// Directory for failing scenarios
     #[arg(
@@ -78,12 +86,14 @@ pub struct SimulateArgs {
     pub mutant: Option<String>,
     /// Print how many seeds it takes to catch each mutant (or just --mutant), and save the smallest
     /// scenario for each
-    #[arg(long, conflicts_with_all = ["seed", "replay", "seeds"],
-        help_heading = MUTANTS_HEADING)]
+    #[arg(long, conflicts_with_all = ["seed", "replay"], help_heading = MUTANTS_HEADING)]
+    #[arg(conflicts_with_all = BATCH_ONLY)]
     pub mutants: bool,
     /// Maximum number of seeds to try per mutant
     #[arg(long, default_value_t = 1_000, value_name = "N", requires = "mutants",
         help_heading = MUTANTS_HEADING)]
+    #[arg(conflicts_with_all = BATCH_ONLY, conflicts_with_all = ["seed", "fork", "replay"])]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub max_seeds: u64,
     /// The signal after which no more seeds are started.
     #[arg(skip)]
@@ -356,7 +366,31 @@ fn table(summary: &Summary, jobs: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::Args as _;
+
     use super::*;
+
+    #[test]
+    fn two_flags_are_accepted_only_if_one_mode_uses_both() {
+        let fork = format!("--fork={}", Fork { from_us: 1, number: 1 });
+        // The first flag of each list selects the mode.
+        let modes: [&[&str]; 5] = [
+            &["--seeds=1..9", "--shard=1/2", "--time-limit=1s", "--jobs=1", "--must-cover"],
+            &["--seed=1", &fork],
+            &["--replay=file"],
+            &["--mutants", "--max-seeds=1", "--jobs=1"],
+            &["--time-limit=1s", "--jobs=1", "--must-cover"],
+        ];
+        for mode in modes {
+            for flag in modes.concat().into_iter().filter(|flag| *flag != mode[0]) {
+                let line = ["simulate", mode[0], flag];
+                let command = SimulateArgs::augment_args(clap::Command::new("simulate"));
+                let is_used = mode.contains(&flag)
+                    || modes.iter().any(|other| other[0] == flag && other.contains(&mode[0]));
+                assert_eq!(command.try_get_matches_from(line).is_ok(), is_used, "{line:?}");
+            }
+        }
+    }
 
     #[test]
     fn shards_and_seed_ranges_are_parsed() {
