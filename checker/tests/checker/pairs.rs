@@ -59,7 +59,9 @@ const INVALID: [(&str, &str, &str); 42] = [
 ];
 
 /// Inconclusive histories, each with its expected error.
-const UNKNOWN: [(&str, &str); 10] = [
+const UNKNOWN: [(&str, &str); 12] = [
+    ("vanished", "1 carts have additions that vanished between final reads: c1"),
+    ("vanished-unnamed", "1 carts have additions that vanished between final reads: c1"),
     ("differing-reads", "1 carts have final reads that differ between nodes: c1"),
     ("unread", "1 carts have no final read after their last acknowledgement: c1"),
     ("unread-later", "1 carts have no final read after their last acknowledgement: c1"),
@@ -220,6 +222,7 @@ fn only_additions_that_could_be_judged_are_counted() {
     assert_eq!(counts("lost-dead-node-bad"), (2, Some(1), 1), "the dead node may hold a1");
     assert_eq!(counts("diverged-removal-ok"), (0, Some(0), 0), "a1 was removed");
     assert_eq!(check("unread-bad").lost_count, None);
+    assert_eq!(counts("vanished-bad"), (1, None, 1));
 }
 
 #[test]

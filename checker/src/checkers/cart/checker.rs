@@ -255,20 +255,24 @@ impl CartChecker {
             shown.check(cart, read, &mut recorder);
         }
 
+        if !read.final_read {
+            return Ok(());
+        }
+
         // Final reads are kept, so that the nodes can be compared at the end.
-        if !read.local {
-            if let Some(node) = event.node.filter(|_| read.final_read && !read.strict) {
-                returned.sort_unstable();
-                let node = self.node(batch.text(node));
-                self.carts.list[pending.cart as usize].node_reads.insert(node, returned);
-            }
-        } else if read.final_read {
-            let node = event.node.ok_or("a local read names no node")?;
-            let node = self.node(batch.text(node));
-            let copies = &mut self.carts.list[pending.cart as usize].copies;
-            copies.retain(|other| other.node != node);
+        returned.sort_unstable();
+        let node = event.node.map(|node| self.node(batch.text(node)));
+        let cart = &mut self.carts.list[pending.cart as usize];
+        cart.last_reads.insert(node, returned.clone());
+        if read.local {
+            let node = node.ok_or("a local read names no node")?;
+            cart.copies.retain(|other| other.node != node);
             let digest = event.digest.map(|digest| batch.text(digest).into());
-            copies.push(LocalReplica { node, returned, digest });
+            cart.copies.push(LocalReplica { node, returned, digest });
+        } else if let Some(node) = node
+            && !read.strict
+        {
+            cart.node_reads.insert(node, returned);
         }
         Ok(())
     }

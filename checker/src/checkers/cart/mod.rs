@@ -5,7 +5,8 @@
 //!
 //! - An addition is *lost* if it was acknowledged, no cancellation of it succeeded or has an
 //!   unknown outcome, and a final read invoked after the acknowledgement does not return it. It is
-//!   *unknown* instead if a node whose final read failed might hold it.
+//!   *unknown* instead if a node whose final read failed might hold it, or if a final read
+//!   returned it but no node's last one did.
 //! - A strict read must return every addition that a strict write acknowledged before the read was
 //!   invoked, unless a cancellation of it was invoked before the read completed.
 //! - Any other read that misses an addition, or returns a cancelled one, is *stale*. Eventual

@@ -72,6 +72,18 @@ fn is_absent(state: &Addition) -> bool {
     state.is_acknowledged() && state.is_required() && !state.in_final_read
 }
 
+/// Counts the required additions that a final read returned, but no node's last one. They are
+/// unknown: the cart was still changing, so its reads were not final.
+fn vanished_count(cart: &Cart) -> u64 {
+    let vanished = cart.additions.iter().zip(0..).filter(|(state, addition)| {
+        state.is_acknowledged()
+            && state.is_required()
+            && state.in_final_read
+            && cart.last_reads.values().all(|read| read.binary_search(addition).is_err())
+    });
+    vanished.count() as u64
+}
+
 /// Returns the final read that proves an addition lost: it began after the acknowledgement, and
 /// every node that could not be read was already down when the addition was first attempted.
 ///
@@ -135,7 +147,8 @@ fn fill(mut checker: CartChecker, found: &[Finding], mut recovered: Vec<String>)
             .into_iter()
             .all(Vec::is_empty)
             && diverged.is_empty();
-    let unknown_count = count(&checker, is_absent) - lost.len() as u64;
+    let vanished: u64 = checker.carts.list.iter().map(vanished_count).sum();
+    let unknown_count = count(&checker, is_absent) - lost.len() as u64 + vanished;
     let compared_count = checker.carts.list.iter().filter(|cart| is_compared(cart)).count() as u64;
     let is_all_compared = compared_count == checker.carts.list.len() as u64 && error.is_none();
     let conclusive = if error.is_none() { Verdict::Valid } else { Verdict::Unknown };
@@ -209,14 +222,16 @@ fn explain(checker: &CartChecker, acknowledged_count: u64, unread: &[u32]) -> Op
     };
     let failed = names(|cart| !cart.failed_final_reads.is_empty());
     let undecided = names(is_undecided);
+    let vanished = names(|cart| vanished_count(cart) > 0);
     let unread: Vec<&str> =
         unread.iter().map(|cart| &*checker.carts.list[*cart as usize].name).collect();
-    let (carts, what) = match (&unread[..], &failed[..], &undecided[..]) {
-        ([], [], []) => return None,
-        ([], [], undecided) => (undecided, "have final reads that differ between nodes"),
-        ([], failed, _) => (failed, "have final reads that failed and were not retried"),
-        (unread, _, _) => (unread, "have no final read after their last acknowledgement"),
-    };
+    let reasons = [
+        (unread, "have no final read after their last acknowledgement"),
+        (failed, "have final reads that failed and were not retried"),
+        (undecided, "have final reads that differ between nodes"),
+        (vanished, "have additions that vanished between final reads"),
+    ];
+    let (carts, what) = reasons.into_iter().find(|(carts, _)| !carts.is_empty())?;
     let named = carts[..carts.len().min(MAX_NAMED)].join(", ");
     let more = if carts.len() > MAX_NAMED { ", …" } else { "" };
     Some(format!("{} carts {what}: {named}{more}", carts.len()))

@@ -28,7 +28,8 @@ pub struct Results {
     /// The writes that were allowed to be lost; `None` unless disks were destroyed after a `wait`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub excused: Option<Excused>,
-    /// Required additions that no final read returned, but that an unread node might hold.
+    /// Required additions that no final read returned, but that an unread node might hold, and
+    /// those that vanished between final reads.
     pub unknown_count: u64,
     /// The length of `lost`; `None` instead of 0 if any addition is unknown.
     pub lost_count: Option<u64>,

@@ -36,6 +36,9 @@ pub(crate) struct Cart {
     pub(crate) copies: Vec<LocalReplica>,
     /// The sorted result of the last final read through each node, if neither strict nor local.
     pub(crate) node_reads: BTreeMap<u32, Vec<u32>>,
+    /// The sorted result of each node's last final read of any kind. Reads that name no node count
+    /// as one node.
+    pub(crate) last_reads: BTreeMap<Option<u32>, Vec<u32>>,
 }
 
 /// A miss that may be excused by a cancellation in flight.
@@ -84,6 +87,7 @@ impl Cart {
             last_final_read: None,
             copies: Vec::new(),
             node_reads: BTreeMap::new(),
+            last_reads: BTreeMap::new(),
         }
     }
 
