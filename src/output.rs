@@ -5,6 +5,7 @@
 
 use std::io::{ErrorKind, IsTerminal, Write, stderr, stdout};
 
+use cartwheel_campaign::progress::say;
 use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
@@ -32,9 +33,9 @@ fn escape(text: &str, kept: &[char]) -> String {
     escaped
 }
 
-/// Prints a line on standard output. If its reader is gone, nothing is printed.
+/// Prints a line on standard output. `main` reports a failure when the command has ended.
 pub(crate) fn line(text: impl std::fmt::Display) {
-    let _ = writeln!(stdout(), "{}", printable(text));
+    say(&printable(text));
 }
 
 /// Writes a command's whole output unchanged. A closed pipe is not an error.

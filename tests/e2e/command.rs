@@ -153,6 +153,23 @@ fn closed_pipe_does_not_change_the_exit_code() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn lost_output_is_never_a_success() {
+    for (line, code) in [
+        ("--help", 255),
+        ("serve --list-options", 255),
+        ("check checker/tests/data/lost-ok.jsonl", 255),
+        ("check checker/tests/data/lost-ok.jsonl --json", 255),
+        ("check checker/tests/data/lost-bad.jsonl", 1),
+    ] {
+        let full = std::fs::File::create("/dev/full").expect("a device");
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_cartwheel"));
+        let output = command.args(line.split(' ')).stdout(full).output().expect("it runs");
+        assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+    }
+}
+
+#[test]
 fn no_flag_names_a_unit_and_every_duration_or_size_needs_one() {
     let mut checked = 0;
     for Help { path, text } in all_help() {

@@ -1,7 +1,9 @@
-//! Progress output: a bar on a terminal, otherwise a line every few seconds.
+//! Progress output: a bar on a terminal, otherwise a line every few seconds. Results are printed
+//! through this module too, because it remembers whether standard output could be written.
 
 use std::{
-    io::{IsTerminal, Write},
+    io::{self, IsTerminal, Write},
+    sync::OnceLock,
     time::Duration,
 };
 
@@ -9,6 +11,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 /// The time between two lines if there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(5);
+
+/// The first error of a write to standard output.
+static OUTPUT_ERROR: OnceLock<String> = OnceLock::new();
 
 /// A progress indicator for a task of known duration.
 #[derive(Debug)]
@@ -21,7 +26,7 @@ pub struct Progress {
 impl Progress {
     /// Creates an indicator for a task that takes `length`.
     pub fn new(length: Duration) -> Self {
-        let bar = std::io::stderr().is_terminal().then(|| {
+        let bar = io::stderr().is_terminal().then(|| {
             let bar = ProgressBar::new(length.as_secs());
             let style = ProgressStyle::with_template("{bar:20} {pos:>3}/{len} s  {wide_msg}");
             bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
@@ -57,8 +62,22 @@ impl Progress {
     }
 }
 
-/// Prints and flushes a line, ignoring errors such as a closed pipe.
+/// Prints and flushes a line. A failure does not stop the work: see [`output_error`].
 pub fn say(line: &str) {
-    let mut out = std::io::stdout().lock();
-    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+    let mut out = io::stdout().lock();
+    record_output(writeln!(out, "{line}").and_then(|()| out.flush()));
+}
+
+/// Records the result of a write to standard output. A closed pipe is not an error.
+pub fn record_output(written: io::Result<()>) {
+    if let Err(error) = written
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        OUTPUT_ERROR.get_or_init(|| format!("cannot write to standard output: {error}"));
+    }
+}
+
+/// Returns why output was lost, if any was. The process must then not exit with 0.
+pub fn output_error() -> Option<&'static str> {
+    OUTPUT_ERROR.get().map(String::as_str)
 }

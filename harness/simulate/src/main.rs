@@ -5,6 +5,7 @@ use std::{
     process::ExitCode,
 };
 
+use cartwheel_campaign::progress::{output_error, record_output};
 use cartwheel_simulate::SimulateArgs;
 use clap::Parser;
 
@@ -13,6 +14,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Exit code for unusable arguments. Clap's own code, 2, means an unknown verdict here.
 const BAD_ARGUMENTS: u8 = 254;
+/// Exit code for a success whose output was lost.
+const CRASHED: u8 = 255;
 
 /// Runs fault-injection campaigns on simulated clusters, one for each seed.
 #[derive(Parser)]
@@ -30,9 +33,15 @@ fn main() -> ExitCode {
             BAD_ARGUMENTS
         }),
         Err(error) => {
-            let _ = error.print();
+            record_output(error.print());
             if error.use_stderr() { BAD_ARGUMENTS } else { 0 }
         }
     };
+    if let Some(error) = output_error() {
+        let _ = writeln!(io::stderr(), "error: {error}");
+        if code == 0 {
+            return ExitCode::from(CRASHED);
+        }
+    }
     ExitCode::from(code)
 }
