@@ -11,6 +11,8 @@ use serde::Serialize;
 
 /// The name of a file while it is being written.
 const TEMP: &str = ".partial";
+/// The name of the link to the newest directory.
+pub(crate) const LATEST: &str = "latest";
 
 /// The directory of one campaign.
 #[derive(Clone, Debug)]
@@ -84,16 +86,35 @@ impl RunDir {
         }
     }
 
-    /// Points `store/latest` at this directory, in one step.
+    /// Points `store/latest` at this directory.
     ///
     /// # Errors
     /// The link cannot be made.
     pub(crate) fn make_latest(&self) -> anyhow::Result<()> {
+        unlink_latest(&self.store)?;
         let target = self.path.strip_prefix(&self.store).unwrap_or(&self.path);
         let temp = self.join(TEMP);
-        let link = self.store.join("latest");
+        let link = self.store.join(LATEST);
         let linked = std::os::unix::fs::symlink(target, &temp);
         linked.and_then(|()| fs::rename(&temp, &link)).with_context(|| link.display().to_string())
+    }
+}
+
+/// Removes `store/latest`, if it exists. A CI cache may have turned the link into a directory. That
+/// is moved to `store/copies/`, because its original may be gone.
+///
+/// # Errors
+/// It cannot be removed.
+pub(crate) fn unlink_latest(store: &Path) -> anyhow::Result<()> {
+    let link = store.join(LATEST);
+    let removed = if link.is_dir() && !link.is_symlink() {
+        fs::rename(&link, RunDir::create(store, "copies")?.path)
+    } else {
+        fs::remove_file(&link)
+    };
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("cannot remove {}", link.display())),
     }
 }
 
@@ -131,5 +152,17 @@ mod tests {
         let latest = store.path().join("latest").join("results.json");
         assert_eq!(std::fs::read_to_string(latest).expect("through the link"), "[\n  1\n]\n");
         assert_ne!(names[0].path(), names[1].path());
+    }
+
+    #[test]
+    fn copy_of_latest_is_moved_aside() {
+        let store = tempfile::tempdir().expect("a directory");
+        let latest = store.path().join("latest");
+        std::fs::create_dir_all(latest.join("nodes")).expect("a copy");
+        let dir = RunDir::create(store.path(), "cart").expect("a directory");
+        dir.make_latest().expect("a link");
+        assert_eq!(latest.canonicalize().expect("a target"), dir.path());
+        let mut copies = store.path().join("copies").read_dir().expect("the copies");
+        assert!(copies.any(|copy| copy.expect("a copy").path().join("nodes").exists()));
     }
 }

@@ -80,3 +80,16 @@ fn interrupted_model_check_is_unknown() {
     check.until("preset");
     assert_eq!(check.interrupt().1, Some(2));
 }
+
+#[test]
+fn refused_campaign_leaves_no_earlier_verdict_unless_it_replays_that() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let latest = dir.path().join("latest");
+    std::os::unix::fs::symlink("earlier", &latest).expect("a link");
+    let store = dir.path().to_str().expect("UTF-8");
+    let schedule = format!("--schedule={store}/latest/schedule.json");
+    for (flag, is_kept) in [(schedule.as_str(), true), ("--node-option=sharts=1", false)] {
+        let (code, output) = cartwheel(&["campaign", "--store", store, flag]);
+        assert_eq!((code, latest.is_symlink()), (254, is_kept), "{output}");
+    }
+}

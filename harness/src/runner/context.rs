@@ -12,7 +12,7 @@ use super::{args::CampaignArgs, outcome::Outcome};
 use crate::{
     progress::say,
     report::brief,
-    run_dir::RunDir,
+    run_dir::{self, LATEST, RunDir},
     words::{counted, relative},
 };
 
@@ -100,6 +100,21 @@ impl<'a> RunContext<'a> {
 
     fn write_brief(&self, verdict: Verdict, why: &str) {
         brief::write(&self.dir, verdict, why).unwrap_or_else(|error| say(&format!("{error:#}")));
+    }
+}
+
+impl CampaignArgs {
+    /// Removes `store/latest`, so that a campaign that fails to start leaves no earlier verdict
+    /// there. It stays for `--shrink`, and if `--schedule` may be read through it.
+    ///
+    /// # Errors
+    /// It cannot be removed.
+    pub fn maybe_unlink_latest(&self) -> anyhow::Result<()> {
+        let is_input = self.schedule.iter().flatten().any(|component| component == LATEST);
+        if is_input || self.shrink.is_some() {
+            return Ok(());
+        }
+        run_dir::unlink_latest(&self.store)
     }
 }
 
