@@ -1,6 +1,6 @@
 //! The workload of a campaign in real time, with its progress shown.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use cartwheel_campaign::driver::{Campaign, CampaignPlan, Gate, LOW_DISK, Run};
 
@@ -16,6 +16,8 @@ use crate::{
 
 /// The time between two updates of the progress.
 const SHOW_EVERY: Duration = Duration::from_millis(200);
+/// The smallest step of the wall clock that is recorded.
+const MIN_CLOCK_STEP: Duration = Duration::from_secs(1);
 
 /// Drives the cluster, and shows the progress.
 pub(super) async fn drive(
@@ -36,10 +38,13 @@ pub(super) async fn drive(
     let mut shows = tokio::time::interval(SHOW_EVERY);
     let mut is_final = false;
     let mut last_shown = began;
+    let mut clocks = Clocks::read();
+    let mut clock_step = Duration::ZERO;
     let mut run = loop {
         tokio::select! {
             run = &mut run => break run,
             _ = shows.tick() => {
+                clock_step = clock_step.max(clocks.advance(Clocks::read()));
                 let passed = cluster.now().saturating_sub(began + gate.paused_for());
                 if passed < plan.time_limit && !stop.is_requested() {
                     progress.at(passed, || {
@@ -55,6 +60,10 @@ pub(super) async fn drive(
     };
 
     progress.finish();
+    clock_step = clock_step.max(clocks.advance(Clocks::read()));
+    if clock_step >= MIN_CLOCK_STEP {
+        run.clock_step_s = Some(clock_step.as_secs_f64().round() as u64);
+    }
     run.samples.stalls = recorder.stalls();
     if let Some(disk) = disk
         && run.samples.stalls.iter().any(|stall| stall.cause == LOW_DISK)
@@ -82,6 +91,29 @@ pub(super) fn unix_time() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
+/// A reading of the wall clock between two of the monotonic clock, so that a stall between the
+/// readings is not taken for a step.
+#[derive(Clone, Copy)]
+struct Clocks {
+    before: Instant,
+    wall: Duration,
+    after: Instant,
+}
+
+impl Clocks {
+    fn read() -> Self {
+        Self { before: Instant::now(), wall: unix_time(), after: Instant::now() }
+    }
+
+    /// Replaces this reading, and returns how far the wall clock has stepped in either direction.
+    fn advance(&mut self, next: Self) -> Duration {
+        let earliest = self.wall + (next.before - self.after);
+        let latest = self.wall + (next.after - self.before);
+        *self = next;
+        next.wall.abs_diff(next.wall.clamp(earliest, latest))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,5 +129,16 @@ mod tests {
         let line = |since| progress_line(&recorder, Workload::Cart, at(since));
         assert_eq!(line(0), "0 additions acknowledged; kill n2, pause n3");
         assert_eq!(line(5), "0 additions acknowledged; pause n3");
+    }
+
+    #[test]
+    fn clock_step_is_measured_in_both_directions_and_a_stall_is_none() {
+        let at = Duration::from_secs;
+        let start = Instant::now();
+        for (wall, after, step) in [(101, 1, 0), (161, 1, 60), (41, 1, 60), (105, 9, 0)] {
+            let mut clocks = Clocks { before: start, wall: at(100), after: start };
+            let next = Clocks { before: start + at(1), wall: at(wall), after: start + at(after) };
+            assert_eq!(clocks.advance(next), at(step));
+        }
     }
 }

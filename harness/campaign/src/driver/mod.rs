@@ -107,6 +107,8 @@ pub struct Run {
     pub versions: VersionCounts,
     /// See [`Results::shared_addition_count`].
     pub shared_additions: Option<u64>,
+    /// See [`Ending::clock_step_s`]. Filled in by the harness, which has a wall clock.
+    pub clock_step_s: Option<u64>,
 }
 
 impl Run {
@@ -124,6 +126,7 @@ impl Run {
             samples: Samples::default(),
             versions: VersionCounts::default(),
             shared_additions: None,
+            clock_step_s: None,
         }
     }
 }
@@ -203,6 +206,7 @@ impl Campaign<'_> {
             samples,
             versions: shared.versions,
             shared_additions,
+            clock_step_s: None,
         }
     }
 

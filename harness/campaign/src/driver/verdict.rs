@@ -66,6 +66,10 @@ pub struct Ending {
     /// availability nor the SLA is judged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_host: Option<String>,
+    /// The largest step of the machine's wall clock, in seconds. Nodes may then refuse the
+    /// clients' add_ids, so neither availability nor the SLA is judged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock_step_s: Option<u64>,
     /// Whether the SLA was met, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sla: Option<SlaResults>,
@@ -144,11 +148,12 @@ impl Ending {
         if missing.is_empty() {
             missing = evidence::missing_evidence(plan, run);
         }
-        Self {
-            missing_evidence: missing,
-            sla: plan.sla.map(|sla| sla.judge(&run.samples)),
-            ..Self::default()
+        let mut sla = plan.sla.map(|sla| sla.judge(&run.samples));
+        if sla.is_some() && run.clock_step_s.is_some() {
+            sla = None;
+            missing.push("the SLA was not judged, because the wall clock stepped".to_owned());
         }
+        Self { missing_evidence: missing, clock_step_s: run.clock_step_s, sla, ..Self::default() }
     }
 
     /// Records the last event of a history.
@@ -199,12 +204,18 @@ impl Record {
         });
 
         // The end event is found in passing, so the events are consumed even without a check.
-        let writable = if let Some(quorums) = &setup.quorums {
+        let mut writable = if let Some(quorums) = &setup.quorums {
             Some(writable::check(events, quorums))
         } else {
             events.for_each(drop);
             setup.not_judged.as_ref().map(Writable::unjudged)
         };
+        if let Ok(Ending { clock_step_s: Some(step), .. }) = &ending
+            && let Some(found) = &mut writable
+        {
+            let why = format!("the machine's wall clock stepped by {step} s");
+            *found = Writable { after_overload: found.after_overload, ..Writable::unjudged(why) };
+        }
 
         // A stall is recorded only when it is over, so an incomplete history may lack an excuse.
         Ok(match unreadable.map_or(ending, |error| Err(error.to_string())) {

@@ -3,7 +3,10 @@
 use cartwheel_checker::writable::{Stall, Writable};
 
 use super::*;
-use crate::{cluster_api::Cluster as _, driver::LOW_DISK};
+use crate::{
+    cluster_api::Cluster as _,
+    driver::{FinalPhase, LOW_DISK},
+};
 
 const N2: NodeNumber = NodeNumber(1);
 /// Repair intervals below and above the plan's `quiet_within`.
@@ -99,6 +102,15 @@ async fn lost_host_excuses_failed_writes_and_never_a_loss() {
         };
         assert_eq!(Judged::new(check, record).check.valid, expected);
     }
+}
+
+#[test]
+fn clock_step_leaves_availability_unjudged() {
+    let plan = plan_of(&[], &[]);
+    let recorder = recorder(&plan, None);
+    let run = Run { clock_step_s: Some(60), ..Run::nothing(FinalPhase::default()) };
+    let found = finish(&plan, run, recorder, History::check).judged.always_writable;
+    assert_eq!(found, Some(Writable::unjudged("the machine's wall clock stepped by 60 s")));
 }
 
 #[tokio::test]
