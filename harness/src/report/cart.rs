@@ -9,7 +9,7 @@ use super::{
     history::History,
     property::{self, Property},
 };
-use crate::words::{counted, millis, thousands};
+use crate::words::{counted, thousands};
 
 impl Explained for cart::Results {
     fn properties(&self, history: &History, writable: &Writable) -> Vec<Property> {
@@ -34,10 +34,6 @@ impl Explained for cart::Results {
         &self.lost
     }
 
-    fn longest_write_gap_ms(&self) -> Option<f64> {
-        self.availability.longest_gap_ms
-    }
-
     fn allows_stale_reads(&self) -> bool {
         !self.fresh_reads
     }
@@ -48,8 +44,6 @@ impl Explained for cart::Results {
         let carts = counted(self.cart_count, "cart");
         let mut rows =
             vec![("additions", format!("{acknowledged} of {attempted} acknowledged, in {carts}"))];
-        let gap = self.availability.longest_gap_ms.map(millis);
-        rows.extend(gap.map(|gap| ("longest gap", format!("{gap} without an acknowledged write"))));
 
         if self.stale_count > 0 {
             let stale = counted(self.stale_count, "item");

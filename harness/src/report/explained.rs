@@ -55,11 +55,6 @@ pub(crate) trait Explained: Check {
         false
     }
 
-    /// The longest time without an acknowledged write, if the checker measures it.
-    fn longest_write_gap_ms(&self) -> Option<f64> {
-        None
-    }
-
     /// The statistics that `--verbose` prints.
     fn details(&self) -> Vec<Row>;
 }

@@ -38,6 +38,11 @@ pub(super) fn render(results: &Results<impl Check>, summary: &Summary) -> anyhow
         status.set_message(format!("{sentence}; reproduce: {}", results.command));
         suite.add_test_case(TestCase::new(*claim, status));
     }
+    if let Some((name, text)) = summary.untested_fsync() {
+        let mut status = TestCaseStatus::skipped();
+        status.set_message(text.as_str());
+        suite.add_test_case(TestCase::new(*name, status));
+    }
 
     let mut conclusive = TestCaseStatus::success();
     let totals = results.judged.check.totals();

@@ -32,6 +32,7 @@ use serde::Serialize;
 pub(crate) use explained::Explained;
 pub(crate) use failure::Failure;
 pub use file::{Checked, Checker, check_file};
+pub(crate) use summary::FSYNC;
 pub use summary::Summary;
 
 use self::{explained::Finished, history::History, statistics::Statistics};
@@ -43,6 +44,9 @@ struct ResultsFile<'a, C> {
     #[serde(flatten)]
     results: &'a Results<C>,
     statistics: &'a Statistics,
+    /// Why fsync was not tested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fsync: Option<&'a str>,
 }
 
 /// Writes `results.json`, `report.html`, `junit.xml` and `summary.md` into a campaign's directory,
@@ -72,7 +76,8 @@ pub(crate) fn write(
         let failure = Failure::new(&campaign, &summary, flags);
         dir.write_json(Failure::FILE, &failure)?;
     }
-    dir.write_json("results.json", &ResultsFile { results, statistics: &statistics })?;
+    let fsync = summary.untested_fsync().map(|(_, text)| text.as_str());
+    dir.write_json("results.json", &ResultsFile { results, statistics: &statistics, fsync })?;
     dir.write("report.html", &page::render(&campaign, &summary, &logs(dir)))
 }
 

@@ -39,7 +39,7 @@ pub(super) struct Statistics {
     write_latency_ms: Option<Percentiles>,
     #[serde(skip)]
     reads: Reads,
-    /// `read_availability` as a percentage.
+    /// `read_availability` in words.
     #[serde(skip)]
     readable: Option<String>,
 }
@@ -69,22 +69,23 @@ impl Statistics {
             strict_write_availability: availability(ClientKind::Strict),
             pinned_write_availability: availability(ClientKind::Pinned),
             read_availability: history.availability.cart_reads.fraction(),
-            longest_write_gap_ms: check.longest_write_gap_ms(),
+            longest_write_gap_ms: history.availability.longest_gap_ms,
             stale_read_fraction: fraction(reads.stale, reads.ok),
             degraded_read_fraction: reads.degraded.and_then(|count| fraction(count, reads.ok)),
             latency_ms: Percentiles::of(&history.latencies),
             read_latency_ms: Percentiles::of(&history.read_latencies),
             write_latency_ms: Percentiles::of(&history.write_latencies),
             reads,
-            readable: history.availability.cart_reads.percent(),
+            readable: history.availability.cart_reads.percent().map(|share| {
+                format!("readable {share} of the time {}; ", history.availability.limit())
+            }),
         }
     }
 
     /// The summary's row on cart reads; `None` if none succeeded.
     pub(super) fn reads(&self) -> Option<Row> {
         let Reads { ok, stale, degraded } = self.reads;
-        let readable = self.readable.iter().map(|share| format!("readable {share} of the time; "));
-        let mut text: String = readable.collect();
+        let mut text = self.readable.clone().unwrap_or_default();
         text += &format!("{} of {} were stale", percent(stale, ok), thousands(ok));
         text.extend(degraded.map(|count| format!(", {} degraded", percent(count, ok))));
         (ok > 0).then_some(("reads", text))
@@ -180,7 +181,8 @@ mod tests {
         let events: Vec<_> = events.into_iter().zip(0..).map(timed).collect();
         let statistics = Statistics::new(&cart::check(&events), &History::new(events, &[]));
         assert_eq!(statistics.stale_read_fraction, Some(2.0 / 8.0));
-        let row = "readable 90.00% of the time; 25.00% of 8 were stale, 50.00% degraded";
+        let row =
+            "readable 90.00% of the time at any latency; 25.00% of 8 were stale, 50.00% degraded";
         assert_eq!(statistics.reads(), Some(("reads", row.to_owned())));
         assert_eq!(statistics.read_availability, Some(0.9));
         assert_eq!(statistics.removed_count, Some(1));

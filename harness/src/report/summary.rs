@@ -30,6 +30,8 @@ use crate::{
 
 /// The maximum number of lines of an explanation without `--verbose`.
 pub(super) const MAX_LINES: usize = 5;
+/// The label of the fact that fsync was not tested, and the name of its skipped JUnit test case.
+pub(crate) const FSYNC: &str = "fsync";
 /// The width of the column of labels.
 const LABEL_WIDTH: usize = 14;
 /// The width at which explanations are wrapped, so that lines fit in 100 columns.
@@ -155,7 +157,12 @@ impl Summary {
     /// Says that a live campaign had no power loss.
     pub(super) fn note_untested_fsync(&mut self) {
         let text = "not tested: only the nemesis `power` discards unsynced writes";
-        self.facts.push(("fsync", text.to_owned()));
+        self.facts.push((FSYNC, text.to_owned()));
+    }
+
+    /// Returns the fact that fsync was not tested, which every report must show.
+    pub(super) fn untested_fsync(&self) -> Option<&Row> {
+        self.facts.iter().find(|(label, _)| *label == FSYNC)
     }
 
     /// Says in the first line if availability was not judged, and reports the writes in stalls.
@@ -340,9 +347,10 @@ pub(super) fn list(counts: &BTreeMap<&str, u64>) -> String {
 }
 
 /// Reports the availability of writes. For carts, the headline figure is that of the sloppy clients
-/// that may fail over, and the other kinds follow. The latency is that of all clients.
+/// that may fail over, and the other kinds follow. The gap is that of all clients.
 pub(super) fn availability(history: &History) -> Option<Row> {
-    let mut text = format!("writable {} of the time", history.availability.writes().percent()?);
+    let writable = history.availability.writes().percent()?;
+    let mut text = format!("writable {writable} of the time {}", history.availability.limit());
     let share = |kind| history.availability.cart_writes.get(&kind)?.percent();
     let others: Vec<_> = [(ClientKind::Strict, "strict"), (ClientKind::Pinned, "pinned")]
         .iter()
@@ -351,7 +359,8 @@ pub(super) fn availability(history: &History) -> Option<Row> {
     if !others.is_empty() {
         text += &format!(" ({})", others.join(", "));
     }
-    text.extend(history.latency_ms(0.999).map(|ms| format!(", p99.9 latency {}", millis(ms))));
+    let gap = history.availability.longest_gap_ms;
+    text.extend(gap.map(|ms| format!(", longest gap {}", millis(ms))));
     Some(("availability", text))
 }
 

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     progress::say,
-    report::{brief, junit},
+    report::{FSYNC, brief, junit},
     run_dir::RunDir,
     runtime,
     words::{counted, relative},
@@ -147,7 +147,14 @@ fn reports(outcome: &Outcome) -> anyhow::Result<(Vec<TestSuite>, String)> {
 
 fn table(entries: &[&Entry]) -> String {
     let rows: Vec<_> = entries.iter().map(|entry| entry.row.as_str()).collect();
-    format!("seed  verdict  acknowledged  lost  directory\n{}", rows.join("\n"))
+    let mut table = format!("seed  verdict  acknowledged  lost  directory\n{}", rows.join("\n"));
+
+    let cases = entries.iter().flat_map(|entry| &entry.suites).flat_map(|suite| &suite.test_cases);
+    let untested = cases.filter(|case| case.name.as_str() == FSYNC).count();
+    if untested > 0 {
+        table += &format!("\nfsync not tested in {}", counted(untested as u64, "seed"));
+    }
+    table
 }
 
 fn row(seed: u64, outcome: &Outcome) -> String {

@@ -44,6 +44,7 @@ use std::path::Path;
 pub use results::{
     Anomaly, Availability, Class, Diverged, Excused, OpCounts, Results, ShownCounts,
 };
+pub use timeline::WriteGaps;
 pub use wait::{DESTROY_DISKS, START_WAIT, STOP_WAIT};
 
 use self::{argument::Argument, batch::Batch, checker::CartChecker};

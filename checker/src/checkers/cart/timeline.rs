@@ -57,7 +57,7 @@ const RESUMED_WITHIN_NS: i64 = 1_000_000_000;
 
 /// Counts writes and measures write gaps: periods with attempts but no acknowledgement.
 #[derive(Debug, Default)]
-pub(crate) struct WriteGaps {
+pub struct WriteGaps {
     attempts: u64,
     acknowledged: u64,
     outstanding: u64,
@@ -72,7 +72,8 @@ pub(crate) struct WriteGaps {
 }
 
 impl WriteGaps {
-    pub(crate) fn begin(&mut self, time: i64) {
+    /// Records the invocation of a write. All times are in nanoseconds.
+    pub fn begin(&mut self, time: i64) {
         self.record_time(time);
         self.attempts += 1;
         self.outstanding += 1;
@@ -83,7 +84,8 @@ impl WriteGaps {
         self.waiting_since.get_or_insert(time);
     }
 
-    pub(crate) fn acknowledge(&mut self, time: i64) {
+    /// Records the acknowledgement of a write that has begun.
+    pub fn acknowledge(&mut self, time: i64) {
         self.record_time(time);
         self.acknowledged += 1;
         self.outstanding -= 1;
@@ -92,7 +94,7 @@ impl WriteGaps {
     }
 
     /// Records a failed or indeterminate write. The gap continues if another write starts soon.
-    pub(crate) fn give_up(&mut self, time: i64) {
+    pub fn give_up(&mut self, time: i64) {
         self.record_time(time);
         self.outstanding -= 1;
         if self.outstanding == 0 {
@@ -102,7 +104,7 @@ impl WriteGaps {
     }
 
     /// Returns the availability. A gap that is still open ends at the last write event.
-    pub(crate) fn finish(mut self) -> Availability {
+    pub fn finish(mut self) -> Availability {
         self.close(self.last);
         let known = self.attempts > 0 && !self.timeless;
         Availability {

@@ -40,6 +40,8 @@ pub struct Setup {
     pub workload: Option<Workload>,
     /// The number of clients; 0 if unknown. Process `p` belongs to client `p` modulo this number.
     pub concurrency: u64,
+    /// The timeout of the clients' operations, in milliseconds.
+    pub timeout_ms: Option<u64>,
     /// The minimum number of acknowledged additions or register writes for a valid verdict.
     pub min_additions: u64,
     /// Whether the store promises that no read is stale.
@@ -128,6 +130,7 @@ impl Setup {
         Self {
             workload: Some(plan.workload),
             concurrency: plan.concurrency,
+            timeout_ms: Some(plan.timeout.as_millis() as u64),
             min_additions: plan.min_additions,
             not_judged: quorums.clone().err().filter(|_| plan.workload.has_carts()),
             quorums: quorums.ok(),

@@ -4,7 +4,7 @@
 //! for a timeout sends few requests. Instead, the time between two consecutive writes of a client
 //! counts as available if both succeeded. Reads are measured in the same way.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use cartwheel_campaign::driver::FIRST_BURST_PROCESS;
 use cartwheel_checker::writable::ClientKind;
@@ -18,6 +18,10 @@ pub(crate) struct Availability {
     /// The number of clients. After an unknown outcome, a client adds it to its process number. If
     /// it is 0, which means unknown, each process counts as a client.
     pub(crate) concurrency: u64,
+    /// The time that an operation had to succeed, if the history records it.
+    pub(crate) timeout: Option<Duration>,
+    /// The longest time in which writes were attempted and none was acknowledged.
+    pub(crate) longest_gap_ms: Option<f64>,
     /// The end of the latest quiet point, during which the clients were held back.
     pub(crate) resumed_ns: i64,
     pub(crate) cart_reads: Uptime,
@@ -51,6 +55,14 @@ impl Availability {
         }
         if operation.is_write {
             record(&mut self.all_writes);
+        }
+    }
+
+    /// Names the time limit that the shares rest on: `within 2s`.
+    pub(crate) fn limit(&self) -> String {
+        match self.timeout {
+            Some(timeout) => format!("within {}", humantime::format_duration(timeout)),
+            None => "at any latency".to_owned(),
         }
     }
 

@@ -9,12 +9,13 @@ pub(super) mod staleness;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use cartwheel_campaign::driver::Setup;
 use cartwheel_checker::{
     Event, EventType, Process, ReadError, Value,
-    cart::{CartValue, Item, Shown},
+    cart::{CartValue, Item, Shown, WriteGaps},
     cas_register::CONDITION_FAILED,
     read_events,
     writable::{self, ClientKind},
@@ -113,9 +114,11 @@ impl History {
     pub(super) fn new(events: impl IntoIterator<Item = Event>, lost: &[String]) -> Self {
         let mut history = Self { staleness: Staleness::new(lost), ..Self::default() };
         let mut open = Open::default();
+        let mut gaps = WriteGaps::default();
         for event in events {
             if let Some(setup) = Setup::from_event(&event) {
                 history.availability.concurrency = setup.concurrency;
+                history.availability.timeout = setup.timeout_ms.map(Duration::from_millis);
             }
             if event.process == Process::nemesis() {
                 if event.f == "quiet" && event.value.name() != Some("begins") {
@@ -126,12 +129,21 @@ impl History {
             }
             if event.event_type == EventType::Invoke {
                 history.began_ns.get_or_insert(event.time);
+                if is_write(&event) {
+                    gaps.begin(event.time);
+                }
             }
             if let Some(operation) = open.observe(event) {
+                if operation.is_write && operation.is_ok() {
+                    gaps.acknowledge(operation.completed.time_ns);
+                } else if operation.is_write {
+                    gaps.give_up(operation.completed.time_ns);
+                }
                 history.count(&operation);
                 history.staleness.observe(&operation, open.0.values());
             }
         }
+        history.availability.longest_gap_ms = gaps.finish().longest_gap_ms;
         history
     }
 
@@ -217,7 +229,7 @@ impl Operation {
         Self {
             client,
             kind: ClientKind::of(&event),
-            is_write: event.f != "read",
+            is_write: is_write(&event),
             is_http: writable::is_http(&event),
             invoked,
             completed: invoked,
@@ -296,4 +308,8 @@ impl Operation {
         let Some(CartValue::Read { items: Some(items), .. }) = &self.value else { return &[] };
         items
     }
+}
+
+fn is_write(event: &Event) -> bool {
+    event.f != "read"
 }

@@ -28,8 +28,8 @@ pub(super) fn render(
     anomalies.extend(results.judged.ending.violation.as_ref().map(|_| i64::MAX));
     let timeline = Timeline::new(history, anomalies);
     let mut reasons = String::new();
-    for (label, text) in summary.explanations() {
-        let _ = write!(reasons, r#"<tr><th>{label}</th><td>{}</td></tr>"#, escape(&text));
+    for (label, text) in summary.explanations().iter().chain(summary.untested_fsync()) {
+        let _ = write!(reasons, r#"<tr><th>{label}</th><td>{}</td></tr>"#, escape(text));
     }
     format!(
         r#"<!doctype html>
@@ -78,17 +78,15 @@ fn totals(campaign: &Finished<'_, impl Explained>) -> String {
         (0, Some(_)) => ("unknown", unknown()),
         (failures, _) => ("invalid", thousands(failures)),
     };
-    let available = campaign.history.availability.writes().percent();
+    let availability = &campaign.history.availability;
+    let writable = format!("of the time writable {}", availability.limit());
     let totals = [
         ("", thousands(check.acknowledged), acknowledged),
         (class, failures, failure),
         ("", campaign.faults.len().to_string(), "faults injected"),
-        ("", available.unwrap_or_else(unknown), "of the time writable"),
-        (
-            "",
-            campaign.history.latency_ms(0.999).map_or_else(unknown, millis),
-            "p99.9 write latency",
-        ),
+        ("", availability.writes().percent().unwrap_or_else(unknown), writable.as_str()),
+        ("", availability.longest_gap_ms.map_or_else(unknown, millis), "longest write gap"),
+        ("", campaign.history.latency_ms(0.999).map_or_else(unknown, millis), "p99.9 latency"),
     ];
     let tile = |(class, value, name)| {
         format!(r#"<div><dt class="{class}">{value}</dt><dd>{name}</dd></div>"#)

@@ -235,7 +235,7 @@ fn a_page_has_one_count_of_additions_and_one_meaning_of_stale() {
     for part in [
         "✗ 1 of 3 acknowledged additions was lost",
         "✓ no read was stale: 2 checked, 1 of them final",
-        "readable 100% of the time; 0.00% of 1 were stale",
+        "readable 100% of the time at any latency; 0.00% of 1 were stale",
     ] {
         assert!(text.contains(part), "{part} is missing:\n{text}");
     }

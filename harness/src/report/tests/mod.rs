@@ -10,7 +10,7 @@ use cartwheel_campaign::{
     fault::{Kill, NodeNumber},
 };
 use cartwheel_checker::{
-    Event, EventType, HistoryWriter, Verdict,
+    Event, EventType, HistoryWriter, Process, Value, Verdict,
     cart::{self, CartValue, Item, Line, Shown},
     cas_register::{self, CONDITION_FAILED},
     writable::Writable,
@@ -105,8 +105,8 @@ fn only_properties_that_were_exercised_get_a_tick() {
         "  - all replicas converged: not exercised",
         "  faults        1 kill",
         "  fsync         not tested: only the nemesis `power` discards unsynced writes",
-        "  availability  writable 100% of the time, p99.9 latency 2,000 ms",
-        "  reads         readable 100% of the time; 0.00% of 12 were stale",
+        "  availability  writable 100% of the time at any latency, longest gap 2,000 ms",
+        "  reads         readable 100% of the time at any latency; 0.00% of 12 were stale",
         "  report        report.html",
         "  reproduce     cartwheel campaign --seed 1",
     ];
@@ -433,7 +433,7 @@ fn a_failed_condition_counts_as_available() {
     ];
     let results = results_of(cas_register::check(&events), &[]);
     let (summary, _) = report(&events, &results, Backend::Processes);
-    let expected = "writable 100% of the time, p99.9 latency 2.0 ms".to_owned();
+    let expected = "writable 100% of the time at any latency, longest gap 2.0 ms".to_owned();
     assert!(summary.facts.contains(&("availability", expected)), "{:?}", summary.facts);
 }
 
@@ -449,5 +449,30 @@ fn availability_is_reported_by_kind_of_client() {
     }
     let (summary, _) = report(&events, &results(&events, &[]), Backend::Processes);
     let text = summary.lines(false, false).join("\n");
-    assert!(text.contains("writable 100% of the time (strict 0.00%, pinned 0.00%)"), "{text}");
+    assert!(
+        text.contains("100% of the time at any latency (strict 0.00%, pinned 0.00%)"),
+        "{text}"
+    );
+}
+
+#[test]
+fn availability_names_the_timeout_and_the_longest_gap() {
+    let setup: Value = serde_json::from_str(r#"{"timeout-ms": 3000}"#).expect("JSON");
+    let mut events = events(false);
+    events.insert(0, Event { process: Process::harness(), ..Event::nemesis("setup", setup) });
+    let (summary, page) = report(&events, &results(&events, &[]), Backend::Processes);
+    let text = summary.lines(false, false).join("\n");
+    assert!(text.contains("writable 100% of the time within 3s, longest gap 2,000 ms"), "{text}");
+    assert!(page.contains("writable within 3s") && page.contains("longest write gap"), "{page}");
+}
+
+#[test]
+fn every_report_says_that_fsync_was_not_tested() {
+    let events = events(false);
+    let results = results(&events, &[]);
+    let (summary, page) = report(&events, &results, Backend::Processes);
+    for text in [page, markdown::render(&summary), junit::render(&results, &summary).expect("XML")]
+    {
+        assert!(text.contains("fsync") && text.contains("not tested: only"), "{text}");
+    }
 }
