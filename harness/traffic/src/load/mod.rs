@@ -4,7 +4,7 @@
 //! throughput, and latency as such clients see it. In the *open* loop operations are due at a fixed
 //! rate whatever the cluster does, and latency counts from the moment at which an operation was
 //! due, not from its request: a stall is felt by all operations that were due in it (no coordinated
-//! omission).
+//! omission). Only the lateness of the generator's own timer is left out, up to 2 ms.
 //!
 //! No client takes another operation after the time limit. Those in flight end within their
 //! timeout, and the backlog of an open loop is counted as *unsent*.
@@ -29,6 +29,8 @@ pub use workload::{Operation, Workload};
 
 /// The longest latency that is recorded as it is, in nanoseconds: two minutes.
 const MAX_LATENCY_NS: u64 = 120_000_000_000;
+/// The longest delay that is blamed on the timer, which rounds up to a millisecond twice.
+const MAX_TIMER_LAG: Duration = Duration::from_millis(2);
 
 /// The load on a cluster.
 #[derive(Clone, Copy, Debug)]
@@ -163,7 +165,8 @@ async fn run<F: Future<Output = Outcome>>(
     let due = &due;
     let all = &measured;
     let clients = (0..load.clients).map(|client| async move {
-        while let Some(due) = due.next().await {
+        let mut timer_lag = Duration::ZERO;
+        while let Some(due) = due.next(&mut timer_lag).await {
             let sent = Instant::now();
             let is_warm = sent >= counted;
             let result = operate(client, due).await;
@@ -197,8 +200,10 @@ struct Due {
 }
 
 impl Due {
-    /// Waits until an operation is due and returns that time, or `None` at the time limit.
-    async fn next(&self) -> Option<Instant> {
+    /// Waits until an operation is due, and returns the time from which its latency counts, or
+    /// `None` at the time limit. `timer_lag` is how far the timer has put this client behind its
+    /// schedule, which also delays its next operations until it has caught up.
+    async fn next(&self, timer_lag: &mut Duration) -> Option<Instant> {
         // Answers that come at once must not keep the other clients waiting.
         tokio::task::coop::consume_budget().await;
         let now = Instant::now();
@@ -213,8 +218,12 @@ impl Due {
         }
         let number = self.next.replace(self.next.get() + 1);
         let due = self.began + Duration::from_secs_f64(number as f64 / rate as f64);
-        tokio::time::sleep_until(due.into()).await;
-        Some(due)
+        if now < due {
+            tokio::time::sleep_until(due.into()).await;
+            *timer_lag = MAX_TIMER_LAG;
+        }
+        *timer_lag = due.elapsed().min(*timer_lag);
+        Some(due + *timer_lag)
     }
 }
 
@@ -225,7 +234,7 @@ mod tests {
         time::{Duration, Instant},
     };
 
-    use super::{Load, Measured, run};
+    use super::{Due, Load, MAX_TIMER_LAG, Measured, run};
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -330,5 +339,21 @@ mod tests {
         };
         let measured = run(&load, hang_after_twenty, || {}).await;
         assert!(!measured.is_valid(), "{} of {} failed", measured.failed, sent.get());
+    }
+
+    #[tokio::test]
+    async fn only_the_lag_of_the_timer_is_left_out_of_a_latency() {
+        let began = Instant::now();
+        let end = began + 600_000 * MS;
+        let due = Due { began, end, rate: Some(20), total: 2, next: Cell::new(0) };
+        let mut lag = Duration::ZERO;
+        assert_eq!(due.next(&mut lag).await, Some(began), "an overdue operation needs no timer");
+
+        // On a stalled machine, the second operation may be overdue as well.
+        let mut second = std::pin::pin!(due.next(&mut lag));
+        if futures::FutureExt::now_or_never(&mut second).is_none() {
+            let left_out = second.await.expect("an operation") - (began + 50 * MS);
+            assert!(!left_out.is_zero() && left_out <= MAX_TIMER_LAG, "{left_out:?}");
+        }
     }
 }
