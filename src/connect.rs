@@ -47,7 +47,7 @@ pub(crate) struct Certificate {
     #[arg(
         long,
         value_name = "DIR",
-        env = "CARTWHEEL_TLS",
+        env = Certificate::VARIABLE,
         hide_env_values = true,
         help_heading = "Connection"
     )]
@@ -69,6 +69,13 @@ fn parse_cluster(text: &str) -> Result<ClusterId, &'static str> {
 }
 
 impl Certificate {
+    const VARIABLE: &str = "CARTWHEEL_TLS";
+
+    /// Whether `--tls` names a certificate that the environment does not.
+    pub(crate) fn is_explicit(&self) -> bool {
+        self.tls.is_some() && self.tls != std::env::var_os(Self::VARIABLE).map(PathBuf::from)
+    }
+
     /// Reads the certificate.
     pub(crate) fn read(&self) -> Result<Option<Tls>, Failure> {
         let read = self.tls.as_deref().map(Tls::read).transpose();

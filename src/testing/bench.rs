@@ -24,8 +24,11 @@ pub(crate) struct Args {
 pub(crate) fn run(Args { bench: args, certificate }: &Args) -> Result<Exit, Failure> {
     serve::check_node_options(&args.node_option)?;
     args.check().map_err(Failure::arguments)?;
+    if certificate.is_explicit() && args.against.is_empty() {
+        return Err(Failure::arguments("--tls needs --against"));
+    }
     let tls = certificate.read()?;
-    // This is no error, because the certificate may come from the environment.
+    // This is no error, because the certificate comes from the environment.
     if tls.is_some() && args.against.is_empty() {
         output::warning("TLS is used only with --against");
     }

@@ -84,12 +84,51 @@ async fn failed_requests_give_exit_code_2_and_no_latency() {
     ]);
     assert!(code == 2 && output.contains("too few put requests succeeded"), "{code}: {output}");
     assert!(output.replace(' ', "").contains(r#""p99-ms":null"#), "{output}");
+
+    for bucket in ["carts", "logins"] {
+        let (code, output) =
+            cartwheel(&["bench", "--against", &node, "--bucket", bucket, "--skip-fill"]);
+        assert!(code == 255 && output.contains("the get found nothing"), "{code}: {output}");
+    }
 }
 
 #[test]
-fn carts_get_a_size_only_for_additions() {
-    let (code, output) = cartwheel(&["bench", "--operation", "get", "--items", "5"]);
-    assert!(code == 254 && output.contains("need --operation cart-add"), "{code}: {output}");
+fn flags_without_an_effect_are_refused() {
+    for (flags, reason) in [
+        ("--operation get --items 5", "need --operation cart-add"),
+        ("--operation cart-add --bucket lww", "--bucket needs"),
+        ("--during kill --value-size 100B", "--value-size needs"),
+        ("--operation put -r 1", "-r needs"),
+        ("--tls certs", "--tls needs --against"),
+        ("--http --skip-fill", "--skip-fill needs --against"),
+        ("--against h:1 --nodes 3", "cannot be used with"),
+        ("--against h:1 --node-option shards=1", "cannot be used with"),
+        ("--against h:1 --skip-fill --operation put", "--skip-fill needs --operation"),
+        ("--against h:1 --skip-fill --operation get -w 1", "-w needs"),
+        ("--against h:1 --skip-fill --operation get --value-size 1B", "--value-size needs"),
+        ("--against h:1 --skip-fill --operation cart-add --items 5", "cannot be used with"),
+    ] {
+        let arguments: Vec<_> = std::iter::once("bench").chain(flags.split(' ')).collect();
+        let (code, output) = cartwheel(&arguments);
+        assert!(code == 254 && output.contains(reason), "{flags}: {code}: {output}");
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+#[ignore = "slow: benchmarks a live cluster"]
+fn dead_node_discards_the_measurement() {
+    use rustix::process::{Pid, Signal, kill_process};
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let flags = ["bench", "--operation", "put", "--rate", "20", "--time-limit", "3s"];
+    let bench = Running::start(&flags, dir.path());
+    bench.until("put with");
+    let nodes = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", bench.pid()));
+    let nodes = nodes.expect("its children");
+    let last = nodes.split_whitespace().last().and_then(|pid| Pid::from_raw(pid.parse().ok()?));
+    kill_process(last.expect("a node"), Signal::KILL).expect("it runs");
+    assert_eq!(bench.finish(), (String::new(), Some(255)));
 }
 
 #[test]
@@ -135,6 +174,7 @@ fn during_rejects_impossible_faults() {
     for (arguments, reason) in [
         (&["flood"][..], "unknown nemesis 'flood'; expected one of kill, pause"),
         (&["zone"], "needs zones"),
+        (&["upgrade"], "two binaries"),
         (&["partition", "--nodes", "1"], "needs more than --nodes 1"),
         (&["wipe", "--nodes", "2"], "needs more than --nodes 2"),
         (&["kill", "--node-option", "engine=memory"], "restarts nodes"),

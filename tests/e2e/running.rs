@@ -72,8 +72,13 @@ impl Running {
     }
 
     /// Sends ctrl-c and waits for the end. Returns the output since then, and the exit code.
-    pub(crate) fn interrupt(mut self) -> (String, Option<i32>) {
+    pub(crate) fn interrupt(self) -> (String, Option<i32>) {
         kill_process(Pid::from_child(&self.child), Signal::INT).expect("it runs");
+        self.finish()
+    }
+
+    /// Waits for the end. Returns the remaining output, and the exit code.
+    pub(crate) fn finish(mut self) -> (String, Option<i32>) {
         // The output ends with the process, so there is nothing to poll.
         let mut said = String::new();
         loop {

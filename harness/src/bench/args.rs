@@ -2,14 +2,22 @@
 
 use std::time::Duration;
 
+use anyhow::ensure;
 use cartwheel_args::{duration_in, size_in};
 use cartwheel_traffic::load::{Api, Load, Operation, Requests, Workload};
 use clap::Args;
 
-use crate::{bench::during, fault::Nemesis, progress::say, workload::LWW_BUCKET};
+use crate::{
+    bench::during,
+    fault::Nemesis,
+    progress::say,
+    workload::{CART_BUCKET, LWW_BUCKET},
+};
 
 /// The modes that bring their own data.
 const COMPARISONS: [&str; 2] = ["http", "during"];
+/// The default of `--value-size`.
+const VALUE_BYTES: u64 = 100;
 
 /// Arguments of `cartwheel bench`.
 #[derive(Args, Clone, Debug)]
@@ -23,8 +31,8 @@ const COMPARISONS: [&str; 2] = ["http", "during"];
   cartwheel bench --against 127.0.0.1:7400 --json
 
 Exit codes: 0 measured, 2 interrupted, most requests failed or were never sent, or failures took
-most of the time (which --during allows), 254 bad arguments, 255 the cluster cannot be reached or
-filled.")]
+most of the time (which the fault of --during may cause), 254 bad arguments, 255 the cluster cannot
+be reached or filled, or a node that was started here has died.")]
 pub struct BenchArgs {
     /// Duration of each measurement
     #[arg(long, default_value = "10s", value_name = "DURATION",
@@ -45,7 +53,7 @@ pub struct BenchArgs {
         hide_possible_values = true,
         help_heading = "Workload"
     )]
-    pub operation: Option<Operation>,
+    pub(super) operation: Option<Operation>,
     /// Number of concurrent clients
     #[arg(long, default_value_t = 64, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=10_000), help_heading = "Workload")]
@@ -58,10 +66,10 @@ pub struct BenchArgs {
     #[arg(long, default_value_t = 100_000, value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..=10_000_000), help_heading = "Workload")]
     pub keys: u64,
-    /// Size of each value
-    #[arg(long, default_value = "100B", value_name = "SIZE", value_parser = size_in("1B", "1MiB"),
+    /// Size of each value [default: 100B]
+    #[arg(long, value_name = "SIZE", value_parser = size_in("1B", "1MiB"),
         help_heading = "Workload")]
-    pub value_size: u64,
+    pub(super) value_size: Option<u64>,
     /// Number of items that each cart starts with
     #[arg(long, default_value_t = 0, value_name = "N", conflicts_with_all = COMPARISONS,
         value_parser = clap::value_parser!(u16).range(..=900), help_heading = "Workload")]
@@ -70,9 +78,10 @@ pub struct BenchArgs {
     #[arg(long, default_value_t = 0, value_name = "N", conflicts_with_all = COMPARISONS,
         value_parser = clap::value_parser!(u16).range(..=2_048), help_heading = "Workload")]
     pub removals: u16,
-    /// Bucket. Blind puts accumulate in a bucket that keeps siblings, so use update there
-    #[arg(long, default_value = LWW_BUCKET, value_name = "NAME", help_heading = "Workload")]
-    pub bucket: String,
+    /// Bucket. Blind puts accumulate in a bucket that keeps siblings, so use update there [default:
+    /// lww; carts for cart-add]
+    #[arg(long, value_name = "NAME", help_heading = "Workload")]
+    pub(super) bucket: Option<String>,
     /// Read quorum [default: the bucket's]
     #[arg(short, long, help_heading = "Workload")]
     pub r: Option<u8>,
@@ -95,11 +104,13 @@ pub struct BenchArgs {
         visible_alias = "node",
         value_name = "HOST:PORT",
         value_delimiter = ',',
+        conflicts_with_all = ["nodes", "node_option"],
         help_heading = "Cluster"
     )]
     pub against: Vec<String>,
     /// Do not write the keys or carts first, because an earlier run has written them
-    #[arg(long, requires = "against", help_heading = "Cluster")]
+    #[arg(long, conflicts_with_all = ["items", "removals"],
+        help_heading = "Cluster")]
     pub skip_fill: bool,
     /// Also measure the HTTP API on the same nodes
     #[arg(long, conflicts_with = "against", help_heading = "Comparisons")]
@@ -115,14 +126,59 @@ impl BenchArgs {
     /// Checks the combinations of arguments that clap cannot.
     ///
     /// # Errors
-    /// The fault of `--during` is impossible on this cluster, or carts are given a size for another
-    /// operation.
+    /// The fault of `--during` is impossible on this cluster, or a flag would have no effect.
     pub fn check(&self) -> anyhow::Result<()> {
-        anyhow::ensure!(
-            self.items + self.removals == 0 || self.operation == Some(Operation::CartAdd),
+        let is_cart_add = self.operation() == Some(Operation::CartAdd);
+        let is_put = self.operation() == Some(Operation::Put);
+        ensure!(
+            self.items + self.removals == 0 || is_cart_add,
             "--items and --removals need --operation cart-add"
         );
+        ensure!(
+            !is_cart_add || self.bucket() == CART_BUCKET,
+            "--bucket needs --operation put, get or update: cart-add always uses {CART_BUCKET}"
+        );
+        ensure!(
+            self.value_size.is_none() || self.value_bytes().is_some(),
+            "--value-size needs --operation put or update, or get without --skip-fill"
+        );
+        ensure!(self.r.is_none() || !(is_put || is_cart_add), "-r needs --operation get or update");
+        ensure!(
+            self.w.is_none() || !self.is_read_only(),
+            "-w needs writes, and --operation get with --skip-fill makes none"
+        );
+        ensure!(
+            !(self.skip_fill && is_put),
+            "--skip-fill needs --operation get, update or cart-add"
+        );
+        ensure!(!(self.skip_fill && self.against.is_empty()), "--skip-fill needs --against");
         self.during.map_or(Ok(()), |nemesis| during::draw(self, nemesis).map(drop))
+    }
+
+    /// Returns the only operation that is measured; `None` for puts and gets.
+    pub(super) fn operation(&self) -> Option<Operation> {
+        self.operation.or(self.during.and(Some(Operation::CartAdd)))
+    }
+
+    /// Returns the bucket of all requests.
+    pub(super) fn bucket(&self) -> &str {
+        match &self.bucket {
+            Some(name) => name,
+            None if self.operation() == Some(Operation::CartAdd) => CART_BUCKET,
+            None => LWW_BUCKET,
+        }
+    }
+
+    /// Returns the length of the values that are written; `None` if there are none.
+    pub(super) fn value_bytes(&self) -> Option<u64> {
+        if self.is_read_only() || self.operation() == Some(Operation::CartAdd) {
+            return None;
+        }
+        Some(self.value_size.unwrap_or(VALUE_BYTES))
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.skip_fill && self.operation() == Some(Operation::Get)
     }
 
     /// Prints a progress message, unless the output is JSON.
@@ -147,8 +203,8 @@ impl BenchArgs {
             Api::Http(_) => "http",
         };
         let Self { seed, keys, r, w, .. } = *self;
-        let value_bytes = self.value_size as usize;
-        let workload = Workload { seed, keys, prefix, bucket: &self.bucket, value_bytes, r, w };
+        let value_bytes = self.value_bytes().unwrap_or(0) as usize;
+        let workload = Workload { seed, keys, prefix, bucket: self.bucket(), value_bytes, r, w };
         Requests { workload, api }
     }
 

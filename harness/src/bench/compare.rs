@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use cartwheel_traffic::load::{Api, HttpApi, Requests};
+use cartwheel_traffic::load::{Api, HttpApi, Operation, Requests};
 
 use super::{BenchArgs, Comparison, Target};
 use crate::cluster::Cluster;
@@ -29,7 +29,7 @@ pub(super) async fn measure(
 ) -> anyhow::Result<Vec<Comparison>> {
     let target = Target::start(args, binary, dir).await?;
     let comparisons = run_rounds(args, &target).await;
-    target.stop().await;
+    target.stop().await?;
     comparisons
 }
 
@@ -39,8 +39,14 @@ async fn run_rounds(args: &BenchArgs, target: &Target) -> anyhow::Result<Vec<Com
     let http = HttpApi::new(addresses.collect::<anyhow::Result<_>>()?);
     let sides = [("cartwheel", Api::Client(&target.client)), ("http", Api::Http(&http))];
     for (name, api) in sides {
-        args.progress(&format!("{name}: writing {} keys …", args.keys));
-        fill(&args.requests(api)).await.context(name)?;
+        let requests = args.requests(api);
+        if args.operation() == Some(Operation::CartAdd) {
+            wait_until_ready(&requests, Operation::CartAdd).await.context(name)?;
+        } else {
+            wait_until_ready(&requests, Operation::Put).await.context(name)?;
+            args.progress(&format!("{name}: writing {} keys …", args.keys));
+            requests.fill().await.context(name)?;
+        }
     }
 
     let mut comparisons = Vec::new();
@@ -59,12 +65,12 @@ async fn run_rounds(args: &BenchArgs, target: &Target) -> anyhow::Result<Vec<Com
     Ok(comparisons)
 }
 
-/// Waits until a side accepts a write, then writes every key.
-async fn fill(requests: &Requests<'_>) -> anyhow::Result<()> {
+/// Waits until a side accepts a write.
+async fn wait_until_ready(requests: &Requests<'_>, write: Operation) -> anyhow::Result<()> {
     let began = Instant::now();
-    while let Err(error) = requests.fill(0..1).await {
+    while let Err(error) = requests.probe(write).await {
         ensure!(began.elapsed() < READY_TIMEOUT, error);
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    requests.fill(1..requests.workload.keys).await
+    Ok(())
 }

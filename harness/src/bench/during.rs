@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use cartwheel_traffic::load::{self, Api, Measured, Operation, Outcome};
 use futures::future::{Either, join, select};
 use serde::Serialize;
@@ -53,10 +53,11 @@ pub struct Phase {
     pub longest_gap_ms: f64,
 }
 
-/// Whether the nemesis works on a benchmark's cluster, which has one zone, mounts no disks and
-/// runs on loopback. Only the driver of a campaign carries out `wait`.
+/// Whether the nemesis works on a benchmark's cluster, which has one zone and one binary, mounts no
+/// disks and runs on loopback. Only the driver of a campaign carries out `wait`.
 fn is_supported(nemesis: &Nemesis) -> bool {
     nemesis != Nemesis::WAIT
+        && nemesis != Nemesis::UPGRADE
         && !nemesis.needs(Need::Zones)
         && !nemesis.needs(Need::OwnDisks)
         && !nemesis.needs(Need::KernelNetwork)
@@ -74,7 +75,7 @@ pub(super) fn parse(name: &str) -> Result<&'static Nemesis, String> {
     if is_supported(nemesis) {
         return Ok(nemesis);
     }
-    let reason = "it needs zones, mounted disks or a history, which only `campaign` sets up";
+    let reason = "it needs zones, mounted disks, two binaries or a history, as in a campaign";
     Err(format!("{reason}; choose one of {}", supported()))
 }
 
@@ -107,11 +108,11 @@ pub(super) async fn measure(
     cluster: &ProcessCluster,
     fault: &Fault,
 ) -> anyhow::Result<FaultReport> {
-    let operation = args.operation.unwrap_or(Operation::CartAdd);
+    let operation = args.operation().expect("--during has a default operation");
     let requests = args.requests(Api::Client(&cluster.client().library));
     if operation != Operation::CartAdd {
         args.progress(&format!("writing {} keys …", args.keys));
-        requests.fill(0..args.keys).await?;
+        requests.fill().await?;
     }
     args.progress(&format!("{} before, during and after {fault} …", operation.name()));
 
@@ -144,9 +145,6 @@ pub(super) async fn measure(
         Either::Right((error, _)) => Err(error),
     }
     .with_context(|| fault.to_string())?;
-    if let Some(error) = cluster.unexpected_errors().first() {
-        bail!("{error}");
-    }
 
     // The backlog consists of the operations that were due last.
     for phase in measured.borrow_mut().iter_mut().rev() {

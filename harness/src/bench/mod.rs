@@ -12,7 +12,7 @@ mod report;
 
 use std::{cell::Cell, fs, path::Path, time::Duration};
 
-use anyhow::Context;
+use anyhow::{Context, anyhow, ensure};
 use cartwheel_campaign::driver::Stop;
 use cartwheel_client::{ConnectOptions, Tls};
 use cartwheel_traffic::{
@@ -20,13 +20,17 @@ use cartwheel_traffic::{
     load::{self, Api, Operation, Requests},
 };
 use futures::future::join;
+use uuid::Uuid;
 
 pub use args::BenchArgs;
 pub use during::{FaultReport, Phase};
 pub use report::{Comparison, Report, Row};
 
 use crate::{
-    cluster::process::{ClusterSpec, NetworkKind, ProcessCluster},
+    cluster::{
+        Cluster as _,
+        process::{ClusterSpec, NetworkKind, ProcessCluster},
+    },
     fault::Need,
     runtime,
 };
@@ -38,9 +42,10 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// from the main thread, outside any async runtime. `tls` is the certificate for `--against`.
 ///
 /// # Errors
-/// The cluster cannot be started or reached, or its directory cannot be removed.
+/// The cluster cannot be started or reached, a node dies, or its directory cannot be removed.
 pub fn run(args: &BenchArgs, binary: &Path, tls: Option<Tls>) -> anyhow::Result<Option<Report>> {
-    let dir = std::env::current_dir()?.join(format!(".cartwheel-bench-{}", std::process::id()));
+    // A killed benchmark leaves its directory behind, and process ids repeat in containers.
+    let dir = std::env::current_dir()?.join(format!(".cartwheel-bench-{}", Uuid::now_v7()));
     let stop = Stop::default();
     let measured = runtime::of_one_thread()?.block_on(async {
         // The first branch installs the signal handlers before the second creates anything.
@@ -79,7 +84,7 @@ async fn measure(
         let spec = ClusterSpec { network, ..cluster_spec(args, binary, dir) };
         let cluster = ProcessCluster::start(&spec).await?;
         let measured = during::measure(args, &cluster, &fault).await;
-        cluster.stop().await;
+        stop(&cluster).await?;
         return Ok(Report { during: Some(measured?), ..Report::new(args) });
     }
 
@@ -102,7 +107,7 @@ async fn measure(
             break;
         }
     }
-    target.stop().await;
+    target.stop().await?;
     Ok(Report { rows, ..Report::new(args) })
 }
 
@@ -110,6 +115,14 @@ fn cluster_spec(args: &BenchArgs, binary: &Path, dir: &Path) -> ClusterSpec {
     let options = args.node_option.clone();
     let first_http_port = args.http.then_some(0);
     ClusterSpec { options, first_http_port, ..ClusterSpec::in_dir(binary, args.nodes.into(), dir) }
+}
+
+/// Stops the nodes. Fails if one has died, because the figures are then those of fewer nodes.
+async fn stop(cluster: &ProcessCluster) -> anyhow::Result<()> {
+    cluster.stop().await;
+    let errors = cluster.unexpected_errors();
+    ensure!(errors.is_empty(), "the measurement is discarded: {}", errors.join("; "));
+    Ok(())
 }
 
 /// The cluster that is measured.
@@ -135,8 +148,8 @@ impl Target {
         let client =
             LazyClient::new(addresses, ConnectOptions { tls, ..ConnectOptions::default() });
         let layout = client.connect().await.context("no node is reachable")?.directory();
-        let name = &args.bucket;
-        anyhow::ensure!(
+        let name = args.bucket();
+        ensure!(
             !layout.is_some_and(|layout| layout.bucket(name).is_some_and(|of| of.is_atomic)),
             "the bucket {name} is atomic, and refuses plain writes; choose another --bucket"
         );
@@ -150,23 +163,28 @@ impl Target {
         }
     }
 
-    async fn stop(&self) {
-        if let Some(own) = &self.own {
-            own.stop().await;
+    async fn stop(&self) -> anyhow::Result<()> {
+        match &self.own {
+            Some(own) => stop(own).await,
+            None => Ok(()),
         }
     }
 
-    /// Writes the keys or carts that an operation expects.
+    /// Writes the keys or carts that an operation expects, or checks that an earlier run has.
     async fn fill(
         &self,
         args: &BenchArgs,
         requests: &Requests<'_>,
         operation: Operation,
     ) -> anyhow::Result<()> {
-        if operation == Operation::Get && !args.skip_fill {
-            requests.fill(0..args.keys).await?;
+        if args.skip_fill {
+            let found = requests.probe(Operation::Get).await;
+            return found.map_err(|why| anyhow!("--skip-fill needs {} keys: {why}", args.keys));
         }
-        if args.items + args.removals > 0 && !args.skip_fill {
+        if matches!(operation, Operation::Get | Operation::Update) {
+            requests.fill().await?;
+        }
+        if args.items + args.removals > 0 {
             args.progress(&format!("filling {} carts …", args.keys));
             let workload = &requests.workload;
             workload.fill_carts(&self.client, args.items.into(), args.removals.into()).await?;

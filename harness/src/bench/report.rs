@@ -16,9 +16,9 @@ pub struct Report {
     pub nodes: Option<u16>,
     /// The number of keys.
     pub keys: u64,
-    /// The length of values.
-    pub value_bytes: u64,
-    /// The number of processors of this machine, which clients and nodes share.
+    /// The length of values; `None` if this run wrote none.
+    pub value_bytes: Option<u64>,
+    /// The number of processors of this machine, which the clients share with their own nodes.
     pub processors: usize,
     /// One row per operation and number of clients.
     pub rows: Vec<Row>,
@@ -70,7 +70,7 @@ impl Report {
         Self {
             nodes: args.against.is_empty().then_some(args.nodes),
             keys: args.keys,
-            value_bytes: args.value_size,
+            value_bytes: args.value_bytes(),
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             rows: Vec::new(),
             comparisons: Vec::new(),
@@ -78,29 +78,26 @@ impl Report {
         }
     }
 
-    /// Returns the first measurement that is not [valid](Row::valid). The phases of `--during` are
-    /// not judged, because an outage is what they measure.
+    /// Returns the first measurement that is not [valid](Row::valid). Of `--during`, only the
+    /// phase before the fault is judged, because an outage is what the others measure.
     pub fn first_invalid(&self) -> Option<&Row> {
         let rounds = self.comparisons.iter().flat_map(|comparison| &comparison.rounds);
-        self.rows.iter().chain(rounds).find(|row| !row.valid)
+        let before = self.during.iter().map(|during| &during.phases[0].row);
+        self.rows.iter().chain(rounds).chain(before).find(|row| !row.valid)
     }
 
     /// A table with a line for each measurement.
     pub fn table(&self) -> String {
         let nodes = self.nodes.map_or("a running cluster".to_owned(), |n| format!("{n} nodes"));
-        let machine = format!("clients and nodes share {} processors", self.processors);
+        let users = if self.nodes.is_some() { "clients and nodes" } else { "the clients" };
         let mut table = match &self.during {
             Some(during) => during.table(),
             None if self.comparisons.is_empty() => self.table_of_rows(),
             None => comparison_table(&self.comparisons),
         };
-        // Writing to a string cannot fail.
-        let _ = write!(
-            table,
-            "{nodes}, {} keys, values of {} bytes; {machine}",
-            self.keys, self.value_bytes
-        );
-        table
+        table += &format!("{nodes}, {} keys", self.keys);
+        table.extend(self.value_bytes.map(|bytes| format!(", values of {bytes} bytes")));
+        table + &format!("; {users} share {} processors", self.processors)
     }
 
     fn table_of_rows(&self) -> String {

@@ -7,11 +7,11 @@ use axum::{
     body::Bytes,
     http::{Request, header::CONTENT_TYPE, request::Builder},
 };
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::workload::{Operation, TIMEOUT, Workload};
+use super::workload::{NOT_FOUND, Operation, TIMEOUT, Workload};
 use crate::http::HttpClient;
 
 /// The HTTP ports of the nodes.
@@ -20,9 +20,10 @@ pub struct HttpApi {
     addresses: Vec<SocketAddr>,
 }
 
-/// The part of a register's response that an update needs.
+/// The part of a register's response that a benchmark needs.
 #[derive(Deserialize)]
 struct Register {
+    values: Vec<IgnoredAny>,
     context: Option<String>,
 }
 
@@ -45,7 +46,7 @@ impl HttpApi {
         let register = format!("http://{address}/v1/buckets/{}/keys/{key}", workload.bucket);
         let r = workload.r.map(|r| format!("r={r}"));
         let w = workload.w.map(|w| format!("w={w}"));
-        let get = || self.send(Request::get(with_query(&register, &[&r])), String::new());
+        let get = || self.read(with_query(&register, &[&r]));
         let put = |context: Option<String>| {
             let context = context.map(|context| format!("context={context}"));
             let request = Request::put(with_query(&register, &[&w, &context]));
@@ -54,11 +55,8 @@ impl HttpApi {
 
         match operation {
             Operation::Put => put(None).await?,
-            Operation::Get => get().await?,
-            Operation::Update => {
-                let Register { context } = serde_json::from_slice(&get().await?)?;
-                put(context).await?
-            }
+            Operation::Get => return get().await.map(drop),
+            Operation::Update => put(get().await?.context).await?,
             Operation::CartAdd => {
                 let url = with_query(&format!("http://{address}/v1/carts/{key}/items"), &[&w]);
                 let request = Request::post(url).header(CONTENT_TYPE, "application/json");
@@ -67,6 +65,14 @@ impl HttpApi {
             }
         };
         Ok(())
+    }
+
+    /// Reads a register, which must have a value.
+    async fn read(&self, url: String) -> anyhow::Result<Register> {
+        let body = self.send(Request::get(url), String::new()).await?;
+        let register: Register = serde_json::from_slice(&body)?;
+        ensure!(!register.values.is_empty(), NOT_FOUND);
+        Ok(register)
     }
 
     /// Sends a request and returns the body of a successful response.

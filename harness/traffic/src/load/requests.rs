@@ -1,7 +1,5 @@
 //! Sends the operations of a benchmark through the client library or over HTTP.
 
-use std::ops::Range;
-
 use anyhow::anyhow;
 use futures::{StreamExt as _, TryStreamExt as _, future::LocalBoxFuture, stream};
 
@@ -35,14 +33,23 @@ pub struct Requests<'a> {
 }
 
 impl Requests<'_> {
-    /// Writes the keys with these numbers once, so that gets find something.
+    /// Writes every key once, so that gets find something.
     ///
     /// # Errors
     /// A put fails.
-    pub fn fill(&self, keys: Range<u64>) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+    pub fn fill(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
+        let keys = 0..self.workload.keys;
         let puts = stream::iter(keys).map(|key| self.operate(Operation::Put, key, key));
         let failed = |error| anyhow!("the keys cannot be written: {error}");
         Box::pin(puts.buffer_unordered(FILL_CONCURRENCY).map_err(failed).try_collect())
+    }
+
+    /// Performs one operation on the last key, outside any measurement.
+    ///
+    /// # Errors
+    /// It fails, or reads nothing.
+    pub fn probe(&self, operation: Operation) -> LocalBoxFuture<'_, Outcome> {
+        Box::pin(self.operate(operation, self.workload.keys - 1, 0))
     }
 
     /// Performs one operation on a key. `number` determines the value, or over HTTP the node.

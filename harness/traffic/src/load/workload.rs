@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
-use cartwheel_campaign::workload::CART_BUCKET;
-use cartwheel_client::{Error, Kind, Options};
+use anyhow::{Context as _, ensure};
+use cartwheel_client::{Kind, Options};
 use clap::ValueEnum;
 use futures::future::LocalBoxFuture;
 
@@ -12,6 +11,8 @@ use crate::{burst, client::LazyClient};
 
 /// Timeout of one operation.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+/// The error of a read that finds nothing. It is cheaper than a real one, so it must not count.
+pub(super) const NOT_FOUND: &str = "the get found nothing";
 
 /// An operation that is measured.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
@@ -47,7 +48,7 @@ pub struct Workload<'a> {
     pub keys: u64,
     /// The keys are named `PREFIX-0`, `PREFIX-1` and so on.
     pub prefix: &'a str,
-    /// The bucket of all operations but [`Operation::CartAdd`].
+    /// The bucket, which is `carts` for [`Operation::CartAdd`].
     pub bucket: &'a str,
     /// The length of each value.
     pub value_bytes: usize,
@@ -84,25 +85,28 @@ impl Workload<'_> {
         operation: Operation,
         key: u64,
         number: u64,
-    ) -> Result<(), Error> {
+    ) -> anyhow::Result<()> {
         let client = client.connect().await?;
         let key = self.name(key);
-        let bucket = if operation == Operation::CartAdd { CART_BUCKET } else { self.bucket };
-        let options = Options::bucket(bucket).with_quorums(self.r, self.w).with_timeout(TIMEOUT);
+        let options =
+            Options::bucket(self.bucket).with_quorums(self.r, self.w).with_timeout(TIMEOUT);
 
         match operation {
             Operation::Put => {
                 client.put(key, None, &self.value(number), &options).await?;
             }
             Operation::Get if client.bucket(&options).await?.kind == Kind::Cart => {
-                client.cart_with(key, options).show().await?;
+                let cart = client.cart_with(key, options).show().await?;
+                ensure!(!cart.items.is_empty() || !cart.cancelled.is_empty(), NOT_FOUND);
             }
             Operation::Get => {
-                client.get(key, &options).await?;
+                let found = client.get(key, &options).await?;
+                ensure!(!found.values.is_empty(), NOT_FOUND);
             }
             Operation::Update => {
-                let context = client.get(&key, &options).await?.context;
-                client.put(key, Some(&context), &self.value(number), &options).await?;
+                let found = client.get(&key, &options).await?;
+                ensure!(!found.values.is_empty(), NOT_FOUND);
+                client.put(key, Some(&found.context), &self.value(number), &options).await?;
             }
             Operation::CartAdd => {
                 client.cart_with(key, options).add("milk", 1).await?;
