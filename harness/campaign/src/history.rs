@@ -80,8 +80,18 @@ fn with_value(mut event: Event, value: Option<CartValue>) -> Event {
     event
 }
 
-/// The additions of a cart by add_id, each with the time of its first event.
-type Additions = BTreeMap<Box<str>, (Fate, Duration)>;
+/// The additions of a cart by add_id.
+type Additions = BTreeMap<Box<str>, Tracked>;
+
+/// What the history says about an addition so far.
+#[derive(Debug)]
+struct Tracked {
+    fate: Fate,
+    /// The time of its first event.
+    invoked: Duration,
+    /// Whether a quiet point has followed its acknowledgement.
+    has_converged: bool,
+}
 
 /// What has become of an addition. A later variant overrides an earlier one.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -133,6 +143,8 @@ pub struct LiveAddition {
     pub strict: bool,
     /// The time of its first invocation.
     pub invoked: Duration,
+    /// Whether it was acknowledged before the last quiet point, so that all its owners had it then.
+    pub has_converged: bool,
 }
 
 /// The time during which a fault was active.
@@ -274,7 +286,11 @@ impl Recorder {
     pub fn quiet_point(&self, now: Duration, is_reached: bool) {
         self.nemesis(now, "quiet", if is_reached { "reached" } else { "not reached" });
         if is_reached {
-            self.log().quiet_at = now;
+            let mut log = self.log();
+            log.quiet_at = now;
+            for addition in log.carts.values_mut().flat_map(Additions::values_mut) {
+                addition.has_converged = addition.fate != Fate::Invoked;
+            }
         }
     }
 
@@ -325,11 +341,12 @@ impl Recorder {
         let Some(additions) = log.carts.get(cart) else { return Vec::new() };
         let kept = additions
             .iter()
-            .filter(|(_, (fate, _))| !matches!(fate, Fate::Invoked | Fate::Cancelled));
-        kept.map(|(id, (fate, invoked))| LiveAddition {
+            .filter(|(_, addition)| !matches!(addition.fate, Fate::Invoked | Fate::Cancelled));
+        kept.map(|(id, addition)| LiveAddition {
             add_id: id.to_string(),
-            strict: *fate == Fate::AcknowledgedStrictly,
-            invoked: *invoked,
+            strict: addition.fate == Fate::AcknowledgedStrictly,
+            invoked: addition.invoked,
+            has_converged: addition.has_converged,
         })
         .collect()
     }
@@ -380,8 +397,11 @@ impl Log {
     fn note(&mut self, now: Duration, cart: &str, add_id: &str, fate: Fate) {
         let Some(additions) = self.carts.get_mut(cart) else { return };
         match additions.get_mut(add_id) {
-            Some((known, _)) => *known = fate.max(*known),
-            None => drop(additions.insert(add_id.into(), (fate, now))),
+            Some(known) => known.fate = fate.max(known.fate),
+            None => {
+                let addition = Tracked { fate, invoked: now, has_converged: false };
+                additions.insert(add_id.into(), addition);
+            }
         }
     }
 
@@ -533,11 +553,25 @@ mod tests {
             add_id: add_id.to_owned(),
             strict,
             invoked: Duration::ZERO,
+            has_converged: false,
         };
         assert_eq!(recorder.kept("c"), [kept("a", false), kept("b", true)]);
         let cancel = CartValue::Cancel { cart: "c".to_owned(), add_ids: vec!["a".to_owned()] };
         recorder.invoke(now, &Invocation::by(0), cancel);
         assert_eq!(recorder.kept("c"), [kept("b", true)]);
         assert_eq!(recorder.kept("another"), []);
+    }
+
+    #[test]
+    fn addition_converges_only_at_a_quiet_point_after_its_acknowledgement() {
+        let recorder = Recorder::in_memory();
+        let now = Duration::ZERO;
+        recorder.invoke(now, &Invocation::by(0), add("a"));
+        recorder.quiet_point(now, true);
+        recorder.ok(now, &Invocation::by(0), add("a"));
+        recorder.quiet_point(now, false);
+        assert!(!recorder.kept("c")[0].has_converged);
+        recorder.quiet_point(now, true);
+        assert!(recorder.kept("c")[0].has_converged);
     }
 }

@@ -84,8 +84,12 @@ pub struct Moment {
     /// The end of each loss of a failure domain since the last quiet point. One that has not ended
     /// has [`Duration::MAX`].
     pub losses: Vec<Duration>,
+    /// The same for corruption from before that quiet point, which a node may still notice.
+    pub latent_losses: Vec<Duration>,
     /// The fewest failure domains that the members have spanned.
     pub fewest_domains: usize,
+    /// The same, if a node still counts as a member while it is being replaced.
+    pub fewest_domains_with_lost: usize,
 }
 
 /// One node's store in a snapshot.
@@ -102,6 +106,7 @@ pub struct Store {
 /// Judges the snapshots of one campaign.
 #[derive(Debug)]
 pub struct Judge {
+    n: usize,
     /// The quorums that the campaign asked for. The nodes' own settings are not trusted.
     sloppy_w: usize,
     strict_w: usize,
@@ -122,6 +127,7 @@ impl Judge {
     pub fn new(n: u8, w: Option<u8>, spread: Spread) -> Self {
         let name = BucketName::new(CART_BUCKET).expect("a valid name");
         Self {
+            n: n.into(),
             sloppy_w: w.unwrap_or(majority(n)).into(),
             strict_w: majority(n).into(),
             policy: MergePolicy::of(&Bucket::new(name, Kind::Cart, n)),
@@ -172,8 +178,19 @@ impl Judge {
     /// that."
     fn count_required(&mut self, moment: &Moment, addition: &LiveAddition) -> usize {
         let w = if addition.strict { self.strict_w } else { self.sloppy_w };
+        let promised = w.min(moment.fewest_domains);
         let lost = moment.losses.iter().filter(|end| **end >= addition.invoked).count();
-        let required = w.min(moment.fewest_domains).saturating_sub(lost);
+        let latent = moment.latent_losses.iter().filter(|end| **end >= addition.invoked).count();
+
+        // Latent corruption has probably done no harm. It excuses one copy at most, and none beside
+        // another loss, so that a copy is still required.
+        let mut required = promised.saturating_sub(lost.max(latent.min(1)));
+        if addition.has_converged {
+            // A former owner keeps its copy until all new owners have one (rule H3).
+            let owners = self.n.min(moment.fewest_domains_with_lost);
+            required = owners.saturating_sub(lost + latent).clamp(required, promised);
+        }
+
         self.audit.checked_count += 1;
         self.audit.full_count += u64::from(required == w);
         required

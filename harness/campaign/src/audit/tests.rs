@@ -38,8 +38,18 @@ fn stores(copies: &[Has], spread: Spread) -> Vec<Store> {
 /// Returns a moment with one addition, which was invoked after 10 s.
 fn moment() -> Moment {
     let add_id = Uuid::from_u128(7).to_string();
-    let addition = LiveAddition { add_id, strict: false, invoked: Duration::from_secs(10) };
-    Moment { due: vec![("ann".to_owned(), vec![addition])], fewest_domains: 5, ..Moment::default() }
+    let addition = LiveAddition {
+        add_id,
+        strict: false,
+        invoked: Duration::from_secs(10),
+        has_converged: false,
+    };
+    Moment {
+        due: vec![("ann".to_owned(), vec![addition])],
+        fewest_domains: 5,
+        fewest_domains_with_lost: 5,
+        ..Moment::default()
+    }
 }
 
 fn audit(w: u8, spread: Spread, moment: &Moment, copies: &[Has]) -> Audit {
@@ -76,6 +86,28 @@ fn loss_excuses_one_copy_of_the_additions_that_it_overlaps() {
     assert_eq!(judged(11, &[Live]), (0, 0));
     assert_eq!(judged(11, &[Absent]), (1, 0));
     assert_eq!(judged(9, &[Live]), (1, 1));
+}
+
+#[test]
+fn losses_count_against_all_owners_of_a_converged_addition() {
+    let required = |has_converged, members, lost, latent| {
+        let mut moment = Moment {
+            losses: vec![Duration::MAX; lost],
+            latent_losses: vec![Duration::MAX; latent],
+            fewest_domains_with_lost: members,
+            ..moment()
+        };
+        moment.due[0].1[0].has_converged = has_converged;
+        audit(2, Spread::Node, &moment, &[]).short[0].required
+    };
+    assert_eq!(required(true, 5, 0, 0), 2);
+    assert_eq!(required(true, 3, 1, 0), 2);
+    assert_eq!(required(true, 2, 1, 0), 1);
+    assert_eq!(required(true, 5, 2, 0), 1);
+    assert_eq!(required(true, 5, 1, 1), 1);
+    assert_eq!(required(true, 5, 1, 2), 1);
+    assert_eq!(required(false, 5, 0, 2), 1);
+    assert_eq!(required(false, 5, 1, 1), 1);
 }
 
 #[test]

@@ -19,7 +19,7 @@ use self::{
     freeze::{Frozen, copy_store},
     reader::{Copied, Reader, Snapshot},
 };
-use super::{NodeSlot, NodeSlots, ProcessCluster};
+use super::{NodeSlot, NodeSlots, ProcessCluster, Role};
 use crate::{
     cluster::Cluster as _,
     fault::{Fault, NodeNumber},
@@ -38,6 +38,7 @@ pub(super) struct Auditor {
     counts_zones: bool,
     losses: Vec<Loss>,
     fewest_domains: usize,
+    fewest_domains_with_lost: usize,
     /// The time for which snapshots have disturbed the clients.
     disturbed_for: Duration,
     pub(super) frozen_for: Duration,
@@ -55,7 +56,8 @@ struct Loss {
     /// Whether the loss outlasts a quiet point: a node may notice corruption at any later time.
     is_latent: bool,
     from: Duration,
-    /// When those nodes were gone and every layout change was complete.
+    /// When the victim's [exit](ProcessCluster::note_exit) was observed, or else when those nodes
+    /// were gone and every layout change was complete.
     until: Option<Duration>,
 }
 
@@ -74,6 +76,7 @@ impl ProcessCluster {
             reader: Reader::spawn(dir, judge, served, read)?,
             losses: Vec::new(),
             fewest_domains: usize::MAX,
+            fewest_domains_with_lost: usize::MAX,
             disturbed_for: Duration::ZERO,
             frozen_for: Duration::ZERO,
             error: None,
@@ -95,8 +98,16 @@ impl ProcessCluster {
         self.auditor.lock()
     }
 
-    /// Notes the disks that a fault is about to lose, if any. A `wait` loses its disks only later.
-    pub(super) fn note_fault(&self, fault: &Fault) {
+    /// Notes the members before a join, and the disks that a fault is about to lose, if any.
+    /// A `wait` loses its disks only later.
+    pub(super) async fn note_fault(&self, fault: &Fault) {
+        if matches!(fault, Fault::Join(_)) {
+            let slots = self.slots.lock().await;
+            if let Some(auditor) = self.auditor().as_mut() {
+                auditor.note_members(&slots, self.members());
+            }
+        }
+
         let cost = fault.cost();
         if cost.disks > 0 && !matches!(fault, Fault::Wait(_)) {
             self.note_loss(cost.down, matches!(fault, Fault::Corrupt(_)));
@@ -112,6 +123,20 @@ impl ProcessCluster {
                 until: None,
             });
         }
+    }
+
+    /// Ends the latest loss, that of a wipe, removal or replacement whose victim has exited. A
+    /// later addition reaches that disk only if the node returns, and snapshots then include it.
+    pub(super) async fn note_exit(&self, victim: NodeNumber) {
+        let slots = self.slots.lock().await;
+        let mut auditor = self.auditor();
+        let Some(auditor) = auditor.as_mut() else { return };
+        auditor.losses.last_mut().expect("the fault was noted").until = Some(self.now());
+
+        // The cluster may shrink, and grow again, before the next snapshot.
+        let mut members = self.members();
+        members.retain(|member| *member != victim);
+        auditor.note_members(&slots, members);
     }
 
     /// Takes a snapshot, unless that would starve the clients or fill the disk.
@@ -157,8 +182,7 @@ impl ProcessCluster {
             }
         }
         auditor.losses.retain(|loss| loss.until.is_none_or(|until| until > quiet_at));
-        let domains = auditor.count_domains(slots, self.members());
-        auditor.fewest_domains = auditor.fewest_domains.min(domains);
+        auditor.note_members(slots, self.members());
     }
 
     /// Freezes the nodes and copies their stores. Returns `None` if they do not stop in time.
@@ -191,6 +215,16 @@ impl ProcessCluster {
 }
 
 impl Auditor {
+    /// Notes how many failure domains the members span, without those that are leaving.
+    fn note_members(&mut self, slots: &NodeSlots, mut members: Vec<NodeNumber>) {
+        members.retain(|node| slots.get(node).is_some_and(|slot| slot.role == Role::Serves));
+        self.fewest_domains = self.fewest_domains.min(self.count_domains(slots, members));
+
+        let serving = slots.values().filter(|slot| slot.role == Role::Serves);
+        let domains = self.count_domains(slots, serving.map(|slot| slot.number));
+        self.fewest_domains_with_lost = self.fewest_domains_with_lost.min(domains);
+    }
+
     fn domain(&self, slot: &NodeSlot) -> usize {
         if self.counts_zones { slot.zone.0 } else { slot.number.0 }
     }
@@ -208,22 +242,25 @@ impl Auditor {
         let active = recorder.faults().into_iter().filter(|interval| interval.to.is_none());
         let due = recorder.carts().into_iter().map(|cart| (cart.clone(), recorder.kept(&cart)));
 
-        // Corruption from before the last quiet point has probably done no harm. It excuses one
-        // copy at most, and none beside a current loss, so that a copy is still required.
-        let (old, current): (Vec<_>, Vec<_>) =
-            self.losses.iter().partition(|loss| loss.from < recorder.quiet_at());
-        let old = old.into_iter().max_by_key(|loss| loss.until.unwrap_or(Duration::MAX));
-        let old = old.filter(|_| current.iter().all(|loss| loss.until.is_some()));
-        let losses = current.into_iter().chain(old).flat_map(|loss| {
+        let mut losses = Vec::new();
+        let mut latent_losses = Vec::new();
+        for loss in &self.losses {
             let domains = self.count_domains(slots, loss.nodes.iter().map(|(node, _)| *node));
-            std::iter::repeat_n(loss.until.unwrap_or(Duration::MAX), domains)
-        });
+            let ends = std::iter::repeat_n(loss.until.unwrap_or(Duration::MAX), domains);
+            if loss.from < recorder.quiet_at() {
+                latent_losses.extend(ends);
+            } else {
+                losses.extend(ends);
+            }
+        }
         Moment {
             time,
             faults: active.map(|interval| interval.fault.label()).collect(),
             due: due.collect(),
-            losses: losses.collect(),
+            losses,
+            latent_losses,
             fewest_domains: self.fewest_domains,
+            fewest_domains_with_lost: self.fewest_domains_with_lost,
         }
     }
 }

@@ -36,7 +36,7 @@ impl ProcessCluster {
         if !self.can_begin(fault).await {
             return Ok(false);
         }
-        self.note_fault(fault);
+        self.note_fault(fault).await;
         self.active().insert(id, fault.clone());
         let mut changed = self.network.begin(id, fault, &self.active_faults()).await?;
         changed |= if let Fault::Power(power) = fault {
@@ -67,10 +67,12 @@ impl ProcessCluster {
                 self.changes().begin(change, Some("leaves-completed"));
             }
             Fault::Remove(remove) => {
+                self.note_exit(remove.node).await;
                 let change = Command::Remove(self.node_id(remove.node)?);
                 self.changes().begin(change, Some("removals-completed"));
             }
             Fault::Replace(replace) => {
+                self.note_exit(replace.old).await;
                 let zone = self.zone(replace.old).await.context("there is no node to replace")?;
                 self.start_fresh(replace.new, zone, false).await?;
                 self.replace(self.node_id(replace.old)?, replace.new).await?;
@@ -80,7 +82,11 @@ impl ProcessCluster {
                 let change = Command::Weight(self.node_id(weight.node)?, weight.weight);
                 self.changes().begin(change, Some("weights-completed"));
             }
-            Fault::Wipe(wipe) => self.wipe(wipe.node, wipe.way).await?,
+            Fault::Wipe(wipe) => {
+                self.kill(wipe.node).await?;
+                self.note_exit(wipe.node).await;
+                self.wipe(wipe.node, wipe.way).await?;
+            }
             // The disks are erased when the fault ends.
             Fault::ZoneDestroy(_) => {}
             Fault::Corrupt(corrupt) => {
