@@ -1,14 +1,14 @@
 //! `cartwheel campaign`: runs a workload against a live cluster under a seeded fault schedule, and
 //! checks the history.
 
-use std::path::Path;
+use std::{io::ErrorKind, path::Path};
 
 use cartwheel_campaign::workload::CART_BUCKET;
 use cartwheel_harness::{
-    cluster::process::StoreContents,
+    cluster::process::{StoreContents, Unreadable},
     runner::{self, CampaignArgs, Platform},
 };
-use cartwheel_node::{IS_OPTIMIZED, Salvage};
+use cartwheel_node::{IS_OPTIMIZED, Salvage, StoreError};
 
 use crate::{
     connect::parse_address,
@@ -38,15 +38,28 @@ pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
 }
 
 /// Reads the carts of a store for the audit, as a salvage would.
-fn read_store(data: &Path, scratch: &Path) -> StoreContents {
+fn read_store(data: &Path, scratch: &Path) -> Result<StoreContents, Unreadable> {
     let store = match Salvage::open(data, scratch) {
         Ok(store) => store,
-        Err(why) => return StoreContents { error: Some(why.to_string()), ..Default::default() },
+        // A missing file is a property of the store, such as one that has never been opened.
+        Err(StoreError::Engine(error))
+            if error.os_error().is_some_and(|error| error.kind() != ErrorKind::NotFound) =>
+        {
+            return Err(Unreadable::OsError(error.to_string()));
+        }
+        Err(why) => return Err(Unreadable::CannotOpen(why.to_string())),
     };
     let carts = store
         .records()
         .filter(|(place, _)| place.key.bucket.as_str() == CART_BUCKET)
         .map(|(place, cart)| (String::from_utf8_lossy(&place.key.name).into_owned(), cart))
         .collect();
-    StoreContents { carts, has_served: store.view().is_some(), error: store.corruption([]) }
+    if let Some(error) = store.os_error() {
+        return Err(Unreadable::OsError(error.to_owned()));
+    }
+    Ok(StoreContents {
+        carts,
+        has_served: store.view().is_some(),
+        corruption: store.corruption([]),
+    })
 }

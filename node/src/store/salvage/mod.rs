@@ -6,7 +6,7 @@
 //! store or repair a record is reported as [corruption](Salvage::corruption) (rule I6).
 
 use std::{
-    cell::Cell,
+    cell::{Cell, OnceCell},
     collections::VecDeque,
     fs::{self, File, TryLockError},
     io,
@@ -52,6 +52,7 @@ pub struct Salvage {
     loss: Option<String>,
     /// The number of corrupt records and unreadable key ranges found so far.
     corrupt: Cell<u64>,
+    os_error: OnceCell<String>,
     copy: PathBuf,
 }
 
@@ -99,19 +100,25 @@ impl Salvage {
 
         let identity = identity
             .map(|(store, binding)| (store.id, store.name, binding.map(|binding| binding.cluster)));
-        let (view, newer) = match readable(|| Ok(read_membership(engine.as_ref()))) {
-            Some(Ok(saved)) => (saved.map(|saved| saved.view), None),
-            Some(Err(other @ EngineError::Format(_))) => (None, Some(other)),
-            Some(Err(_)) | None => (None, None),
+        let mut salvage = Self {
+            engine: Arc::clone(&engine),
+            identity,
+            view: None,
+            runs: None,
+            loss,
+            corrupt: Cell::new(0),
+            os_error: OnceCell::new(),
+            copy: copy.to_owned(),
         };
-        let runs = readable(|| Incarnations::read(engine.as_ref()));
 
-        let copy = copy.to_owned();
-        let salvage = Self { engine, identity, view, runs, loss, corrupt: Cell::new(0), copy };
-        if let Some(newer) = newer {
+        match salvage.readable(|| Ok(read_membership(engine.as_ref()))) {
+            Some(Ok(saved)) => salvage.view = saved.map(|saved| saved.view),
             // Its records may have encodings that this build would discard as corrupt.
-            return Err(newer.into());
+            Some(Err(newer @ EngineError::Format(_))) => return Err(newer.into()),
+            Some(Err(error)) => salvage.note_error(&error),
+            None => {}
         }
+        salvage.runs = salvage.readable(|| Incarnations::read(engine.as_ref()));
         Ok(salvage)
     }
 
@@ -130,10 +137,18 @@ impl Salvage {
         self.view.as_ref()
     }
 
+    /// Returns the first OS error in reading the copy. The records that it hid may be intact.
+    pub fn os_error(&self) -> Option<&str> {
+        self.os_error.get().map(String::as_str)
+    }
+
     /// Returns why the store may lack writes that its node acknowledged, or `None` if it is intact.
     /// `peers` are the cluster's other stores, which can reveal a rollback. The result is final
     /// only after all [records](Self::records) have been read.
     pub fn corruption<'a>(&self, peers: impl IntoIterator<Item = &'a Self>) -> Option<String> {
+        if let Some(error) = self.os_error() {
+            return Some(format!("it may be intact, but reading its copy failed: {error}"));
+        }
         if self.loss.is_some() {
             return self.loss.clone();
         }
@@ -156,7 +171,7 @@ impl Salvage {
     }
 
     fn scan(&self, from: &[u8], limit: usize) -> Option<Vec<Entry>> {
-        readable(|| self.engine.scan(from, Some(&[RECORDS + 1]), limit))
+        self.readable(|| self.engine.scan(from, Some(&[RECORDS + 1]), limit))
     }
 
     /// Returns what is left of the record whose main row is given, and counts it if it is corrupt.
@@ -164,7 +179,7 @@ impl Salvage {
         let key = format::parse_record_key(&at[1..]).inspect_err(|_| self.count_corrupt()).ok()?;
         let read = |key: &[u8]| self.engine.read(key);
         if let Ok(main) = main
-            && let Some((record, _)) = readable(|| rows::decode(&at, &main, read))
+            && let Some((record, _)) = self.readable(|| rows::decode(&at, &main, read))
         {
             // A record that awaits repair holds only what was merged since it was found corrupt.
             if record.corrupt.is_some() {
@@ -176,8 +191,20 @@ impl Salvage {
         // A base has its own vector clock, so it merges like a stale replica.
         self.count_corrupt();
         let at = rows::base_key(&at);
-        let base = readable(|| read(&at))??;
+        let base = self.readable(|| read(&at))??;
         Some((key, rows::decode_base(&at, &base).ok()?))
+    }
+
+    /// Runs a read of the engine; `None` if it fails. The engines panic on some corrupt pages.
+    fn readable<T>(&self, read: impl FnOnce() -> Result<T, EngineError>) -> Option<T> {
+        catch_unwind(AssertUnwindSafe(read)).ok()?.inspect_err(|error| self.note_error(error)).ok()
+    }
+
+    /// Remembers an OS error, which is not corruption (rule R2).
+    fn note_error(&self, error: &EngineError) {
+        if let Some(error) = error.os_error() {
+            self.os_error.get_or_init(|| error.to_string());
+        }
     }
 
     fn count_corrupt(&self) {
@@ -220,7 +247,8 @@ impl Records<'_> {
 
     /// Reads the first page of a range of bases, whose heads have been counted as corrupt.
     fn read_bases(&mut self, Range { start, end }: Range<Bytes>) {
-        let scan = |limit| readable(|| self.store.engine.scan(&start, Some(&end), limit));
+        let scan =
+            |limit| self.store.readable(|| self.store.engine.scan(&start, Some(&end), limit));
         let page = scan(PAGE).or_else(|| scan(1)).unwrap_or_default();
         self.bases = key_after(&page).map(|start| start..end);
         self.page.extend(page.into_iter().filter_map(|(at, base)| {
@@ -244,11 +272,6 @@ impl Iterator for Records<'_> {
         }
         self.page.pop_front()
     }
-}
-
-/// Runs a read of the engine; `None` if it fails. The engines panic on some corrupt pages.
-fn readable<T>(read: impl FnOnce() -> Result<T, EngineError>) -> Option<T> {
-    catch_unwind(AssertUnwindSafe(read)).ok()?.ok()
 }
 
 /// Returns the engine key at which the next page begins, unless this one is empty.

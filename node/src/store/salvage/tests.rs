@@ -258,3 +258,15 @@ fn rollback_is_detected_from_an_incarnation_that_a_peer_has_seen() {
     assert_eq!(new.corruption([&old]), None);
     assert!(old.corruption([&new]).is_some_and(|corruption| corruption.contains("rolled back")));
 }
+
+#[test]
+fn os_error_is_told_apart_from_corruption_and_leaves_the_store_incomplete() {
+    let dir = tempfile::tempdir().expect("a directory");
+    drop(empty_store(dir.path(), EngineKind::Fjall, &Options::default()));
+    let store = Salvage::open(dir.path(), &dir.path().join("copy")).expect("it opens");
+    store.readable::<()>(|| Err(EngineError::BadBlock("checksum mismatch".into())));
+    assert_eq!(store.os_error(), None);
+    store.readable::<()>(|| Err(io::Error::other("too many open files").into()));
+    assert_eq!(store.os_error(), Some("too many open files"));
+    assert!(store.corruption([]).is_some_and(|why| why.contains("may be intact")));
+}

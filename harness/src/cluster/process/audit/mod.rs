@@ -14,7 +14,7 @@ use cartwheel_campaign::{
 };
 use parking_lot::MutexGuard;
 
-pub use self::reader::{ReadStore, StoreContents};
+pub use self::reader::{ReadStore, StoreContents, Unreadable};
 use self::{
     freeze::{Frozen, copy_store},
     reader::{Copied, Reader, Snapshot},

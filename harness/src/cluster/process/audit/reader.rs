@@ -26,7 +26,7 @@ const TMPFS: &str = "/dev/shm";
 
 /// Reads the carts in a copy of a data directory. The second argument is an unused path for
 /// temporary files. The caller supplies this, because the harness does not link a storage engine.
-pub type ReadStore = fn(&Path, &Path) -> StoreContents;
+pub type ReadStore = fn(&Path, &Path) -> Result<StoreContents, Unreadable>;
 
 /// What could be read of a store.
 #[derive(Debug, Default)]
@@ -35,8 +35,17 @@ pub struct StoreContents {
     pub carts: BTreeMap<String, Object>,
     /// Whether it has a layout, without which a node stores no record.
     pub has_served: bool,
-    /// Why some or all of it is unreadable.
-    pub error: Option<String>,
+    /// Why it may have lost records.
+    pub corruption: Option<String>,
+}
+
+/// Why the contents of a store are unknown.
+#[derive(Debug)]
+pub enum Unreadable {
+    /// Its files are missing or corrupt.
+    CannotOpen(String),
+    /// The operating system failed, which says nothing about the store.
+    OsError(String),
 }
 
 /// The copies of all stores at one moment.
@@ -151,7 +160,7 @@ impl Worker {
         }
     }
 
-    /// Reads a copy and deletes it. Returns `None` if it is unreadable without an excuse.
+    /// Reads a copy and deletes it. Returns `None` if it is [`Unreadable`] without an excuse.
     fn read(&mut self, copy: &Copied) -> Option<Store> {
         let Copied { node, id, domain, is_lost, ref data, bytes } = *copy;
 
@@ -160,11 +169,19 @@ impl Worker {
         let tmpfs = tmpfs.and_then(|dir| tempfile::tempdir_in(dir).ok());
         let scratch =
             tmpfs.as_ref().map_or(data.with_extension("open"), |dir| dir.path().join("open"));
-        let StoreContents { carts, has_served, error } = (self.read)(data, &scratch);
-        self.served.extend(id.filter(|_| has_served));
-        let error = error.filter(|_| !is_lost && id.is_some_and(|id| self.served.contains(&id)));
+        let contents = (self.read)(data, &scratch);
+        if contents.as_ref().is_ok_and(|contents| contents.has_served) {
+            self.served.extend(id);
+        }
 
-        if let Some(why) = &error {
+        let is_excused = is_lost || id.is_none_or(|id| !self.served.contains(&id));
+        let (carts, error) = match contents {
+            Ok(contents) if is_excused => (Some(contents.carts), None),
+            Ok(contents) => (Some(contents.carts), contents.corruption),
+            Err(Unreadable::CannotOpen(_)) if is_excused => (Some(BTreeMap::new()), None),
+            Err(Unreadable::CannotOpen(why) | Unreadable::OsError(why)) => (None, Some(why)),
+        };
+        if let Some(why) = error {
             self.judge.audit.error.get_or_insert_with(|| {
                 let kept = match fs::rename(data, &self.kept) {
                     Ok(()) => format!("its copy is in {}", relative(&self.kept).display()),
@@ -175,7 +192,7 @@ impl Worker {
         }
         remove(data);
         remove(&scratch);
-        error.is_none().then_some(Store { node, domain, carts })
+        Some(Store { node, domain, carts: carts? })
     }
 }
 
@@ -197,27 +214,45 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn unreadable_store_is_kept_unless_it_is_lost_or_never_served() {
-        for (id, is_lost, is_excused) in [(1, false, false), (1, true, true), (2, false, true)] {
-            let dir = tempfile::tempdir().expect("a directory");
-            let judge = Judge::new(3, None, Spread::Node);
-            let read: ReadStore =
-                |_, _| StoreContents { error: Some("corrupt".into()), ..StoreContents::default() };
-            let reader = Reader::spawn(dir.path().join("snapshots"), judge, [1].into(), read);
-            let mut reader = reader.expect("a thread");
-            let data = reader.next_dir();
-            fs::create_dir(&data).expect("a directory");
-            let node = NodeNumber(0);
-            let stores = vec![Copied { node, id: Some(id), domain: 0, is_lost, data, bytes: 0 }];
-            reader.send(Snapshot { moment: Moment::default(), stores });
+    /// Audits the store of node `id`, where only node 1 has served. Returns whether the snapshot
+    /// was judged, and whether the audit is conclusive.
+    fn audit(read: ReadStore, id: u64, is_lost: bool) -> (bool, bool) {
+        let dir = tempfile::tempdir().expect("a directory");
+        let judge = Judge::new(3, None, Spread::Node);
+        let reader = Reader::spawn(dir.path().join("snapshots"), judge, [1].into(), read);
+        let mut reader = reader.expect("a thread");
+        let data = reader.next_dir();
+        fs::create_dir(&data).expect("a directory");
+        let node = NodeNumber(0);
+        let stores = vec![Copied { node, id: Some(id), domain: 0, is_lost, data, bytes: 0 }];
+        reader.send(Snapshot { moment: Moment::default(), stores });
 
-            let audit = reader.finish();
-            assert_eq!(
-                (audit.error.is_none(), audit.snapshot_count),
-                (is_excused, is_excused.into())
-            );
-            assert_eq!(dir.path().join("unreadable-store").exists(), !is_excused);
+        let audit = reader.finish();
+        assert_eq!(dir.path().join("unreadable-store").exists(), audit.error.is_some());
+        (audit.snapshot_count == 1, audit.error.is_none())
+    }
+
+    #[test]
+    fn store_must_open_unless_it_is_lost_or_never_served() {
+        let read: ReadStore = |_, _| Err(Unreadable::CannotOpen("a file is missing".into()));
+        assert_eq!(audit(read, 1, false), (false, false));
+        assert_eq!(audit(read, 1, true), (true, true));
+        assert_eq!(audit(read, 2, false), (true, true));
+    }
+
+    #[test]
+    fn corrupt_store_is_judged_but_inconclusive_unless_it_is_lost() {
+        let read: ReadStore =
+            |_, _| Ok(StoreContents { corruption: Some("a record".into()), ..Default::default() });
+        assert_eq!(audit(read, 1, false), (true, false));
+        assert_eq!(audit(read, 1, true), (true, true));
+    }
+
+    #[test]
+    fn os_error_is_neither_judged_nor_excused() {
+        let read: ReadStore = |_, _| Err(Unreadable::OsError("too many open files".into()));
+        for (id, is_lost) in [(1, false), (1, true), (2, false)] {
+            assert_eq!(audit(read, id, is_lost), (false, false));
         }
     }
 }
