@@ -70,7 +70,7 @@ fn measure(flags: &str, seconds: u32) -> (usize, [usize; 3]) {
         let path = store.path().join(name);
         fs::write(&path, bytes).expect("a file");
         peak_of(|| {
-            let checked = check_file(&path, None, None, |_| {}).expect("results");
+            let checked = check_file(&path, None, &[], |_| {}).expect("results");
             assert_eq!(checked.summary.verdict(), Verdict::Valid, "{name}");
         })
     });

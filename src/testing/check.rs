@@ -37,9 +37,15 @@ pub(crate) struct Args {
     /// that of the campaign's workload, or cart]
     #[arg(long, value_parser = parse_checker)]
     checker: Option<Checker>,
-    /// Make the verdict unknown unless this property was judged: availability
-    #[arg(long, value_enum, value_name = "PROPERTY", hide_possible_values = true)]
-    require: Option<Required>,
+    /// Make the verdict unknown unless these were judged: availability,copies
+    #[arg(
+        long,
+        value_enum,
+        value_name = "PROPERTY",
+        value_delimiter = ',',
+        hide_possible_values = true
+    )]
+    require: Vec<Required>,
     /// For cas-register, the value before the first write: a JSON scalar or an EDN keyword
     /// [default: null]
     #[arg(long, value_name = "VALUE", value_parser = parse_scalar, allow_negative_numbers = true)]
@@ -79,7 +85,10 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         }
         (_, Some(_)) => return Err(Failure::arguments("--initial needs --checker cas-register")),
     };
-    if args.require.is_some() && matches!(checker, Some(Checker::Set | Checker::SetFull(_))) {
+    if args.require.contains(&Required::Copies) && !matches!(checker, None | Some(Checker::Cart)) {
+        return Err(Failure::arguments("--require copies needs --checker cart"));
+    }
+    if !args.require.is_empty() && matches!(checker, Some(Checker::Set | Checker::SetFull(_))) {
         return Err(Failure::arguments("--require needs --checker cart or writable"));
     }
 
@@ -107,7 +116,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
             is_violated.store(true, Ordering::SeqCst);
             output::note(format!("violation found: {what}"));
         };
-        let checked = check_file(&args.file, checker, args.require, on_violation);
+        let checked = check_file(&args.file, checker, &args.require, on_violation);
         let checked = checked.map_err(Failure::crashed)?;
         let exit = Exit::of_code(checked.summary.verdict().exit_code());
         is_violated.store(exit == Exit::Failed, Ordering::SeqCst);

@@ -17,13 +17,13 @@ pub(super) const CLASS: &str = "disk audit";
 pub(super) const CLAIM: &str = "every acknowledged addition was on W disks";
 
 pub(super) fn property(audit: &Audit, is_conclusive: bool) -> Property {
-    if let Some(why) = &audit.not_run {
-        let sentence = format!("{CLAIM}: not audited, because {why}");
+    if let Some(why) = audit.not_judged() {
+        let sentence = format!("{CLAIM}: not judged, because {why}");
         return Property { claim: CLAIM, status: Status::NotExercised, sentence };
     }
 
     let Audit { short_count, snapshot_count, checked_count, full_count, .. } = *audit;
-    let checked = if full_count == 0 { 0 } else { snapshot_count };
+    let checked = audit.full_snapshot_count;
     let mut property = Property::new(
         CLAIM,
         Evidence { violations: short_count, checked, noun: "snapshot", is_conclusive },
@@ -34,6 +34,9 @@ pub(super) fn property(audit: &Audit, is_conclusive: bool) -> Property {
         ),
     );
     if property.status == Status::Holds {
+        if checked < snapshot_count {
+            property.sentence = format!("{CLAIM}: {checked} of {snapshot_count} snapshots checked");
+        }
         if audit.counts_zones {
             property.sentence += ", counting zones";
         }
@@ -41,8 +44,6 @@ pub(super) fn property(audit: &Audit, is_conclusive: bool) -> Property {
             let full = percent(full_count, checked_count);
             property.sentence += &format!("; lost disks excused copies, so {full} needed all W");
         }
-    } else if property.status == Status::NotExercised && checked_count > 0 {
-        property.sentence += ", because a disk counted as lost in every snapshot";
     }
     property
 }

@@ -67,11 +67,12 @@ impl Checker {
 pub fn check_file(
     path: &Path,
     checker: Option<Checker>,
-    require: Option<Required>,
+    require: &[Required],
     on_violation: impl FnOnce(&str),
 ) -> serde_json::Result<Checked> {
     let mut record = Record::read(path);
-    record.setup.require = require.or(record.setup.require);
+    record.setup.require.retain(|property| !require.contains(property));
+    record.setup.require.extend(require);
     let is_cas = record.setup.workload.is_some_and(Workload::is_cas);
     let default = if is_cas { Checker::CasRegister { initial: Value::Nil } } else { Checker::Cart };
     match checker.unwrap_or(default) {
@@ -141,7 +142,8 @@ fn check_availability(path: &Path, record: &Record) -> serde_json::Result<Checke
     let error = record.error.as_deref().or(found.recovery_doubt());
     let mut summary = Summary::new(found.verdict(), path.display().to_string(), error);
     summary.properties.push(property::writable(&found, error.is_none()));
-    summary.note_excuses(&found);
+    let note = found.not_judged.as_ref().map(|why| Required::Availability.note(why));
+    summary.note_excuses(note.as_slice(), &found);
     let mut results = serde_json::to_value(&found)?;
     results["valid?"] = serde_json::to_value(found.verdict())?;
     if let Some(error) = error {

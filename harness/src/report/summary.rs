@@ -66,7 +66,7 @@ impl Summary {
         traces: &AdditionTraces,
     ) -> Self {
         let Judged { check, always_writable, ending, .. } = judged;
-        let totals = check.totals();
+        let totals = judged.totals();
         let mut summary = Self::new(totals.verdict, subject, totals.error.as_deref());
         let writable = always_writable.clone().unwrap_or_default();
         summary.properties = check.properties(history, &writable);
@@ -88,7 +88,7 @@ impl Summary {
             audit::explain(found, &mut summary.diagnosis);
         }
 
-        summary.note_excuses(&writable);
+        summary.note_excuses(&totals.not_judged, &writable);
         let untested = check.never_succeeded();
         if !untested.is_empty() {
             summary.reasons.push(("not tested", untested.join(", ")));
@@ -165,11 +165,9 @@ impl Summary {
         self.facts.iter().find(|(label, _)| *label == FSYNC)
     }
 
-    /// Says in the first line if availability was not judged, and reports the writes in stalls.
-    pub(super) fn note_excuses(&mut self, writable: &Writable) {
-        if let Some(why) = &writable.not_judged {
-            self.subject += &format!("; availability was not judged: {why}");
-        }
+    /// Says in the first line what was not judged, and reports the writes in stalls.
+    pub(super) fn note_excuses(&mut self, not_judged: &[String], writable: &Writable) {
+        self.subject.extend(not_judged.iter().map(|note| format!("; {note}")));
         let causes = writable.stalled.iter().map(|(cause, count)| (&**cause, *count)).collect();
         let count = writable.stalled.values().sum();
         if count > 0 {

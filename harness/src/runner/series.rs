@@ -165,8 +165,7 @@ fn row(seed: u64, outcome: &Outcome) -> String {
             let verdict = verdict.to_string();
             let lost = lost.map_or_else(|| "-".to_owned(), |lost| lost.to_string());
             let mut row = format!("{seed:<4}  {verdict:<7}  {acknowledged:>12}  {lost:>4}  {dir}");
-            let note = |why| format!("\n      availability was not judged: {why}");
-            row.extend(not_judged.as_ref().map(note));
+            row.extend(not_judged.iter().map(|note| format!("\n      {note}")));
             row
         }
         None => format!("{seed:<4}  no verdict: {}", outcome.error.as_deref().unwrap_or_default()),
@@ -259,7 +258,8 @@ mod tests {
 
     #[test]
     fn valid_seed_says_if_availability_was_not_judged() {
-        let totals = Totals { not_judged: Some("it snowed".to_owned()), ..totals(Verdict::Valid) };
+        let not_judged = vec!["availability was not judged: it snowed".to_owned()];
+        let totals = Totals { not_judged, ..totals(Verdict::Valid) };
         let row = row(7, &Outcome { exit_code: 0, error: None, totals: Some(totals), dir: None });
         assert!(row.contains("availability was not judged: it snowed"), "{row}");
     }

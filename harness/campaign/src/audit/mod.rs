@@ -25,6 +25,8 @@ use crate::{driver::majority, fault::NodeNumber, history::LiveAddition, workload
 
 /// The number of additions whose shortfall is described.
 const MAX_EXAMPLES: usize = 10;
+/// At least one in this many checks must need all W copies, or copies count as not judged.
+const FULL_DIVISOR: u64 = 5;
 
 /// The findings of an audit, as the history's last event records them.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
@@ -40,9 +42,11 @@ pub struct Audit {
     pub counts_zones: bool,
     /// The number of snapshots that were judged.
     pub snapshot_count: u64,
+    /// How many of those required all W copies of some addition.
+    pub full_snapshot_count: u64,
     /// The total time for which snapshots froze the nodes, in milliseconds.
     pub frozen_ms: u64,
-    /// The number of additions in those snapshots. Each counts once per snapshot.
+    /// The number of additions in all snapshots. Each counts once per snapshot.
     pub checked_count: u64,
     /// How many of those needed all W copies, because no lost disk excused one.
     pub full_count: u64,
@@ -122,6 +126,23 @@ struct Survivors {
     add_ids: BTreeSet<AddId>,
 }
 
+impl Audit {
+    /// Returns why copies were not judged, unless they were or there is a shortfall.
+    pub fn not_judged(&self) -> Option<String> {
+        let Self { checked_count, full_count, .. } = *self;
+        if self.not_run.is_some() {
+            self.not_run.clone()
+        } else if checked_count == 0 {
+            Some("the audit checked no addition".to_owned())
+        } else if self.short_count == 0 && full_count < checked_count.div_ceil(FULL_DIVISOR) {
+            let percent = full_count.saturating_mul(100) / checked_count;
+            Some(format!("lost disks or too few members left only {percent} % of the checks at W"))
+        } else {
+            None
+        }
+    }
+}
+
 impl Judge {
     /// Creates the judge for a campaign with this N, and this sloppy W or else a majority.
     pub fn new(n: u8, w: Option<u8>, spread: Spread) -> Self {
@@ -139,7 +160,7 @@ impl Judge {
     /// Checks that each addition that needs k copies survives the loss of any k − 1 domains. That
     /// implies k copies, and also fails if another store's vector clock would erase them.
     pub fn check(&mut self, moment: &Moment, stores: &[Store]) {
-        self.audit.snapshot_count += 1;
+        let full_before = self.audit.full_count;
         for (cart, additions) in &moment.due {
             let copies: Vec<_> =
                 stores.iter().filter_map(|store| Some((store, store.carts.get(cart)?))).collect();
@@ -169,6 +190,9 @@ impl Judge {
                 });
             }
         }
+
+        self.audit.snapshot_count += 1;
+        self.audit.full_snapshot_count += u64::from(self.audit.full_count > full_before);
         self.audit.short_count = self.short.len() as u64;
     }
 

@@ -116,3 +116,21 @@ fn small_cluster_needs_only_as_many_copies_as_it_had_members() {
     assert_eq!(audit(3, Spread::Node, &moment, &[Live, Live]).short_count, 0);
     assert_eq!(audit(3, Spread::Node, &moment, &[Live]).short_count, 1);
 }
+
+#[test]
+fn a_fifth_of_the_checks_must_need_w_copies() {
+    let mut judge = Judge::new(3, None, Spread::Node);
+    assert!(judge.audit.not_judged().is_some());
+    let stores = stores(&[Live, Live], Spread::Node);
+    judge.check(&moment(), &stores);
+    let excused = Moment { losses: vec![Duration::MAX], ..moment() };
+    for _ in 0..5 {
+        assert_eq!(judge.audit.not_judged(), None);
+        judge.check(&excused, &stores);
+    }
+    assert!(judge.audit.not_judged().is_some_and(|why| why.contains("16 %")));
+    assert_eq!((judge.audit.full_snapshot_count, judge.audit.snapshot_count), (1, 6));
+
+    judge.check(&excused, &[]);
+    assert_eq!(judge.audit.not_judged(), None, "a shortfall is a judgement");
+}

@@ -51,8 +51,8 @@ pub struct Totals {
     pub verdict: Verdict,
     /// Why the history is inconclusive.
     pub error: Option<String>,
-    /// Why availability was not judged. Only [`Judged::totals`] knows that.
-    pub not_judged: Option<String>,
+    /// A clause for each property that was not judged. Only [`Judged::totals`] knows them.
+    pub not_judged: Vec<String>,
     /// The number of acknowledged additions.
     pub acknowledged: u64,
     /// The number of acknowledged additions that were lost; `None` if that was not measured.
@@ -173,7 +173,7 @@ impl Check for cart::Results {
         Totals {
             verdict: self.valid,
             error: self.error.clone(),
-            not_judged: None,
+            not_judged: Vec::new(),
             acknowledged: self.acknowledged_count,
             lost: self.lost_count,
         }
@@ -194,7 +194,7 @@ impl Check for cas_register::Results {
         Totals {
             verdict: self.valid,
             error: self.error.clone(),
-            not_judged: None,
+            not_judged: Vec::new(),
             acknowledged: self.acknowledged_count,
             lost: None,
         }

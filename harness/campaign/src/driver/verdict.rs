@@ -10,7 +10,7 @@ use cartwheel_checker::{
     Event, Process, ReadError, Verdict, cart, cas_register, read_events,
     writable::{self, Quorums, Writable},
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
 use crate::{
     audit::Audit,
@@ -30,6 +30,8 @@ const END: &str = "end";
 pub enum Required {
     /// Writes succeed whenever a quorum is available
     Availability,
+    /// Every acknowledged addition is on W disks
+    Copies,
 }
 
 /// How a history must be judged. It is decided before the first operation.
@@ -46,8 +48,9 @@ pub struct Setup {
     pub min_additions: u64,
     /// Whether the store promises that no read is stale.
     pub fresh_reads: bool,
-    /// The property that must have been judged.
-    pub require: Option<Required>,
+    /// The properties that must have been judged.
+    #[serde(deserialize_with = "deserialize_required")]
+    pub require: Vec<Required>,
     /// The members, zones and quorums by which availability is judged.
     pub quorums: Option<Quorums>,
     /// Why there are no `quorums`, although the workload has carts.
@@ -106,8 +109,8 @@ pub struct Judged<C = cart::Results> {
     /// The harness's observations.
     #[serde(flatten)]
     pub ending: Ending,
-    /// The property that had to be judged.
-    pub require: Option<Required>,
+    /// The properties that had to be judged.
+    pub require: Vec<Required>,
 }
 
 /// The verdict on an in-memory history, by the checker that its workload calls for.
@@ -117,6 +120,16 @@ pub enum Judgement {
     Carts(Box<Judged<cart::Results>>),
     /// The workload has registers.
     Registers(Box<Judged<cas_register::Results>>),
+}
+
+impl Required {
+    /// Returns the clause with which a headline says that this property was not judged.
+    pub fn note(self, why: &str) -> String {
+        match self {
+            Self::Availability => format!("availability was not judged: {why}"),
+            Self::Copies => format!("copies were not judged: {why}"),
+        }
+    }
 }
 
 impl Setup {
@@ -162,6 +175,14 @@ impl Ending {
     /// Records the last event of a history.
     pub fn record(&self, recorder: &Recorder) {
         record(recorder, END, self);
+    }
+
+    /// Returns why copies were not judged, if they were not.
+    fn copies_not_judged(&self) -> Option<String> {
+        match &self.audit {
+            Some(audit) => audit.not_judged(),
+            None => Some("the history has no disk audit".to_owned()),
+        }
     }
 }
 
@@ -240,10 +261,9 @@ impl<C: Check> Judged<C> {
             record.ending.missing_evidence.insert(0, why.clone());
         }
 
-        let always_writable = match record.setup.require {
-            Some(Required::Availability) => Some(record.availability()),
-            None => record.writable,
-        };
+        let needs_availability = record.setup.require.contains(&Required::Availability);
+        let always_writable =
+            if needs_availability { Some(record.availability()) } else { record.writable };
         let Record { setup, mut ending, error: malformed, .. } = record;
         if setup.fresh_reads {
             check.require_fresh_reads();
@@ -275,9 +295,12 @@ impl<C: Check> Judged<C> {
         }
 
         if let Some(found) = &always_writable
-            && (setup.require.is_some() || found.verdict() == Verdict::Invalid)
+            && (needs_availability || found.verdict() == Verdict::Invalid)
         {
             verdict = verdict.and(found.verdict());
+        }
+        if setup.require.contains(&Required::Copies) && ending.copies_not_judged().is_some() {
+            verdict = verdict.and(Verdict::Unknown);
         }
         verdict = verdict.and(Verdict::from_bool(ending.violation.is_none()));
         verdict =
@@ -290,19 +313,36 @@ impl<C: Check> Judged<C> {
 
     /// Returns the overall verdict and the main counts.
     pub fn totals(&self) -> Totals {
-        Totals { not_judged: self.not_judged().map(str::to_owned), ..self.check.totals() }
+        let mut totals = self.check.totals();
+        totals
+            .not_judged
+            .extend(self.availability_not_judged().map(|why| Required::Availability.note(why)));
+        // A simulator or a workload without carts has no audit, and a failure needs no caveat.
+        let expects_copies =
+            self.ending.audit.is_some() || self.require.contains(&Required::Copies);
+        if expects_copies && totals.verdict != Verdict::Invalid {
+            let why = self.ending.copies_not_judged();
+            totals.not_judged.extend(why.map(|why| Required::Copies.note(&why)));
+        }
+        totals
     }
 
     /// Returns why availability was not judged, if it was not.
-    fn not_judged(&self) -> Option<&str> {
+    fn availability_not_judged(&self) -> Option<&str> {
         self.always_writable.as_ref()?.not_judged.as_deref()
     }
 
     /// Returns why the SLA or a required property is undecided. The overall verdict is then
     /// unknown, although the other checks stay conclusive.
     pub fn undecided(&self) -> Option<String> {
-        let required = self.not_judged().filter(|_| self.require.is_some());
-        let required = required.map(|why| format!("--require availability, but {why}"));
+        let required = self.require.iter().find_map(|property| match property {
+            Required::Availability => {
+                Some(format!("--require availability, but {}", self.availability_not_judged()?))
+            }
+            Required::Copies => {
+                Some(format!("--require copies, but {}", self.ending.copies_not_judged()?))
+            }
+        });
         required.or_else(|| self.ending.sla.as_ref()?.error.clone())
     }
 }
@@ -326,6 +366,20 @@ impl Judgement {
             Self::Registers(judged) => judged.check.valid,
         }
     }
+}
+
+/// Reads a list of properties. The histories of earlier releases have a single one, or null.
+fn deserialize_required<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Required>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected availability, copies or a list of them")]
+    enum Stored {
+        List(Vec<Required>),
+        Single(Option<Required>),
+    }
+    Ok(match Stored::deserialize(from)? {
+        Stored::List(all) => all,
+        Stored::Single(one) => Vec::from_iter(one),
+    })
 }
 
 fn record(recorder: &Recorder, f: &str, value: &impl Serialize) {

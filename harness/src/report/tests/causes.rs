@@ -59,7 +59,7 @@ impl Script {
 
     /// Returns the summary of `cartwheel check`.
     fn check(self) -> Summary {
-        check_file(write_history(&self.events()).path(), None, None, |_| {})
+        check_file(write_history(&self.events()).path(), None, &[], |_| {})
             .expect("results")
             .summary
     }

@@ -4,6 +4,7 @@ use std::{
 };
 
 use cartwheel_campaign::{
+    audit::Audit,
     driver::{
         Check, Ending, FinalPhase, Judged, LOW_DISK, Record, Required, Run, SlaResults, TraceStep,
     },
@@ -203,7 +204,7 @@ fn availability_that_was_not_judged_is_in_every_headline_and_unknown_if_required
     for (require, verdict) in [(None, "VALID"), (Some(Required::Availability), "UNKNOWN")] {
         let writable = Writable { judged_count: 2, ..Writable::unjudged("it snowed") };
         let mut record = Record { writable: Some(writable), ..Record::default() };
-        record.setup.require = require;
+        record.setup.require.extend(require);
         let results = results_with(cart::check(&events), record);
         let (summary, page) = report(&events, &results, Backend::Processes);
         let note = "; availability was not judged: it snowed";
@@ -217,6 +218,40 @@ fn availability_that_was_not_judged_is_in_every_headline_and_unknown_if_required
         assert_eq!(xml.contains("<error"), require.is_some(), "{xml}");
         let json = serde_json::to_value(&results).expect("JSON");
         assert_eq!(json["always-writable"]["not-judged"], "it snowed");
+    }
+}
+
+#[test]
+fn copies_get_a_tick_or_are_in_every_headline_and_unknown_if_required() {
+    let events = events(false);
+    for (full_count, setup, verdict) in [
+        (20, r#"{"require": ["copies"]}"#, "VALID"),
+        (19, r#"{"require": ["copies"]}"#, "UNKNOWN"),
+        (19, r#"{"require": "copies"}"#, "UNKNOWN"),
+        (19, r#"{"require": null}"#, "VALID"),
+    ] {
+        let setup = serde_json::from_str(setup).expect("a setup");
+        let mut record = Record { setup, ..Record::default() };
+        record.ending.audit = Some(Audit {
+            snapshot_count: 30,
+            full_snapshot_count: 28,
+            checked_count: 100,
+            full_count,
+            ..Audit::default()
+        });
+        let results = results_with(cart::check(&events), record);
+        let (summary, page) = report(&events, &results, Backend::Processes);
+        let lines = summary.lines(false, false);
+        assert!(lines[0].starts_with(verdict), "{lines:#?}");
+
+        let is_judged = full_count == 20;
+        let tick = "✓ every acknowledged addition was on W disks: 28 of 30 snapshots";
+        assert_eq!(lines[2].contains(tick), is_judged, "{lines:#?}");
+        for text in [&lines[0], &page, &markdown::render(&summary)] {
+            assert_eq!(text.contains("; copies were not judged: "), !is_judged, "{text}");
+        }
+        let xml = junit::render(&results, &summary).expect("XML");
+        assert_eq!(xml.contains("<error"), verdict == "UNKNOWN", "{xml}");
     }
 }
 
@@ -332,7 +367,7 @@ fn marks_agree_with_the_verdict_on_all_histories_of_the_checker() {
     });
     for (checker, path) in carts.chain(sets) {
         let summary =
-            check_file(&path, Some(checker.clone()), None, |_| {}).expect("results").summary;
+            check_file(&path, Some(checker.clone()), &[], |_| {}).expect("results").summary;
         let lines = summary.lines(false, false);
         let has = |status| summary.properties.iter().any(|property| property.status == status);
         let is_invalid = summary.verdict == Verdict::Invalid;
@@ -356,8 +391,7 @@ fn truncated_set_history_is_invalid_only_if_no_later_read_could_help() {
         fs::write(&file, lines.collect::<String>() + r#"{"ty"#).expect("a history");
         ["set", "set-full", "set-full-linearizable"].map(|name| {
             let checker = Checker::ALL.into_iter().find(|(known, _)| *known == name);
-            let checked =
-                check_file(file.path(), checker.map(|(_, checker)| checker), None, |_| {});
+            let checked = check_file(file.path(), checker.map(|(_, checker)| checker), &[], |_| {});
             checked.expect("results").summary.verdict()
         })
     };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cartwheel_args::{format_duration, parse_duration};
-use cartwheel_campaign::driver::{CampaignPlan, Setup};
+use cartwheel_campaign::driver::{CampaignPlan, Required, Setup};
 use cartwheel_checker::writable::Quorums;
 use cartwheel_simulator::protocol::{Config, id::ClusterId};
 
@@ -12,13 +12,24 @@ use super::{BadArguments, CampaignArgs};
 impl CampaignArgs {
     /// Returns how the history of a campaign with this plan is judged.
     pub(in crate::runner) fn setup(&self, plan: &CampaignPlan) -> Setup {
-        Setup { require: self.require, ..Setup::new(plan, self.quorums(plan)) }
+        Setup { require: self.require.clone(), ..Setup::new(plan, self.quorums(plan)) }
     }
 
-    /// Checks that a required property can be judged at all.
+    /// Checks that the required properties can be judged at all.
     pub(super) fn check_required(&self, plan: &CampaignPlan) -> Result<(), BadArguments> {
-        let Some(why) = self.require.and_then(|_| self.quorums(plan).err()) else { return Ok(()) };
-        Err(BadArguments(format!("--require availability cannot be met, because {why}")))
+        if self.require.contains(&Required::Availability)
+            && let Err(why) = self.quorums(plan)
+        {
+            return Err(BadArguments(format!(
+                "--require availability cannot be met, because {why}"
+            )));
+        }
+        if self.require.contains(&Required::Copies)
+            && let Some(why) = self.why_not_audited()
+        {
+            return Err(BadArguments(format!("--require copies cannot be met, because {why}")));
+        }
+        Ok(())
     }
 
     /// Returns the quorums by which availability is judged, or the reason why it cannot be.
