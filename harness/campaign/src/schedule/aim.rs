@@ -49,13 +49,16 @@ impl Schedule {
     #[must_use]
     pub fn with_aimed_faults(mut self, params: &ScheduleParams) -> Self {
         let mut rng = Rng::of(self.seed, STREAM);
-        // Other nemeses need nodes that stay up long enough to finish their work.
-        let is_simple = |nemesis| Nemesis::DEFAULT.contains(nemesis) || *nemesis == Nemesis::POWER;
-        if params.is_long() && params.nemeses.iter().all(is_simple) {
-            self.add_rounds(params, &mut rng);
-        }
         if params.nemeses.contains(&Nemesis::PARTITION) && params.fault_for_ms.is_none() {
             self.isolate_before_wipes(&mut rng);
+        }
+        // Other nemeses need nodes that stay up long enough to finish their work.
+        let allows_series = |nemesis| {
+            Nemesis::DEFAULT.contains(nemesis)
+                || [Nemesis::POWER, Nemesis::MEMBERSHIP, Nemesis::WIPE].contains(nemesis)
+        };
+        if params.is_long() && params.nemeses.iter().all(allows_series) {
+            self.add_rounds(params, &mut rng);
         }
         self.faults.sort_by_key(|planned| planned.at_ms);
         self
@@ -126,10 +129,30 @@ impl Schedule {
         };
         let others = self.faults.iter().filter(overlaps);
         let down: Vec<_> = others.flat_map(|other| other.fault.cost().down).collect();
-        let is_free = |node| down.len() < max_nodes_down(self.nodes) && !down.contains(&node);
-        if new.for_ms > 0 && new.fault.cost().down.iter().all(is_free) {
+        let members = self.members_at(new.at_ms);
+        let has_room = down.len() < max_nodes_down(members.len());
+        let is_free = |node| has_room && members.contains(node) && !down.contains(&node);
+        if new.for_ms > 0
+            && new.fault.cost().down.iter().all(is_free)
+            && !self.is_obstructed_by(&new)
+        {
             self.faults.push(new);
         }
+    }
+
+    /// Returns whether a fault would span a quiet point, or could cost a membership change or a
+    /// wipe. Those are skipped if their node is down, or an earlier one is too slow.
+    fn is_obstructed_by(&self, new: &Planned) -> bool {
+        let end_ms = new.at_ms + new.for_ms;
+        let quiet = self.quiet_at_ms.iter().copied();
+        let last_quiet_ms = quiet.clone().filter(|at_ms| *at_ms < new.at_ms).max().unwrap_or(0);
+        let next_quiet_ms = quiet.filter(|at_ms| *at_ms >= new.at_ms).min().unwrap_or(u64::MAX);
+        let has_change = |during: RangeInclusive<u64>| {
+            let mut faults = self.faults.iter();
+            faults.any(|it| it.fault.nemesis().costs_disks && during.contains(&it.at_ms))
+        };
+        next_quiet_ms <= end_ms
+            || (has_change(last_quiet_ms..=end_ms) && has_change(new.at_ms..=next_quiet_ms))
     }
 
     /// Isolates most nodes just before they are wiped, so that whatever they acknowledge alone is

@@ -475,6 +475,36 @@ fn aimed_faults_keep_the_schedule_valid_and_only_add_to_it() {
 }
 
 #[test]
+fn short_faults_accompany_membership_changes_but_never_come_between_two() {
+    let params =
+        ScheduleParams { nemeses: nemeses("kill,pause,membership,wipe"), ..long_params(5) };
+    let mut added = 0;
+    for seed in 0..100 {
+        let plain = Schedule::generate(seed, &params);
+        let aimed = plain.clone().with_aimed_faults(&params);
+        aimed.check(&params).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
+        added += aimed.faults.len() - plain.faults.len();
+
+        let mut is_changing = false;
+        let mut is_delayed = false;
+        for timed in aimed.acts() {
+            match timed.act {
+                Act::Quiet => (is_changing, is_delayed) = (false, false),
+                Act::Begin(id) if aimed.faults[id].fault.nemesis().costs_disks => {
+                    assert!(!is_delayed, "seed {seed} at {} ms", timed.at_ms);
+                    is_changing = true;
+                }
+                Act::End(id) => {
+                    is_delayed |= is_changing && !plain.faults.contains(&aimed.faults[id])
+                }
+                Act::Begin(_) | Act::Snapshot => {}
+            }
+        }
+    }
+    assert!(added >= 500, "{added}");
+}
+
+#[test]
 fn most_wipes_hit_an_isolated_node() {
     let params = long_params(5);
     let mut were_isolated = Vec::new();
