@@ -18,7 +18,6 @@ use crate::{
 
 /// Runs the campaign, which prints its progress and verdict.
 pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
-    args.maybe_unlink_latest().map_err(|error| Failure::crashed(format!("{error:#}")))?;
     if let Platform::Running(running) = &args.platform {
         for address in &running.addresses {
             let invalid = |why| format!("invalid value '{address}' for --against: {why}");

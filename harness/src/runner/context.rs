@@ -3,10 +3,14 @@
 //! The directory has a `junit.xml` and a `summary.md` from the start, so a harness that is killed
 //! leaves reports behind. They say that it did not finish, until there is more to say.
 
-use std::{cell::RefCell, path::Path};
+use std::{
+    cell::RefCell,
+    path::{Path, PathBuf},
+};
 
 use cartwheel_campaign::driver::{CampaignPlan, Stop, Totals};
 use cartwheel_checker::Verdict;
+use clap::ArgMatches;
 
 use super::{args::CampaignArgs, outcome::Outcome};
 use crate::{
@@ -105,16 +109,18 @@ impl<'a> RunContext<'a> {
 
 impl CampaignArgs {
     /// Removes `store/latest`, so that a campaign that fails to start leaves no earlier verdict
-    /// there. It stays for `--shrink`, and if `--schedule` may be read through it.
+    /// there. It stays for `--shrink`, and if `--schedule` may be read through it. It takes the
+    /// raw flags, because parsing them fails on an unusable target file.
     ///
     /// # Errors
     /// It cannot be removed.
-    pub fn maybe_unlink_latest(&self) -> anyhow::Result<()> {
-        let is_input = self.schedule.iter().flatten().any(|component| component == LATEST);
-        if is_input || self.shrink.is_some() {
+    pub fn maybe_unlink_latest(flags: &ArgMatches) -> anyhow::Result<()> {
+        let path = |id| flags.get_one::<PathBuf>(id);
+        let is_input = path("schedule").into_iter().flatten().any(|component| component == LATEST);
+        if is_input || path("shrink").is_some() {
             return Ok(());
         }
-        run_dir::unlink_latest(&self.store)
+        run_dir::unlink_latest(path("store").expect("--store has a default"))
     }
 }
 
