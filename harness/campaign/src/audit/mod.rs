@@ -90,9 +90,9 @@ pub struct Moment {
     pub losses: Vec<Duration>,
     /// The same for corruption from before that quiet point, which a node may still notice.
     pub latent_losses: Vec<Duration>,
-    /// The fewest failure domains that the members have spanned.
+    /// The fewest failure domains that the members have spanned since that quiet point.
     pub fewest_domains: usize,
-    /// The same, if a node still counts as a member while it is being replaced.
+    /// The fewest ever, if a node still counts as a member while it is being replaced.
     pub fewest_domains_with_lost: usize,
 }
 

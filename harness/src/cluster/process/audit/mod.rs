@@ -37,7 +37,8 @@ pub(super) struct Auditor {
     reader: Reader,
     counts_zones: bool,
     losses: Vec<Loss>,
-    fewest_domains: usize,
+    /// How many failure domains the members spanned, at times since the last quiet point.
+    domain_counts: Vec<(Duration, usize)>,
     fewest_domains_with_lost: usize,
     /// The time for which snapshots have disturbed the clients.
     disturbed_for: Duration,
@@ -75,7 +76,7 @@ impl ProcessCluster {
             counts_zones: judge.audit.counts_zones,
             reader: Reader::spawn(dir, judge, served, read)?,
             losses: Vec::new(),
-            fewest_domains: usize::MAX,
+            domain_counts: Vec::new(),
             fewest_domains_with_lost: usize::MAX,
             disturbed_for: Duration::ZERO,
             frozen_for: Duration::ZERO,
@@ -104,7 +105,7 @@ impl ProcessCluster {
         if matches!(fault, Fault::Join(_)) {
             let slots = self.slots.lock().await;
             if let Some(auditor) = self.auditor().as_mut() {
-                auditor.note_members(&slots, self.members());
+                auditor.note_members(self.now(), &slots, self.members());
             }
         }
 
@@ -136,7 +137,7 @@ impl ProcessCluster {
         // The cluster may shrink, and grow again, before the next snapshot.
         let mut members = self.members();
         members.retain(|member| *member != victim);
-        auditor.note_members(&slots, members);
+        auditor.note_members(self.now(), &slots, members);
     }
 
     /// Takes a snapshot, unless that would starve the clients or fill the disk.
@@ -182,7 +183,10 @@ impl ProcessCluster {
             }
         }
         auditor.losses.retain(|loss| loss.until.is_none_or(|until| until > quiet_at));
-        auditor.note_members(slots, self.members());
+
+        // At the quiet point, every addition was on all its owners, however few there were before.
+        auditor.domain_counts.retain(|(time, _)| *time >= quiet_at);
+        auditor.note_members(self.now(), slots, self.members());
     }
 
     /// Freezes the nodes and copies their stores. Returns `None` if they do not stop in time.
@@ -216,9 +220,9 @@ impl ProcessCluster {
 
 impl Auditor {
     /// Notes how many failure domains the members span, without those that are leaving.
-    fn note_members(&mut self, slots: &NodeSlots, mut members: Vec<NodeNumber>) {
+    fn note_members(&mut self, now: Duration, slots: &NodeSlots, mut members: Vec<NodeNumber>) {
         members.retain(|node| slots.get(node).is_some_and(|slot| slot.role == Role::Serves));
-        self.fewest_domains = self.fewest_domains.min(self.count_domains(slots, members));
+        self.domain_counts.push((now, self.count_domains(slots, members)));
 
         let serving = slots.values().filter(|slot| slot.role == Role::Serves);
         let domains = self.count_domains(slots, serving.map(|slot| slot.number));
@@ -253,13 +257,15 @@ impl Auditor {
                 losses.extend(ends);
             }
         }
+
+        let counts = self.domain_counts.iter().map(|(_, count)| *count);
         Moment {
             time,
             faults: active.map(|interval| interval.fault.label()).collect(),
             due: due.collect(),
             losses,
             latent_losses,
-            fewest_domains: self.fewest_domains,
+            fewest_domains: counts.min().expect("the members were noted"),
             fewest_domains_with_lost: self.fewest_domains_with_lost,
         }
     }
