@@ -50,9 +50,11 @@ impl ProcessGroup {
     /// Kills the group of a child, and waits until all its processes have exited.
     pub(super) async fn kill(leader: &mut Child) -> anyhow::Result<()> {
         let Some(group) = Self::of(leader) else { return Ok(()) };
+        // A descendant outside the group can be found only while its parent lives.
+        let mut others = group.others(&ProcessTable::read());
         group.signal(Signal::KILL)?;
         leader.kill().await?;
-        let others = group.others(&ProcessTable::read());
+        others.extend(group.others(&ProcessTable::read()));
         group.until(|| Ok(are_in(&others, EXITED))).await.context("a process survived SIGKILL")
     }
 
@@ -196,6 +198,14 @@ mod tests {
         group.until(is_settled).await.expect("the leader stops");
         assert!(!group.is_paused(&others).expect("a child"));
         assert!(!group.is_stopped(&ProcessTable::read()).expect("a child"));
+    }
+
+    #[tokio::test]
+    async fn kill_waits_for_a_child_that_escapes_it() {
+        let (mut leader, ..) = wrapper("setsid").await;
+        let _input = leader.stdin.take();
+        let killed = tokio::time::timeout(POLL_EVERY * 50, ProcessGroup::kill(&mut leader)).await;
+        killed.expect_err("the child still runs");
     }
 
     #[tokio::test]
