@@ -47,6 +47,10 @@ impl CampaignArgs {
             ("--r", _) if self.strict_fraction == 1.0 => {
                 Some("no read is sloppy with --strict-fraction 1")
             }
+            // A single node needs `--w 1` for the harness's own writes.
+            ("--w", _) if self.strict_fraction == 1.0 && self.nodes > 1 => {
+                Some("no client's write is sloppy with --strict-fraction 1")
+            }
             ("--mutant", _) if self.node_option.iter().any(|(name, _)| name == "mutant") => {
                 Some("--node-option names a mutant too")
             }

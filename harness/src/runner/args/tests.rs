@@ -208,6 +208,7 @@ fn flag_without_an_effect_is_refused_by_name() {
         ("--concurrency 2", "--pinned-clients 3"),
         ("--nodes 3", "--zones 4"),
         ("--strict-fraction 1", "--r 1"),
+        ("--strict-fraction 1", "--w 1"),
         ("--node-option mutant=a", "--mutant b"),
     ] {
         let plan = parse(&format!("{mode} {flag}")).and_then(|args| {
