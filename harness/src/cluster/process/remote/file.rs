@@ -4,9 +4,10 @@ use std::{
     collections::BTreeSet,
     net::{Ipv4Addr, SocketAddr},
     num::NonZeroU16,
+    path::Path,
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use serde::Deserialize;
 
 use crate::{cluster::process::Host, fault::NodeNumber};
@@ -43,9 +44,8 @@ impl Hosts {
     ///
     /// # Errors
     /// The file cannot be read, or is invalid. The message says what is allowed.
-    pub fn read(path: &str) -> Result<Self, String> {
-        let text = std::fs::read_to_string(path).context("expected a readable TOML file");
-        text.and_then(|text| Self::parse(&text)).map_err(|error| format!("{error:#}"))
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        Self::parse(&std::fs::read_to_string(path)?)
     }
 
     pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {

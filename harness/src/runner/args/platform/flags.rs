@@ -67,9 +67,9 @@ struct Flags {
         hide_possible_values = true, help_heading = "Cluster")]
     network: NetworkKind,
     /// Run one node on each host of this TOML file, through ssh or another command prefix
-    #[arg(long, value_name = "FILE", value_parser = Hosts::read, help_heading = "Cluster",
+    #[arg(long, value_name = "FILE", help_heading = "Cluster",
         conflicts_with_all = ["on", "network", "nodes", "long_cut"])]
-    hosts: Option<Hosts>,
+    hosts: Option<PathBuf>,
     /// Test another store, which this TOML file describes, on a kernel network
     #[arg(long, value_name = "FILE", conflicts_with_all = CARTWHEEL_FLAGS,
         help_heading = "Cluster")]
@@ -99,8 +99,8 @@ impl Flags {
                 tls: self.tls.as_deref().map(read_tls).transpose()?,
                 faults: self.faults.as_deref().map(read_faults).transpose()?.unwrap_or_default(),
             })
-        } else if let Some(hosts) = self.hosts {
-            Platform::Hosts(hosts)
+        } else if let Some(path) = self.hosts {
+            Platform::Hosts(read_hosts(&path)?)
         } else if self.on == Backend::Simulator {
             Platform::Simulator
         } else if self.network == NetworkKind::Kernel {
@@ -143,6 +143,12 @@ impl Args for Platform {
 fn read_target(path: &Path) -> Result<TargetFile, BadArguments> {
     TargetFile::read(path).map_err(|why| {
         BadArguments::field("--target", path.display(), format!("a usable target file: {why:#}"))
+    })
+}
+
+fn read_hosts(path: &Path) -> Result<Hosts, BadArguments> {
+    Hosts::read(path).map_err(|why| {
+        BadArguments::field("--hosts", path.display(), format!("a usable hosts file: {why:#}"))
     })
 }
 
