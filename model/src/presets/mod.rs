@@ -50,6 +50,8 @@ pub struct Preset {
     pub shows: Vec<Witness>,
     /// The budgets that only a wrong core can spend. All others must be spent on some path.
     idle: Vec<Budget>,
+    /// The budgets from the command line, which even a drawn preset must spend.
+    requested: Vec<Budget>,
     /// Whether it was generated at random, so that it may have useless budgets and tasks.
     is_drawn: bool,
     /// The property that it violates on purpose, if it is an example.
@@ -191,9 +193,6 @@ impl Preset {
 
     /// Describes the budgets of which no path spent any, and the tasks that no path began.
     fn unused(&self, seen: &Witnesses) -> Vec<String> {
-        if self.is_drawn {
-            return Vec::new();
-        }
         let (budgets, clients) = match &self.plan {
             Plan::World(plan) => (plan.budgets, &plan.clients[..]),
             Plan::Decrees(plan) => (plan.budgets, &[][..]),
@@ -202,15 +201,16 @@ impl Preset {
         let mut unused = Vec::new();
         for budget in Budget::ALL {
             let allowed = budgets.left(budget);
-            if allowed > 0 && seen.min_left.left(budget) >= allowed && !self.idle.contains(&budget)
-            {
+            let is_exempt =
+                self.idle.contains(&budget) || (self.is_drawn && !self.requested.contains(&budget));
+            if allowed > 0 && seen.min_left.left(budget) >= allowed && !is_exempt {
                 unused.push(format!("an event of the budget `{}`", budget.name()));
             }
         }
         for (script, client) in clients.iter().zip(0..) {
             for (task, step) in script.tasks.iter().zip(0..) {
                 let op = Op { client, step };
-                if seen.begun & op.bit() == 0 {
+                if seen.begun & op.bit() == 0 && !self.is_drawn {
                     unused.push(format!("the task {op}, `{task}`"));
                 }
             }

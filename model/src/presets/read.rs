@@ -27,7 +27,7 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Line<'a> {
     /// The line number, or `None` for a command-line setting.
-    number: Option<usize>,
+    pub(super) number: Option<usize>,
     pub(super) key: &'a str,
     pub(super) value: &'a str,
 }
@@ -121,6 +121,7 @@ impl Preset {
             plan: Plan::World(Box::new(WorldPlan::new(1, 0, Kind::Register))),
             shows: Vec::new(),
             idle: Vec::new(),
+            requested: Vec::new(),
             is_drawn: false,
             expects: None,
             states: None,
@@ -132,6 +133,7 @@ impl Preset {
             // A budget from the command line must be spent, whatever the file says.
             if line.number.is_none() {
                 preset.idle.retain(|budget| budget.name() != line.key);
+                preset.requested.extend(Budget::named(line.key));
             }
             if !preset.take_title(&line).map_err(|why| line.wrong(&why))? {
                 of_plan.push(line);

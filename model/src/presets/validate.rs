@@ -7,7 +7,7 @@ use cartwheel_protocol::bucket::Kind;
 
 use super::{ErrorMessage, Plan, read::Line, tasks::Words};
 use crate::{
-    budget::Budget,
+    budget::{Budget, Budgets},
     decrees::DecreePlan,
     world::{
         World,
@@ -48,9 +48,13 @@ pub(super) fn validate(plan: &Plan, lines: &[Line<'_>]) -> Result<(), ErrorMessa
             check_key_owners(plan, lines)?;
             check_clients(plan, lines)?;
             check_layouts(plan, lines)?;
+            check_restrictions(plan.budgets, lines)?;
             check_warm_up(plan, lines)
         }
-        Plan::Decrees(plan) => check_voters(plan, lines),
+        Plan::Decrees(plan) => {
+            check_voters(plan, lines)?;
+            check_restrictions(plan.budgets, lines)
+        }
     }
 }
 
@@ -97,7 +101,7 @@ fn check_sizes(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
 
     let restarts = [Budget::Crash, Budget::Wipe, Budget::Rollback];
     let count: u32 = restarts.iter().map(|kind| u32::from(plan.budgets.left(*kind))).sum();
-    let why = format!("crash, wipe and copy may add up to at most {MAX_RESTARTS}");
+    let why = format!("crash, wipe and rollback may add up to at most {MAX_RESTARTS}");
     lines.ensure(count <= MAX_RESTARTS, &restarts.map(Budget::name), &why)?;
 
     let bumped = usize::from(plan.budgets.left(Budget::ViewBump)) * usize::from(nodes);
@@ -117,6 +121,29 @@ fn check_budgets(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
     let can_reap = purges || plan.reaper.is_some();
     let why = "this needs a line such as `reaper: n1 after c1.1`, or a deleted bucket";
     lines.ensure(can_reap || plan.budgets.left(Budget::Reap) == 0, &["reap"], why)
+}
+
+/// Refuses a `--set` that says where an event may happen, if the event has no budget. A file may
+/// have such a line, so that `--set` can vary its budget.
+fn check_restrictions(budgets: Budgets, lines: Lines<'_>) -> Result<(), ErrorMessage> {
+    for line in lines.effective().filter(|line| line.number.is_none() && !line.value.is_empty()) {
+        let restricted: &[Budget] = match line.key {
+            "crashing" => &[Budget::Crash],
+            "lossy" => &[Budget::Drop, Budget::Duplicate],
+            "faulty-disks" => &[Budget::Wipe, Budget::Rollback, Budget::Corrupt, Budget::Fill],
+            // It also lets a node give up a suspicion that it starts with.
+            "may-suspect" if lines.with(&["suspects"]).any(|it| it.value == line.value) => continue,
+            "may-suspect" => &[Budget::Suspect],
+            "reaper" => &[Budget::Reap],
+            "bumping" => &[Budget::ViewBump],
+            _ => continue,
+        };
+        if restricted.iter().all(|budget| budgets.left(*budget) == 0) {
+            let example = restricted[0].name();
+            return Err(line.wrong(&format!("this needs a budget, such as `--set {example}=1`")));
+        }
+    }
+    Ok(())
 }
 
 fn check_quorums(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
