@@ -5,7 +5,7 @@ use futures::{StreamExt as _, TryStreamExt as _, future::LocalBoxFuture, stream}
 
 use super::{
     http::HttpApi,
-    workload::{Operation, Workload},
+    workload::{NOT_FOUND, Operation, Workload},
 };
 use crate::client::LazyClient;
 
@@ -36,12 +36,24 @@ impl Requests<'_> {
     /// Writes every key once, so that gets find something.
     ///
     /// # Errors
-    /// A put fails.
+    /// A request fails.
     pub fn fill(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
         let keys = 0..self.workload.keys;
-        let puts = stream::iter(keys).map(|key| self.operate(Operation::Put, key, key));
+        let puts = stream::iter(keys).map(|key| self.overwrite(key));
         let failed = |error| anyhow!("the keys cannot be written: {error}");
         Box::pin(puts.buffer_unordered(FILL_CONCURRENCY).map_err(failed).try_collect())
+    }
+
+    /// Writes a key without adding a sibling to the value of an earlier benchmark. HTTP is measured
+    /// only on new clusters.
+    async fn overwrite(&self, key: u64) -> Outcome {
+        if matches!(self.api, Api::Client(_)) {
+            match self.operate(Operation::Update, key, key).await {
+                Err(why) if why == NOT_FOUND => {}
+                outcome => return outcome,
+            }
+        }
+        self.operate(Operation::Put, key, key).await
     }
 
     /// Performs one operation on the last key, outside any measurement.
