@@ -108,11 +108,9 @@ fn explain(path: &Path, judged: &Judged<impl Explained>) -> serde_json::Result<C
     let history = History::read(path, judged.check.lost()).unwrap_or_default();
     let subject = path.display().to_string();
     let mut summary = Summary::of_judged(judged, subject, &history, &AdditionTraces::new());
-    let faults = history.faults.counts();
-    summary.facts.push(("faults", list(&faults)));
-    let is_live_campaign = judged.ending.audit.is_some();
-    if is_live_campaign && !faults.keys().any(|kind| kind.starts_with("power")) {
-        summary.note_untested_fsync();
+    match &judged.ending.observed_faults {
+        Some(faults) => summary.note_faults(faults, judged.ending.is_live),
+        None => summary.facts.push(("faults", list(&history.faults.counts()))),
     }
     summary.facts.extend(availability(&history));
     Ok(Checked { summary, results: serde_json::to_value(judged)? })

@@ -23,7 +23,7 @@ mod story;
 mod summary;
 mod svg;
 
-use std::fs;
+use std::{collections::BTreeMap, fs};
 
 use cartwheel_campaign::{driver::Results, history::FaultInterval};
 use cartwheel_checker::Verdict;
@@ -88,6 +88,15 @@ fn logs(dir: &RunDir) -> Vec<String> {
     let mut logs: Vec<_> = names.filter(|name| name.ends_with(".log")).collect();
     logs.sort_by_key(|name| (name.len(), name.clone()));
     logs
+}
+
+/// Counts faults by the name of their nemesis.
+pub(crate) fn count_faults(faults: &[FaultInterval]) -> BTreeMap<String, u64> {
+    let mut counts = BTreeMap::new();
+    for interval in faults {
+        *counts.entry(interval.fault.nemesis().name.to_owned()).or_default() += 1;
+    }
+    counts
 }
 
 #[cfg(test)]

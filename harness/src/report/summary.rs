@@ -14,7 +14,7 @@ use cartwheel_checker::{
 };
 
 use super::{
-    audit,
+    audit, count_faults,
     explained::{Diagnosis, Explained, Finished, Row},
     history::{Counts, History},
     property::{self, Property, Status},
@@ -119,14 +119,7 @@ impl Summary {
             summary.reasons.push(("not judged", text));
         }
 
-        let mut by_nemesis = BTreeMap::new();
-        for interval in faults {
-            *by_nemesis.entry(interval.fault.nemesis().name).or_default() += 1;
-        }
-        summary.facts.push(("faults", list(&by_nemesis)));
-        if backend == Backend::Processes && !by_nemesis.contains_key(Nemesis::POWER.name) {
-            summary.note_untested_fsync();
-        }
+        summary.note_faults(&count_faults(faults), backend == Backend::Processes);
         let versions = results.node_versions.as_ref();
         summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
         summary.facts.extend(availability(history));
@@ -154,10 +147,13 @@ impl Summary {
         }
     }
 
-    /// Says that a live campaign had no power loss.
-    pub(super) fn note_untested_fsync(&mut self) {
-        let text = "not tested: only the nemesis `power` discards unsynced writes";
-        self.facts.push((FSYNC, text.to_owned()));
+    /// Lists the faults, and says so if a live campaign had no power loss.
+    pub(super) fn note_faults(&mut self, counts: &BTreeMap<String, u64>, is_live: bool) {
+        self.facts.push(("faults", list(counts)));
+        if is_live && !counts.contains_key(Nemesis::POWER.name) {
+            let text = "not tested: only the nemesis `power` discards unsynced writes";
+            self.facts.push((FSYNC, text.to_owned()));
+        }
     }
 
     /// Returns the fact that fsync was not tested, which every report must show.
@@ -339,8 +335,9 @@ fn shared(count: u64) -> Row {
 }
 
 /// Formats counts by name: `3 kill, 2 pause`.
-pub(super) fn list(counts: &BTreeMap<&str, u64>) -> String {
-    let counts: Vec<_> = counts.iter().map(|(name, count)| format!("{count} {name}")).collect();
+pub(super) fn list(counts: &BTreeMap<impl AsRef<str>, u64>) -> String {
+    let counts: Vec<_> =
+        counts.iter().map(|(name, count)| format!("{count} {}", name.as_ref())).collect();
     if counts.is_empty() { "none".to_owned() } else { counts.join(", ") }
 }
 

@@ -72,7 +72,9 @@ pub(super) fn check_history(
     let violation = seen.violation.clone();
     let lost_host = seen.lost_host.clone();
     let mut ending = Ending { unexpected_errors, violation, lost_host, ..Ending::new(plan, &run) };
-    if !args.platform.is_simulated() && plan.workload.has_carts() {
+    ending.observed_faults = Some(report::count_faults(&faults));
+    ending.is_live = !args.platform.is_simulated();
+    if ending.is_live && plan.workload.has_carts() {
         let not_run = |why: &str| Audit { not_run: Some(why.to_owned()), ..Audit::default() };
         ending.audit = seen.audit.clone().or(args.why_not_audited().map(not_run));
     }

@@ -4,7 +4,7 @@
 //! operations and faults do not show. A campaign, a later check of its history and a seed of
 //! `cartwheel simulate` all get their findings from [`Judged::new`], so they cannot disagree.
 
-use std::{borrow::Borrow, path::Path};
+use std::{borrow::Borrow, collections::BTreeMap, path::Path};
 
 use cartwheel_checker::{
     Event, Process, ReadError, Verdict, cart, cas_register, read_events,
@@ -81,6 +81,12 @@ pub struct Ending {
     /// The findings of the disk audit, in a live campaign with carts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub audit: Option<Audit>,
+    /// The number of faults that took effect, by nemesis name. The events also show the others.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_faults: Option<BTreeMap<String, u64>>,
+    /// Whether the nodes were real processes.
+    #[serde(rename = "live?", skip_serializing_if = "std::ops::Not::not")]
+    pub is_live: bool,
 }
 
 /// Everything in a history that the verdict needs besides the workload's checker. The default

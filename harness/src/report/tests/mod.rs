@@ -6,9 +6,11 @@ use std::{
 use cartwheel_campaign::{
     audit::Audit,
     driver::{
-        Check, Ending, FinalPhase, Judged, LOW_DISK, Record, Required, Run, SlaResults, TraceStep,
+        Check, Ending, FinalPhase, Judged, LOW_DISK, Record, Required, Run, Setup, SlaResults,
+        TraceStep,
     },
     fault::{Kill, NodeNumber},
+    history::Recorder,
 };
 use cartwheel_checker::{
     Event, EventType, HistoryWriter, Process, Value, Verdict,
@@ -508,5 +510,23 @@ fn every_report_says_that_fsync_was_not_tested() {
     for text in [page, markdown::render(&summary), junit::render(&results, &summary).expect("XML")]
     {
         assert!(text.contains("fsync") && text.contains("not tested: only"), "{text}");
+    }
+}
+
+#[test]
+fn check_takes_the_faults_and_the_platform_from_the_end_event() {
+    for (observed, expected) in [(None, "none"), (Some(("pause".to_owned(), 2)), "2 pause")] {
+        let recorder = Recorder::in_memory();
+        Setup::default().record(&recorder);
+        recorder.nemesis(Duration::ZERO, "power-off", "n1");
+        let observed_faults = Some(observed.into_iter().collect());
+        Ending { observed_faults, is_live: true, ..Ending::default() }.record(&recorder);
+        let file = write_history(&recorder.into_history().to_events());
+
+        let checker = Checker::CasRegister { initial: Value::Nil };
+        let checked = check_file(file.path(), Some(checker), &[], |_| {}).expect("JSON");
+        let facts = checked.summary.facts;
+        assert!(facts.contains(&("faults", expected.to_owned())), "{facts:?}");
+        assert!(facts.iter().any(|(label, _)| *label == "fsync"), "{facts:?}");
     }
 }
