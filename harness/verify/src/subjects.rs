@@ -122,33 +122,19 @@ fn of_file(path: &str) -> Option<&'static [&'static str]> {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, path::Path};
-
     use cartwheel_model::presets::Subject;
 
     use super::*;
-    use crate::repository::{CORE, Repository};
-
-    fn files(root: &Path, directory: &str) -> anyhow::Result<Vec<String>> {
-        let mut found = Vec::new();
-        for entry in fs::read_dir(root.join(directory))? {
-            let path = format!("{directory}/{}", entry?.file_name().to_string_lossy());
-            if root.join(&path).is_dir() {
-                found.extend(files(root, &path)?);
-            } else if Path::new(&path).extension().is_some_and(|it| it == "rs") {
-                found.push(path);
-            }
-        }
-        Ok(found)
-    }
+    use crate::repository::Repository;
 
     #[test]
     fn every_file_of_the_core_has_a_subject_and_every_subject_a_file() -> anyhow::Result<()> {
-        let root = Repository::find()?.root;
+        let repository = Repository::find()?;
+        let root = &repository.root;
         for path in SUBJECTS.iter().flat_map(|(_, paths)| *paths) {
             assert!(root.join("protocol").join(path).exists(), "protocol/{path} has moved");
         }
-        let paths = [files(&root, CORE[0])?, files(&root, CORE[1])?].concat();
+        let paths: Vec<String> = repository.core_sources()?.into_keys().collect();
         let (found, unmapped) = of(&paths);
         assert!(unmapped.is_empty(), "add these files to {}: {unmapped:?}", file!());
         let subjects = Subject::all().iter().map(|subject| subject.name);
