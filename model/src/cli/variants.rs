@@ -57,7 +57,8 @@ const SETTINGS: [&str; 8] = [
 fn variants(max_states: u64) -> Vec<Scenario> {
     let small = |preset: &&Preset| preset.states.is_some_and(|states| states <= max_states);
     let mut all = Vec::new();
-    for preset in Preset::all().iter().filter(small) {
+    // The crossings are variants of each other already.
+    for preset in Preset::all().iter().filter(small).filter(|preset| !preset.is_crossing()) {
         let more = INCREMENTED_BUDGETS.iter().map(|name| {
             let times = preset.line(name).and_then(|times| times.parse().ok()).unwrap_or(0_u32);
             format!("{name}={}", times + 1)

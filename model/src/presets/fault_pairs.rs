@@ -166,7 +166,6 @@ fn preset(faults: &[&Fault]) -> (String, String) {
         lines.push("shows: a cancelled addition is gone".to_owned());
     }
     lines.push("require: no acknowledged write is lost".to_owned());
-    let states = STATES.lines().find_map(|line| line.strip_prefix(&name)?.strip_prefix(':'));
-    lines.extend(states.map(|states| format!("states:{states}")));
+    lines.extend(super::declared_states(STATES, &name));
     (name, lines.join("\n") + "\n")
 }

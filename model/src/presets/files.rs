@@ -1,6 +1,6 @@
 //! The built-in preset files, grouped by subject.
 
-use super::Preset;
+use super::{Preset, crossings};
 
 /// A part of the protocol, whose presets are in the directory `model/presets/NAME`.
 #[derive(Debug)]
@@ -20,6 +20,9 @@ pub(super) struct File {
 }
 
 impl Subject {
+    /// The name of the subject of tiny presets, most of which are generated.
+    pub const CROSSINGS: &'static str = "crossings";
+
     /// The subject whose presets are generated, and take hours.
     pub const NIGHTLY: &'static Self = &Self {
         name: "fault-pairs",
@@ -42,16 +45,23 @@ impl Subject {
         Self::with_nightly().find(|subject| subject.name == name)
     }
 
-    /// Returns the subject that has a file for the preset of that name.
+    /// Returns the subject of the preset of that name, unless that is the nightly one.
     pub fn of(preset: &str) -> Option<&'static Self> {
-        SUBJECTS.iter().find(|subject| subject.files.iter().any(|file| file.name == preset))
+        SUBJECTS.iter().find(|subject| subject.texts().any(|(name, _)| name == preset))
     }
 
     /// Returns its presets.
     pub fn presets(&self) -> impl Iterator<Item = &'static Preset> + use<> {
         let generated = if self.name == Self::NIGHTLY.name { Preset::nightly() } else { &[] };
-        let read = |file: &File| Preset::named(file.name).expect("every file is read");
-        self.files.iter().map(read).chain(generated)
+        let read = |(name, _)| Preset::named(name).expect("every text is read");
+        self.texts().map(read).chain(generated)
+    }
+
+    /// Returns the name and the text of each of its presets in [`Preset::all`].
+    pub(super) fn texts(&self) -> impl Iterator<Item = (&'static str, &'static str)> + use<> {
+        let generated = if self.name == Self::CROSSINGS { &crossings::TEXTS[..] } else { &[] };
+        let generated = generated.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+        self.files.iter().map(|file| (file.name, file.text)).chain(generated)
     }
 }
 
@@ -325,6 +335,11 @@ const SUBJECTS: &[Subject] = subjects! {
         "reap-batch"
         "reap-slow-clock"
         "reap-node-config"
+    ]
+    "crossings": "Background work meets a waiting hint and one fault" [
+        "removal-on-full-disk"
+        "reap-beside-hint"
+        "barrier-after-restart"
     ]
     "membership": "Gossip, and Paxos on ring layouts" [
         "two-proposers"

@@ -13,9 +13,11 @@
 //!
 //! `docs/reference/presets.md` documents the format. The files in `model/presets`, which has a
 //! directory for each [`Subject`], must pass, and those in `model/examples` fail on purpose. Both
-//! are compiled into the binary, and the nightly subject `fault-pairs` is generated. `check` also
-//! accepts the path of any other file, and [`drawn`] generates random presets.
+//! are compiled into the binary, while most of `crossings` and the nightly subject `fault-pairs`
+//! are generated. `check` also accepts the path of any other file, and [`drawn`] generates random
+//! presets.
 
+mod crossings;
 pub mod drawn;
 mod fault_pairs;
 mod files;
@@ -26,7 +28,6 @@ mod write;
 
 use std::{fs, io, sync::LazyLock};
 
-use self::files::File;
 pub use self::files::Subject;
 use crate::{
     budget::Budget,
@@ -75,15 +76,21 @@ pub enum Plan {
 /// The reason why a preset cannot be read, as a sentence.
 pub type ErrorMessage = String;
 
-static ALL: LazyLock<Vec<Preset>> =
-    LazyLock::new(|| read_all(Subject::all().iter().flat_map(|subject| subject.files)));
+static ALL: LazyLock<Vec<Preset>> = LazyLock::new(|| {
+    let texts = Subject::all().iter().flat_map(Subject::texts);
+    texts.map(|(name, text)| read_built_in(name, text)).collect()
+});
 static NIGHTLY: LazyLock<Vec<Preset>> = LazyLock::new(|| {
     fault_pairs::texts().map(|(name, text)| read_built_in(&name, &text)).collect()
 });
-static EXAMPLES: LazyLock<Vec<Preset>> = LazyLock::new(|| read_all(files::EXAMPLES));
+static EXAMPLES: LazyLock<Vec<Preset>> = LazyLock::new(|| {
+    files::EXAMPLES.iter().map(|file| read_built_in(file.name, file.text)).collect()
+});
 
-fn read_all(files: impl IntoIterator<Item = &'static File>) -> Vec<Preset> {
-    files.into_iter().map(|File { name, text }| read_built_in(name, text)).collect()
+/// Returns the `states` line of a generated preset, from a list of `NAME: STATES` lines.
+fn declared_states(sizes: &str, name: &str) -> Option<String> {
+    let states = sizes.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+    Some(format!("states:{states}"))
 }
 
 fn read_built_in(name: &str, text: &str) -> Preset {
@@ -143,6 +150,9 @@ impl Preset {
     /// The path of a built-in preset is relative to the repository.
     pub(crate) fn states_line(&self) -> (String, &str) {
         let name = &self.name;
+        if crossings::TEXTS.iter().any(|(generated, _)| generated == name) {
+            return (crossings::STATES_PATH.into(), name);
+        }
         let is_among = |presets: &[Self]| presets.iter().any(|preset| preset.name == *name);
         let path = match Subject::of(name) {
             Some(subject) => format!("model/presets/{}/{name}.preset", subject.name),
@@ -218,6 +228,11 @@ impl Preset {
         unused
     }
 
+    /// Whether it belongs to [`Subject::CROSSINGS`].
+    pub fn is_crossing(&self) -> bool {
+        Subject::of(&self.name).is_some_and(|subject| subject.name == Subject::CROSSINGS)
+    }
+
     /// Whether it is small enough for every test run.
     pub fn is_quick(&self) -> bool {
         self.states.is_some_and(|states| states <= MAX_QUICK_STATES)
@@ -254,7 +269,7 @@ fn unreadable(name: &str, error: &io::Error) -> ErrorMessage {
 mod tests {
     use std::{collections::BTreeSet, path::Path};
 
-    use super::*;
+    use super::{files::File, *};
 
     fn entries(directory: &str) -> BTreeSet<String> {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
@@ -273,8 +288,8 @@ mod tests {
         for subject in Subject::all() {
             check(&format!("presets/{}", subject.name), subject.files);
         }
-        let directories =
-            Subject::all().iter().map(|subject| subject.name).chain(["fault-pairs.states"]);
+        let sizes = ["crossings.states", "fault-pairs.states"];
+        let directories = Subject::all().iter().map(|subject| subject.name).chain(sizes);
         assert_eq!(entries("presets"), directories.map(String::from).collect());
     }
 
