@@ -241,7 +241,7 @@ impl Cluster {
     }
 
     /// Returns a shard that a member would not wait for before it asks to be forgotten (rule H3).
-    /// No member leaves in this model, so a clone of the member receives reports that all other
+    /// No shard drains in this model, so a clone of the member receives reports that all other
     /// shards have drained in `view`, while this shard has not, or only in an earlier epoch.
     fn undrained_shard(&self, at: usize, view: ViewId) -> Option<u16> {
         let shards = 0..self.setup().shards;
@@ -280,14 +280,17 @@ impl Cluster {
         }
     }
 
-    /// Checks that a majority has durably promised the ballot of an `Accept`.
-    pub(super) fn check_majority(&mut self, after: ViewId, ballot: Ballot) {
+    /// Checks that a majority has durably promised the ballot of an `Accept`. During a change, the
+    /// voters are the members of the old layout.
+    pub(super) fn check_majority(&mut self, proposer: NodeId, after: ViewId, ballot: Ballot) {
+        let view = self.host(proposer).membership.as_ref().and_then(|of| of.view());
+        let voters = view.expect("a proposer has a view").layout().members();
         let has_promised = |host: &&Host| {
             let PersistentState { view, promised, .. } = &*host.saved;
             view.id().epoch() > after.epoch() || *promised >= ballot
         };
-        let promised = self.hosts().filter(has_promised).count();
-        let members = self.hosts().len();
+        let promised = voters.iter().map(|voter| self.host(voter.id)).filter(has_promised).count();
+        let members = voters.len();
         if promised <= members / 2 {
             let why = format!(
                 "Accept is sent for {ballot}, but only {promised} of {members} members have that \

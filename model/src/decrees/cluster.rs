@@ -44,7 +44,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Returns the initial state: every member is up and knows that all have the first view.
+    /// Returns the initial state: every node is up, and has the first view and its staged changes.
     pub fn new(plan: &DecreePlan, mutant: Option<Mutant>) -> Self {
         let setup = plan.setup(mutant);
         let _guard = mutants::enable(mutant);
@@ -57,12 +57,23 @@ impl Cluster {
             setup: Hashed::new(setup),
         };
         (0..cluster.hosts.len()).for_each(|at| cluster.start(at, &mut ()));
+
+        // The shards report on the first view, and all but the aborting members hear of it.
+        if plan.in_progress.is_some() && !plan.reports {
+            let view = cluster.setup.view.clone();
+            (0..cluster.hosts.len()).for_each(|at| cluster.queue_reports(at, &view));
+        }
         while let Some(at) = cluster.hosts.iter().position(|host| !host.unreported.is_empty()) {
             cluster.report(at, &mut ());
+        }
+        for at in &plan.aborting {
+            let node = cluster.setup.nodes[usize::from(*at)];
+            cluster.network.make_mut().retain(|packet| packet.to != node);
         }
         while !cluster.network.is_empty() {
             cluster.deliver(0, &mut ());
         }
+
         for change in cluster.setup.changes.clone() {
             cluster.step(usize::from(change.at), MemberInput::Stage(change.staged), &mut ());
         }
@@ -134,14 +145,14 @@ impl Cluster {
             Event::Deliver(index) => self.deliver(usize::from(index), observer),
             Event::Sync(at) => self.sync(usize::from(at), observer),
             Event::Propose(at) => {
-                self.spend(Budget::Propose);
+                self.spend(Budget::Propose, observer);
                 self.hosts[usize::from(at)].make_mut().propose_is_set = false;
                 let input = MemberInput::Timeout(MemberTimer::Propose);
                 self.step(usize::from(at), input, observer);
             }
             Event::Report(at) => self.report(usize::from(at), observer),
             Event::Bump(at) => {
-                self.spend(Budget::ViewBump);
+                self.spend(Budget::ViewBump, observer);
                 let view = self.hosts[usize::from(at)].membership.as_ref().and_then(|of| of.view());
                 if let Some(view) = view.map(|view| view.id()) {
                     self.ghost.make_mut().wants_above(self.setup.nodes[usize::from(at)], view);
@@ -149,14 +160,14 @@ impl Cluster {
                 self.report_from_shard(usize::from(at), Report::Corrupt, observer);
             }
             Event::Reap(at) => {
-                self.spend(Budget::Reap);
+                self.spend(Budget::Reap, observer);
                 let page = self.setup.page.clone();
                 let floor = Some(self.setup.floor);
                 let reap = |view| Report::Reap { view, page, floor, min_age_ms: MIN_AGE_MS };
                 self.report_from_shard(usize::from(at), reap, observer);
             }
             Event::Crash { node, keep } => {
-                self.spend(Budget::Crash);
+                self.spend(Budget::Crash, observer);
                 self.crash(usize::from(node), usize::from(keep), observer);
             }
             Event::Restart(at) => {
@@ -184,8 +195,11 @@ impl Cluster {
         self.step(at, MemberInput::Report { shard: 0, report: report(view) }, observer);
     }
 
-    fn spend(&mut self, kind: Budget) {
+    fn spend(&mut self, kind: Budget, observer: &mut dyn Observer) {
         assert!(self.left.spend(kind), "the budget of {} is spent", kind.name());
+        if self.left == Budgets::default() {
+            observer.note(Witness::BudgetsSpent);
+        }
     }
 
     fn deliver(&mut self, index: usize, observer: &mut dyn Observer) {
@@ -358,7 +372,7 @@ impl Cluster {
             observer.exercise(Property::AcksMatchDisk.into());
         }
         if let MemberMessage::Accept(after, ballot, proposal) = &packet.message {
-            self.check_majority(*after, *ballot);
+            self.check_majority(packet.from, *after, *ballot);
             let differs = |host: &Host| {
                 let save = host.newest_save();
                 let voted = save.accepted.as_ref().filter(|vote| vote.decree != proposal.decree);
@@ -418,15 +432,26 @@ impl Cluster {
         if id.layout > 1 && view.next().is_none() {
             observer.note(Witness::Changed);
         }
+        if id.decree > 1 {
+            observer.note(Witness::Amended);
+        }
 
         host.unreported.clear();
         if self.setup.reports {
-            self.ghost.make_mut().awaits(view, self.setup.shards);
-            for shard in 0..self.setup.shards {
-                host.unreported.push((shard, Report::Adopted(id)));
-                if nodes_to_catch_up(view).contains(&node) {
-                    host.unreported.push((shard, Report::CaughtUp(id)));
-                }
+            self.queue_reports(at, view);
+        }
+    }
+
+    /// Lets each shard of a node report that it has adopted a view, and caught up if it must.
+    fn queue_reports(&mut self, at: usize, view: &View) {
+        let id = view.id();
+        let node = self.setup.nodes[at];
+        let host = self.hosts[at].make_mut();
+        self.ghost.make_mut().awaits(view, self.setup.shards);
+        for shard in 0..self.setup.shards {
+            host.unreported.push((shard, Report::Adopted(id)));
+            if nodes_to_catch_up(view).contains(&node) {
+                host.unreported.push((shard, Report::CaughtUp(id)));
             }
         }
     }

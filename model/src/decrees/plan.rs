@@ -6,7 +6,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
     id::{AddId, NodeId, Zone},
     key::{Key, Partition, Partitions},
-    membership::{MemberConfig, Staged, StagedChange},
+    membership::{Decree, MemberConfig, Staged, StagedChange, outcome},
     mutants::Mutant,
     object::Digest,
     reap_page::{ReapPage, ReapScope, Reapable},
@@ -20,6 +20,9 @@ use crate::{
     world::plan::clocks::SlowClock,
 };
 
+/// The id of the staged change that is in progress at the start. Its withdrawal has the next.
+const RESIZE_ID: u128 = 0x100;
+
 /// A small cluster of members, the changes that are staged in it, and its faults.
 #[derive(Clone, Debug)]
 pub struct DecreePlan {
@@ -27,10 +30,15 @@ pub struct DecreePlan {
     pub members: u8,
     /// The replication factor N.
     pub owners: u8,
+    /// The change of the members that is ready to finish at the start.
+    pub in_progress: Option<Resize>,
+    /// The members at which that change is withdrawn. They have missed the others' progress, or
+    /// they would propose to finish it.
+    pub aborting: Vec<u8>,
     /// The members, numbered from zero, at which a change is staged. The n-th change gives n1 the
     /// weight n + 1.
     pub changes: Vec<u8>,
-    /// Whether shards report on their views. Without that no change finishes.
+    /// Whether shards report on their views. Without that no new change finishes.
     pub reports: bool,
     /// Number of shards of each member. They report one after the other.
     pub shards: u16,
@@ -53,6 +61,15 @@ pub struct DecreePlan {
     pub budgets: Budgets,
     /// The reductions that are applied.
     pub reductions: Reductions,
+}
+
+/// A change of the number of members.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Resize {
+    /// One more node joins.
+    Join,
+    /// The last member leaves.
+    Leave,
 }
 
 /// The constants shared by all states of a membership model.
@@ -93,6 +110,8 @@ impl DecreePlan {
         Self {
             members,
             owners: members,
+            in_progress: None,
+            aborting: Vec::new(),
             changes: Vec::new(),
             reports: false,
             shards: 1,
@@ -122,14 +141,19 @@ impl DecreePlan {
         self
     }
 
+    /// Returns the number of nodes: the members, and one that joins.
+    pub(crate) fn nodes(&self) -> u8 {
+        self.members + u8::from(self.in_progress == Some(Resize::Join))
+    }
+
     pub(super) fn setup(&self, mutant: Option<Mutant>) -> DecreeSetup {
-        let nodes: Vec<NodeId> = (1..=u64::from(self.members)).map(NodeId).collect();
+        let nodes: Vec<NodeId> = (1..=u64::from(self.nodes())).map(NodeId).collect();
         let name = BucketName::new("b").expect("a valid bucket name");
         let bucket = Bucket::new(name.clone(), Kind::Register, self.owners);
         // With more than one partition a change of weight makes new owners.
         let count = if self.owners < self.members { 8 } else { 1 };
         let partitions = Partitions::new(count).expect("a power of two");
-        let members = nodes.iter().map(|node| member(*node));
+        let members = nodes.iter().take(self.members.into()).map(|node| member(*node));
 
         let key = Key::new(name, *b"k");
         let item = Reapable { key, digest: Digest(0), scope: ReapScope::Whole };
@@ -142,15 +166,18 @@ impl DecreePlan {
         };
         let change = |(number, at): (usize, &u8)| {
             let command = Command::Weight(nodes[0], number as u32 + 2);
-            let change = StagedChange::Change { command, accept_loss: false, force: true };
-            StagedAt { at: *at, staged: Staged { id: number as u128 + 1, base: 1, change } }
+            StagedAt { at: *at, staged: staged(number as u128 + 1, command) }
         };
+        let mut changes: Vec<StagedAt> = self.changes.iter().enumerate().map(change).collect();
+        let abort =
+            Staged { id: RESIZE_ID + 1, base: 1, change: StagedChange::Withdraw(RESIZE_ID) };
+        changes.extend(self.aborting.iter().map(|at| StagedAt { at: *at, staged: abort.clone() }));
 
         DecreeSetup {
             configs: nodes.iter().map(config).collect(),
             mutant,
-            view: Arc::new(View::new(Arc::new(layout))),
-            changes: self.changes.iter().enumerate().map(change).collect(),
+            view: Arc::new(self.first_view(layout)),
+            changes,
             reports: self.reports,
             shards: self.shards,
             gossip: self.gossip,
@@ -165,6 +192,28 @@ impl DecreePlan {
             page: Arc::new(page),
             nodes,
         }
+    }
+
+    /// Returns the view in which all nodes start, which is joint if a change is in progress.
+    fn first_view(&self, layout: Layout) -> View {
+        let view = View::new(Arc::new(layout));
+        let last = NodeId(self.nodes().into());
+        let command = match self.in_progress {
+            Some(Resize::Join) => Command::Join(member(last)),
+            Some(Resize::Leave) => Command::Leave(last),
+            None => return view,
+        };
+        let commands = [staged(RESIZE_ID, command)].into();
+        let decree = Decree::Joint { commands, withdrawn: [].into(), reaped: view.reaped() };
+        outcome(&view, &decree).expect("a member remains")
+    }
+}
+
+fn staged(id: u128, command: Command) -> Staged {
+    Staged {
+        id,
+        base: 1,
+        change: StagedChange::Change { command, accept_loss: false, force: true },
     }
 }
 

@@ -355,6 +355,10 @@ const SUBJECTS: &[Subject] = subjects! {
         "three-ballots"
         "reap-vote"
         "reap-floor-slow-clock"
+        "leave-or-abort"
+        "join-or-abort"
+        "vote-after-leave"
+        "vote-after-join"
     ]
 };
 

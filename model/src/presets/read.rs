@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     budget::Budget,
-    decrees::DecreePlan,
+    decrees::{DecreePlan, Resize},
     observer::Witness,
     property::Property,
     reduction::Reduction,
@@ -339,9 +339,18 @@ pub(super) fn spread(name: &str) -> Result<Spread, ErrorMessage> {
     }
 }
 
+fn resize(name: &str) -> Result<Resize, ErrorMessage> {
+    match name {
+        "join" => Ok(Resize::Join),
+        "leave" => Ok(Resize::Leave),
+        other => Err(format!("`{other}` is not join or leave")),
+    }
+}
+
 /// The keys of the membership model besides budgets, for suggestions.
 const DECREE_KEYS: &str = "voters owners change reports shards gossip proposing crashing bumping \
-                           reaper floor slow-clock no-reduction why shows states idle drawn";
+                           reaper floor slow-clock no-reduction why shows states idle drawn \
+                           in-progress aborting";
 
 /// Parses a membership-model plan.
 fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, ErrorMessage> {
@@ -363,6 +372,8 @@ fn set_decrees(plan: &mut DecreePlan, line: &Line<'_>) -> Result<bool, ErrorMess
         "voters" => (plan.members, plan.owners) = (line.number()?, line.number()?),
         "change" => plan.changes.extend(line.nodes()?),
         "owners" => plan.owners = line.number()?,
+        "in-progress" => plan.in_progress = Some(resize(line.value)?),
+        "aborting" => plan.aborting = line.nodes()?,
         "reports" => plan.reports = line.flag()?,
         "shards" => plan.shards = line.number()?.into(),
         "no-reduction" => plan.reductions.switch_off(line.value, &Reduction::OF_PRESETS)?,

@@ -8,7 +8,7 @@ use cartwheel_protocol::bucket::Kind;
 use super::{ErrorMessage, Plan, read::Line, tasks::Words};
 use crate::{
     budget::{Budget, Budgets},
-    decrees::DecreePlan,
+    decrees::{DecreePlan, Resize},
     world::{
         World,
         client::{ClientKind, Op, Task, TaskKind},
@@ -337,5 +337,16 @@ fn check_voters(plan: &DecreePlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
     lines.ensure(can_bump || plan.budgets.left(Budget::ViewBump) == 0, &["view-bump"], why)?;
     let why = "this needs a line such as `reaper: n1`";
     lines.ensure(plan.reaper.is_some() || plan.budgets.left(Budget::Reap) == 0, &["reap"], why)?;
-    check_references(plan.members, |_| false, lines)
+
+    let keeps_member = plan.in_progress != Some(Resize::Leave) || plan.members > 1;
+    lines.ensure(keeps_member, &["in-progress"], "the only voter cannot leave")?;
+    if !plan.aborting.is_empty() {
+        let why = "this needs a line such as `in-progress: leave`";
+        lines.ensure(plan.in_progress.is_some(), &["aborting"], why)?;
+        let why = "with `gossip`, every voter would finish the change instead";
+        lines.ensure(!plan.gossip, &["aborting"], why)?;
+        let why = format!("expected voters, from n1 to n{}", plan.members);
+        lines.ensure(plan.aborting.iter().all(|at| *at < plan.members), &["aborting"], &why)?;
+    }
+    check_references(plan.nodes(), |_| false, lines)
 }

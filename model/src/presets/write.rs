@@ -7,7 +7,7 @@ use cartwheel_protocol::bucket::{Conflict, Kind, Spread};
 use super::{Plan, Preset, tasks::Nodes};
 use crate::{
     budget::{Budget, Budgets},
-    decrees::DecreePlan,
+    decrees::{DecreePlan, Resize},
     world::{
         client::ClientKind,
         plan::{
@@ -154,6 +154,12 @@ fn write_decrees(plan: &DecreePlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if plan.owners != plan.members {
         writeln!(f, "owners: {}", plan.owners)?;
     }
+    match plan.in_progress {
+        Some(Resize::Join) => writeln!(f, "in-progress: join")?,
+        Some(Resize::Leave) => writeln!(f, "in-progress: leave")?,
+        None => {}
+    }
+    write_nodes("aborting", &plan.aborting, f)?;
     write_nodes("change", &plan.changes, f)?;
     if plan.reports {
         writeln!(f, "reports: yes")?;
