@@ -147,6 +147,8 @@ enum Edit {
     Cancel(usize),
     /// Forgets this many cancellations.
     Reap(usize),
+    /// Replaces the item at this position with the lowest absent one, as a setting or a merge can.
+    Replace(usize),
     Remove,
 }
 
@@ -163,6 +165,15 @@ impl Edit {
                 }
             }
             Self::Reap(count) => drop(cancelled.drain(..cancelled.len().min(*count))),
+            Self::Replace(position) => {
+                if let Some((old, _)) = before.entries().get(*position) {
+                    let mut items = (0..u64::MAX).map(|number| item(number, 8));
+                    let new = items.find(|(dot, _)| !entries.contains_key(dot));
+                    entries.extend(new);
+                    entries.remove(old);
+                    cancelled.push(AddId(old.counter.into()));
+                }
+            }
             Self::Remove => return None,
         }
         Some(record(entries.into_iter().collect(), cancelled))
@@ -181,6 +192,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (20..200_usize).prop_map(Edit::Cancel),
         1 => (1..3_usize).prop_map(Edit::Cancel),
         2 => (1..20_usize).prop_map(Edit::Reap),
+        4 => (0..25_usize).prop_map(Edit::Replace),
         1 => Just(Edit::Remove),
     ];
     prop_oneof![
@@ -268,6 +280,24 @@ fn head_stays_small_and_base_mostly_live_while_a_cart_grows_and_shrinks() {
         assert!(rows[&head] < 700 && rows[&base] * 3 / 4 < whole, "{rows:?} for {whole}");
     }
     assert!((10..25).contains(&rewrites), "{rewrites}");
+}
+
+#[test]
+fn head_stores_a_write_that_keeps_the_number_of_entries_and_cancellations() {
+    // The three highest items stay, so the vector clock does not change either.
+    let without = |absent: u64| {
+        let numbers = (0..43_u64).filter(|number| *number != absent);
+        let entries = numbers.clone().map(|number| item(number, 8)).collect();
+        record(entries, numbers.map(|number| AddId(u128::from(number + 100))).collect())
+    };
+    let mut shard = Fixture::new(Arc::new(MemoryEngine::new()), HEAD_VERSION);
+    shard.write(0, Some(without(0)));
+    for absent in 1..40 {
+        assert_eq!(shard.write(0, Some(without(absent))).writes.len(), 1, "only the head");
+        shard.sync();
+        let restarted = Fixture::new(shard.engine.clone(), HEAD_VERSION);
+        assert_eq!(restarted.storage.read(&key(0)), Stored::Found(without(absent)));
+    }
 }
 
 #[test]
