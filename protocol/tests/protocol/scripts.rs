@@ -4,7 +4,8 @@
 //! sentence, and its header states the goal. [`crate::script_runner`] lists the commands.
 //! `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol --test protocol scripts` regenerates the
 //! transcripts; review the diff before you commit it. If `CARTWHEEL_REVIEW` names a directory,
-//! changed transcripts are written there and do not fail; `cargo verify` uses this.
+//! changed transcripts are written there and do not fail. `CARTWHEEL_SKIP_SCRIPTS` names scripts
+//! to leave out, one per line. `cargo verify` uses both.
 
 use std::{
     any::Any,
@@ -72,6 +73,8 @@ fn script_paths() -> Vec<PathBuf> {
     let files = std::fs::read_dir(directory).expect("the script directory is readable");
     let mut paths: Vec<PathBuf> =
         files.map(|file| file.expect("a script's name can be read").path()).collect();
+    let skipped = std::env::var("CARTWHEEL_SKIP_SCRIPTS").unwrap_or_default();
+    paths.retain(|path| !skipped.lines().any(|name| path.ends_with(name)));
     paths.sort();
     paths
 }
