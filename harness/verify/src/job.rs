@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::verdict::Failure;
 
 /// The version of the protocol, which a worker prints as its first line.
-pub(crate) const VERSION: &str = "cartwheel-verify worker 4";
+pub(crate) const VERSION: &str = "cartwheel-verify worker 5";
 
 /// A preset with its text, so that a baseline explores the same one whatever its own files say.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -88,6 +88,8 @@ pub(crate) enum Reply {
 pub(crate) struct Catalogue {
     /// All presets, for random paths. Those of the changed subjects come first.
     pub(crate) all: Vec<PresetText>,
+    /// The exhaustive searches of the tiny presets in which two mechanisms and a fault meet.
+    pub(crate) crossings: Vec<Job>,
     /// The exhaustive searches of the changed subjects, each with its approximate number of states.
     pub(crate) focus: Vec<(Job, u64)>,
     /// Partial searches of those subjects' large presets, the largest last.

@@ -2,7 +2,7 @@
 //!
 //! Jobs come from several *lanes*, each with a share of the time. The lane that is furthest behind
 //! its share goes next, and every lane begins with cheap jobs, so the first seconds sample
-//! all explorers.
+//! all explorers. Only the *crossings*, which are tiny presets, come before everything else.
 //!
 //! The [subjects](crate::subjects) of the changed files have two lanes of their own. One exhausts
 //! their presets from the smallest up, and the other searches a part of each from the largest down.
@@ -44,6 +44,8 @@ const SEEDS_PER_RUN: u64 = 1_000_000;
 /// A source of jobs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Lane {
+    /// Exhaustive searches of the presets in which two mechanisms and a fault meet.
+    Crossings,
     /// Exhaustive searches of the changed subjects' presets.
     Focus,
     /// Exhaustive searches of the other presets, and of variants.
@@ -64,7 +66,8 @@ pub(crate) enum Lane {
     Probes,
 }
 
-const LANES: [Lane; 9] = [
+const LANES: [Lane; 10] = [
+    Lane::Crossings,
     Lane::Focus,
     Lane::Searches,
     Lane::Walks,
@@ -180,6 +183,7 @@ impl Schedule {
     pub(crate) fn should_compare(&self, lane: Lane) -> bool {
         let tally = self.tally(lane);
         match lane {
+            Lane::Crossings => !self.has_difference(),
             Lane::Focus | Lane::Searches => {
                 !self.has_difference() && self.last_search_states <= MAX_COMPARED_STATES
             }
@@ -191,15 +195,21 @@ impl Schedule {
         }
     }
 
-    /// Returns a lane's share of the time, which is 0 if it has no job.
+    /// Returns a lane's share of the time, which is 0 if it has no job or does not take turns.
     fn share(&self, lane: Lane) -> u32 {
         let tally = self.tally(lane);
         let is_unaffected = match lane {
             Lane::Searches => self.differing_presets.is_empty(),
             Lane::Walks | Lane::Drawn | Lane::Seeds => tally.differed == 0,
-            Lane::Focus | Lane::Saved | Lane::DeeperWalks | Lane::Forks | Lane::Probes => false,
+            Lane::Crossings
+            | Lane::Focus
+            | Lane::Saved
+            | Lane::DeeperWalks
+            | Lane::Forks
+            | Lane::Probes => false,
         };
         let share = match lane {
+            Lane::Crossings => 0,
             Lane::Focus if self.catalogue.focus.is_empty() => 0,
             Lane::Probes if self.catalogue.probes.is_empty() => 0,
             Lane::Searches if self.catalogue.searches.is_empty() => 0,
@@ -218,6 +228,9 @@ impl Schedule {
 
     /// Returns the next task.
     pub(crate) fn next(&mut self) -> (Lane, Task) {
+        if !self.catalogue.crossings.is_empty() {
+            return self.next_of(Lane::Crossings);
+        }
         let open = LANES.into_iter().filter(|lane| self.share(*lane) > 0);
         let used = |lane: &Lane| {
             let tally = self.tally(*lane);
@@ -237,6 +250,7 @@ impl Schedule {
         self.tallies[lane as usize].started += 1;
         let first = self.seed * SEEDS_PER_RUN;
         let job = match lane {
+            Lane::Crossings => self.catalogue.crossings.pop().expect("the lane is open"),
             Lane::Focus | Lane::Searches => self.next_search(lane),
             Lane::Probes => self.catalogue.probes.pop().expect("the lane is open"),
             Lane::Walks => {
@@ -356,7 +370,8 @@ mod tests {
         let focus = vec![search("huge", u64::MAX), search("tiny", 1)];
         let probes = vec![focus[0].0.clone()];
         let all = vec![preset("large")];
-        let mut schedule = Schedule::new(1, Catalogue { all, focus, probes, searches }, &[]);
+        let catalogue = Catalogue { all, focus, probes, searches, ..Catalogue::default() };
+        let mut schedule = Schedule::new(1, catalogue, &[]);
         let mut jobs = Vec::new();
         for _ in 0..200 {
             let (lane, task) = schedule.next();
@@ -404,6 +419,16 @@ mod tests {
         assert!(matches!(second, Job::Exhaust { max_states: 400, .. }), "{second:?}");
         schedule.finish(Lane::Focus, &second, Duration::ZERO, None);
         assert_eq!((schedule.outgrown["grown"], schedule.tally(Lane::Focus).finished), (true, 1));
+    }
+
+    #[test]
+    fn crossings_come_before_everything_else() {
+        let search = Job::Exhaust { preset: preset("tiny"), max_states: 1 };
+        let crossings = vec![search.clone(); 2];
+        let catalogue = Catalogue { crossings, focus: vec![(search, 1)], ..Catalogue::default() };
+        let mut schedule = Schedule::new(1, catalogue, &[]);
+        let lanes: Vec<Lane> = (0..3).map(|_| schedule.next().0).collect();
+        assert_eq!(lanes, [Lane::Crossings, Lane::Crossings, Lane::Focus]);
     }
 
     #[test]

@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 use crate::{
     job::{Catalogue, Job, Outcome, PresetText, Record, Reply, Request, VERSION},
     process::MAX_MEMORY_BYTES,
-    subjects::ATOMIC,
+    subjects::{ATOMIC, CROSSINGS},
     verdict::{Failure, Kind},
 };
 
@@ -126,9 +126,14 @@ fn catalogue(subjects: &[String]) -> Catalogue {
         catalogue.all.push(text_of(preset));
         let search = |max_states| Job::Exhaust { preset: text_of(preset), max_states };
         let max_states = growth_limit(&Scenario { preset: preset.clone(), mutant: None });
+        let exhaustive = search(max_states.unwrap_or(u64::MAX));
+        if Subject::of(&preset.name).is_some_and(|subject| subject.name == CROSSINGS) {
+            catalogue.crossings.push(exhaustive);
+            continue;
+        }
         let states = preset.states.unwrap_or(u64::MAX);
         let list = if is_focus(preset) { &mut catalogue.focus } else { &mut catalogue.searches };
-        list.push((search(max_states.unwrap_or(u64::MAX)), states));
+        list.push((exhaustive, states));
         if is_focus(preset) && preset.states.is_some_and(|states| states > LARGE_STATES) {
             catalogue.probes.push(search(PROBE_STATES));
         }
