@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 
 /// The subject of the atomic register, which has a model of its own.
 pub(crate) const ATOMIC: &str = "atomic";
-/// The subject of the tiny presets that run first, whichever files have changed.
-pub(crate) const CROSSINGS: &str = "crossings";
 /// The subject of code that needs time, load or versions, which only the simulator has.
 pub(crate) const SIMULATOR: &str = "simulator";
 
@@ -139,7 +137,7 @@ mod tests {
         let paths: Vec<String> = repository.core_sources()?.into_keys().collect();
         let (mut found, unmapped) = of(&paths);
         assert!(unmapped.is_empty(), "add these files to {}: {unmapped:?}", file!());
-        found.insert(CROSSINGS);
+        found.insert(Subject::CROSSINGS);
         let subjects = Subject::all().iter().map(|subject| subject.name);
         assert_eq!(found, subjects.chain([ATOMIC, SIMULATOR]).collect());
         Ok(())

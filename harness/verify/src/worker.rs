@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 use crate::{
     job::{Catalogue, Job, Outcome, PresetText, Record, Reply, Request, VERSION},
     process::MAX_MEMORY_BYTES,
-    subjects::{ATOMIC, CROSSINGS},
+    subjects::ATOMIC,
     verdict::{Failure, Kind},
 };
 
@@ -126,12 +126,13 @@ fn catalogue(subjects: &[String]) -> Catalogue {
         catalogue.all.push(text_of(preset));
         let search = |max_states| Job::Exhaust { preset: text_of(preset), max_states };
         let max_states = growth_limit(&Scenario { preset: preset.clone(), mutant: None });
-        let exhaustive = search(max_states.unwrap_or(u64::MAX));
-        if Subject::of(&preset.name).is_some_and(|subject| subject.name == CROSSINGS) {
+        // A preset that declares no size is new, so it comes first, with a limit that can grow.
+        let exhaustive = search(max_states.unwrap_or(PROBE_STATES));
+        if preset.is_crossing() {
             catalogue.crossings.push(exhaustive);
             continue;
         }
-        let states = preset.states.unwrap_or(u64::MAX);
+        let states = preset.states.unwrap_or(0);
         let list = if is_focus(preset) { &mut catalogue.focus } else { &mut catalogue.searches };
         list.push((exhaustive, states));
         if is_focus(preset) && preset.states.is_some_and(|states| states > LARGE_STATES) {
@@ -182,7 +183,7 @@ fn run(job: &Job, record: Record, within: Duration) -> anyhow::Result<Outcome> {
             let is_probe = limit.is_some_and(|limit| limit > *max_states);
             if text.settings.is_empty() && !is_probe && !outcome.is_late {
                 outcome.has_outgrown = !is_whole && report.states >= *max_states;
-                outcome.doubt = doubt(&preset, report).filter(|_| !outcome.has_outgrown);
+                outcome.doubt = doubt(&preset, report);
             }
         }
         report.and_then(|report| match report.verdict {
