@@ -151,6 +151,11 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     }
 
     let seeds = args.seeds.clone().map_or_else(fresh_seeds, |SeedRange(seeds)| seeds);
+    let count = seeds.end - seeds.start;
+    anyhow::ensure!(
+        args.shard.0 < count,
+        "--shard selects no seed, because --seeds has only {count}"
+    );
     let jobs = args.jobs.map_or_else(processors, usize::from);
     say(&format!("seeds from {}, {jobs} at a time", seeds.start));
     let shard = args.shard;

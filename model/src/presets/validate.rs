@@ -136,6 +136,11 @@ fn check_restrictions(budgets: Budgets, lines: Lines<'_>) -> Result<(), ErrorMes
             "may-suspect" => &[Budget::Suspect],
             "reaper" => &[Budget::Reap],
             "bumping" => &[Budget::ViewBump],
+            "unreachable" if lines.with(&["begins-after"]).next().is_none() => {
+                let why = "this applies only to the warm-up, so it needs `begins-after`; to lose \
+                           messages later, use `drop`";
+                return Err(line.wrong(why));
+            }
             _ => continue,
         };
         if restricted.iter().all(|budget| budgets.left(*budget) == 0) {
