@@ -370,11 +370,10 @@ impl AntiEntropy {
     pub(crate) fn merge_reply(&mut self, env: &mut Env<'_>, partner: NodeId, reply: KeyPageReply) {
         let partition = reply.id.partition;
         let pair = Pair { tree: reply.id, partner };
-        let exchange = self.open.as_mut().filter(|exchange| exchange.pair == pair);
-        let Some(exchange) = exchange else { return };
+        let Some(exchange) = &mut self.open else { return };
         let Stage::Keys { leaves, after, sent: true } = &exchange.stage else { return };
         let is_regression = reply.next.as_ref().is_some_and(|next| Some(next) <= after.as_ref());
-        if *after != reply.after || is_regression {
+        if exchange.pair != pair || *after != reply.after || is_regression {
             return;
         }
 
