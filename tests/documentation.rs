@@ -1,5 +1,5 @@
-//! Documentation checks: relative links and anchors resolve, the indexes list every page, and
-//! `.ci/docs` notices a shell block that fails.
+//! Documentation checks: relative links and anchors resolve, the indexes list every page, excerpts
+//! match the code, and `.ci/docs` notices a shell block that fails.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -229,4 +229,89 @@ fn rust_in_the_readme_is_an_excerpt_of_a_doctest() {
     let (block, _) = rest.split_once("```").expect("the block ends");
     let doctest = include_str!("../node/client/src/lib.rs").replace("//! ", "").replace("//!", "");
     assert!(doctest.contains(block), "the client's example no longer has:\n{block}");
+}
+
+/// Returns the source of each function called `name`. It relies on rustfmt's indentation.
+fn functions<'a>(source: &'a str, name: &str) -> Vec<&'a str> {
+    let mut functions = Vec::new();
+    for (at, keyword_and_name) in source.match_indices(&format!("fn {name}")) {
+        let rest = &source[at + keyword_and_name.len()..];
+        if rest.starts_with(['(', '<']) {
+            let line = source[..at].rsplit('\n').next().unwrap_or_default();
+            let indent = " ".repeat(line.len() - line.trim_start().len());
+            functions.extend(rest.split(&format!("\n{indent}}}")).next());
+        }
+    }
+    functions
+}
+
+/// Removes indentation, blank lines, comments and mutants. Each line gets a newline on both sides,
+/// so that a search matches only whole lines.
+fn bare_code(code: &str) -> String {
+    let mut bare = String::new();
+    for line in code.lines().map(str::trim) {
+        if !line.is_empty() && !line.starts_with("//") && !line.starts_with("mutant!") {
+            bare.extend(["\n", line, "\n"]);
+        }
+    }
+    bare
+}
+
+/// Returns whether `function` contains `excerpt`, in which `// …` stands for any lines.
+fn has_excerpt(function: &str, excerpt: &str) -> bool {
+    let function = bare_code(function);
+    let mut rest = function.as_str();
+    for part in excerpt.split("// …") {
+        let Some((_, after)) = rest.split_once(&bare_code(part)) else { return false };
+        rest = after;
+    }
+    true
+}
+
+/// Checks that each link whose text is code names a function of the linked file, and that each code
+/// block is an excerpt of the function that was linked last.
+fn stale_excerpts(page: &str, read: impl Fn(&str) -> String) -> Vec<String> {
+    let mut complaints = Vec::new();
+    let mut name = "";
+    let mut source = String::new();
+    let mut parts = page.split("```");
+    while let Some(text) = parts.next() {
+        for (label, rest) in text.split("[`").filter_map(|link| link.split_once("`](")) {
+            let (file, _) = rest.split_once(')').expect("the link ends");
+            name = label.rsplit(':').next().unwrap_or(label);
+            source = read(file);
+            if functions(&source, name).is_empty() {
+                complaints.push(format!("{file} has no function {name}"));
+            }
+        }
+
+        let Some(block) = parts.next() else { break };
+        let (_language, excerpt) = block.split_once('\n').expect("the fence ends");
+        if !functions(&source, name).iter().any(|function| has_excerpt(function, excerpt)) {
+            complaints.push(format!("{name} no longer has:\n{excerpt}"));
+        }
+    }
+    complaints
+}
+
+#[test]
+fn tour_quotes_the_functions_that_it_links() {
+    let dir = Path::new(ROOT).join("docs/explanation");
+    let read = |file: &str| fs::read_to_string(dir.join(file)).expect(file);
+    let complaints = stale_excerpts(&read("tour.md"), read);
+    assert!(complaints.is_empty(), "update docs/explanation/tour.md:\n{}", complaints.join("\n"));
+}
+
+#[test]
+fn stale_excerpt_is_found() {
+    let source = "fn put() {\n  a();\n  // Why.\n  b();\n  c();\n}\nfn put_ok() {\n  d();\n}\n";
+    let check = |page: &str| stale_excerpts(page, |_| source.to_owned());
+    let quote = |code: &str| check(&format!("[`A::put`](a.rs)\n```rust\n{code}\n```\n"));
+    for current in ["a();\nb();", "a();\n// …\nc();"] {
+        assert!(quote(current).is_empty(), "{current}");
+    }
+    for stale in ["a()", "d();", "a();\nc();", "c();\n// …\na();"] {
+        assert_eq!(quote(stale), [format!("put no longer has:\n{stale}\n")]);
+    }
+    assert_eq!(check("[`get`](a.rs)"), ["a.rs has no function get"]);
 }
