@@ -4,6 +4,8 @@
 //! flag and the count share one atomic, so a racing request and drain are ordered and the later one
 //! sees the earlier. `tests/loom/drain.rs` checks this.
 
+use std::time::Duration;
+
 use super::atomic::{AtomicUsize, Ordering};
 
 /// Lowest bit: a drain has begun. The other bits are the count.
@@ -16,6 +18,9 @@ const REQUEST: usize = 2;
 pub struct Drain(AtomicUsize);
 
 impl Drain {
+    /// Interval at which a shutdown checks whether requests are still in flight.
+    pub(crate) const CHECK_EVERY: Duration = Duration::from_millis(5);
+
     /// Creates a tracker that admits requests and has none in flight.
     #[must_use]
     #[expect(clippy::new_without_default, reason = "no caller needs a default")]

@@ -37,10 +37,7 @@ use tokio::{
 use tower_service::Service as _;
 
 use super::failure;
-use crate::{
-    node::DRAIN_CHECK,
-    sync::{Drain, InFlight},
-};
+use crate::sync::{Drain, InFlight};
 
 /// The time for which an idle connection stays open to refuse its next request.
 const LINGER: Duration = Duration::from_millis(200);
@@ -89,7 +86,7 @@ impl Shutdown {
         self.stage.send_replace(Stage::Draining);
         for (due, stage) in [(limit * 3 / 4, Stage::BodiesOverdue), (limit, Stage::Overdue)] {
             while self.admitted.in_flight() > 0 && began.elapsed() < due {
-                sleep(DRAIN_CHECK).await;
+                sleep(Drain::CHECK_EVERY).await;
             }
             self.stage.send_replace(stage);
         }
