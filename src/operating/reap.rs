@@ -220,8 +220,14 @@ impl Reaper<'_> {
         if self.members.drains(node) {
             return self.members.draining_text(node);
         }
-        let row = self.members.rows.iter().find(|row| row.node == node);
-        row.map_or_else(|| end.to_string(), |row| format!("{} is unreachable", row.name))
+        let Some(row) = self.members.row(node) else { return end.to_string() };
+        if self.members.reports_up(node) {
+            return format!(
+                "{} is unreachable at {}, but was up according to {}",
+                row.name, row.address, self.members.name
+            );
+        }
+        format!("{} is unreachable", row.name)
     }
 
     /// Prints how far every node is.

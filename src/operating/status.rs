@@ -37,7 +37,7 @@ protection once `cartwheel wait` has succeeded.
 
 The column `disk` has the store's size, and an upper bound on removed data yet to be freed.
 
-Exit codes: 0 healthy, 1 not healthy, 255 no node responded.")]
+Exit codes: 0 healthy, 1 not healthy or health unknown, 255 no node responded.")]
 pub(crate) struct Args {
     /// Also show the layout, staged changes, and each node's counters and Merkle trees
     #[arg(short, long)]
@@ -61,7 +61,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     } else {
         output::line(summary);
         output::line(survives);
-        output::table(COLUMNS, answers.iter().map(|(row, answer)| cells(row, answer)));
+        output::table(COLUMNS, answers.iter().map(|(row, answer)| cells(&members, row, answer)));
         if args.verbose {
             print_details(&members, &answers);
         } else {
@@ -93,7 +93,7 @@ fn print_errors(answers: &[(MemberStatus, Answer)]) {
     }
 }
 
-fn cells(row: &MemberStatus, answer: &Answer) -> [String; COLUMNS.len()] {
+fn cells(members: &Members, row: &MemberStatus, answer: &Answer) -> [String; COLUMNS.len()] {
     let status = answer.as_ref().ok().map(|(status, _)| status);
     let count = |name: &str| status.and_then(|status| status.count(name));
     let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
@@ -107,11 +107,13 @@ fn cells(row: &MemberStatus, answer: &Answer) -> [String; COLUMNS.len()] {
         }
         Some(_) | None => output::size(bytes),
     };
+    let unreachable =
+        if members.reports_up(row.node) { "unreachable from here" } else { "unreachable" };
     // A replaced node is listed beside its successor, often under the same name.
     let state = match status {
         Some(_) => row.status.clone(),
-        None if row.is_member() => "unreachable".to_owned(),
-        None => format!("{}, unreachable", row.status),
+        None if row.is_member() => unreachable.to_owned(),
+        None => format!("{}, {unreachable}", row.status),
     };
     [
         row.name.clone(),

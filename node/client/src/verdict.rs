@@ -30,7 +30,8 @@ pub struct Verdict {
     /// Whether every bucket can be read and written at its default quorums, and nothing needs an
     /// operator (rule I7).
     pub is_healthy: bool,
-    /// One line, which starts with `healthy`, or with `not healthy` and the problems found.
+    /// One line, which starts with `healthy`, or with `not healthy` and the problems found. It
+    /// starts with `health unknown` if the only finding is that no advertised address is reachable.
     pub summary: String,
 }
 
@@ -92,19 +93,26 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
     };
     let answers: &[_] = &answers.iter().filter(matters).cloned().collect::<Vec<_>>();
 
-    let named = |is_so: &dyn Fn(&Answer) -> bool| {
-        let rows = answers.iter().filter(|(_, answer)| is_so(answer)).map(|(row, _)| row);
+    let named = |is_so: &dyn Fn(u64, &Answer) -> bool| {
+        let rows = answers.iter().filter(|(row, of)| is_so(row.node, of)).map(|(row, _)| row);
         names(&rows.collect::<Vec<_>>())
     };
     let answers_us = |node: &u64| answers.iter().any(|(row, of)| row.node == *node && of.is_ok());
     let is_corrupt = |(_, members): &(Status, Members)| sum(members, |shard| shard.unrepaired) > 0;
-    let reasons = [
-        (named(&|answer| answer.is_err()), "no answer from"),
-        (named(&|answer| answer.as_ref().is_ok_and(is_corrupt)), "corrupt records on"),
-    ];
-    let reasons =
-        reasons.into_iter().filter_map(|(nodes, what)| Some(format!("{what} {}", nodes?)));
-    let mut reasons: Vec<String> = reasons.collect();
+    let down = named(&|node, answer| answer.is_err() && !members.reports_up(node));
+    let unverified = named(&|node, answer| answer.is_err() && members.reports_up(node));
+    let corrupt = named(&|_, answer| answer.as_ref().is_ok_and(is_corrupt));
+
+    let mut reasons: Vec<String> = Vec::new();
+    reasons.extend(down.map(|nodes| format!("no answer from {nodes}")));
+    if let Some(nodes) = unverified {
+        reasons.push(format!(
+            "no answer from {nodes} (up according to {}, but unreachable from here: retry from a \
+             host that reaches the advertised addresses)",
+            members.name
+        ));
+    }
+    reasons.extend(corrupt.map(|nodes| format!("corrupt records on {nodes}")));
     let listed = answers.iter().filter(|(row, _)| is_listed(row, members));
     reasons.extend(cuts(listed.filter_map(|(row, of)| Some((row, &of.as_ref().ok()?.1)))));
     reasons.extend(problems(answers));
@@ -114,7 +122,8 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
     let is_stuck = |of| matches!(of, Disposition::Blocked | Disposition::Refused);
     let stuck = members.staged.iter().filter(|change| is_stuck(change.disposition));
     reasons.extend(stuck.map(|change| format!("staged change '{}' {}", change.text, change.why)));
-    reasons.extend(lost_majority(view, answers_us));
+    reasons.extend(lost_majority(view, |node| answers_us(node) || members.reports_up(*node)));
+
     let mut in_progress = Vec::new();
     in_progress.extend(view.next.map(|next| format!("changing to layout {next}")));
     let drains: Vec<_> = view.draining.iter().map(|node| members.name_of(*node)).collect();
@@ -125,7 +134,9 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
         .map(|(_, members)| sum(members, |shard| shard.hints))
         .sum();
     in_progress.extend((pending > 0).then(|| format!("{pending} hints pending")));
+    let is_outside = answers.iter().all(|(row, of)| of.is_err() && members.reports_up(row.node));
     let health = match answers.len() {
+        1.. if is_outside && reasons.len() == 1 => format!("health unknown: {}", reasons.concat()),
         _ if !reasons.is_empty() => format!("not healthy: {}", reasons.join("; ")),
         1 => "healthy: the only node answers".to_owned(),
         nodes => format!("healthy: all {nodes} nodes answer"),
@@ -141,8 +152,8 @@ pub fn lost_majority(view: &ViewSeen, is_up: impl Fn(&u64) -> bool) -> Option<St
     (2 * up <= all).then(|| {
         format!(
             "no majority: {up} of {all} members are up, so the layout cannot change and no node \
-             can join; restart the others on their own disks or, if those are lost, follow \"A \
-             majority of the disks is lost\" in docs/how-to/recovery.md"
+             can join; reconnect or restart the others on their own disks or, if those are lost, \
+             follow \"A majority of the disks is lost\" in docs/how-to/recovery.md"
         )
     })
 }
@@ -255,6 +266,18 @@ mod tests {
         Members { name: "n1".into(), view: Some(view), rows, shards, ..Members::default() }
     }
 
+    fn suspecting(nodes: &[u64]) -> Members {
+        let mut members = cluster();
+        for row in &mut members.rows {
+            row.is_suspected = nodes.contains(&row.node);
+        }
+        members
+    }
+
+    fn judged_from_outside(members: &Members) -> String {
+        judged_in(members, |_, answer| *answer = Err("the DNS lookup failed".into()))
+    }
+
     fn judged(change: impl Fn(u64, &mut Answer)) -> String {
         judged_in(&cluster(), change)
     }
@@ -338,7 +361,7 @@ mod tests {
             }
         });
         assert_eq!(said, "healthy: all 5 nodes answer; layout 2; 4 hints pending");
-        let said = judged(|node, answer| match (node, answer) {
+        let said = judged_in(&suspecting(&[3, 4, 5]), |node, answer| match (node, answer) {
             (1, Ok((_, members))) => members.unreachable = vec![2, 3, 4, 5],
             (2, Ok((_, members))) => members.shards[0].unrepaired = 1,
             (_, answer) => *answer = Err("silence".into()),
@@ -365,6 +388,22 @@ mod tests {
         assert_eq!(said, "not healthy: n1, n2: the certificate has expired; layout 2");
         let newcomer = Members { name: "n9".into(), ..Members::default() };
         assert_eq!(verdict(&newcomer, &[]).summary, "not healthy: n9 has no layout yet");
+    }
+
+    #[test]
+    fn nodes_that_are_only_unreachable_from_here_are_neither_healthy_nor_lost() {
+        let said = judged_from_outside(&cluster());
+        assert!(said.starts_with("health unknown: no answer from n1, n2, n3"), "{said}");
+        assert!(said.contains("up according to n1") && !said.contains("majority"), "{said}");
+    }
+
+    #[test]
+    fn nodes_that_are_down_are_reported_from_outside() {
+        let said = judged_from_outside(&suspecting(&[4, 5]));
+        assert!(said.starts_with("not healthy: no answer from n4, n5; "), "{said}");
+        assert!(!said.contains("majority"), "{said}");
+        let said = judged_from_outside(&Members { unreachable: vec![3], ..suspecting(&[4, 5]) });
+        assert!(said.contains("no majority: 2 of 5 members are up"), "{said}");
     }
 
     #[test]
