@@ -21,7 +21,7 @@ jobs:
            manifests, dist, controls, zones, bursts, barriers, openapi, movement, assertions,
            os_errors]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # The stage `upgrade` builds the last release.
           fetch-depth: 0
@@ -32,13 +32,13 @@ jobs:
         with:
           # All stages share the dependencies of the release build.
           save-if: ${{ matrix.stage == 'campaigns' }}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         if: matrix.stage == 'targets' || matrix.stage == 'manifests'
       # Packages, loop devices and network namespaces need root. A skipped check fails the job.
       - run: sudo env "HOME=$HOME" "PATH=$PATH" CI=true .ci/nightly ${{ matrix.stage }}
       - run: sudo chown -R "$USER" . ~/.cargo
         if: always()
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure() || cancelled()
         with:
           name: ${{ matrix.stage }}
