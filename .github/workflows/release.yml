@@ -12,8 +12,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-24.04, ubuntu-24.04-arm, macos-latest]
+        # A binary needs the glibc that it was linked against, so Linux builds on Debian 12.
+        include:
+          - { os: ubuntu-24.04, container: "buildpack-deps:bookworm" }
+          - { os: ubuntu-24.04-arm, container: "buildpack-deps:bookworm" }
+          - { os: macos-latest }
     runs-on: ${{ matrix.os }}
+    container: ${{ matrix.container }}
     # The Linux binaries are released even if the one for macOS fails.
     continue-on-error: ${{ matrix.os == 'macos-latest' }}
     timeout-minutes: 90
