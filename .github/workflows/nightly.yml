@@ -34,6 +34,8 @@ jobs:
           save-if: ${{ matrix.stage == 'campaigns' }}
       - uses: mamba-org/setup-micromamba@v3
         if: matrix.stage == 'targets' || matrix.stage == 'manifests'
+      - name: Let tests that drop root's privileges reach the repository
+        run: chmod o+x "$HOME"
       # Packages, loop devices and network namespaces need root. A skipped check fails the job.
       - run: sudo env "HOME=$HOME" "PATH=$PATH" CI=true .ci/nightly ${{ matrix.stage }}
       - run: sudo chown -R "$USER" . ~/.cargo
