@@ -1,8 +1,9 @@
 //! Operating system interfaces: the wall [`clock`], [`durable`] file writes, the [`log`], file
-//! [`descriptors`] and other [`process`] limits.
+//! [`descriptors`] and other [`process`] limits, and a thread's [`sleeps`].
 
 pub(crate) mod clock;
 pub(crate) mod descriptors;
 pub(crate) mod durable;
 pub mod log;
 pub(crate) mod process;
+pub(crate) mod sleeps;
