@@ -307,7 +307,8 @@ impl<'a> OpenCart<'a> {
         let shown = self.read().await?;
         if self.flags.target.json {
             let session = if self.cart.is_session_truncated() { "truncated" } else { "complete" };
-            return output::json(&ShownCart::new(&shown, session)).map(|()| Exit::Done);
+            output::line(ShownCart::new(&shown, session).to_pretty_json());
+            return Ok(Exit::Done);
         }
         print_contents(&shown);
         warn_if_degraded(shown.degraded, shown.owners);

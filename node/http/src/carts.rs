@@ -11,20 +11,20 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use cartwheel_client::{
-    AddId, Addition, Cart, CartContents, Error, ErrorCode, Kind, Line, MAX_ADDITIONS, Options,
-    Refusal, Written, add_id_text,
+    AddId, Addition, Cart, Error, ErrorCode, Kind, MAX_ADDITIONS, Options, Refusal, Written,
+    add_id_text,
 };
-use serde::{Deserialize, Serialize, Serializer};
+use serde::Deserialize;
 use serde_json::{Value as Json, json, value::RawValue};
 
 use crate::{
-    Api,
+    Api, ShownCart,
     access::Authenticated,
     add_ids,
     json::{self, Object, refuse_body, written},
     parameters::Parameters,
     preconditions,
-    response::{Answer, Failure, ReadAnswer, bad_request},
+    response::{Answer, Failure, Refusable, bad_request, json_response},
     tokens::Right,
 };
 
@@ -63,53 +63,6 @@ struct Change {
     add: Vec<Object<NewAddition>>,
 }
 
-/// The JSON form of a cart, as `GET /v1/carts/{cart}` returns it.
-#[derive(Serialize)]
-pub struct ShownCart<'a> {
-    items: Vec<ShownLine<'a>>,
-    hidden: Vec<ShownHidden<'a>>,
-    degraded: bool,
-    owners: u8,
-    session: &'static str,
-}
-
-#[derive(Serialize)]
-struct ShownLine<'a> {
-    #[serde(flatten)]
-    item: ShownItem<'a>,
-    quantity: u64,
-    add_ids: Vec<String>,
-    additions: Vec<ShownAddition>,
-}
-
-#[derive(Serialize)]
-struct ShownAddition {
-    add_id: String,
-    quantity: u32,
-    setting: bool,
-    from_session: bool,
-}
-
-#[derive(Serialize)]
-struct ShownHidden<'a> {
-    add_id: String,
-    #[serde(flatten)]
-    item: ShownItem<'a>,
-    quantity: u32,
-    setting: bool,
-}
-
-#[derive(Serialize)]
-struct ShownItem<'a> {
-    sku: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    attributes: Option<Attributes<'a>>,
-}
-
-/// The attributes of a line. The nodes do not parse them, so a client other than ours may have
-/// stored any text, which is then shown as a JSON string.
-struct Attributes<'a>(&'a str);
-
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     Extension(grant): Authenticated,
@@ -122,7 +75,7 @@ pub(crate) async fn show(
     let session = Session::resume(&api, &cart, options, &headers).await?;
     let contents = session.cart.show().await?;
     let shown = ShownCart::new(&contents, session.state());
-    Ok((session.header(), ReadAnswer(shown)).into_response())
+    Ok((session.header(), Extension(Refusable), json_response(shown.to_json())).into_response())
 }
 
 pub(crate) async fn add(
@@ -279,52 +232,6 @@ impl NewAddition {
     }
 }
 
-impl<'a> ShownCart<'a> {
-    /// Describes a read. `session` is `complete`, `truncated` or `invalid`.
-    pub fn new(contents: &'a CartContents, session: &'static str) -> Self {
-        let addition = |added: &Addition| ShownAddition {
-            add_id: add_id_text(added.add_id),
-            quantity: added.quantity,
-            setting: added.is_setting,
-            from_session: contents.from_session.contains(&added.add_id),
-        };
-        let line = |line: &'a Line| ShownLine {
-            item: ShownItem {
-                sku: &line.sku,
-                attributes: line.attributes.as_deref().map(Attributes),
-            },
-            quantity: line.quantity,
-            add_ids: line.additions.iter().map(|added| add_id_text(added.add_id)).collect(),
-            additions: line.additions.iter().map(addition).collect(),
-        };
-        let hidden = |added: &'a Addition| ShownHidden {
-            add_id: add_id_text(added.add_id),
-            item: ShownItem {
-                sku: &added.sku,
-                attributes: added.attributes.as_deref().map(Attributes),
-            },
-            quantity: added.quantity,
-            setting: added.is_setting,
-        };
-        Self {
-            items: contents.items.iter().map(line).collect(),
-            hidden: contents.hidden.iter().map(hidden).collect(),
-            degraded: contents.degraded,
-            owners: contents.owners,
-            session,
-        }
-    }
-}
-
-impl Serialize for Attributes<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-        match serde_json::from_str::<&RawValue>(self.0) {
-            Ok(json) => json.serialize(serializer),
-            Err(_) => serializer.serialize_str(self.0),
-        }
-    }
-}
-
 fn one() -> u32 {
     1
 }
@@ -338,25 +245,11 @@ mod tests {
         new.attributes.map(|json| json.get().to_owned())
     }
 
-    fn shown(attributes: &str) -> String {
-        let item = ShownItem { sku: "shirt", attributes: Some(Attributes(attributes)) };
-        let line = ShownLine { item, quantity: 1, add_ids: Vec::new(), additions: Vec::new() };
-        serde_json::to_string(&line).expect("JSON")
-    }
-
     #[test]
     fn attributes_pass_through_unparsed_and_null_means_none() {
         let odd = r#"{"z": 1.50, "a":"\u00e9", "z":1e400}"#;
         let body = format!(r#"{{"sku": "shirt", "attributes":  {odd} }}"#);
         assert_eq!(attributes_in(&body).as_deref(), Some(odd));
-        assert!(shown(odd).contains(&format!(r#""attributes":{odd},"#)));
         assert_eq!(attributes_in(r#"{"sku": "shirt", "attributes": null}"#), None);
-    }
-
-    #[test]
-    fn stored_attributes_that_are_not_json_cannot_forge_fields() {
-        let forged = r#"1,"quantity":99"#;
-        let line: Json = serde_json::from_str(&shown(forged)).expect("JSON");
-        assert_eq!(line["attributes"], forged);
     }
 }

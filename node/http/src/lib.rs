@@ -18,6 +18,7 @@ mod parameters;
 mod preconditions;
 mod registers;
 mod response;
+mod shown_cart;
 mod time;
 pub mod tokens;
 
@@ -39,7 +40,7 @@ use cartwheel_client::{
 use tokio::sync::{OnceCell, watch};
 use tower_service::Service;
 
-pub use self::carts::ShownCart;
+pub use self::shown_cart::ShownCart;
 use self::{
     access::Access,
     body::{Bodies, Buffered},

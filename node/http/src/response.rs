@@ -45,6 +45,13 @@ pub(crate) fn bad_request(why: &str) -> Failure {
     Failure::new(ErrorCode::InvalidRequest, why)
 }
 
+/// Returns the response for an [`Answer`] that is already encoded.
+pub(crate) fn json_response(mut text: Vec<u8>) -> Response {
+    text.push(b'\n');
+    let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
+    (headers, text.into_boxed_slice()).into_response()
+}
+
 /// Converts an error that is not a [`Failure`], from axum or the node's own pages, into one.
 pub(crate) async fn with_error_code(response: Response) -> Response {
     let status = response.status();
@@ -143,10 +150,7 @@ impl IntoResponse for Failure {
 
 impl<T: Serialize> IntoResponse for Answer<T> {
     fn into_response(self) -> Response {
-        let mut text = serde_json::to_vec(&self.0).expect("the maps of an answer have string keys");
-        text.push(b'\n');
-        let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
-        (headers, text.into_boxed_slice()).into_response()
+        json_response(serde_json::to_vec(&self.0).expect("the maps of an answer have string keys"))
     }
 }
 
