@@ -221,13 +221,7 @@ impl Reaper<'_> {
             return self.members.draining_text(node);
         }
         let Some(row) = self.members.row(node) else { return end.to_string() };
-        if self.members.reports_up(node) {
-            return format!(
-                "{} is unreachable at {}, but was up according to {}",
-                row.name, row.address, self.members.name
-            );
-        }
-        format!("{} is unreachable", row.name)
+        format!("{} is unreachable at {}", row.name, row.address)
     }
 
     /// Prints how far every node is.

@@ -55,7 +55,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let Verdict { is_healthy, summary } = verdict(&members, &answers);
     let survives = survival(&members, &answers);
     if args.target.json {
-        let nodes: Vec<Value> = answers.iter().map(node_json).collect();
+        let nodes: Vec<Value> = answers.iter().map(|node| node_json(&members, node)).collect();
         output::json(&json!({ "healthy": is_healthy, "summary": summary, "survives": survives,
             "nodes": nodes }))?;
     } else {
@@ -71,14 +71,16 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     Ok(if is_healthy { Exit::Done } else { Exit::Failed })
 }
 
-fn node_json((row, answer): &(MemberStatus, Answer)) -> Value {
+fn node_json(members: &Members, (row, answer): &(MemberStatus, Answer)) -> Value {
     match answer {
         Ok((status, seen)) => {
             let mut node = json!(status);
             node["membership"] = members_json(seen);
             node
         }
-        Err(why) => json!({ "name": row.name, "error": why }),
+        Err(why) => {
+            json!({ "name": row.name, "error": why, "reported_up": members.reports_up(row.node) })
+        }
     }
 }
 

@@ -107,8 +107,8 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
     reasons.extend(down.map(|nodes| format!("no answer from {nodes}")));
     if let Some(nodes) = unverified {
         reasons.push(format!(
-            "no answer from {nodes} (up according to {}, but unreachable from here: retry from a \
-             host that reaches the advertised addresses)",
+            "no answer from {nodes} (up according to {}: either the advertised addresses are \
+             unreachable from here, or a failure is not detected yet)",
             members.name
         ));
     }

@@ -203,7 +203,8 @@ impl Members {
     /// Returns whether a node is up according to the reporting node, which may take some seconds
     /// to detect a failure. A client may still be unable to reach its advertised address.
     pub fn reports_up(&self, node: u64) -> bool {
-        self.row(node).is_some_and(|row| !row.is_suspected) && !self.unreachable.contains(&node)
+        let Some(row) = self.row(node) else { return false };
+        !row.is_suspected && row.status != "removed" && !self.unreachable.contains(&node)
     }
 
     /// Describes a draining node in one line, with advice for the operator if it is unreachable.
