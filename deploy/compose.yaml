@@ -1,4 +1,6 @@
-# A three-node cluster for trying Cartwheel:    docker compose -f deploy/compose.yaml up --build
+# A three-node cluster for trying Cartwheel:
+#
+#   docker compose -f deploy/compose.yaml up --build --wait
 #
 # The HTTP ports are published on loopback only. They require an access token, which is also the
 # console's password. The nodes share one token file, so create it on any of them:
@@ -51,12 +53,16 @@ services:
       --seed n1:7400 --seed n2:7400 --seed n3:7400 --join
     ports: ["127.0.0.1:7482:7480"]
     volumes: ["n3:/var/lib/cartwheel", "tokens:/etc/cartwheel/tokens"]
-  # Bootstraps the cluster on the first start.
+  # Bootstraps the cluster on the first start. It then idles, because `up --wait` fails if a
+  # container exits, even with status 0.
   init:
     image: cartwheel
     pull_policy: never
     depends_on: [n1, n2, n3]
     restart: "no"
-    command: init n1:7400 --expect 3 --if-needed --timeout 2m
+    # As process 1, `sleep` would ignore SIGTERM.
+    init: true
+    entrypoint: [sh, -c]
+    command: ["cartwheel init n1:7400 --expect 3 --if-needed --timeout 2m && exec sleep infinity"]
 
 volumes: { n1: {}, n2: {}, n3: {}, tokens: {} }

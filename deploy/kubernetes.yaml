@@ -18,8 +18,14 @@
 # The kubelet takes a minute or two to update the pods, and `cartwheel status --verbose` then shows
 # the new fingerprint for each. They need no restart.
 #
-# A ready pod permits restarting the next one. Before you delete a volume or scale down, follow
-# docs/how-to/operations.md: run `cartwheel wait`, or `cartwheel member leave`.
+# Run admin commands in any pod, as in `kubectl exec cartwheel-0 -- cartwheel status`. A ready pod
+# permits restarting the next one. Before you delete a volume or scale down, run `cartwheel wait`.
+#
+# To scale, change `replicas` in this file and apply it. Do not use `kubectl scale`: the next apply
+# would undo it, and delete pods that are still members. Each pod needs its own worker node. Before
+# you lower `replicas`, decommission the last pod, as in `cartwheel member leave cartwheel-3`.
+#
+# All pods meet the `restricted` Pod Security Standard.
 
 # The Service for applications, which routes to ready pods only.
 apiVersion: v1
@@ -45,6 +51,7 @@ kind: StatefulSet
 metadata: { name: cartwheel }
 spec:
   serviceName: cartwheel
+  # Read the note on scaling above before you change this.
   replicas: 3
   # New nodes are not ready until the cluster is bootstrapped, so they must start together.
   podManagementPolicy: Parallel
@@ -52,7 +59,7 @@ spec:
   template:
     metadata: { labels: { app: cartwheel } }
     spec:
-      # This must be well above the node's --drain (2s), in which it finishes its requests.
+      # This must be well above the preStop hook plus the node's --drain (2s).
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -61,6 +68,7 @@ spec:
         fsGroup: 7400
         # The default policy would change the mode of every file in the store at each start.
         fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
       affinity:
         # Two replicas on one machine would fail together.
         podAntiAffinity:
@@ -70,20 +78,28 @@ spec:
       containers:
         - name: node
           image: cartwheel
+          securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           args:
             - serve
             - --data=/var/lib/cartwheel/store
             - --name=$(POD)
             - --listen=0.0.0.0:7400
             - --http=0.0.0.0:7480
-            - --advertise=$(POD).cartwheel:7400
-            - --seed=cartwheel-0.cartwheel:7400
-            - --seed=cartwheel-1.cartwheel:7400
-            - --seed=cartwheel-2.cartwheel:7400
+            # Rust clients connect to this name, so it must resolve in every namespace.
+            - --advertise=$(POD).cartwheel.$(NAMESPACE).svc:7400
+            - --seed=cartwheel-0.cartwheel.$(NAMESPACE).svc:7400
+            - --seed=cartwheel-1.cartwheel.$(NAMESPACE).svc:7400
+            - --seed=cartwheel-2.cartwheel.$(NAMESPACE).svc:7400
             - --join
             - --tls=/etc/cartwheel/tls
             - --tokens=/etc/cartwheel/tokens/tokens.toml
-          env: [{ name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }]
+          env:
+            - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            - { name: NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+            # Commands under `kubectl exec` use the node's certificate.
+            - { name: CARTWHEEL_TLS, value: /etc/cartwheel/tls }
+          # The node keeps serving until the Service has stopped routing to it.
+          lifecycle: { preStop: { exec: { command: [sleep, "5"] } } }
           ports: [{ containerPort: 7400 }, { containerPort: 7480 }]
           # The node budgets 512 MiB for caches and queues; the rest is for the page cache.
           resources:
@@ -129,14 +145,20 @@ metadata: { name: cartwheel-init }
 spec:
   backoffLimit: 20
   # A Job's template is immutable, so a finished Job would block applying a new image.
-  ttlSecondsAfterFinished: 600
+  ttlSecondsAfterFinished: 0
   template:
     spec:
       restartPolicy: OnFailure
-      securityContext: { runAsNonRoot: true, runAsUser: 7400, runAsGroup: 7400, fsGroup: 7400 }
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 7400
+        runAsGroup: 7400
+        fsGroup: 7400
+        seccompProfile: { type: RuntimeDefault }
       containers:
         - name: init
           image: cartwheel
+          securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           args:
             - init
             - cartwheel-0.cartwheel:7400
