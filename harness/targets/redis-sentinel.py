@@ -12,6 +12,8 @@ import time
 
 # Redis returns these errors instead of executing a command.
 REJECTIONS = ("READONLY", "NOREPLICAS", "LOADING", "MASTERDOWN")
+# The number of replicas that must confirm a write.
+WAIT = int(os.environ.get("WAIT", "0"))
 
 
 class Failed(Exception):
@@ -64,6 +66,17 @@ def connect_to_master(deadline):
         raise Failed(error) from error
 
 
+def wait_for_replicas(master):
+    """The master has executed the write, so any error leaves its outcome unknown."""
+    try:
+        # Without a timeout of its own, WAIT blocks until the connection's deadline.
+        confirmed = int(master.call("WAIT", str(WAIT), "0"))
+    except Failed as error:
+        raise OSError(error) from error
+    if confirmed < WAIT:
+        raise OSError(f"only {confirmed} replicas confirmed the write")
+
+
 def handle(request, timeout):
     master = connect_to_master(time.monotonic() + timeout)
     cart = request["cart"]
@@ -73,6 +86,8 @@ def handle(request, timeout):
         master.call("HSET", cart, request["item"]["add_id"], json.dumps(request["item"]))
     else:
         master.call("HDEL", cart, *request["add_ids"])
+    if WAIT:
+        wait_for_replicas(master)
     return {}
 
 
