@@ -307,6 +307,42 @@ impl<'de> Deserialize<'de> for BucketName {
     }
 }
 
+/// Shows every setting, so that the text of a staged change identifies the definition.
+impl fmt::Display for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            name,
+            n,
+            kind,
+            conflict,
+            spread,
+            strict_r,
+            strict_w,
+            cancelled_bound,
+            r,
+            w,
+            is_atomic,
+            expire_after_s,
+            restore,
+        } = self;
+        write!(f, "{name} {kind} n={n} r={r} w={w} strict-r={strict_r} strict-w={strict_w}")?;
+        write!(f, " conflict={conflict} spread={spread}")?;
+        if *is_atomic {
+            f.write_str(" atomic")?;
+        }
+        if *cancelled_bound != Self::CANCELLED_BOUND {
+            write!(f, " cancelled-bound={cancelled_bound}")?;
+        }
+        if let Some(after_s) = expire_after_s {
+            write!(f, " expire-after={after_s}s")?;
+        }
+        if let Some(restore) = restore {
+            write!(f, " closed for {restore}")?;
+        }
+        Ok(())
+    }
+}
+
 impl fmt::Display for RestoreId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "restore {:x}", self.0)

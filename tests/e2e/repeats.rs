@@ -207,3 +207,36 @@ async fn repeated_leave_follows_the_first_and_is_withdrawn_with_it() {
     assert_eq!(leave(&second).0, 2, "it has not handed off its data");
     cluster.nodes.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_bucket_command_follows_its_staged_change() {
+    let cluster = TestCluster::start(4).await;
+    let [first, second] = [0, 1].map(|node| cluster.nodes.addresses()[node].to_string());
+    let run = |command: &str, node: &str, code: i32, words: &str| {
+        let line = format!("{command} --force --wait 0s --timeout 60s");
+        check(node, &[(&line.split(' ').collect::<Vec<_>>(), code, words)]);
+    };
+    cluster.run("bucket create old");
+    cluster.run("wait");
+
+    // Later changes stay staged behind a change that cannot finish.
+    cluster.kill(BLOCKER).await;
+    run("member leave n4", &first, 2, "timed out");
+    let list = ["member", "list", "--node", &second];
+    until(&list, "in progress");
+
+    for (command, competitor) in [
+        ("bucket create new", "bucket create new --expire-after 30d"),
+        ("bucket set carts -w 3", "bucket set carts -r 1"),
+        ("bucket set default --expire-after 30d --remove-idle-keys", "bucket set default -w 3"),
+        ("bucket delete old --with-all-keys", "bucket set old -w 3"),
+    ] {
+        run(command, &first, 2, "to follow it, repeat the command");
+        run(command, &second, 2, "to follow it, repeat the command");
+        run(competitor, &second, 1, "is still staged");
+    }
+    until(&list, "bucket old deleted");
+    let (_, said) = cartwheel(&list);
+    assert_eq!(said.lines().filter(|line| line.starts_with("staged")).count(), 4, "{said}");
+    cluster.nodes.stop().await;
+}

@@ -183,11 +183,7 @@ impl fmt::Display for Command {
             Self::Weight(id, weight) => write!(f, "weight {id} {weight}"),
             Self::Zone(id, zone) => write!(f, "zone {id} {zone}"),
             Self::Address(id, address) => write!(f, "address {id} {address}"),
-            Self::BucketCreate(bucket) => {
-                let name = &bucket.name;
-                let kind = bucket.kind;
-                write!(f, "bucket {name} {kind} n={} r={} w={}", bucket.n, bucket.r, bucket.w)
-            }
+            Self::BucketCreate(bucket) => write!(f, "bucket {bucket}"),
             Self::BucketSet { name, r, w } => write!(f, "bucket {name} r={r} w={w}"),
             Self::BucketRestore { name, restore: Some(RestoreId::NEVER) } => {
                 write!(f, "bucket {name} deleted")

@@ -477,7 +477,8 @@ fn commands_and_members_have_one_line_names() {
             "weight n1 3",
             "zone n1 b",
             "address n1 h:1",
-            "bucket size-3 register n=3 r=2 w=2",
+            "bucket size-3 register n=3 r=2 w=2 strict-r=2 strict-w=2 conflict=siblings \
+             spread=node",
             "bucket x r=1 w=2",
         ]
     );

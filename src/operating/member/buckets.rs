@@ -13,10 +13,10 @@ use super::{
     ChangeFlags, apply,
     loss::{Loss, REMOVE_IDLE_KEYS, WITH_ALL_KEYS},
     settings,
-    state::{State, check_nothing_staged},
+    state::State,
 };
 use crate::{
-    connect::{Target, block_on, failure, no_bucket},
+    connect::{Target, block_on, no_bucket},
     exit::{Exit, Failure},
     operating::survival::zone_sizes,
     output,
@@ -127,6 +127,7 @@ struct Period(Option<NonZeroU32>);
 /// Runs `cartwheel bucket`.
 pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
     block_on(async {
+        let (client, state);
         let (flags, change, loss, confirmation) = match &args.command {
             BucketCommand::List { target } => return buckets(target).await,
             BucketCommand::Create {
@@ -147,9 +148,10 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                 let w = w.unwrap_or(majority);
                 let strict_w = strict_w.unwrap_or(majority);
                 let name = BucketName::parse(name).map_err(Failure::arguments)?;
+                (client, state) = State::fetch(&flags.target).await?;
                 let spread = match spread {
                     Some(spread) => spread_named(spread),
-                    None => default_spread(w.max(strict_w), &flags.target).await?,
+                    None => default_spread(w.max(strict_w), &state, &flags.target),
                 };
                 let kind = if kind == "cart" { Kind::Cart } else { Kind::Register };
                 let has_siblings = conflict == "siblings";
@@ -177,14 +179,16 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
                         "cannot delete built-in bucket {name}"
                     )));
                 }
-                let known = newest_definition(name, &flags.target).await?;
+                (client, state) = State::fetch(&flags.target).await?;
+                let known = newest_definition(name, &state)?;
                 let name = known.name.clone();
                 let change = Command::BucketRestore { name, restore: Some(RestoreId::NEVER) };
                 let loss = Loss::of_bucket(&known, &change);
                 (flags, change, loss, with_all_keys.then_some(WITH_ALL_KEYS))
             }
             BucketCommand::Set { name, spread, expire_after, remove_idle_keys, r, w, flags } => {
-                let known = newest_definition(name, &flags.target).await?;
+                (client, state) = State::fetch(&flags.target).await?;
+                let known = newest_definition(name, &state)?;
                 let name = known.name.clone();
                 let r = r.unwrap_or(known.r);
                 let w = w.unwrap_or(known.w);
@@ -198,7 +202,6 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
             }
         };
         let needs_wait = matches!(change, Command::BucketSpread { spread: Spread::Zone, .. });
-        let (client, state) = State::fetch(&flags.target).await?;
         let mut confirmations = flags.confirmations();
         confirmations.extend(confirmation);
         let changes = vec![flags.change(change)];
@@ -211,9 +214,7 @@ pub(crate) fn bucket(args: &BucketArgs) -> Result<Exit, Failure> {
 }
 
 /// Returns a bucket as it will be after the change in progress, on which the next change builds.
-async fn newest_definition(name: &str, target: &Target) -> Result<Bucket, Failure> {
-    let (_, state) = State::fetch(target).await?;
-    check_nothing_staged(&format!("bucket {name} "), &state.members)?;
+fn newest_definition(name: &str, state: &State) -> Result<Bucket, Failure> {
     let known = state.directory.bucket(name).ok_or_else(|| no_bucket(&state.directory, name))?;
     Ok(state.newest_layout().bucket(&known.name).unwrap_or(known).clone())
 }
@@ -234,9 +235,8 @@ fn spread_named(name: &str) -> Spread {
 }
 
 /// Returns the spread of a new bucket with write quorum `w`, and says why if there is a choice.
-async fn default_spread(w: u8, target: &Target) -> Result<Spread, Failure> {
-    let members = target.connect().await?.members(target.timeout).await.map_err(failure)?;
-    let zones = zone_sizes(&members).len();
+fn default_spread(w: u8, state: &State, target: &Target) -> Spread {
+    let zones = zone_sizes(&state.members).len();
     let spread = Spread::default_for(w, zones);
     if zones > 1 && !target.json {
         output::line(match spread {
@@ -246,7 +246,7 @@ async fn default_spread(w: u8, target: &Target) -> Result<Spread, Failure> {
             Spread::Node => format!("W counts nodes, since there are only {zones} zones"),
         });
     }
-    Ok(spread)
+    spread
 }
 
 async fn buckets(target: &Target) -> Result<Exit, Failure> {

@@ -56,12 +56,8 @@ impl State {
         let Some(command) = change.command() else {
             return self.check_withdrawal(change, &self.members);
         };
-        let text = command.to_string();
-        let sets_value =
-            matches!(command, Command::Weight(..) | Command::Zone(..) | Command::BucketCreate(_));
-        if sets_value && self.pending_id(change).is_none() {
-            let subject: String = text.split_inclusive(' ').take(2).collect();
-            check_nothing_staged(&subject, &self.members)?;
+        if self.pending_id(change).is_none() {
+            check_no_competing_change(command, &self.members)?;
         }
         let refusal = |why| Failure::new(Exit::Failed, format!("nothing was changed: {why}"));
         self.check(self.newest_layout(), command).map(drop).map_err(refusal)
@@ -162,22 +158,37 @@ impl State {
         };
         let running = self.directory.view.change().commands.iter().find(is_running);
 
-        // The text of a new bucket omits settings, so it does not identify the change.
+        // A withdrawn change stays staged until a decree settles it.
+        let is_withdrawn = |id| {
+            let withdrawal = StagedChange::Withdraw(id).to_string();
+            self.members.staged.iter().any(|staged| staged.text == withdrawal)
+        };
         let is_staged = |staged: &&StagedSeen| {
             staged.text == change.to_string()
                 && staged.disposition != Disposition::Refused
-                && !matches!(change.command(), Some(Command::BucketCreate(_)))
+                && !is_withdrawn(staged.id)
         };
         let staged = self.members.staged.iter().find(is_staged);
         running.map(|running| running.id).or(staged.map(|staged| staged.id))
     }
 }
 
-/// Fails if the text of a staged change begins with `subject`. A new change of that subject would
-/// be judged against outdated settings, and either could undo the other.
-pub(super) fn check_nothing_staged(subject: &str, members: &Members) -> Result<(), Failure> {
+/// Fails if a staged change concerns the same bucket as `command`, or the same setting of a member.
+/// The command would be judged against outdated settings, and either could undo the other.
+pub(super) fn check_no_competing_change(
+    command: &Command,
+    members: &Members,
+) -> Result<(), Failure> {
+    // Nodes report only the text of a staged change, whose first two words are its subject.
+    let subject: String = command.to_string().split_inclusive(' ').take(2).collect();
+    let sets_value = matches!(command, Command::Weight(..) | Command::Zone(..))
+        || subject.starts_with("bucket ");
+    if !sets_value {
+        return Ok(());
+    }
+
     let is_pending = |change: &&StagedSeen| {
-        change.text.starts_with(subject)
+        change.text.starts_with(&subject)
             && !matches!(change.disposition, Disposition::Done | Disposition::Refused)
     };
     let Some(StagedSeen { text, .. }) = members.staged.iter().find(is_pending) else {

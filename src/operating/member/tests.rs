@@ -7,7 +7,7 @@ use cartwheel_client::{
     members::{StagedSeen, ViewSeen},
 };
 use cartwheel_protocol::{
-    bucket::Bucket,
+    bucket::{Bucket, BucketName},
     id::ClusterId,
     key::Partitions,
     membership::{Decree, outcome},
@@ -160,27 +160,57 @@ fn bucket_with_a_staged_change_cannot_be_changed_again() {
         let carts = Bucket::built_in().remove(0).name;
         let text = Command::BucketSet { name: carts, r: 2, w: 3 }.to_string();
         let staged = vec![StagedSeen { text, disposition, ..StagedSeen::default() }];
-        state::check_nothing_staged(
-            &format!("bucket {name} "),
-            &Members { staged, ..Members::default() },
-        )
-        .is_ok()
+        let name = BucketName::parse(name).expect("a valid name");
+        let command = Command::BucketExpiry { name, after_s: None };
+        state::check_no_competing_change(&command, &Members { staged, ..Members::default() })
+            .is_ok()
     };
     assert!(!is_allowed("carts", Disposition::Next));
     assert!(is_allowed("carts", Disposition::Done) && is_allowed("cart", Disposition::Next));
 }
 
+/// Returns the first view of a cluster of n1 to n4.
+fn first_view() -> View {
+    let seats = (1..=4).map(|node| {
+        let name = format!("n{node}");
+        let address = format!("{name}:1");
+        seat(&MemberStatus { node, name, address, ..MemberStatus::default() }, "a", 1)
+    });
+    let partitions = Partitions::new(4).expect("a valid count");
+    let layout = Layout::form(seats, partitions, Bucket::built_in()).expect("a valid layout");
+    View::new(Arc::new(layout))
+}
+
+/// Returns the joint view in which `change` is in progress.
+fn begin(view: &View, id: u128, change: StagedChange) -> View {
+    let commands = [Staged { id, base: view.layout().number(), change }].into();
+    let decree = Decree::Joint { commands, withdrawn: [].into(), reaped: view.reaped() };
+    outcome(view, &decree).expect("a valid decree")
+}
+
+fn directory(view: &View) -> Arc<Directory> {
+    Arc::new(Directory::new(ClusterId(1), view, &[].into()))
+}
+
+#[test]
+fn command_does_not_follow_a_withdrawn_change() {
+    let change = NewChange::of(Command::Weight(NodeId(1), 3)).change;
+    let seen = |id, change: &StagedChange| StagedSeen {
+        id,
+        text: change.to_string(),
+        ..StagedSeen::default()
+    };
+    let members = Members { staged: vec![seen(7, &change)], ..Members::default() };
+    let mut state = State { members, directory: directory(&first_view()) };
+    assert_eq!(state.pending_id(&change), Some(7));
+
+    state.members.staged.push(seen(8, &StagedChange::Withdraw(7)));
+    assert_eq!(state.pending_id(&change), None);
+}
+
 #[test]
 fn upgrade_cannot_be_withdrawn_once_the_version_is_raised() {
-    let seats = ["n1", "n2", "n3"].into_iter().zip(1..).map(|(name, node)| {
-        let address = format!("{name}:1");
-        seat(&MemberStatus { node, name: name.into(), address, ..MemberStatus::default() }, "a", 1)
-    });
-    let layout =
-        Layout::form(seats, Partitions::new(1).expect("a valid count"), Bucket::built_in())
-            .expect("a valid layout");
-    let view = View::new(Arc::new(layout));
-    let directory = |view: &View| Arc::new(Directory::new(ClusterId(1), view, &[].into()));
+    let view = first_view();
     let at_version = |wire_version| Members {
         view: Some(ViewSeen { wire_version, ..ViewSeen::default() }),
         ..Members::default()
@@ -196,9 +226,7 @@ fn upgrade_cannot_be_withdrawn_once_the_version_is_raised() {
     assert!(state.check_withdrawal(&withdrawal, &at_version(4)).is_err());
 
     // The upgrade is in progress when the command starts.
-    let commands = [Staged { id: 7, base: 1, change }].into();
-    let decree = Decree::Joint { commands, withdrawn: [].into(), reaped: view.reaped() };
-    let joint = outcome(&view, &decree).expect("a valid decree");
+    let joint = begin(&view, 7, change);
     let state = State { members: at_version(4), directory: directory(&joint) };
     assert!(state.check_possible(&withdrawal).is_err_and(|refused| refused.exit == Exit::Failed));
     assert!(state.check_possible(&StagedChange::Withdraw(8)).is_ok());
