@@ -119,10 +119,8 @@ impl Members {
             Command::Address(node, address) => {
                 member(node).is_some_and(|row| row.address == **address)
             }
-            Command::BucketCreate(new) => bucket(&new.name).is_some_and(|is| {
-                let Bucket { r, w, expire_after_s, restore, .. } = *is;
-                *is == Bucket { r, w, expire_after_s, restore, ..new.clone() }
-            }),
+            Command::BucketCreate(new) => bucket(&new.name)
+                .is_some_and(|is| *is == Bucket { restore: is.restore, ..new.clone() }),
             Command::BucketSet { name, r, w } => {
                 bucket(name).is_some_and(|bucket| (bucket.r, bucket.w) == (*r, *w))
             }
@@ -266,7 +264,8 @@ mod tests {
             (Command::Weight(NodeId(9), 2), false),
             (Command::Zone(NodeId(1), Zone("a".into())), true),
             (Command::Zone(NodeId(1), Zone("b".into())), false),
-            (Command::BucketCreate(Bucket { w: 2, ..bucket.clone() }), true),
+            (Command::BucketCreate(bucket.clone()), true),
+            (Command::BucketCreate(Bucket { w: 2, ..bucket.clone() }), false),
             (Command::BucketCreate(other), false),
             (Command::BucketSpread { name: name(), spread: Spread::Node }, true),
             (Command::BucketSpread { name: name(), spread: Spread::Zone }, false),
