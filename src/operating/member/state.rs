@@ -99,7 +99,9 @@ impl State {
         let is_member = |node| layout.member(node).is_some();
         let has_left = |node: NodeId| {
             let is_removed = self.members.row(node.0).is_some_and(|row| row.status == "removed");
-            !is_member(node) && (layout.lists(node) || is_removed)
+            // The layout that forgets a draining node omits it before it counts as removed.
+            let is_draining = layout.lists(node) || self.members.drains(node.0);
+            !is_member(node) && (is_draining || is_removed)
         };
         let must_stay = |node| match has_left(node) {
             true => Err(format!("{} is leaving the cluster, or has left it", name(node))),

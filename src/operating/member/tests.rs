@@ -209,6 +209,25 @@ fn command_does_not_follow_a_withdrawn_change() {
 }
 
 #[test]
+fn departure_can_be_repeated_while_the_node_is_being_forgotten() {
+    let change = |command| NewChange::of(command).change;
+    let old = NodeId(4);
+    let leaving = begin(&first_view(), 7, change(Command::Leave(old)));
+    let draining = outcome(&leaving, &Decree::Finish).expect("a valid decree");
+    let forgetting = begin(&draining, 8, change(Command::Forget(old)));
+    let view = Some(ViewSeen { draining: vec![old.0], ..ViewSeen::default() });
+    let members = Members { view, ..Members::default() };
+    let state = State { members, directory: directory(&forgetting) };
+
+    let new = draining.layout().members()[0].clone();
+    for command in [Command::Leave(old), Command::Remove(old), Command::Replace { old, new }] {
+        assert!(state.has_applied(&command), "{command}");
+    }
+    assert!(state.check_possible(&change(Command::Forget(old))).is_ok());
+    assert!(!state.has_applied(&Command::Forget(old)));
+}
+
+#[test]
 fn upgrade_cannot_be_withdrawn_once_the_version_is_raised() {
     let view = first_view();
     let at_version = |wire_version| Members {
