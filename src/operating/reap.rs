@@ -64,18 +64,12 @@ pub(crate) fn run(args: &ReapArgs) -> Result<Exit, Failure> {
         let members = client.members(args.target.timeout).await.map_err(failure)?;
         let rows = reapers(&members, &args.at)?;
         let reaper = Reaper { client, members: &members, args };
-        let before = reaper.progress(members.rows.iter().filter(|row| row.is_member())).await;
         if args.show {
-            return reaper.show(&before);
+            return reaper.show(&reaper.progress().await);
         }
-        for NodeProgress { row, seen } in &before {
-            if seen.as_ref().is_some_and(|seen| seen.permille.is_some()) {
-                let name = &row.name;
-                let why = format!("{name} is already reaping; see `cartwheel reap --show`");
-                return Err(Failure::new(Exit::Failed, why));
-            }
-        }
+
         let deadline = Instant::now() + args.wait;
+        let before = reaper.await_earlier_runs(deadline).await?;
         let mut runs = Vec::new();
         for row in rows {
             let seen = reaper.run_to_completion(row, deadline).await?;
@@ -85,7 +79,7 @@ pub(crate) fn run(args: &ReapArgs) -> Result<Exit, Failure> {
                 break;
             }
         }
-        let after = reaper.progress(before.iter().map(|node| node.row)).await;
+        let after = reaper.progress().await;
         reaper.report(&runs, freed(&after).since(freed(&before)))
     })
 }
@@ -117,18 +111,49 @@ struct Reaper<'a> {
 }
 
 impl Reaper<'_> {
-    /// Asks these nodes how far they are.
-    async fn progress<'b>(
-        &self,
-        rows: impl Iterator<Item = &'b MemberStatus>,
-    ) -> Vec<NodeProgress<'b>> {
+    /// Asks every member how far it is.
+    async fn progress(&self) -> Vec<NodeProgress<'_>> {
         let mut nodes = Vec::new();
-        for row in rows {
+        for row in self.members.rows.iter().filter(|row| row.is_member()) {
             let seen =
                 self.call(row, async |node| node.reaping(self.args.target.timeout).await).await;
             nodes.push(NodeProgress { row, seen: seen.ok() });
         }
         nodes
+    }
+
+    /// Waits until no member is reaping, and returns their progress. An earlier run, such as that
+    /// of an interrupted command, cannot replace ours: it may have another `--older-than`.
+    async fn await_earlier_runs(
+        &self,
+        deadline: Instant,
+    ) -> Result<Vec<NodeProgress<'_>>, Failure> {
+        let is_reaping = |node: &&NodeProgress<'_>| {
+            node.seen.as_ref().is_some_and(|seen| seen.permille.is_some())
+        };
+        let mut awaited = None;
+        loop {
+            let nodes = self.progress().await;
+            let Some(NodeProgress { row, .. }) = nodes.iter().find(is_reaping) else {
+                return Ok(nodes);
+            };
+            self.check_deadline(&row.name, deadline)?;
+            if awaited != Some(row.node) {
+                awaited = Some(row.node);
+                self.print(|| format!("{}: waiting for an earlier run to end", row.name));
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    /// Fails if the time for the run of the node `name` has run out.
+    fn check_deadline(&self, name: &str, deadline: Instant) -> Result<(), Failure> {
+        if Instant::now() < deadline {
+            return Ok(());
+        }
+        let wait = format_duration(self.args.wait);
+        let why = format!("{name} is still reaping after {wait}; see `cartwheel reap --show`");
+        Err(Failure::new(Exit::Unknown, why))
     }
 
     /// Has one node carry through all its rounds.
@@ -178,13 +203,7 @@ impl Reaper<'_> {
                 return Ok(seen);
             };
 
-            if Instant::now() >= deadline {
-                let why = format!(
-                    "{name} is still reaping after {}; see `cartwheel reap --show`",
-                    format_duration(self.args.wait)
-                );
-                return Err(Failure::new(Exit::Unknown, why));
-            }
+            self.check_deadline(name, deadline)?;
             if said.elapsed() >= PRINT_EVERY {
                 said = Instant::now();
                 self.print(|| format!("{name}: {} % of the partitions", permille / 10));

@@ -54,6 +54,9 @@ fn tombstones_are_reaped_unless_a_node_is_down() {
         assert!(code == 0 && said.contains("n3: done"), "{said}");
 
         cluster.kill(2).await;
+        // The first command leaves a run behind that waits for n3, and the second outlasts it.
+        let (code, said) = cartwheel(&["reap", "--wait", "0s", "--node", &node]);
+        assert_ne!(code, 0, "{said}");
         let (code, said) = cartwheel(&["reap", "--node", &node]);
         assert_eq!(code, 1, "{said}");
         assert!(said.contains("n3 is unreachable"), "it does not name n3:\n{said}");
