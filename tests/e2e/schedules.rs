@@ -99,10 +99,11 @@ fn a_destroyed_zone_loses_nothing_where_copies_are_spread_over_zones() {
 #[ignore = "slow: runs a live campaign"]
 fn a_node_whose_disk_is_full_refuses_until_there_is_space_and_nothing_is_lost() {
     let store = tempfile::tempdir().expect("a directory");
+    // Each run of n5 needs up to two seconds to measure and log a change, once it has started.
     let faults = [
-        (500, 7_000, json!({ "kind": "disk-full", "node": "n5" })),
-        (3_000, 1_500, json!({ "kind": "kill", "node": "n5" })),
-        (4_000, 2_000, json!({ "kind": "kill", "node": "n2" })),
+        (500, 14_500, json!({ "kind": "disk-full", "node": "n5" })),
+        (5_500, 1_500, json!({ "kind": "kill", "node": "n5" })),
+        (6_500, 2_000, json!({ "kind": "kill", "node": "n2" })),
     ];
     let schedule = GivenSchedule::new(&faults).write(store.path());
     let output = assert_cmd::Command::new(env!("CARGO_BIN_EXE_cartwheel"))
