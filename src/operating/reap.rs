@@ -137,23 +137,17 @@ impl Reaper<'_> {
             let Some(NodeProgress { row, .. }) = nodes.iter().find(is_reaping) else {
                 return Ok(nodes);
             };
-            self.check_deadline(&row.name, deadline)?;
+            let name = &row.name;
+            if Instant::now() >= deadline {
+                let why = format!("nothing was started: {name} is still busy with an earlier run");
+                return Err(Failure::new(Exit::Unknown, why));
+            }
             if awaited != Some(row.node) {
                 awaited = Some(row.node);
-                self.print(|| format!("{}: waiting for an earlier run to end", row.name));
+                self.print(|| format!("{name}: waiting for an earlier run to end"));
             }
             tokio::time::sleep(POLL_EVERY).await;
         }
-    }
-
-    /// Fails if the time for the run of the node `name` has run out.
-    fn check_deadline(&self, name: &str, deadline: Instant) -> Result<(), Failure> {
-        if Instant::now() < deadline {
-            return Ok(());
-        }
-        let wait = format_duration(self.args.wait);
-        let why = format!("{name} is still reaping after {wait}; see `cartwheel reap --show`");
-        Err(Failure::new(Exit::Unknown, why))
     }
 
     /// Has one node carry through all its rounds.
@@ -203,7 +197,13 @@ impl Reaper<'_> {
                 return Ok(seen);
             };
 
-            self.check_deadline(name, deadline)?;
+            if Instant::now() >= deadline {
+                let why = format!(
+                    "{name} is still reaping after {}; see `cartwheel reap --show`",
+                    format_duration(self.args.wait)
+                );
+                return Err(Failure::new(Exit::Unknown, why));
+            }
             if said.elapsed() >= PRINT_EVERY {
                 said = Instant::now();
                 self.print(|| format!("{name}: {} % of the partitions", permille / 10));
