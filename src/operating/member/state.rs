@@ -56,9 +56,7 @@ impl State {
         let Some(command) = change.command() else {
             return self.check_withdrawal(change, &self.members);
         };
-        if self.pending_id(change).is_none() {
-            check_no_competing_change(command, &self.members)?;
-        }
+        check_no_competing_change(change, &self.members)?;
         let refusal = |why| Failure::new(Exit::Failed, format!("nothing was changed: {why}"));
         self.check(self.newest_layout(), command).map(drop).map_err(refusal)
     }
@@ -175,25 +173,27 @@ impl State {
     }
 }
 
-/// Fails if a staged change concerns the same bucket as `command`, or the same setting of a member.
-/// The command would be judged against outdated settings, and either could undo the other.
+/// Fails if a different change of the same bucket, or of the same setting of a member, is staged.
+/// `change` would be judged against outdated settings, and either could undo the other.
 pub(super) fn check_no_competing_change(
-    command: &Command,
+    change: &StagedChange,
     members: &Members,
 ) -> Result<(), Failure> {
     // Nodes report only the text of a staged change, whose first two words are its subject.
-    let subject: String = command.to_string().split_inclusive(' ').take(2).collect();
-    let sets_value = matches!(command, Command::Weight(..) | Command::Zone(..))
+    let own_text = change.to_string();
+    let subject: String = own_text.split_inclusive(' ').take(2).collect();
+    let sets_value = matches!(change.command(), Some(Command::Weight(..) | Command::Zone(..)))
         || subject.starts_with("bucket ");
     if !sets_value {
         return Ok(());
     }
 
-    let is_pending = |change: &&StagedSeen| {
-        change.text.starts_with(&subject)
-            && !matches!(change.disposition, Disposition::Done | Disposition::Refused)
+    let competes = |staged: &&StagedSeen| {
+        staged.text.starts_with(&subject)
+            && staged.text != own_text
+            && !matches!(staged.disposition, Disposition::Done | Disposition::Refused)
     };
-    let Some(StagedSeen { text, .. }) = members.staged.iter().find(is_pending) else {
+    let Some(StagedSeen { text, .. }) = members.staged.iter().find(competes) else {
         return Ok(());
     };
     let why = format!(

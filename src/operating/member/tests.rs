@@ -161,9 +161,8 @@ fn bucket_with_a_staged_change_cannot_be_changed_again() {
         let text = Command::BucketSet { name: carts, r: 2, w: 3 }.to_string();
         let staged = vec![StagedSeen { text, disposition, ..StagedSeen::default() }];
         let name = BucketName::parse(name).expect("a valid name");
-        let command = Command::BucketExpiry { name, after_s: None };
-        state::check_no_competing_change(&command, &Members { staged, ..Members::default() })
-            .is_ok()
+        let change = NewChange::of(Command::BucketExpiry { name, after_s: None }).change;
+        state::check_no_competing_change(&change, &Members { staged, ..Members::default() }).is_ok()
     };
     assert!(!is_allowed("carts", Disposition::Next));
     assert!(is_allowed("carts", Disposition::Done) && is_allowed("cart", Disposition::Next));
