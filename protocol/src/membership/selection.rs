@@ -310,7 +310,7 @@ impl fmt::Display for Disposition {
             Self::Lives(old) => write!(f, "waits: {old} is not suspected any more"),
             Self::NeedsUpgrade(nodes) => nodes.fmt(f),
             Self::Refused(why) => write!(f, "refused: {why}"),
-            Self::Done => f.write_str("done"),
+            Self::Done => f.write_str("adds nothing to the next layout"),
         }
     }
 }
