@@ -53,9 +53,9 @@ pub use node::{
 pub use server::http::{Routes, Site};
 #[doc(hidden)]
 pub use shard::SteppedShard;
-pub use store::{Records, Salvage, StoreError, StoreId, format_store, set_aside_stores, store_id};
 #[doc(hidden)]
-pub use store::{Store, quarantine::open_checked};
+pub use store::{DataDir, Store, quarantine::open_checked};
+pub use store::{Records, Salvage, StoreError, StoreId, format_store, set_aside_stores, store_id};
 pub use system::{log, process::memory_bytes};
 
 /// Whether the node is compiled with optimizations, as in every profile but `dev` and `test`.

@@ -20,8 +20,8 @@ use cartwheel_client::{
     ports::{Reservation, reserve},
 };
 use cartwheel_node::{
-    EngineKind, NodeConfig, Salvage, StoreError, config::Flags, engine, format_store, open_checked,
-    run,
+    DataDir, EngineKind, NodeConfig, Salvage, StoreError, config::Flags, engine, format_store,
+    open_checked, run,
 };
 use cartwheel_protocol::request::Refusal;
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process, setrlimit};
@@ -249,7 +249,8 @@ fn store_without_lock_files_stays_locked_while_its_node_is_paused_and_opens_afte
 
     let salvage = || Salvage::open(&data, &data.with_extension("copy"));
     assert!(matches!(salvage(), Err(StoreError::InUse { .. })));
-    let second = open_checked(&data, EngineKind::Fjall, &engine::Options::default());
+    let dir = DataDir::open(&data).expect("a directory");
+    let second = open_checked(&dir, EngineKind::Fjall, &engine::Options::default());
     assert!(matches!(second, Err(StoreError::InUse { .. })));
 
     drop(process);
@@ -270,4 +271,15 @@ fn node_whose_working_directory_is_renamed_stops_and_keeps_its_store() {
     assert_eq!(process.0.wait().expect("it ends").code(), Some(cartwheel_node::EXIT_FAIL_STOP));
     std::fs::rename(&elsewhere, &one.dir).expect("it is renamed");
     drop(one.start(false));
+}
+
+#[test]
+fn waiting_node_whose_directory_is_displaced_exits_with_the_fail_stop_code() {
+    let one = One::new(false);
+    let mut process = spawn(&one.dir.path().join("node.toml"), false);
+    one.wait("the node waits for a cluster", || one.is_listening());
+    let data = one.dir.path().join("data");
+    std::fs::rename(&data, data.with_extension("hidden")).expect("it is renamed");
+    one.wait("the node has stopped", || !one.is_listening());
+    assert_eq!(process.0.wait().expect("it ends").code(), Some(cartwheel_node::EXIT_FAIL_STOP));
 }

@@ -9,9 +9,13 @@ fn dir() -> tempfile::TempDir {
     tempfile::tempdir().expect("a directory")
 }
 
+pub(super) fn opened(data: &Path) -> DataDir {
+    DataDir::open(data).expect("a directory")
+}
+
 /// Opens a store and binds it, as a starting node does.
 fn open(data: &Path, asked: EngineKind) -> Result<Store, StoreError> {
-    let store = Store::open(data, asked, &Options::default())?;
+    let store = Store::open(&DataDir::open(data)?, asked, &Options::default())?;
     store.begin(CLUSTER)?;
     Ok(store)
 }
@@ -75,7 +79,10 @@ fn unformatted_directory_error_names_the_command() {
 fn store_is_bound_to_its_cluster_only_when_it_begins_to_serve() {
     let dir = dir();
     format_store(dir.path(), "n1").expect("a store");
-    drop(Store::open(dir.path(), ENGINE, &Options::default()).expect("a node that only waits"));
+    drop(
+        Store::open(&opened(dir.path()), ENGINE, &Options::default())
+            .expect("a node that only waits"),
+    );
     assert_eq!(served_cluster(dir.path()).expect("an identity"), None);
     assert!(refused(open(dir.path(), EngineKind::Fjall)).contains("engine sled, not fjall"));
     assert_eq!(open(dir.path(), ENGINE).expect("a first run").cluster, None);
@@ -151,7 +158,10 @@ fn memory_engine_store_cannot_serve_twice() {
     let data = dir.path().join("data");
     format_store(&data, "n1").expect("a store");
     let in_memory = EngineKind::Memory;
-    drop(Store::open(&data, in_memory, &Options::default()).expect("a start that fails later"));
+    drop(
+        Store::open(&opened(&data), in_memory, &Options::default())
+            .expect("a start that fails later"),
+    );
     drop(open(&data, in_memory).expect("its only run"));
     let message = refused(open(&data, in_memory));
     assert!(message.contains("rule W1") && message.contains("format it again"), "{message}");

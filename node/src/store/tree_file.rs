@@ -3,8 +3,11 @@
 //!
 //! The checksum covers the node id, the store's commit count and the tree depth. A file that is
 //! corrupt, stale or from another store is therefore ignored, and the trees are rebuilt.
+//!
+//! Only fjall's trees are saved. sled may skip a corrupt segment of its log and keep its commit
+//! count, and saved trees would then hide the missing writes from anti-entropy and barriers.
 
-use std::{error::Error, fs, io, path::PathBuf};
+use std::{error::Error, fs, io};
 
 use cartwheel_protocol::{KeptTrees, format};
 
@@ -12,25 +15,27 @@ use super::{Store, TREES};
 use crate::{
     committer::durable_commits,
     config::NodeConfig,
-    engine::{EngineError, checksum},
+    engine::{EngineError, EngineKind, checksum},
 };
 
 /// The Merkle tree file in a node's data directory.
 pub(crate) struct TreeFile {
-    path: PathBuf,
     depth: u8,
 }
 
 impl TreeFile {
     pub(crate) fn of(config: &NodeConfig) -> Self {
-        Self { path: config.data.join(TREES), depth: config.tree_depth }
+        Self { depth: config.tree_depth }
     }
 
     /// Saves the Merkle trees. The shards must have stopped, and all their steps must be durable.
     pub(crate) fn write(&self, store: &Store, trees: &KeptTrees) {
+        if store.engine_kind != EngineKind::Fjall {
+            return;
+        }
         let write = || -> Result<(), Box<dyn Error>> {
             let sealed = checksum::seal_owned(&self.seal(store)?, format::encode_trees(trees));
-            Ok(fs::write(&self.path, sealed)?)
+            Ok(fs::write(store.dir.checked()?.join(TREES), sealed)?)
         };
         if let Err(error) = write() {
             tracing::warn!(%error, "cannot save the Merkle trees; the next start rebuilds them");
@@ -39,14 +44,17 @@ impl TreeFile {
 
     /// Removes the file, and returns its trees if they match the store's current state.
     pub(crate) fn take(&self, store: &Store) -> KeptTrees {
+        if store.engine_kind != EngineKind::Fjall {
+            return KeptTrees::default();
+        }
         let take = || -> Result<KeptTrees, Box<dyn Error>> {
-            let sealed = match fs::read(&self.path) {
+            let sealed = match fs::read(store.dir.path().join(TREES)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     return Ok(KeptTrees::default());
                 }
                 read => read?.into(),
             };
-            fs::remove_file(&self.path)?;
+            fs::remove_file(store.dir.checked()?.join(TREES))?;
             let opened = checksum::open(&self.seal(store)?, &sealed);
             Ok(format::decode_trees(&opened.map_err(|_| "stale or corrupt file")?)?)
         };

@@ -18,6 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use cartwheel_node::{
+    DataDir,
     EngineKind::{self, Fjall, Sled},
     SteppedShard, Store, StoreError,
     engine::{Batch, Engine, EngineError, Options},
@@ -92,7 +93,7 @@ impl Sweep {
     fn new(disks: LossyDisks, kind: EngineKind, call: Call) -> Self {
         let data = disks.format("new");
         format_store(&data, "n1").unwrap();
-        let store = open_checked(&data, kind, &Options::default()).unwrap();
+        let store = open(&data, kind, &Options::default()).unwrap();
         store.begin(ClusterId(1)).unwrap();
         let mut shard = SteppedShard::new(carts::NODE, store.engine.clone(), &carts::view());
         // The small carts fill several of sled's pages.
@@ -136,7 +137,7 @@ impl Sweep {
                 self.disks.inject(fault);
                 // sled panics if it cannot close, which only ends a node's start.
                 let kind = self.kind;
-                return match catch_unwind(|| open_checked(data, kind, &Options::default())) {
+                return match catch_unwind(|| open(data, kind, &Options::default())) {
                     Ok(Ok(store)) => Ok(Some(store)),
                     Ok(Err(StoreError::Unusable { why, .. })) => Err(format!("unusable: {why}")),
                     Ok(Err(_)) | Err(_) => Ok(None),
@@ -173,7 +174,7 @@ impl Sweep {
             Call::Compaction => {
                 let before = table_list(data);
                 self.disks.inject(fault);
-                store = open_checked(data, self.kind, &Options::default()).unwrap();
+                store = open(data, self.kind, &Options::default()).unwrap();
                 wait_for_new_tables(&*store.engine, data, &before)
             }
         };
@@ -206,7 +207,7 @@ impl Sweep {
                 assert_complete(store);
             }
         });
-        let afterwards = match open_checked(&data, self.kind, &Options::default()) {
+        let afterwards = match open(&data, self.kind, &Options::default()) {
             Ok(store) => {
                 assert_complete(store);
                 Ok(())
@@ -281,9 +282,13 @@ fn sweep(kind: EngineKind, call: Call) {
     }
 }
 
+fn open(data: &Path, kind: EngineKind, options: &Options) -> Result<Store, StoreError> {
+    open_checked(&DataDir::open(data)?, kind, options)
+}
+
 fn open_with_small_cache(data: &Path, kind: EngineKind) -> Store {
     let options = Options { cache_bytes: SMALL_CACHE_BYTES, ..Options::default() };
-    open_checked(data, kind, &options).unwrap()
+    open(data, kind, &options).unwrap()
 }
 
 /// Reads the keys of `rows` one by one.

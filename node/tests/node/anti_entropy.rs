@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use cartwheel_client::{ConnectOptions, Connection, members::Members};
 use cartwheel_node::{
     EngineKind,
-    engine::{Batch, Engine, FjallEngine, Options},
+    engine::{Batch, Engine, FjallEngine, Options, SledEngine},
 };
 use cartwheel_protocol::request::Request;
 
@@ -128,4 +128,25 @@ async fn trees_survive_a_clean_stop_and_stale_trees_are_ignored() {
     cluster.restart(2).await.expect("the store is intact");
     wait_for(&cluster, "built trees are equal", is_equal).await;
     assert!(is_there(&cluster).await, "trees of an earlier stop were used");
+}
+
+/// The deletion stands in for a corrupt segment of the log, which sled skips.
+#[tokio::test]
+async fn barrier_repairs_a_record_that_sled_lost_after_a_clean_stop() {
+    let mut cluster = Cluster::start(NODES, EngineKind::Sled).await;
+    let client = crate::changes::client(&cluster, &[0]).await;
+    cluster.client(0).await.write(&put("k", b"v")).await;
+    crate::changes::converge(&client).await;
+    assert!(cluster.take(2).shutdown().await.expect("it ends"), "it has drained");
+    {
+        let path = EngineKind::Sled.dir(&cluster.configs[2].data);
+        let engine = SledEngine::open_with(&path, &Options::default()).expect("a store");
+        let mut batch = Batch::new();
+        batch.write(engine.scan(&[0x11], Some(&[0x12]), 1).expect("a record").remove(0).0, None);
+        engine.commit(batch).expect("it commits");
+    }
+
+    cluster.restart(2).await.expect("the store opens");
+    crate::changes::converge(&client).await;
+    assert_eq!(cluster.client(2).await.values(&get_local("k")).await, [b"v"]);
 }

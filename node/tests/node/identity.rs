@@ -20,7 +20,7 @@ use tokio::{net::TcpStream, task::JoinHandle};
 use crate::cluster::{Client, Cluster, TIMEOUT, add, get, put, reserve};
 
 /// Copies a directory recursively.
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory");
     for entry in fs::read_dir(from).expect("a directory").flatten() {
         let target = to.join(entry.file_name());
@@ -37,7 +37,7 @@ fn strict(request: Request) -> Request {
 }
 
 /// Starts a node in a background task, because startup may wait indefinitely.
-fn begin(config: &NodeConfig) -> JoinHandle<Result<Node, NodeError>> {
+pub(crate) fn begin(config: &NodeConfig) -> JoinHandle<Result<Node, NodeError>> {
     let config = config.clone();
     tokio::spawn(async move { Node::start(config, Options::default()).await })
 }

@@ -1,0 +1,200 @@
+//! Data directory: remembers which directory a node opened, so that it changes no other (rule R2).
+//!
+//! A volume may be mounted over the path at any time, as when a node starts before its volume after
+//! a power cut. A write by path would then change the store on that volume.
+
+use std::{
+    fs::{self, File},
+    io::{self, ErrorKind},
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use cartwheel_protocol::id::NodeId;
+use tokio::{task::spawn_blocking, time::sleep};
+
+use super::{StoreError, store_id};
+use crate::system::durable;
+
+/// The pause between two checks that a store is still in place.
+pub(super) const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The directory to which a path led when the node opened it.
+#[derive(Clone, Debug)]
+pub struct DataDir {
+    path: PathBuf,
+    /// Stays open, so that its inode number is not reused.
+    opened: Arc<File>,
+    /// The node whose store the directory must contain, if that is known.
+    node: Option<NodeId>,
+}
+
+impl DataDir {
+    /// Opens the directory at `path`.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::NotFormatted`] if there is none, or [`StoreError::Io`].
+    pub fn open(path: &Path) -> Result<Self, StoreError> {
+        let opened = match File::open(path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return Err(StoreError::NotFormatted { path: path.to_owned() });
+            }
+            opened => opened.map_err(StoreError::io(path))?.into(),
+        };
+        // fjall makes its path absolute, and the checks must look where the engine does.
+        let path = std::path::absolute(path).map_err(StoreError::io(path))?;
+        Ok(Self { path, opened, node: None })
+    }
+
+    /// Like [`Self::open`], but creates an absent directory.
+    pub(crate) fn create(path: &Path) -> Result<Self, StoreError> {
+        durable::create_dir(path).map_err(StoreError::io(path))?;
+        Self::open(path)
+    }
+
+    /// Returns the same directory, which must contain the store of `node` if one is given.
+    pub(crate) fn with_store_of(&self, node: Option<NodeId>) -> Self {
+        Self { node, ..self.clone() }
+    }
+
+    /// Returns the path for reading. Every change must use [`Self::checked`].
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the path, after checking that it still leads to the same directory and store.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Displaced`] if it does not, and [`StoreError::Io`] if that is unknown.
+    pub(crate) fn checked(&self) -> Result<&Path, StoreError> {
+        if self.has_same_store()? && self.is_at_path().map_err(StoreError::io(&self.path))? {
+            Ok(&self.path)
+        } else {
+            Err(StoreError::Displaced { path: self.path.clone() })
+        }
+    }
+
+    /// Checks the directory every second, and returns once it has been displaced.
+    pub(crate) async fn displaced(&self) -> StoreError {
+        loop {
+            sleep(CHECK_EVERY).await;
+            let dir = self.clone();
+            match spawn_blocking(move || dir.checked().map(drop)).await {
+                Ok(Err(displaced @ StoreError::Displaced { .. })) => return displaced,
+                Ok(Ok(())) => {}
+                failed => tracing::debug!(?failed, "the data directory cannot be checked"),
+            }
+        }
+    }
+
+    fn has_same_store(&self) -> Result<bool, StoreError> {
+        let Some(node) = self.node else { return Ok(true) };
+        match store_id(&self.path) {
+            Err(error @ StoreError::Io { .. }) => Err(error),
+            found => Ok(found.is_ok_and(|store| store.id == node)),
+        }
+    }
+
+    fn is_at_path(&self) -> io::Result<bool> {
+        let opened = self.opened.metadata()?;
+        match fs::metadata(&self.path) {
+            Ok(found) => Ok((found.dev(), found.ino()) == (opened.dev(), opened.ino())),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use cartwheel_protocol::{
+        KeptTrees,
+        id::{ClusterId, Incarnation},
+    };
+
+    use super::*;
+    use crate::{
+        config::NodeConfig,
+        engine::{EngineKind, Options},
+        store::{
+            CLEAN, Store, StoreId, TREES, format_in, format_store,
+            identity::IDENTITY,
+            quarantine::{Disposal, finish_move, replace_store, successor_of},
+            tree_file::TreeFile,
+        },
+    };
+
+    fn contents(dir: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
+        let paths = fs::read_dir(dir).expect("a directory").map(|it| it.expect("an entry").path());
+        let mut contents: Vec<_> = paths.map(|path| (path.clone(), fs::read(path).ok())).collect();
+        contents.sort();
+        contents
+    }
+
+    #[test]
+    fn no_operation_changes_a_directory_that_has_taken_the_path() {
+        for kind in EngineKind::ON_DISK {
+            let root = tempfile::tempdir().expect("a directory");
+            let [data, hidden] = ["data", "hidden"].map(|name| root.path().join(name));
+            format_store(&data, "n1").expect("a store");
+            let dir = DataDir::open(&data).expect("a directory");
+            let store = Store::open(&dir, kind, &Options::default()).expect("it opens");
+            fs::rename(&data, &hidden).expect("it is renamed");
+
+            fs::create_dir(&data).expect("an empty volume");
+            let mut errors = vec![format_in(&dir, "n1").err(), successor_of(&dir).err()];
+            assert_eq!(contents(&data), []);
+
+            // The other store has the same id, so only its directory tells it apart.
+            fs::copy(hidden.join(IDENTITY), data.join(IDENTITY)).expect("a copy");
+            fs::create_dir(data.join("set-aside-deleting")).expect("an interrupted move");
+            for name in [CLEAN, TREES, "successor"] {
+                fs::write(data.join(name), "n7").expect("a file");
+            }
+            let before = contents(&data);
+            let successor = StoreId { id: NodeId(7), name: "n1".to_owned() };
+            errors.extend([
+                Store::open(&dir, kind, &Options::default()).err(),
+                store.begin(ClusterId(7)).err(),
+                store.mark_clean(Incarnation(1)).err(),
+                finish_move(&dir).err(),
+                replace_store(&dir, &successor, Disposal::SetAside).err(),
+                replace_store(&dir, &successor, Disposal::Delete).err(),
+            ]);
+            let trees = TreeFile::of(&NodeConfig::default());
+            trees.take(&store);
+            trees.write(&store, &KeptTrees::default());
+            drop(store);
+
+            assert_eq!(contents(&data), before);
+            let is_displaced = |error| matches!(error, &Some(StoreError::Displaced { .. }));
+            assert!(errors.iter().all(is_displaced), "{errors:?}");
+        }
+    }
+
+    #[test]
+    fn another_store_in_the_same_directory_is_a_mismatch_but_an_io_error_is_not() {
+        let root = tempfile::tempdir().expect("a directory");
+        let [data, hidden] = ["data", "hidden"].map(|name| root.path().join(name));
+        let node = format_store(&data, "n1").expect("a store").id;
+        let any_store = DataDir::open(&data).expect("a directory");
+        let dir = any_store.with_store_of(Some(node));
+
+        fs::rename(&data, &hidden).expect("it is renamed");
+        symlink(&data, &data).expect("a loop");
+        for dir in [&any_store, &dir] {
+            assert!(matches!(dir.checked(), Err(StoreError::Io { .. })));
+        }
+        fs::remove_file(&data).expect("the link");
+        fs::rename(&hidden, &data).expect("it is renamed");
+        dir.checked().expect("it is back");
+
+        fs::remove_file(data.join(IDENTITY)).expect("it exists");
+        format_store(&data, "n1").expect("another store");
+        assert!(matches!(dir.checked(), Err(StoreError::Displaced { .. })));
+    }
+}
