@@ -43,6 +43,14 @@ fn flush(engine: &dyn Engine) {
     }
 }
 
+fn scrub(engine: &dyn Engine) -> Result<(), EngineError> {
+    let mut below = u64::MAX;
+    while let Some(table) = engine.scrub_table(below)? {
+        below = table;
+    }
+    Ok(())
+}
+
 /// Corrupts the first occurrence of [`TEXT`] in each table, in place.
 fn corrupt_tables(data: &Path) {
     let mut has_corrupted = false;
@@ -95,21 +103,51 @@ fn only_a_salvage_scans_past_a_chunk_in_a_bad_block() {
 fn scrub_finds_a_bad_block_of_an_overwritten_value() {
     let dir = tempfile::tempdir().expect("a directory");
     let engine = open(dir.path()).expect("a store");
-    let scrub = || {
-        let mut below = u64::MAX;
-        while let Some(table) = engine.scrub_table(below)? {
-            below = table;
-        }
-        Ok(())
-    };
     write(&*engine, "k", TEXT.to_owned());
     flush(&*engine);
     write(&*engine, "k", "tea".to_owned());
-    scrub().expect("it is intact");
+    scrub(&*engine).expect("it is intact");
 
     corrupt_tables(dir.path());
     engine.read(b"k").expect("no read needs the block");
-    assert!(matches!(scrub(), Err(EngineError::BadBlock(_))));
+    assert!(matches!(scrub(&*engine), Err(EngineError::BadBlock(_))));
+}
+
+#[test]
+fn scrub_finds_a_flipped_bit_anywhere_in_a_table() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let engine = open(dir.path()).expect("a store");
+    write(&*engine, "k", TEXT.to_owned());
+    flush(&*engine);
+    let path = &flips::files(&dir.path().join("fjall/keyspaces/1/tables"))[0];
+    let bytes = fs::read(path).expect("a table");
+    let table = File::options().write(true).open(path).expect("a table");
+
+    // The index, the filter, the metadata and the trailer follow the data.
+    for at in (0..bytes.len()).rev().step_by(23).take(100) {
+        table.write_all_at(&[bytes[at] ^ 1], at as u64).expect("it is written");
+        assert!(matches!(scrub(&*engine), Err(EngineError::BadBlock(_))), "byte {at}");
+        table.write_all_at(&[bytes[at]], at as u64).expect("it is written");
+    }
+    engine.check().expect_err("the store is marked");
+}
+
+#[test]
+fn scrub_does_not_mark_another_store_at_its_path() {
+    let root = tempfile::tempdir().expect("a directory");
+    let [data, other, hidden] = ["data", "other", "hidden"].map(|name| root.path().join(name));
+    let tables = other.join("fjall/keyspaces/1/tables");
+    fs::create_dir_all(&tables).expect("a directory");
+    for id in 0..32 {
+        fs::write(tables.join(id.to_string()), "another table").expect("a file");
+    }
+    let engine = open(&data).expect("a store");
+    flush(&*engine);
+    fs::rename(&data, hidden).and_then(|()| fs::rename(other, &data)).expect("they are swapped");
+
+    let scrubbed = scrub(&*engine);
+    assert!(matches!(scrubbed, Err(EngineError::Vanished(_))), "{scrubbed:?}");
+    assert!(!data.join("fjall/damaged").exists());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
