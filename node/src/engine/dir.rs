@@ -1,4 +1,4 @@
-//! An engine's directory: crash-safe creation, copying, and the marker file for a corrupt store.
+//! An engine's directory: crash-safe creation, and the marker file for a corrupt store.
 
 use std::{
     ffi::OsString,
@@ -99,27 +99,8 @@ pub(super) fn refuse_foreign(foreign: Vec<PathBuf>) -> Result<(), EngineError> {
     if foreign.is_empty() { Ok(()) } else { Err(EngineError::Foreign(foreign)) }
 }
 
-/// Copies the files and directories in `from` to the new directory `to`, except those in `skipped`.
-pub(super) fn copy_files(from: &Path, to: &Path, skipped: &[PathBuf]) -> io::Result<()> {
-    fs::create_dir(to)?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let from = entry.path();
-        let to = to.join(entry.file_name());
-        if skipped.contains(&from) {
-            continue;
-        }
-        if entry.file_type()?.is_dir() {
-            copy_files(&from, &to, skipped)?;
-        } else if is_file(&entry)? {
-            fs::copy(from, to)?;
-        }
-    }
-    Ok(())
-}
-
 /// Returns whether an entry is a regular file or a link to one. Opening a pipe would block.
-fn is_file(entry: &DirEntry) -> io::Result<bool> {
+pub(super) fn is_file(entry: &DirEntry) -> io::Result<bool> {
     Ok(entry.file_type()?.is_file() || entry.path().is_file())
 }
 

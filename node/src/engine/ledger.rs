@@ -67,7 +67,7 @@ impl Ledger {
     }
 
     /// Reads the number of the last durable commit; `None` if the ledger is corrupt.
-    pub(super) fn recorded(&self) -> io::Result<Option<u64>> {
+    fn recorded(&self) -> io::Result<Option<u64>> {
         let mut sealed = [0; size_of::<u64>() + checksum::SEAL_BYTES];
         match self.0.read_exact_at(&mut sealed, 0) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),

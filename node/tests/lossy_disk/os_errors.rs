@@ -20,7 +20,7 @@ use bytes::Bytes;
 use cartwheel_node::{
     DataDir,
     EngineKind::{self, Fjall, Sled},
-    SteppedShard, Store, StoreError,
+    Salvage, SteppedShard, Store, StoreError,
     engine::{Batch, Engine, EngineError, Options},
     format_store, open_checked,
 };
@@ -429,4 +429,24 @@ fn unreadable_segment_header_keeps_sled_from_opening_and_loses_nothing() {
     let found = scan(&*crate::open(Sled, &path).unwrap()).unwrap();
     assert_eq!(rows.iter().filter(|(key, value)| found.get(*key) != Some(value)).count(), 0);
     assert!(matches!(error, Some(EngineError::Io(_))), "{error:?}");
+}
+
+#[test]
+fn salvage_skips_a_sector_only_after_a_repeated_eio() {
+    let Some(disks) = mount_or_skip() else { return };
+    let data = disks.format("disk");
+    format_store(&data, "n1").unwrap();
+    drop(open_with_small_cache(&data, Fjall));
+    let salvage = |errno, repeats| {
+        let copy = tempfile::tempdir().unwrap();
+        let is_target = |_: &str, operation: &str| operation == "read byte 0 of fjall/commits";
+        disks.inject(Fault::new(0, errno, repeats, is_target));
+        let opened = Salvage::open(&data, &copy.path().join("copy"));
+        assert!(disks.remove_fault().is_some(), "no read has failed");
+        opened.map(|store| store.corruption([]).unwrap_or_default())
+    };
+
+    assert!(salvage(Errno::EIO, true).unwrap().contains("unreadable sectors"));
+    assert!(!salvage(Errno::EIO, false).unwrap().contains("unreadable sectors"));
+    salvage(Errno::EACCES, true).unwrap_err();
 }

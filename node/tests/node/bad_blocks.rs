@@ -53,10 +53,14 @@ fn scrub(engine: &dyn Engine) -> Result<(), EngineError> {
 
 /// Corrupts the first occurrence of [`TEXT`] in each table, in place.
 fn corrupt_tables(data: &Path) {
+    corrupt_bytes(data, TEXT.as_bytes());
+}
+
+fn corrupt_bytes(data: &Path, text: &[u8]) {
     let mut has_corrupted = false;
     for path in flips::files(&data.join("fjall/keyspaces/1/tables")) {
         let bytes = fs::read(&path).expect("a table");
-        if let Some(at) = bytes.windows(TEXT.len()).position(|part| part == TEXT.as_bytes()) {
+        if let Some(at) = bytes.windows(text.len()).position(|part| part == text) {
             let table = File::options().write(true).open(path).expect("a table");
             table.write_all_at(&[bytes[at] ^ 1], at as u64).expect("it is written");
             has_corrupted = true;
@@ -148,6 +152,23 @@ fn scrub_does_not_mark_another_store_at_its_path() {
     let scrubbed = scrub(&*engine);
     assert!(matches!(scrubbed, Err(EngineError::Vanished(_))), "{scrubbed:?}");
     assert!(!data.join("fjall/damaged").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn salvage_reads_a_store_whose_commit_marks_are_corrupt() {
+    let mut cluster = Cluster::start(1, Fjall).await;
+    let request = Request { quorum: Some(1), ..add("ann", 1, TEXT, 1) };
+    cluster.client(0).await.write(&request).await;
+    cluster.kill(0).await;
+    let data = &cluster.configs[0].data;
+    flush(&*open(data).expect("an intact store"));
+    // A table stores the length of a mark's key, then its tag and its number.
+    corrupt_bytes(data, b"\x09\x01\0\0\0\0\0\0");
+    assert!(matches!(open(data), Err(EngineError::BadBlock(_))));
+
+    let salvage = Salvage::open(data, &data.with_extension("copy")).expect("it opens");
+    assert!(salvage.corruption([]).is_some());
+    assert_eq!(salvage.records().count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
