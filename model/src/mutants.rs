@@ -249,6 +249,7 @@ pub const SIMULATED: &[Mutant] = &[
     Mutant::ExpiryIgnoresLayout,
     Mutant::OldIdsAccepted,
     Mutant::TimestampFromLocalClock,
+    Mutant::VanishedSuccessorEvicts,
     Mutant::UpgradeSkipsCheck,
     Mutant::UpgradeTrustsStaleVersion,
     Mutant::GossipIgnoresVersion,

@@ -371,6 +371,8 @@ mutants! {
     FormerOwnerAwaited = "former-owner-awaited" of "L4",
     /// A sloppy request never contacts an owner that was added after it began.
     NewOwnerNotAsked = "new-owner-not-asked" of "L4",
+    /// An automatic replacement begins or amends a change although its successor is suspected.
+    VanishedSuccessorEvicts = "vanished-successor-evicts" of "L5",
     /// A node votes on a decided decree while it is persisting the resulting view.
     VotesWhileSaving = "votes-while-saving" of "L3",
     /// A node that has adopted a later view votes again on an earlier decree.

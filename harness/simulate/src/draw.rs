@@ -111,6 +111,7 @@ impl Scenario {
             12 if seed.is_multiple_of(2) => return scenario.with_expiry(&mut rng),
             // Further faults would excuse the redundant copies that these look for.
             13 if seed % 4 < 2 => return scenario.with_transfers(&mut rng),
+            13 if seed % 4 == 2 => return scenario.with_vanishing_successor(&mut rng),
             14 => scenario.target_upgrades(&mut rng),
             15 => scenario.target_commands(&mut rng),
             _ => {}

@@ -12,7 +12,7 @@ use super::{
     draw::{EAGER_BYTES, LARGE_CARTS, SHARED_CHANGES},
 };
 use crate::{
-    fault::{DiskFull, Fault, Kill, Leave, NEMESES, NodeNumber, Pause, Remove},
+    fault::{DiskFull, Fault, Kill, Leave, NEMESES, NodeNumber, Pause, Rejoin, Remove, Wipe},
     rng::Rng,
     schedule::{Planned, Schedule, ScheduleParams},
     simulated_cluster::Reaping,
@@ -222,6 +222,28 @@ impl Scenario {
             schedule.faults.push(Planned::new(rng.between(100, 1_000), 4_000, fault));
         }
         schedule.faults.sort_by_key(|planned| planned.at_ms);
+    }
+
+    /// A wiped node stages its replacement while there is no majority, and is down when the majority
+    /// returns.
+    pub(super) fn with_vanishing_successor(mut self, rng: &mut Rng) -> Self {
+        self.make_small(rng);
+        self.plan_faults(1, &[], rng);
+        let Self { cluster, schedule, .. } = &mut self;
+        schedule.nodes = 4;
+        schedule.time_limit_ms = 8_000;
+        // With an adversary, even an idle one, writes may time out.
+        cluster.adversary = Some(Adversary::default());
+
+        let mut nodes = [0, 1, 2, 3].map(NodeNumber);
+        rng.shuffle(&mut nodes);
+        let [node, voter, ..] = nodes;
+        schedule.faults = vec![
+            Planned::new(1_000, 100, Fault::from(Wipe { node, way: Rejoin::ByItself })),
+            Planned::new(1_050, 4_000, Fault::from(Kill { node: voter })),
+            Planned::new(rng.between(4_000, 5_500), 2_000, Fault::from(Kill { node })),
+        ];
+        self
     }
 
     /// Expires keys for two periods, amid partitions and a wrong clock, with little other load.

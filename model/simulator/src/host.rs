@@ -83,6 +83,8 @@ pub(crate) struct Process {
     pub(crate) upgraded_peers: BTreeSet<NodeId>,
     /// A node that an upgrade had to wait for when this process last began a ballot.
     pub(crate) upgrade_blocker: Option<NodeId>,
+    /// The nodes that this process suspected when it last began a ballot.
+    pub(crate) suspected_at_ballot: Vec<NodeId>,
     pub(crate) shards: Vec<Shard>,
     /// The sync tokens that wait for an fsync, in step order.
     pub(crate) pending_syncs: VecDeque<(u64, PendingSync)>,

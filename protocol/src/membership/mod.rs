@@ -46,7 +46,7 @@ pub use self::{
         Run, judge,
     },
     selection::{ChangePreview, Disposition},
-    settled::is_moot,
+    settled::{auto_successor, is_moot},
     step::{
         Choice, MemberEffect, MemberEffects, MemberInput, MemberSyncToken, MemberTimer,
         PersistentState,

@@ -12,7 +12,7 @@ use crate::{
         change::{check_last_command, declares_loss_only, next_layout},
         decree::Decree,
         machine::OldNodes,
-        settled::{auto_replaced_node, is_moot, is_settled},
+        settled::{auto_replaced_node, auto_successor, is_moot, is_settled},
     },
     ring::{
         Command, Layout, LayoutError, PartitionCount, Placement, Plan, Staged, StagedChange,
@@ -39,6 +39,9 @@ pub enum Disposition {
     /// The change is an automatic replacement of this node, which is no longer suspected and must
     /// not be evicted.
     Lives(NodeId),
+    /// The change is an automatic replacement by this node, which is suspected and may never return
+    /// (L5).
+    SuccessorDown(NodeId),
     /// The change needs a wire version that these nodes are not known to support (U1).
     NeedsUpgrade(OldNodes),
     /// The change is invalid in the current layout.
@@ -193,6 +196,9 @@ impl<'a> Selector<'a> {
             return Disposition::Done;
         }
 
+        if let Some(new) = suspected_successor(staged, self.suspected) {
+            return Disposition::SuccessorDown(new);
+        }
         let evicted = auto_replaced_node(staged).filter(|old| !self.suspected.contains(old));
         if let Some(old) = evicted {
             return Disposition::Lives(old);
@@ -228,11 +234,20 @@ impl<'a> Selector<'a> {
 /// therefore amends that change instead of waiting for it.
 ///
 /// An operator's command applies even if the node is not suspected: a node with a hung disk keeps
-/// gossiping but never catches up. An automatic replacement must not evict a live node.
+/// gossiping but never catches up. An automatic replacement must not evict a live node, nor any
+/// node for a suspected successor.
 fn removes_needed_node(view: &View, staged: &Staged, suspected: &[NodeId]) -> bool {
     let Some(node) = staged.command().and_then(Command::dead_node) else { return false };
     view.next().is_some_and(|next| next.member(node).is_some())
         && (suspected.contains(&node) || auto_replaced_node(staged).is_none())
+        && suspected_successor(staged, suspected).is_none()
+}
+
+/// Returns the successor of an automatic replacement, if it is suspected (L5). It may have run on
+/// an empty directory only until the old node's volume was mounted again.
+pub(crate) fn suspected_successor(staged: &Staged, suspected: &[NodeId]) -> Option<NodeId> {
+    mutant!(VanishedSuccessorEvicts, return None);
+    auto_successor(staged).filter(|new| suspected.contains(new))
 }
 
 /// Whether a staged change declares lost a node that the change in progress already removes (L3).
@@ -308,6 +323,7 @@ impl fmt::Display for Disposition {
                 Ok(())
             }
             Self::Lives(old) => write!(f, "waits: {old} is not suspected any more"),
+            Self::SuccessorDown(new) => write!(f, "waits: the successor {new} is down"),
             Self::NeedsUpgrade(nodes) => nodes.fmt(f),
             Self::Refused(why) => write!(f, "refused: {why}"),
             Self::Done => f.write_str("adds nothing to the next layout"),

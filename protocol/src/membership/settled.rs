@@ -85,3 +85,9 @@ pub(crate) fn auto_replaced_node(staged: &Staged) -> Option<NodeId> {
     let Some(command @ Command::Replace { old, .. }) = staged.command() else { return None };
     (own_id(command) == staged.id).then_some(*old)
 }
+
+/// Returns the joining node, if it staged this change automatically to replace a member.
+pub fn auto_successor(staged: &Staged) -> Option<NodeId> {
+    auto_replaced_node(staged)?;
+    Some(staged.command()?.joiner()?.id)
+}

@@ -187,6 +187,80 @@ fn member_suspected_only_by_an_isolated_joiner_is_not_evicted() {
     });
 }
 
+/// Creates three live members, which know that the crashed n22 has staged the replacement of n2.
+fn with_vanished_successor(seed: u64) -> Result<Members, String> {
+    let mut cluster = with_duplicate_name(seed);
+    cluster.wait(LONG, "n22 has a view", |c| c.view(22).is_some())?;
+    cluster.cut(&[22]);
+    cluster.wait(LONG, "n22 stages the change", |c| c.membership(22).staged().count() == 1)?;
+    cluster.heal();
+    cluster
+        .wait(LONG, "all know it", |c| (1..=3).all(|n| c.membership(n).staged().count() == 1))?;
+    cluster.crash(22);
+    cluster.run(1_000)?;
+    Ok(cluster)
+}
+
+fn waits_for_successor(cluster: &Members) -> bool {
+    let dispositions = cluster.membership(1).dispositions();
+    matches!(dispositions[..], [(_, Disposition::SuccessorDown(NodeId(22)))])
+}
+
+/// After its restart, a member has never been connected to the successor.
+#[test]
+fn vanished_successor_evicts_nobody_in_a_rolling_restart() {
+    with_seeds(0..10, |seed| {
+        let mut cluster = with_vanished_successor(seed)?;
+        let before = cluster.view_id(1);
+        for node in [1, 3, 2] {
+            cluster.crash(node);
+            cluster.run(3_000)?;
+            cluster.start(node);
+            cluster.run(3_000)?;
+        }
+        assert_eq!(cluster.view_id(1), before);
+        assert!(waits_for_successor(&cluster));
+
+        cluster.crash(2);
+        cluster.start(22);
+        cluster.wait(LONG, "n22 has returned and replaced n2", |c| c.is_member(22))
+    });
+}
+
+#[test]
+fn vanished_successor_does_not_amend_a_change() {
+    with_seeds(0..10, |seed| {
+        let mut cluster = with_vanished_successor(seed)?;
+        cluster.stuck.insert(9);
+        cluster.add_joiner(9, &[1]);
+        cluster.wait(LONG, "n9 is joining", |c| c.view(1).is_some_and(|v| v.next().is_some()))?;
+        let before = cluster.view_id(1);
+        cluster.crash(2);
+        cluster.run(5_000)?;
+        assert_eq!(cluster.view_id(1), before);
+        Ok(())
+    });
+}
+
+#[test]
+fn replacement_whose_successor_vanishes_midway_is_reported_and_can_be_withdrawn() {
+    with_seeds(0..10, |seed| {
+        let mut cluster = with_duplicate_name(seed);
+        cluster.stuck.insert(22);
+        cluster.crash(2);
+        cluster.wait(LONG, "it has begun", |c| c.view(1).is_some_and(|v| v.next().is_some()))?;
+        cluster.crash(22);
+        cluster.start(2);
+        cluster.wait(LONG, "it is reported", waits_for_successor)?;
+
+        let id = cluster.membership(1).dispositions()[0].0.id;
+        cluster.stage(1, Staged { id: 3, base: 1, change: StagedChange::Withdraw(id) });
+        cluster.wait(LONG, "it is withdrawn", Members::is_settled)?;
+        assert_eq!(cluster.members(1), set([1, 2, 3]));
+        Ok(())
+    });
+}
+
 /// With Ws = 1 every owner may hold the only strict copy, so one dead owner blocks the change.
 #[test]
 fn a_dead_owner_blocks_its_removal_until_the_loss_is_accepted() {

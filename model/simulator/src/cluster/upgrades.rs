@@ -123,8 +123,7 @@ impl Cluster {
 
     /// Reports the wire version of a host's connection to `node`, or that there is none.
     pub(super) fn report_wire_version(&mut self, host: usize, node: NodeId) {
-        let process = self.hosts[host].process.as_ref();
-        let Some(process) = process.filter(|_| self.settings.upgrades()) else { return };
+        let Some(process) = &self.hosts[host].process else { return };
         let peer = process.connected.get(&node);
         let version = peer.map(|peer| self.formats(host).newest.min(self.formats(*peer).newest));
         if let Some(process) = &mut self.hosts[host].process {
@@ -136,8 +135,8 @@ impl Cluster {
         self.step_member(host, MemberInput::WireVersion { node, version });
     }
 
-    /// Before a node begins a ballot, records a member, draining node or staged joiner that is not
-    /// connected with the next version.
+    /// Before a node begins a ballot, records whom it suspects, and a member, draining node or
+    /// staged joiner that is not connected with the next version.
     pub(super) fn note_ballot(&mut self, host: usize, input: &MemberInput) {
         let me = self.hosts[host].id();
         if let MemberInput::Timeout(MemberTimer::Propose) = input
@@ -154,6 +153,7 @@ impl Cluster {
             });
             let mut peers = view.listed().into_iter().chain(joiners).filter(|node| *node != me);
             process.upgrade_blocker = peers.find(|node| !process.upgraded_peers.contains(node));
+            process.suspected_at_ballot = process.membership.suspected();
         }
     }
 

@@ -141,12 +141,19 @@ impl ChangePreview {
 impl StagedSeen {
     /// Converts the protocol's staged change to its wire form.
     pub fn new((staged, disposition): &(membership::Staged, membership::Disposition)) -> Self {
-        let why = disposition.to_string();
+        let mut why = disposition.to_string();
+        if let membership::Disposition::Lives(_) | membership::Disposition::SuccessorDown(_) =
+            disposition
+        {
+            let id = staged.id;
+            why += &format!("; to keep the old member, run `cartwheel member withdraw {id:032x}`");
+        }
         let disposition = match disposition {
             membership::Disposition::Next => Disposition::Next,
             membership::Disposition::Later => Disposition::Later,
             membership::Disposition::Blocked(_)
             | membership::Disposition::Lives(_)
+            | membership::Disposition::SuccessorDown(_)
             | membership::Disposition::NeedsUpgrade(_) => Disposition::Blocked,
             membership::Disposition::Refused(_) => Disposition::Refused,
             membership::Disposition::Done => Disposition::Done,

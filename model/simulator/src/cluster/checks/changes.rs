@@ -1,12 +1,16 @@
 //! Checks of membership changes: a node keeps the changes that it has accepted, a view keeps the
-//! nodes that may hold data, and the failure detector follows a node's own observations.
+//! nodes that may hold data, a vanished successor evicts nobody, and the failure detector follows a
+//! node's own observations.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     id::NodeId,
-    membership::{Evidence, MemberInput, Staged, StagedChange},
+    membership::{
+        Decree, Evidence, MemberInput, MemberMessage, Proposal, Staged, StagedChange,
+        auto_successor,
+    },
     ring::{Command, Layout},
     view::{Change, View},
 };
@@ -85,6 +89,25 @@ impl Cluster {
             let opinion = if has_failed { "does not suspect" } else { "still suspects" };
             let why = format!("{node} observes \"{evidence}\" and {opinion} {peer}.");
             self.report_violation(Property::SuspicionFollowsEvidence, why);
+        }
+    }
+
+    /// Checks that a node proposes no new automatic replacement by a node that it suspected when the
+    /// ballot began. A proposal that an earlier vote binds is exempt: it may have been decided.
+    pub(crate) fn check_successors(&mut self, host: usize, message: &MemberMessage) {
+        let MemberMessage::Accept(.., Proposal { decree, is_bound: false }) = message else {
+            return;
+        };
+        let Decree::Joint { commands, .. } = decree else { return };
+        let Some(process) = &self.hosts[host].process else { return };
+        let Some(view) = process.membership.view() else { return };
+
+        let added = commands.iter().filter(|staged| !view.change().settled.contains(&staged.id));
+        let mut successors = added.filter_map(auto_successor);
+        if let Some(new) = successors.find(|new| process.suspected_at_ballot.contains(new)) {
+            let node = self.hosts[host].id();
+            let why = format!("{node} suspects {new}, and proposes that it replace a member.");
+            self.report_violation(Property::VanishedSuccessorsEvictNobody, why);
         }
     }
 
