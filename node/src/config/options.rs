@@ -108,8 +108,9 @@ node_options! {
         /// that has no member in z1. If nodes of different zones fail together, a write can lose
         /// all its copies even with spread zone.
         zone: Option<String> = None, TextOfUpTo(64);
-        /// Share of the data to store, relative to the other members.
-        weight: u32 = 1, Number(1, Member::MAX_WEIGHT as i64);
+        /// Share of the data to store, relative to the other members. Defaults to 1. A node that
+        /// replaces a member takes over that member's weight.
+        weight: Option<u32> = None, Number(1, Member::MAX_WEIGHT as i64);
     }
     Operators "Network" {
         /// Address for peers and clients. Port 0 picks a free port.

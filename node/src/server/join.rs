@@ -14,7 +14,7 @@ use cartwheel_rpc::members::{NewChange, StageError, Standing};
 
 use super::{NodeHandle, NodeService};
 use crate::{
-    config::DEFAULT_ZONE,
+    config::{DEFAULT_ZONE, NodeConfig},
     control::{ControlEvent, Snapshot},
     transport::LASTING,
 };
@@ -37,13 +37,13 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
         }
         let namesake = view.as_deref().map(|view| {
             let newest = view.next().unwrap_or(view.layout());
-            newest.members().iter().find(|member| member.name == me.name).map(|member| member.id)
+            newest.members().iter().find(|member| member.name == me.name)
         });
         let outcome = match namesake {
             Some(None) => check(&node, Command::Join(me.clone())).await,
-            Some(Some(old)) if suspected.contains(&old) => {
+            Some(Some(&Member { id: old, weight, .. })) if suspected.contains(&old) => {
                 node.join_problem.send_replace(None);
-                let replace = Command::Replace { old, new: me.clone() };
+                let replace = Command::Replace { old, new: Member { weight, ..me.clone() } };
                 if checked_namesake.replace(old) != Some(old)
                     && let Err(why) = check(&node, replace.clone()).await
                 {
@@ -58,7 +58,7 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
             Some(Some(old)) => {
                 // A member that has lost its disk is not suspected at once.
                 if conflict_since.get_or_insert_with(Instant::now).elapsed() >= LASTING {
-                    node.join_problem.send_replace(Some(name_in_use(&me, old)));
+                    node.join_problem.send_replace(Some(name_in_use(&me, old.id)));
                 }
                 tokio::time::sleep(MIN_PAUSE).await;
                 continue;
@@ -87,6 +87,33 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
     node.join_problem.send_replace(None);
 }
 
+/// Waits until the node is a member, and warns if its `--zone` or `--weight` differs from the
+/// layout. Those options apply only to a join.
+pub(crate) async fn warn_of_ignored_options(node: Arc<NodeHandle>, config: NodeConfig) {
+    let mut snapshots = node.snapshot.clone();
+    let joined = snapshots.wait_for(|snapshot| snapshot.standing == Standing::Member).await;
+    let Some(view) = joined.ok().and_then(|snapshot| snapshot.view.clone()) else { return };
+    let Some(me) = view.next().unwrap_or(view.layout()).member(node.id()) else { return };
+    for warning in ignored_options(&config, me) {
+        tracing::warn!("{warning}");
+    }
+}
+
+fn ignored_options(config: &NodeConfig, me: &Member) -> impl Iterator<Item = String> {
+    let options = [
+        ("zone", config.zone.clone(), me.zone.to_string()),
+        ("weight", config.weight.map(|weight| weight.to_string()), me.weight.to_string()),
+    ];
+    options.into_iter().filter_map(|(option, given, actual)| {
+        let given = given.filter(|given| *given != actual)?;
+        Some(format!(
+            "--{option} {given} is ignored, because this member has {option} {actual} in the \
+             layout; to apply it, run `cartwheel member {option} {} {given}`",
+            me.name
+        ))
+    })
+}
+
 fn name_in_use(me: &Member, member: NodeId) -> String {
     let Member { id, name, .. } = me;
     format!(
@@ -102,5 +129,27 @@ async fn check(node: &NodeHandle, command: Command) -> Result<(), String> {
         Ok(preview) => preview.disk_problems().map_or(Ok(()), Err),
         Err(StageError::Refused { why, preview }) => Err(preview.disk_problems().unwrap_or(why)),
         Err(error) => Err(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_protocol::id::Zone;
+
+    use super::*;
+
+    #[test]
+    fn only_explicit_options_that_differ_from_the_layout_get_a_warning() {
+        let zone = Zone("east".into());
+        let me =
+            Member { id: NodeId(1), name: "n1".into(), address: "a:1".into(), zone, weight: 4 };
+        let warnings = |zone: Option<&str>, weight| {
+            let config = NodeConfig { zone: zone.map(Into::into), weight, ..NodeConfig::default() };
+            ignored_options(&config, &me).collect::<String>()
+        };
+        assert_eq!(warnings(None, None), "");
+        assert_eq!(warnings(Some("east"), Some(4)), "");
+        assert!(warnings(Some("z1"), None).ends_with("`cartwheel member zone n1 z1`"));
+        assert!(warnings(None, Some(1)).ends_with("`cartwheel member weight n1 1`"));
     }
 }

@@ -114,11 +114,13 @@ fn empty_node_replaces_a_dead_member_with_the_same_name() {
     with_seeds(SEEDS, |seed| {
         let mut cluster = cluster(seed, 3);
         cluster.crash(2);
-        let replacement = Member { id: NodeId(22), ..cluster.member(2) };
+        let replacement = Member { id: NodeId(22), weight: 7, ..cluster.member(2) };
         cluster.add_as(replacement, &[1]);
         cluster.wait(LONG, "n22 has replaced n2", |c| c.is_member(22) && c.is_settled())?;
         assert_eq!(cluster.members(1), set([1, 3, 22]));
         assert_eq!(cluster.status(1, 2), Some(Status::Leaving), "n2 may hold hints");
+        let successor = cluster.view(1).and_then(|view| view.member(NodeId(22)));
+        assert_eq!(successor.map(|member| member.weight), Some(cluster.member(2).weight));
         Ok(())
     });
 }
