@@ -120,7 +120,7 @@ groups:
           unless cartwheel_mistaken_peers_total == cartwheel_mistaken_peers_total offset 1h
         labels: { severity: warning }
         annotations:
-          summary: The wrong node answered. Look for a cloned node or a reused address.
+          summary: The wrong node answered. Look for a new disk, a cloned node or a reused address.
       - alert: CartwheelOverloaded
         expr: rate(cartwheel_overloaded_requests_total[5m]) > 0
         for: 10m
