@@ -16,7 +16,7 @@ macro_rules! invariant {
     };
 }
 
-/// Like [`invariant!`], but only with debug assertions, which tests and the profile `quick` have.
+/// Like [`invariant!`], but only with debug assertions, which tests and `cargo verify` have.
 /// For costly conditions, and for those that concern only liveness.
 macro_rules! debug_invariant {
     ($($arguments:tt)+) => {

@@ -35,7 +35,7 @@ use crate::{
 };
 
 /// The time that shrinking a simulated cluster, or searching for a shorter trace, may take.
-const SHRINK_WITHIN: Duration = Duration::from_secs(10);
+const SHRINK_WITHIN: Duration = Duration::from_secs(20);
 /// About how many times more states a variant has than its preset.
 const VARIANT_GROWTH: u64 = 30;
 /// Presets of up to this many states are searched before any variant, of which there are many.

@@ -2,8 +2,8 @@
 //!
 //! A script in `tests/scripts` consists of commands, `---`, and their output. Its name is a
 //! sentence, and its header states the goal. [`crate::script_runner`] lists the commands.
-//! `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol --test protocol scripts` regenerates the
-//! transcripts; review the diff before you commit it. If `CARTWHEEL_REVIEW` names a directory,
+//! `UPDATE_GOLDENFILES=1 cargo test --test protocol scripts` regenerates the transcripts;
+//! review the diff before you commit it. If `CARTWHEEL_REVIEW` names a directory,
 //! changed transcripts are written there and do not fail. `CARTWHEEL_SKIP_SCRIPTS` names scripts
 //! to leave out, one per line. `cargo verify` uses both.
 
