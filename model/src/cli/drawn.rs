@@ -8,13 +8,12 @@ use std::{
         Mutex,
         atomic::{AtomicU64, Ordering},
     },
-    thread,
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
 use cartwheel_protocol::mutants::{self, Mutant};
 
-use super::{Check, Error, Outcome, check::write_details, mutant_named};
+use super::{Check, Error, Outcome, check::write_details, mutant_named, pool::in_parallel};
 use crate::{
     counterexample::replay::Scenario,
     explore::{Limits, Report, Verdict, random_walks, shortest},
@@ -87,7 +86,7 @@ pub(super) fn explore(
     writeln!(out, "\nRandom paths through {count} drawn presets (--drawn {count} --seed {seed})")?;
     out.flush()?;
     let begun = Instant::now();
-    let found = first_violation(check.jobs(), Batch { seed, count }, mutant);
+    let found = first_violation(check.jobs(), Batch { seed, count }, mutant, out)?;
     let elapsed = begun.elapsed();
     let Some(found) = found else {
         writeln!(out, "{elapsed:.1?}, no violation on the sampled paths")?;
@@ -108,8 +107,13 @@ pub(super) fn explore(
     })
 }
 
-/// The first preset of a batch that violates a property.
-fn first_violation(jobs: usize, batch: Batch, mutant: Option<Mutant>) -> Option<Preset> {
+/// Returns the first preset of a batch that violates a property, and writes the progress to `out`.
+fn first_violation(
+    jobs: usize,
+    batch: Batch,
+    mutant: Option<Mutant>,
+    out: &mut dyn Write,
+) -> io::Result<Option<Preset>> {
     let next = AtomicU64::new(0);
     let found = Mutex::new(None::<(u64, Preset)>);
     let explore = || {
@@ -129,8 +133,13 @@ fn first_violation(jobs: usize, batch: Batch, mutant: Option<Mutant>) -> Option<
             return;
         }
     };
-    thread::scope(|scope| (0..jobs.max(1)).for_each(|_| drop(scope.spawn(explore))));
-    found.into_inner().expect("all threads have ended").map(|(_, preset)| preset)
+
+    in_parallel(jobs, explore, |elapsed| {
+        let begun = next.load(Ordering::Relaxed).min(batch.count);
+        writeln!(out, "  … {begun} of {} presets, {elapsed:.0?}", batch.count)?;
+        out.flush()
+    })?;
+    Ok(found.into_inner().expect("all threads have ended").map(|(_, preset)| preset))
 }
 
 /// Random paths through a preset. If the core panics, the message has its text.

@@ -5,10 +5,10 @@ use std::{
     io,
     sync::{
         atomic::{AtomicBool, AtomicUsize, Ordering},
-        mpsc::{Sender, channel},
+        mpsc::{RecvTimeoutError, Sender, channel},
     },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use super::Check;
@@ -88,6 +88,28 @@ pub(super) fn explore_all(
     })
 }
 
+/// Runs `work` on `jobs` threads, and periodically passes the elapsed time to `report`.
+pub(super) fn in_parallel(
+    jobs: usize,
+    work: impl Fn() + Sync,
+    mut report: impl FnMut(Duration) -> io::Result<()>,
+) -> io::Result<()> {
+    let begun = Instant::now();
+    let (running, ended) = channel::<()>();
+    thread::scope(|scope| {
+        for running in vec![running; jobs.max(1)] {
+            scope.spawn(|| {
+                work();
+                drop(running);
+            });
+        }
+        while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            report(begun.elapsed())?;
+        }
+        Ok(())
+    })
+}
+
 /// Checks a scenario exhaustively; with a mutant, only up to the nearest violation.
 fn explore(
     check: &Check,
@@ -110,7 +132,7 @@ fn explore(
     let plan = &scenario.preset.plan;
     let limits = check.limits();
     if let Some(steps) = check.steps {
-        return random_walks_within(plan, mutant, check.seed(), steps, limits);
+        return random_walks_within(plan, mutant, check.seed(), steps, limits, &mut on_progress);
     }
     if mutant.is_some() {
         return shortest(plan, mutant, limits);

@@ -213,6 +213,7 @@ fn history(start: &World, actions: &[Action], op: Op) -> String {
 
     let outcome =
         acknowledgement.unwrap_or_else(|| match world.ghost.write(op).map(|write| write.status) {
+            Some(WriteStatus::Acknowledged) if actions.is_empty() => "was acknowledged".into(),
             Some(WriteStatus::Acknowledged) => "was acknowledged before step 1".into(),
             Some(WriteStatus::Refused) => "was refused".into(),
             Some(WriteStatus::Invoked) | None => "is not acknowledged".into(),
@@ -235,7 +236,8 @@ fn holders(world: &World, op: Op, last_step: usize) -> String {
         !world.task(op).kind.is_entry()
             || durable_entries(world, **at, key).contains(&world.entry_id(op))
     });
-    let mut text = format!("After step {last_step} it is durable on {}", names(&durable));
+    let last = if last_step == 0 { "the warm-up".to_owned() } else { format!("step {last_step}") };
+    let mut text = format!("After {last} it is durable on {}", names(&durable));
     for (state, nodes) in [("unsynced", unsynced), ("superseded by a later write", removed)] {
         if !nodes.is_empty() {
             text += &format!(", and {state} on {}", names(&nodes));

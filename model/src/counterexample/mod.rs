@@ -32,7 +32,9 @@ pub struct Counterexample {
     pub why: String,
     /// The last state in plain words, one line for each node, message and pending request.
     pub state: Vec<String>,
-    /// The steps, from the start.
+    /// The steps of the warm-up, if that violates a property or cannot finish.
+    pub warm_up: Vec<Step>,
+    /// The steps, from the initial state.
     pub steps: Vec<Step>,
     /// The last state.
     pub end: String,
@@ -94,12 +96,16 @@ impl Counterexample {
             actions.iter().map(|action| Step::take(&mut state, *action, &subjects)).collect();
         let why = why.unwrap_or_else(|| format!("Expected: {}", property.meaning()));
         let diagram = start.diagram(actions);
-        Self { property, why, state: summary, steps, end: state.to_string(), diagram }
+        let warm_up = start.failed_warm_up(&subjects);
+        Self { property, why, state: summary, warm_up, steps, end: state.to_string(), diagram }
     }
 
     /// Returns a report's last line: the scenario, the violated property and the step count.
     pub fn summary(&self, scenario: impl fmt::Display) -> String {
-        format!("{scenario} violates `{}` at step {}", self.property, self.steps.len())
+        match self.steps.len() {
+            0 => format!("{scenario} violates `{}` in its warm-up", self.property),
+            last => format!("{scenario} violates `{}` at step {last}", self.property),
+        }
     }
 
     /// Returns the URL path of the final state in the Explorer.
@@ -109,8 +115,8 @@ impl Counterexample {
             .fold("/#/steps/0".to_owned(), |path, step| format!("{path}/{}", step.index))
     }
 
-    /// The counterexample as JSON: `preset`, its `lines`, `property`, `why`, `steps` with `action`
-    /// and `effects`, `end`.
+    /// The counterexample as JSON: `preset`, its `lines`, `property`, `why`, `warm_up` and `steps`
+    /// with `action` and `effects`, `end`.
     pub fn json(&self, preset: &Preset) -> String {
         let step = |step: &Step| {
             let lines = step.lines(false);
@@ -122,6 +128,7 @@ impl Counterexample {
             "lines": preset.to_string().lines().collect::<Vec<_>>(),
             "property": self.property.name(),
             "why": self.why,
+            "warm_up": self.warm_up.iter().map(step).collect::<Vec<_>>(),
             "steps": steps,
             "end": self.state,
         });
@@ -133,7 +140,12 @@ impl fmt::Display for Counterexample {
     /// The numbered steps, the last state and the facts that violate the property. The alternate
     /// form, `{:#}`, hides no step and has the protocol's own notation with every input and effect.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&warm_up_text(&self.warm_up, f.alternate()))?;
         let last = self.steps.len();
+        if last > 0 && !self.warm_up.is_empty() {
+            writeln!(f, "\nAfter the warm-up, which could not finish:")?;
+        }
+
         let mut hidden = Vec::new();
         for (step, number) in self.steps.iter().zip(1..) {
             if !f.alternate() && step.is_routine && step.lines(false).len() == 1 && number < last {
@@ -147,14 +159,28 @@ impl fmt::Display for Counterexample {
             let note = format!("{note} {}", hidden.join(", "));
             writeln!(f, "\n{}", wrap(note.split(' '), ""))?;
         }
+
         if f.alternate() {
             writeln!(f, "\n{}", self.end.trim_end())?;
         } else {
-            writeln!(f, "\nState after step {last}:")?;
+            match last {
+                0 => writeln!(f, "\nState after the warm-up:")?,
+                _ => writeln!(f, "\nState after step {last}:")?,
+            }
             self.state.iter().try_for_each(|line| writeln!(f, "  {line}"))?;
         }
         self.why.lines().try_for_each(|line| write!(f, "\n{}", wrap(line.split(' '), "")))
     }
+}
+
+/// Returns the numbered steps of a warm-up under a heading, or nothing if there are none.
+pub(crate) fn warm_up_text(steps: &[Step], verbose: bool) -> String {
+    if steps.is_empty() {
+        return String::new();
+    }
+    let heading = "In the warm-up (`begins-after`), where `unreachable` nodes receive nothing:\n";
+    let steps = steps.iter().zip(1..).map(|(step, number)| step.numbered(number, verbose) + "\n");
+    iter::once(heading.to_owned()).chain(steps).collect()
 }
 
 /// A state that can describe its actions for a reader.
@@ -184,6 +210,11 @@ pub(crate) trait Describe: State {
     /// Whether an action is of interest only if it has consequences.
     fn is_routine(_action: Self::Action) -> bool {
         false
+    }
+
+    /// Returns the steps that led to this initial state, if they violate a property or cannot finish.
+    fn failed_warm_up(&self, _subjects: &[Op]) -> Vec<Step> {
+        Vec::new()
     }
 
     /// Explains the violation of a property after these actions.
@@ -220,6 +251,17 @@ impl Describe for World {
 
     fn is_routine(action: Action) -> bool {
         matches!(action, Action::Fire(..) | Action::Sync(_))
+    }
+
+    fn failed_warm_up(&self, subjects: &[Op]) -> Vec<Step> {
+        let plan = &self.setup.plan;
+        let mut steps = Vec::new();
+        if plan.begins_after.is_some_and(|op| !self.is_over(op) || self.violation().is_some()) {
+            Self::warmed_up(plan, self.setup.mutant, &mut |world, action| {
+                steps.push(Step::take(world, action, subjects));
+            });
+        }
+        steps
     }
 
     fn explain(&self, actions: &[Action], property: Property) -> Explanation {

@@ -13,7 +13,7 @@ use std::{
 use cartwheel_protocol::mutants::Mutant;
 use stateright::{Checker, HasDiscoveries, Model};
 
-use super::{Limits, Report, STATE_LIMIT, Verdict};
+use super::{CANCELLED, Limits, Report, STATE_LIMIT, Verdict};
 use crate::{
     counterexample::{Counterexample, Describe},
     decrees::Cluster,
@@ -26,8 +26,6 @@ use crate::{
 
 /// The interval at which the limits of time and memory are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-const CANCELLED: &str = "a violation in another preset";
 
 /// A callback that receives the number of states checked and the time elapsed, and cancels the run
 /// by returning `false`.

@@ -30,6 +30,7 @@ use crate::{
 pub(crate) const STATE_LIMIT: &str = "the state limit";
 pub(crate) const MEMORY_LIMIT: &str = "the memory limit";
 pub(crate) const TIME_LIMIT: &str = "the time limit";
+const CANCELLED: &str = "a violation in another preset";
 
 /// The limits at which an exploration gives up.
 #[derive(Clone, Copy, Debug)]

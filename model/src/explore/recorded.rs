@@ -5,7 +5,7 @@ use cartwheel_protocol::mutants::Mutant;
 use crate::{decrees::Cluster, model::State, presets::Plan, property::Behaviour, world::World};
 
 /// Records the path that takes, in each state, the enabled action with the next of these indices.
-/// The path ends early where there is no such action.
+/// The path ends early where there is no such action. An empty path stands for the warm-up.
 pub fn record_path(
     plan: &Plan,
     mutant: Option<Mutant>,
@@ -13,6 +13,12 @@ pub fn record_path(
     behaviour: &mut Behaviour,
 ) {
     match plan {
+        Plan::World(plan) if indices.is_empty() => {
+            World::warmed_up(plan, mutant, &mut |world, action| {
+                world.apply(action, behaviour);
+                behaviour.end_step(0);
+            });
+        }
         Plan::World(plan) => follow(World::new(plan, mutant), indices, behaviour),
         Plan::Decrees(plan) => follow(Cluster::new(plan, mutant), indices, behaviour),
     }

@@ -11,7 +11,7 @@ use std::{
 use cartwheel_protocol::mutants::Mutant;
 use rand::{RngExt, SeedableRng, rngs::Xoshiro256PlusPlus};
 
-use super::{Limits, Report, STATE_LIMIT, Verdict};
+use super::{CANCELLED, Limits, OnProgress, Report, STATE_LIMIT, Verdict};
 use crate::{
     counterexample::{Counterexample, Describe},
     decrees::Cluster,
@@ -37,15 +37,16 @@ pub fn random_walks(plan: &Plan, mutant: Option<Mutant>, seed: u64, steps: u64) 
     walk_plan(plan, mutant, seed, steps, None, None)
 }
 
-/// Like [`random_walks`], and stops early at one of the `limits`.
+/// Like [`random_walks`], but reports its progress, and stops early at one of the `limits`.
 pub fn random_walks_within(
     plan: &Plan,
     mutant: Option<Mutant>,
     seed: u64,
     steps: u64,
     limits: Limits,
+    on_progress: OnProgress<'_>,
 ) -> Report {
-    walk_plan(plan, mutant, seed, steps, Some(limits), None)
+    walk_plan(plan, mutant, seed, steps, Some((limits, on_progress)), None)
 }
 
 /// Like [`random_walks`], and records every step in `behaviour` if there is one.
@@ -67,7 +68,7 @@ fn walk_plan(
     mutant: Option<Mutant>,
     seed: u64,
     steps: u64,
-    limits: Option<Limits>,
+    limits: Option<(Limits, OnProgress<'_>)>,
     behaviour: Option<&mut Behaviour>,
 ) -> Report {
     match plan {
@@ -80,7 +81,7 @@ fn walk<S: Describe>(
     start: &S,
     seed: u64,
     steps: u64,
-    limits: Option<Limits>,
+    mut limits: Option<(Limits, OnProgress<'_>)>,
     mut behaviour: Option<&mut Behaviour>,
 ) -> Report {
     let begun = Instant::now();
@@ -90,15 +91,20 @@ fn walk<S: Describe>(
     let mut priorities: HashMap<u64, u64, BuildHasherDefault<IdentityHasher>> = HashMap::default();
     let mut generated = 0;
     let mut depth = 0;
-    let mut verdict = Verdict::Incomplete("the step limit");
+    let mut verdict = match start.violation() {
+        Some(property) => Verdict::Violated(Box::new(Counterexample::new(start, &[], property))),
+        None => Verdict::Incomplete("the step limit"),
+    };
 
-    'paths: while generated < steps {
+    'paths: while generated < steps && !matches!(verdict, Verdict::Violated(_)) {
         let mut state = start.clone();
         let mut path = Vec::new();
         priorities.clear();
         generated += 1;
         loop {
-            if let Some(limit) = limits.and_then(|it| reached(it, seen.len(), generated, begun)) {
+            if let Some((limits, on_progress)) = &mut limits
+                && let Some(limit) = reached(*limits, on_progress, seen.len(), generated, begun)
+            {
                 verdict = Verdict::Incomplete(limit);
                 break 'paths;
             }
@@ -142,11 +148,18 @@ fn walk<S: Describe>(
 }
 
 /// Returns the limit that a walk has reached after `steps` steps through `states` unique states.
-fn reached(limits: Limits, states: usize, steps: u64, begun: Instant) -> Option<&'static str> {
+fn reached(
+    limits: Limits,
+    on_progress: OnProgress<'_>,
+    states: usize,
+    steps: u64,
+    begun: Instant,
+) -> Option<&'static str> {
     if states as u64 >= limits.states {
         Some(STATE_LIMIT)
     } else if steps.is_multiple_of(POLL_STEPS) {
-        limits.exceeded(begun.elapsed())
+        let is_cancelled = !on_progress(states as u64, begun.elapsed());
+        limits.exceeded(begun.elapsed()).or(is_cancelled.then_some(CANCELLED))
     } else {
         None
     }

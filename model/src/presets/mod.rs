@@ -142,7 +142,10 @@ impl Preset {
         settings: &[String],
     ) -> Result<Self, ErrorMessage> {
         let preset = Self::read(name, text, settings)?;
-        validate::validate(&preset.plan, &read::lines(text, settings)?)?;
+        // If the warm-up of a built-in preset no longer finishes, the search must show the core's bug.
+        let was_explored =
+            settings.is_empty() && Self::named(name).is_some_and(|it| it.states.is_some());
+        validate::validate(&preset.plan, &read::lines(text, settings)?, was_explored)?;
         Ok(preset)
     }
 
@@ -305,7 +308,7 @@ mod tests {
     #[test]
     fn every_built_in_preset_is_consistent() {
         for preset in Preset::built_in() {
-            assert_eq!(Preset::find(&preset.name, &[]).err(), None);
+            assert_eq!(Preset::checked("copy", preset.text(), &[]).err(), None, "{}", preset.name);
         }
     }
 

@@ -37,7 +37,11 @@ const REPEATABLE_KEYS: [&str; 7] =
     ["client", "client-continues", "session", "decree", "suspects", "may-suspect", "change"];
 
 /// Checks a plan against the lines that it was read from.
-pub(super) fn validate(plan: &Plan, lines: &[Line<'_>]) -> Result<(), ErrorMessage> {
+pub(super) fn validate(
+    plan: &Plan,
+    lines: &[Line<'_>],
+    trusts_warm_up: bool,
+) -> Result<(), ErrorMessage> {
     let lines = Lines(lines);
     match plan {
         Plan::World(plan) => {
@@ -49,7 +53,7 @@ pub(super) fn validate(plan: &Plan, lines: &[Line<'_>]) -> Result<(), ErrorMessa
             check_clients(plan, lines)?;
             check_layouts(plan, lines)?;
             check_restrictions(plan.budgets, lines)?;
-            check_warm_up(plan, lines)
+            if trusts_warm_up { Ok(()) } else { check_warm_up(plan, lines) }
         }
         Plan::Decrees(plan) => {
             check_voters(plan, lines)?;
@@ -325,7 +329,9 @@ fn check_layouts(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
 fn check_warm_up(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
     let Some(op) = plan.begins_after else { return Ok(()) };
     let why = format!("{op} cannot finish: it waits for another client or an unreachable node");
-    lines.ensure(World::new(plan, None).is_over(op), &["begins-after"], &why)
+    // A violation ends the warm-up. That is the core's fault, and the search reports it.
+    let world = World::new(plan, None);
+    lines.ensure(world.is_over(op) || world.violation().is_some(), &["begins-after"], &why)
 }
 
 fn check_voters(plan: &DecreePlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {

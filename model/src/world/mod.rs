@@ -76,8 +76,17 @@ pub struct World {
 }
 
 impl World {
-    /// Returns the initial state: every node is up and has its view.
+    /// Returns the initial state: every node is up and has its view, and the warm-up has run.
     pub fn new(plan: &WorldPlan, mutant: Option<Mutant>) -> Self {
+        Self::warmed_up(plan, mutant, &mut |world, action| world.apply(action, &mut ()))
+    }
+
+    /// Like [`Self::new`], and leaves it to `apply` to apply each action of the warm-up.
+    pub(crate) fn warmed_up(
+        plan: &WorldPlan,
+        mutant: Option<Mutant>,
+        apply: &mut dyn FnMut(&mut Self, Action),
+    ) -> Self {
         let setup = Setup::new(plan, mutant);
         let _guard = mutants::enable(mutant);
         let mut world = Self {
@@ -118,7 +127,7 @@ impl World {
         }
 
         if let Some(op) = plan.begins_after {
-            world.warm_up_to(op);
+            world.warm_up_to(op, apply);
         }
         world
     }

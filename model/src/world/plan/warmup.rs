@@ -7,7 +7,7 @@ use crate::world::{World, action::Action, client::Op};
 
 impl World {
     /// Runs a client's tasks up to and including `op`, delivering every message immediately.
-    pub(crate) fn warm_up_to(&mut self, op: Op) {
+    pub(crate) fn warm_up_to(&mut self, op: Op, apply: &mut dyn FnMut(&mut Self, Action)) {
         let is_theirs = |action: &Action| {
             let theirs = op.client;
             matches!(action, Action::Invoke { client, .. } if *client == theirs)
@@ -15,13 +15,13 @@ impl World {
         while !self.is_over(op)
             && let Some(invoke) = self.enabled().into_iter().find(is_theirs)
         {
-            self.apply(invoke, &mut ());
-            self.deliver_and_sync_all();
+            apply(self, invoke);
+            self.deliver_and_sync_all(apply);
         }
     }
 
     /// Delivers all messages but those to unreachable nodes, and syncs all disks.
-    fn deliver_and_sync_all(&mut self) {
+    fn deliver_and_sync_all(&mut self, apply: &mut dyn FnMut(&mut Self, Action)) {
         let unreachable = self.setup.plan.unreachable.clone();
         let may_run = |action: &Action| {
             matches!(action, Action::Deliver(_) | Action::Sync(_) | Action::Fire(_, Timer::Trees))
@@ -35,7 +35,7 @@ impl World {
                 }
             }
             let Some(action) = self.enabled().into_iter().find(may_run) else { return };
-            self.apply(action, &mut ());
+            apply(self, action);
         }
     }
 }
