@@ -36,6 +36,8 @@ const MAX_COMPARED_STATES: u64 = 50_000;
 const REGROWTH: u64 = 4;
 /// The number of comparisons after which a lane's rate of differences is trusted.
 const MIN_COMPARED: u64 = 12;
+/// The number of simulations that is likely to include most kinds of scenario.
+const THOROUGH_SEEDS: u64 = 32;
 /// Differences are common if one in this many jobs has one.
 const COMMON: u64 = 4;
 /// The simulator seeds of one run begin at a multiple of this number.
@@ -177,6 +179,12 @@ impl Schedule {
     /// Whether any job has differed from the baseline.
     pub(crate) fn has_difference(&self) -> bool {
         self.tallies.iter().any(|tally| tally.differed > 0)
+    }
+
+    /// Whether a walk through every preset, and a fair sample of simulations, have been compared.
+    pub(crate) fn is_thorough(&self) -> bool {
+        self.tally(Lane::Walks).compared >= self.catalogue.all.len() as u64
+            && self.tally(Lane::Seeds).compared >= THOROUGH_SEEDS
     }
 
     /// Whether comparing the job that a lane has just been given is worth its cost.

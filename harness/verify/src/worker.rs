@@ -1,7 +1,7 @@
 //! The worker: the only part of this crate that runs the core.
 
 use std::{
-    fmt, fs, io,
+    fs, io,
     panic::{self, AssertUnwindSafe, catch_unwind},
     path::Path,
     process,
@@ -222,13 +222,16 @@ fn run_atomic(name: &str) -> anyhow::Result<Outcome> {
             let what = format!("has a history that is not linearizable\n\n{trace}\n");
             outcome.failure = Some(Failure { kind: Kind::Violation, what });
         }
-        atomic::Verdict::Vacuous(missing) => outcome.doubt = Some(vacuous(missing.join("; "))),
+        atomic::Verdict::Vacuous(missing) => {
+            let advice = "if that is intended, adapt it in model/src/atomic/";
+            outcome.doubt = Some(vacuous(&missing.join("; "), advice));
+        }
     }
     Ok(outcome)
 }
 
-fn vacuous(missing: impl fmt::Display) -> String {
-    format!("is vacuous, because this never happened: {missing}")
+fn vacuous(missing: &str, advice: &str) -> String {
+    format!("is vacuous, because this never happened: {missing} ({advice})")
 }
 
 /// Runs a job of the model. Following a given path checks nothing, and so has no report.
@@ -275,13 +278,20 @@ fn scenario_of(job: &Job) -> cartwheel_simulate::Scenario {
     }
 }
 
-/// Returns the reason why the search of a built-in preset shows less than it should.
+/// Returns the reason why the search of a built-in preset shows less than it should, and the cure.
 fn doubt(preset: &Preset, report: &Report) -> Option<String> {
     match report.verdict {
-        Verdict::Complete => preset.missing(&report.witnesses).first().map(vacuous),
+        Verdict::Complete => {
+            let missing = preset.missing(&report.witnesses).join("; ");
+            (!missing.is_empty()).then(|| vacuous(&missing, &preset.advice_if_vacuous()))
+        }
         Verdict::Incomplete(limit) => {
             let declared = preset.states.unwrap_or_default();
-            Some(format!("declares {declared} states, but reached {limit} at {}", report.states))
+            Some(format!(
+                "declares {declared} states, but reached {limit} at {} (if that is intended, \
+                 repeat it with --states update)",
+                report.states
+            ))
         }
         Verdict::Violated(_) => None,
     }

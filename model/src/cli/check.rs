@@ -274,14 +274,21 @@ pub(super) fn write_details(
     if check.verbose {
         report::witnesses(report, out)?;
     }
-    for event in scenario.preset.missing(&report.witnesses) {
-        if matches!(report.verdict, Verdict::Complete) && scenario.mutant.is_none() {
+    let missing = scenario.preset.missing(&report.witnesses);
+    let is_vacuous = !missing.is_empty()
+        && matches!(report.verdict, Verdict::Complete)
+        && scenario.mutant.is_none();
+    for event in missing {
+        if is_vacuous {
             writeln!(out, "  the check is vacuous; this never happened: {event}")?;
         } else if matches!(report.verdict, Verdict::Incomplete(_)) && check.verbose {
             writeln!(out, "  this has not happened so far: {event}")?;
         }
     }
     match &report.verdict {
+        Verdict::Complete if is_vacuous => {
+            writeln!(out, "  {}", scenario.preset.advice_if_vacuous())
+        }
         Verdict::Complete => Ok(()),
         Verdict::Incomplete(limit) => {
             let advice = match *limit {

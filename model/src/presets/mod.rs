@@ -204,6 +204,18 @@ impl Preset {
         events.map(ToString::to_string).chain(premises).chain(self.unused(seen)).collect()
     }
 
+    /// Says how to accept that something is [missing](Self::missing).
+    pub fn advice_if_vacuous(&self) -> String {
+        let file = match self.states_line() {
+            (path, "states") => path,
+            _ => "its generator in model/src/presets/".to_owned(),
+        };
+        format!(
+            "if that is intended, edit {file}: add the line `idle: BUDGET` for an unspent budget, and \
+             remove a `shows`, a `require` or a task that no longer occurs"
+        )
+    }
+
     /// Describes the budgets of which no path spent any, and the tasks that no path began.
     fn unused(&self, seen: &Witnesses) -> Vec<String> {
         let (budgets, clients) = match &self.plan {
