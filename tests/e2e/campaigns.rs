@@ -72,6 +72,17 @@ fn short_campaign_with_faults_is_valid_and_writes_all_its_files() {
         fs::write(store.path().join("latest/edited.jsonl"), edited).expect("it is written");
         assert_eq!(check(&["edited.jsonl"]), Some(code), "{finding}");
     }
+
+    assert!(said.contains("the audit delayed commits from"), "{said}");
+    assert!(store.path().join("latest/commits/n5").exists(), "the nodes took no part");
+    assert!(!store.path().join("latest/commits/slow").exists(), "commits stayed slow");
+    let has_checked = said.contains("✓ commits were fsynced");
+    assert_ne!(has_checked, results["fsync"].is_string(), "{said}");
+    let edited = store.path().join("latest/edited.jsonl");
+    fs::write(&edited, history.replace(r#""unsynced":[]"#, r#""unsynced":["n4"]"#))
+        .expect("a file");
+    let (code, said) = cartwheel(&["check", &edited.to_string_lossy()]);
+    assert!(code == 1 && said.contains("✗ commits were not fsynced on n4"), "{said}");
 }
 
 #[test]

@@ -1,22 +1,60 @@
-//! The report's view of the disk audit: its property, and the stories of its findings.
+//! The report's view of the disk audit: its properties, and the stories of its findings.
 
 use cartwheel_campaign::audit::{Audit, Shortfall};
 
 use super::{
-    explained::Diagnosis,
+    explained::{Diagnosis, Row},
     property::{Evidence, Property, Status},
     story::{MAX_PER_CLASS, Story},
 };
 use crate::{
     fault::NodeNumber,
-    words::{counted, listed, percent, seconds},
+    words::{counted, listed, percent, seconds, thousands},
 };
 
 /// The class of the audit's stories.
 pub(super) const CLASS: &str = "disk audit";
 pub(super) const CLAIM: &str = "every acknowledged addition was on W disks";
+pub(super) const FSYNC_CLAIM: &str = "commits were fsynced";
 
-pub(super) fn property(audit: &Audit, is_conclusive: bool) -> Property {
+/// Returns the property of the copies, and that of fsync if any commit was checked.
+pub(super) fn properties(audit: &Audit, is_conclusive: bool) -> impl Iterator<Item = Property> {
+    std::iter::once(copies(audit, is_conclusive)).chain(fsync(audit, is_conclusive))
+}
+
+fn fsync(audit: &Audit, is_conclusive: bool) -> Option<Property> {
+    let counts = &audit.synced_commits;
+    let checked = counts.values().copied().fold(0, u64::saturating_add);
+    let violations = audit.unsynced.len() as u64;
+    let mut property = Property::new(
+        FSYNC_CLAIM,
+        Evidence { violations, checked, noun: "commit", is_conclusive },
+        format!(
+            "commits were not fsynced on {}: the journal had dirty pages",
+            names(&audit.unsynced)
+        ),
+    );
+    if property.status == Status::Holds {
+        property.sentence = format!(
+            "{FSYNC_CLAIM}: at least {} checked on {} of {}; not directory syncs or torn writes",
+            thousands(checked),
+            counts.values().filter(|count| **count > 0).count(),
+            counted(counts.len() as u64, "node")
+        );
+    }
+    (property.status != Status::NotExercised).then_some(property)
+}
+
+/// Returns the row that keeps a reader from taking the delay of commits for the store's latency.
+pub(super) fn slow_commits(audit: &Audit) -> Option<Row> {
+    let [from, to] = audit.slow_commits_ns?.map(|ns| ns / 1_000_000_000);
+    let text = format!(
+        "the audit delayed commits from {from} to {to} s; latencies and rates include that"
+    );
+    Some(("slow commits", text))
+}
+
+fn copies(audit: &Audit, is_conclusive: bool) -> Property {
     if let Some(why) = audit.not_judged() {
         let sentence = format!("{CLAIM}: not judged, because {why}");
         return Property { claim: CLAIM, status: Status::NotExercised, sentence };
@@ -60,11 +98,12 @@ pub(super) fn explain(audit: &Audit, diagnosis: &mut Diagnosis) {
     }));
 }
 
+fn names(nodes: &[NodeNumber]) -> String {
+    listed(&nodes.iter().map(ToString::to_string).collect::<Vec<_>>(), "and")
+}
+
 fn describe(short: &Shortfall, counts_zones: bool) -> String {
     let Shortfall { add_id, cart, time_ns, faults, required, holders, lost_without } = short;
-    let names = |nodes: &[NodeNumber]| {
-        listed(&nodes.iter().map(ToString::to_string).collect::<Vec<_>>(), "and")
-    };
     let found = if holders.is_empty() {
         "no node had it".to_owned()
     } else if holders.iter().all(|holder| lost_without.contains(holder)) {

@@ -28,7 +28,7 @@ fn violations(judged: &Judged<impl Explained>) -> String {
     let writable = judged.always_writable.clone().unwrap_or_default();
     let mut properties = judged.check.properties(&History::default(), &writable);
     properties.extend(judged.ending.sla.as_ref().map(statistics::sla));
-    properties.extend(judged.ending.audit.as_ref().map(|found| audit::property(found, true)));
+    properties.extend(judged.ending.audit.iter().flat_map(|found| audit::properties(found, true)));
     properties.retain(|property| property.status == Status::Violated);
     let sentences = properties.into_iter().map(|property| property.sentence);
     let errors = judged.ending.unexpected_errors.iter().cloned();

@@ -84,7 +84,9 @@ impl Summary {
         summary.diagnosis = check.diagnose(history, &writable, traces);
         if let Some(found) = &ending.audit {
             let after_losses = summary.properties.len().min(1);
-            summary.properties.insert(after_losses, audit::property(found, totals.error.is_none()));
+            let properties = audit::properties(found, totals.error.is_none());
+            summary.properties.splice(after_losses..after_losses, properties);
+            summary.facts.extend(audit::slow_commits(found));
             audit::explain(found, &mut summary.diagnosis);
         }
 
@@ -147,11 +149,13 @@ impl Summary {
         }
     }
 
-    /// Lists the faults, and says so if a live campaign had no power loss.
+    /// Lists the faults, and says so if a live campaign neither checked a commit nor lost power.
     pub(super) fn note_faults(&mut self, counts: &BTreeMap<String, u64>, is_live: bool) {
         self.facts.push(("faults", list(counts)));
-        if is_live && !counts.contains_key(Nemesis::POWER.name) {
-            let text = "not tested: only the nemesis `power` discards unsynced writes";
+        let has_checked = self.properties.iter().any(|it| it.claim == audit::FSYNC_CLAIM);
+        if is_live && !has_checked && !counts.contains_key(Nemesis::POWER.name) {
+            let text =
+                "not tested: no commit could be checked, and the nemesis `power` did not run";
             self.facts.push((FSYNC, text.to_owned()));
         }
     }

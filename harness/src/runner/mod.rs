@@ -137,6 +137,8 @@ async fn run_on_processes(
 ) -> anyhow::Result<Totals> {
     let RunContext { dir, stop, .. } = context;
     let disk = DiskKind::for_nemeses(&plan.schedule.nemeses());
+    // Another binary may lack the option.
+    let audits_commits = args.why_not_audited().is_none() && args.binary.is_none();
     let spec = ClusterSpec {
         new_binary: Some(builds.own.path().to_owned()),
         zones: args.zones.into(),
@@ -148,6 +150,7 @@ async fn run_on_processes(
         network: args.platform.network(),
         hosts: args.platform.hosts().cloned(),
         has_key_traces: plan.workload.has_carts(),
+        commit_audit: audits_commits.then(|| dir.join("commits")),
         disk,
         ..ClusterSpec::in_dir(builds.first().path(), args.nodes.into(), dir.path())
     };

@@ -235,6 +235,9 @@ node_options! {
         clock_entries: Option<usize> = core().clock_entries, Number(1, 1_000_000);
         /// Directory for a trace of every entry added to or removed from a record, with the reason.
         key_trace: Option<PathBuf> = None, Text;
+        /// File in which the node records whether its commits were fsynced, for a campaign's audit.
+        /// Commits are delayed while a file named slow exists beside it.
+        commit_audit: Option<PathBuf> = None, Text;
         /// Offset added to the node's wall clock; may be negative. Keys may then expire early, and
         /// an older write may win in a last-write-wins bucket.
         clock_offset_ms as "clock_offset": i64 = 0,

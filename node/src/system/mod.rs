@@ -5,5 +5,6 @@ pub(crate) mod clock;
 pub(crate) mod descriptors;
 pub(crate) mod durable;
 pub mod log;
+pub(crate) mod page_cache;
 pub(crate) mod process;
 pub(crate) mod sleeps;

@@ -4,6 +4,8 @@
 //! the model's central property instead, on *snapshots*: copies of all data directories from one
 //! instant. One snapshot tests the loss of every disk. This module judges snapshots, and the
 //! cluster [takes them](crate::cluster_api::Cluster::snapshot).
+//!
+//! A snapshot copies the page cache, so the nodes themselves check that their commits are fsynced.
 
 #[cfg(test)]
 mod tests;
@@ -54,6 +56,13 @@ pub struct Audit {
     pub short_count: u64,
     /// The first of those additions.
     pub short: Vec<Shortfall>,
+    /// The start and end of the period in which commits were delayed, on the history's clock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slow_commits_ns: Option<[i64; 2]>,
+    /// For each node, a lower bound of the commits that were seen to be fsynced.
+    pub synced_commits: BTreeMap<NodeNumber, u64>,
+    /// The nodes on which a commit left dirty pages in the journal.
+    pub unsynced: Vec<NodeNumber>,
 }
 
 /// An addition that would not have survived a loss that its quorum tolerates.
@@ -127,6 +136,11 @@ struct Survivors {
 }
 
 impl Audit {
+    /// Returns whether an addition had too few copies, or a commit was not fsynced.
+    pub fn has_violation(&self) -> bool {
+        self.short_count > 0 || !self.unsynced.is_empty()
+    }
+
     /// Returns why copies were not judged, unless they were or there is a shortfall.
     pub fn not_judged(&self) -> Option<String> {
         let Self { checked_count, full_count, .. } = *self;

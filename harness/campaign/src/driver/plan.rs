@@ -19,6 +19,8 @@ use crate::{
 
 /// The [`CampaignPlan::repair_interval`] of nodes with default options, and of other stores.
 pub const DEFAULT_REPAIR_INTERVAL: Duration = Duration::from_secs(30);
+/// The shortest timeout of an operation that leaves room for slow commits.
+const MIN_SLOW_COMMITS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns a majority of `n` replicas: the strict write quorum, and the default sloppy one.
 pub const fn majority(n: u8) -> u8 {
@@ -91,6 +93,16 @@ pub struct CampaignPlan {
 }
 
 impl CampaignPlan {
+    /// Returns the time in the schedule from which an audit delays commits. There is none in a
+    /// campaign without faults, or if the delay could make a sound store fail writes.
+    pub fn slow_commits_from_ms(&self) -> Option<u64> {
+        let allows_delay = !self.schedule.faults.is_empty()
+            && !self.schedule.nemeses().contains(&Nemesis::OVERLOAD)
+            && self.zone_latency.is_zero()
+            && self.timeout >= MIN_SLOW_COMMITS_TIMEOUT;
+        allows_delay.then_some(self.schedule.time_limit_ms / 2)
+    }
+
     /// Returns the number of clients that issue only strict operations; `None` if every client
     /// issues both kinds. Each kind that the mix calls for gets at least one client.
     pub(super) fn strict_clients(&self) -> Option<u64> {

@@ -309,8 +309,7 @@ impl<C: Check> Judged<C> {
             verdict = verdict.and(Verdict::Unknown);
         }
         verdict = verdict.and(Verdict::from_bool(ending.violation.is_none()));
-        verdict =
-            verdict.and(Verdict::from_bool(ending.audit.iter().all(|it| it.short_count == 0)));
+        verdict = verdict.and(Verdict::from_bool(!ending.audit.iter().any(Audit::has_violation)));
         verdict = verdict.and(ending.sla.as_ref().map_or(Verdict::Valid, |sla| sla.valid));
 
         *check.conclusion_mut().0 = verdict;

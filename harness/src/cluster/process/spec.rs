@@ -76,6 +76,8 @@ pub struct ClusterSpec {
     /// Whether nodes keep key traces of what becomes of each entry, in directories beside their
     /// logs.
     pub has_key_traces: bool,
+    /// The directory for the nodes' findings, if they take part in the audit.
+    pub commit_audit: Option<PathBuf>,
     /// What holds each store. The caller has called [`DiskKind::prepare`].
     pub disk: DiskKind,
 }
@@ -189,6 +191,7 @@ impl ClusterSpec {
             network: NetworkKind::Direct,
             hosts: None,
             has_key_traces: false,
+            commit_audit: None,
             disk: DiskKind::Directory,
         }
     }
@@ -206,6 +209,10 @@ impl ClusterSpec {
     /// A store cannot be made, or there is no free port.
     pub async fn prepare(&self) -> anyhow::Result<Vec<Prepared>> {
         std::fs::create_dir_all(&self.logs).with_context(|| self.logs.display().to_string())?;
+        if let Some(dir) = &self.commit_audit {
+            std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
+        }
+
         let mut prepared = Vec::new();
         for number in (0..self.nodes).map(NodeNumber) {
             let zone = ZoneNumber(number.0 % self.zones.max(1));
@@ -383,6 +390,10 @@ impl ClusterSpec {
         if self.has_key_traces {
             let dir = path(&self.key_trace(node.number), remote::TRACE);
             arguments.extend(["--key-trace".to_owned(), dir]);
+        }
+        if let Some(dir) = &self.commit_audit {
+            let findings = dir.join(node.number.to_string());
+            arguments.extend(["--commit-audit".to_owned(), findings.display().to_string()]);
         }
 
         for (name, value) in &self.options {

@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 
 use super::{
+    audit,
     explained::{Explained, Finished, Headline},
     property::{Property, Status},
     story::Story,
@@ -26,9 +27,14 @@ pub(super) fn render(
     let mut anomalies = summary.diagnosis.times_ns.clone();
     // A simulation stops at the step that violates an invariant.
     anomalies.extend(results.judged.ending.violation.as_ref().map(|_| i64::MAX));
-    let timeline = Timeline::new(history, anomalies);
+    let audit = results.judged.ending.audit.as_ref();
+    let timeline = Timeline::new(history, anomalies, audit.and_then(|it| it.slow_commits_ns));
+
+    let slow_commits = audit.and_then(audit::slow_commits);
     let mut reasons = String::new();
-    for (label, text) in summary.explanations().iter().chain(summary.untested_fsync()) {
+    for (label, text) in
+        summary.explanations().iter().chain(summary.untested_fsync()).chain(&slow_commits)
+    {
         let _ = write!(reasons, r#"<tr><th>{label}</th><td>{}</td></tr>"#, escape(text));
     }
     format!(
@@ -80,13 +86,16 @@ fn totals(campaign: &Finished<'_, impl Explained>) -> String {
     };
     let availability = &campaign.history.availability;
     let writable = format!("of the time writable {}", availability.limit());
+    let is_delayed =
+        campaign.results.judged.ending.audit.iter().any(|it| it.slow_commits_ns.is_some());
+    let latency = if is_delayed { "p99.9 with slow commits" } else { "p99.9 latency" };
     let totals = [
         ("", thousands(check.acknowledged), acknowledged),
         (class, failures, failure),
         ("", campaign.faults.len().to_string(), "faults injected"),
         ("", availability.writes().percent().unwrap_or_else(unknown), writable.as_str()),
         ("", availability.longest_gap_ms.map_or_else(unknown, millis), "longest write gap"),
-        ("", campaign.history.latency_ms(0.999).map_or_else(unknown, millis), "p99.9 latency"),
+        ("", campaign.history.latency_ms(0.999).map_or_else(unknown, millis), latency),
     ];
     let tile = |(class, value, name)| {
         format!(r#"<div><dt class="{class}">{value}</dt><dd>{name}</dd></div>"#)

@@ -37,14 +37,20 @@ pub(crate) struct Timeline {
     seconds: f64,
     columns: Vec<Column>,
     anomalies_ns: Vec<i64>,
+    /// The period in which the audit delayed commits.
+    slow_commits_ns: Option<[i64; 2]>,
 }
 
 impl Timeline {
     /// Takes the operations without the final reads. An anomaly that is later than all of them is
     /// drawn at the end of the axis.
-    pub(crate) fn new(history: &History, anomalies_ns: Vec<i64>) -> Self {
+    pub(crate) fn new(
+        history: &History,
+        anomalies_ns: Vec<i64>,
+        slow_commits_ns: Option<[i64; 2]>,
+    ) -> Self {
         let columns = history.columns.smoothed();
-        Self { seconds: columns.seconds(), columns: columns.all, anomalies_ns }
+        Self { seconds: columns.seconds(), columns: columns.all, anomalies_ns, slow_commits_ns }
     }
 
     /// Draws a lane for each node, one for the network, and one for anomalies if there are any.
@@ -174,7 +180,7 @@ impl Timeline {
         let peak = totals.fold(0.0, f64::max) * per_second;
         let step = round_step(peak / 4.0);
         let max = (peak * 1.1).max(step);
-        let mut svg = self.anomalies("anomaly shade", 0.0, HEIGHT);
+        let mut svg = self.shading();
         for rate in (0..).map(|n| f64::from(n) * step).take_while(|rate| *rate <= max) {
             svg += &grid_line(HEIGHT * (1.0 - rate / max), &thousands(rate as u64));
         }
@@ -188,7 +194,7 @@ impl Timeline {
             }
         }
         let mut keys = vec![("ok", "ok"), ("failed", "failed"), ("unknown", "outcome unknown")];
-        keys.extend(self.has_anomalies().then_some(("anomaly shade", "anomalies")));
+        keys.extend(self.shading_keys());
         self.figure("Operations per second", &keys, HEIGHT, &svg)
     }
 
@@ -198,7 +204,7 @@ impl Timeline {
         let low = of(0.5).flatten().fold(10.0, f64::min).max(0.1).log10().floor();
         let high = of(0.99).flatten().fold(10.0, f64::max).log10().ceil().max(low + 1.0);
         let y = |ms: f64| HEIGHT * (1.0 - (ms.log10().max(low) - low) / (high - low));
-        let mut svg = self.anomalies("anomaly shade", 0.0, HEIGHT);
+        let mut svg = self.shading();
         for ms in (low as i32..=high as i32).map(|exponent| 10_f64.powi(exponent)) {
             let label = if ms < 1_000.0 { format!("{ms} ms") } else { format!("{} s", ms / 1e3) };
             svg += &grid_line(y(ms), &label);
@@ -216,7 +222,7 @@ impl Timeline {
             }
         }
         let mut keys = vec![("ok", "median"), ("p99", "99th percentile")];
-        keys.extend(self.has_anomalies().then_some(("anomaly shade", "anomalies")));
+        keys.extend(self.shading_keys());
         self.figure("Latency of successful operations", &keys, HEIGHT, &svg)
     }
 
@@ -239,6 +245,25 @@ impl Timeline {
             legend(keys),
             height + 24.0,
         )
+    }
+
+    /// Shades the period of slow commits and the anomalies, as the background of a chart.
+    fn shading(&self) -> String {
+        let mut svg = self.anomalies("anomaly shade", 0.0, HEIGHT);
+        if let Some(period) = self.slow_commits_ns {
+            let [x, right] = period.map(|ns| self.x(ns as f64 / 1e9));
+            let width = right - x;
+            let _ = write!(
+                svg,
+                r#"<rect class="slow shade" x="{x:.1}" width="{width:.1}" height="{HEIGHT}"/>"#
+            );
+        }
+        svg
+    }
+
+    fn shading_keys(&self) -> impl Iterator<Item = (&str, &str)> {
+        let slow = self.slow_commits_ns.map(|_| ("slow shade", "commits delayed by the audit"));
+        slow.into_iter().chain(self.has_anomalies().then_some(("anomaly shade", "anomalies")))
     }
 
     fn has_anomalies(&self) -> bool {
@@ -366,7 +391,12 @@ mod tests {
             to: Some(Duration::from_secs(second + 1)),
         };
         let faults: Vec<_> = (0..36_000).step_by(3).map(kill).collect();
-        let timeline = Timeline { seconds: 36_000.0, columns: vec![], anomalies_ns: vec![] };
+        let timeline = Timeline {
+            slow_commits_ns: None,
+            seconds: 36_000.0,
+            columns: vec![],
+            anomalies_ns: vec![],
+        };
         let mut svg = String::new();
         let height = timeline.lane(&mut svg, "n1", 0.0, &faults.iter().collect::<Vec<_>>(), &[]);
         assert_eq!(height, ROW);

@@ -107,7 +107,7 @@ fn only_properties_that_were_exercised_get_a_tick() {
         "  - no strict read was stale: not exercised",
         "  - all replicas converged: not exercised",
         "  faults        1 kill",
-        "  fsync         not tested: only the nemesis `power` discards unsynced writes",
+        "  fsync         not tested: no commit could be checked, and the nemesis `power` did not run",
         "  availability  writable 100% of the time at any latency, longest gap 2,000 ms",
         "  reads         readable 100% of the time at any latency; 0.00% of 12 were stale",
         "  report        report.html",
@@ -509,7 +509,7 @@ fn every_report_says_that_fsync_was_not_tested() {
     let (summary, page) = report(&events, &results, Backend::Processes);
     for text in [page, markdown::render(&summary), junit::render(&results, &summary).expect("XML")]
     {
-        assert!(text.contains("fsync") && text.contains("not tested: only"), "{text}");
+        assert!(text.contains("fsync") && text.contains("not tested: no commit"), "{text}");
     }
 }
 

@@ -323,3 +323,22 @@ fn some_clients_use_http_wherever_it_can_be_reached() {
     assert_eq!(["--on simulator", "--against a:1", "--workload paper-cart"].map(http), [0; 3]);
     assert_eq!(["--sla p99<2s", "--sla p99<2s --http-fraction 0.5"].map(http), [0, 5]);
 }
+
+#[test]
+fn commits_are_slow_for_half_of_the_snapshots_unless_that_could_fail_writes() {
+    let plan = |flags, seed| parse(flags).expect(flags).plan(seed).expect(flags);
+    for seed in 0..50 {
+        let plan = plan("", seed);
+        let from_ms = plan.slow_commits_from_ms().expect("a slow period");
+        let slow = plan.schedule.snapshots().iter().filter(|it| it.at_ms > from_ms).count();
+        assert!((6..=24).contains(&slow), "seed {seed}: {slow} of 30");
+    }
+    for flags in [
+        "--nemesis none",
+        "--nemesis kill,overload",
+        "--timeout 1999ms",
+        "--zones 3 --zone-latency 70ms",
+    ] {
+        assert_eq!(plan(flags, 1).slow_commits_from_ms(), None, "{flags}");
+    }
+}

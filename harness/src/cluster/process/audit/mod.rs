@@ -3,6 +3,7 @@
 //! A snapshot blocks the thread that drives the campaign. No operation is recorded meanwhile, and
 //! no node is started or erased, so the snapshot is a consistent cut of history and disks.
 
+mod commits;
 mod freeze;
 mod reader;
 
@@ -43,7 +44,9 @@ pub(super) struct Auditor {
     /// The time for which snapshots have disturbed the clients.
     disturbed_for: Duration,
     pub(super) frozen_for: Duration,
-    /// The first error in taking a snapshot.
+    /// See [`Audit::slow_commits_ns`].
+    slow_commits_ns: Option<[i64; 2]>,
+    /// The first error in taking a snapshot or in delaying commits.
     error: Option<String>,
 }
 
@@ -80,6 +83,7 @@ impl ProcessCluster {
             fewest_domains_with_lost: usize::MAX,
             disturbed_for: Duration::ZERO,
             frozen_for: Duration::ZERO,
+            slow_commits_ns: None,
             error: None,
         });
         Ok(())
@@ -87,8 +91,17 @@ impl ProcessCluster {
 
     /// Waits until all snapshots are judged, and returns the findings if there was an audit.
     pub(crate) fn finish_audit(&self) -> Option<Audit> {
-        let Auditor { reader, error, frozen_for, .. } = self.auditor().take()?;
-        let mut audit = Audit { frozen_ms: frozen_for.as_millis() as u64, ..reader.finish() };
+        let Auditor { reader, error, frozen_for, slow_commits_ns, .. } = self.auditor().take()?;
+        let mut audit =
+            Audit { frozen_ms: frozen_for.as_millis() as u64, slow_commits_ns, ..reader.finish() };
+        if let Some(dir) = &self.spec.commit_audit
+            && let Err(error) = commits::collect(dir, &mut audit)
+        {
+            audit
+                .error
+                .get_or_insert(format!("the audit cannot read the nodes' findings: {error}"));
+        }
+
         let none = "the audit took no snapshot: the machine lacked disk space, or was too slow";
         let none = (audit.snapshot_count == 0).then(|| none.to_owned());
         audit.error = audit.error.or(error).or(none);
