@@ -10,6 +10,7 @@ use super::{
     excuses::MAX_SIBLINGS,
     faults::{Faults, Node, nodes},
     is_http,
+    pairing::{always_ends, is_fault_event},
 };
 use crate::history::{Event, EventType, Process, Value};
 
@@ -105,6 +106,14 @@ impl Log {
             *count += 1;
         }
         log
+    }
+
+    pub(super) fn forget_stalls(&mut self) {
+        self.stalls.clear();
+    }
+
+    pub(super) fn has_faults(&self) -> bool {
+        self.nemesis.iter().any(|event| is_fault_event(&event.f) && !always_ends(&event.f))
     }
 
     pub(super) fn has_stalls(&self) -> bool {

@@ -3,7 +3,8 @@
 //! A write's *window* runs from its invocation to its deadline, however early it completes. The
 //! write is *judged* if no [`Excuse`] applies in that window, so its outcome and its duration have
 //! no influence on that. Only judged writes are evidence of availability, and with too few of them
-//! the verdict is unknown.
+//! the verdict is unknown. If stalls are the reason, the whole history is judged again without that
+//! excuse, and only a pass replaces the first result.
 //!
 //! A judged write that fails or has an unknown outcome is a violation. So is any other write whose
 //! excuses do not cover its failure, because they arose only afterwards or allow only other errors.
@@ -40,7 +41,7 @@ pub use quorums::{Quorums, SloppyQuorum};
 pub use results::{AfterOverload, Refused, Writable};
 
 use self::log::{Log, Replay, Write};
-use crate::history::Event;
+use crate::{history::Event, verdict::Verdict};
 
 /// The minimum number of judged writes for a valid verdict.
 const MIN_JUDGED: u64 = 100;
@@ -57,9 +58,30 @@ const MAX_DESCRIBED: usize = 100;
 
 /// Checks the write availability of a cart workload.
 pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>, quorums: &Quorums) -> Writable {
-    let log = Log::new(events, quorums);
+    let mut log = Log::new(events, quorums);
+    let found = judge(&log, quorums);
+    if !found.is_starved() {
+        return found;
+    }
+
+    log.forget_stalls();
+    let unexcused = judge(&log, quorums);
+    // Stalls may have kept the clients from writing just when the faults were active.
+    let has_met_faults = !log.has_faults() || judged_during_faults(&log, quorums) >= MIN_JUDGED;
+    if unexcused.verdict() == Verdict::Valid && has_met_faults { unexcused } else { found }
+}
+
+/// Counts the judged writes that began while a fault was active.
+fn judged_during_faults(log: &Log, quorums: &Quorums) -> u64 {
+    let mut at_invocation = Replay::new(log, quorums);
+    let mut at_deadline = Replay::new(log, quorums);
+    let during = log.writes.iter().filter(|write| at_invocation.has_fault_at(write.invoked));
+    during.filter(|write| at_deadline.excuses(write, write.deadline).is_empty()).count() as u64
+}
+
+fn judge(log: &Log, quorums: &Quorums) -> Writable {
     let mut found = Writable::default();
-    let mut replay = Replay::new(&log, quorums);
+    let mut replay = Replay::new(log, quorums);
     let mut after_overload = AfterOverload::default();
     // A burst adds writes of its own, which would outnumber the workload's.
     let mut outside_bursts = 0;
@@ -95,7 +117,7 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>, quorums: &Quo
     found.after_overload = replay.faults.has_had_overload.then_some(after_overload);
 
     unjudged_failures.sort_by_key(|(_, failure)| failure.time);
-    let mut replay = Replay::new(&log, quorums);
+    let mut replay = Replay::new(log, quorums);
     for (write, failure) in unjudged_failures {
         let allows = |excuse: &Excuse| excuse.allows(failure.outcome, failure.refused.error_kind);
         if !replay.excuses(write, failure.time).iter().any(allows) {
@@ -106,7 +128,7 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>, quorums: &Quo
     found.refused_count = violations.len() as u64;
     found.refused = violations.iter().take(MAX_DESCRIBED).map(|it| it.refused.clone()).collect();
     if violations.is_empty() {
-        found.not_judged = lack_of_evidence(&log, quorums, &found, outside_bursts);
+        found.not_judged = lack_of_evidence(log, quorums, &found, outside_bursts);
     }
     found
 }

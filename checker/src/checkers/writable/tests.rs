@@ -8,7 +8,6 @@ use super::*;
 use crate::{
     cart::{CartValue, Item},
     history::{EventType, Process, Value},
-    verdict::Verdict,
 };
 
 const S: i64 = 1_000_000_000;
@@ -55,6 +54,11 @@ fn check_write(faults: &[Step], completion: Event, quorums: &Quorums) -> Writabl
 fn successes(seconds: std::ops::Range<i64>) -> impl Iterator<Item = (i64, Event)> {
     let times = (seconds.start * 10..seconds.end * 10).map(|tenths| tenths * S / 10);
     times.map(|time| (time, add(EventType::Ok, time + 1, None)))
+}
+
+/// Returns a write that fails at this second.
+fn failure(second: i64) -> (i64, Event) {
+    (second * S, add(EventType::Fail, second * S + 1, None))
 }
 
 fn timed_out(node: Option<&str>) -> Event {
@@ -167,7 +171,8 @@ fn too_few_judged_writes_give_no_verdict() {
 
 #[test]
 fn stalls_are_blamed_only_if_enough_writes_had_been_judged_without_them() {
-    let check = |end| check_writes(&[stall(0, 100)], successes(0..end), &OWNERS);
+    let check =
+        |end| check_writes(&[stall(0, 100)], successes(0..end).chain([failure(0)]), &OWNERS);
     assert!(check(10).is_starved(), "{:?}", check(10).not_judged);
     assert!(check(10).not_judged.is_some_and(|why| why.starts_with("fewer than 100 writes")));
     assert!(!check(9).is_starved(), "{:?}", check(9).not_judged);
@@ -177,7 +182,8 @@ fn stalls_are_blamed_only_if_enough_writes_had_been_judged_without_them() {
 fn stalls_must_leave_half_of_the_time_under_faults() {
     let why = |stall| {
         let faults = [(10, "kill", "n1".into()), (20, "start", "n1".into()), stall];
-        check_writes(&faults, successes(0..60), &OWNERS).not_judged
+        // Too few writes begin during the fault to judge the history without its stalls.
+        check_writes(&faults, successes(0..60).step_by(2), &OWNERS).not_judged
     };
     assert_eq!(why(stall(30_000, 45_000)), None);
     assert_eq!(why(stall(15_000, 15_200)), None);
@@ -186,10 +192,26 @@ fn stalls_must_leave_half_of_the_time_under_faults() {
 }
 
 #[test]
+fn stalled_history_passes_only_if_it_needs_no_excuse_and_its_writes_met_the_faults() {
+    let stalled = [stall(0, 60_000), (61, "heal", "everything".into())];
+    let with_kill =
+        |end| [&stalled[..], &[(10, "kill", "n1".into()), (end, "start", "n1".into())]].concat();
+    for faults in [&stalled[..], &with_kill(20)] {
+        let found = check_writes(faults, successes(0..60), &OWNERS);
+        assert_eq!((found.verdict(), found.judged_count), (Verdict::Valid, 600));
+        let found = check_writes(faults, successes(0..60).chain([failure(30)]), &OWNERS);
+        assert!(found.is_starved() && found.verdict() == Verdict::Unknown, "{found:?}");
+    }
+    assert!(check_writes(&with_kill(19), successes(0..60), &OWNERS).is_starved());
+}
+
+#[test]
 fn early_wipe_does_not_dilute_the_time_under_faults() {
     let wipe = [(1, "wipe", "n1".into()), (2, "after-wipe", "n1".into())];
     let kill = [(40, "kill", "n1".into()), (50, "start", "n1".into()), stall(41_000, 50_000)];
-    let why = check_writes(&[&wipe[..], &kill].concat(), successes(0..60), &OWNERS).not_judged;
+    let why =
+        check_writes(&[&wipe[..], &kill].concat(), successes(0..60).chain([failure(45)]), &OWNERS)
+            .not_judged;
     assert!(why.is_some_and(|why| why.starts_with("stalls")));
 }
 
