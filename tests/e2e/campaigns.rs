@@ -50,7 +50,7 @@ fn short_campaign_with_faults_is_valid_and_writes_all_its_files() {
     for key in ["stale", "availability", "command", "workload", "attempt-count"] {
         assert!(!results[key].is_null(), "{key} is missing: {results}");
     }
-    for file in ["history.jsonl", "results.json", "schedule.json", "summary.md"] {
+    for file in ["history.jsonl", "results.json", "schedule.json", "summary.md", "report.css"] {
         assert!(store.path().join("latest").join(file).exists(), "{file} is missing");
     }
     let check = |arguments: &[&str]| {

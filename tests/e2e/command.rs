@@ -10,7 +10,15 @@ use crate::reference::{Help, all_help};
 pub(crate) fn cartwheel(arguments: &[&str]) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
     command.env_remove("CARTWHEEL_NODE");
-    let output = command.args(arguments).timeout(std::time::Duration::from_secs(120)).output();
+    command.args(arguments);
+    // Even a campaign that is refused removes the link `latest` from its store.
+    let store = tempfile::tempdir().expect("a directory");
+    let has_store = arguments.contains(&"--store") || arguments.contains(&"--shrink");
+    if arguments.first() == Some(&"campaign") && !has_store {
+        command.arg("--store").arg(store.path());
+    }
+
+    let output = command.timeout(std::time::Duration::from_secs(120)).output();
     let output = output.expect("it runs");
     let said = format!(
         "{}{}",

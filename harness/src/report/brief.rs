@@ -2,7 +2,7 @@
 
 use cartwheel_campaign::driver::{Judged, Record, Totals};
 use cartwheel_checker::Verdict;
-use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
+use quick_junit::{NonSuccessKind, Report, TestCaseStatus, TestSuite};
 
 use super::{
     Explained, Summary, audit, history::History, junit, markdown, property::Status, statistics,
@@ -58,9 +58,8 @@ pub(crate) fn write(dir: &RunDir, verdict: Verdict, why: &str) -> anyhow::Result
 pub(crate) fn suite(verdict: Verdict, why: &str) -> TestSuite {
     let is_invalid = verdict == Verdict::Invalid;
     let kind = if is_invalid { NonSuccessKind::Failure } else { NonSuccessKind::Error };
-    let mut status = TestCaseStatus::non_success(kind);
-    status.set_message(why);
+    let status = TestCaseStatus::non_success(kind);
     let mut suite = TestSuite::new("campaign");
-    suite.add_test_case(TestCase::new("the campaign is valid", status));
+    suite.add_test_case(junit::case("the campaign is valid", status, why, ""));
     suite
 }

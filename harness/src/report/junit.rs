@@ -19,50 +19,69 @@ pub(super) fn render(results: &Results<impl Check>, summary: &Summary) -> anyhow
     suite.set_time(Duration::from_secs(results.time_limit_s));
     suite.add_property(("seed", results.seed.to_string().as_str()));
 
+    let reproduce = format!("reproduce: {}", results.command);
     let explanations = summary.explanations().into_iter();
     let explanation: String =
         explanations.map(|(label, text)| format!("{label}: {text}\n")).collect();
     for Property { claim, status, sentence } in &summary.properties {
-        let mut status = match status {
+        let status = match status {
             Status::Holds => TestCaseStatus::success(),
-            Status::Violated => {
-                let mut failure = TestCaseStatus::non_success(NonSuccessKind::Failure);
-                let mut stories = summary.diagnosis.stories.iter();
-                let own =
-                    stories.find(|story| story.class == audit::CLASS && *claim == audit::CLAIM);
-                failure.set_description(own.map_or(&explanation, |story| &story.text).as_str());
-                failure
-            }
+            Status::Violated => TestCaseStatus::non_success(NonSuccessKind::Failure),
             Status::Unknown | Status::NotExercised => TestCaseStatus::skipped(),
         };
-        status.set_message(format!("{sentence}; reproduce: {}", results.command));
-        suite.add_test_case(TestCase::new(*claim, status));
+        let mut stories = summary.diagnosis.stories.iter();
+        let own = stories.find(|story| story.class == audit::CLASS && *claim == audit::CLAIM);
+        let details = own.map_or(&explanation, |story| &story.text);
+        let message = format!("{sentence}; {reproduce}");
+        suite.add_test_case(case(claim, status, &message, details));
     }
     if let Some((name, text)) = summary.untested_fsync() {
-        let mut status = TestCaseStatus::skipped();
-        status.set_message(text.as_str());
-        suite.add_test_case(TestCase::new(*name, status));
+        suite.add_test_case(case(name, TestCaseStatus::skipped(), text, ""));
     }
 
-    let mut conclusive = TestCaseStatus::success();
     let totals = results.judged.check.totals();
-    if let Some(error) = totals.error.or_else(|| results.judged.undecided()) {
-        conclusive = if totals.verdict == Verdict::Unknown {
+    let error = totals.error.or_else(|| results.judged.undecided());
+    let status = match error {
+        None => TestCaseStatus::success(),
+        Some(_) if totals.verdict == Verdict::Unknown => {
             TestCaseStatus::non_success(NonSuccessKind::Error)
-        } else {
-            TestCaseStatus::skipped()
-        };
-        conclusive.set_message(error);
-    }
-    suite.add_test_case(TestCase::new("the history is conclusive", conclusive));
+        }
+        Some(_) => TestCaseStatus::skipped(),
+    };
+    let message = error.unwrap_or_default();
+    suite.add_test_case(case("the history is conclusive", status, &message, &reproduce));
 
     let mut report = Report::new("cartwheel");
     report.add_test_suite(suite);
     to_xml(&report)
 }
 
+/// Returns a test case. The text of a failure repeats its message, because GitLab shows only that.
+pub(super) fn case(
+    name: &str,
+    mut status: TestCaseStatus,
+    message: &str,
+    details: &str,
+) -> TestCase {
+    status.set_message(message);
+    if let TestCaseStatus::NonSuccess { .. } = status {
+        status.set_description(format!("{message}\n{details}"));
+    }
+    TestCase::new(name, status)
+}
+
 /// Serializes a report as well-formed XML, whatever text it quotes from a log.
 pub(crate) fn to_xml(report: &Report) -> anyhow::Result<String> {
+    // CI servers tell cases apart by their class, so each seed of a series needs its own.
+    let mut report = report.clone();
+    for suite in &mut report.test_suites {
+        for case in &mut suite.test_cases {
+            case.set_classname(suite.name.clone());
+        }
+    }
+
+    // The schema of Jenkins's xUnit plugin forbids this attribute on the root element.
+    let xml = report.to_string()?.replacen(&format!(r#" skipped="{}""#, report.skipped), "", 1);
     // `quick_junit` removes all other characters that XML 1.0 forbids.
-    Ok(report.to_string()?.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}"))
+    Ok(xml.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}"))
 }

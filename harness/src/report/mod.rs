@@ -78,6 +78,7 @@ pub(crate) fn write(
     }
     let fsync = summary.untested_fsync().map(|(_, text)| text.as_str());
     dir.write_json("results.json", &ResultsFile { results, statistics: &statistics, fsync })?;
+    dir.write(page::STYLE_FILE, page::STYLE)?;
     dir.write("report.html", &page::render(&campaign, &summary, &logs(dir)))
 }
 

@@ -39,7 +39,7 @@ struct Sample {
 /// A circumstance that operations may share.
 #[derive(Clone, Copy)]
 enum Circumstance<'a> {
-    /// A fault of this kind that affects the contacted node is active.
+    /// A fault of this kind that affects the client's first choice is active.
     ViaAffected(&'a str),
     /// A fault of this kind begins within a second.
     ShortlyBefore(&'a str),
@@ -192,7 +192,7 @@ impl<'a> Circumstance<'a> {
                 let nodes: BTreeSet<_> = of_kind(kind).flat_map(|fault| &fault.nodes).collect();
                 let only = nodes.first().filter(|_| nodes.len() == 1);
                 let node = only.map_or("an affected node", |node| node.as_str());
-                (format!("via {node} during {}", name(kind)), Some(kind))
+                (format!("with {node} as the first choice during {}", name(kind)), Some(kind))
             }
             Self::ShortlyBefore(kind) => {
                 (format!("less than 1 s before {}", name(kind)), Some(kind))
@@ -202,7 +202,7 @@ impl<'a> Circumstance<'a> {
             Self::Before(fault) => {
                 (format!("before {fault} at {}", seconds(fault.from_ns)), Some(&fault.kind))
             }
-            Self::Via(node) => (format!("via {node}"), None),
+            Self::Via(node) => (format!("with {node} as the first choice"), None),
             Self::Concurrent => ("concurrently with another write to the cart".to_owned(), None),
         }
     }

@@ -25,7 +25,7 @@ pub(super) struct Statistics {
     write_availability: Option<f64>,
     strict_write_availability: Option<f64>,
     pinned_write_availability: Option<f64>,
-    /// The fraction of the clients' time in which cart reads succeeded.
+    /// The fraction of the time in which cart reads succeeded, for the same clients.
     read_availability: Option<f64>,
     longest_write_gap_ms: Option<f64>,
     /// The fraction of successful cart reads in which the store missed an addition or a removal
@@ -68,7 +68,7 @@ impl Statistics {
             write_availability: history.availability.writes().fraction(),
             strict_write_availability: availability(ClientKind::Strict),
             pinned_write_availability: availability(ClientKind::Pinned),
-            read_availability: history.availability.cart_reads.fraction(),
+            read_availability: history.availability.reads().fraction(),
             longest_write_gap_ms: history.availability.longest_gap_ms,
             stale_read_fraction: fraction(reads.stale, reads.ok),
             degraded_read_fraction: reads.degraded.and_then(|count| fraction(count, reads.ok)),
@@ -76,7 +76,7 @@ impl Statistics {
             read_latency_ms: Percentiles::of(&history.read_latencies),
             write_latency_ms: Percentiles::of(&history.write_latencies),
             reads,
-            readable: history.availability.cart_reads.percent().map(|share| {
+            readable: history.availability.reads().percent().map(|share| {
                 format!("readable {share} of the time {}; ", history.availability.limit())
             }),
         }

@@ -9,7 +9,7 @@ use cartwheel_campaign::driver::TraceStep;
 use cartwheel_checker::{
     EventType, Value,
     cart::{Anomaly, Class, Diverged},
-    writable::Refused,
+    writable::{ClientKind, Refused},
 };
 
 use super::{
@@ -604,9 +604,16 @@ fn read_kind(read: &Operation) -> &'static str {
     }
 }
 
-/// Returns ` via n2`, or nothing if the client library chose the node.
+/// Returns ` via n2` if the operation can have used no other node. The history has only the first
+/// choice of a client that may fail over, and nothing if the client library chose.
 fn via(operation: &Operation) -> String {
-    operation.node.as_ref().map(|node| format!(" via {node}")).unwrap_or_default()
+    match &operation.node {
+        Some(node) if operation.is_local || operation.kind == ClientKind::Pinned => {
+            format!(" via {node}")
+        }
+        Some(node) => format!(" (first choice {node})"),
+        None => String::new(),
+    }
 }
 
 /// Returns ` at 1.234 s`, or nothing if the history has no times.

@@ -71,7 +71,9 @@ impl Summary {
         let writable = always_writable.clone().unwrap_or_default();
         summary.properties = check.properties(history, &writable);
         summary.properties.extend(ending.sla.as_ref().map(statistics::sla));
-        summary.reasons.extend(judged.undecided().map(|error| ("inconclusive", error)));
+        if totals.verdict != Verdict::Invalid {
+            summary.reasons.extend(judged.undecided().map(|error| ("inconclusive", error)));
+        }
 
         if let Some(violation) = &ending.violation {
             summary.properties.push(property::invariants(true, totals.error.is_none()));
@@ -112,7 +114,7 @@ impl Summary {
         if backend == Backend::Simulator && ending.violation.is_none() {
             summary.properties.push(property::invariants(false, check.totals().error.is_none()));
         }
-        if backend == Backend::Processes {
+        if backend == Backend::Processes && summary.verdict != Verdict::Invalid {
             summary.reasons.extend(remedy_for_stalls(results).map(|text| ("remedy", text)));
         }
         summary.reasons.extend(lacking(results));
@@ -170,7 +172,7 @@ impl Summary {
         self.subject.extend(not_judged.iter().map(|note| format!("; {note}")));
         let causes = writable.stalled.iter().map(|(cause, count)| (&**cause, *count)).collect();
         let count = writable.stalled.values().sum();
-        if count > 0 {
+        if count > 0 && self.verdict != Verdict::Invalid {
             let writes = counted(count, "write");
             let text = format!("{writes} during stalls of the machine: {}", list(&causes));
             self.reasons.push(("not judged", text));

@@ -128,10 +128,6 @@ impl Entry {
         });
         for suite in &mut suites {
             suite.name = format!("{}, seed {seed}", suite.name.as_str()).into();
-            // CI servers merge test cases that have the same class and name.
-            for case in &mut suite.test_cases {
-                case.set_classname(suite.name.clone());
-            }
         }
         let summary = if is_valid { String::new() } else { format!("\n{summary}") };
         Self { is_valid, row: row(seed, outcome), suites, summary }

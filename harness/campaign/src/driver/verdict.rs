@@ -319,13 +319,18 @@ impl<C: Check> Judged<C> {
     /// Returns the overall verdict and the main counts.
     pub fn totals(&self) -> Totals {
         let mut totals = self.check.totals();
+        // A caveat would only distract from the anomaly.
+        if totals.verdict == Verdict::Invalid {
+            return totals;
+        }
+
         totals
             .not_judged
             .extend(self.availability_not_judged().map(|why| Required::Availability.note(why)));
-        // A simulator or a workload without carts has no audit, and a failure needs no caveat.
+        // A simulator or a workload without carts has no audit.
         let expects_copies =
             self.ending.audit.is_some() || self.require.contains(&Required::Copies);
-        if expects_copies && totals.verdict != Verdict::Invalid {
+        if expects_copies {
             let why = self.ending.copies_not_judged();
             totals.not_judged.extend(why.map(|why| Required::Copies.note(&why)));
         }

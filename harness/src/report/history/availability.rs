@@ -24,7 +24,8 @@ pub(crate) struct Availability {
     pub(crate) longest_gap_ms: Option<f64>,
     /// The end of the latest quiet point, during which the clients were held back.
     pub(crate) resumed_ns: i64,
-    pub(crate) cart_reads: Uptime,
+    failover_reads: Uptime,
+    all_reads: Uptime,
     pub(crate) cart_writes: BTreeMap<ClientKind, Uptime>,
     all_writes: Uptime,
 }
@@ -49,7 +50,10 @@ impl Availability {
         let client = operation.client.checked_rem(self.concurrency).unwrap_or(operation.client);
         let record = |uptime: &mut Uptime| uptime.record(client, operation, self.resumed_ns);
         if operation.is_read() {
-            record(&mut self.cart_reads);
+            record(&mut self.all_reads);
+            if operation.kind == ClientKind::Failover {
+                record(&mut self.failover_reads);
+            }
         } else if !operation.cart().is_empty() {
             record(self.cart_writes.entry(operation.kind).or_default());
         }
@@ -70,6 +74,15 @@ impl Availability {
     /// are none, of all clients.
     pub(crate) fn writes(&self) -> &Uptime {
         self.cart_writes.get(&ClientKind::Failover).unwrap_or(&self.all_writes)
+    }
+
+    /// Returns the figure for the cart reads of the same clients as [`Self::writes`].
+    pub(crate) fn reads(&self) -> &Uptime {
+        if self.cart_writes.contains_key(&ClientKind::Failover) {
+            &self.failover_reads
+        } else {
+            &self.all_reads
+        }
     }
 }
 
@@ -128,6 +141,17 @@ mod tests {
         let refused = (61..99).flat_map(|ms| add(0, ms, ms, Fail)).collect();
         assert_eq!(measure(refused, 0), Some(0.6));
         assert_eq!(measure(add(0, 61, 90, Info), 1), Some(0.6));
+    }
+
+    #[test]
+    fn reads_and_writes_cover_the_same_clients() {
+        let read = |process, outcome| {
+            let read = CartValue::Read { cart: "c".into(), items: None };
+            let event = |kind| Event::cart(kind, process, read.clone()).with_strict(process == 1);
+            vec![event(Invoke).at(0, 0), event(outcome).at(0, 1_000_000)]
+        };
+        let events = [read(0, Ok), read(1, Fail), add(0, 1, 2, Ok)].concat();
+        assert_eq!(History::new(events, &[]).availability.reads().fraction(), Some(1.0));
     }
 
     #[test]

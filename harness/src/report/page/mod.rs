@@ -1,4 +1,4 @@
-//! The HTML report: one page without scripts or external resources. It shows the totals and the
+//! The HTML report: one page without scripts, which works alone. It shows the totals and the
 //! properties first, then the charts, the anomalies and the details.
 
 use std::fmt::Write as _;
@@ -13,7 +13,9 @@ use super::{
 };
 use crate::words::{escape, millis, thousands};
 
-const STYLE: &str = include_str!("style.css");
+pub(super) const STYLE: &str = include_str!("style.css");
+/// A copy of [`STYLE`] beside the page, for servers that forbid inline styles, as Jenkins does.
+pub(super) const STYLE_FILE: &str = "report.css";
 /// The files that every campaign writes beside the page.
 const FILES: [&str; 4] = ["history.jsonl", "results.json", "schedule.json", "junit.xml"];
 
@@ -45,6 +47,7 @@ pub(super) fn render(
 <meta name="viewport" content="width=device-width, initial-scale=1">
 <title>{verdict}: {subject}</title>
 <style>{STYLE}</style>
+<link rel="stylesheet" href="{STYLE_FILE}">
 </head>
 <body>
 <header><h1 class="{class}">{verdict}</h1><p>{subject}</p>

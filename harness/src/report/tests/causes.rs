@@ -90,13 +90,14 @@ fn a_loss_names_the_faults_up_to_the_first_miss_and_no_innocent_write() {
     script.read(9_000, "c", &["eggs"], Event::with_final);
     let summary = script.check();
     let (text, steps) = example(&summary);
-    let expected = "\"milk\" in c was acknowledged via n1 at 1.000 s during the partition that \
+    let expected = "\"milk\" in c was acknowledged (first choice n1) at 1.000 s during the \
+                    partition that \
         isolated n1 and never removed, but no final read has it. Reads missed it from 3.000 s on, \
         after the power loss on n1 and n2 at 2.000 s.";
     assert!(text.ends_with(expected), "{text}");
     let expected = [
         "partition that isolated n1, until 1.100 s",
-        "adds \"milk\" via n1: acknowledged",
+        "adds \"milk\" (first choice n1): acknowledged",
         "pause of n2, until 1.300 s",
         "read: present",
         "power loss on n1 and n2, until 2.500 s",
@@ -186,7 +187,8 @@ fn a_pattern_is_reported_only_if_it_sets_the_losses_apart() {
     );
     assert_eq!(
         pattern(|ms, node| node == "n1" && (7_000..19_000).contains(&ms)),
-        "all 40 lost additions were acknowledged via n1 during the partition that isolated n1, \
+        "all 40 lost additions were acknowledged with n1 as the first choice during the \
+         partition that isolated n1, \
          against none of those that survived."
     );
     assert!(pattern(|ms, _| ms < 6_000).contains("before the power loss on n2 at 6.000 s"));
@@ -205,12 +207,12 @@ fn diverged_replicas_get_a_timeline() {
     }
     let summary = script.check();
     let (text, steps) = example(&summary);
-    let expected =
-        "is on n1, but not on n2. It was acknowledged via n1 at 1.000 s during the kill of n2.";
+    let expected = "is on n1, but not on n2. It was acknowledged (first choice n1) at \
+                    1.000 s during the kill of n2.";
     assert!(text.ends_with(expected), "{text}");
     let expected = [
         "kill of n2, until 1.100 s",
-        "adds \"milk\" via n1: acknowledged",
+        "adds \"milk\" (first choice n1): acknowledged",
         "final local read via n1: present",
         "final local read via n2: missing",
     ];

@@ -530,3 +530,29 @@ fn check_takes_the_faults_and_the_platform_from_the_end_event() {
         assert!(facts.iter().any(|(label, _)| *label == "fsync"), "{facts:?}");
     }
 }
+
+#[test]
+fn junit_suits_strict_schemas_and_servers_that_show_only_the_text() {
+    let events = events(true);
+    let results = results(&events, &[]);
+    let (summary, _) = report(&events, &results, Backend::Processes);
+    let xml = junit::render(&results, &summary).expect("XML");
+    let root = xml.lines().find(|line| line.starts_with("<testsuites")).expect("a root");
+    assert!(!root.contains("skipped"), "{root}");
+    assert_eq!(xml.matches("<testcase").count(), xml.matches(" classname=").count());
+    let text = format!(">{}; reproduce: {}", summary.properties[0].sentence, results.command);
+    assert!(xml.contains(&text), "{xml}");
+}
+
+#[test]
+fn only_a_run_without_an_anomaly_is_explained_by_stalls() {
+    for is_lost in [false, true] {
+        let events = events(is_lost);
+        let mut results = results(&events, &[]);
+        let why = "stalls of the machine excused 90% of the time";
+        results.judged.always_writable = Some(Writable::unjudged(why));
+        let (summary, _) = report(&events, &results, Backend::Processes);
+        assert_eq!(summary.subject.contains("stalls"), !is_lost);
+        assert_eq!(summary.reasons.iter().any(|(label, _)| *label == "remedy"), !is_lost);
+    }
+}
