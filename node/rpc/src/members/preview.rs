@@ -146,7 +146,8 @@ impl StagedSeen {
             disposition
         {
             let id = staged.id;
-            why += &format!("; to keep the old member, run `cartwheel member withdraw {id:032x}`");
+            why +=
+                &format!("; if the old store is intact, run `cartwheel member withdraw {id:032x}`");
         }
         let disposition = match disposition {
             membership::Disposition::Next => Disposition::Next,
