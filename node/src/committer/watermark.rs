@@ -23,6 +23,8 @@ pub struct Watermarks {
     /// The store's durable commit count, across all incarnations.
     commits: AtomicU64,
     wake: Wake,
+    /// The mutant `ack-before-commit`.
+    pub(super) advances_early: bool,
 }
 
 struct Mark {
@@ -36,13 +38,18 @@ impl Watermarks {
     pub fn new(shards: usize, wake: Wake) -> Self {
         let mark = |_| Mark { durable: AtomicU64::new(0), notified: AtomicBool::new(false) };
         let marks = (0..shards).map(mark).collect();
-        Self { marks, commits: AtomicU64::new(0), wake }
+        Self { marks, commits: AtomicU64::new(0), wake, advances_early: false }
     }
 
     /// Sets the initial commit count to the number of commits of earlier incarnations.
     #[must_use]
     pub fn counting_from(self, commits: u64) -> Self {
         Self { commits: AtomicU64::new(commits), ..self }
+    }
+
+    /// Makes the marks advance before the commit, as a control for the disk audit.
+    pub(crate) fn advancing_early(self, advances_early: bool) -> Self {
+        Self { advances_early, ..self }
     }
 
     /// Returns the store's durable commit count, across all incarnations.
