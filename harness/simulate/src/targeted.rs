@@ -224,8 +224,8 @@ impl Scenario {
         schedule.faults.sort_by_key(|planned| planned.at_ms);
     }
 
-    /// A wiped node stages its replacement while there is no majority, and is down when the majority
-    /// returns.
+    /// A wiped node stages its replacement while there is no majority, and is down when the
+    /// majority returns.
     pub(super) fn with_vanishing_successor(mut self, rng: &mut Rng) -> Self {
         self.make_small(rng);
         self.plan_faults(1, &[], rng);

@@ -212,7 +212,8 @@ pub(crate) trait Describe: State {
         false
     }
 
-    /// Returns the steps that led to this initial state, if they violate a property or cannot finish.
+    /// Returns the steps that led to this initial state, if they violate a property or cannot
+    /// finish.
     fn failed_warm_up(&self, _subjects: &[Op]) -> Vec<Step> {
         Vec::new()
     }

@@ -142,7 +142,8 @@ impl Preset {
         settings: &[String],
     ) -> Result<Self, ErrorMessage> {
         let preset = Self::read(name, text, settings)?;
-        // If the warm-up of a built-in preset no longer finishes, the search must show the core's bug.
+        // If the warm-up of a built-in preset no longer finishes, the search must show the core's
+        // bug.
         let was_explored =
             settings.is_empty() && Self::named(name).is_some_and(|it| it.states.is_some());
         validate::validate(&preset.plan, &read::lines(text, settings)?, was_explored)?;
@@ -211,8 +212,8 @@ impl Preset {
             _ => "its generator in model/src/presets/".to_owned(),
         };
         format!(
-            "if that is intended, edit {file}: add the line `idle: BUDGET` for an unspent budget, and \
-             remove a `shows`, a `require` or a task that no longer occurs"
+            "if that is intended, edit {file}: add the line `idle: BUDGET` for an unspent budget, \
+             and remove a `shows`, a `require` or a task that no longer occurs"
         )
     }
 

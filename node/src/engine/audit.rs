@@ -1,4 +1,5 @@
-//! Commit audit: the node's part in a campaign's disk audit, which the option `commit_audit` enables.
+//! Commit audit: the node's part in a campaign's disk audit, which the option `commit_audit`
+//! enables.
 //!
 //! The option names a *findings* file outside the data directory, to which the node appends
 //! `checked N` for N commits that left no dirty page in the journal, and `unsynced` for the first

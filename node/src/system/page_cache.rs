@@ -24,8 +24,8 @@ pub(crate) fn dirty_pages(file: &File) -> io::Result<u64> {
     if result == 0 { Ok(dirty) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Checks that [`dirty_pages`] can be trusted in `dir`: a written page must be dirty, and clean after
-/// its fsync. The file has no name, so a crash leaves nothing behind.
+/// Checks that [`dirty_pages`] can be trusted in `dir`: a written page must be dirty, and clean
+/// after its fsync. The file has no name, so a crash leaves nothing behind.
 #[cfg(target_os = "linux")]
 pub(crate) fn probe(dir: &Path) -> io::Result<()> {
     use std::io::Write as _;

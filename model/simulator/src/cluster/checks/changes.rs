@@ -92,8 +92,8 @@ impl Cluster {
         }
     }
 
-    /// Checks that a node proposes no new automatic replacement by a node that it suspected when the
-    /// ballot began. A proposal that an earlier vote binds is exempt: it may have been decided.
+    /// Checks that a node proposes no new automatic replacement by a node that it suspected when
+    /// the ballot began. A proposal that an earlier vote binds is exempt: it may have been decided.
     pub(crate) fn check_successors(&mut self, host: usize, message: &MemberMessage) {
         let MemberMessage::Accept(.., Proposal { decree, is_bound: false }) = message else {
             return;
