@@ -308,9 +308,11 @@ fn explain_preset(job: &Job, directory: &Path) -> anyhow::Result<Reply> {
         let file = directory.join(format!("{}-shrunk.preset", preset.name));
         fs::write(&file, preset.to_string()).with_context(|| file.display().to_string())?;
         out = format!("Shrunk to {}:\n\n{preset}", file.display());
-        (Preset::find(&file.to_string_lossy(), &[]).map_err(anyhow::Error::msg)?, report)
+        let saved = Preset::read(&file.to_string_lossy(), &preset.to_string(), &[]);
+        (saved.map_err(anyhow::Error::msg)?, report)
     } else {
-        let preset = Preset::find(&text.name, &text.settings).map_err(anyhow::Error::msg)?;
+        // A broken core can stall the warm-up, for which `find` would refuse the preset.
+        let preset = Preset::find(&text.name, &text.settings).or_else(|_| read(text))?;
         let mut report = shortest(&preset.plan, None, limits);
         if !matches!(report.verdict, Verdict::Violated(_)) {
             report = explore(job, &preset, None, Duration::MAX).context("no search")?;
