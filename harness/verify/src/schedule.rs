@@ -32,6 +32,8 @@ const MAX_STEPS: u64 = 48_000;
 const DIFFERING_BONUS: u64 = 30;
 /// The size of the largest search that is repeated in the baseline.
 const MAX_COMPARED_STATES: u64 = 50_000;
+/// The typical duration of a probe. Every other lane begins with short jobs.
+const PROBE_TIME: Duration = Duration::from_secs(60);
 /// The factor by which the limit of a search grows each time that its preset has outgrown it.
 const REGROWTH: u64 = 4;
 /// The number of comparisons after which a lane's rate of differences is trusted.
@@ -126,9 +128,10 @@ pub(crate) struct Schedule {
 impl Tally {
     /// Returns the time spent, with an estimate for the running jobs. Without that, every thread
     /// would join a lane while its first long job runs.
-    fn committed(self) -> Duration {
+    fn committed(self, lane: Lane) -> Duration {
+        let expected = if lane == Lane::Probes { PROBE_TIME } else { Duration::from_secs(1) };
         let running = (self.started - self.finished) as u32;
-        self.spent + self.longest.max(Duration::from_secs(1)) * running
+        self.spent + self.longest.max(expected) * running
     }
 
     fn differs_commonly(self) -> bool {
@@ -242,7 +245,7 @@ impl Schedule {
         let open = LANES.into_iter().filter(|lane| self.share(*lane) > 0);
         let used = |lane: &Lane| {
             let tally = self.tally(*lane);
-            (tally.committed() / self.share(*lane), tally.started)
+            (tally.committed(*lane) / self.share(*lane), tally.started)
         };
         let lane = open.min_by_key(used).expect("there are always more seeds");
         self.next_of(lane)
@@ -409,6 +412,21 @@ mod tests {
         assert_eq!(jobs, ["preset tiny", "preset huge"]);
         assert_eq!(schedule.tally(Lane::Focus).compared, 1);
         assert_eq!(schedule.tally(Lane::Probes).finished, 1);
+    }
+
+    #[test]
+    fn probes_do_not_occupy_both_of_two_workers() {
+        let probes = vec![Job::Exhaust { preset: preset("huge"), max_states: 1 }; 2];
+        let job = probes[0].clone();
+        let all = vec![preset("huge")];
+        let mut schedule = Schedule::new(1, Catalogue { all, probes, ..Catalogue::default() }, &[]);
+        for _ in 0..120 {
+            let (lane, _) = schedule.next();
+            if lane != Lane::Probes {
+                schedule.finish(lane, &job, Duration::from_secs(1), None);
+            }
+        }
+        assert_eq!(schedule.tally(Lane::Probes).started, 1);
     }
 
     #[test]
