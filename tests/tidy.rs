@@ -619,7 +619,7 @@ fn a_mutant_condition_that_is_not_allowed_is_found() {
     assert_eq!(complaints("protocol/src/a.rs", 2, 1), 1);
     assert_eq!(complaints("protocol/src/a.rs", 0, 1), 1);
     assert_eq!(complaints("protocol/src/a.rs", 21, 21), 1);
-    assert_eq!(complaints("protocol/src/requests/quorum/write.rs", 1, 1), 1);
+    assert_eq!(complaints("protocol/src/replica/coordinator/quorum/write.rs", 1, 1), 1);
     assert_eq!(complaints("model/src/a.rs", 1, 0), 0);
 }
 

@@ -12,51 +12,55 @@ pub(crate) const SIMULATOR: &str = "simulator";
 /// have none.
 const SUBJECTS: &[(&[&str], &[&str])] = &[
     (&[ATOMIC], &["atomic/src"]),
-    (&["barriers"], &["src/repair/barrier"]),
-    (&["carts", SIMULATOR], &["src/cart"]),
-    (&["corruption"], &["src/repair/corruption"]),
+    (&["barriers"], &["src/replica/repair/barrier"]),
+    (&["carts", SIMULATOR], &["src/client/cart"]),
+    (&["corruption"], &["src/replica/repair/corruption"]),
     (
         &["garbage-collection"],
         &[
             "src/ring/reap_page.rs",
-            "src/repair/purge.rs",
-            "src/repair/reaping.rs",
-            "src/requests/in_flight/reap.rs",
+            "src/replica/repair/purge.rs",
+            "src/replica/repair/reaping.rs",
+            "src/replica/coordinator/reap.rs",
         ],
     ),
     (
         &["hinted-handoff", "rebalancing", "barriers"],
-        &["src/repair/hinted_handoff", "src/repair/transfer.rs"],
+        &["src/replica/repair/hinted_handoff", "src/replica/repair/transfer.rs"],
     ),
     (&["deltas"], &["src/message/delta.rs", "src/versions/delta.rs", "src/versions/change.rs"]),
     (&["membership"], &["src/membership", "src/membership/machine"]),
     (&["membership", SIMULATOR], &["src/membership/machine/upgrade.rs"]),
-    (&["merkle-trees"], &["src/merkle.rs", "src/repair/anti_entropy"]),
+    (&["merkle-trees"], &["src/merkle.rs", "src/replica/repair/anti_entropy"]),
     (
         &["quorums", "hinted-handoff"],
         &[
-            "src/requests/availability.rs",
-            "src/requests/in_flight",
+            "src/replica/coordinator/availability.rs",
+            "src/replica/coordinator",
             "src/requests/mod.rs",
-            "src/requests/quorum",
-            "src/requests/reply_to.rs",
+            "src/replica/coordinator/quorum",
+            "src/replica/coordinator/reply_to.rs",
         ],
     ),
-    (&["rebalancing"], &["src/requests/owners.rs"]),
+    (&["rebalancing"], &["src/replica/coordinator/owners.rs"]),
     (
         &["rebalancing", "corruption"],
-        &["src/repair/catch_up.rs", "src/repair/mod.rs", "src/repair/pages.rs"],
+        &[
+            "src/replica/repair/catch_up.rs",
+            "src/replica/repair/mod.rs",
+            "src/replica/repair/pages.rs",
+        ],
     ),
     (&["ring"], &["src/key.rs"]),
     (&["ring", "hinted-handoff"], &["src/ring/fallback.rs"]),
-    (&["ring", "quorums"], &["src/bucket.rs", "src/requests/forward.rs"]),
+    (&["ring", "quorums"], &["src/bucket.rs", "src/replica/coordinator/forward.rs"]),
     (&["ring", "rebalancing"], &["src/ring", "src/ring/step"]),
     (&["vector-clocks", "carts"], &["src/versions"]),
     (
         &["vector-clocks", "carts", "garbage-collection"],
         &[
             "src/id.rs",
-            "src/requests/coordinate.rs",
+            "src/replica/coordinator/coordinate.rs",
             "src/requests/limits.rs",
             "src/requests/request.rs",
             "src/requests/validate.rs",
@@ -65,16 +69,18 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
     (
         &[SIMULATOR],
         &[
+            "src/client",
             "src/expiry",
             "src/format",
             "src/format/tests",
-            "src/latency",
+            "src/latency.rs",
             "src/membership/cluster_clock",
             "src/membership/machine/clocks.rs",
             "src/queue",
-            "src/repair/copies.rs",
-            "src/requests/retry",
-            "src/requests/sizes.rs",
+            "src/replica/stopwatch.rs",
+            "src/replica/repair/copies.rs",
+            "src/client/retry",
+            "src/replica/coordinator/sizes.rs",
             "src/requests/stall.rs",
             "src/serde_fields.rs",
         ],
@@ -83,18 +89,18 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
     (
         &["ring", "quorums", "vector-clocks", "hinted-handoff"],
         &[
-            "src/admission.rs",
-            "src/dispatch.rs",
+            "src/replica/admission.rs",
+            "src/replica/dispatch.rs",
             "src/config.rs",
-            "src/env.rs",
+            "src/replica/env.rs",
             "src/invariants.rs",
             "src/lib.rs",
             "src/message",
             "src/mutants.rs",
             "src/record.rs",
-            "src/records.rs",
-            "src/replica.rs",
-            "src/step.rs",
+            "src/replica/own_copy.rs",
+            "src/replica/mod.rs",
+            "src/replica/step.rs",
         ],
     ),
 ];
@@ -147,6 +153,6 @@ mod tests {
     fn a_new_directory_does_not_inherit_a_subject() {
         assert_eq!(of_file("protocol/src/versions/new.rs"), Some(&["vector-clocks", "carts"][..]));
         assert_eq!(of_file("protocol/src/versions/new/mod.rs"), None);
-        assert_eq!(of_file("protocol/src/repair/new.rs"), None);
+        assert_eq!(of_file("protocol/src/replica/repair/new.rs"), None);
     }
 }

@@ -9,7 +9,10 @@ use std::fmt::{self, Write as _};
 
 use cartwheel_protocol::{
     Effect, Input,
-    cart::{Line, SessionRead},
+    client::{
+        cart::{Line, SessionRead},
+        retry::Failure,
+    },
     format::{
         encode_member_message, encode_message, encode_persistent_state, encode_record,
         encode_request, encode_response,
@@ -19,7 +22,6 @@ use cartwheel_protocol::{
     membership::MemberEffect,
     record::Record,
     request::Response,
-    requests::retry::Failure,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -5,14 +5,12 @@ use std::{
     sync::Arc,
 };
 
-use cartwheel_properties::claims::SloppyReads;
-use cartwheel_properties::claims::stages_own_forget;
+use cartwheel_properties::claims::{SloppyReads, stages_own_forget};
 use cartwheel_protocol::{
-    FreeSpace, ReapRun, Replica, SyncToken, Timer, TreeId,
+    FreeSpace, ReapRun, Replica, Stopwatch, SyncToken, Timer, TreeId,
     bucket::{Bucket, Spread},
     id::{Incarnation, NodeId},
     key::{Partition, RecordKey},
-    latency::Stopwatch,
     membership::{ClusterClock, Contacts, MemberSyncToken, MemberTimer, Membership, Staged},
     queue::RequestQueue,
     request::Request,

@@ -4,7 +4,7 @@
 //! other properties are judged on what the store returned.
 
 use cartwheel_protocol::{
-    cart::{SessionRead, lines},
+    client::cart::{SessionRead, lines},
     id::AddId,
     object::{Addition, Object},
 };

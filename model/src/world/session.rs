@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use cartwheel_protocol::{
-    cart::{Line, Session, SessionRead},
+    client::cart::{Line, Session, SessionRead},
     context::Binding,
     id::AddId,
     object::Object,

@@ -9,10 +9,10 @@ use std::{
 
 use cartwheel_protocol::{
     bucket::RestoreId,
+    client::retry::Ambiguity,
     id::{AddId, NodeId},
     object::Object,
     request::Operation,
-    requests::retry::Ambiguity,
 };
 use cartwheel_rpc::names;
 

@@ -12,11 +12,11 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    key::Key,
-    request::{Operation, Refusal, Request, Response},
-    requests::retry::{
+    client::retry::{
         self, AttemptId, Attempts, Candidate, Expected, Next, Policy, Reply, RetryBudget, Routing,
     },
+    key::Key,
+    request::{Operation, Refusal, Request, Response},
 };
 
 use crate::{

@@ -3,12 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
-    bucket::Bucket,
-    bucket::Kind,
+    bucket::{Bucket, Kind},
+    client::retry::{Ambiguity, Candidate, DIRECTORY_MAX_AGE, GRACE, HEDGE_DELAY, Policy},
     id::AddId,
     object::{Entry, Object},
     request::{Operation, Refusal, Request, Response},
-    requests::retry::{Ambiguity, Candidate, DIRECTORY_MAX_AGE, GRACE, HEDGE_DELAY, Policy},
 };
 use cartwheel_rpc::ids::new_put_id;
 use futures::{FutureExt, future::BoxFuture};

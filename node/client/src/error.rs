@@ -1,9 +1,9 @@
 //! Client errors, which distinguish definite failures from unknown outcomes.
 
 use cartwheel_protocol::{
+    client::retry::{Ambiguity, Failure},
     id::AddId,
     request::Refusal,
-    requests::retry::{Ambiguity, Failure},
 };
 
 /// The error of a client operation.

@@ -8,10 +8,10 @@ use std::{
 };
 
 use cartwheel_protocol::{
+    client::retry::Ambiguity,
     expiry::{Expiry, ExpiryAction, ExpiryInput, ExpiryTask, Postponed},
     id::NodeId,
     request::{Refusal, Request, Response},
-    requests::retry::Ambiguity,
 };
 use cartwheel_rpc::copies::CopyError;
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};

@@ -106,12 +106,11 @@ pub use cartwheel_atomic::{Update, Versioned};
 /// Protocol types that appear in this crate's API.
 pub use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, SYSTEM_BUCKET, Spread},
-    cart::Line,
+    client::{cart::Line, retry::Ambiguity},
     id::{AddId, ClusterId, NodeId, Zone},
     limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_SKU, MAX_VALUE},
     object::Addition,
     request::Refusal,
-    requests::retry::Ambiguity,
     vector_clock::Dot,
 };
 pub use cartwheel_rpc::{

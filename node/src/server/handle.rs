@@ -11,13 +11,14 @@ use std::{
 
 use cartwheel_protocol::{
     BarrierStatus, FreeSpace, Message, PassScope,
+    availability::Connectivity,
     expiry::Expiry,
     id::{AddId, ClusterId, Incarnation, NodeId},
     latency::Access,
     membership::{LastSeenIncarnation, Stamped},
     mutants::{self, HAS_MUTANTS},
     request::{Refusal, Request, Response},
-    requests::{availability::Connectivity, stall::refuse_forwarded},
+    requests::stall::refuse_forwarded,
     view::Epoch,
 };
 use cartwheel_rpc::{

@@ -33,7 +33,7 @@ use crate::{
     bucket::{Bucket, BucketName, Kind},
     id::{AddId, NodeId},
     key::{Key, Partition},
-    repair::copies::{CopyPage, CopyQuery},
+    replica::{CopyPage, CopyQuery},
     requests::request::{Operation, Refusal, Request, Response},
     ring::view::{View, ViewId},
     versions::{

@@ -16,11 +16,11 @@ use crate::{
         message::MemberMessage,
         runs::LastSeenIncarnation,
     },
+    replica::Report,
     ring::{
         Command, Staged,
         view::{Epoch, View},
     },
-    step::Report,
 };
 
 /// An input to the membership state machine.

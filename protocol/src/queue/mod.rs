@@ -232,7 +232,7 @@ impl<C> RequestQueue<C> {
     /// A shared change may be refused because of one addition, or because they do not all fit. It
     /// has then had no effect, and its calls start again in halves until each has its own result.
     ///
-    /// `round_trip` is what the shard's [`Stopwatch`](crate::latency::Stopwatch) returns for the
+    /// `round_trip` is what the shard's [`Stopwatch`](crate::Stopwatch) returns for the
     /// input that caused the response.
     ///
     /// # Panics

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use cartwheel_protocol::{
     Input, Timer,
+    availability::Connectivity,
     bucket::{Bucket, BucketName, Kind, Spread},
     id::NodeId,
     latency::Access,
     request::{Operation, Request, Response},
-    requests::availability::Connectivity,
     ring::{Command, Member},
 };
 use cartwheel_simulator::scripted::{Replicas, Setup};

@@ -3,11 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use cartwheel_protocol::{
-    Config, Effect, Effects, Input, Message, Replica, SyncToken, Timer,
+    Config, Effect, Effects, Input, Message, Replica, Stopwatch, SyncToken, Timer,
     bucket::{Bucket, Spread},
+    client::Coordinators,
     id::{ClusterId, Incarnation, NodeId, Zone},
     key::{Partitions, RecordKey},
-    latency::{Access, Coordinators, Latency, Stopwatch, hedge_delay},
+    latency::{Access, Latency, hedge_delay},
     record::Record,
     request::{Operation, Request, Response},
     ring::{Layout, Member},

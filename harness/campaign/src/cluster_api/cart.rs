@@ -1,7 +1,7 @@
 //! Conversions between the core's carts and those of a history, for the clients of Cartwheel.
 
 use cartwheel_checker::cart::{Item, Line};
-use cartwheel_protocol::{cart, id::AddId, object::Addition};
+use cartwheel_protocol::{client::cart, id::AddId, object::Addition};
 use uuid::Uuid;
 
 use super::CallError;

@@ -6,8 +6,8 @@ use cartwheel_checker::writable::{Quorums, SloppyQuorum};
 use cartwheel_environment::ZoneLatency;
 use cartwheel_protocol::{
     bucket::Spread,
+    client::retry::HEDGE_DELAY,
     latency::{fallback_delay, hedge_delay},
-    requests::retry::HEDGE_DELAY,
 };
 
 use crate::{

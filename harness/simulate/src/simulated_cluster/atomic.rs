@@ -3,16 +3,17 @@
 
 use std::{collections::VecDeque, fmt, time::Duration};
 
-use cartwheel_atomic::{self as atomic, Mutant, Proposer, ProposerId, Record, Store, Update};
+use cartwheel_atomic as atomic;
+use cartwheel_atomic::{Mutant, Proposer, ProposerId, Record, Store, Update};
 use cartwheel_simulator::{
     Subject,
     protocol::{
+        client::retry::Failure,
         context::Context,
         id::PutId,
         key::Key,
         latency::Access,
         request::{Operation, Refusal, Request, Response},
-        requests::retry::Failure,
     },
 };
 

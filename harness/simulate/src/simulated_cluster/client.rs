@@ -7,17 +7,21 @@ use cartwheel_checker::cart::Shown;
 use cartwheel_simulator::{
     RequestOutcome,
     protocol::{
-        cart::{Session, lines},
+        client::{
+            Coordinators,
+            cart::{Session, lines},
+            retry::{
+                Attempt, AttemptId, Attempts, Candidate, DIRECTORY_MAX_AGE, Expected,
+                FAILURE_PENALTY, Failure, GRACE, HEDGE_DELAY, Next, Policy, Reply, RetryBudget,
+                Routing,
+            },
+        },
         context::{Binding, Context},
         id::{NodeId, PutId},
         key::Key,
-        latency::{Access, Coordinators},
+        latency::Access,
         object::Object,
         request::{Operation, Request, Response},
-        requests::retry::{
-            Attempt, AttemptId, Attempts, Candidate, DIRECTORY_MAX_AGE, Expected, FAILURE_PENALTY,
-            Failure, GRACE, HEDGE_DELAY, Next, Policy, Reply, RetryBudget, Routing,
-        },
         view::View,
     },
 };

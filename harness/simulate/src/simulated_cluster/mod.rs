@@ -21,11 +21,10 @@ use cartwheel_simulator::{
     BarrierCall, Cluster as Simulation, REPLICATION_PATHS, Subject,
     protocol::{
         bucket::BucketName,
+        client::{Coordinators, retry::RetryBudget},
         context::Context,
         id::AddId,
         key::Key,
-        latency::Coordinators,
-        requests::retry::RetryBudget,
         view::{View, ViewId},
     },
 };

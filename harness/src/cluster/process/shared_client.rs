@@ -8,7 +8,7 @@ use cartwheel_client::{
     Atomic, AtomicError, Cart, Client, ConnectOptions, Context, Error, Kind, LocalReplica, NodeId,
     Options, Target, Update, service::Directory,
 };
-use cartwheel_simulator::protocol::requests::retry::Failure;
+use cartwheel_simulator::protocol::client::retry::Failure;
 use cartwheel_traffic::client::LazyClient;
 
 use crate::{

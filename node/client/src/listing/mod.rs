@@ -16,9 +16,9 @@ use std::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use cartwheel_protocol::{
     bucket::Bucket,
+    client::retry::DIRECTORY_MAX_AGE,
     key::{Key, Partition},
     request::Refusal,
-    requests::retry::DIRECTORY_MAX_AGE,
     ring::Member,
 };
 use cartwheel_rpc::{

@@ -6,9 +6,9 @@ use std::{
 };
 
 use cartwheel_protocol::{
+    client::retry::Expected,
     latency::Access,
     request::{Operation, Response},
-    requests::retry::Expected,
 };
 
 use super::{InFlight, Route, Routes};

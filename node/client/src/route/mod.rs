@@ -24,10 +24,13 @@ use std::{
 };
 
 use cartwheel_protocol::{
+    client::{
+        Coordinators,
+        retry::{Candidate, DIRECTORY_MAX_AGE, FAILURE_PENALTY, RetryBudget},
+    },
     id::{ClusterId, NodeId},
     key::Key,
-    latency::{Coordinators, fallback_delay},
-    requests::retry::{Candidate, DIRECTORY_MAX_AGE, FAILURE_PENALTY, RetryBudget},
+    latency::fallback_delay,
 };
 use cartwheel_rpc::{handshake::HandshakeError, names};
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};

@@ -8,12 +8,12 @@ use std::{
 use cartwheel_client::{Ambiguity, Client, ClientConfig, ConnectOptions, Error, Options, Target};
 use cartwheel_protocol::{
     bucket::BucketName,
+    client::retry::MAX_TOKENS,
     context::{Binding, Context},
     id::{Incarnation, PutId},
     key::Key,
     object::{Entry, Object, Value},
     request::{Refusal, Response},
-    requests::retry::MAX_TOKENS,
     vector_clock::{Actor, Dot, VersionVector},
 };
 use futures::future::{join_all, select_all};

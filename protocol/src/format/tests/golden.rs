@@ -17,7 +17,7 @@ use std::{env, fs};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{member_samples, samples};
-use crate::{cart::Session, format::*, message::Body, requests::request::Response};
+use crate::{client::cart::Session, format::*, message::Body, requests::request::Response};
 
 pub(super) struct Sample {
     pub(super) name: &'static str,

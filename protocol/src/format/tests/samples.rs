@@ -4,7 +4,7 @@ use alloc::{sync::Arc, vec, vec::Vec};
 
 use crate::{
     bucket::{BucketName, Kind, RestoreId},
-    cart::Session,
+    client::cart::Session,
     id::{AddId, ClusterId, Incarnation, NodeId, PutId, RequestId},
     key::{Key, Partition},
     merkle::{Branch, KeptTrees, Sum, Tree, TreeId},

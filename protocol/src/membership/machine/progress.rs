@@ -11,8 +11,8 @@ use crate::{
         message::MemberMessage,
         step::{MemberEffect, MemberEffects},
     },
+    replica::Report,
     ring::view::ViewId,
-    step::Report,
 };
 
 /// The maximum number of peers to which a node broadcasts its progress directly.

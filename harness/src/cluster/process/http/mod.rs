@@ -22,8 +22,8 @@ use axum::{
 };
 use cartwheel_client::AddressTranslator;
 use cartwheel_simulator::protocol::{
+    client::retry::{GRACE, HEDGE_DELAY},
     latency::hedge_delay,
-    requests::retry::{GRACE, HEDGE_DELAY},
 };
 use cartwheel_traffic::http::{HttpClient, SendError};
 use serde::de::DeserializeOwned;

@@ -1,0 +1,337 @@
+//! Dispatch: chooses the coordinator of each request, responds to the puts and gets of other
+//! coordinators, and routes all other messages to the modules that handle them.
+
+use crate::{
+    bucket::Spread,
+    id::{NodeId, RequestId},
+    key::{Partition, RecordKey},
+    latency::Access,
+    merkle::TreeId,
+    message::{Body, DeltaBody, Message, ReadResult, Receipt, Sender},
+    replica::{
+        admission,
+        coordinator::{
+            InFlight,
+            coordinate::Actors,
+            forward::{Forwards, TakenBack},
+            reply_to::{Caller, ReplyTo},
+        },
+        env::Env,
+        own_copy::{self, Merged},
+        repair::{
+            anti_entropy::{self, AntiEntropy},
+            barrier::passes::Passes,
+            catch_up::{self, CatchUp, PageRequest, SourcePage},
+            corruption,
+            hinted_handoff::hints::{self, Handoff},
+            pages::{KeyPage, KeyPageReply},
+            reaping::{self, Reaping},
+            transfer::{self, Transfers},
+        },
+    },
+    requests::{
+        request::{Refusal, Request, Response},
+        validate::{self, Placement},
+    },
+    versions::{delta::Delta, object::Digest},
+};
+
+/// Mutable references to a replica's subsystems, each of which owns its state.
+pub(crate) struct Concerns<'a> {
+    pub(crate) actors: &'a mut Actors,
+    pub(crate) in_flight: &'a mut InFlight,
+    pub(crate) forwards: &'a mut Forwards,
+    pub(crate) handoff: &'a mut Handoff,
+    pub(crate) transfers: &'a mut Transfers,
+    pub(crate) catch_up: &'a mut CatchUp,
+    pub(crate) anti_entropy: &'a mut AntiEntropy,
+    pub(crate) passes: &'a mut Passes,
+    pub(crate) reaping: &'a mut Reaping,
+}
+
+impl Concerns<'_> {
+    /// Validates a request from a client or peer, then coordinates or forwards it.
+    pub(crate) fn take(
+        &mut self,
+        env: &mut Env<'_>,
+        caller: Caller,
+        request: Request,
+        may_forward: bool,
+    ) {
+        let id = caller.id;
+        let key = env.view.place(request.key.clone());
+        mutant!(HashDependsOnNode, let key = mutants::place_by_node(env, key));
+        let is_accepting = env.loss_requests.contains(id);
+        if is_accepting || self.in_flight.contains(id) || self.forwards.contains(id) {
+            return;
+        }
+
+        match self.route(env, key.clone(), &request, may_forward) {
+            Err(refusal) => env.reply(caller.reply_to, &key, Response::Refused(refusal)),
+            Ok((placement, Some(owner))) => {
+                self.forwards.start(env, caller, owner, placement, request);
+            }
+            Ok((placement, None)) => {
+                self.in_flight.start(env, self.actors, caller, placement, &request);
+            }
+        }
+    }
+
+    /// Validates a request. Returns its placement and the owner to forward it to, or `None` to
+    /// coordinate it locally.
+    fn route<'a>(
+        &self,
+        env: &Env<'a>,
+        key: RecordKey,
+        request: &Request,
+        may_forward: bool,
+    ) -> Result<(Placement<'a>, Option<NodeId>), Refusal> {
+        let bytes = self.in_flight.object_bytes() + self.forwards.object_bytes();
+        if self.in_flight.waiting() + self.forwards.waiting() >= env.config.max_pending
+            || bytes >= env.config.max_object_bytes
+        {
+            return Err(Refusal::Overloaded);
+        }
+
+        let bucket = env.bucket(&key).ok_or(Refusal::UnknownBucket)?;
+        let quorum = validate::quorum_of(request, bucket, env.config)?;
+
+        // The cancellation of an add_id at or below the floor may have been reaped, so a retry
+        // could resurrect the addition.
+        let floor = env.view.reaped().floor;
+        mutant!(ReapWithoutFloor, let floor = None);
+        if let Some(floor) = floor
+            && request.operation.oldest_addition().is_some_and(|id| id <= floor)
+        {
+            return Err(Refusal::TooOld(floor));
+        }
+
+        let is_member = env.view.is_member(env.me);
+        let is_local = request.operation.is_local();
+        if !is_member && env.view.lists(env.me) && !is_local {
+            // This node was removed and is draining, so it accepts no requests.
+            return Err(Refusal::NotReady);
+        }
+
+        let is_own = env.owns(&key, bucket) || is_local;
+        let owners = env.view.owners(key.partition, bucket.n);
+        let is_write = !request.operation.is_read() && !is_local;
+        if bucket.spread == Spread::Zone && is_write {
+            let zones = env.view.zones(owners.iter().copied()) as u8;
+            if zones < quorum {
+                return Err(Refusal::TooFewZones { asked: quorum, zones });
+            }
+        }
+
+        // A non-owner prefers to forward the request to the nearest owner that it does not suspect.
+        // Without fallbacks only an owner may coordinate a write, even if all owners are suspected.
+        let needs_owner = !env.config.fallbacks && is_write && !is_own;
+        let mut owner = None;
+        if may_forward && !is_own {
+            let access = Access::of(&request.operation);
+            let trusted = owners.iter().copied().filter(|owner| !env.is_suspected(*owner));
+            owner = trusted.min_by_key(|owner| env.distance(*owner, owners, access));
+            if owner.is_none() && needs_owner {
+                owner = owners.first().copied();
+            }
+        }
+
+        if owner.is_none() {
+            if needs_owner || (!is_member && !is_own) {
+                return Err(Refusal::NotReady);
+            }
+            // Forwarding stores nothing here, so it needs no space.
+            if !admission::has_space_for_request(env.space, request) {
+                return Err(Refusal::DiskFull);
+            }
+        }
+        Ok((Placement { key, bucket, quorum }, owner))
+    }
+
+    /// Coordinates a request locally after forwarding has failed.
+    pub(crate) fn take_back(&mut self, env: &mut Env<'_>, back: Option<TakenBack>) {
+        if let Some(TakenBack { caller, request }) = back {
+            self.take(env, caller, request, false);
+        }
+    }
+
+    /// Coordinates a request that another node has forwarded.
+    fn forwarded(&mut self, env: &mut Env<'_>, from: NodeId, request: RequestId, asked: Request) {
+        let coordinator = env.incarnation;
+        mutant!(ReuseRequestIds, let coordinator = crate::id::Incarnation(0));
+        let id = RequestId { coordinator, ..request };
+        let caller = Caller { id, reply_to: ReplyTo::peer(from, request) };
+        self.take(env, caller, asked, false);
+    }
+
+    pub(crate) fn message(&mut self, env: &mut Env<'_>, node: NodeId, message: Message) {
+        let Message { view, partition, body } = message;
+        let from = Sender { node, view };
+        if !admission::admit(env, from, partition, &body) {
+            return;
+        }
+
+        let placed = |key| RecordKey { partition, key };
+        let tree = |n| TreeId { partition, n };
+        match body {
+            Body::Put { request, slot, key, object } => {
+                let key = placed(key);
+                let ok = Body::PutOk { request, slot };
+                if let Merged::Held = own_copy::merge(env, &key, &object, Some(slot)) {
+                    env.acknowledge(node, env.message(partition, ok));
+                }
+            }
+            Body::PutOk { request, slot } => self.in_flight.put_ok(env, from, request, slot),
+            Body::Get { request, key } => {
+                let result = own_copy::read_result(env, &placed(key));
+                env.send(node, partition, Body::GetOk { request, result });
+            }
+            Body::GetOk { request, result } => self.in_flight.get_ok(env, from, request, result),
+            Body::Delta(body) => self.receive_delta(env, from, partition, body),
+            Body::Repair { key, object } => own_copy::repair(env, &placed(key), &object),
+            Body::Handoff { offers } => transfer::receive_offers(env, node, partition, &offers),
+            Body::HandoffOk { receipts } => self.receive_receipts(env, from, partition, &receipts),
+            Body::Sync { n, requester, after, until, known } => {
+                let request = PageRequest { id: tree(n), requester, after, until, known };
+                catch_up::send_page(env, from, request);
+            }
+            Body::SyncPage { n, requester, after, objects, next } => {
+                let page = SourcePage { id: tree(n), requester, after, objects, next };
+                self.catch_up.merge_page(env, from, page);
+            }
+            Body::Compare { n, sums, is_nonce } => {
+                anti_entropy::compare(env, node, tree(n), &sums, is_nonce);
+            }
+            Body::CompareOk { n, of, differing } => {
+                self.anti_entropy.compared(env, node, tree(n), of, differing.as_deref());
+                if let Some(pass) = &mut self.passes.running {
+                    pass.compared(env, node, tree(n), of, differing.as_deref());
+                }
+            }
+            Body::Keys { n, leaves, after, until, keys } => {
+                let page = KeyPage { id: tree(n), leaves, after, until, keys };
+                anti_entropy::compare_keys(env, node, &page);
+            }
+            Body::KeysOk { n, after, next, objects, wanted } => {
+                let reply = KeyPageReply { id: tree(n), after, next, objects, wanted };
+                self.anti_entropy.merge_reply(env, node, reply);
+            }
+            Body::Forward { request, asked } => self.forwarded(env, node, request, asked),
+            Body::ForwardOk { request, response } if self.in_flight.contains(request) => {
+                self.in_flight.relay_late_read(env, request, response);
+            }
+            Body::ForwardOk { request, response } => {
+                let back = self.forwards.respond(env, node, request, response);
+                self.take_back(env, back);
+            }
+            Body::Recover { key } => corruption::send_copy(env, node, placed(key)),
+            Body::RecoverOk { key, object, corrupt } => {
+                corruption::merge_copy(env, from, &placed(key), &object, corrupt);
+            }
+            Body::Judge => {
+                mutant!(ReapVerdictOnRequest, if self.reaping.judge_late(env, from) => return);
+                self.reaping.repeat_verdict(env, from, partition);
+            }
+            Body::JudgeOk { fit, incarnation } => {
+                self.reaping.add_verdict(env, from, fit, incarnation);
+            }
+            Body::Reap { floor, items } => {
+                reaping::drop_items(env, partition, floor, &items);
+            }
+            Body::Outdated => {} // The sender's newer view has already been reported.
+        }
+    }
+
+    /// Handles a peer's receipts. An acknowledgement counts for the hint, for the in-flight writes
+    /// that the hint includes, and for a barrier.
+    fn receive_receipts(
+        &mut self,
+        env: &mut Env<'_>,
+        from: Sender,
+        partition: Partition,
+        receipts: &[(Digest, Receipt)],
+    ) {
+        let mut moved = 0;
+        for offer in self.transfers.receive_receipts(env, from.node, partition, receipts) {
+            moved += offer.snapshot.object.size_hint();
+            if hints::record_receipt(env, from, &offer) {
+                self.in_flight.count_handoff_ack(env, from, &offer.key, &offer.snapshot.object);
+            }
+            if let Some(pass) = self.passes.running.as_mut().filter(|_| offer.is_held) {
+                pass.acknowledged(env, from, &offer.key, offer.snapshot.digest);
+            }
+        }
+        self.resume_handoff(env, moved);
+    }
+
+    /// Lets hinted handoff go on after a window has changed, by `moved` bytes if offers have ended.
+    pub(crate) fn resume_handoff(&mut self, env: &mut Env<'_>, moved: usize) {
+        hints::apply_receipts(env, |key| !self.transfers.expects_receipt(key));
+        self.handoff.resume(env, self.transfers, moved);
+    }
+
+    fn receive_delta(
+        &mut self,
+        env: &mut Env<'_>,
+        from: Sender,
+        partition: Partition,
+        body: DeltaBody,
+    ) {
+        let node = from.node;
+        let placed = |key| RecordKey { partition, key };
+        let respond = |env: &mut Env<'_>, request, slot, key, merged| match merged {
+            Some(Merged::Held) => {
+                let ok = env.message(partition, Body::PutOk { request, slot });
+                env.acknowledge(node, ok);
+            }
+            Some(Merged::UnknownBucket | Merged::NoSpace) => {}
+            None => env.send(node, partition, DeltaBody::PutLacks { request, slot, key }.into()),
+        };
+
+        match body {
+            DeltaBody::Put { request, slot, key, delta } => {
+                let key = placed(key);
+                let merged = own_copy::merge_delta(env, &key, &delta, Some(slot));
+                respond(env, request, slot, key.key, merged);
+            }
+            DeltaBody::Change { request, slot, key, change } => {
+                let key = placed(key);
+                let merged = own_copy::merge_change(env, &key, &change, slot);
+                respond(env, request, slot, key.key, merged);
+            }
+            DeltaBody::PutLacks { request, slot, key } => {
+                self.in_flight.resend_whole_object(env, node, request, slot, placed(key));
+            }
+            DeltaBody::Get { request, key, seen } => {
+                let body = match own_copy::read_result(env, &placed(key)) {
+                    ReadResult::Found(object) => {
+                        DeltaBody::GetOk { request, delta: Delta::new(&object, &seen) }.into()
+                    }
+                    result @ (ReadResult::Absent | ReadResult::Corrupt) => {
+                        Body::GetOk { request, result }
+                    }
+                };
+                env.send(node, partition, body);
+            }
+            DeltaBody::GetOk { request, delta } => {
+                self.in_flight.get_delta_ok(env, from, request, &delta);
+            }
+            DeltaBody::Repair { key, delta } => {
+                // If the delta's base is missing, the record has since been corrupted or lost, and
+                // other mechanisms repair it.
+                let _: Option<Merged> = own_copy::merge_delta(env, &placed(key), &delta, None);
+            }
+        }
+    }
+}
+
+#[cfg(feature = "mutants")]
+mod mutants {
+    use super::*;
+
+    /// `hash-depends-on-node`: moves a key to a partition that depends on this node's id.
+    pub(super) fn place_by_node(env: &Env<'_>, mut key: RecordKey) -> RecordKey {
+        key.partition.0 ^= env.me.0 as u32 % env.view.partitions().count();
+        key
+    }
+}
