@@ -1,6 +1,6 @@
 //! Configuration of a replica: timeouts, page sizes and limits.
 
-use crate::{bucket::Bucket, id::ClusterId, requests::limits::MAX_SIBLINGS};
+use crate::{bucket::Bucket, id::ClusterId, limits::MAX_SIBLINGS};
 
 /// A replica's settings, which are immutable while it runs.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]

@@ -109,3 +109,34 @@ impl fmt::Display for PutId {
         write!(f, "p{:x}", self.0)
     }
 }
+
+/// Serializes sorted, distinct add_ids as one byte string, 16 little-endian bytes each. A cart has
+/// thousands.
+pub(crate) mod add_ids {
+    use alloc::{sync::Arc, vec::Vec};
+
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    use crate::{id::AddId, serde_fields::check_ascending};
+
+    pub(crate) fn serialize<S: Serializer>(
+        ids: &[AddId],
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let bytes: Vec<[u8; 16]> = ids.iter().map(|id| id.0.to_le_bytes()).collect();
+        serializer.serialize_bytes(bytes.as_flattened())
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Arc<[AddId]>, D::Error> {
+        let (ids, []) = <&[u8]>::deserialize(from)?.as_chunks() else {
+            return Err(Error::custom("the cancelled add_ids are not 16 bytes each"));
+        };
+        if ids.is_empty() {
+            return Ok(Arc::default());
+        }
+        let ids: Arc<[AddId]> = ids.iter().map(|id| AddId(u128::from_le_bytes(*id))).collect();
+        check_ascending(ids, "the cancelled add_ids", |id| id)
+    }
+}

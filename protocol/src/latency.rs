@@ -15,7 +15,7 @@
 
 use core::time::Duration;
 
-use crate::request::Operation;
+use crate::requests::request::Access;
 
 /// The ceiling of [`fallback_delay`].
 pub const MAX_FALLBACK_DELAY: Duration = Duration::from_millis(500);
@@ -25,22 +25,6 @@ pub const MAX_HEDGE_DELAY: Duration = Duration::from_secs(1);
 pub(crate) const NEAR: Duration = Duration::from_millis(10);
 /// The number of samples behind an estimate.
 const WINDOW: usize = 8;
-
-/// The kinds of request that are measured separately, because only writes wait for an fsync.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub enum Access {
-    /// A read.
-    Read,
-    /// A write.
-    Write,
-}
-
-impl Access {
-    /// Returns the kind of a client's operation.
-    pub fn of(operation: &Operation) -> Self {
-        if operation.is_read() { Self::Read } else { Self::Write }
-    }
-}
 
 /// The expected response times of a peer.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]

@@ -11,7 +11,7 @@ use cartwheel_client::{
     ConnectOptions, Connection,
     ports::{self, Reservation},
 };
-use cartwheel_protocol::format::Formats;
+use cartwheel_protocol::wire_version::Formats;
 
 use crate::{
     cluster::{TestCluster, run},

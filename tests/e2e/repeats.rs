@@ -5,7 +5,7 @@ use std::{path::Path, time::Duration};
 
 use assert_cmd::Command;
 use cartwheel_client::{Client, Directory, Options, Target, ports::Reservation};
-use cartwheel_protocol::{format::Formats, ring::Layout};
+use cartwheel_protocol::{ring::Layout, wire_version::Formats};
 
 use crate::{
     bootstrap::{reserve, until},

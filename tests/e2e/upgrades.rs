@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 use assert_cmd::Command;
-use cartwheel_protocol::format::Formats;
+use cartwheel_protocol::wire_version::Formats;
 use serde_json::json;
 
 use super::campaigns::{RELAXED_TIMEOUTS, campaign};

@@ -3,7 +3,7 @@
 
 use cartwheel_simulator::protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, Spread},
-    latency::Access,
+    request::Access,
 };
 use serde::{Deserialize, Serialize};
 

@@ -61,7 +61,7 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
         &[
             "src/id.rs",
             "src/replica/coordinator/coordinate.rs",
-            "src/requests/limits.rs",
+            "src/limits.rs",
             "src/requests/request.rs",
             "src/requests/validate.rs",
         ],
@@ -81,8 +81,9 @@ const SUBJECTS: &[(&[&str], &[&str])] = &[
             "src/replica/repair/copies.rs",
             "src/client/retry",
             "src/replica/coordinator/sizes.rs",
-            "src/requests/stall.rs",
+            "src/requests/scan.rs",
             "src/serde_fields.rs",
+            "src/wire_version.rs",
         ],
     ),
     // These serve the whole data path.

@@ -13,7 +13,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cartwheel_protocol::{format, key::RecordKey, object::Object, record::Record};
+use cartwheel_protocol::{
+    format, key::RecordKey, object::Object, record::Record, wire_version::BASE_VERSION,
+};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
@@ -26,7 +28,7 @@ use crate::{
 pub const MAGIC: &[u8; 16] = b"CARTWHEEL BACKUP";
 
 /// The number of the format that this build reads and writes.
-pub const FORMAT: u32 = format::BASE_VERSION as u32;
+pub const FORMAT: u32 = BASE_VERSION as u32;
 
 /// The extension of a part's file name.
 pub(crate) const EXTENSION: &str = "cwb";

@@ -7,12 +7,12 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    BarrierStatus, PassScope,
-    format::{self, Formats},
+    BarrierStatus, PassScope, format,
     id::{AddId, ClusterId, NodeId},
     limits::{MAX_ADDITIONS, MAX_KEY},
     request::{Operation, Refusal, Request, Response},
     requests::check_addition,
+    wire_version::Formats,
 };
 pub use cartwheel_rpc::connect::ConnectionError;
 use cartwheel_rpc::{

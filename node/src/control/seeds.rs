@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use cartwheel_protocol::{format::Formats, membership::LastSeenIncarnation};
+use cartwheel_protocol::{membership::LastSeenIncarnation, wire_version::Formats};
 use cartwheel_rpc::{
     connect::{ConnectionError, dial},
     handshake::{HandshakeError, Hello, Kind, Refused, Welcome},

@@ -8,9 +8,9 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    format::Formats,
     id::{ClusterId, NodeId},
     view::ViewId,
+    wire_version::Formats,
 };
 use cartwheel_rpc::{
     codec::Frames,

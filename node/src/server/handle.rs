@@ -14,11 +14,10 @@ use cartwheel_protocol::{
     availability::Connectivity,
     expiry::Expiry,
     id::{AddId, ClusterId, Incarnation, NodeId},
-    latency::Access,
     membership::{LastSeenIncarnation, Stamped},
     mutants::{self, HAS_MUTANTS},
-    request::{Refusal, Request, Response},
-    requests::stall::refuse_forwarded,
+    queue::stall::refuse_forwarded,
+    request::{Access, Refusal, Request, Response},
     view::Epoch,
 };
 use cartwheel_rpc::{

@@ -41,8 +41,8 @@ use cartwheel_protocol::{
     BarrierStatus, Message, PassScope,
     id::{AddId, NodeId},
     membership::{LastSeenIncarnation, Stamped},
+    queue::stall,
     request::{Refusal, Request, Response},
-    requests::stall,
 };
 use cartwheel_rpc::{
     codec::FrameError,

@@ -10,10 +10,10 @@ use std::{
 
 use cartwheel_protocol::{
     BarrierStatus, Message, PassScope,
-    format::Formats,
     id::{AddId, ClusterId, NodeId},
     membership::{LastSeenIncarnation, Stamped},
     request::{Request, Response},
+    wire_version::Formats,
 };
 use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},

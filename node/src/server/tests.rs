@@ -7,11 +7,12 @@ use std::{path::Path, sync::Arc, time::Duration};
 use cartwheel_client::{Attempt, ConnectOptions, Connection, ConnectionError};
 use cartwheel_protocol::{
     context::{Binding, Context},
-    format::{self, DisjointFormats, Formats},
+    format,
     id::ClusterId,
+    queue::stall::MAX_COMMIT_AGE,
     request::{Operation, Refusal, Request, Response},
-    requests::stall::MAX_COMMIT_AGE,
     vector_clock::VersionVector,
+    wire_version::{BASE_VERSION, DisjointFormats, Formats},
 };
 use cartwheel_rpc::{
     codec::{Bytes, Frames, MAX_FRAME},
@@ -108,7 +109,7 @@ async fn invalid_frame_closes_only_its_connection() {
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
     let too_long = (MAX_FRAME as u32 + 1).to_be_bytes().to_vec();
     let other_format = vec![0, 0, 0, 3, 9, 0, 0];
-    let garbage = vec![0, 0, 0, 5, format::BASE_VERSION, 255, 255, 255, 255];
+    let garbage = vec![0, 0, 0, 5, BASE_VERSION, 255, 255, 255, 255];
     let mut closed = 0;
     for kind in [peer(), Kind::Client { origin: None }] {
         for bytes in [&too_long, &other_format, &garbage] {
@@ -224,7 +225,7 @@ async fn a_batch_that_cannot_be_decoded_is_refused_and_the_connection_ends() {
         let stream = greet(&cluster.addresses[0], peer()).await;
         let peer = PeerClient::new(
             client::Config::default(),
-            Frames::of_dialler(format::BASE_VERSION).over(stream),
+            Frames::of_dialler(BASE_VERSION).over(stream),
         );
         let peer = peer.spawn();
         let refused = peer.deliver(context::current(), batch).await;
@@ -244,7 +245,7 @@ async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
 
     let cluster = Cluster::start(&Limits::default()).await;
     let stream = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
-    let mut wire = Frames::<(), _>::of_dialler(format::BASE_VERSION).over(stream);
+    let mut wire = Frames::<(), _>::of_dialler(BASE_VERSION).over(stream);
     // These responses exceed the buffers of both sockets.
     *cluster.nodes[0].seeds.lock().unwrap() = vec![" ".repeat(1 << 20)];
     for id in 0..32 {
@@ -267,7 +268,7 @@ async fn borrower_leaves_a_buffered_call_to_the_owner() {
     node.will([Act::When(respond.clone(), WRITTEN)]);
     node.will((0..MAX_IN_FLIGHT).map(|_| Act::Silence));
     let stream = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
-    let mut wire = Frames::<(), _>::of_dialler(format::BASE_VERSION).over(stream);
+    let mut wire = Frames::<(), _>::of_dialler(BASE_VERSION).over(stream);
     // The last two calls share a write, so the server has buffered the one above its limit.
     for ids in [0..MAX_IN_FLIGHT - 1, MAX_IN_FLIGHT - 1..MAX_IN_FLIGHT + 1] {
         for id in ids.clone() {
@@ -290,7 +291,7 @@ async fn corrupt_requests_are_refused_before_dispatch() {
     let stream = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
     let api = ClientApiClient::new(
         client::Config::default(),
-        Frames::of_dialler(format::BASE_VERSION).over(stream),
+        Frames::of_dialler(BASE_VERSION).over(stream),
     );
     let api = api.spawn();
     let mut request = get(5_000);
@@ -426,7 +427,7 @@ async fn extreme_deadlines_are_clamped_or_refused() {
     let cluster = Cluster::start(&Limits::default()).await;
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
     let stream = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
-    let frames = Frames::<tarpc::Response<ClientApiResponse>, _>::of_dialler(format::BASE_VERSION);
+    let frames = Frames::<tarpc::Response<ClientApiResponse>, _>::of_dialler(BASE_VERSION);
     let mut wire = frames.over(stream);
     let mut context = context::current();
     context.deadline += Duration::from_secs(100 * 365 * 24 * 3_600);
@@ -440,7 +441,7 @@ async fn extreme_deadlines_are_clamped_or_refused() {
 
     // A request whose deadline overflows `Instant`.
     let mut stream = greet(&cluster.addresses[0], Kind::Client { origin: None }).await;
-    let mut frame = vec![0, 0, 0, 13, format::BASE_VERSION, 0];
+    let mut frame = vec![0, 0, 0, 13, BASE_VERSION, 0];
     frame.extend([255; 9]);
     frame.extend([1, 0]);
     stream.write_all(&frame).await.unwrap();

@@ -195,7 +195,7 @@ async fn respond(
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_protocol::{format::Formats, id::NodeId};
+    use cartwheel_protocol::{id::NodeId, wire_version::Formats};
     use cartwheel_rpc::handshake::{Kind, Refused::NotServing};
     use tokio::sync::Barrier;
 

@@ -3,11 +3,10 @@
 
 use std::{fs, io, path::Path};
 
-use cartwheel_protocol::{format::BASE_VERSION, id::ClusterId};
+use cartwheel_protocol::{id::ClusterId, wire_version::BASE_VERSION};
+use cartwheel_rpc::ids::parse_node_id;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
-
-use cartwheel_rpc::ids::parse_node_id;
 
 use super::{Binding, StoreError, StoreId};
 use crate::{engine::EngineKind, system::durable};

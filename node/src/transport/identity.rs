@@ -7,12 +7,12 @@ use std::sync::{
 };
 
 use cartwheel_protocol::{
-    format::Formats,
     id::{ClusterId, NodeId},
     membership::{
         Claim, IdentityResponse, IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations,
         Run, judge,
     },
+    wire_version::Formats,
 };
 use cartwheel_rpc::{
     handshake::{Hello, HelloResponse, Kind},

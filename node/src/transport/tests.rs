@@ -11,7 +11,7 @@ use cartwheel_client::{ConnectOptions, Connection};
 use cartwheel_protocol::{
     Message,
     bucket::BucketName,
-    format::{self, Formats},
+    format,
     id::{Incarnation, NodeId},
     key::Key,
     membership::{
@@ -20,6 +20,7 @@ use cartwheel_protocol::{
     },
     request::{Operation, Request},
     ring::{Command, Staged, StagedChange},
+    wire_version::{BASE_VERSION, Formats},
 };
 use cartwheel_rpc::{
     connect::ConnectionError,
@@ -94,7 +95,7 @@ pub(crate) fn get(timeout_ms: u32) -> Request {
 pub(crate) async fn greet(address: &str, kind: Kind) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let cluster = Some(CLUSTER);
-    let formats = Formats { newest: format::BASE_VERSION, ..Formats::SUPPORTED };
+    let formats = Formats { newest: BASE_VERSION, ..Formats::SUPPORTED };
     let hello = Hello { kind, cluster, formats };
     handshake::greet(&mut stream, &hello, Duration::from_secs(5)).await.unwrap();
     stream
@@ -298,7 +299,7 @@ async fn silent_peer() -> (String, JoinHandle<()>) {
             let welcome = handshake::Welcome {
                 cluster: CLUSTER,
                 node: node_id(0),
-                format: format::BASE_VERSION,
+                format: BASE_VERSION,
                 run: Run::UNKNOWN,
             };
             handshake::receive(&mut stream, Duration::from_secs(5), |_| {

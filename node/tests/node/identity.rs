@@ -10,10 +10,10 @@ use std::{
 use cartwheel_client::handshake::{HandshakeError, Hello, Kind, Refused, query_identity};
 use cartwheel_node::{EngineKind, Node, NodeConfig, NodeError, Options};
 use cartwheel_protocol::{
-    format::Formats,
     id::{ClusterId, Incarnation, NodeId},
     membership::IncarnationHistory,
     request::{Request, Response},
+    wire_version::Formats,
 };
 use tokio::{net::TcpStream, task::JoinHandle};
 

@@ -5,8 +5,9 @@ use core::time::Duration;
 
 use crate::{
     id::NodeId,
-    latency::{Access, NEAR, Samples, distance},
+    latency::{NEAR, Samples, distance},
     request::Response,
+    requests::request::Access,
 };
 
 /// The assumed round trip to a zone in which no node has been measured.

@@ -33,8 +33,10 @@ use crate::{
     bucket::{Bucket, BucketName, Kind},
     id::{AddId, NodeId},
     key::{Key, Partition},
-    replica::{CopyPage, CopyQuery},
-    requests::request::{Operation, Refusal, Request, Response},
+    requests::{
+        request::{Operation, Refusal, Request, Response},
+        scan::{CopyPage, CopyQuery},
+    },
     ring::view::{View, ViewId},
     versions::{
         context::Context,

@@ -7,8 +7,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    format::{BASE_VERSION, postcard_io},
+    format::postcard_io,
     versions::context::{Binding, Context, CorruptContext},
+    wire_version::BASE_VERSION,
 };
 
 const CHECKSUM_BYTES: usize = 8;

@@ -21,7 +21,6 @@
 
 mod bound;
 mod context;
-mod negotiation;
 mod postcard_io;
 mod record_key;
 mod size;
@@ -35,7 +34,6 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::bound::{decode_bound, encode_bound, encoded_len};
 pub use self::{
-    negotiation::{DisjointFormats, Formats},
     record_key::{parse_record_key, record_key_bytes},
     size::{message_size_hint, request_size_hint, response_size_hint},
 };
@@ -47,11 +45,8 @@ use crate::{
     requests::request::{Request, Response},
     ring::view::View,
     versions::context::CorruptContext,
+    wire_version::{BASE_VERSION, Formats},
 };
-
-/// The version that introduced every encoding, message and command of this crate. The numbers 1
-/// and 2 were never released, and are refused.
-pub const BASE_VERSION: u8 = 3;
 
 /// An error from decoding a value.
 #[derive(Clone, Debug, Eq, PartialEq)]

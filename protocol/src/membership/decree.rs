@@ -6,9 +6,9 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    format::BASE_VERSION,
     ring::{Staged, reap_page::Reaped},
     serde_fields::fixed,
+    wire_version::BASE_VERSION,
 };
 
 /// A Paxos ballot number, ordered by round and then by proposer.

@@ -6,7 +6,6 @@ use core::fmt;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
-    format::BASE_VERSION,
     id::NodeId,
     membership::{
         decree::{Ballot, Proposal, Vote},
@@ -17,6 +16,7 @@ use crate::{
         view::{View, ViewId},
     },
     serde_fields::{ascending, ascending_by},
+    wire_version::BASE_VERSION,
 };
 
 /// A summary of a node's gossip state, from which the receiver computes the updates to send.

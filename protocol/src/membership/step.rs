@@ -8,7 +8,6 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    format::BASE_VERSION,
     id::NodeId,
     membership::{
         decree::{Ballot, Vote},
@@ -21,6 +20,7 @@ use crate::{
         Command, Staged,
         view::{Epoch, View},
     },
+    wire_version::BASE_VERSION,
 };
 
 /// An input to the membership state machine.

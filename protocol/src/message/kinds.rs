@@ -2,7 +2,7 @@
 //! wire versions.
 
 use super::{Body, DeltaBody, Message};
-use crate::format::BASE_VERSION;
+use crate::wire_version::BASE_VERSION;
 
 /// The names of all message kinds, as printed in traces.
 pub const MESSAGE_KINDS: [&str; 27] = [

@@ -25,6 +25,7 @@
 mod lane;
 mod shares;
 mod shedder;
+pub mod stall;
 mod window;
 
 use alloc::{

@@ -3,12 +3,10 @@
 use crate::{
     bucket::{Bucket, SYSTEM_BUCKET},
     key::{Key, Partition, RecordKey},
+    limits::MAX_KEY,
     message::{Body, Sender},
     replica::{env::Env, step::FreeSpace},
-    requests::{
-        limits::MAX_KEY,
-        request::{Operation, Refusal, Request, Response},
-    },
+    requests::request::{Operation, Refusal, Request, Response},
     versions::object::Object,
 };
 

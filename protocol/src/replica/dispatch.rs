@@ -5,7 +5,6 @@ use crate::{
     bucket::Spread,
     id::{NodeId, RequestId},
     key::{Partition, RecordKey},
-    latency::Access,
     merkle::TreeId,
     message::{Body, DeltaBody, Message, ReadResult, Receipt, Sender},
     replica::{
@@ -30,7 +29,7 @@ use crate::{
         },
     },
     requests::{
-        request::{Refusal, Request, Response},
+        request::{Access, Refusal, Request, Response},
         validate::{self, Placement},
     },
     versions::{delta::Delta, object::Digest},

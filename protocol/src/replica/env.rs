@@ -12,7 +12,7 @@ use crate::{
     id::{Incarnation, NodeId},
     invariants::invariant,
     key::{Partition, RecordKey, Shard},
-    latency::{self, Access, Latency},
+    latency::{self, Latency},
     message::{Body, Message},
     record::Storage,
     replica::{
@@ -24,7 +24,7 @@ use crate::{
         },
         step::{Effect, Effects, FreeSpace, Report, SyncToken, Timer},
     },
-    requests::request::Response,
+    requests::request::{Access, Response},
     ring::view::View,
     versions::object::MergePolicy,
 };

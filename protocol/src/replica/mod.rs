@@ -21,10 +21,7 @@ use alloc::{
 
 pub use self::{
     coordinator::availability,
-    repair::{
-        barrier::{Barrier, BarrierStatus, PassScope},
-        copies::{CopyPage, CopyQuery},
-    },
+    repair::barrier::{Barrier, BarrierStatus, PassScope},
     step::{
         Compared, Effect, Effects, FreeSpace, Freed, Input, ReapEnd, ReapRun, Report, SyncToken,
         Timer,
@@ -65,7 +62,10 @@ use crate::{
     merkle::{KeptTrees, Sum, TreeId},
     message::Message,
     record::Storage,
-    requests::request::{Refusal, Request, Response},
+    requests::{
+        request::{Refusal, Request, Response},
+        scan::{CopyPage, CopyQuery},
+    },
     ring::view::View,
 };
 

@@ -5,9 +5,10 @@ use core::time::Duration;
 
 use crate::{
     id::{NodeId, RequestId},
-    latency::{Access, Latency, Samples},
+    latency::{Latency, Samples},
     message::{Body, DeltaBody, Message},
     replica::step::Input,
+    requests::request::Access,
 };
 
 /// A timed request counts as lost after this long, and the next one is timed instead.

@@ -1,11 +1,10 @@
 //! The API between clients and replicas (paper §4.1).
 //!
-//! [`request`] defines operations, responses and refusals, and [`limits`] their bounds, which
-//! `validate.rs` enforces. [`stall`] chooses the refusal of a node whose disk hangs.
+//! [`request`] defines operations, responses and refusals, and `scan.rs` the pages of a scan.
+//! `validate.rs` checks a request against its bucket and the [limits](crate::limits).
 
-pub mod limits;
 pub mod request;
-pub mod stall;
+pub(crate) mod scan;
 pub(crate) mod validate;
 
 pub use validate::check_addition;

@@ -4,11 +4,8 @@ use crate::{
     bucket::{Bucket, Kind},
     config::Config,
     key::RecordKey,
-    latency::Access,
-    requests::{
-        limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
-        request::{Operation, Refusal, Request},
-    },
+    limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
+    requests::request::{Access, Operation, Refusal, Request},
     versions::{
         context::Binding,
         object::{Addition, Object},

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     bucket::{Bucket, BucketName, RestoreId, Spread},
-    format::BASE_VERSION,
     id::{NodeId, Zone},
+    wire_version::BASE_VERSION,
 };
 
 /// A node's entry in a layout.

@@ -4,7 +4,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{format::BASE_VERSION, ring::command::Command, serde_fields::fixed};
+use crate::{ring::command::Command, serde_fields::fixed, wire_version::BASE_VERSION};
 
 /// A staged change. It spreads by gossip and waits until a decree settles it.
 #[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use cartwheel_protocol::{
-    format::{BASE_VERSION, Formats},
     id::{NodeId, Zone},
     key::Partitions,
     membership::{
@@ -13,6 +12,7 @@ use cartwheel_protocol::{
     },
     ring::{Command, Layout, Member},
     view::View,
+    wire_version::{BASE_VERSION, Formats},
 };
 use cartwheel_simulator::scripted::members::{bucket, change};
 

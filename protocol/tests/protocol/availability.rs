@@ -7,8 +7,7 @@ use cartwheel_protocol::{
     availability::Connectivity,
     bucket::{Bucket, BucketName, Kind, Spread},
     id::NodeId,
-    latency::Access,
-    request::{Operation, Request, Response},
+    request::{Access, Operation, Request, Response},
     ring::{Command, Member},
 };
 use cartwheel_simulator::scripted::{Replicas, Setup};

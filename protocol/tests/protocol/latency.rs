@@ -8,9 +8,9 @@ use cartwheel_protocol::{
     client::Coordinators,
     id::{ClusterId, Incarnation, NodeId, Zone},
     key::{Partitions, RecordKey},
-    latency::{Access, Latency, hedge_delay},
+    latency::{Latency, hedge_delay},
     record::Record,
-    request::{Operation, Request, Response},
+    request::{Access, Operation, Request, Response},
     ring::{Layout, Member},
     view::View,
 };

@@ -20,9 +20,9 @@ use cartwheel_client::{
     verdict::{lost_majority, state_of},
 };
 use cartwheel_protocol::{
-    format::Formats,
     id::{NodeId, Zone},
     ring::{Command, Member, StagedChange},
+    wire_version::Formats,
 };
 
 pub(crate) use self::{
@@ -34,7 +34,6 @@ use crate::{
     exit::{Exit, Failure},
     output,
 };
-
 use follow::Follower;
 use loss::{ACCEPT_LOSS, FORCE, Loss, may_lose_replicas, unconfirmed};
 use show::show_plan;

@@ -12,8 +12,7 @@ use cartwheel_simulator::{
         context::Context,
         id::PutId,
         key::Key,
-        latency::Access,
-        request::{Operation, Refusal, Request, Response},
+        request::{Access, Operation, Refusal, Request, Response},
     },
 };
 

@@ -19,9 +19,8 @@ use cartwheel_simulator::{
         context::{Binding, Context},
         id::{NodeId, PutId},
         key::Key,
-        latency::Access,
         object::Object,
-        request::{Operation, Request, Response},
+        request::{Access, Operation, Request, Response},
         view::View,
     },
 };

@@ -8,8 +8,8 @@ use std::time::Duration;
 use cartwheel_protocol::{
     Message,
     id::NodeId,
+    queue::stall,
     request::{Refusal, Response},
-    requests::stall,
 };
 
 use super::Cluster;

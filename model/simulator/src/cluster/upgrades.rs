@@ -9,10 +9,11 @@
 
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
-    format::{Formats, decode_persistent_state, encode_persistent_state},
+    format::{decode_persistent_state, encode_persistent_state},
     id::NodeId,
     membership::{Decree, MemberInput, MemberMessage, MemberTimer, Proposal, StagedChange},
     ring::Command,
+    wire_version::Formats,
 };
 
 use super::{Cluster, Purpose};

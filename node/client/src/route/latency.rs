@@ -7,8 +7,7 @@ use std::{
 
 use cartwheel_protocol::{
     client::retry::Expected,
-    latency::Access,
-    request::{Operation, Response},
+    request::{Access, Operation, Response},
 };
 
 use super::{InFlight, Route, Routes};

@@ -2,14 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use cartwheel_client::{Attempt, ConnectOptions, Connection, handshake, handshake::HelloResponse};
+use cartwheel_client::{
+    Attempt, ConnectOptions, Connection,
+    handshake::{self, HelloResponse},
+};
 use cartwheel_protocol::{
     bucket::BucketName,
-    format::BASE_VERSION,
     id::PutId,
     key::Key,
     membership::Run,
     request::{Operation, Request},
+    wire_version::BASE_VERSION,
 };
 use tokio::net::TcpListener;
 

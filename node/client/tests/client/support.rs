@@ -26,6 +26,7 @@ use cartwheel_protocol::{
     request::{Request, Response},
     ring::{Layout, Member},
     view::View,
+    wire_version::BASE_VERSION,
 };
 use cartwheel_rpc::{
     codec::{Bytes, EncodedResponse, Frames},
@@ -182,7 +183,7 @@ impl ClientApi for Link {
 }
 
 fn welcome(cluster: ClusterId, node: NodeId) -> Welcome {
-    Welcome { cluster, node, format: format::BASE_VERSION, run: Run::UNKNOWN }
+    Welcome { cluster, node, format: BASE_VERSION, run: Run::UNKNOWN }
 }
 
 /// Serves connections until it is aborted, which closes them all.

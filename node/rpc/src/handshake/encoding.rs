@@ -1,9 +1,9 @@
 //! Encoding of the handshake's frames, by hand: it is the same in all builds.
 
 use cartwheel_protocol::{
-    format::{DisjointFormats, Formats},
     id::{ClusterId, Incarnation, NodeId},
     membership::{IdentityResponse, IncarnationHistory, LastSeenIncarnation, Run},
+    wire_version::{DisjointFormats, Formats},
 };
 use serde::{Serialize, de::DeserializeOwned};
 

@@ -28,9 +28,9 @@ mod encoding;
 use std::{io, time::Duration};
 
 use cartwheel_protocol::{
-    format::{DisjointFormats, Formats},
     id::{ClusterId, NodeId},
     membership::{IdentityResponse, IncarnationHistory, LastSeenIncarnation, Run},
+    wire_version::{DisjointFormats, Formats},
 };
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},

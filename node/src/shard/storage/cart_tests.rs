@@ -11,6 +11,7 @@ use cartwheel_protocol::{
     record::HintTargets,
     vector_clock::{Actor, Dot, VersionVector},
     view::ViewId,
+    wire_version::BASE_VERSION,
 };
 use proptest::prelude::*;
 
@@ -223,7 +224,7 @@ fn compare_with_plain_storage(kind: EngineKind, steps: Vec<(u8, Step)>) {
     let dir = tempfile::tempdir().expect("a directory");
     let options = Options { fdatasync: false, ..Options::default() };
     let engine = engine::open(kind, &kind.dir(dir.path()), &options).expect("a store");
-    let mut shard = Fixture::new(engine.clone(), format::BASE_VERSION);
+    let mut shard = Fixture::new(engine.clone(), BASE_VERSION);
     let mut plain = BTreeMap::<RecordKey, Record>::new();
     let mut durable = plain.clone();
 

@@ -10,10 +10,10 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    format::Formats,
     id::{ClusterId, NodeId},
     membership::Run,
     ring::Layout,
+    wire_version::Formats,
 };
 use cartwheel_rpc::{
     bootstrap::{BootstrapId, NewCluster, WaitingNode},

@@ -22,7 +22,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_protocol::{format::Formats, id::ClusterId, ring::Layout};
+use cartwheel_protocol::{id::ClusterId, ring::Layout, wire_version::Formats};
 use cartwheel_rpc::{
     bootstrap::{NewCluster, WaitingNode},
     connect::{ConnectionError, dial},

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     format::{self, encoded_len},
     id::AddId,
-    requests::{limits::MAX_ADDITIONS, validate::check_addition},
+    limits::MAX_ADDITIONS,
+    requests::validate::check_addition,
     versions::{
         context::Binding,
         object::{Addition, Object},

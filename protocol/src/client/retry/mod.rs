@@ -16,7 +16,7 @@
 //!
 //! While an owner is overloaded, an operation asks no other nodes than owners: they would forward a
 //! hot key past the owners' queues, or store hints for it. An owner whose disk has
-//! [stalled](crate::requests::stall) counts as down instead.
+//! [stalled](crate::queue::stall) counts as down instead.
 
 mod attempts;
 mod budget;

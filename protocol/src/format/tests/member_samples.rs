@@ -5,7 +5,6 @@ use alloc::{sync::Arc, vec, vec::Vec};
 use super::samples;
 use crate::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
-    format::BASE_VERSION,
     id::{AddId, Incarnation, NodeId, Zone},
     key::{Partition, Partitions},
     membership::{
@@ -18,6 +17,7 @@ use crate::{
         reap_page::{ReapPage, Reaped},
         view::{Change, View, ViewBump, ViewId},
     },
+    wire_version::BASE_VERSION,
 };
 
 pub(super) fn member(id: u64) -> Member {

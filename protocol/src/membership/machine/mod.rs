@@ -18,7 +18,6 @@ use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
 pub use self::{clocks::allowed_floor, upgrade::OldNodes};
 use crate::{
-    format::Formats,
     id::NodeId,
     invariants::{debug_invariant, invariant},
     membership::{
@@ -38,6 +37,7 @@ use crate::{
         Command, Staged,
         view::{Epoch, View, ViewId},
     },
+    wire_version::Formats,
 };
 
 /// The settings of a node's membership. They do not change while the node runs.

@@ -13,10 +13,12 @@ use crate::{
     bucket::Bucket,
     id::NodeId,
     key::{Key, Partition, RecordKey},
-    latency::Access,
     message::{ReadResult, Sender},
     replica::coordinator::quorum::{read::Get, write::Put},
-    requests::validate::{Placement, default_quorum},
+    requests::{
+        request::Access,
+        validate::{Placement, default_quorum},
+    },
     ring::view::View,
     versions::object::Object,
 };

@@ -13,7 +13,6 @@ use alloc::collections::BTreeMap;
 use crate::{
     id::{NodeId, RequestId},
     key::RecordKey,
-    latency::Access,
     message::Body,
     replica::{
         coordinator::{
@@ -24,7 +23,7 @@ use crate::{
         step::Timer,
     },
     requests::{
-        request::{Refusal, Request, Response},
+        request::{Access, Refusal, Request, Response},
         validate::Placement,
     },
 };

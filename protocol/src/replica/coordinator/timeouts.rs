@@ -3,11 +3,11 @@
 use core::time::Duration;
 
 use crate::{
-    latency::Access,
     replica::{
         coordinator::quorum::{read::Get, write::Put},
         env::Env,
     },
+    requests::request::Access,
 };
 
 /// The number of response timeouts for which a sloppy read waits for its owners. At their floor

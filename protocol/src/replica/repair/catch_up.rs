@@ -30,7 +30,6 @@ use crate::{
     id::{Incarnation, NodeId},
     invariants::{debug_invariant, invariant},
     key::{Key, RecordKey},
-    latency::Access,
     merkle::TreeId,
     message::{Body, Sender},
     record::{Record, Stored},
@@ -40,6 +39,7 @@ use crate::{
         repair::pages::{self, Backoff, PageLimit, PartitionPage},
         step::{Effect, Report, SyncToken, Timer},
     },
+    requests::request::Access,
     ring::view::{View, ViewId},
     versions::object::{Digest, Object},
 };

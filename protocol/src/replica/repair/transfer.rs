@@ -17,7 +17,6 @@ use core::time::Duration;
 use crate::{
     id::NodeId,
     key::{Partition, RecordKey},
-    latency::Access,
     message::{Body, Offer, Receipt},
     record::Stored,
     replica::{
@@ -27,6 +26,7 @@ use crate::{
         repair::pages::Backoff,
         step::Timer,
     },
+    requests::request::Access,
     versions::object::{Digest, Object},
 };
 

@@ -13,11 +13,10 @@ use crate::{
     id::NodeId,
     invariants::invariant,
     key::RecordKey,
-    latency::Access,
     message::ReadResult,
     replica::{coordinator::owners::are_outdated, env::Env},
     requests::{
-        request::{Refusal, Response},
+        request::{Access, Refusal, Response},
         validate::Placement,
     },
     ring::view::{View, ViewId},

@@ -1,5 +1,5 @@
-//! Limits on client requests, enforced in `validate.rs`. Merges ignore them, because replicas that
-//! diverged within the limits must still converge.
+//! Limits on client requests, enforced in `requests/validate.rs`. Merges ignore them, because
+//! replicas that diverged within the limits must still converge.
 
 /// The maximum length of a key, in bytes.
 pub const MAX_KEY: usize = 1_024;

@@ -1,6 +1,11 @@
-//! Format negotiation: the two sides of a handshake use the highest format that both support.
+//! Wire versions (rule U1): the formats that this build supports. The two sides of a handshake use
+//! the highest that both support.
 
 use core::fmt;
+
+/// The version that introduced every encoding, message and command of this crate. The numbers 1
+/// and 2 were never released, and are refused.
+pub const BASE_VERSION: u8 = 3;
 
 /// An inclusive range of format versions.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
