@@ -1,5 +1,5 @@
-//! Dispatch: chooses the coordinator of each request, responds to the puts and gets of other
-//! coordinators, and routes all other messages to the modules that handle them.
+//! Dispatch: passes each input to the subsystems that handle it. It also chooses the coordinator of
+//! each request, and responds to the puts and gets of other coordinators.
 
 use crate::{
     bucket::Spread,
@@ -18,45 +18,169 @@ use crate::{
         env::Env,
         own_copy::{self, Merged},
         repair::{
-            anti_entropy::{self, AntiEntropy},
+            anti_entropy::{self, AntiEntropy, tree_scan},
             barrier::passes::Passes,
             catch_up::{self, CatchUp, PageRequest, SourcePage},
-            corruption,
+            corruption::{self, accept_loss},
             hinted_handoff::hints::{self, Handoff},
             pages::{KeyPage, KeyPageReply},
+            purge,
             reaping::{self, Reaping},
             transfer::{self, Transfers},
         },
+        step::{Effect, Input, Report, SyncToken, Timer},
     },
     requests::{
         request::{Access, Refusal, Request, Response},
         validate::{self, Placement},
     },
+    ring::view::View,
     versions::{delta::Delta, object::Digest},
 };
 
 /// Mutable references to a replica's subsystems, each of which owns its state.
-pub(crate) struct Concerns<'a> {
-    pub(crate) actors: &'a mut Actors,
-    pub(crate) in_flight: &'a mut InFlight,
-    pub(crate) forwards: &'a mut Forwards,
-    pub(crate) handoff: &'a mut Handoff,
-    pub(crate) transfers: &'a mut Transfers,
-    pub(crate) catch_up: &'a mut CatchUp,
-    pub(crate) anti_entropy: &'a mut AntiEntropy,
-    pub(crate) passes: &'a mut Passes,
-    pub(crate) reaping: &'a mut Reaping,
+pub(super) struct Concerns<'a> {
+    pub(super) actors: &'a mut Actors,
+    pub(super) in_flight: &'a mut InFlight,
+    pub(super) forwards: &'a mut Forwards,
+    pub(super) handoff: &'a mut Handoff,
+    pub(super) transfers: &'a mut Transfers,
+    pub(super) catch_up: &'a mut CatchUp,
+    pub(super) anti_entropy: &'a mut AntiEntropy,
+    pub(super) passes: &'a mut Passes,
+    pub(super) reaping: &'a mut Reaping,
 }
 
 impl Concerns<'_> {
+    /// Handles an input that `env` already reflects. `before` is the view that a new one replaced.
+    pub(super) fn input(&mut self, env: &mut Env<'_>, input: Input, before: Option<&View>) {
+        match input {
+            Input::Request { number, request } => {
+                let caller =
+                    Caller { id: request_id(env, number), reply_to: ReplyTo::client(number) };
+                self.take(env, caller, request, true);
+            }
+            Input::Abandon { number } => {
+                let id = request_id(env, number);
+                self.in_flight.abandon_read(env, id);
+                self.forwards.abandon_read(env, id);
+            }
+            Input::Message { from, message } => {
+                env.report_response(from);
+                if message.view > env.view.id() {
+                    env.effects.push(Effect::Report(Report::Newer(from)));
+                }
+                mutant!(AckNoopBeforeSync, return mutants::ack_early(self, env, from, message));
+                self.message(env, from, message);
+            }
+            Input::Timeout(timer) => self.timeout(env, timer),
+            Input::Synced(token) => self.synced(env, token),
+            Input::View(_) => self.adopt(env, before),
+            Input::Suspect { suspected: true, .. } => self.catch_up.fail_over(env),
+            Input::Suspect { node, suspected: false } => {
+                self.transfers.resume(env, node);
+                self.reaping.trust(env, node);
+            }
+            Input::Connection { node, is_open: true } => {
+                self.transfers.resume(env, node);
+                self.catch_up.reconnect(env, node);
+                env.trees.busy.forget_partner(node);
+            }
+            Input::Connection { is_open: false, .. } => {
+                self.in_flight.advance_waiting_gets(env);
+                self.catch_up.fail_over(env);
+            }
+            Input::Reap(run) => self.reaping.start(env, run),
+            Input::Barrier(scope) => self.passes.request(env, scope),
+            Input::Latency { .. } | Input::Space(_) => {}
+        }
+    }
+
+    fn adopt(&mut self, env: &mut Env<'_>, before: Option<&View>) {
+        env.effects.push(Effect::Report(Report::Adopted(env.view.id())));
+        let epoch = before.map(|view| view.id().epoch());
+        let is_bump = epoch == Some(env.view.id().epoch());
+        self.reaping.adopt(env, before.is_none());
+
+        // Requests in flight hold objects, which must not bring purged or reaped data back.
+        let fence = before.and_then(|view| view.reaped().fence);
+        let deleted = |view| purge::deleted_buckets(view).count();
+        let has_deletion = deleted(env.view) > before.map_or(0, deleted);
+        if has_deletion {
+            self.reaping.start_purge(env);
+        }
+        if has_deletion || env.view.reaped().fence > fence {
+            self.in_flight.forget_objects(env);
+        }
+
+        tree_scan::adopt(env, before.is_none());
+        self.anti_entropy.adopt(env, is_bump);
+        self.in_flight.adopt(env);
+        self.transfers.clear(env);
+        self.handoff.adopt(env, is_bump);
+
+        // A bump changes no owners, so catch-up and barriers continue across it.
+        if !is_bump {
+            self.catch_up.start(env);
+            self.passes.end_session();
+        }
+        if let Some(pass) = &mut self.passes.running {
+            pass.repeat_offers(env);
+        }
+        corruption::adopt(env, before.is_none());
+    }
+
+    fn timeout(&mut self, env: &mut Env<'_>, timer: Timer) {
+        match timer {
+            Timer::Handoff => self.handoff.begin_scans(env, self.transfers),
+            Timer::HandoffPage => self.handoff.run_page(env, self.transfers),
+            Timer::Transfer(peer) => {
+                self.transfers.timeout(env, peer);
+                self.resume_handoff(env, 0);
+            }
+            Timer::CatchUp => self.catch_up.timeout(env),
+            Timer::Trees => tree_scan::scan_page(env),
+            Timer::AntiEntropy => self.anti_entropy.timeout(env),
+            Timer::BusyTrees => env.trees.busy.end_period(),
+            Timer::Recover => corruption::repair_some(env),
+            Timer::Reap => self.reaping.timeout(env),
+            Timer::Barrier => {
+                if let Some(pass) = &mut self.passes.running {
+                    pass.run_batch(env, self.transfers);
+                }
+            }
+            Timer::Deadline(id) => {
+                self.in_flight.deadline(env, id);
+                self.forwards.deadline(env, id);
+                accept_loss::deadline(env, id);
+            }
+            Timer::OwnerWait(id) => self.in_flight.end_owner_wait(env, id),
+            Timer::Fallback(id) => {
+                self.in_flight.ask_fallbacks(env, id);
+                let back = self.forwards.take_back(env, id);
+                self.take_back(env, back);
+            }
+        }
+    }
+
+    fn synced(&mut self, env: &mut Env<'_>, token: SyncToken) {
+        match token {
+            SyncToken::Coordinated(id, view) => self.in_flight.own_copy_synced(env, id, view),
+            SyncToken::Acknowledge { to, message } => {
+                env.effects.push(Effect::Send { to, message })
+            }
+            SyncToken::Drained(view) => env.effects.push(Effect::Report(Report::Drained(view))),
+            SyncToken::LossAccepted(id) => accept_loss::synced(env, id),
+            SyncToken::Judged(view) => self.reaping.synced(env, view),
+            SyncToken::Barrier(pass) => self.passes.synced(env, pass),
+            SyncToken::Merged { tree, source, view } => {
+                self.catch_up.synced(env, tree, source, view)
+            }
+        }
+    }
+
     /// Validates a request from a client or peer, then coordinates or forwards it.
-    pub(crate) fn take(
-        &mut self,
-        env: &mut Env<'_>,
-        caller: Caller,
-        request: Request,
-        may_forward: bool,
-    ) {
+    fn take(&mut self, env: &mut Env<'_>, caller: Caller, request: Request, may_forward: bool) {
         let id = caller.id;
         let key = env.view.place(request.key.clone());
         mutant!(HashDependsOnNode, let key = mutants::place_by_node(env, key));
@@ -148,7 +272,7 @@ impl Concerns<'_> {
     }
 
     /// Coordinates a request locally after forwarding has failed.
-    pub(crate) fn take_back(&mut self, env: &mut Env<'_>, back: Option<TakenBack>) {
+    fn take_back(&mut self, env: &mut Env<'_>, back: Option<TakenBack>) {
         if let Some(TakenBack { caller, request }) = back {
             self.take(env, caller, request, false);
         }
@@ -163,7 +287,7 @@ impl Concerns<'_> {
         self.take(env, caller, asked, false);
     }
 
-    pub(crate) fn message(&mut self, env: &mut Env<'_>, node: NodeId, message: Message) {
+    fn message(&mut self, env: &mut Env<'_>, node: NodeId, message: Message) {
         let Message { view, partition, body } = message;
         let from = Sender { node, view };
         if !admission::admit(env, from, partition, &body) {
@@ -264,7 +388,7 @@ impl Concerns<'_> {
     }
 
     /// Lets hinted handoff go on after a window has changed, by `moved` bytes if offers have ended.
-    pub(crate) fn resume_handoff(&mut self, env: &mut Env<'_>, moved: usize) {
+    fn resume_handoff(&mut self, env: &mut Env<'_>, moved: usize) {
         hints::apply_receipts(env, |key| !self.transfers.expects_receipt(key));
         self.handoff.resume(env, self.transfers, moved);
     }
@@ -324,13 +448,71 @@ impl Concerns<'_> {
     }
 }
 
+/// Returns the id of a request that a client has sent to this node.
+fn request_id(env: &Env<'_>, number: u64) -> RequestId {
+    let coordinator = env.incarnation;
+    mutant!(ReuseRequestIds, let coordinator = crate::id::Incarnation(0));
+    RequestId { coordinator, caller: coordinator, number }
+}
+
 #[cfg(feature = "mutants")]
 mod mutants {
+    use alloc::vec::Vec;
+
     use super::*;
+    use crate::{
+        key::Key,
+        record::{Record, Stored},
+    };
 
     /// `hash-depends-on-node`: moves a key to a partition that depends on this node's id.
     pub(super) fn place_by_node(env: &Env<'_>, mut key: RecordKey) -> RecordKey {
         key.partition.0 ^= env.me.0 as u32 % env.view.partitions().count();
         key
+    }
+
+    /// `ack-noop-before-sync`: handles a message, and skips the fsync if it changes no record.
+    pub(super) fn ack_early(
+        concerns: &mut Concerns<'_>,
+        env: &mut Env<'_>,
+        from: NodeId,
+        message: Message,
+    ) {
+        let Some(keys) = written_keys(&message) else {
+            return concerns.message(env, from, message);
+        };
+        let before = contents(env, &keys);
+        let first_effect = env.effects.len();
+        concerns.message(env, from, message);
+        if contents(env, &keys) != before {
+            return;
+        }
+        for effect in &mut env.effects[first_effect..] {
+            if let Effect::Sync(SyncToken::Acknowledge { to, message }) = effect {
+                *effect = Effect::Send { to: *to, message: message.clone() };
+            }
+        }
+    }
+
+    /// Returns the keys that a replicated write or a handoff merges; `None` for other messages.
+    fn written_keys(message: &Message) -> Option<Vec<RecordKey>> {
+        let placed = |key: &Key| RecordKey { partition: message.partition, key: key.clone() };
+        if let Body::Put { key, .. }
+        | Body::Delta(DeltaBody::Put { key, .. } | DeltaBody::Change { key, .. }) = &message.body
+        {
+            return Some(alloc::vec![placed(key)]);
+        }
+        let Body::Handoff { offers } = &message.body else { return None };
+        let merged = offers.iter().filter(|offer| offer.object.is_some());
+        Some(merged.map(|offer| placed(&offer.key)).collect())
+    }
+
+    /// Reads records without their corruption marks, which are set by reads and not by merges.
+    fn contents(env: &Env<'_>, keys: &[RecordKey]) -> Vec<Record> {
+        let read = |key: &RecordKey| match env.storage.read(key) {
+            Stored::Found(record) => Record { corrupt: None, ..record },
+            Stored::Absent | Stored::Corrupt => Record::default(),
+        };
+        keys.iter().map(read).collect()
     }
 }

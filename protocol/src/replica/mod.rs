@@ -29,41 +29,34 @@ pub use self::{
     stopwatch::Stopwatch,
 };
 use self::{
-    coordinator::{
-        InFlight,
-        coordinate::Actors,
-        forward::Forwards,
-        reply_to::{Caller, ReplyTo},
-    },
+    coordinator::{InFlight, coordinate::Actors, forward::Forwards},
     dispatch::Concerns,
     env::Env,
     repair::{
         anti_entropy::{
-            AntiEntropy, tree_scan,
+            AntiEntropy,
             trees::{TreeOwners, Trees},
         },
         barrier::passes::Passes,
         catch_up::CatchUp,
         copies,
-        corruption::{self, accept_loss, loss_requests::LossRequests, marks::Marks},
+        corruption::{loss_requests::LossRequests, marks::Marks},
         hinted_handoff::{hint_index::HintIndex, hints::Handoff},
         pages::PageLimit,
-        purge,
         reaping::Reaping,
         transfer::Transfers,
     },
 };
 use crate::{
     config::Config,
-    id::{Incarnation, NodeId, RequestId},
+    id::{Incarnation, NodeId},
     invariants::debug_invariant,
     key::{Partition, Shard},
     latency::Latency,
     merkle::{KeptTrees, Sum, TreeId},
-    message::Message,
     record::Storage,
     requests::{
-        request::{Refusal, Request, Response},
+        request::{Refusal, Response},
         scan::{CopyPage, CopyQuery},
     },
     ring::view::View,
@@ -156,26 +149,14 @@ impl Replica {
     /// An invalid request gets a typed refusal, an invalid peer message is ignored, and a violated
     /// invariant panics. One step's writes to `storage` form one atomic batch.
     pub fn step(&mut self, storage: &mut dyn Storage, input: Input, effects: &mut Effects) {
-        match input {
-            Input::View(view) => self.adopt(storage, view, effects),
-            Input::Suspect { node, suspected } => self.suspect(storage, node, suspected, effects),
-            Input::Connection { node, is_open: true } => self.connect(storage, node, effects),
-            Input::Connection { node, is_open: false } => self.disconnect(storage, node, effects),
-            Input::Request { number, request } => self.request(storage, number, request, effects),
-            Input::Abandon { number } => self.abandon(storage, number, effects),
-            Input::Message { from, message } => self.message(storage, from, message, effects),
-            Input::Timeout(timer) => self.timeout(storage, timer, effects),
-            Input::Synced(token) => self.synced(storage, token, effects),
-            Input::Latency { node, latency } => {
-                self.latencies.insert(node, latency);
-            }
-            Input::Space(space) => {
-                if core::mem::replace(&mut self.space, space) != space {
-                    self.trees.busy.end_period();
+        let previous_view = if let Input::View(_) = input { self.view.clone() } else { None };
+        if self.update_environment(&input) {
+            match self.split(storage, effects) {
+                Some((mut env, mut concerns)) => {
+                    concerns.input(&mut env, input, previous_view.as_deref());
                 }
+                None => effects.extend(effect_without_view(input)),
             }
-            Input::Reap(run) => self.reap(storage, run, effects),
-            Input::Barrier(scope) => self.barrier(storage, scope, effects),
         }
 
         // Any read may find a corrupt record, whose writes a barrier may already have counted.
@@ -302,220 +283,45 @@ impl Replica {
         Some(self.passes.status(self.id, incarnation, self.view.as_deref()?))
     }
 
-    fn adopt(&mut self, storage: &mut dyn Storage, view: Arc<View>, effects: &mut Effects) {
-        if self.view.as_ref().is_some_and(|mine| mine.id() >= view.id()) {
-            return;
-        }
-
-        let before = self.view.replace(view);
-        if let Some((mut env, concerns)) = self.split(storage, effects) {
-            env.effects.push(Effect::Report(Report::Adopted(env.view.id())));
-            let epoch = before.as_ref().map(|view| view.id().epoch());
-            let is_bump = epoch == Some(env.view.id().epoch());
-            concerns.reaping.adopt(&mut env, before.is_none());
-
-            // Requests in flight hold objects, which must not bring purged or reaped data back.
-            let fence = before.as_ref().and_then(|view| view.reaped().fence);
-            let deleted = |view| purge::deleted_buckets(view).count();
-            let has_deletion = deleted(env.view) > before.as_deref().map_or(0, deleted);
-            if has_deletion {
-                concerns.reaping.start_purge(&mut env);
+    /// Records what an input says about the view, the peers and the disk, even before the first
+    /// view. Returns whether the subsystems must handle the input too.
+    fn update_environment(&mut self, input: &Input) -> bool {
+        match *input {
+            Input::View(ref view) => {
+                if self.view.as_ref().is_some_and(|mine| mine.id() >= view.id()) {
+                    return false;
+                }
+                self.view = Some(view.clone());
             }
-            if has_deletion || env.view.reaped().fence > fence {
-                concerns.in_flight.forget_objects(&mut env);
+            Input::Suspect { node, suspected } => match self.suspected.binary_search(&node) {
+                Err(at) if suspected && node != self.id => self.suspected.insert(at, node),
+                Ok(at) if !suspected => {
+                    self.suspected.remove(at);
+                    self.trees.busy.forget_partner(node);
+                }
+                Ok(_) | Err(_) => return false,
+            },
+            Input::Connection { node, is_open: true } => return self.disconnected.remove(&node),
+            Input::Connection { node, is_open: false } => {
+                self.disconnected.insert(node);
             }
-
-            tree_scan::adopt(&mut env, before.is_none());
-            concerns.anti_entropy.adopt(&mut env, is_bump);
-            concerns.in_flight.adopt(&mut env);
-            concerns.transfers.clear(&mut env);
-            concerns.handoff.adopt(&mut env, is_bump);
-
-            // A bump changes no owners, so catch-up and barriers continue across it.
-            if !is_bump {
-                concerns.catch_up.start(&mut env);
-                concerns.passes.end_session();
+            Input::Latency { node, latency } => {
+                self.latencies.insert(node, latency);
             }
-            if let Some(pass) = &mut concerns.passes.running {
-                pass.repeat_offers(&mut env);
-            }
-            corruption::adopt(&mut env, before.is_none());
-        }
-    }
-
-    fn suspect(
-        &mut self,
-        storage: &mut dyn Storage,
-        node: NodeId,
-        suspected: bool,
-        effects: &mut Effects,
-    ) {
-        match self.suspected.binary_search(&node) {
-            Err(at) if suspected && node != self.id => {
-                self.suspected.insert(at, node);
-                if let Some((mut env, concerns)) = self.split(storage, effects) {
-                    concerns.catch_up.fail_over(&mut env);
+            Input::Space(space) => {
+                if core::mem::replace(&mut self.space, space) != space {
+                    self.trees.busy.end_period();
                 }
             }
-            Ok(at) if !suspected => {
-                self.suspected.remove(at);
-                self.trees.busy.forget_partner(node);
-                if let Some((mut env, concerns)) = self.split(storage, effects) {
-                    concerns.transfers.resume(&mut env, node);
-                    concerns.reaping.trust(&mut env, node);
-                }
-            }
-            Ok(_) | Err(_) => {}
+            Input::Request { .. }
+            | Input::Abandon { .. }
+            | Input::Message { .. }
+            | Input::Timeout(_)
+            | Input::Synced(_)
+            | Input::Reap(_)
+            | Input::Barrier(_) => {}
         }
-    }
-
-    /// Retries the transfers with a peer whose lost connection is open again.
-    fn connect(&mut self, storage: &mut dyn Storage, node: NodeId, effects: &mut Effects) {
-        if self.disconnected.remove(&node)
-            && let Some((mut env, concerns)) = self.split(storage, effects)
-        {
-            concerns.transfers.resume(&mut env, node);
-            concerns.catch_up.reconnect(&mut env, node);
-            env.trees.busy.forget_partner(node);
-        }
-    }
-
-    fn disconnect(&mut self, storage: &mut dyn Storage, node: NodeId, effects: &mut Effects) {
-        self.disconnected.insert(node);
-        if let Some((mut env, concerns)) = self.split(storage, effects) {
-            concerns.in_flight.advance_waiting_gets(&mut env);
-            concerns.catch_up.fail_over(&mut env);
-        }
-    }
-
-    fn request(
-        &mut self,
-        storage: &mut dyn Storage,
-        number: u64,
-        request: Request,
-        effects: &mut Effects,
-    ) {
-        let id = self.request_id(number);
-        match self.split(storage, effects) {
-            Some((mut env, mut concerns)) => {
-                let caller = Caller { id, reply_to: ReplyTo::client(number) };
-                concerns.take(&mut env, caller, request, true);
-            }
-            None => {
-                let response = Response::Refused(Refusal::NotReady);
-                effects.push(Effect::Reply { number, response });
-            }
-        }
-    }
-
-    fn request_id(&self, number: u64) -> RequestId {
-        let coordinator = self.incarnation;
-        mutant!(ReuseRequestIds, let coordinator = Incarnation(0));
-        RequestId { coordinator, caller: coordinator, number }
-    }
-
-    fn abandon(&mut self, storage: &mut dyn Storage, number: u64, effects: &mut Effects) {
-        let id = self.request_id(number);
-        if let Some((mut env, concerns)) = self.split(storage, effects) {
-            concerns.in_flight.abandon_read(&mut env, id);
-            concerns.forwards.abandon_read(&mut env, id);
-        }
-    }
-
-    fn reap(&mut self, storage: &mut dyn Storage, run: ReapRun, effects: &mut Effects) {
-        if let Some((mut env, concerns)) = self.split(storage, effects) {
-            concerns.reaping.start(&mut env, run);
-        }
-    }
-
-    fn barrier(&mut self, storage: &mut dyn Storage, scope: PassScope, effects: &mut Effects) {
-        if let Some((mut env, concerns)) = self.split(storage, effects) {
-            concerns.passes.request(&mut env, scope);
-        }
-    }
-
-    fn message(
-        &mut self,
-        storage: &mut dyn Storage,
-        from: NodeId,
-        message: Message,
-        effects: &mut Effects,
-    ) {
-        // Messages that arrive before the first view are dropped, like any lost message.
-        if let Some((mut env, mut concerns)) = self.split(storage, effects) {
-            env.report_response(from);
-            if message.view > env.view.id() {
-                env.effects.push(Effect::Report(Report::Newer(from)));
-            }
-            mutant!(AckNoopBeforeSync, return mutants::ack_early(concerns, env, from, message));
-            concerns.message(&mut env, from, message);
-        }
-    }
-
-    fn timeout(&mut self, storage: &mut dyn Storage, timer: Timer, effects: &mut Effects) {
-        let Some((mut env, mut concerns)) = self.split(storage, effects) else { return };
-        match timer {
-            Timer::Handoff => concerns.handoff.begin_scans(&mut env, concerns.transfers),
-            Timer::HandoffPage => concerns.handoff.run_page(&mut env, concerns.transfers),
-            Timer::Transfer(peer) => {
-                concerns.transfers.timeout(&mut env, peer);
-                concerns.resume_handoff(&mut env, 0);
-            }
-            Timer::CatchUp => concerns.catch_up.timeout(&mut env),
-            Timer::Trees => tree_scan::scan_page(&mut env),
-            Timer::AntiEntropy => concerns.anti_entropy.timeout(&mut env),
-            Timer::BusyTrees => env.trees.busy.end_period(),
-            Timer::Recover => corruption::repair_some(&mut env),
-            Timer::Reap => concerns.reaping.timeout(&mut env),
-            Timer::Barrier => {
-                if let Some(pass) = &mut concerns.passes.running {
-                    pass.run_batch(&mut env, concerns.transfers);
-                }
-            }
-            Timer::Deadline(id) => {
-                concerns.in_flight.deadline(&mut env, id);
-                concerns.forwards.deadline(&mut env, id);
-                accept_loss::deadline(&mut env, id);
-            }
-            Timer::OwnerWait(id) => concerns.in_flight.end_owner_wait(&mut env, id),
-            Timer::Fallback(id) => {
-                concerns.in_flight.ask_fallbacks(&mut env, id);
-                let back = concerns.forwards.take_back(&mut env, id);
-                concerns.take_back(&mut env, back);
-            }
-        }
-    }
-
-    fn synced(&mut self, storage: &mut dyn Storage, token: SyncToken, effects: &mut Effects) {
-        match token {
-            SyncToken::Acknowledge { to, message } => effects.push(Effect::Send { to, message }),
-            SyncToken::Drained(view) => effects.push(Effect::Report(Report::Drained(view))),
-            SyncToken::LossAccepted(id) => {
-                if let Some((mut env, _)) = self.split(storage, effects) {
-                    accept_loss::synced(&mut env, id);
-                }
-            }
-            SyncToken::Judged(view) => {
-                if let Some((mut env, concerns)) = self.split(storage, effects) {
-                    concerns.reaping.synced(&mut env, view);
-                }
-            }
-            SyncToken::Barrier(pass) => {
-                if let Some((mut env, concerns)) = self.split(storage, effects) {
-                    concerns.passes.synced(&mut env, pass);
-                }
-            }
-            SyncToken::Merged { tree, source, view } => {
-                if let Some((mut env, concerns)) = self.split(storage, effects) {
-                    concerns.catch_up.synced(&mut env, tree, source, view);
-                }
-            }
-            SyncToken::Coordinated(id, view) => {
-                if let Some((mut env, concerns)) = self.split(storage, effects) {
-                    concerns.in_flight.own_copy_synced(&mut env, id, view);
-                }
-            }
-        }
+        true
     }
 
     /// Borrows the step's environment and the subsystems separately. Returns `None` before the
@@ -558,57 +364,15 @@ impl Replica {
     }
 }
 
-#[cfg(feature = "mutants")]
-mod mutants {
-    use super::*;
-    use crate::{
-        key::{Key, RecordKey},
-        message::{Body, DeltaBody},
-        record::{Record, Stored},
-    };
-
-    /// `ack-noop-before-sync`: handles a message, and skips the fsync if it changes no record.
-    pub(super) fn ack_early(
-        mut concerns: Concerns<'_>,
-        mut env: Env<'_>,
-        from: NodeId,
-        message: Message,
-    ) {
-        let Some(keys) = written_keys(&message) else {
-            return concerns.message(&mut env, from, message);
-        };
-        let before = contents(&env, &keys);
-        let first_effect = env.effects.len();
-        concerns.message(&mut env, from, message);
-        if contents(&env, &keys) != before {
-            return;
-        }
-        for effect in &mut env.effects[first_effect..] {
-            if let Effect::Sync(SyncToken::Acknowledge { to, message }) = effect {
-                *effect = Effect::Send { to: *to, message: message.clone() };
-            }
-        }
-    }
-
-    /// Returns the keys that a replicated write or a handoff merges; `None` for other messages.
-    fn written_keys(message: &Message) -> Option<Vec<RecordKey>> {
-        let placed = |key: &Key| RecordKey { partition: message.partition, key: key.clone() };
-        if let Body::Put { key, .. }
-        | Body::Delta(DeltaBody::Put { key, .. } | DeltaBody::Change { key, .. }) = &message.body
-        {
-            return Some(alloc::vec![placed(key)]);
-        }
-        let Body::Handoff { offers } = &message.body else { return None };
-        let merged = offers.iter().filter(|offer| offer.object.is_some());
-        Some(merged.map(|offer| placed(&offer.key)).collect())
-    }
-
-    /// Reads records without their corruption marks, which are set by reads and not by merges.
-    fn contents(env: &Env<'_>, keys: &[RecordKey]) -> Vec<Record> {
-        let read = |key: &RecordKey| match env.storage.read(key) {
-            Stored::Found(record) => Record { corrupt: None, ..record },
-            Stored::Absent | Stored::Corrupt => Record::default(),
-        };
-        keys.iter().map(read).collect()
+/// Returns the effect of an input that precedes the first view. A message is dropped, as if lost.
+fn effect_without_view(input: Input) -> Option<Effect> {
+    if let Input::Request { number, .. } = input {
+        Some(Effect::Reply { number, response: Response::Refused(Refusal::NotReady) })
+    } else if let Input::Synced(SyncToken::Acknowledge { to, message }) = input {
+        Some(Effect::Send { to, message })
+    } else if let Input::Synced(SyncToken::Drained(view)) = input {
+        Some(Effect::Report(Report::Drained(view)))
+    } else {
+        None
     }
 }
