@@ -19,11 +19,8 @@ struct Source {
 /// What is wrong, where, and what to do instead.
 type Complaint = String;
 
-/// Allowed dependencies between crates (ARCHITECTURE.md):
-/// `model, simulator → properties → protocol ← rpc ← client, node`, `http, backup → client`,
-/// `simulate → campaign, simulator → environment`, `campaign → checker, protocol`,
-/// `harness → simulate, campaign, client`, the command → all. `simulate, client, model → atomic`,
-/// which like the checker depends on none of ours. Whatever parses user input may use `args`.
+/// Allowed dependencies between crates (ARCHITECTURE.md). Each points to an earlier row, so there is
+/// no cycle. The binary may depend on all of them.
 const ARROWS: &[(&str, &[&str])] = &[
     ("args", &[]),
     ("protocol", &[]),
@@ -39,16 +36,36 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("http", &["client"]),
     ("backup", &["client", "protocol"]),
     ("campaign", &["args", "checker", "environment", "protocol"]),
-    ("simulate", &["args", "atomic", "campaign", "checker", "simulator"]),
-    ("traffic", &["campaign", "client"]),
-    ("harness", &["args", "campaign", "checker", "client", "simulate", "simulator", "traffic"]),
+    (
+        "simulate",
+        &["args", "atomic", "campaign", "checker", "environment", "protocol", "simulator"],
+    ),
+    ("traffic", &["campaign", "client", "environment"]),
+    (
+        "harness",
+        &[
+            "args",
+            "campaign",
+            "checker",
+            "client",
+            "environment",
+            "protocol",
+            "simulate",
+            "simulator",
+            "traffic",
+        ],
+    ),
     ("verify", &["args", "model", "protocol", "simulate"]),
 ];
 
 /// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client and
 /// timed with the binary's allocator, and the core runs in the simulator's scripted clusters.
-const TEST_ARROWS: &[(&str, &str)] =
-    &[("node", "allocator"), ("node", "client"), ("protocol", "simulator")];
+const TEST_ARROWS: &[(&str, &str)] = &[
+    ("node", "allocator"),
+    ("node", "client"),
+    ("protocol", "environment"),
+    ("protocol", "simulator"),
+];
 
 /// The tables in which a manifest names dependencies.
 const KINDS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];

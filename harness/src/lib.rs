@@ -22,5 +22,3 @@ pub mod runner;
 pub mod runtime;
 mod stall;
 mod words;
-
-pub use cartwheel_campaign::{fault, history, progress, rng, schedule, workload};

@@ -1,6 +1,6 @@
 //! `cartwheel cart`: lines, settings, sessions, and degraded reads, also those of `delete`.
 
-use cartwheel_harness::cluster::Cluster;
+use cartwheel_campaign::cluster_api::Cluster;
 use serde_json::{Value, json};
 
 use crate::{

@@ -5,14 +5,14 @@ use std::{
     time::Duration,
 };
 
+use cartwheel_campaign::{
+    cluster_api::{Action, Call, CallError, CallResponse, Cluster},
+    fault::{Kill, NodeNumber},
+};
 use cartwheel_checker::cart::Item;
 use cartwheel_harness::{
-    cluster::{
-        Action, Call, CallError, CallResponse, Cluster,
-        process::{ClusterSpec, NetworkKind, ProcessCluster},
-    },
+    cluster::process::{ClusterSpec, NetworkKind, ProcessCluster},
     dev::example_buckets,
-    fault::{Kill, NodeNumber},
 };
 use cartwheel_protocol::{bucket::Spread, key::Partitions};
 use tempfile::TempDir;

@@ -5,10 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_harness::{
-    cluster::{Cluster, process::NetworkKind},
+use cartwheel_campaign::{
+    cluster_api::Cluster,
     fault::{Connections, Link, NodeNumber, Partition, Pause, Shape},
 };
+use cartwheel_harness::cluster::process::NetworkKind;
 use serde_json::{Value, json};
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, collections::BTreeMap, pin::pin, time::Duration};
 
-use cartwheel_harness::cluster::Cluster;
+use cartwheel_campaign::cluster_api::Cluster;
 use futures::future::{join_all, select};
 use tokio::sync::watch;
 

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use cartwheel_client::{Addition, Client, Error, Options, Refusal, new_add_id_at};
-use cartwheel_harness::{
-    cluster::Cluster,
+use cartwheel_campaign::{
+    cluster_api::Cluster,
     fault::{Clock, NodeNumber},
 };
+use cartwheel_client::{Addition, Client, Error, Options, Refusal, new_add_id_at};
 
 use crate::{
     cluster::TestCluster,

@@ -10,7 +10,7 @@ use std::{
     thread,
 };
 
-use cartwheel_harness::rng::Rng;
+use cartwheel_environment::rng::Rng;
 
 use crate::{
     access::token,

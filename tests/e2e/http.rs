@@ -10,13 +10,13 @@ use std::{
     time::UNIX_EPOCH,
 };
 
+use cartwheel_campaign::{
+    cluster_api::Cluster,
+    fault::{Clock, NodeNumber},
+};
 use cartwheel_client::{
     AddId, Addition, Client, Line, MAX_VALUE, Options, add_id_text, new_add_id, new_add_id_at,
     parse_add_id,
-};
-use cartwheel_harness::{
-    cluster::Cluster,
-    fault::{Clock, NodeNumber},
 };
 use cartwheel_protocol::{
     id::Incarnation,

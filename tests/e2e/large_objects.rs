@@ -10,11 +10,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_client::{Client, NodeId, Options, Target};
-use cartwheel_harness::{
-    cluster::{Cluster, wait_until_quiet},
+use cartwheel_campaign::{
+    cluster_api::Cluster,
     fault::{Connections, Link, NodeNumber, Partition, Shape},
 };
+use cartwheel_client::{Client, NodeId, Options, Target};
+use cartwheel_harness::cluster::wait_until_quiet;
 use futures::{StreamExt, stream};
 
 use crate::cluster::{TestCluster, run};

@@ -7,11 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use cartwheel_campaign::fault::{Fault, Join, Leave, NodeNumber, Replace, Weight, ZoneNumber};
 use cartwheel_client::{Client, Directory, NodeId, Zone, members::Member};
-use cartwheel_harness::{
-    fault::{Fault, Join, Leave, NodeNumber, Replace, Weight, ZoneNumber},
-    rng::Rng,
-};
+use cartwheel_environment::rng::Rng;
 
 use super::cluster::{TestCluster, run};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use cartwheel_campaign::fault::{Join, NodeNumber, ZoneNumber};
 use cartwheel_client::{Client, Options};
-use cartwheel_harness::fault::{Join, NodeNumber, ZoneNumber};
 
 use crate::{cluster::TestCluster, command::cartwheel};
 

@@ -1,7 +1,7 @@
 //! What a node's log tells an operator about an outage.
 
-use cartwheel_harness::{
-    cluster::Cluster,
+use cartwheel_campaign::{
+    cluster_api::Cluster,
     fault::{NodeNumber, Pause},
 };
 

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use cartwheel_campaign::fault::{NodeNumber, ZoneNumber};
 use cartwheel_client::{Client, NodeReport};
-use cartwheel_harness::fault::{NodeNumber, ZoneNumber};
 use serde_json::{Value, json};
 
 use crate::{

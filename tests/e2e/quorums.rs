@@ -1,6 +1,6 @@
 //! Layout changes that would leave a bucket below its quorums, or that have no majority.
 
-use cartwheel_harness::cluster::Cluster;
+use cartwheel_campaign::cluster_api::Cluster;
 use serde_json::Value;
 
 use crate::{

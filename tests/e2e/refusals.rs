@@ -1,6 +1,6 @@
 //! Bad input to a live cluster: errors, exit codes, and that nothing is stored.
 
-use cartwheel_harness::cluster::Cluster;
+use cartwheel_campaign::cluster_api::Cluster;
 use serde_json::Value;
 
 use crate::{

@@ -6,9 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use cartwheel_campaign::cluster_api::Cluster;
 use cartwheel_client::Client;
 use cartwheel_harness::{
-    cluster::{Cluster, wait_until_quiet},
+    cluster::wait_until_quiet,
     dev::{Shopper, Tally},
 };
 

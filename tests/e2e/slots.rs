@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use cartwheel_client::{ConnectOptions, Connection};
-use cartwheel_harness::{
-    cluster::Cluster,
+use cartwheel_campaign::{
+    cluster_api::Cluster,
     fault::{Connections, Fault, Link, NodeNumber, Partition, Rollback, Shape},
 };
+use cartwheel_client::{ConnectOptions, Connection};
 
 use crate::cluster::{TestCluster, run};
 

@@ -1,6 +1,6 @@
 //! `cartwheel status`, and commands that are given several nodes of which one is down.
 
-use cartwheel_harness::cluster::Cluster;
+use cartwheel_campaign::cluster_api::Cluster;
 
 use crate::{
     cluster::{TestCluster, run},

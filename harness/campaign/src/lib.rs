@@ -16,5 +16,3 @@ pub mod history;
 pub mod progress;
 pub mod schedule;
 pub mod workload;
-
-pub use cartwheel_environment::rng;

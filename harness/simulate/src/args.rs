@@ -13,19 +13,17 @@ use std::{
 };
 
 use anyhow::Context as _;
-use cartwheel_simulator::{
-    REPLICATION_PATHS,
-    protocol::mutants::{self, Mutant},
+use cartwheel_campaign::{
+    driver::Stop,
+    progress::{Progress, say},
 };
+use cartwheel_protocol::mutants::{self, Mutant};
+use cartwheel_simulator::REPLICATION_PATHS;
 use uuid::Uuid;
 
 use super::{
     Batch, Failure, Fork, Played, Scenario, Seed, Shrinking, Summary, explain, kill_all, play,
     play_batch,
-};
-use crate::{
-    driver::Stop,
-    progress::{Progress, say},
 };
 
 /// The time limit for shrinking.

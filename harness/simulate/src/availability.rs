@@ -11,20 +11,18 @@
 
 use std::time::Duration;
 
+use cartwheel_campaign::{driver::CampaignPlan, history::History, schedule::MIN_MEMBERS};
 use cartwheel_checker::{
     Event,
     writable::{self, ErrorKind, Quorums, STALL, Stall},
 };
-use cartwheel_simulator::{
-    Cluster as Simulation, DiskSpeed, Network, Span,
-    protocol::{
-        bucket::{Bucket, Spread},
-        latency::fallback_delay,
-    },
+use cartwheel_protocol::{
+    bucket::{Bucket, Spread},
+    latency::fallback_delay,
 };
+use cartwheel_simulator::{Cluster as Simulation, DiskSpeed, Network, Span};
 
 use super::Scenario;
-use crate::{driver::CampaignPlan, history::History, schedule::MIN_MEMBERS};
 
 /// The availability of one run.
 #[derive(Debug, Default)]

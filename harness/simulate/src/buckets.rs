@@ -1,14 +1,15 @@
 //! Bucket settings and request quorums: the buckets of a scenario, and the generator that varies
 //! them over everything that a node accepts.
 
-use cartwheel_simulator::protocol::{
+use cartwheel_campaign::{driver::majority, fault::Cost, schedule::MIN_MEMBERS};
+use cartwheel_environment::rng::Rng;
+use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, Spread},
     request::Access,
 };
 use serde::{Deserialize, Serialize};
 
 use super::{Scenario, simulated_cluster::OTHER_BUCKET};
-use crate::{driver::majority, fault::Cost, rng::Rng, schedule::MIN_MEMBERS};
 
 /// The replication factors to choose from.
 const SIZES: [u8; 8] = [1, 2, 2, 3, 4, 5, 7, Bucket::MAX_N];

@@ -6,17 +6,17 @@
 
 use std::num::NonZeroU64;
 
+use cartwheel_campaign::{
+    fault::Nemesis,
+    schedule::{Schedule, ScheduleParams},
+    workload::Workload,
+};
+use cartwheel_environment::rng::Rng;
 use cartwheel_simulator::{DiskSpeed, Network, Span};
 
 use super::{
     BucketQuorums, Scenario,
     draw::{CHOICES, SHARED_CHANGES, draw_limits},
-};
-use crate::{
-    fault::Nemesis,
-    rng::Rng,
-    schedule::{Schedule, ScheduleParams},
-    workload::Workload,
 };
 
 impl Scenario {

@@ -15,19 +15,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cartwheel_simulator::{
-    Network, Observed, Span,
-    protocol::{
-        Effect, Input, MESSAGE_KINDS, Message,
-        bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
-        client::cart::MAX_TOKEN_BYTES,
-        membership::MemberInput,
-        request::Request,
-    },
+use cartwheel_campaign::{driver::majority, workload::Workload};
+use cartwheel_environment::rng::Rng;
+use cartwheel_protocol::{
+    Effect, Input, MESSAGE_KINDS, Message,
+    bucket::{Bucket, BucketName, Conflict, Kind, RestoreId, Spread},
+    client::cart::MAX_TOKEN_BYTES,
+    membership::MemberInput,
+    request::Request,
 };
+use cartwheel_simulator::{Network, Observed, Span};
 
 use super::{Scenario, play::play_with, simulated_cluster::OTHER_BUCKET};
-use crate::{driver::majority, rng::Rng, workload::Workload};
 
 /// The number of seeds that must produce everything.
 const MAX_SEEDS: u64 = 600;
@@ -202,7 +201,7 @@ fn every_configurable_size_is_varied() {
         let name = field.replace('_', "-");
         let is_varied = |seed| {
             let mut drawn = Scenario::draw(seed).settings(None).core;
-            let mut default = cartwheel_simulator::protocol::Config::new(drawn.cluster);
+            let mut default = cartwheel_protocol::Config::new(drawn.cluster);
             drawn.limit_mut(&name) != default.limit_mut(&name)
         };
         assert!(is_in_model(&name) || (0..100).any(is_varied), "no generator varies {name}");

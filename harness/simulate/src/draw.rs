@@ -6,20 +6,18 @@
 
 use std::{collections::BTreeMap, num::NonZeroU64};
 
-use cartwheel_simulator::{
-    DiskSpeed, Neighbours, Network, Span, ZoneLatency,
-    protocol::{Config, MAX_TREE_DEPTH, id::ClusterId},
-};
-
-use super::scenario::{ClientPlan, ClusterPlan, Scenario};
-use crate::{
+use cartwheel_campaign::{
     driver::majority,
     fault::{NEMESES, Need, Nemesis, Wait},
-    rng::Rng,
     schedule::{Planned, Schedule, ScheduleParams},
-    simulated_cluster::Reaping,
     workload::Workload,
 };
+use cartwheel_environment::{ZoneLatency, rng::Rng};
+use cartwheel_protocol::{Config, MAX_TREE_DEPTH, id::ClusterId};
+use cartwheel_simulator::{DiskSpeed, Neighbours, Network, Span};
+
+use super::scenario::{ClientPlan, ClusterPlan, Scenario};
+use crate::simulated_cluster::Reaping;
 
 /// The base label of the random streams for scenario generation.
 const STREAM: u64 = 0x5ce7_a210;

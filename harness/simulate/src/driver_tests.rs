@@ -3,17 +3,19 @@
 
 use std::time::Duration;
 
-use cartwheel_checker::Verdict;
-use cartwheel_simulator::{Cluster as Simulation, Settings, ZoneLatency, protocol::bucket::Spread};
-
-use crate::{
-    SimulatedCluster,
+use cartwheel_campaign::{
     driver::{CampaignPlan, Ending, Judged, Judgement, Results, Setup, Stop},
     fault::{Fault, Kill, NodeNumber, Pause, Wait},
     history::Recorder,
     schedule::{Planned, Schedule},
     workload::{Mix, Workload},
 };
+use cartwheel_checker::Verdict;
+use cartwheel_environment::ZoneLatency;
+use cartwheel_protocol::bucket::Spread;
+use cartwheel_simulator::{Cluster as Simulation, Settings};
+
+use crate::SimulatedCluster;
 
 /// Returns the plan of a short campaign on five nodes. Each fault comes with its start time, in
 /// milliseconds.

@@ -3,7 +3,8 @@
 
 use std::fmt::Write as _;
 
-use cartwheel_simulator::{Property, protocol::mutants::Mutant};
+use cartwheel_protocol::mutants::Mutant;
+use cartwheel_simulator::Property;
 
 use super::{Failure, Kind, Scenario, play::play_watching};
 

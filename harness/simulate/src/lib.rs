@@ -29,8 +29,6 @@ mod simulated_cluster;
 mod subject;
 mod targeted;
 
-use cartwheel_campaign::{cluster_api, driver, fault, history, progress, rng, schedule, workload};
-
 use args::save_as;
 pub use args::{SeedRange, SimulateArgs, run};
 pub use buckets::{BucketQuorums, RequestQuorums};

@@ -2,7 +2,7 @@
 
 use std::{path::Path, thread, time::Duration};
 
-use cartwheel_simulator::protocol::mutants::Mutant;
+use cartwheel_protocol::mutants::Mutant;
 use parking_lot::Mutex;
 
 use super::{Failure, Scenario, Shrinking, play, save_as};

@@ -11,12 +11,18 @@ use std::{
     time::Duration,
 };
 
+use cartwheel_campaign::{
+    driver::{Ending, Judged, Judgement, Setup, Stop},
+    history::{History, Recorder},
+    workload::Workload,
+};
 use cartwheel_checker::{
     Event, EventType, Value, Verdict, cart, cas_register, writable::ErrorKind,
 };
+use cartwheel_protocol::mutants::Mutant;
 use cartwheel_simulator::{
     Behaviour, Cluster as Simulation, Counts, EntryEvent, Property, Settings, Subject,
-    protocol::mutants::Mutant, with_node_names,
+    with_node_names,
 };
 
 use super::{
@@ -24,12 +30,7 @@ use super::{
     availability::{Availability, adds},
     subject,
 };
-use crate::{
-    driver::{Ending, Judged, Judgement, Setup, Stop},
-    history::{History, Recorder},
-    simulated_cluster::{Covered, Moments, SimulatedCluster},
-    workload::Workload,
-};
+use crate::simulated_cluster::{Covered, Moments, SimulatedCluster};
 
 /// The result of a simulated campaign.
 #[derive(Debug)]

@@ -3,19 +3,17 @@
 
 use std::{collections::BTreeMap, fmt, num::NonZeroU64, str::FromStr, time::Duration};
 
-use cartwheel_simulator::{
-    Adversary, DiskSpeed, Neighbours, Network, Settings, ZoneLatency,
-    protocol::{MAX_TREE_DEPTH, bucket::Spread, key::Partitions, mutants::Mutant},
-};
-use serde::{Deserialize, Serialize};
-
-use crate::{
-    BucketQuorums, RequestQuorums,
+use cartwheel_campaign::{
     driver::{CampaignPlan, PlannedOperation},
     schedule::Schedule,
-    simulated_cluster::Reaping,
     workload::{Mix, Workload},
 };
+use cartwheel_environment::ZoneLatency;
+use cartwheel_protocol::{MAX_TREE_DEPTH, bucket::Spread, key::Partitions, mutants::Mutant};
+use cartwheel_simulator::{Adversary, DiskSpeed, Neighbours, Network, Settings};
+use serde::{Deserialize, Serialize};
+
+use crate::{BucketQuorums, RequestQuorums, simulated_cluster::Reaping};
 
 /// The complete input of a simulated campaign. A saved scenario reproduces the campaign even if
 /// later versions generate a different one from the same seed.

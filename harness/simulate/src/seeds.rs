@@ -15,18 +15,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_simulator::{
-    Counts, REPLICATION_PATHS,
-    protocol::{ReplicationPath, mutants::Mutant},
+use cartwheel_campaign::{
+    driver::Stop,
+    fault::{NEMESES, Need},
 };
+use cartwheel_protocol::{ReplicationPath, mutants::Mutant};
+use cartwheel_simulator::{Counts, REPLICATION_PATHS};
 use parking_lot::Mutex;
 
 use super::{Failure, Fork, Kind, Played, Scenario, Shares, play};
-use crate::{
-    driver::Stop,
-    fault::{NEMESES, Need},
-    simulated_cluster::{Covered, Moments},
-};
+use crate::simulated_cluster::{Covered, Moments};
 
 /// A batch of seeds to run.
 #[derive(Clone, Debug)]

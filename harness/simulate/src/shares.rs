@@ -5,10 +5,10 @@
 
 use std::{array, ops::AddAssign, time::Duration};
 
+use cartwheel_campaign::{driver::Judgement, fault::Nemesis, history::FaultInterval};
 use cartwheel_simulator::{Counts, Share};
 
 use super::availability::Write;
-use crate::{driver::Judgement, fault::Nemesis, history::FaultInterval};
 
 /// What each share counts, and its floor in percent.
 const MEASURES: [(&str, f64); 10] = [

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_simulator::protocol::mutants::Mutant;
+use cartwheel_protocol::mutants::Mutant;
 
 use super::{Failure, Kind, Played, Scenario, play};
 
@@ -96,7 +96,7 @@ impl Shrinking {
         }
     }
 
-    fn operations(&self) -> &[crate::driver::PlannedOperation] {
+    fn operations(&self) -> &[cartwheel_campaign::driver::PlannedOperation] {
         self.scenario.operations.as_deref().unwrap_or_default()
     }
 

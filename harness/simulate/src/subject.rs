@@ -1,10 +1,12 @@
 //! Failure subjects: which entry to trace for a failure, and until when.
 
+use cartwheel_campaign::{cluster_api::cart::parse_add_id, workload::Workload};
 use cartwheel_checker::{Event, EventType, Value, cart::CartValue, cas_register::Violation};
-use cartwheel_simulator::{Subject, protocol::key::RecordKey};
+use cartwheel_protocol::key::RecordKey;
+use cartwheel_simulator::Subject;
 
 use super::Scenario;
-use crate::{cluster_api::cart::parse_add_id, simulated_cluster::key_of, workload::Workload};
+use crate::simulated_cluster::key_of;
 
 /// Traces a whole cart. The entry id 0 matches nothing, so only the key's steps are recorded.
 pub(super) fn of_cart(scenario: &Scenario, cart: &str) -> Subject {

@@ -5,19 +5,19 @@
 
 use std::num::NonZeroU64;
 
+use cartwheel_campaign::{
+    fault::{DiskFull, Fault, Kill, Leave, NEMESES, NodeNumber, Pause, Rejoin, Remove, Wipe},
+    schedule::{Planned, Schedule, ScheduleParams},
+    workload::Workload,
+};
+use cartwheel_environment::rng::Rng;
 use cartwheel_simulator::{Adversary, DiskSpeed, Neighbours, Network, Span};
 
 use super::{
     BucketQuorums, Scenario,
     draw::{EAGER_BYTES, LARGE_CARTS, SHARED_CHANGES},
 };
-use crate::{
-    fault::{DiskFull, Fault, Kill, Leave, NEMESES, NodeNumber, Pause, Rejoin, Remove, Wipe},
-    rng::Rng,
-    schedule::{Planned, Schedule, ScheduleParams},
-    simulated_cluster::Reaping,
-    workload::Workload,
-};
+use crate::simulated_cluster::Reaping;
 
 impl Scenario {
     /// Runs frequent reap rounds, combined with delayed messages, restarts and draining nodes.

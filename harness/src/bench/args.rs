@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cartwheel_args::{duration_in, size_in};
-use cartwheel_traffic::load::{Api, Load, Operation, Requests, Workload};
-use clap::Args;
-
-use crate::{
-    bench::during,
+use cartwheel_campaign::{
     fault::Nemesis,
     progress::say,
     workload::{CART_BUCKET, LWW_BUCKET},
 };
+use cartwheel_traffic::load::{Api, Load, Operation, Requests, Workload};
+use clap::Args;
+
+use crate::bench::during;
 
 /// The modes that bring their own data.
 const COMPARISONS: [&str; 2] = ["http", "during"];

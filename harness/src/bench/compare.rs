@@ -7,10 +7,10 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use cartwheel_campaign::cluster_api::Cluster;
 use cartwheel_traffic::load::{Api, HttpApi, Operation, Requests};
 
 use super::{BenchArgs, Comparison, Target};
-use crate::cluster::Cluster;
 
 /// The number of rounds per side and operation.
 const ROUNDS: usize = 3;

@@ -13,17 +13,18 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
+use cartwheel_campaign::{
+    cluster_api::Cluster,
+    fault::{Fault, NEMESES, Need, Nemesis},
+    schedule::{Schedule, ScheduleParams},
+};
 use cartwheel_traffic::load::{self, Api, Measured, Operation, Outcome};
 use futures::future::{Either, join, select};
 use serde::Serialize;
 use tokio::time::{sleep, sleep_until};
 
 use super::{BenchArgs, WARM_UP, report::Row};
-use crate::{
-    cluster::{Cluster, process::ProcessCluster},
-    fault::{Fault, NEMESES, Need, Nemesis},
-    schedule::{Schedule, ScheduleParams},
-};
+use crate::cluster::process::ProcessCluster;
 
 const PHASES: [&str; 3] = ["before", "during", "after"];
 /// The interval at which faults with several steps, such as a rolling restart, are advanced.

@@ -13,7 +13,7 @@ mod report;
 use std::{cell::Cell, fs, path::Path, time::Duration};
 
 use anyhow::{Context, anyhow, ensure};
-use cartwheel_campaign::driver::Stop;
+use cartwheel_campaign::{cluster_api::Cluster as _, driver::Stop, fault::Need};
 use cartwheel_client::{ConnectOptions, Tls};
 use cartwheel_traffic::{
     client::LazyClient,
@@ -22,18 +22,13 @@ use cartwheel_traffic::{
 use futures::future::join;
 use uuid::Uuid;
 
+use crate::{
+    cluster::process::{ClusterSpec, NetworkKind, ProcessCluster},
+    runtime,
+};
 pub use args::BenchArgs;
 pub use during::{FaultReport, Phase};
 pub use report::{Comparison, Report, Row};
-
-use crate::{
-    cluster::{
-        Cluster as _,
-        process::{ClusterSpec, NetworkKind, ProcessCluster},
-    },
-    fault::Need,
-    runtime,
-};
 
 /// The time before a measurement in which the load runs unmeasured.
 const WARM_UP: Duration = Duration::from_secs(2);

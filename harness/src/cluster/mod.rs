@@ -1,4 +1,4 @@
-//! Clusters of real processes, and the [`Cluster`] interface that they implement.
+//! Clusters of real processes, which implement [`cartwheel_campaign::cluster_api::Cluster`].
 
 mod group;
 mod log;
@@ -7,5 +7,4 @@ mod quiet;
 pub mod running;
 pub mod third_party;
 
-pub use cartwheel_campaign::cluster_api::*;
 pub use quiet::wait_until_quiet;

@@ -11,9 +11,9 @@ use std::{
 };
 
 use anyhow::Context;
-use cartwheel_campaign::driver::Stop;
+use cartwheel_campaign::{cluster_api::Cluster, driver::Stop, fault::NodeNumber, progress::say};
 use cartwheel_client::Client;
-use cartwheel_simulator::protocol::{
+use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind},
     key::Partitions,
 };
@@ -24,12 +24,7 @@ use tokio::{sync::mpsc, task::JoinSet};
 use self::page::Faults;
 pub use self::{ledger::Tally, shopper::Shopper};
 use crate::{
-    cluster::{
-        Cluster,
-        process::{ClusterSpec, NetworkKind, ProcessCluster},
-    },
-    fault::NodeNumber,
-    progress::say,
+    cluster::process::{ClusterSpec, NetworkKind, ProcessCluster},
     runtime,
 };
 

@@ -20,6 +20,10 @@ use axum::{
     response::Response,
     routing::{get, put},
 };
+use cartwheel_campaign::{
+    cluster_api::Cluster,
+    fault::{Connections, Kill, Link, NodeNumber, Partition, Pause, Shape},
+};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, MutexGuard};
@@ -31,10 +35,7 @@ use tokio::{
 };
 
 use super::{Shopper, Tally};
-use crate::{
-    cluster::{Cluster, process::ProcessCluster},
-    fault::{Connections, Kill, Link, NodeNumber, Partition, Pause, Shape},
-};
+use crate::cluster::process::ProcessCluster;
 
 /// The time within which a node takes a connection, or the next one is asked.
 const CONNECT_WITHIN: Duration = Duration::from_millis(300);

@@ -16,13 +16,13 @@ use std::{
     time::Duration,
 };
 
+use cartwheel_campaign::workload::CART_BUCKET;
 use cartwheel_client::{AddId, Client, Line, NodeReport, Options, Target};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::ledger::{Ledger, Reading, Tally};
-use crate::workload::CART_BUCKET;
 
 /// The items that go into each cart, one addition each.
 const ITEMS: [&str; 4] = ["milk", "bread", "tea", "batteries"];

@@ -1,16 +1,16 @@
 //! The report's view of the disk audit: its properties, and the stories of its findings.
 
-use cartwheel_campaign::audit::{Audit, Shortfall};
+use cartwheel_campaign::{
+    audit::{Audit, Shortfall},
+    fault::NodeNumber,
+};
 
 use super::{
     explained::{Diagnosis, Row},
     property::{Evidence, Property, Status},
     story::{MAX_PER_CLASS, Story},
 };
-use crate::{
-    fault::NodeNumber,
-    words::{counted, listed, percent, seconds, thousands},
-};
+use crate::words::{counted, listed, percent, seconds, thousands};
 
 /// The class of the audit's stories.
 pub(super) const CLASS: &str = "disk audit";

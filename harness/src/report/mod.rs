@@ -25,18 +25,17 @@ mod svg;
 
 use std::{collections::BTreeMap, fs};
 
-use cartwheel_campaign::{driver::Results, history::FaultInterval};
+use cartwheel_campaign::{driver::Results, history::FaultInterval, progress::say};
 use cartwheel_checker::Verdict;
 use serde::Serialize;
 
+use self::{explained::Finished, history::History, statistics::Statistics};
+use crate::{backend::Backend, run_dir::RunDir, words::relative};
 pub(crate) use explained::Explained;
 pub(crate) use failure::Failure;
 pub use file::{Checked, Checker, check_file};
 pub(crate) use summary::FSYNC;
 pub use summary::Summary;
-
-use self::{explained::Finished, history::History, statistics::Statistics};
-use crate::{backend::Backend, progress::say, run_dir::RunDir, words::relative};
 
 /// The contents of `results.json`.
 #[derive(Serialize)]

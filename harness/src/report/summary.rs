@@ -7,7 +7,11 @@ use std::{
     path::Path,
 };
 
-use cartwheel_campaign::driver::{AdditionTraces, Check, Judged, LOW_DISK, Results};
+use cartwheel_campaign::{
+    driver::{AdditionTraces, Check, Judged, LOW_DISK, Results},
+    fault::Nemesis,
+    progress::say,
+};
 use cartwheel_checker::{
     Verdict,
     writable::{ClientKind, Writable},
@@ -23,8 +27,6 @@ use super::{
 };
 use crate::{
     backend::Backend,
-    fault::Nemesis,
-    progress::say,
     words::{counted, millis, percent, seconds, thousands, wrap},
 };
 

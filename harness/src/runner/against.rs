@@ -11,10 +11,16 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use cartwheel_campaign::driver::{Against, CampaignPlan, PROBE_CART, Setup, Totals};
+use cartwheel_campaign::{
+    cluster_api::Cluster,
+    driver::{Against, CampaignPlan, PROBE_CART, Setup, Totals},
+    progress::say,
+    schedule::{Planned, Schedule},
+    workload::{ATOMIC_BUCKET, Workload},
+};
 use cartwheel_checker::Verdict;
 use cartwheel_client::{Bucket, Spread};
-use cartwheel_simulator::ZoneLatency;
+use cartwheel_environment::ZoneLatency;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
@@ -24,14 +30,8 @@ use super::{
     judge::{Observations, begin_history, check_history},
 };
 use crate::{
-    cluster::{
-        Cluster,
-        running::{Commands, RunningCluster, built_in_bucket},
-    },
-    progress::say,
-    schedule::{Planned, Schedule},
+    cluster::running::{Commands, RunningCluster, built_in_bucket},
     words::counted,
-    workload::{ATOMIC_BUCKET, Workload},
 };
 
 /// The script in `--store` that heals the active fault.
@@ -227,11 +227,12 @@ fn announce(cluster: &RunningCluster, plan: &CampaignPlan, bucket: &Bucket) {
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_campaign::workload::CART_BUCKET;
     use cartwheel_client::{BucketName, Kind, RestoreId};
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-    use crate::{runner::Platform, workload::CART_BUCKET};
+    use crate::runner::Platform;
 
     fn check(args: &CampaignArgs) -> Result<(), BadArguments> {
         let Platform::Running(running) = &args.platform else { panic!("--against is missing") };

@@ -3,11 +3,14 @@
 use std::{ops::RangeInclusive, process::Stdio, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
-use cartwheel_campaign::driver::{Binaries, Binary, CampaignPlan};
+use cartwheel_campaign::{
+    driver::{Binaries, Binary, CampaignPlan},
+    fault::Nemesis,
+};
 use tokio::{process::Command, time::timeout};
 
 use super::args::{BadArguments, CampaignArgs};
-use crate::{fault::Nemesis, pinned::PinnedBinary, runtime};
+use crate::{pinned::PinnedBinary, runtime};
 
 /// The timeout of `--version`.
 const VERSION_WITHIN: Duration = Duration::from_secs(30);

@@ -8,13 +8,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use cartwheel_campaign::driver::{CampaignPlan, Stop, Totals};
+use cartwheel_campaign::{
+    driver::{CampaignPlan, Stop, Totals},
+    progress::say,
+};
 use cartwheel_checker::Verdict;
 use clap::ArgMatches;
 
 use super::{args::CampaignArgs, outcome::Outcome};
 use crate::{
-    progress::say,
     report::brief,
     run_dir::{self, LATEST, RunDir},
     words::{counted, relative},

@@ -2,16 +2,18 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use cartwheel_campaign::driver::{Campaign, CampaignPlan, Gate, LOW_DISK, Run};
+use cartwheel_campaign::{
+    cluster_api::Cluster,
+    driver::{Campaign, CampaignPlan, Gate, LOW_DISK, Run},
+    history::Recorder,
+    progress::Progress,
+    workload::Workload,
+};
 
 use super::context::RunContext;
 use crate::{
-    cluster::Cluster,
-    history::Recorder,
-    progress::Progress,
     stall,
     words::{counted, relative},
-    workload::Workload,
 };
 
 /// The time between two updates of the progress.
@@ -116,8 +118,9 @@ impl Clocks {
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_campaign::fault::{Kill, NodeNumber, Pause};
+
     use super::*;
-    use crate::fault::{Kill, NodeNumber, Pause};
 
     #[test]
     fn progress_names_the_faults_since_the_previous_line() {

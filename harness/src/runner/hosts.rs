@@ -3,11 +3,14 @@
 use std::path::Path;
 
 use anyhow::Context as _;
-use cartwheel_campaign::driver::{Stop, Totals};
+use cartwheel_campaign::{
+    driver::{Stop, Totals},
+    progress::say,
+};
 use cartwheel_checker::Verdict;
 
 use super::args::{BadArguments, CampaignArgs};
-use crate::{cluster::process::Leases, progress::say, words::counted};
+use crate::{cluster::process::Leases, words::counted};
 
 /// Runs a campaign while it holds the leases on its hosts, if it has any, and copies `binary` to
 /// them. A valid campaign fails if a host does not confirm its cleanup.

@@ -4,6 +4,8 @@ use anyhow::Context as _;
 use cartwheel_campaign::{
     audit::Audit,
     driver::{Against, CampaignPlan, Check as _, Ending, Record, Results, Run, Setup, Totals},
+    history::{FaultInterval, Recorder},
+    progress::say,
 };
 use cartwheel_checker::{Value, Verdict, cart, cas_register};
 
@@ -15,8 +17,6 @@ use super::{
 };
 use crate::{
     cluster::process::NetworkReport,
-    history::{FaultInterval, Recorder},
-    progress::say,
     report::{self, Explained, brief},
     run_dir::RunDir,
     words::relative,

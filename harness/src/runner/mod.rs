@@ -26,11 +26,12 @@ use std::{
 };
 
 use anyhow::{Context as _, anyhow};
-use cartwheel_campaign::driver::{Binaries, CampaignPlan, FinalPhase, Run, Totals, Versions};
+use cartwheel_campaign::{
+    cluster_api::Cluster,
+    driver::{Binaries, CampaignPlan, FinalPhase, Run, Totals, Versions},
+    progress::say,
+};
 use cartwheel_checker::Verdict;
-
-pub use args::{BadArguments, CampaignArgs, Nemeses, Platform, Running, Target};
-pub use outcome::Outcome;
 
 use self::{
     binaries::Builds,
@@ -40,13 +41,11 @@ use self::{
     key_traces::KeyTraces,
 };
 use crate::{
-    cluster::{
-        Cluster,
-        process::{ClusterSpec, DiskKind, NetworkKind, ProcessCluster, ReadStore, isolate},
-    },
-    progress::say,
+    cluster::process::{ClusterSpec, DiskKind, NetworkKind, ProcessCluster, ReadStore, isolate},
     runtime,
 };
+pub use args::{BadArguments, CampaignArgs, Nemeses, Platform, Running, Target};
+pub use outcome::Outcome;
 
 /// Runs one campaign, the series of `--seeds` or the reruns of `--shrink`, on nodes that are
 /// processes of this binary, and whose stores `read` can read. It must be called from the main

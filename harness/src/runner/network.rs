@@ -1,8 +1,8 @@
 //! The results of a kernel network: rule counters as evidence.
 
-use cartwheel_campaign::driver::Run;
+use cartwheel_campaign::{driver::Run, history::FaultInterval};
 
-use crate::{cluster::process::NetworkReport, history::FaultInterval, words::counted};
+use crate::{cluster::process::NetworkReport, words::counted};
 
 /// Removes the faults whose rules matched no packet from the counts and from `intervals`. If no
 /// fault of a nemesis is left, the verdict is unknown.
@@ -40,13 +40,13 @@ pub(super) fn describe(report: &NetworkReport) -> Option<String> {
 mod tests {
     use std::time::Duration;
 
-    use cartwheel_campaign::driver::FinalPhase;
-
-    use super::*;
-    use crate::{
-        cluster::process::FaultPackets,
+    use cartwheel_campaign::{
+        driver::FinalPhase,
         fault::{ClientCut, Fault, NodeNumber},
     };
+
+    use super::*;
+    use crate::cluster::process::FaultPackets;
 
     #[test]
     fn a_fault_that_matched_no_packet_does_not_count() {

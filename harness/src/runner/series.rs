@@ -6,7 +6,7 @@
 use std::{fs, ops::Range};
 
 use anyhow::Context as _;
-use cartwheel_campaign::driver::Totals;
+use cartwheel_campaign::{driver::Totals, progress::say};
 use cartwheel_checker::Verdict;
 use cartwheel_simulate::SeedRange;
 use quick_junit::{Report, TestSuite};
@@ -18,7 +18,6 @@ use super::{
     outcome::{BAD_ARGUMENTS, CRASHED, Outcome, UNKNOWN},
 };
 use crate::{
-    progress::say,
     report::{FSYNC, brief, junit},
     run_dir::RunDir,
     runtime,

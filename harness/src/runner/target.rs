@@ -5,7 +5,12 @@
 //! strict ones, and no atomic changes.
 
 use anyhow::bail;
-use cartwheel_campaign::driver::{CampaignPlan, FinalPhase, Run, Setup, Totals};
+use cartwheel_campaign::{
+    cluster_api::Cluster as _,
+    driver::{CampaignPlan, FinalPhase, Run, Setup, Totals},
+    progress::say,
+    workload::Mix,
+};
 use cartwheel_checker::Verdict;
 
 use super::{
@@ -16,13 +21,10 @@ use super::{
 };
 use crate::{
     cluster::{
-        Cluster as _,
         process::{Disk, DiskKind},
         third_party::TargetCluster,
     },
-    progress::say,
     words::counted,
-    workload::Mix,
 };
 
 impl Target {
@@ -120,10 +122,10 @@ impl Target {
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_campaign::{fault::Nemesis, schedule::Act};
     use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-    use crate::{fault::Nemesis, schedule::Act};
 
     const FAULT: &str = "[[fault]]\nname = 'f'\nbegin = 'b'\nheal = 'h'";
 

@@ -7,19 +7,17 @@
 
 #![expect(clippy::print_stdout, reason = "the table is the output")]
 
-use cartwheel_simulator::{
-    Cluster, RequestOutcome, Settings,
-    protocol::{
-        Config,
-        bucket::BucketName,
-        id::AddId,
-        key::{Key, Partitions},
-        membership::Membership,
-        object::Addition,
-        request::{Operation, Request, Response},
-        ring::Command,
-    },
+use cartwheel_protocol::{
+    Config,
+    bucket::BucketName,
+    id::AddId,
+    key::{Key, Partitions},
+    membership::Membership,
+    object::Addition,
+    request::{Operation, Request, Response},
+    ring::Command,
 };
+use cartwheel_simulator::{Cluster, RequestOutcome, Settings};
 
 const SECOND: u64 = 1_000_000;
 const CARTS: u64 = 5_000;

@@ -9,16 +9,14 @@
 
 use std::env;
 
-use cartwheel_simulator::{
-    Cluster, Network, RequestOutcome, Settings,
-    protocol::{
-        bucket::BucketName,
-        id::AddId,
-        key::Key,
-        object::Addition,
-        request::{Operation, Request, Response},
-    },
+use cartwheel_protocol::{
+    bucket::BucketName,
+    id::AddId,
+    key::Key,
+    object::Addition,
+    request::{Operation, Request, Response},
 };
+use cartwheel_simulator::{Cluster, Network, RequestOutcome, Settings};
 
 fn main() {
     let seed = env::args().nth(1).map_or(1, |seed| seed.parse().expect("a seed is a number"));

@@ -48,10 +48,7 @@ mod event;
 mod host;
 mod settings;
 
-pub use cartwheel_environment::{ZoneLatency, rng};
 pub use cartwheel_properties::{Behaviour, Property, Share, Violation};
-/// The protocol core, re-exported for code that drives a cluster.
-pub use cartwheel_protocol as protocol;
 pub use cluster::{
     BarrierCall, Cluster, Counts, Observed, REPLICATION_PATHS,
     entry_trace::{EntryEvent, Subject},
@@ -60,5 +57,4 @@ pub use cluster::{
 };
 pub use event::RequestOutcome;
 pub use host::with_node_names;
-pub use rng::Rng;
 pub use settings::{Adversary, DiskSpeed, Neighbours, Network, Settings, Span};

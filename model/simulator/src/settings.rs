@@ -2,13 +2,12 @@
 
 use std::{fmt, num::NonZeroU64};
 
+use cartwheel_environment::{ZoneLatency, rng::Rng};
 use cartwheel_protocol::{
     Config, bucket::Bucket, id::ClusterId, key::Partitions, membership::MemberConfig,
     mutants::Mutant,
 };
 use serde::{Deserialize, Serialize};
-
-use crate::{ZoneLatency, rng::Rng};
 
 /// An inclusive range.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]

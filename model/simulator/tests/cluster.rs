@@ -1,5 +1,6 @@
 //! Tests of the simulated cluster's public API.
 
+use cartwheel_environment::ZoneLatency;
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind, RestoreId},
     id::AddId,
@@ -8,9 +9,7 @@ use cartwheel_protocol::{
     request::{Operation, Refusal, Request, Response},
     ring::Command,
 };
-use cartwheel_simulator::{
-    Cluster, DiskSpeed, Network, RequestOutcome, Settings, Span, ZoneLatency,
-};
+use cartwheel_simulator::{Cluster, DiskSpeed, Network, RequestOutcome, Settings, Span};
 
 const SECOND: u64 = 1_000_000;
 

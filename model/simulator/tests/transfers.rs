@@ -3,17 +3,16 @@
 
 use std::{num::NonZeroU64, sync::Arc};
 
-use cartwheel_simulator::{
-    Cluster, Network, RequestOutcome, Settings, ZoneLatency,
-    protocol::{
-        bucket::BucketName,
-        id::{NodeId, PutId},
-        key::{Key, Partitions},
-        request::{Operation, Request, Response},
-        ring::Command,
-        view::View,
-    },
+use cartwheel_environment::ZoneLatency;
+use cartwheel_protocol::{
+    bucket::BucketName,
+    id::{NodeId, PutId},
+    key::{Key, Partitions},
+    request::{Operation, Request, Response},
+    ring::Command,
+    view::View,
 };
+use cartwheel_simulator::{Cluster, Network, RequestOutcome, Settings};
 
 const SECOND: u64 = 1_000_000;
 const VALUES: u64 = 3_000;

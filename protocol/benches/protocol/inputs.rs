@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     id::{AddId, Incarnation, PutId},
     object::{Addition, Entry, Object, Value},
     vector_clock::{Actor, Dot, VersionVector},
 };
-use cartwheel_simulator::Rng;
 
 /// Value sizes in bytes, up to the maximum.
 pub(crate) const VALUES: [usize; 4] = [100, 4_096, 65_536, 1 << 20];

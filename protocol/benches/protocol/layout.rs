@@ -2,13 +2,13 @@
 
 use std::{cell::LazyCell, hint::black_box};
 
+use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Kind},
     id::{NodeId, Zone},
     key::{Key, Partition, Partitions},
     ring::{Command, Layout, Member},
 };
-use cartwheel_simulator::Rng;
 use criterion::{BenchmarkId, Criterion, Throughput};
 
 fn member(number: u64) -> Member {

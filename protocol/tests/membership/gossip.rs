@@ -3,6 +3,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     format,
     id::{NodeId, Zone},
@@ -14,10 +15,7 @@ use cartwheel_protocol::{
     ring::{Command, Layout, Member},
     view::View,
 };
-use cartwheel_simulator::{
-    Rng,
-    scripted::members::{bucket, change},
-};
+use cartwheel_simulator::scripted::members::{bucket, change};
 
 /// The result of one run.
 struct Spread {

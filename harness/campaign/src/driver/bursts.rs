@@ -7,6 +7,7 @@
 
 use std::{cell::Cell, time::Duration};
 
+use cartwheel_environment::rng::Rng;
 use futures::{
     channel::{mpsc::UnboundedReceiver, oneshot},
     future::{join, join_all},
@@ -19,7 +20,6 @@ use crate::{
         worker::{Shared, Worker},
     },
     fault::{NodeNumber, Overload},
-    rng::Rng,
     workload::Workload,
 };
 

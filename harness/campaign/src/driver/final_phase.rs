@@ -4,13 +4,13 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use cartwheel_checker::cart::CartValue;
+use cartwheel_environment::rng::Rng;
 use futures::future::join_all;
 
 use crate::{
     cluster_api::CallError,
     driver::{Campaign, Clients, final_reads::Health, plan::majority},
     fault::NodeNumber,
-    rng::Rng,
     workload::{CallOptions, Carts, Generator, VersionCounts},
 };
 

@@ -9,13 +9,13 @@ use cartwheel_checker::{
     EventType,
     cas_register::{CONDITION_FAILED, Request},
 };
+use cartwheel_environment::rng::Rng;
 
 use crate::{
     cluster_api::{Action, AtomicAction, CallError, CallResponse},
     driver::{Campaign, final_phase::MAX_NAMED},
     fault::NodeNumber,
     history::Invocation,
-    rng::Rng,
     workload::{
         CallOptions, Workload,
         cas::{CasGenerator, execute_sloppily},

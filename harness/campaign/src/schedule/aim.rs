@@ -7,9 +7,10 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, ops::RangeInclusive};
 
+use cartwheel_environment::rng::Rng;
+
 use crate::{
     fault::{Connections, Fault, Kill, Link, Nemesis, NodeNumber, Partition, Pause, Shape},
-    rng::Rng,
     schedule::{
         Act, Planned, Schedule, ScheduleParams, TimedAct, generate::CALM_END_MS, max_nodes_down,
     },

@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
+use cartwheel_environment::rng::Rng;
+
 use crate::{
     fault::{Connections, Kill, Nemesis, Partition, Shape},
-    rng::Rng,
     schedule::{
         Planned, Schedule, ScheduleParams, generators, max_nodes_down,
         planner::{Generated, MIN_FAULT_MS, Planner},

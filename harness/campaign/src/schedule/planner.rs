@@ -1,9 +1,10 @@
 //! The planner: the faults planned so far, and the resources that they share: healthy nodes, and
 //! the budgets of down nodes and lost disks.
 
+use cartwheel_environment::rng::Rng;
+
 use crate::{
     fault::{Fault, Nemesis, NodeNumber, ZoneNumber},
-    rng::Rng,
     schedule::{MIN_MEMBERS, Planned, ScheduleParams, max_nodes_down, members::PlannedMembers},
 };
 

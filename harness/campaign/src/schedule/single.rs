@@ -1,8 +1,9 @@
 //! Single-node faults: schedules in which at most one node is killed, paused or cut off at a time.
 
+use cartwheel_environment::rng::Rng;
+
 use crate::{
     fault::{Fault, NodeNumber, Shape},
-    rng::Rng,
     schedule::Schedule,
 };
 

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::rng::Rng;
+use cartwheel_environment::rng::Rng;
 
 /// The number of retired carts per slot that may still be read.
 const READABLE_GENERATIONS: u64 = 3;
@@ -68,8 +68,9 @@ impl Carts {
 mod tests {
     use std::collections::BTreeMap;
 
+    use cartwheel_environment::rng::Rng;
+
     use super::Carts;
-    use crate::rng::Rng;
 
     #[test]
     fn no_cart_takes_more_additions_than_its_share() {

@@ -7,9 +7,10 @@
 //!
 //! No value is written twice to a key, so a stale read cannot match by chance.
 
+use cartwheel_environment::rng::Rng;
+
 use crate::{
     cluster_api::{Action, AtomicAction, CallError, CallResponse, Cluster},
-    rng::Rng,
     workload::{CallOptions, unexpected},
 };
 

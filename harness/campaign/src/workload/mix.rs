@@ -3,9 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use cartwheel_checker::cart::{CartValue, Item, Line, Shown};
+use cartwheel_environment::rng::Rng;
 use uuid::Uuid;
 
-use crate::{rng::Rng, workload::carts::Carts};
+use crate::workload::carts::Carts;
 
 /// The products that clients add.
 const SKUS: [&str; 8] =
@@ -262,9 +263,10 @@ mod tests {
     use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
     use cartwheel_checker::cart::{CartValue, Item, Line, Shown};
+    use cartwheel_environment::rng::Rng;
 
     use super::{Generator, Mix};
-    use crate::{rng::Rng, workload::Carts};
+    use crate::workload::Carts;
 
     fn generator(mix: Mix) -> Generator {
         let carts = Arc::new(Carts::new(4, 20));

@@ -5,22 +5,18 @@ use std::{collections::VecDeque, fmt, time::Duration};
 
 use cartwheel_atomic as atomic;
 use cartwheel_atomic::{Mutant, Proposer, ProposerId, Record, Store, Update};
-use cartwheel_simulator::{
-    Subject,
-    protocol::{
-        client::retry::Failure,
-        context::Context,
-        id::PutId,
-        key::Key,
-        request::{Access, Operation, Refusal, Request, Response},
-    },
+use cartwheel_campaign::cluster_api::{AtomicAction, Call, CallError, CallResponse, Cluster as _};
+use cartwheel_environment::rng::Rng;
+use cartwheel_protocol::{
+    client::retry::Failure,
+    context::Context,
+    id::PutId,
+    key::Key,
+    request::{Access, Operation, Refusal, Request, Response},
 };
+use cartwheel_simulator::Subject;
 
 use super::{SimulatedCluster, key_of};
-use crate::{
-    cluster_api::{AtomicAction, Call, CallError, CallResponse, Cluster as _},
-    rng::Rng,
-};
 
 /// The number of steps that a [`ProposerTrace`] keeps.
 const MAX_STEPS: usize = 60;

@@ -5,13 +5,11 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_simulator::{
-    Cluster as Simulation,
-    protocol::{id::NodeId, membership::StagedChange, ring::Command, view::View},
-};
+use cartwheel_campaign::{cluster_api::Cluster as _, fault::NodeNumber};
+use cartwheel_protocol::{id::NodeId, membership::StagedChange, ring::Command, view::View};
+use cartwheel_simulator::Cluster as Simulation;
 
 use super::{Role, SimulatedCluster};
-use crate::{cluster_api::Cluster as _, fault::NodeNumber};
 
 /// The time between two attempts to stage a change.
 const STAGE_EVERY: Duration = Duration::from_secs(1);

@@ -3,31 +3,7 @@
 
 use std::{cell::RefMut, ops::DerefMut, sync::Arc, time::Duration};
 
-use cartwheel_checker::cart::Shown;
-use cartwheel_simulator::{
-    RequestOutcome,
-    protocol::{
-        client::{
-            Coordinators,
-            cart::{Session, lines},
-            retry::{
-                Attempt, AttemptId, Attempts, Candidate, DIRECTORY_MAX_AGE, Expected,
-                FAILURE_PENALTY, Failure, GRACE, HEDGE_DELAY, Next, Policy, Reply, RetryBudget,
-                Routing,
-            },
-        },
-        context::{Binding, Context},
-        id::{NodeId, PutId},
-        key::Key,
-        object::Object,
-        request::{Access, Operation, Request, Response},
-        view::View,
-    },
-};
-use futures::{StreamExt, stream::FuturesUnordered};
-
-use super::{SimulatedCluster, key_of};
-use crate::{
+use cartwheel_campaign::{
     cluster_api::{
         Action, Call, CallError, CallResponse, Cluster as _, LocalCopy,
         cart::{parse_change, to_item, to_line},
@@ -35,6 +11,27 @@ use crate::{
     fault::{NodeNumber, ZoneNumber},
     workload::CART_BUCKET,
 };
+use cartwheel_checker::cart::Shown;
+use cartwheel_protocol::{
+    client::{
+        Coordinators,
+        cart::{Session, lines},
+        retry::{
+            Attempt, AttemptId, Attempts, Candidate, DIRECTORY_MAX_AGE, Expected, FAILURE_PENALTY,
+            Failure, GRACE, HEDGE_DELAY, Next, Policy, Reply, RetryBudget, Routing,
+        },
+    },
+    context::{Binding, Context},
+    id::{NodeId, PutId},
+    key::Key,
+    object::Object,
+    request::{Access, Operation, Request, Response},
+    view::View,
+};
+use cartwheel_simulator::RequestOutcome;
+use futures::{StreamExt, stream::FuturesUnordered};
+
+use super::{SimulatedCluster, key_of};
 
 /// About one in this many register writes is first sent with another key's context.
 const FOREIGN_EVERY: u128 = 50;

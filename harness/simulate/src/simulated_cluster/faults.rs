@@ -7,13 +7,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_simulator::{
-    Cut, Link as SimulatedLink,
-    protocol::{ReapRun, id::AddId, ring::Command},
-};
-
-use super::{Reaping, Role, SimulatedCluster};
-use crate::{
+use cartwheel_campaign::{
     cluster_api::{
         Cluster as _,
         rolling::{Job, Next, Rolling},
@@ -24,6 +18,10 @@ use crate::{
     },
     schedule::MIN_MEMBERS,
 };
+use cartwheel_protocol::{ReapRun, id::AddId, ring::Command};
+use cartwheel_simulator::{Cut, Link as SimulatedLink};
+
+use super::{Reaping, Role, SimulatedCluster};
 
 impl SimulatedCluster {
     /// Starts a fault, unless its preconditions are not met. Returns whether it had any effect.
@@ -89,7 +87,7 @@ impl SimulatedCluster {
             Fault::Upgrade(upgrade) => self.roll(id, Job::Switch(upgrade.to), &upgrade.nodes),
             Fault::Readdress(readdress) => self.readdress(&readdress.nodes),
             Fault::Clock(_) => {
-                let job = Job::Reap { older_than: crate::fault::REAP_OLDER_THAN };
+                let job = Job::Reap { older_than: cartwheel_campaign::fault::REAP_OLDER_THAN };
                 self.roll(id, job, &self.members());
             }
             Fault::Rollback(rollback) => self.simulation_mut().copy_disk(rollback.node.0),
@@ -244,7 +242,7 @@ impl SimulatedCluster {
         clocks.map(of).sum::<i64>() * 1_000
     }
 
-    fn id(&self, node: NodeNumber) -> cartwheel_simulator::protocol::id::NodeId {
+    fn id(&self, node: NodeNumber) -> cartwheel_protocol::id::NodeId {
         self.simulation().member(node.0).id
     }
 
@@ -273,7 +271,7 @@ impl SimulatedCluster {
     }
 
     /// Queues the changes that replace `old` with the node on `new` and then forget `old`.
-    fn replace(&self, old: cartwheel_simulator::protocol::id::NodeId, new: NodeNumber) {
+    fn replace(&self, old: cartwheel_protocol::id::NodeId, new: NodeNumber) {
         let new = self.simulation().member(new.0).clone();
         self.begin_change(Command::Replace { old, new }, "replaces-completed");
         self.state().changes.begin(Command::Forget(old), None);

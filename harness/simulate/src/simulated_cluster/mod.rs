@@ -17,26 +17,24 @@ use std::{
 };
 
 use anyhow::Context as _;
-use cartwheel_simulator::{
-    BarrierCall, Cluster as Simulation, REPLICATION_PATHS, Subject,
-    protocol::{
-        bucket::BucketName,
-        client::{Coordinators, retry::RetryBudget},
-        context::Context,
-        id::AddId,
-        key::Key,
-        view::{View, ViewId},
-    },
+use cartwheel_campaign::{
+    cluster_api::{Call, CallError, CallResponse, Cluster, rolling::Rolling},
+    fault::{Fault, NodeNumber, Rejoin, ZoneNumber},
 };
+use cartwheel_protocol::{
+    bucket::BucketName,
+    client::{Coordinators, retry::RetryBudget},
+    context::Context,
+    id::AddId,
+    key::Key,
+    view::{View, ViewId},
+};
+use cartwheel_simulator::{BarrierCall, Cluster as Simulation, REPLICATION_PATHS, Subject};
 use futures::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 
 use self::{atomic::ProposerTrace, changes::Changes, time::Waiting};
-use crate::{
-    RequestQuorums,
-    cluster_api::{Call, CallError, CallResponse, Cluster, rolling::Rolling},
-    fault::{Fault, NodeNumber, Rejoin, ZoneNumber},
-};
+use crate::RequestQuorums;
 
 /// The name of the second bucket, which may hold half of the carts.
 pub(super) const OTHER_BUCKET: &str = "other";

@@ -1,9 +1,10 @@
 use std::time::Duration;
 
-use cartwheel_simulator::{Settings, ZoneLatency};
+use cartwheel_campaign::cluster_api::Action;
+use cartwheel_environment::ZoneLatency;
+use cartwheel_simulator::Settings;
 
 use super::*;
-use crate::cluster_api::Action;
 
 fn cluster(seed: u64) -> SimulatedCluster {
     SimulatedCluster::new(Simulation::new(Settings::new(seed, 5)).expect("the layout forms"))

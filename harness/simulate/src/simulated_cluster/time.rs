@@ -12,15 +12,16 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_simulator::{RequestOutcome, protocol::request::Request};
-use futures::future::{Either, select};
-
-use super::SimulatedCluster;
-use crate::{
+use cartwheel_campaign::{
     driver::{Campaign, CampaignPlan, Gate, Run, Stop},
     fault::ZoneNumber,
     history::Recorder,
 };
+use cartwheel_protocol::request::Request;
+use cartwheel_simulator::RequestOutcome;
+use futures::future::{Either, select};
+
+use super::SimulatedCluster;
 
 /// How far the simulation advances at a time when no timer is pending.
 const IDLE: Duration = Duration::from_secs(1);

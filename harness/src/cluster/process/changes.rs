@@ -9,13 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use cartwheel_campaign::fault::NodeNumber;
 use cartwheel_client::{
     NodeId,
     members::{Command, Members, NewChange, StagedChange},
 };
 use uuid::Uuid;
-
-use crate::fault::NodeNumber;
 
 /// The time between two attempts to stage a change that no node took.
 const STAGE_EVERY: Duration = Duration::from_secs(1);
@@ -275,13 +274,13 @@ impl Change {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use cartwheel_campaign::fault::NodeNumber;
     use cartwheel_client::{
         NodeId, Zone,
         members::{Command, Member, MemberStatus, Members, ViewSeen},
     };
 
     use super::{Changes, NEW_ID_AFTER, NewestView, NodeRun, STAGE_EVERY};
-    use crate::fault::NodeNumber;
 
     /// Layout `layout` with these members, and those that drain.
     fn report(layout: u64, members: &[u64], draining: &[u64]) -> Members {

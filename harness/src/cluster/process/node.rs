@@ -9,10 +9,10 @@ use std::{
 };
 
 use anyhow::{Context, ensure};
+use cartwheel_campaign::fault::Build;
 use rustix::process::Signal;
 use tokio::process::Child;
 
-use crate::fault::Build;
 use crate::{
     cluster::{
         group::ProcessGroup,

@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
+use cartwheel_campaign::fault::NodeNumber;
 use cartwheel_client::{NodeId, parse_node_id};
 use parking_lot::Mutex;
-
-use crate::fault::NodeNumber;
 
 /// Slots, the nodes that are and were in them, and the members. A node is known by its id; a slot
 /// whose disk was erased has had several nodes.
@@ -99,8 +98,9 @@ impl Roster {
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_campaign::fault::NodeNumber;
+
     use super::Roster;
-    use crate::fault::NodeNumber;
 
     #[test]
     fn all_nodes_of_a_slot_are_remembered_and_the_last_one_is_there() {

@@ -3,22 +3,22 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use cartwheel_campaign::{
+    cluster_api::{
+        Action, AtomicAction, Call, CallError, CallResponse, LocalCopy,
+        cart::{parse_change, to_item, to_line},
+    },
+    fault::NodeNumber,
+};
 use cartwheel_checker::cart::Shown;
 use cartwheel_client::{
     Atomic, AtomicError, Cart, Client, ConnectOptions, Context, Error, Kind, LocalReplica, NodeId,
     Options, Target, Update, service::Directory,
 };
-use cartwheel_simulator::protocol::client::retry::Failure;
+use cartwheel_protocol::client::retry::Failure;
 use cartwheel_traffic::client::LazyClient;
 
-use crate::{
-    cluster::{
-        Action, AtomicAction, Call, CallError, CallResponse, LocalCopy,
-        cart::{parse_change, to_item, to_line},
-        process::Roster,
-    },
-    fault::NodeNumber,
-};
+use crate::cluster::process::Roster;
 
 /// One client of the library and its connections, for all clients of a cluster.
 pub struct SharedClient {

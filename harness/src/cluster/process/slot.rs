@@ -3,13 +3,11 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
+use cartwheel_campaign::fault::{NodeNumber, ZoneNumber};
 use cartwheel_client::ports::Reservation;
 use cartwheel_traffic::proxy::Proxy;
 
-use crate::{
-    cluster::process::{Disk, Host, HttpPort, NodeProcess, Prepared},
-    fault::{NodeNumber, ZoneNumber},
-};
+use crate::cluster::process::{Disk, Host, HttpPort, NodeProcess, Prepared};
 
 /// A slot of a cluster of processes. One node after another may be there: a wiped disk makes a new
 /// one. (Not a slot of a write, which is an owner's.)

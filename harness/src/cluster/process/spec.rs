@@ -10,28 +10,26 @@ use std::{
 };
 
 use anyhow::{Context, bail};
+use cartwheel_campaign::{
+    fault::{NodeNumber, ZoneNumber},
+    workload::{CART_BUCKET, Workload},
+};
 use cartwheel_client::ports::{Reservation, reserve};
-use cartwheel_simulator::{
-    ZoneLatency,
-    protocol::{
-        bucket::{Bucket, Spread},
-        key::Partitions,
-    },
+use cartwheel_environment::ZoneLatency;
+use cartwheel_protocol::{
+    bucket::{Bucket, Spread},
+    key::Partitions,
 };
 use serde::Deserialize;
 use tokio::process::Command;
 
-use crate::{
-    cluster::process::{
-        Host, Hosts, NetworkKind,
-        bootstrap::TOKEN_FILE,
-        disks::{Disk, DiskKind},
-        node::NodeProcess,
-        remote,
-        slot::NodeSlot,
-    },
-    fault::{NodeNumber, ZoneNumber},
-    workload::{CART_BUCKET, Workload},
+use crate::cluster::process::{
+    Host, Hosts, NetworkKind,
+    bootstrap::TOKEN_FILE,
+    disks::{Disk, DiskKind},
+    node::NodeProcess,
+    remote,
+    slot::NodeSlot,
 };
 
 /// The replication factor of the workloads' buckets.
@@ -418,8 +416,9 @@ fn stored_identity(data: &Path) -> anyhow::Result<Option<StoredIdentity>> {
 mod tests {
     use std::path::{Path, PathBuf};
 
+    use cartwheel_campaign::fault::{NodeNumber, ZoneNumber};
+
     use super::{ClusterSpec, Host, Origin, Prepared};
-    use crate::fault::{NodeNumber, ZoneNumber};
 
     #[test]
     fn the_command_line_names_everything() {

@@ -7,23 +7,25 @@ use std::{
 };
 
 use anyhow::bail;
+use cartwheel_campaign::{
+    cluster_api::{
+        Cluster as _,
+        rolling::{Job, Next, Rolling},
+    },
+    fault::{Build, Fault, NodeNumber},
+};
 use cartwheel_client::{
     members::{Members, NewChange},
     reaping::made_before,
 };
 use futures::future::join_all;
 
-use crate::{
-    cluster::{
-        Cluster as _,
-        process::{
-            NodeSlot, ProcessCluster, Role, STOP_WITHIN,
-            changes::{NewestView, NodeRun},
-        },
-        rolling::{Job, Next, Rolling},
-        wait_until_quiet,
+use crate::cluster::{
+    process::{
+        NodeSlot, ProcessCluster, Role, STOP_WITHIN,
+        changes::{NewestView, NodeRun},
     },
-    fault::{Build, Fault, NodeNumber},
+    wait_until_quiet,
 };
 
 /// The time between two polls of a change that is carried through.

@@ -5,13 +5,12 @@ use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, ensure};
 use cartwheel_args::{duration_in, format_duration};
-use serde::{Deserialize, Deserializer, de::Error as _};
-
-use crate::{
+use cartwheel_campaign::{
     fault::{CommandFault, Fault, NodeNumber},
-    rng::Rng,
     schedule::{Act, Planned, Schedule},
 };
+use cartwheel_environment::rng::Rng;
+use serde::{Deserialize, Deserializer, de::Error as _};
 
 /// The stream of the seed that the schedule is drawn from.
 const STREAM: u64 = 0xc0aa_a2d5;

@@ -13,7 +13,12 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use cartwheel_campaign::driver::Stop;
+use cartwheel_campaign::{
+    cluster_api::{Action, Call, CallError, CallResponse, Cluster},
+    driver::Stop,
+    fault::{Fault, NodeNumber},
+    workload::{CART_BUCKET, CallOptions, PAPER_BUCKET},
+};
 use cartwheel_client::{
     Client, ConnectOptions, NodeId, NodeReport, Tls, members::Member, service::Directory,
 };
@@ -21,18 +26,10 @@ use futures::future::LocalBoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
+use crate::cluster::process::{Roster, SharedClient};
 pub use commands::Commands;
 pub(super) use commands::Place;
 pub use fault_file::FaultFile;
-
-use crate::{
-    cluster::{
-        Action, Call, CallError, CallResponse, Cluster,
-        process::{Roster, SharedClient},
-    },
-    fault::{Fault, NodeNumber},
-    workload::{CART_BUCKET, CallOptions, PAPER_BUCKET},
-};
 
 /// The timeout of one survey of the nodes.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,7 +1,8 @@
 //! Whether the flags allow the disks to be audited.
 
+use cartwheel_campaign::workload::CART_BUCKET;
+
 use super::{CampaignArgs, IN_MEMORY};
-use crate::workload::CART_BUCKET;
 
 impl CampaignArgs {
     /// Returns why the disks are not audited, or `None` if they are.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cartwheel_args::{format_duration, parse_duration};
 use cartwheel_campaign::driver::{CampaignPlan, Required, Setup};
 use cartwheel_checker::writable::Quorums;
-use cartwheel_simulator::protocol::{Config, id::ClusterId};
+use cartwheel_protocol::{Config, id::ClusterId};
 
 use super::{BadArguments, CampaignArgs};
 

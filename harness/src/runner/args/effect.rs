@@ -1,8 +1,9 @@
 //! Flags that would have no effect, given the values of the others. They are refused, so that no
 //! campaign passes without testing what was asked for.
 
+use cartwheel_campaign::fault::Nemesis;
+
 use super::{BadArguments, CampaignArgs, Platform};
-use crate::fault::Nemesis;
 
 impl CampaignArgs {
     /// Checks that every flag on the command line has an effect.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use cartwheel_args::format_duration;
-
-use super::{BadArguments, CampaignArgs};
-use crate::{
+use cartwheel_campaign::{
     fault::{ClientCut, NodeNumber},
     schedule::{Planned, Schedule, ScheduleParams},
 };
+
+use super::{BadArguments, CampaignArgs};
 
 /// The time before a long cut, in which the clients connect to the nodes.
 const BEFORE_LONG_CUT: Duration = Duration::from_secs(5);

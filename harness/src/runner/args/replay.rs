@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
+use cartwheel_campaign::schedule::Schedule;
 
 use super::{BadArguments, CampaignArgs, MAX_NODES, MAX_ZONES, Nemeses, parse_time_limit};
-use crate::schedule::Schedule;
 
 impl CampaignArgs {
     /// Returns the arguments with the values of the schedule file, if there is one.

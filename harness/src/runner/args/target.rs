@@ -1,13 +1,13 @@
 //! `--target`: the defaults that a target file gives the flags, and the faults that it allows.
 
 use cartwheel_args::format_duration;
-
-use super::{BadArguments, CampaignArgs};
-use crate::{
-    cluster::third_party::{TargetFile, WORKLOADS},
+use cartwheel_campaign::{
     fault::{Fault, Nemesis, NodeNumber, Rejoin},
     schedule::{MIN_MEMBERS, Planned, Schedule},
 };
+
+use super::{BadArguments, CampaignArgs};
+use crate::cluster::third_party::{TargetFile, WORKLOADS};
 
 impl CampaignArgs {
     /// Returns the arguments with the defaults of a target file.

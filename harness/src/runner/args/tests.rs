@@ -1,8 +1,9 @@
 //! Flags: good and bad ones, and the command that repeats a campaign.
 
+use cartwheel_campaign::{fault::Fault, schedule::Schedule};
 use clap::Parser;
 
-use crate::{fault::Fault, runner::args::CampaignArgs, schedule::Schedule};
+use crate::runner::args::CampaignArgs;
 
 #[derive(Debug, Parser)]
 struct Command {

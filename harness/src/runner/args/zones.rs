@@ -1,11 +1,12 @@
 //! The flags `--zone-latency` and `--spread`.
 
 use cartwheel_args::{duration_in, format_duration};
-use cartwheel_campaign::driver::CampaignPlan;
-use cartwheel_simulator::{ZoneLatency, protocol::bucket::Spread};
+use cartwheel_campaign::{driver::CampaignPlan, fault::Nemesis};
+use cartwheel_environment::ZoneLatency;
+use cartwheel_protocol::bucket::Spread;
 
 use super::{BadArguments, CampaignArgs, MAJORITY};
-use crate::{cluster::process::NetworkKind, fault::Nemesis};
+use crate::cluster::process::NetworkKind;
 
 impl CampaignArgs {
     /// Returns the spread of the buckets: that of `--spread`, or the default of `init`.

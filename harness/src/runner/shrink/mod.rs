@@ -13,7 +13,11 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
-use cartwheel_campaign::driver::Stop;
+use cartwheel_campaign::{
+    driver::Stop,
+    progress::say,
+    schedule::{Schedule, ScheduleError},
+};
 use cartwheel_checker::Verdict;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::de::DeserializeOwned;
@@ -25,10 +29,8 @@ use super::{
 };
 use crate::{
     orphans::die_with_harness,
-    progress::say,
     report::Failure,
     runtime,
-    schedule::{Schedule, ScheduleError},
     words::{counted, relative},
 };
 

@@ -19,7 +19,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_campaign::rng::Rng;
+use cartwheel_environment::rng::Rng;
 use futures::future::{LocalBoxFuture, join_all};
 use hdrhistogram::Histogram;
 

@@ -5,6 +5,7 @@
 //! more frequent and injects faults inside them, like FoundationDB's `BUGGIFY` but from outside the
 //! core. It pauses while the cluster is expected to become quiet.
 
+use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     FreeSpace, ReplicationPath,
     id::NodeId,
@@ -18,7 +19,6 @@ use cartwheel_protocol::{
 use super::{Cluster, Purpose};
 use crate::{
     event::{Envelope, Event, Run, TargetedFault},
-    rng::Rng,
     settings::Adversary,
 };
 

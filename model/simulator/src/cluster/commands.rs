@@ -4,6 +4,7 @@
 //! A joiner that never starts cannot catch up, so its change stays open for amendments. When the
 //! adversary pauses, it cleans up as an operator would, and the cluster must then become quiet.
 
+use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, RestoreId, Spread},
     id::Zone,
@@ -13,7 +14,7 @@ use cartwheel_protocol::{
 };
 
 use super::{Cluster, Purpose, upgrades::is_new};
-use crate::{host::member, rng::Rng};
+use crate::host::member;
 
 /// No random changes are added at a node that already has this many staged.
 const MAX_STAGED: usize = 6;

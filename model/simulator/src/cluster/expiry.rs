@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, mem};
 
+use cartwheel_environment::rng::Rng;
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     CopyPage, CopyQuery,
@@ -25,7 +26,7 @@ use super::{
     clocks::MAX_ERROR_MS,
     links::{Cut, Link},
 };
-use crate::{disk::ShardDisk, event::RequestOutcome, host::Process, rng::Rng};
+use crate::{disk::ShardDisk, event::RequestOutcome, host::Process};
 
 /// The period of the expiring buckets, in milliseconds.
 const PERIOD_MS: u64 = Bucket::MIN_EXPIRE_AFTER_S as u64 * 1_000;

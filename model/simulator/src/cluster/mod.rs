@@ -30,6 +30,7 @@ use std::{
     sync::Arc,
 };
 
+use cartwheel_environment::rng::Rng;
 use cartwheel_properties::{Behaviour, Decrees, Ledger, Share, Violation};
 use cartwheel_protocol::{
     Effect, Input, ReplicationPath,
@@ -55,7 +56,6 @@ use self::{
 use crate::{
     event::{Envelope, Event, Events, RequestOutcome, Run},
     host::{Host, member},
-    rng::Rng,
     settings::{Settings, Span},
 };
 

@@ -4,6 +4,7 @@
 //! out of reach. They are in no history, so they may fail. The checks of durability and of refusals
 //! apply to each of them, and the workload's writes must succeed in spite of them (rule O2).
 
+use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     bucket::Kind,
     id::AddId,
@@ -13,7 +14,7 @@ use cartwheel_protocol::{
 };
 
 use super::{Cluster, Purpose};
-use crate::{rng::Rng, settings::Neighbours};
+use crate::settings::Neighbours;
 
 /// The lowest id of a neighbour's addition. It is above all others, and none is ever retried.
 pub(super) const FIRST_ID: AddId = AddId(3 << 126);

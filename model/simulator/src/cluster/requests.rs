@@ -5,6 +5,7 @@
 //! the checks of claims, durability and convergence apply to them as to any other. The same holds
 //! for late writes, which repeat ids in any order, on both sides of the reap floor.
 
+use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId},
     id::{AddId, Incarnation, PutId},
@@ -16,7 +17,6 @@ use cartwheel_protocol::{
 };
 
 use super::{Cluster, commands::SPARE_BUCKET};
-use crate::rng::Rng;
 
 /// The probability of each kind of mistake in a request.
 const MISTAKE: f64 = 0.06;

@@ -96,8 +96,9 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_environment::rng::Rng;
+
     use super::*;
-    use crate::rng::Rng;
 
     #[test]
     fn aiming_puts_the_node_on_the_smaller_side() {

@@ -1,11 +1,9 @@
 //! Partition shapes, and their effect on existing connections.
 
+use cartwheel_environment::rng::Rng;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    fault::{Link, NodeNumber},
-    rng::Rng,
-};
+use crate::fault::{Link, NodeNumber};
 
 /// The topology of a network partition.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
@@ -92,8 +90,10 @@ impl Shape {
 mod tests {
     use std::collections::BTreeSet;
 
+    use cartwheel_environment::rng::Rng;
+
     use super::Shape;
-    use crate::{fault::NodeNumber, rng::Rng};
+    use crate::fault::NodeNumber;
 
     fn cut(shape: Shape, nodes: usize) -> BTreeSet<(usize, usize)> {
         let among: Vec<_> = (0..nodes).map(NodeNumber).collect();

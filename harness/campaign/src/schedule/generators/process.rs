@@ -1,8 +1,9 @@
 //! Generators of faults of a node's process.
 
+use cartwheel_environment::rng::Rng;
+
 use crate::{
     fault::{Build, Clock, DAY_S, Fault, Kill, Nemesis, Pause, RollingRestart, Upgrade},
-    rng::Rng,
     schedule::planner::{Generated, Planner},
 };
 

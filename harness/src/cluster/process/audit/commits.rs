@@ -3,9 +3,9 @@
 
 use std::{fs, io, path::Path};
 
-use cartwheel_campaign::audit::Audit;
+use cartwheel_campaign::{audit::Audit, cluster_api::Cluster as _};
 
-use crate::cluster::{Cluster as _, process::ProcessCluster};
+use crate::cluster::process::ProcessCluster;
 
 impl ProcessCluster {
     /// Creates or removes the file that makes commits slow, and notes the time.
@@ -49,8 +49,9 @@ pub(super) fn collect(dir: &Path, audit: &mut Audit) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_campaign::fault::NodeNumber;
+
     use super::*;
-    use crate::fault::NodeNumber;
 
     #[test]
     fn a_finding_outlasts_the_later_runs_of_its_node() -> io::Result<()> {

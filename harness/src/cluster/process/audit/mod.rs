@@ -11,7 +11,10 @@ use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use cartwheel_campaign::{
     audit::{Audit, Judge, Moment},
+    cluster_api::Cluster as _,
     driver::CampaignPlan,
+    fault::{Fault, NodeNumber},
+    history::Recorder,
 };
 use parking_lot::MutexGuard;
 
@@ -21,12 +24,7 @@ use self::{
     reader::{Copied, Reader, Snapshot},
 };
 use super::{NodeSlot, NodeSlots, ProcessCluster, Role};
-use crate::{
-    cluster::Cluster as _,
-    fault::{Fault, NodeNumber},
-    history::Recorder,
-    stall,
-};
+use crate::stall;
 
 /// Snapshots may disturb the clients for one part in this many of the time.
 const TIME_DIVISOR: u32 = 5;

@@ -12,10 +12,13 @@ use std::{
     thread::{self, JoinHandle},
 };
 
-use cartwheel_campaign::audit::{Audit, Judge, Moment, Store};
-use cartwheel_simulator::protocol::object::Object;
+use cartwheel_campaign::{
+    audit::{Audit, Judge, Moment, Store},
+    fault::NodeNumber,
+};
+use cartwheel_protocol::object::Object;
 
-use crate::{cluster::process::faults::erase, fault::NodeNumber, runtime, stall, words::relative};
+use crate::{cluster::process::faults::erase, runtime, stall, words::relative};
 
 /// No snapshot is taken while the unread ones have this many bytes.
 const MAX_UNREAD_BYTES: u64 = 256 << 20;
@@ -210,7 +213,7 @@ fn remove(dir: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_simulator::protocol::bucket::Spread;
+    use cartwheel_protocol::bucket::Spread;
 
     use super::*;
 

@@ -7,14 +7,11 @@ use std::{
 };
 
 use anyhow::Context as _;
+use cartwheel_campaign::fault::NodeNumber;
 use cartwheel_client::ports::reserve;
 
-use crate::{
-    cluster::process::{
-        ClusterSpec, Origin, Prepared, ProcessCluster, READY_WITHIN, disks,
-        faults::new_nodes::erase,
-    },
-    fault::NodeNumber,
+use crate::cluster::process::{
+    ClusterSpec, Origin, Prepared, ProcessCluster, READY_WITHIN, disks, faults::new_nodes::erase,
 };
 
 impl ProcessCluster {

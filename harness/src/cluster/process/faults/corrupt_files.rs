@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::fault::Corruption;
+use cartwheel_campaign::fault::Corruption;
 
 /// The parts of the whole in which positions count.
 const MILLION: u64 = 1_000_000;

@@ -8,12 +8,10 @@
 //! replaced, as after a wipe.
 
 use anyhow::Context as _;
+use cartwheel_campaign::fault::{Corruption, NodeNumber, Rejoin};
 use cartwheel_client::{NodeId, members::Members};
 
-use crate::{
-    cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, changes::NodeRun},
-    fault::{Corruption, NodeNumber, Rejoin},
-};
+use crate::cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, changes::NodeRun};
 
 impl ProcessCluster {
     /// Corrupts the store of a node that is down. Returns whether there was anything to corrupt.

@@ -3,13 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use cartwheel_campaign::{fault::NodeNumber, workload::CART_BUCKET};
 use cartwheel_client::{Client, ConnectOptions, Options};
 
-use crate::{
-    cluster::process::{ClusterSpec, NodeProcess, Origin, ProcessCluster, RETRY_EVERY},
-    fault::NodeNumber,
-    workload::CART_BUCKET,
-};
+use crate::cluster::process::{ClusterSpec, NodeProcess, Origin, ProcessCluster, RETRY_EVERY};
 
 /// The nodes of an impostor's cluster: as many as acknowledge a write by default, so that what goes
 /// into it seems to be safe.

@@ -16,18 +16,15 @@ mod upgrades;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use cartwheel_client::members::Command;
-
-pub(super) use self::new_nodes::erase;
-use crate::{
-    cluster::{
-        Cluster as _,
-        process::{ProcessCluster, Role},
-        rolling::Job,
-    },
+use cartwheel_campaign::{
+    cluster_api::{Cluster as _, rolling::Job},
     fault::{Clock, Condition, Fault, NodeNumber, REAP_OLDER_THAN, ZoneNumber},
     schedule::MIN_MEMBERS,
 };
+use cartwheel_client::members::Command;
+
+pub(super) use self::new_nodes::erase;
+use crate::cluster::process::{ProcessCluster, Role};
 
 impl ProcessCluster {
     /// Begins a fault. Returns whether it changed anything: it is left out where the cluster lacks

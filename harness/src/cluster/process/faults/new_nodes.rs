@@ -3,16 +3,14 @@
 use std::{io, net::SocketAddr, path::Path};
 
 use anyhow::Context as _;
+use cartwheel_campaign::fault::{NodeNumber, Rejoin, ZoneNumber};
 use cartwheel_client::{
     NodeId, Zone,
     members::{Command, Member},
 };
 use cartwheel_traffic::proxy::Proxy;
 
-use crate::{
-    cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, SEEDS},
-    fault::{NodeNumber, Rejoin, ZoneNumber},
-};
+use crate::cluster::process::{NodeSlot, Origin, Prepared, ProcessCluster, Role, SEEDS};
 
 impl ProcessCluster {
     /// Starts a node in a new slot. It knows some members; with `joins` it stages its own join.

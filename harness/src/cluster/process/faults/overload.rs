@@ -1,11 +1,12 @@
 //! The load of the `overload` fault: a burst with a client, and thus a retry budget, of its own.
 //! The campaign's driver sends the additions that the history records.
 
+use cartwheel_campaign::fault::Overload;
 use cartwheel_client::{Client, ClientConfig};
 use cartwheel_traffic::burst;
 use futures::future::RemoteHandle;
 
-use crate::{cluster::process::ProcessCluster, fault::Overload};
+use crate::cluster::process::ProcessCluster;
 
 impl ProcessCluster {
     /// Starts a burst, which lasts until its handle is dropped. Returns `None` if no node responds.

@@ -1,11 +1,9 @@
 //! Power loss: nodes are killed, and their disks drop every write that was not fsynced.
 
 use anyhow::Context as _;
+use cartwheel_campaign::fault::NodeNumber;
 
-use crate::{
-    cluster::process::{Disk, NodeSlot, ProcessCluster},
-    fault::NodeNumber,
-};
+use crate::cluster::process::{Disk, NodeSlot, ProcessCluster};
 
 impl ProcessCluster {
     /// Cuts the power of these nodes at the same moment. Returns whether any of them exists.

@@ -1,12 +1,10 @@
 //! Address changes: nodes restart on new ports.
 
 use anyhow::Context as _;
+use cartwheel_campaign::fault::NodeNumber;
 use cartwheel_client::ports::reserve;
 
-use crate::{
-    cluster::process::{NodeSlot, Prepared, ProcessCluster, Role},
-    fault::NodeNumber,
-};
+use crate::cluster::process::{NodeSlot, Prepared, ProcessCluster, Role};
 
 impl ProcessCluster {
     /// Kills these nodes and starts them at new addresses. Returns whether there was any. If all

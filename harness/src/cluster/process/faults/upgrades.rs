@@ -3,13 +3,14 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Context as _;
-use cartwheel_campaign::driver::RunningSince;
-use parking_lot::MutexGuard;
-
-use crate::{
-    cluster::{Cluster as _, process::ProcessCluster},
+use cartwheel_campaign::{
+    cluster_api::Cluster as _,
+    driver::RunningSince,
     fault::{Build, NodeNumber},
 };
+use parking_lot::MutexGuard;
+
+use crate::cluster::process::ProcessCluster;
 
 /// The minimum time between the restarts of two nodes, so that mixed versions see traffic.
 const MIN_STEP: Duration = Duration::from_secs(1);

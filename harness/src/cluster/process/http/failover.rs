@@ -6,11 +6,10 @@
 
 use std::{collections::VecDeque, time::Duration};
 
+use cartwheel_campaign::{cluster_api::CallError, fault::NodeNumber};
 use cartwheel_checker::writable::ErrorKind;
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};
-
-use crate::{cluster::CallError, fault::NodeNumber};
 
 /// What a request does to the store.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -20,8 +20,12 @@ use axum::{
     body::Bytes,
     http::{HeaderName, Method, Request, Response},
 };
+use cartwheel_campaign::{
+    cluster_api::{Call, CallError, CallResponse},
+    fault::NodeNumber,
+};
 use cartwheel_client::AddressTranslator;
-use cartwheel_simulator::protocol::{
+use cartwheel_protocol::{
     client::retry::{GRACE, HEDGE_DELAY},
     latency::hedge_delay,
 };
@@ -30,13 +34,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use self::failover::{Effect, Failed, Failover};
-use crate::{
-    cluster::{
-        Call, CallError, CallResponse,
-        process::{ANSWER_WITHIN, Roster},
-    },
-    fault::NodeNumber,
-};
+use crate::cluster::process::{ANSWER_WITHIN, Roster};
 
 /// The greatest value of the parameter `timeout_ms`.
 const MAX_TIMEOUT_MS: u128 = 30_000;

@@ -7,6 +7,7 @@ use axum::{
         header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH},
     },
 };
+use cartwheel_campaign::cluster_api::{Action, AtomicAction, CallError, CallResponse};
 use cartwheel_checker::cart::Item;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -15,7 +16,6 @@ use super::{
     Effect, Operation, Template,
     responses::{Cart, Register, Session, WithSession},
 };
-use crate::cluster::{Action, AtomicAction, CallError, CallResponse};
 
 /// The header that carries the session token.
 const SESSION: HeaderName = HeaderName::from_static("cartwheel-session");

@@ -6,6 +6,7 @@ use axum::{
     body::Bytes,
     http::{Response, StatusCode},
 };
+use cartwheel_campaign::cluster_api::{CallError, CallResponse};
 use cartwheel_checker::{
     cart::{self, Item, Shown},
     writable::ErrorKind,
@@ -15,7 +16,6 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::failover::Failed;
-use crate::cluster::{CallError, CallResponse};
 
 /// The field that every successful response of a cart route has.
 #[derive(Deserialize)]

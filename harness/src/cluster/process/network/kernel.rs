@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use cartwheel_campaign::fault::{Fault, NodeNumber};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -15,12 +16,9 @@ use super::{
     namespaces::{Namespace, is_isolated},
     nftables::{self, End, Rule},
 };
-use crate::{
-    cluster::process::{
-        Hosts,
-        host::{Host, output},
-    },
-    fault::{Fault, NodeNumber},
+use crate::cluster::process::{
+    Hosts,
+    host::{Host, output},
 };
 
 /// The port of every node.

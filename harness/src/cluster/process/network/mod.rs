@@ -9,21 +9,18 @@ mod zones;
 use std::sync::Arc;
 
 use anyhow::ensure;
+use cartwheel_campaign::fault::{Fault, Need, ZoneNumber};
 use cartwheel_client::AddressTranslator;
-use cartwheel_simulator::ZoneLatency;
+use cartwheel_environment::ZoneLatency;
 use cartwheel_traffic::proxy::{Links, Proxy};
 
+use self::zones::Zones;
+use crate::cluster::process::{Hosts, HttpPort, Prepared, Roster};
 pub(crate) use kernel::KernelNetwork;
 pub use kernel::{FaultPackets, NetworkReport};
 pub(crate) use namespaces::is_isolated;
 pub use namespaces::isolate;
 pub(super) use nftables::table;
-
-use self::zones::Zones;
-use crate::{
-    cluster::process::{Hosts, HttpPort, Prepared, Roster},
-    fault::{Fault, Need, ZoneNumber},
-};
 
 /// The kind of network between the nodes of a cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]

@@ -6,12 +6,10 @@
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use anyhow::Context as _;
+use cartwheel_campaign::fault::{Connections, Fault, NodeNumber};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    cluster::process::{Host, Hosts},
-    fault::{Connections, Fault, NodeNumber},
-};
+use crate::cluster::process::{Host, Hosts};
 
 /// The subnet of clients and nodes, from the range that RFC 2544 reserves for tests.
 const SUBNET: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);
@@ -148,8 +146,9 @@ pub(super) async fn packets(host: &Host, fault: usize) -> anyhow::Result<u64> {
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_campaign::fault::{ClientCut, Kill, Link, Loss, Partition, Shape};
+
     use super::*;
-    use crate::fault::{ClientCut, Kill, Link, Loss, Partition, Shape};
 
     fn rules(fault: impl Into<Fault>) -> Vec<String> {
         let rules = Rule::of(7, &fault.into());

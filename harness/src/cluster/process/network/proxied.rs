@@ -2,13 +2,11 @@
 
 use std::sync::Arc;
 
+use cartwheel_campaign::fault::{Connections, Fault, Link, LinkFault};
 use cartwheel_client::handshake::{Hello, Kind, first_frame};
 use cartwheel_traffic::proxy::{Dialer, Identify, Links, Proxy};
 
-use crate::{
-    cluster::process::{Prepared, Roster},
-    fault::{Connections, Fault, Link, LinkFault},
-};
+use crate::cluster::process::{Prepared, Roster};
 
 /// Starts a proxy that leads to a node; with port 0 the system chooses one.
 pub(super) fn start_proxy(
@@ -77,10 +75,10 @@ pub(super) fn enforce<'f>(
 mod tests {
     use std::time::Duration;
 
+    use cartwheel_campaign::fault::{NodeNumber, Partition, Shape, Slow};
     use cartwheel_client::ConnectOptions;
 
     use super::*;
-    use crate::fault::{NodeNumber, Partition, Shape, Slow};
 
     const THERE: Link = Link { from: NodeNumber(0), to: NodeNumber(1) };
     const BACK: Link = Link { from: NodeNumber(1), to: NodeNumber(0) };

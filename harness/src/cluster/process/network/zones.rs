@@ -8,12 +8,11 @@ use std::{
     time::Duration,
 };
 
+use cartwheel_campaign::fault::{Link, NodeNumber, ZoneNumber};
 use cartwheel_client::AddressTranslator;
-use cartwheel_simulator::ZoneLatency;
+use cartwheel_environment::ZoneLatency;
 use cartwheel_traffic::proxy::{Links, Proxy};
 use parking_lot::Mutex;
-
-use crate::fault::{Link, NodeNumber, ZoneNumber};
 
 /// The zones of the nodes, and the latency between them.
 #[derive(Debug)]

@@ -8,9 +8,10 @@ use std::{
 };
 
 use anyhow::ensure;
+use cartwheel_campaign::fault::NodeNumber;
 use serde::Deserialize;
 
-use crate::{cluster::process::Host, fault::NodeNumber};
+use crate::cluster::process::Host;
 
 /// The most hosts in a file, as for `--nodes`.
 const MAX_HOSTS: usize = 32;

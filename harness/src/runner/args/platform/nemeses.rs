@@ -1,11 +1,9 @@
 //! The nemeses that work on each platform.
 
+use cartwheel_campaign::fault::{Need, Nemesis};
+
 use super::Platform;
-use crate::{
-    cluster::third_party,
-    fault::{Need, Nemesis},
-    runner::args::BadArguments,
-};
+use crate::{cluster::third_party, runner::args::BadArguments};
 
 /// The nemeses that work on remote hosts.
 const ON_HOSTS: [&str; 4] = ["kill", "pause", "partition", "loss"];

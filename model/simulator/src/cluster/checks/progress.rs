@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use cartwheel_environment::{ZoneLatency, rng::Rng};
 use cartwheel_properties::{Property, Share, Violation, claims::handoff_targets};
 use cartwheel_protocol::{
     FreeSpace,
@@ -18,10 +19,9 @@ use cartwheel_protocol::{
 
 use super::object_of;
 use crate::{
-    DiskSpeed, Link, Network, ZoneLatency,
+    DiskSpeed, Link, Network,
     cluster::{Cluster, Purpose},
     host::Host,
-    rng::Rng,
 };
 
 /// The interval at which hints are counted, and the first one at which a clone is inspected.

@@ -10,6 +10,7 @@ use std::{
     sync::Arc,
 };
 
+use cartwheel_environment::rng::Rng;
 use cartwheel_properties::{Property, Violation};
 use cartwheel_protocol::{
     Effect, FreeSpace, Input, Replica, SyncToken, Timer,
@@ -23,7 +24,6 @@ use cartwheel_protocol::{
 use crate::{
     cluster::Cluster,
     host::{PendingSync, Process},
-    rng::Rng,
 };
 
 /// The minimum interval between probes triggered by timeouts, in microseconds.

@@ -10,6 +10,7 @@ use std::{
     sync::Arc,
 };
 
+use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     Report,
     bucket::{Bucket, BucketName, Kind},
@@ -26,7 +27,7 @@ use cartwheel_protocol::{
 
 use super::{Part, host};
 use crate::{
-    Cluster, Cut, Link, Network, Rng, Settings, Span,
+    Cluster, Cut, Link, Network, Settings, Span,
     cluster::checks::Known,
     event::{Envelope, Event},
     host::member,
