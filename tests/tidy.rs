@@ -37,7 +37,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("backup", &["client", "protocol"]),
     ("campaign", &["args", "checker", "environment", "protocol"]),
     (
-        "simulate",
+        "scenarios",
         &["args", "atomic", "campaign", "checker", "environment", "protocol", "simulator"],
     ),
     ("traffic", &["campaign", "client", "environment"]),
@@ -50,12 +50,12 @@ const ARROWS: &[(&str, &[&str])] = &[
             "client",
             "environment",
             "protocol",
-            "simulate",
+            "scenarios",
             "simulator",
             "traffic",
         ],
     ),
-    ("verify", &["args", "model", "protocol", "simulate"]),
+    ("verify", &["args", "model", "protocol", "scenarios"]),
 ];
 
 /// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client and

@@ -1,6 +1,6 @@
 //! `cartwheel simulate`: thousands of clusters in virtual time.
 
-use cartwheel_simulate::SimulateArgs;
+use cartwheel_scenarios::SimulateArgs;
 
 use super::guard;
 use crate::{
@@ -15,7 +15,7 @@ pub(crate) fn run(args: &SimulateArgs) -> Result<Exit, Failure> {
     }
     binary::check_mutant(args.mutant.as_deref())?;
     guard::run(&args.is_violated, Some(&args.stop), || {
-        let code = cartwheel_simulate::run(args)
+        let code = cartwheel_scenarios::run(args)
             .map_err(|error| Failure::arguments(format!("{error:#}")))?;
         Ok(Exit::of_code(code))
     })

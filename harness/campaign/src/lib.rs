@@ -5,7 +5,7 @@
 //! [`schedule`] of [`fault`]s. It then heals the cluster, waits for the replicas to converge and
 //! reads every cart, so that the checker can verify the recorded [`history`].
 //!
-//! `cartwheel-simulate` runs campaigns on simulated nodes in virtual time, and `cartwheel-harness`
+//! `cartwheel-scenarios` runs campaigns on simulated nodes in virtual time, and `cartwheel-harness`
 //! on real processes.
 
 pub mod audit;

@@ -8,7 +8,7 @@ use std::{fs, ops::Range};
 use anyhow::Context as _;
 use cartwheel_campaign::{driver::Totals, progress::say};
 use cartwheel_checker::Verdict;
-use cartwheel_simulate::SeedRange;
+use cartwheel_scenarios::SeedRange;
 use quick_junit::{Report, TestSuite};
 
 use super::{

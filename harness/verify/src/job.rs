@@ -5,7 +5,7 @@
 
 use std::{collections::HashSet, fmt, path::PathBuf, time::Duration};
 
-use cartwheel_simulate::{Fork, Scenario, Seed};
+use cartwheel_scenarios::{Fork, Scenario, Seed};
 use serde::{Deserialize, Serialize};
 
 use crate::verdict::Failure;

@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_simulate::{Fork, Scenario};
+use cartwheel_scenarios::{Fork, Scenario};
 
 use crate::{
     job::{Catalogue, Job, PresetText},
@@ -459,7 +459,8 @@ mod tests {
 
     #[test]
     fn each_saved_scenario_is_replayed_once() {
-        let saved = [1, 2].map(|number| cartwheel_simulate::Seed { number, fork: None }.scenario());
+        let saved =
+            [1, 2].map(|number| cartwheel_scenarios::Seed { number, fork: None }.scenario());
         let catalogue = Catalogue { all: vec![preset("only")], ..Catalogue::default() };
         let mut schedule = Schedule::new(1, catalogue, &[]).with_saved(saved.into());
         let replayed = (0..100).filter_map(|_| match schedule.next() {

@@ -24,7 +24,7 @@ use cartwheel_model::{
     property::Behaviour,
     reduction::Reductions,
 };
-use cartwheel_simulate::{Seed, Shrinking, play, play_recorded};
+use cartwheel_scenarios::{Seed, Shrinking, play, play_recorded};
 use parking_lot::Mutex;
 
 use crate::{
@@ -268,7 +268,7 @@ fn explore(
     }
 }
 
-fn scenario_of(job: &Job) -> cartwheel_simulate::Scenario {
+fn scenario_of(job: &Job) -> cartwheel_scenarios::Scenario {
     match job {
         Job::Simulate { seed, fork } => Seed { number: *seed, fork: *fork }.scenario(),
         Job::Replay(scenario) => (**scenario).clone(),
@@ -328,7 +328,7 @@ fn explain_preset(job: &Job, directory: &Path) -> anyhow::Result<Reply> {
 }
 
 fn explain_simulation(
-    mut scenario: cartwheel_simulate::Scenario,
+    mut scenario: cartwheel_scenarios::Scenario,
     directory: &Path,
 ) -> anyhow::Result<Reply> {
     let played = play(&scenario, None);
@@ -341,7 +341,7 @@ fn explain_simulation(
     let file = directory.join(format!("seed-{}.json", scenario.seed));
     let json = serde_json::to_string_pretty(&scenario)? + "\n";
     fs::write(&file, json).with_context(|| file.display().to_string())?;
-    let story = cartwheel_simulate::explain(&scenario, &failure, None);
+    let story = cartwheel_scenarios::explain(&scenario, &failure, None);
     let text = format!("Shrunk to {}:\n\n{story}", file.display());
     Ok(Reply::Explained { text, job: Job::Replay(Box::new(scenario)) })
 }

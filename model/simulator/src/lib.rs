@@ -5,7 +5,7 @@
 //! It uses no threads, clocks or sockets, and time jumps from one event to the next. All decisions
 //! are made by the same protocol core that real nodes run; this crate only executes its effects.
 //!
-//! Scenarios, shrinking and the `simulate` command are in `cartwheel-simulate`.
+//! Scenarios, shrinking and the `simulate` command are in `cartwheel-scenarios`.
 //!
 //! # Determinism
 //!

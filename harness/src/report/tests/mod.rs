@@ -18,7 +18,7 @@ use cartwheel_checker::{
     cas_register::{self, CONDITION_FAILED},
     writable::Writable,
 };
-use cartwheel_simulate::Scenario;
+use cartwheel_scenarios::Scenario;
 
 use super::{property::Status, summary::MAX_LINES, *};
 

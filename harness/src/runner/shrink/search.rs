@@ -7,7 +7,7 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use cartwheel_campaign::schedule::{Planned, Schedule};
-use cartwheel_simulate::drop_parts;
+use cartwheel_scenarios::drop_parts;
 
 /// The time that a trimmed schedule keeps before its first fault and after its last.
 const MARGIN_MS: u64 = 5_000;

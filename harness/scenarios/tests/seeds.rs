@@ -10,13 +10,13 @@ use cartwheel_protocol::{
     id::ClusterId,
     mutants::{HAS_MUTANTS, Mutant},
 };
-use cartwheel_simulate::{Kind, Scenario, play, play_with_proposers};
+use cartwheel_scenarios::{Kind, Scenario, play, play_with_proposers};
 use cartwheel_simulator::Property;
 
 #[test]
 #[cfg_attr(not(feature = "mutants"), ignore = "slow: plays every saved scenario")]
 fn saved_scenarios_pass_and_catch_their_mutants() {
-    assert_eq!(HAS_MUTANTS, cfg!(feature = "mutants"), "enable cartwheel-simulate/mutants too");
+    assert_eq!(HAS_MUTANTS, cfg!(feature = "mutants"), "enable cartwheel-scenarios/mutants too");
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../model/simulator/seeds");
     let mut count = 0;
     let mut undetected = Vec::new();

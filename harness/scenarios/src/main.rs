@@ -6,7 +6,7 @@ use std::{
 };
 
 use cartwheel_campaign::progress::{output_error, record_output};
-use cartwheel_simulate::SimulateArgs;
+use cartwheel_scenarios::SimulateArgs;
 use clap::Parser;
 
 #[global_allocator]
@@ -28,7 +28,7 @@ struct Cli {
 fn main() -> ExitCode {
     // If an error cannot be printed, the exit code still reports it.
     let code = match Cli::try_parse() {
-        Ok(cli) => cartwheel_simulate::run(&cli.args).unwrap_or_else(|error| {
+        Ok(cli) => cartwheel_scenarios::run(&cli.args).unwrap_or_else(|error| {
             let _ = writeln!(io::stderr(), "error: {error:#}");
             BAD_ARGUMENTS
         }),

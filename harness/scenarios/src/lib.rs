@@ -9,8 +9,8 @@
 //! after a change to the protocol:
 //!
 //! ```text
-//! cargo run --release -p cartwheel-simulate -- --seeds 1..100
-//! cargo run --release -p cartwheel-simulate --features mutants -- --mutant ack-before-sync
+//! cargo run --bin cartwheel-simulate -- --seeds 1..100
+//! cargo run --bin cartwheel-simulate --features mutants -- --mutant ack-before-sync
 //! ```
 
 mod args;
