@@ -16,9 +16,9 @@ use super::{
     state::State,
 };
 use crate::{
+    commands::admin::survival::zone_sizes,
     connect::{Target, block_on, no_bucket},
     exit::{Exit, Failure},
-    operating::survival::zone_sizes,
     output,
 };
 

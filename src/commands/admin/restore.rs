@@ -13,12 +13,12 @@ use cartwheel_client::Client;
 use serde_json::json;
 
 use crate::{
-    connect::{Target, block_on},
-    exit::{Exit, Failure},
-    operating::{
+    commands::admin::{
         backup::{failure, open, show, verify},
         member::{Difference, differences},
     },
+    connect::{Target, block_on},
+    exit::{Exit, Failure},
     output,
     progress::Progress,
 };

@@ -11,9 +11,9 @@ use cartwheel_client::{
 use serde_json::{Value, json};
 
 use crate::{
+    commands::admin::member::find,
     connect::{Target, block_on, failure},
     exit::{Exit, Failure},
-    operating::member::find,
     output,
 };
 

@@ -4,9 +4,9 @@ use cartwheel_harness::bench::{self, BenchArgs, Row};
 
 use crate::{
     binary,
+    commands::admin::serve,
     connect::Certificate,
     exit::{Exit, Failure},
-    operating::serve,
     output,
 };
 

@@ -4,8 +4,8 @@ use cartwheel_harness::dev::{self, DEFAULT_PORT, DevArgs, DevError, Started};
 
 use crate::{
     binary,
+    commands::admin::serve,
     exit::{Exit, Failure},
-    operating::serve,
 };
 
 /// Runs the cluster until Ctrl-C.

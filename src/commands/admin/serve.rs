@@ -13,8 +13,8 @@ use tokio::sync::watch;
 use tracing_subscriber::{filter::Targets, fmt, layer::SubscriberExt, util::SubscriberInitExt};
 
 use crate::{
+    commands::admin::expire,
     exit::{Exit, Failure},
-    operating::expire,
     output,
 };
 

@@ -5,9 +5,9 @@ use cartwheel_protocol::id::NodeId;
 use serde_json::json;
 
 use crate::{
+    commands::admin::member::find,
     connect::{KeyFormat, Target, block_on, failure},
     exit::{Exit, Failure},
-    operating::member::find,
     output,
 };
 

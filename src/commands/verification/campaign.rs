@@ -11,9 +11,9 @@ use cartwheel_harness::{
 use cartwheel_node::{IS_OPTIMIZED, Salvage, StoreError};
 
 use crate::{
+    commands::admin::serve,
     connect::parse_address,
     exit::{Exit, Failure},
-    operating::serve,
 };
 
 /// Runs the campaign, which prints its progress and verdict.

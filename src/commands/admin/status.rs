@@ -9,12 +9,12 @@ use cartwheel_client::{
 use serde_json::{Value, json};
 
 use crate::{
-    connect::{Target, block_on, failure},
-    exit::{Exit, Failure},
-    operating::{
+    commands::admin::{
         member::{members_json, print_nodes},
         survival::survival,
     },
+    connect::{Target, block_on, failure},
+    exit::{Exit, Failure},
     output,
 };
 

@@ -14,10 +14,10 @@ use cartwheel_http::ShownCart;
 use serde_json::json;
 
 use crate::{
+    commands::client::register::{copies_json, degraded_failure, print_written, warn_if_degraded},
     connect::{KeyFormat, Quorum, Target, block_on, failure, failure_in},
     exit::{Exit, Failure},
     output,
-    using::register::{copies_json, degraded_failure, print_written, warn_if_degraded},
 };
 
 /// Arguments of `cartwheel cart`.
