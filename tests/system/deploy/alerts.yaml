@@ -1,5 +1,5 @@
 # Tests of deploy/alerts.yaml for `promtool test rules`. Each test lists all alerts that fire.
-rule_files: [../../deploy/alerts.yaml]
+rule_files: [../../../deploy/alerts.yaml]
 tests:
   # A short outage is tolerated, and a long one is not.
   - interval: 1m

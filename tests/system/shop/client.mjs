@@ -1,4 +1,4 @@
-// The JavaScript client, against the cluster that tests/shop/run starts. It runs after clients.py,
+// The JavaScript client, against the cluster that tests/system/shop/run starts. It runs after clients.py,
 // which has made the cluster refuse ids that are ten days old.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -6,7 +6,7 @@ import { once } from "node:events";
 import http from "node:http";
 import { createServer } from "node:net";
 import { test } from "node:test";
-import * as cartwheel from "../../examples/shop/cartwheel.mjs";
+import * as cartwheel from "../../../examples/shop/cartwheel.mjs";
 
 const { Cart, CartwheelError, Client, deriveId, newId } = cartwheel;
 const nodes = process.env.NODES.split(" ");

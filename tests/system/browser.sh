@@ -1,4 +1,4 @@
-# Shared by tests/console/run and tests/shop/run, which source it with their own arguments.
+# Shared by tests/system/console/run and tests/system/shop/run, which source it with their own arguments.
 # It sets $cartwheel, $root and $port, and enters a temporary directory. On exit it removes that
 # directory, and stops what runs in the background.
 if [[ ! -f ${1-} || ! -x $1 ]]; then
@@ -7,7 +7,7 @@ if [[ ! -f ${1-} || ! -x $1 ]]; then
 fi
 cartwheel=$(realpath "$1")
 # shellcheck disable=SC2034 # The callers use it.
-root=$(realpath "$(dirname "${BASH_SOURCE[0]}")/..")
+root=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
 # `dev` serves its console only at fixed ports. These are below the ephemeral range.
 port=$((20000 + RANDOM % 10000))
 
