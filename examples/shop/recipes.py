@@ -181,7 +181,7 @@ def copy(guest, account, line, addition, login_ms):
         account.change(add=[item], strict=True)
     except Error as error:
         if error.code == "invalid_request" and not isinstance(item.get("attributes", ""), str):
-            # Version 0.3.0 stored attributes that are now refused. They are kept as a string.
+            # Only clients validate attributes. Invalid stored ones are kept as a string.
             line = {**line, "attributes": json.dumps(line["attributes"])}
             return copy(guest, account, line, addition, login_ms)
         # If a recent time is too old, this machine's clock is wrong, and another would not help.

@@ -168,7 +168,6 @@ impl Bucket {
     }
 
     /// Returns whether the bucket has carts with last-write-wins, which keep only one addition.
-    /// Releases up to 0.3.0 could create such a bucket.
     pub fn loses_additions(&self) -> bool {
         (self.kind, self.conflict) == (Kind::Cart, Conflict::LastWriteWins)
     }

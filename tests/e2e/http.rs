@@ -320,7 +320,7 @@ async fn two_tabs_that_set_a_quantity_agree_and_bad_tokens_and_ids_block_nothing
     assert_eq!(v1(node, "GET", "carts/bo?strict=true", "").1["items"], json!([]));
 }
 
-/// Stores additions in a new cart without canonicalizing their attributes, as version 0.3.0 did.
+/// Stores additions in a new cart without canonicalizing their attributes.
 async fn store_verbatim(client: &Client, cart: &str, additions: &[Addition]) {
     let actor = Actor { incarnation: Incarnation(1), n: 1 };
     let dot = |counter| Dot { actor, counter };
@@ -332,7 +332,7 @@ async fn store_verbatim(client: &Client, cart: &str, additions: &[Addition]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn attributes_are_compared_by_value_even_if_an_earlier_release_stored_them() {
+async fn attributes_are_compared_by_value_however_they_were_stored() {
     let cluster = TestCluster::start_with_http().await;
     let node = http(&cluster, 0);
     let client =
@@ -372,6 +372,15 @@ async fn attributes_are_compared_by_value_even_if_an_earlier_release_stored_them
         store_verbatim(&client, name, &old).await;
         only_line(2).await;
 
+        // A line with invalid attributes can only be removed.
+        if !is_valid {
+            let setting = Addition { is_setting: true, ..shirt(stored) };
+            assert_eq!(post(name, &old_ids, &setting).as_deref(), Some("invalid_request"));
+            cart.set_quantity(&only_line(2).await, 0).await.expect("it is removed");
+            assert_eq!(cart.show().await.expect("a cart").items, []);
+            continue;
+        }
+
         // A retry is recognized, by itself and in a larger change. Another value is not one.
         assert_eq!(post(name, &[], &old[0]), None);
         assert_eq!(post(name, &[new_add_id()], &old[0]), None);
@@ -386,9 +395,8 @@ async fn attributes_are_compared_by_value_even_if_an_earlier_release_stored_them
         }
         cart.set_quantity(&only_line(3).await, 5).await.expect("it is set");
 
-        let refusal = post(name, &[], &shirt(stored));
-        assert_eq!(refusal.as_deref(), (!is_valid).then_some("invalid_request"));
-        let line = only_line(5 + u64::from(is_valid)).await;
+        assert_eq!(post(name, &[], &shirt(stored)), None);
+        let line = only_line(6).await;
         cart.set_quantity(&line, 0).await.expect("it is removed");
         assert_eq!(cart.show().await.expect("a cart").items, []);
     }

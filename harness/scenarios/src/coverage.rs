@@ -66,7 +66,6 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("limits::MAX_SKU", Variant("Refusal::SkuLength")),
     ("limits::MAX_ATTRIBUTES", Variant("Refusal::AttributesLength")),
     ("session::MAX_TOKEN_BYTES", Measure("bytes of a session")),
-    ("session::MAX_RESUMED_BYTES", Test("src/client/cart/session.rs")),
     ("limits::MAX_ADDITIONS", Variant("Refusal::TooManyAdditions")),
     ("limits::MAX_SIBLINGS", Variant("Refusal::TooManySiblings")),
     ("bucket::MAX_CART_ENTRIES", Variant("Refusal::CartFull")),

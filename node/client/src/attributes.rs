@@ -3,7 +3,7 @@
 //! The nodes compare attributes as bytes, so a client gives each value one spelling. It refuses a
 //! value that JSON parsers disagree about, since reading a line and writing it back would alter it.
 //!
-//! Version 0.3.0 stored any JSON as it was sent. Attributes are therefore normalized when they are
+//! The nodes store any bytes that they are sent. Attributes are therefore normalized when they are
 //! read as well, and there a part without a canonical form keeps its text.
 
 use std::fmt;

@@ -118,7 +118,6 @@ pub fn verdict(members: &Members, answers: &[(MemberStatus, Answer)]) -> Verdict
     reasons.extend(problems(answers));
     reasons.extend(differing_tokens(answers));
     reasons.extend(unavailable_buckets(view));
-    reasons.extend(lossy_buckets(view));
     let is_stuck = |of| matches!(of, Disposition::Blocked | Disposition::Refused);
     let stuck = members.staged.iter().filter(|change| is_stuck(change.disposition));
     reasons.extend(stuck.map(|change| format!("staged change '{}' {}", change.text, change.why)));
@@ -182,16 +181,6 @@ fn unavailable_buckets(view: &ViewSeen) -> Vec<String> {
     reasons.into_iter().flatten().collect()
 }
 
-/// Returns the buckets that lose acknowledged additions, and the remedy.
-fn lossy_buckets(view: &ViewSeen) -> Option<String> {
-    let buckets = view.buckets.iter().filter(|bucket| bucket.loses_additions());
-    let names = list(&buckets.map(|bucket| bucket.name.as_str()).collect::<Vec<_>>())?;
-    Some(format!(
-        "last-write-wins loses additions to the carts in {names} (back up each bucket, restore it \
-         with --as NAME, move its clients there, and delete it)"
-    ))
-}
-
 /// Returns the problems that the nodes report, each once, after the names of those nodes.
 fn problems(answers: &[(MemberStatus, Answer)]) -> Vec<String> {
     let mut reporters: BTreeMap<&str, Vec<&MemberStatus>> = BTreeMap::new();
@@ -244,7 +233,7 @@ fn list(names: &[&str]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_protocol::bucket::{Conflict, RestoreId};
+    use cartwheel_protocol::bucket::RestoreId;
     use cartwheel_rpc::members::{StagedSeen, ZoneRange};
 
     use super::*;
@@ -314,17 +303,6 @@ mod tests {
         assert_eq!(said, "not healthy: too few zones for the write quorum of carts; layout 2");
         let said = with_view(|view| view.buckets[1].restore = RestoreId::new(1));
         assert!(said.contains("finished or aborted: default"), "{said}");
-    }
-
-    #[test]
-    fn only_carts_with_last_write_wins_need_an_operator() {
-        let mut members = cluster();
-        for bucket in members.view.iter_mut().flat_map(|view| &mut view.buckets) {
-            bucket.conflict = Conflict::LastWriteWins;
-        }
-        let said = judged_in(&members, |_, _| {});
-        let expected = "not healthy: last-write-wins loses additions to the carts in carts (";
-        assert!(said.starts_with(expected), "{said}");
     }
 
     #[test]

@@ -176,7 +176,7 @@ impl<'a> Session<'a> {
         for new in new {
             add.push(new.into_addition(api).await?);
         }
-        let mut add = cart.canonicalize(&add).await?;
+        let mut add = Cart::canonicalize(&add)?;
         add_ids::check_distinct(remove, &add)?;
         add_ids::check_removable(api, name, options, remove).await?;
         let held = if !has_given_ids {

@@ -89,12 +89,6 @@ async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
     let names = select(args, &dir);
     let plan = Restore::plan(&client, &dir, &names, mode, args.target.timeout).await;
     let mut plan = plan.map_err(|error| not_started(&failure(error)))?;
-    for name in plan.converted_buckets() {
-        output::note(format_args!(
-            "bucket {name} is restored with siblings: the backup has it with last-write-wins, \
-             which kept only one addition per cart"
-        ));
-    }
 
     let can_abort = plan.merged_buckets().is_empty();
     plan.close().await.map_err(|error| {

@@ -432,7 +432,7 @@ class Merge(Case):
             merge_guests(through(refuse, lambda *request: "/b-" in request[2], account))
         self.assertEqual(stored(account), {"tea": 2})
 
-    def test_attributes_that_are_no_longer_accepted_are_copied_as_a_string(self):
+    def test_invalid_stored_attributes_are_copied_as_a_string(self):
         def reject(_send):
             raise Error("invalid_request", "injected", status=400)
 

@@ -10,7 +10,7 @@ use cartwheel_checker::{
     Event, Process, ReadError, Verdict, cart, cas_register, read_events,
     writable::{self, Quorums, Writable},
 };
-use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     audit::Audit,
@@ -49,7 +49,6 @@ pub struct Setup {
     /// Whether the store promises that no read is stale.
     pub fresh_reads: bool,
     /// The properties that must have been judged.
-    #[serde(deserialize_with = "deserialize_required")]
     pub require: Vec<Required>,
     /// The members, zones and quorums by which availability is judged.
     pub quorums: Option<Quorums>,
@@ -376,20 +375,6 @@ impl Judgement {
             Self::Registers(judged) => judged.check.valid,
         }
     }
-}
-
-/// Reads a list of properties. The histories of earlier releases have a single one, or null.
-fn deserialize_required<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Required>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "expected availability, copies or a list of them")]
-    enum Stored {
-        List(Vec<Required>),
-        Single(Option<Required>),
-    }
-    Ok(match Stored::deserialize(from)? {
-        Stored::List(all) => all,
-        Stored::Single(one) => Vec::from_iter(one),
-    })
 }
 
 fn record(recorder: &Recorder, f: &str, value: &impl Serialize) {

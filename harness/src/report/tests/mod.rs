@@ -229,8 +229,7 @@ fn copies_get_a_tick_or_are_in_every_headline_and_unknown_if_required() {
     for (full_count, setup, verdict) in [
         (20, r#"{"require": ["copies"]}"#, "VALID"),
         (19, r#"{"require": ["copies"]}"#, "UNKNOWN"),
-        (19, r#"{"require": "copies"}"#, "UNKNOWN"),
-        (19, r#"{"require": null}"#, "VALID"),
+        (19, r#"{"require": []}"#, "VALID"),
     ] {
         let setup = serde_json::from_str(setup).expect("a setup");
         let mut record = Record { setup, ..Record::default() };

@@ -125,7 +125,11 @@ impl<'a> Restore<'a> {
         let mut targets = BTreeMap::new();
         for (old, new) in buckets {
             let name = BucketName::parse(new).map_err(BackupError::Refused)?;
-            let bucket = Bucket { name, ..creatable(saved_bucket(dir, old)?) };
+            let bucket = Bucket {
+                name,
+                cancelled_bound: Bucket::CANCELLED_BOUND,
+                ..saved_bucket(dir, old)?.clone()
+            };
             // An open bucket to which nothing would be written stays in use.
             if with_records.contains(old) || directory.bucket(new).is_none_or(Bucket::is_closed) {
                 targets.insert(old.clone(), target(dir, &directory, old, bucket, mode)?);
@@ -155,14 +159,6 @@ impl<'a> Restore<'a> {
     /// Returns the cluster's buckets into which the backup is merged.
     pub fn merged_buckets(&self) -> Vec<String> {
         self.merges().map(|target| target.bucket.name.to_string()).collect()
-    }
-
-    /// Returns the cluster's buckets that get siblings, although the backup has their carts with
-    /// last-write-wins.
-    pub fn converted_buckets(&self) -> Vec<String> {
-        let saved = self.dir.manifest().buckets.iter().filter(|saved| saved.loses_additions());
-        let targets = saved.filter_map(|saved| self.targets.get(saved.name.as_str()));
-        targets.map(|target| target.bucket.name.to_string()).collect()
     }
 
     /// Creates and closes the buckets. A new bucket has no period, so that no restored key expires.
@@ -389,10 +385,17 @@ fn saved_bucket<'a>(dir: &'a BackupDir, name: &str) -> Result<&'a Bucket, Backup
     })
 }
 
-/// Returns a saved definition without the settings that a new bucket may no longer have.
-fn creatable(saved: &Bucket) -> Bucket {
-    let conflict = if saved.loses_additions() { Conflict::Siblings } else { saved.conflict };
-    Bucket { conflict, cancelled_bound: Bucket::CANCELLED_BOUND, ..saved.clone() }
+/// Refuses carts with last-write-wins, whether the cluster or the backup has them.
+fn check_conflict(known: Option<&Bucket>, saved: &Bucket) -> Result<(), BackupError> {
+    let why = if saved.loses_additions() {
+        let remedy = "only its other buckets can be restored, each with --bucket";
+        format!("the backup has carts with last-write-wins, which loses additions; {remedy}")
+    } else if let Some(Bucket { name, .. }) = known.filter(|known| known.loses_additions()) {
+        format!("bucket {name} loses additions, because it has last-write-wins; {ANOTHER_NAME}")
+    } else {
+        return Ok(());
+    };
+    Err(BackupError::Refused(why))
 }
 
 /// Checks that the cluster can take the backup's bucket `old` with the definition `bucket`.
@@ -412,6 +415,7 @@ fn target(
         let why = format!("bucket {name} was deleted, and its name cannot be reused");
         return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
     }
+    check_conflict(directory.bucket(name), &bucket)?;
     bucket.check().map_err(|why| BackupError::Refused(format!("bucket {name}: {why}")))?;
     check_size(directory, &bucket)?;
     check_no_period(directory, &bucket.name)?;
@@ -420,10 +424,6 @@ fn target(
         let suffix = if mode == Mode::Merge { " merge" } else { "" };
         restore_id(&format!("{} {old}{suffix}", dir.manifest().id), layout)
     };
-    if directory.bucket(name).is_some_and(Bucket::loses_additions) {
-        let why = format!("bucket {name} loses additions, because it has last-write-wins");
-        return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
-    }
 
     // An interrupted restore resumes in its original mode, which only its id records.
     if let Some(restore) = directory.restore_of(name) {
@@ -531,7 +531,7 @@ mod tests {
         view::View,
     };
 
-    use super::{check_size, creatable, is_compatible};
+    use super::{check_conflict, check_size, is_compatible};
     use crate::samples::buckets;
 
     /// Checks a cluster with a node in each of these zones. Returns why it is too small.
@@ -566,11 +566,12 @@ mod tests {
     }
 
     #[test]
-    fn only_carts_with_last_write_wins_are_restored_with_siblings() {
+    fn only_carts_with_last_write_wins_are_refused() {
         let [carts, registers] =
             [0, 1].map(|at| Bucket { conflict: Conflict::LastWriteWins, ..buckets()[at].clone() });
-        assert_eq!(creatable(&carts), buckets()[0]);
-        assert_eq!(creatable(&registers), registers);
+        assert!(check_conflict(None, &carts).is_err());
+        assert!(check_conflict(Some(&carts), &buckets()[0]).is_err());
+        assert!(check_conflict(Some(&registers), &registers).is_ok());
     }
 
     #[test]

@@ -25,9 +25,6 @@ use crate::{
 /// 4 KiB that nginx allows by default for all headers of a response.
 pub const MAX_TOKEN_BYTES: usize = 1_500;
 
-/// The maximum length of a token that is accepted, in bytes. Version 0.3.0 issued such tokens.
-const MAX_RESUMED_BYTES: usize = 2_850;
-
 /// The bytes of a token beside its changes: version, flag, count and checksum.
 const TOKEN_OVERHEAD: usize = 1 + 1 + 2 + 8;
 
@@ -73,13 +70,12 @@ impl Session {
         format::encode_bound(self, binding)
     }
 
-    /// Resumes a session from the output of [`Session::token`]. A longer token of version 0.3.0
-    /// loses its oldest changes.
+    /// Resumes a session from the output of [`Session::token`].
     ///
     /// # Errors
     /// Fails if the bytes are not a token of this cart, or contain an invalid addition.
     pub fn resume(token: &[u8], binding: Binding) -> Result<Self, InvalidToken> {
-        if token.len() > MAX_RESUMED_BYTES {
+        if token.len() > MAX_TOKEN_BYTES {
             return Err(InvalidToken);
         }
         let decoded: Self = format::decode_bound(token, binding).ok_or(InvalidToken)?;
@@ -368,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn longer_token_of_an_earlier_release_loses_only_its_oldest_changes() {
+    fn token_above_the_maximum_length_is_invalid() {
         let token = |first_sku_bytes| {
             let change = |(id, bytes)| Change {
                 cancel: Vec::new(),
@@ -377,12 +373,10 @@ mod tests {
             let changes = [(1, first_sku_bytes), (2, 700), (3, 700)].map(change).into();
             Session { changes, ..Session::default() }.token(ANN)
         };
-        let longest = token(1_370);
-        assert_eq!(longest.len(), 2_850);
-        let mut resumed = Session::resume(&longest, ANN).expect("a token of 0.3.0");
-        assert!(resumed.is_truncated() && resumed.token(ANN).len() <= MAX_TOKEN_BYTES);
-        assert_eq!(shown(&mut resumed, &Object::new(), None), [2, 3]);
-        assert_eq!(Session::resume(&token(1_371), ANN), Err(InvalidToken));
+        let longest = token(21);
+        assert_eq!(longest.len(), MAX_TOKEN_BYTES);
+        assert!(Session::resume(&longest, ANN).is_ok());
+        assert_eq!(Session::resume(&token(22), ANN), Err(InvalidToken));
     }
 
     #[test]
