@@ -9,7 +9,6 @@
 //! The modules import downwards: `runner` uses `cluster` and `report`, which know neither it nor
 //! each other.
 
-pub mod backend;
 pub mod bench;
 pub mod cluster;
 pub mod dev;

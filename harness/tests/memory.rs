@@ -56,8 +56,9 @@ fn measure(flags: &str, seconds: u32) -> (usize, [usize; 3]) {
     let matches = command.get_matches_from(flags.split_whitespace());
     let mut args = CampaignArgs::from_arg_matches(&matches).expect("valid flags");
     args.store = store.path().to_owned();
+    let spec = args.resolve([], false).expect("valid flags");
     let of_campaign =
-        peak_of(|| assert_eq!(runner::run(&args, |_, _| unreachable!()).exit_code, 0));
+        peak_of(|| assert_eq!(runner::run(&spec, |_, _| unreachable!()).exit_code, 0));
 
     let history = store.path().join("latest/history.jsonl");
     let events = read_history(&history).expect("a history");

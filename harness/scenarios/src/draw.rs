@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, num::NonZeroU64};
 
 use cartwheel_campaign::{
     driver::majority,
-    fault::{NEMESES, Need, Nemesis, Wait},
+    fault::{NEMESES, Need, Nemesis, PlatformKind, Wait},
     schedule::{Planned, Schedule, ScheduleParams},
     workload::Workload,
 };
@@ -456,7 +456,8 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
 /// Whether the schedules of seeds may include this nemesis. They are too short for a burst and the
 /// recovery from it, and `wait` excludes the disk faults that they and the adversary have.
 pub(super) fn is_drawn(nemesis: &Nemesis) -> bool {
-    !nemesis.needs(Need::Processes) && ![Nemesis::OVERLOAD, Nemesis::WAIT].contains(&nemesis)
+    nemesis.runs_on(PlatformKind::Simulator)
+        && ![Nemesis::OVERLOAD, Nemesis::WAIT].contains(&nemesis)
 }
 
 /// Generates a schedule from a random subset of the nemeses in `only`, or of all if it is empty.
@@ -475,7 +476,6 @@ fn draw_schedule(
         Need::SecondCopy => copies > 1,
         Need::Links | Need::OwnDisks => true,
         Need::FiveNodes => nodes >= Wait::MIN_NODES,
-        Need::Processes | Need::KernelNetwork => false,
         // Every simulated crash already drops unsynced writes.
         Need::LoopDevices => false,
     };

@@ -15,7 +15,7 @@ use std::{
 use anyhow::{Context, ensure};
 use cartwheel_campaign::{
     cluster_api::Cluster,
-    fault::{Fault, NEMESES, Need, Nemesis},
+    fault::{Fault, NEMESES, Need, Nemesis, PlatformKind},
     schedule::{Schedule, ScheduleParams},
 };
 use cartwheel_traffic::load::{self, Api, Measured, Operation, Outcome};
@@ -61,7 +61,7 @@ fn is_supported(nemesis: &Nemesis) -> bool {
         && nemesis != Nemesis::UPGRADE
         && !nemesis.needs(Need::Zones)
         && !nemesis.needs(Need::OwnDisks)
-        && !nemesis.needs(Need::KernelNetwork)
+        && nemesis.runs_on(PlatformKind::Proxy)
 }
 
 /// Lists the names that `--during` accepts.

@@ -2,12 +2,12 @@
 
 use cartwheel_campaign::{
     driver::{AdditionTraces, Check, Results},
+    fault::PlatformKind,
     history::FaultInterval,
 };
 use cartwheel_checker::writable::Writable;
 
 use super::{history::History, property::Property, story::Story};
-use crate::backend::Backend;
 
 /// A label and its text.
 pub(crate) type Row = (&'static str, String);
@@ -15,7 +15,7 @@ pub(crate) type Row = (&'static str, String);
 /// A finished campaign: everything that its reports are made from.
 pub(super) struct Finished<'a, C> {
     pub(super) results: &'a Results<C>,
-    pub(super) backend: Backend,
+    pub(super) platform: PlatformKind,
     pub(super) faults: &'a [FaultInterval],
     pub(super) history: &'a History,
 }

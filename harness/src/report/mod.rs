@@ -25,12 +25,14 @@ mod svg;
 
 use std::{collections::BTreeMap, fs};
 
-use cartwheel_campaign::{driver::Results, history::FaultInterval, progress::say};
+use cartwheel_campaign::{
+    driver::Results, fault::PlatformKind, history::FaultInterval, progress::say,
+};
 use cartwheel_checker::Verdict;
 use serde::Serialize;
 
 use self::{explained::Finished, history::History, statistics::Statistics};
-use crate::{backend::Backend, run_dir::RunDir, words::relative};
+use crate::{run_dir::RunDir, words::relative};
 pub(crate) use explained::Explained;
 pub(crate) use failure::Failure;
 pub use file::{Checked, Checker, check_file};
@@ -57,14 +59,14 @@ struct ResultsFile<'a, C> {
 pub(crate) fn write(
     dir: &RunDir,
     results: &Results<impl Explained>,
-    backend: Backend,
+    platform: PlatformKind,
     flags: Vec<String>,
     faults: &[FaultInterval],
     verbose: bool,
 ) -> anyhow::Result<()> {
     let history = History::read(&dir.join("history.jsonl"), results.judged.check.lost())?;
     let statistics = Statistics::new(&results.judged.check, &history);
-    let campaign = Finished { results, backend, faults, history: &history };
+    let campaign = Finished { results, platform, faults, history: &history };
     let page = dir.join("report.html");
     let summary = Summary::of_campaign(&campaign, &statistics, &relative(&page));
     say("");

@@ -9,7 +9,7 @@ use std::{
 
 use cartwheel_campaign::{
     driver::{AdditionTraces, Check, Judged, LOW_DISK, Results},
-    fault::Nemesis,
+    fault::{Nemesis, PlatformKind},
     progress::say,
 };
 use cartwheel_checker::{
@@ -25,10 +25,7 @@ use super::{
     statistics::{self, Statistics},
     story::Story,
 };
-use crate::{
-    backend::Backend,
-    words::{counted, millis, percent, seconds, thousands, wrap},
-};
+use crate::words::{counted, millis, percent, seconds, thousands, wrap};
 
 /// The maximum number of lines of an explanation without `--verbose`.
 pub(super) const MAX_LINES: usize = 5;
@@ -109,14 +106,14 @@ impl Summary {
         statistics: &Statistics,
         page: &Path,
     ) -> Self {
-        let Finished { results, backend, faults, history } = *campaign;
+        let Finished { results, platform, faults, history } = *campaign;
         let Judged { check, ending, .. } = &results.judged;
-        let subject = subject(results, backend);
+        let subject = subject(results, platform);
         let mut summary = Self::of_judged(&results.judged, subject, history, &results.traces);
-        if backend == Backend::Simulator && ending.violation.is_none() {
+        if platform == PlatformKind::Simulator && ending.violation.is_none() {
             summary.properties.push(property::invariants(false, check.totals().error.is_none()));
         }
-        if backend == Backend::Processes && summary.verdict != Verdict::Invalid {
+        if platform != PlatformKind::Simulator && summary.verdict != Verdict::Invalid {
             summary.reasons.extend(remedy_for_stalls(results).map(|text| ("remedy", text)));
         }
         summary.reasons.extend(lacking(results));
@@ -125,7 +122,7 @@ impl Summary {
             summary.reasons.push(("not judged", text));
         }
 
-        summary.note_faults(&count_faults(faults), backend == Backend::Processes);
+        summary.note_faults(&count_faults(faults), platform != PlatformKind::Simulator);
         let versions = results.node_versions.as_ref();
         summary.facts.extend(versions.map(|versions| ("versions", versions.summary())));
         summary.facts.extend(availability(history));
@@ -281,12 +278,14 @@ fn story_lines(story: &Story) -> Vec<String> {
     lines
 }
 
-fn subject(results: &Results<impl Check>, backend: Backend) -> String {
+fn subject(results: &Results<impl Check>, platform: PlatformKind) -> String {
     let Results { workload, time_limit_s, seed, .. } = results;
-    let node = match backend {
-        Backend::Simulator => "simulated node",
-        Backend::Processes if results.against.is_some() => "running node",
-        Backend::Processes => "node",
+    let node = match platform {
+        PlatformKind::Simulator => "simulated node",
+        PlatformKind::Running => "running node",
+        PlatformKind::Proxy | PlatformKind::Kernel | PlatformKind::Hosts | PlatformKind::Target => {
+            "node"
+        }
     };
     let mut nodes = counted(results.nodes as u64, node);
     nodes.extend(results.target.as_ref().map(|name| format!(" of {name}")));

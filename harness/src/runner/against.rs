@@ -24,7 +24,7 @@ use cartwheel_environment::ZoneLatency;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
-    args::{BadArguments, CampaignArgs, Running},
+    args::{BadArguments, CampaignSpec, Running},
     context::RunContext,
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
@@ -44,7 +44,7 @@ const HEAL_SCRIPT: &str = "heal.sh";
 /// the results cannot be written or the carts cannot be emptied.
 pub(super) async fn run(
     running: &Running,
-    args: &CampaignArgs,
+    spec: &CampaignSpec,
     plan: &CampaignPlan,
     context: &RunContext<'_>,
 ) -> anyhow::Result<Totals> {
@@ -64,19 +64,19 @@ pub(super) async fn run(
     }
     let bucket = bucket.with_context(|| format!("the cluster has no bucket '{name}'"))?;
     let members = cluster.members();
-    let faults = file.schedule(plan.seed, &members, args.fault_every, args.time_limit);
+    let faults = file.schedule(plan.seed, &members, spec.args.fault_every, spec.time_limit);
     let faults = faults.map_err(|why| {
-        let value = cartwheel_args::format_duration(args.time_limit);
+        let value = cartwheel_args::format_duration(spec.time_limit);
         BadArguments::field("--time-limit", value, format!("enough time for --faults: {why}"))
     })?;
     let plan = adapt(plan, &bucket, members.len(), faults)?;
     let round_trip = cluster.round_trip().await.map_err(|why| connection_error(&why))?;
-    let setup = setup(args, &plan, &cluster.zones(), round_trip);
+    let setup = setup(spec, &plan, &cluster.zones(), round_trip);
 
     dir.write_json("schedule.json", &plan.schedule)?;
     let logs = dir.join("nodes");
     std::fs::create_dir(&logs).with_context(|| logs.display().to_string())?;
-    let heal_script = std::path::absolute(args.store.join(HEAL_SCRIPT))?;
+    let heal_script = std::path::absolute(spec.args.store.join(HEAL_SCRIPT))?;
     let commands = Commands::new(file, logs.join("faults.log"), Some(heal_script.clone()));
     let cluster = cluster.with_commands(commands);
     announce(&cluster, &plan, &bucket);
@@ -104,11 +104,11 @@ pub(super) async fn run(
         against: Some(against),
         ..Observations::default()
     };
-    let totals = check_history(args, &plan, context, recorder, run, &seen)?;
+    let totals = check_history(spec, &plan, context, recorder, run, &seen)?;
     let has_carts = plan.workload.has_carts();
     let keys = if has_carts { counted(carts.len() as u64, "cart") } else { "registers".to_owned() };
     let place = format!("{keys} under {} in the bucket {name}", cluster.prefix());
-    if has_carts && totals.verdict == Verdict::Valid && !args.keep_data {
+    if has_carts && totals.verdict == Verdict::Valid && !spec.args.keep_data {
         let emptied = stream::iter(&carts)
             .map(|cart| cluster.empty_cart(cart, plan.timeout))
             .buffer_unordered(plan.concurrency as usize)
@@ -133,21 +133,21 @@ fn connection_error(why: &anyhow::Error) -> BadArguments {
 }
 
 /// Checks what can be checked without the cluster.
-pub(super) fn check_flags(running: &Running, args: &CampaignArgs) -> Result<(), BadArguments> {
+pub(super) fn check_flags(running: &Running, spec: &CampaignSpec) -> Result<(), BadArguments> {
     if let Some(url) = running.addresses.iter().find(|address| address.contains("://")) {
         let allowed = "the HOST:PORT of a node's --listen, not a URL";
         return Err(BadArguments::field("--against", url, allowed));
     }
-    if !matches!(args.workload, Workload::Cart | Workload::CasRegister | Workload::CasSloppy) {
+    if !matches!(spec.workload, Workload::Cart | Workload::CasRegister | Workload::CasSloppy) {
         let why = "the other workloads need buckets of their own";
         let allowed = format!("cart, cas-register or cas-sloppy with --against, because {why}");
-        return Err(BadArguments::field("--workload", args.workload, allowed));
+        return Err(BadArguments::field("--workload", spec.workload, allowed));
     }
-    let script = args.store.join(HEAL_SCRIPT);
+    let script = spec.args.store.join(HEAL_SCRIPT);
     if script.exists() {
         let script = script.display();
         let allowed = format!("no active fault of another campaign; to heal it, run sh {script}");
-        return Err(BadArguments::field("--store", args.store.display(), allowed));
+        return Err(BadArguments::field("--store", spec.args.store.display(), allowed));
     }
     Ok(())
 }
@@ -195,10 +195,10 @@ fn adapt(
 
 /// Returns the setup for members that are in these zones, and at most `round_trip` away. The nodes
 /// are assumed to have the default timers.
-fn setup(args: &CampaignArgs, plan: &CampaignPlan, zones: &[usize], round_trip: Duration) -> Setup {
+fn setup(spec: &CampaignSpec, plan: &CampaignPlan, zones: &[usize], round_trip: Duration) -> Setup {
     let count = zones.iter().collect::<BTreeSet<_>>().len();
     let round_trip_ms = round_trip.as_millis().try_into().unwrap_or(u32::MAX);
-    let mut setup = args.setup(&CampaignPlan {
+    let mut setup = spec.setup(&CampaignPlan {
         zone_latency: ZoneLatency(vec![round_trip_ms]),
         schedule: Schedule { zones: count, ..plan.schedule.clone() },
         ..plan.clone()
@@ -229,50 +229,45 @@ fn announce(cluster: &RunningCluster, plan: &CampaignPlan, bucket: &Bucket) {
 mod tests {
     use cartwheel_campaign::workload::CART_BUCKET;
     use cartwheel_client::{BucketName, Kind, RestoreId};
-    use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-    use crate::runner::Platform;
+    use crate::runner::{
+        Platform,
+        args::tests::{resolve, with_store},
+    };
 
-    fn check(args: &CampaignArgs) -> Result<(), BadArguments> {
-        let Platform::Running(running) = &args.platform else { panic!("--against is missing") };
-        check_flags(running, &args.resolve()?)
-    }
-
-    fn parse(flags: &str) -> Result<CampaignArgs, clap::Error> {
-        let line = format!("cartwheel campaign {flags}");
-        let command = CampaignArgs::augment_args(Command::new("campaign"));
-        let matches = command.try_get_matches_from(line.split(' ').skip(1))?;
-        CampaignArgs::from_arg_matches(&matches)?.with_command_line(line.split(' ').map(Into::into))
+    fn check(spec: &CampaignSpec) -> Result<(), BadArguments> {
+        let Platform::Running(running) = &spec.platform else { panic!("--against is missing") };
+        check_flags(running, spec)
     }
 
     #[test]
     fn flags_that_do_not_apply_are_refused_by_name() {
         for flag in ["--nodes 3", "--on simulator", "--node-option a=b"] {
-            let error = parse(&format!("--against a:1 {flag}")).expect_err(flag).to_string();
+            let error = resolve(&format!("--against a:1 {flag}")).expect_err(flag);
             assert!(error.contains(flag.split(' ').next().expect("a name")), "{error}");
         }
         for nemeses in ["loss", "kill,pause,partition"] {
-            let args = parse(&format!("--against a:1 --nemesis {nemeses}")).expect("valid flags");
-            assert!(check(&args).expect_err(nemeses).to_string().contains("--faults"));
+            let refused = resolve(&format!("--against a:1 --nemesis {nemeses}"));
+            assert!(refused.expect_err(nemeses).contains("--faults"));
         }
         for flags in ["--tls certs", "--faults f.toml", "--faults f.toml --nodes 3"] {
-            assert!(parse(flags).is_err(), "{flags}");
+            assert!(resolve(flags).is_err(), "{flags}");
         }
         for (flag, value) in [("--workload", "lww-cart"), ("--fault-every", "1s")] {
-            let args = parse(&format!("--against a:1 {flag} {value}")).expect("valid flags");
-            assert!(check(&args).expect_err(flag).to_string().contains(flag));
+            let spec = resolve(&format!("--against a:1 {flag} {value}"));
+            let checked = spec.and_then(|spec| check(&spec).map_err(|why| why.to_string()));
+            assert!(checked.expect_err(flag).contains(flag));
         }
     }
 
     #[test]
     fn unhealed_fault_of_an_earlier_campaign_is_refused() {
         let store = tempfile::tempdir().expect("a directory");
-        let args = parse("--against a:1").expect("valid flags");
-        let args = CampaignArgs { store: store.path().to_owned(), ..args };
-        check(&args).expect("nothing is left");
+        let spec = with_store(store.path(), "--against a:1");
+        check(&spec).expect("nothing is left");
         std::fs::write(store.path().join(HEAL_SCRIPT), "").expect("a file");
-        assert!(check(&args).expect_err("a fault is left").to_string().contains(HEAL_SCRIPT));
+        assert!(check(&spec).expect_err("a fault is left").to_string().contains(HEAL_SCRIPT));
     }
 
     #[test]
@@ -280,13 +275,13 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, "[[fault]]\nname = 'f'\nbegin = 'b'\nheal = 'h'").expect("written");
         let flags = format!("--against a:1 --faults {}", file.path().display());
-        let args = parse(&flags).expect("valid flags");
+        let spec = resolve(&flags).expect("valid flags");
         let name = BucketName::new(CART_BUCKET).expect("a valid name");
         let sloppy = |spread, round_trip_ms| {
             let bucket = Bucket { spread, ..Bucket::new(name.clone(), Kind::Cart, 3) };
-            let plan = adapt(&args.plan(1).expect("a plan"), &bucket, 4, Vec::new());
+            let plan = adapt(&spec.plan(1).expect("a plan"), &bucket, 4, Vec::new());
             let round_trip = Duration::from_millis(round_trip_ms);
-            let setup = setup(&args, &plan.expect("it fits"), &[0, 0, 2, 3], round_trip);
+            let setup = setup(&spec, &plan.expect("it fits"), &[0, 0, 2, 3], round_trip);
             setup.quorums.and_then(|quorums| quorums.sloppy).expect("a sloppy quorum")
         };
         assert_eq!(sloppy(Spread::Zone, 0).domains, [0, 0, 2, 3]);
@@ -304,7 +299,7 @@ mod tests {
             ..Bucket::new(name.clone(), Kind::Cart, n)
         };
         let adapted = |flags, bucket, nodes| {
-            let plan = parse(flags).expect("valid flags").plan(1).expect("a plan");
+            let plan = resolve(flags).expect("valid flags").plan(1).expect("a plan");
             adapt(&plan, &bucket, nodes, Vec::new())
                 .map(|plan| plan.quorums(plan.timeout)?.max_unavailable)
                 .ok()

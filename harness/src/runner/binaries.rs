@@ -9,7 +9,7 @@ use cartwheel_campaign::{
 };
 use tokio::{process::Command, time::timeout};
 
-use super::args::{BadArguments, CampaignArgs};
+use super::args::{BadArguments, CampaignSpec};
 use crate::{pinned::PinnedBinary, runtime};
 
 /// The timeout of `--version`.
@@ -23,8 +23,8 @@ pub(super) struct Builds {
 }
 
 impl Builds {
-    pub(super) fn pin(args: &CampaignArgs) -> anyhow::Result<Self> {
-        let other = args.binary.as_deref().map(|path| {
+    pub(super) fn pin(spec: &CampaignSpec) -> anyhow::Result<Self> {
+        let other = spec.args.binary.as_deref().map(|path| {
             PinnedBinary::open(path).map_err(|why| {
                 let allowed = format!("the path of a Cartwheel binary: {why}");
                 BadArguments::field("--binary", path.display(), allowed)

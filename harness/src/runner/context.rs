@@ -3,19 +3,18 @@
 //! The directory has a `junit.xml` and a `summary.md` from the start, so a harness that is killed
 //! leaves reports behind. They say that it did not finish, until there is more to say.
 
-use std::{
-    cell::RefCell,
-    path::{Path, PathBuf},
-};
+use std::{cell::RefCell, path::Path};
 
 use cartwheel_campaign::{
     driver::{CampaignPlan, Stop, Totals},
     progress::say,
 };
 use cartwheel_checker::Verdict;
-use clap::ArgMatches;
 
-use super::{args::CampaignArgs, outcome::Outcome};
+use super::{
+    args::{CampaignArgs, CampaignSpec},
+    outcome::Outcome,
+};
 use crate::{
     report::brief,
     run_dir::{self, LATEST, RunDir},
@@ -41,16 +40,16 @@ pub(super) struct RunContext<'a> {
 impl<'a> RunContext<'a> {
     /// Creates the directory of a campaign. In a series, `store/latest` remains that of the series.
     pub(super) fn create(
-        args: &CampaignArgs,
+        spec: &CampaignSpec,
         series: Option<OnViolation<'a>>,
     ) -> anyhow::Result<Self> {
-        let dir = RunDir::create(&args.store, args.workload.name())?;
+        let dir = RunDir::create(&spec.args.store, spec.workload.name())?;
         brief::write(&dir, Verdict::Unknown, "the campaign did not finish")?;
         if series.is_none() {
             dir.make_latest()?;
         }
         dir.write(RESERVE, &"\0".repeat(RESERVE_BYTES))?;
-        let has_local_nodes = args.platform.has_local_nodes();
+        let has_local_nodes = spec.platform.has_local_nodes();
         Ok(Self {
             dir,
             stop: Stop::default(),
@@ -111,18 +110,16 @@ impl<'a> RunContext<'a> {
 
 impl CampaignArgs {
     /// Removes `store/latest`, so that a campaign that fails to start leaves no earlier verdict
-    /// there. It stays for `--shrink`, and if `--schedule` may be read through it. It takes the
-    /// raw flags, because parsing them fails on an unusable target file.
+    /// there. It stays for `--shrink`, and if `--schedule` may be read through it.
     ///
     /// # Errors
     /// It cannot be removed.
-    pub fn maybe_unlink_latest(flags: &ArgMatches) -> anyhow::Result<()> {
-        let path = |id| flags.get_one::<PathBuf>(id);
-        let is_input = path("schedule").into_iter().flatten().any(|component| component == LATEST);
-        if is_input || path("shrink").is_some() {
+    pub fn maybe_unlink_latest(&self) -> anyhow::Result<()> {
+        let is_input = self.schedule.iter().flatten().any(|component| component == LATEST);
+        if is_input || self.shrink.is_some() {
             return Ok(());
         }
-        run_dir::unlink_latest(path("store").expect("--store has a default"))
+        run_dir::unlink_latest(&self.store)
     }
 }
 
@@ -131,15 +128,9 @@ mod tests {
     use std::{cell::Cell, fs, io};
 
     use cartwheel_campaign::driver::Check as _;
-    use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-
-    fn args(store: &Path) -> CampaignArgs {
-        let matches = CampaignArgs::augment_args(Command::new("c")).get_matches_from(["c"]);
-        let args = CampaignArgs::from_arg_matches(&matches).expect("the defaults");
-        CampaignArgs { store: store.to_owned(), ..args }
-    }
+    use crate::runner::args::tests::with_store;
 
     fn invalid() -> Totals {
         Totals { verdict: Verdict::Invalid, ..cartwheel_checker::cart::check(&[]).totals() }
@@ -159,7 +150,7 @@ mod tests {
     #[test]
     fn violation_is_written_at_once_and_survives_an_error() {
         let store = tempfile::tempdir().expect("a directory");
-        let context = RunContext::create(&args(store.path()), None).expect("a directory");
+        let context = RunContext::create(&with_store(store.path(), ""), None).expect("a directory");
         assert_reports(store.path(), "<error", "UNKNOWN: the campaign did not finish");
         context.report_violation(invalid(), "milk was lost");
         assert_reports(store.path(), "<failure", "INVALID: milk was lost");
@@ -170,7 +161,7 @@ mod tests {
     #[test]
     fn full_disk_without_a_violation_is_unknown() {
         let store = tempfile::tempdir().expect("a directory");
-        let context = RunContext::create(&args(store.path()), None).expect("a directory");
+        let context = RunContext::create(&with_store(store.path(), ""), None).expect("a directory");
         assert_eq!(context.conclude(Err(full_disk())).exit_code, 2);
         assert_reports(store.path(), "<error", "UNKNOWN: report.html");
         assert!(!store.path().join("latest").join(RESERVE).exists());
@@ -181,7 +172,8 @@ mod tests {
         let store = tempfile::tempdir().expect("a directory");
         let heard = Cell::new(None);
         let series = |outcome: &Outcome| heard.set(Some(outcome.exit_code));
-        let context = RunContext::create(&args(store.path()), Some(&series)).expect("a directory");
+        let context =
+            RunContext::create(&with_store(store.path(), ""), Some(&series)).expect("a directory");
         context.report_violation(invalid(), "milk was lost");
         assert_eq!(heard.get(), Some(1));
         assert!(!store.path().join("latest").exists());

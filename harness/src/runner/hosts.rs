@@ -9,18 +9,18 @@ use cartwheel_campaign::{
 };
 use cartwheel_checker::Verdict;
 
-use super::args::{BadArguments, CampaignArgs};
+use super::args::{BadArguments, CampaignSpec};
 use crate::{cluster::process::Leases, words::counted};
 
 /// Runs a campaign while it holds the leases on its hosts, if it has any, and copies `binary` to
 /// them. A valid campaign fails if a host does not confirm its cleanup.
 pub(super) async fn with_leases(
-    args: &CampaignArgs,
+    spec: &CampaignSpec,
     binary: &Path,
     stop: &Stop,
     campaign: impl Future<Output = anyhow::Result<Totals>>,
 ) -> anyhow::Result<Totals> {
-    let Some(hosts) = args.platform.hosts() else { return campaign.await };
+    let Some(hosts) = spec.platform.hosts() else { return campaign.await };
     let count = counted(hosts.count().into(), "host");
     say(&format!("copying the binary to {count}"));
     let leases = stop.unless(Leases::acquire(hosts, binary)).await.context("interrupted")?;
@@ -37,25 +37,16 @@ pub(super) async fn with_leases(
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
-    use super::*;
-    use crate::{cluster::process::Hosts, runner::Platform};
-
-    #[derive(Parser)]
-    struct Command {
-        #[command(flatten)]
-        args: CampaignArgs,
-    }
+    use crate::runner::args::tests::resolve;
 
     fn refusal(flags: &str) -> Option<String> {
         let host = |n| format!("[[host]]\ncommand = ['false']\naddress = '192.0.2.{n}'\n");
-        let platform =
-            Platform::Hosts(Hosts::parse(&[1, 2, 3].map(host).concat()).expect("a valid file"));
-        let args = Command::parse_from(["campaign"].into_iter().chain(flags.split(' '))).args;
-        let args = CampaignArgs { platform, ..args }.resolve().expect("valid flags");
-        assert_eq!(args.nodes, 3);
-        args.plan(1).err().map(|error| error.to_string())
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, [1, 2, 3].map(host).concat()).expect("it is written");
+        let spec =
+            resolve(&format!("--hosts {} {flags}", file.path().display())).expect("valid flags");
+        assert_eq!(spec.nodes, 3);
+        spec.plan(1).err().map(|error| error.to_string())
     }
 
     #[test]

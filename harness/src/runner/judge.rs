@@ -10,7 +10,7 @@ use cartwheel_campaign::{
 use cartwheel_checker::{Value, Verdict, cart, cas_register};
 
 use super::{
-    args::CampaignArgs,
+    args::CampaignSpec,
     context::RunContext,
     key_traces::{self, KeyTraces},
     network,
@@ -39,7 +39,7 @@ pub(super) struct Observations<'a> {
     /// The name of the store, if it is not Cartwheel.
     pub(super) target: Option<String>,
     /// Tries the flags and seed of a failed campaign in the simulator, and describes the result.
-    pub(super) reproduce: Option<fn(&CampaignArgs, u64) -> String>,
+    pub(super) reproduce: Option<fn(&CampaignSpec, u64) -> String>,
 }
 
 /// Creates the history in `dir`, with `setup` as its first event.
@@ -52,7 +52,7 @@ pub(super) fn begin_history(dir: &RunDir, setup: &Setup) -> anyhow::Result<Recor
 
 /// Ends the history, checks it on disk, prints the verdict and writes the reports.
 pub(super) fn check_history(
-    args: &CampaignArgs,
+    spec: &CampaignSpec,
     plan: &CampaignPlan,
     context: &RunContext<'_>,
     recorder: Recorder,
@@ -73,10 +73,10 @@ pub(super) fn check_history(
     let lost_host = seen.lost_host.clone();
     let mut ending = Ending { unexpected_errors, violation, lost_host, ..Ending::new(plan, &run) };
     ending.observed_faults = Some(report::count_faults(&faults));
-    ending.is_live = !args.platform.is_simulated();
+    ending.is_live = !spec.platform.is_simulated();
     if ending.is_live && plan.workload.has_carts() {
         let not_run = |why: &str| Audit { not_run: Some(why.to_owned()), ..Audit::default() };
-        ending.audit = seen.audit.clone().or(args.why_not_audited().map(not_run));
+        ending.audit = seen.audit.clone().or(spec.why_not_audited().map(not_run));
     }
     ending.record(&recorder);
     let written = recorder.finish();
@@ -96,13 +96,14 @@ pub(super) fn check_history(
         record.ending = ending;
     }
     // The file that was given may be another by then (through store/latest): name the copy of it.
-    let schedule = args.schedule.as_ref().map(|_| relative(&dir.join("schedule.json")));
-    let command = CampaignArgs { schedule, ..args.clone() }.command(plan.seed);
+    let mut rerun = spec.clone();
+    rerun.args.schedule = spec.args.schedule.as_ref().map(|_| relative(&dir.join("schedule.json")));
+    let command = rerun.command(plan.seed);
     let on_violation = |totals, what: &str| context.report_violation(totals, what);
     if plan.workload.is_cas() {
         let check = cas_register::check_file(&history, &Value::Nil);
         let judged = brief::judge(check, record, on_violation);
-        return publish(args, dir, Results::new(plan, run, judged, command), &faults, seen);
+        return publish(spec, dir, Results::new(plan, run, judged, command), &faults, seen);
     }
     let judged = brief::judge(cart::check_file(&history), record, on_violation);
     let mut results = Results::new(plan, run, judged, command);
@@ -113,14 +114,14 @@ pub(super) fn check_history(
         && results.judged.check.valid == Verdict::Invalid
     {
         say("trying to reproduce the failure in the simulator");
-        results.simulated = Some(reproduce(args, plan.seed));
+        results.simulated = Some(reproduce(spec, plan.seed));
     }
-    publish(args, dir, results, &faults, seen)
+    publish(spec, dir, results, &faults, seen)
 }
 
 /// Prints the verdict, and writes the results and the reports.
 fn publish<C: Explained>(
-    args: &CampaignArgs,
+    spec: &CampaignSpec,
     dir: &RunDir,
     results: Results<C>,
     faults: &[FaultInterval],
@@ -128,14 +129,14 @@ fn publish<C: Explained>(
 ) -> anyhow::Result<Totals> {
     let against = seen.against.clone();
     let target = seen.target.clone();
-    let results = Results { against, target, mutant: args.mutant(), ..results };
+    let results = Results { against, target, mutant: spec.mutant(), ..results };
     report::write(
         dir,
         &results,
-        args.platform.backend(),
-        args.flags_beside_schedule(),
+        spec.platform.kind(),
+        spec.flags_beside_schedule(),
         faults,
-        args.verbose,
+        spec.args.verbose,
     )?;
     Ok(results.judged.totals())
 }

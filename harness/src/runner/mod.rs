@@ -34,6 +34,7 @@ use cartwheel_campaign::{
 use cartwheel_checker::Verdict;
 
 use self::{
+    args::Platform,
     binaries::Builds,
     context::{OnViolation, RunContext},
     drive::{drive, unix_time},
@@ -44,62 +45,61 @@ use crate::{
     cluster::process::{ClusterSpec, DiskKind, NetworkKind, ProcessCluster, ReadStore, isolate},
     runtime,
 };
-pub use args::{BadArguments, CampaignArgs, Nemeses, Platform, Running, Target};
+pub use args::{BadArguments, CampaignArgs, CampaignSpec};
 pub use outcome::Outcome;
 
 /// Runs one campaign, the series of `--seeds` or the reruns of `--shrink`, on nodes that are
 /// processes of this binary, and whose stores `read` can read. It must be called from the main
 /// thread, outside any async runtime.
-pub fn run(args: &CampaignArgs, read: ReadStore) -> Outcome {
-    try_run(args, read).unwrap_or_else(|error| Outcome::of_error(&error))
+pub fn run(spec: &CampaignSpec, read: ReadStore) -> Outcome {
+    try_run(spec, read).unwrap_or_else(|error| Outcome::of_error(&error))
 }
 
-fn try_run(args: &CampaignArgs, read: ReadStore) -> anyhow::Result<Outcome> {
-    let args = &args.resolve()?;
-    let builds = &Builds::pin(args)?;
-    match (&args.shrink, &args.seeds) {
-        (Some(dir), _) => shrink::run(args, dir, builds.own.path()),
+fn try_run(spec: &CampaignSpec, read: ReadStore) -> anyhow::Result<Outcome> {
+    let builds = &Builds::pin(spec)?;
+    match (&spec.args.shrink, &spec.args.seeds) {
+        (Some(dir), _) => shrink::run(spec, dir, builds.own.path()),
         (None, Some(seeds)) => {
-            series::run(args, seeds, |args, series| run_one(args, builds, read, Some(series)))
+            series::run(spec, seeds, |spec, series| run_one(spec, builds, read, Some(series)))
         }
-        (None, None) => run_one(args, builds, read, None),
+        (None, None) => run_one(spec, builds, read, None),
     }
 }
 
 /// Runs one campaign, and prints its progress and verdict. An error means that it did not start.
 fn run_one(
-    args: &CampaignArgs,
+    spec: &CampaignSpec,
     builds: &Builds,
     read: ReadStore,
     series: Option<OnViolation<'_>>,
 ) -> anyhow::Result<Outcome> {
-    let seed = args.seed();
+    let seed = spec.seed();
     say(&format!("seed {seed}"));
 
-    let plan = args.plan(seed)?;
-    args.rate_notice().inspect(|notice| say(notice));
-    args.http_notice().inspect(|notice| say(notice));
+    let plan = spec.plan(seed)?;
+    spec.rate_notice().inspect(|notice| say(notice));
+    spec.http_notice().inspect(|notice| say(notice));
     let refused = |why: anyhow::Error| BadArguments(format!("{why:#}"));
     let binaries = builds.identify(&plan).map_err(refused)?;
-    prepare(args, &plan).map_err(refused)?;
+    prepare(spec, &plan).map_err(refused)?;
 
-    let context = RunContext::create(args, series)?;
+    let context = RunContext::create(spec, series)?;
     let campaign = || {
         let context = &context;
         context.dir.write_json("schedule.json", &plan.schedule)?;
         let runtime = runtime::interruptible(&context.stop)?;
-        let ended = match &args.platform {
+        let ended = match &spec.platform {
             Platform::Proxy | Platform::Kernel | Platform::Hosts(_) => {
                 let campaign =
-                    Box::pin(run_on_processes(args, &plan, context, builds, read, binaries));
+                    Box::pin(run_on_processes(spec, &plan, context, builds, read, binaries));
                 let binary = builds.first().path();
-                runtime.block_on(hosts::with_leases(args, binary, &context.stop, campaign))
+                runtime.block_on(hosts::with_leases(spec, binary, &context.stop, campaign))
             }
-            Platform::Target(target) => runtime.block_on(target.run(args, &plan, context)),
+            Platform::Target(target) => runtime.block_on(target.run(spec, &plan, context)),
             Platform::Running(running) => {
-                runtime.block_on(against::run(running, args, &plan, context))
+                runtime.block_on(against::run(running, spec, &plan, context))
             }
-            Platform::Simulator => simulated::run(args, &plan, context),
+            Platform::Simulator => simulated::run(spec, &plan, context),
         };
         // Nothing is left on the runtime that would have to end.
         runtime.shutdown_background();
@@ -113,21 +113,21 @@ fn run_one(
 }
 
 /// Checks that the platform can run the plan, and enters the namespaces that it needs.
-fn prepare(args: &CampaignArgs, plan: &CampaignPlan) -> anyhow::Result<()> {
-    if args.platform.has_local_nodes() {
+fn prepare(spec: &CampaignSpec, plan: &CampaignPlan) -> anyhow::Result<()> {
+    if spec.platform.has_local_nodes() {
         DiskKind::for_nemeses(&plan.schedule.nemeses()).prepare().context("--nemesis")?;
     }
-    match &args.platform {
+    match &spec.platform {
         Platform::Proxy | Platform::Hosts(_) => Ok(()),
         Platform::Kernel => isolate().context("--network kernel"),
         Platform::Target(_) => isolate().context("--target"),
-        Platform::Running(running) => Ok(against::check_flags(running, args)?),
-        Platform::Simulator => simulated::settings(args, plan).map(drop).context("--on simulator"),
+        Platform::Running(running) => Ok(against::check_flags(running, spec)?),
+        Platform::Simulator => simulated::settings(spec, plan).map(drop).context("--on simulator"),
     }
 }
 
 async fn run_on_processes(
-    args: &CampaignArgs,
+    spec: &CampaignSpec,
     plan: &CampaignPlan,
     context: &RunContext<'_>,
     builds: &Builds,
@@ -137,43 +137,43 @@ async fn run_on_processes(
     let RunContext { dir, stop, .. } = context;
     let disk = DiskKind::for_nemeses(&plan.schedule.nemeses());
     // Another binary may lack the option.
-    let audits_commits = args.why_not_audited().is_none() && args.binary.is_none();
-    let spec = ClusterSpec {
+    let audits_commits = spec.why_not_audited().is_none() && spec.args.binary.is_none();
+    let cluster_spec = ClusterSpec {
         new_binary: Some(builds.own.path().to_owned()),
-        zones: args.zones.into(),
+        zones: spec.zones.into(),
         zone_latency: plan.zone_latency.clone(),
         buckets: ClusterSpec::buckets_of(plan.workload),
-        spread: args.spread,
+        spread: spec.args.spread,
         first_http_port: (plan.http_clients > 0).then_some(0),
-        options: args.options_on_disks(disk != DiskKind::Directory),
-        network: args.platform.network(),
-        hosts: args.platform.hosts().cloned(),
+        options: spec.options_on_disks(disk != DiskKind::Directory),
+        network: spec.platform.network(),
+        hosts: spec.platform.hosts().cloned(),
         has_key_traces: plan.workload.has_carts(),
         commit_audit: audits_commits.then(|| dir.join("commits")),
         disk,
-        ..ClusterSpec::in_dir(builds.first().path(), args.nodes.into(), dir.path())
+        ..ClusterSpec::in_dir(builds.first().path(), spec.nodes.into(), dir.path())
     };
 
-    context.announce(&format!("{} nodes, ", spec.nodes), plan);
-    let recorder = begin_history(dir, &args.setup(plan))?;
+    context.announce(&format!("{} nodes, ", cluster_spec.nodes), plan);
+    let recorder = begin_history(dir, &spec.setup(plan))?;
 
     let mut epoch = Duration::ZERO;
     let mut network = None;
     let mut names = Vec::new();
     let mut lost_host = None;
-    let cluster = stop.unless(ProcessCluster::start(&spec)).await.transpose()?;
+    let cluster = stop.unless(ProcessCluster::start(&cluster_spec)).await.transpose()?;
     let (run, unexpected_errors) = match &cluster {
         None => {
             let why = "interrupted before the nodes answered".to_owned();
             (Run::nothing(FinalPhase::unknown(vec![why])), Vec::new())
         }
         Some(cluster) => {
-            if args.why_not_audited().is_none() {
+            if spec.why_not_audited().is_none() {
                 cluster.begin_audit(plan, dir.join("snapshots"), read)?;
             }
             epoch = unix_time().saturating_sub(cluster.now());
             let mut run = drive(cluster, plan, &recorder, context, epoch).await;
-            if let Some(hosts) = args.platform.hosts() {
+            if let Some(hosts) = spec.platform.hosts() {
                 lost_host = hosts.lost().await;
             }
             run.node_versions =
@@ -185,8 +185,8 @@ async fn run_on_processes(
         }
     };
 
-    let key_traces = Some(KeyTraces { dir: &spec.logs, epoch, names });
-    let can_simulate = !args.skip_simulator && args.platform.network() == NetworkKind::Proxy;
+    let key_traces = Some(KeyTraces { dir: &cluster_spec.logs, epoch, names });
+    let can_simulate = !spec.args.skip_simulator && spec.platform.network() == NetworkKind::Proxy;
     let reproduce = can_simulate.then_some(simulated::also_fails as _);
     let seen = Observations {
         network,
@@ -197,14 +197,14 @@ async fn run_on_processes(
         reproduce,
         ..Observations::default()
     };
-    let totals = check_history(args, plan, context, recorder, run, &seen)?;
+    let totals = check_history(spec, plan, context, recorder, run, &seen)?;
 
     if let Some(cluster) = cluster
         && let Err(error) = cluster.keep_disks().await
     {
         say(&format!("a disk was not kept: {error:#}"));
     }
-    if totals.verdict == Verdict::Valid && !args.keep_data {
+    if totals.verdict == Verdict::Valid && !spec.args.keep_data {
         dir.remove("data")?;
     }
     Ok(totals)

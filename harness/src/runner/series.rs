@@ -12,7 +12,7 @@ use cartwheel_scenarios::SeedRange;
 use quick_junit::{Report, TestSuite};
 
 use super::{
-    args::CampaignArgs,
+    args::CampaignSpec,
     context::OnViolation,
     judge::HISTORY,
     outcome::{BAD_ARGUMENTS, CRASHED, Outcome, UNKNOWN},
@@ -36,16 +36,16 @@ struct Entry {
 /// Runs a campaign for each seed, and prints a table at the end. The outcome is the first of the
 /// worst. A series that does not finish all its seeds, or its reports, is unknown at best.
 pub(super) fn run(
-    args: &CampaignArgs,
+    spec: &CampaignSpec,
     SeedRange(seeds): &SeedRange,
-    run_one: impl Fn(&CampaignArgs, OnViolation<'_>) -> anyhow::Result<Outcome>,
+    run_one: impl Fn(&CampaignSpec, OnViolation<'_>) -> anyhow::Result<Outcome>,
 ) -> anyhow::Result<Outcome> {
-    let dir = RunDir::create(&args.store, "series")?;
+    let dir = RunDir::create(&spec.args.store, "series")?;
     let mut entries = Vec::new();
     let mut outcomes = Vec::new();
     let mut left = seeds.clone();
     // The reports are written now and after each seed, so that a killed series leaves them behind.
-    write(&dir, &[], unfinished(args, &left))?;
+    write(&dir, &[], unfinished(spec, &left))?;
     dir.make_latest()?;
 
     let mut written = Ok(());
@@ -54,11 +54,12 @@ pub(super) fn run(
         let on_violation = |outcome: &Outcome| {
             let entry = Entry::new(seed, outcome);
             let entries: Vec<_> = entries.iter().chain([&entry]).collect();
-            let written = write(&dir, &entries, unfinished(args, &later));
+            let written = write(&dir, &entries, unfinished(spec, &later));
             written.unwrap_or_else(|error| say(&format!("{error:#}")));
         };
 
-        let one = CampaignArgs { seed: Some(seed), seeds: None, ..args.clone() };
+        let mut one = spec.clone();
+        one.seed = Some(seed);
         let outcome =
             run_one(&one, &on_violation).unwrap_or_else(|error| Outcome::of_error(&error));
         let is_refused = outcome.exit_code == BAD_ARGUMENTS;
@@ -67,13 +68,13 @@ pub(super) fn run(
         }
 
         entries.push(Entry::new(seed, &outcome));
-        written = write(&dir, &entries.iter().collect::<Vec<_>>(), unfinished(args, &left));
+        written = write(&dir, &entries.iter().collect::<Vec<_>>(), unfinished(spec, &left));
         if is_refused && outcomes.is_empty() {
             return Ok(outcome);
         }
 
         if let Some(run) =
-            outcome.dir.as_ref().filter(|_| outcome.exit_code == 0 && !args.keep_data)
+            outcome.dir.as_ref().filter(|_| outcome.exit_code == 0 && !spec.args.keep_data)
         {
             let pruned = [HISTORY, "nodes"].into_iter().try_for_each(|name| run.remove(name));
             pruned.unwrap_or_else(|error| say(&format!("{error:#}")));
@@ -87,7 +88,7 @@ pub(super) fn run(
     say(&format!("\n{}", table(&entries.iter().collect::<Vec<_>>())));
     say(&format!("\nsummary.md and junit.xml are in {}", relative(dir.path()).display()));
     let failed = written.err().map(|error| format!("the reports are out of date: {error:#}"));
-    for why in unfinished(args, &left).into_iter().chain(failed) {
+    for why in unfinished(spec, &left).into_iter().chain(failed) {
         say(&why);
         outcomes.push(Outcome { exit_code: UNKNOWN, error: None, totals: None, dir: None });
     }
@@ -95,9 +96,9 @@ pub(super) fn run(
 }
 
 /// Says which seeds did not finish, if there are any, and how to run them.
-fn unfinished(args: &CampaignArgs, seeds: &Range<u64>) -> Option<String> {
+fn unfinished(spec: &CampaignSpec, seeds: &Range<u64>) -> Option<String> {
     let count = counted(seeds.end - seeds.start, "seed");
-    let command = args.series_command(seeds);
+    let command = spec.series_command(seeds);
     (!seeds.is_empty()).then(|| format!("unknown: {count} did not finish; to continue: {command}"))
 }
 
@@ -182,17 +183,9 @@ mod tests {
     use std::path::Path;
 
     use cartwheel_campaign::driver::Check as _;
-    use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
-    use crate::runner::{Builds, context::RunContext, run_one};
-
-    fn parse(store: &Path, flags: &str) -> CampaignArgs {
-        let command = CampaignArgs::augment_args(Command::new("campaign")).no_binary_name(true);
-        let matches = command.get_matches_from(flags.split_whitespace());
-        let args = CampaignArgs::from_arg_matches(&matches).expect("valid flags");
-        CampaignArgs { store: store.to_owned(), ..args }
-    }
+    use crate::runner::{Builds, args::tests::with_store, context::RunContext, run_one};
 
     fn latest(store: &Path, name: &str) -> String {
         fs::read_to_string(store.join("latest").join(name)).expect(name)
@@ -205,8 +198,9 @@ mod tests {
     #[test]
     fn seed_without_a_verdict_is_an_error_in_both_reports() {
         let store = tempfile::tempdir().expect("a directory");
-        let outcome =
-            run(&parse(store.path(), ""), &SeedRange(7..8), |_, _| Err(anyhow::anyhow!("no disk")));
+        let outcome = run(&with_store(store.path(), ""), &SeedRange(7..8), |_, _| {
+            Err(anyhow::anyhow!("no disk"))
+        });
         assert_eq!(outcome.expect("an outcome").exit_code, CRASHED);
         let xml = latest(store.path(), "junit.xml");
         assert!(xml.contains(r#"<error message="no disk""#), "{xml}");
@@ -218,9 +212,9 @@ mod tests {
     fn reports_are_true_at_every_moment() {
         let store = tempfile::tempdir().expect("a directory");
         let failures = || latest(store.path(), "junit.xml").matches("<failure").count() as u64;
-        let outcome = run(&parse(store.path(), ""), &SeedRange(0..2), |args, series| {
-            let seed = args.seed();
-            let context = RunContext::create(args, Some(series)).expect("a directory");
+        let outcome = run(&with_store(store.path(), ""), &SeedRange(0..2), |spec, series| {
+            let seed = spec.seed();
+            let context = RunContext::create(spec, Some(series)).expect("a directory");
             let left = format!("did not finish; to continue: cartwheel campaign --seeds {seed}..2");
             for name in ["junit.xml", "summary.md"] {
                 assert!(latest(store.path(), name).contains(&left), "{name}, seed {seed}");
@@ -240,10 +234,12 @@ mod tests {
             [("", 0, false), ("--keep-data", 0, true), ("--workload lww-cart", 1, true)]
         {
             let store = tempfile::tempdir().expect("a directory");
-            let flags = format!("--on simulator --nemesis none --time-limit 2s {flags}");
-            let outcome = run(&parse(store.path(), &flags), &SeedRange(7..8), |args, series| {
-                run_one(args, &Builds::pin(args)?, |_, _| unreachable!(), Some(series))
-            });
+            let flags =
+                format!("--on simulator --seeds 7..8 --nemesis none --time-limit 2s {flags}");
+            let outcome =
+                run(&with_store(store.path(), &flags), &SeedRange(7..8), |spec, series| {
+                    run_one(spec, &Builds::pin(spec)?, |_, _| unreachable!(), Some(series))
+                });
             let outcome = outcome.expect("an outcome");
             let dir = outcome.dir.expect("a directory");
             assert_eq!((outcome.exit_code, dir.join(HISTORY).exists()), (exit_code, is_kept));

@@ -14,7 +14,7 @@ use cartwheel_campaign::{
 use cartwheel_checker::Verdict;
 
 use super::{
-    args::{BadArguments, CampaignArgs, Target},
+    args::{BadArguments, CampaignSpec, Target},
     context::RunContext,
     drive::{drive, unix_time},
     judge::{Observations, begin_history, check_history},
@@ -35,7 +35,7 @@ impl Target {
     /// misbehaves. Any other error if the harness fails.
     pub(super) async fn run(
         &self,
-        args: &CampaignArgs,
+        spec: &CampaignSpec,
         plan: &CampaignPlan,
         context: &RunContext<'_>,
     ) -> anyhow::Result<Totals> {
@@ -45,15 +45,15 @@ impl Target {
         let mix = Mix { changes: 0.0, strict: 0.0, ..plan.mix.plain() };
         let repair_interval = Some(file.repair_interval);
         let plan = CampaignPlan { mix, repair_interval, ..plan.clone() };
-        let count = counted(args.nodes.into(), "node");
+        let count = counted(spec.nodes.into(), "node");
         context.announce(&format!("{count} of {}, ", file.name), &plan);
-        if args.commands_displace_long_faults(plan.seed)? {
+        if spec.commands_displace_long_faults(plan.seed)? {
             say("the target's own faults leave no time for long faults; raise --time-limit");
         }
-        let setup = Setup { fresh_reads: file.fresh_reads, ..args.setup(&plan) };
+        let setup = Setup { fresh_reads: file.fresh_reads, ..spec.setup(&plan) };
         let recorder = begin_history(dir, &setup)?;
         let disk = DiskKind::for_nemeses(&nemeses);
-        let nodes = args.nodes.into();
+        let nodes = spec.nodes.into();
         let mut cluster = TargetCluster::create(
             file.clone(),
             nodes,
@@ -63,7 +63,7 @@ impl Target {
             stop.clone(),
         )
         .await?;
-        let run = match stop.unless(self.start(args, &cluster)).await {
+        let run = match stop.unless(self.start(spec, &cluster)).await {
             None => {
                 let why = "interrupted before the nodes answered".to_owned();
                 Ok(Run::nothing(FinalPhase::unknown(vec![why])))
@@ -86,9 +86,9 @@ impl Target {
             target: Some(file.name.clone()),
             ..Observations::default()
         };
-        let totals = check_history(args, &plan, context, recorder, run, &seen)?;
+        let totals = check_history(spec, &plan, context, recorder, run, &seen)?;
         let disks = cluster.into_disks();
-        if totals.verdict == Verdict::Valid && !args.keep_data {
+        if totals.verdict == Verdict::Valid && !spec.args.keep_data {
             drop(disks);
             dir.remove("data")?;
         } else {
@@ -100,11 +100,12 @@ impl Target {
     }
 
     /// Starts the store, tries its adapter, and checks that the trial left data on the disks.
-    async fn start(&self, args: &CampaignArgs, cluster: &TargetCluster) -> anyhow::Result<()> {
+    async fn start(&self, spec: &CampaignSpec, cluster: &TargetCluster) -> anyhow::Result<()> {
         let name = &self.file.name;
         let started = cluster.start().await;
         started.map_err(|why| BadArguments(format!("{name} did not start: {why:#}")))?;
-        let tried = cluster.try_adapter(args.workload, args.concurrency, args.timeout).await;
+        let tried =
+            cluster.try_adapter(spec.workload, spec.args.concurrency, spec.args.timeout).await;
         tried.map_err(|why| {
             let allowed = format!("an adapter that works on the healthy cluster: {why:#}");
             BadArguments::field("--target", self.path.display(), allowed)
@@ -123,37 +124,31 @@ impl Target {
 #[cfg(test)]
 mod tests {
     use cartwheel_campaign::{fault::Nemesis, schedule::Act};
-    use clap::{Args as _, Command, FromArgMatches as _};
 
     use super::*;
 
     const FAULT: &str = "[[fault]]\nname = 'f'\nbegin = 'b'\nheal = 'h'";
 
-    fn resolve(flags: &str) -> anyhow::Result<CampaignArgs> {
+    fn resolve(flags: &str) -> anyhow::Result<CampaignSpec> {
         resolve_with("", flags)
     }
 
     /// Parses flags, in which `FILE` is a target of three nodes with these further keys.
-    fn resolve_with(keys: &str, flags: &str) -> anyhow::Result<CampaignArgs> {
+    fn resolve_with(keys: &str, flags: &str) -> anyhow::Result<CampaignSpec> {
         let file = tempfile::NamedTempFile::new()?;
         let text = format!("name='toy'\nnodes=3\nstart='s'\nready='r'\nadapter='a'\n{keys}");
         std::fs::write(&file, text)?;
-        let line = format!("cartwheel campaign {flags}");
-        let line = line.replace("FILE", &file.path().to_string_lossy());
-        let command = CampaignArgs::augment_args(Command::new("campaign"));
-        let matches = command.try_get_matches_from(line.split(' ').skip(1))?;
-        let args = CampaignArgs::from_arg_matches(&matches)?;
-        let args = args.with_command_line(line.split(' ').map(Into::into))?;
-        let args = args.resolve()?;
-        args.plan(1)?;
-        Ok(args)
+        let flags = flags.replace("FILE", &file.path().to_string_lossy());
+        let spec = crate::runner::args::tests::resolve(&flags).map_err(anyhow::Error::msg)?;
+        spec.plan(1)?;
+        Ok(spec)
     }
 
     #[test]
     fn schedule_equals_that_of_the_kernel_network() {
         let schedule = |flags| {
-            let args = resolve(&format!("{flags} --nemesis kill,pause,partition,loss,power"));
-            let plan = args.expect("valid flags").plan(7).expect("a plan");
+            let spec = resolve(&format!("{flags} --nemesis kill,pause,partition,loss,power"));
+            let plan = spec.expect("valid flags").plan(7).expect("a plan");
             serde_json::to_string(&plan.schedule).expect("JSON")
         };
         assert_eq!(schedule("--target FILE"), schedule("--network kernel --nodes 3"));
@@ -189,8 +184,8 @@ mod tests {
             ("'get', 'put'", "register"),
         ] {
             let keys = format!("operations = [{operations}]");
-            let args = resolve_with(&keys, "--target FILE").expect(operations);
-            assert_eq!(args.workload.name(), expected);
+            let spec = resolve_with(&keys, "--target FILE").expect(operations);
+            assert_eq!(spec.workload.name(), expected);
             let cart = resolve_with(&keys, "--target FILE --workload cart");
             assert_eq!(cart.is_ok(), expected == "cart", "{operations}");
         }
@@ -201,16 +196,16 @@ mod tests {
         for may_lose in [1, 2] {
             let keys = format!("may_lose_disks = {may_lose}\nquiet = 'q'\n{FAULT}");
             let flags = "--target FILE --nodes 5 --time-limit 2m --nemesis wipe,kill,command";
-            let args = resolve_with(&keys, flags).expect("valid flags");
+            let spec = resolve_with(&keys, flags).expect("valid flags");
             for seed in 0..20 {
-                let schedule = args.plan(seed).expect("a plan").schedule;
+                let schedule = spec.plan(seed).expect("a plan").schedule;
                 let disks = |at: usize| schedule.faults[at].fault.cost().disks;
                 let is_wipe = |act| matches!(act, Act::Begin(at) if disks(at) > 0);
                 let acts = schedule.acts();
                 let spans = acts.split(|timed| timed.act == Act::Quiet);
                 let wipes = spans.map(|span| span.iter().filter(|it| is_wipe(it.act)).count());
                 assert_eq!(wipes.max(), Some(may_lose), "seed {seed}");
-                schedule.check(&args.schedule_params()).expect("it can be replayed");
+                schedule.check(&spec.schedule_params()).expect("it can be replayed");
             }
         }
     }
@@ -218,12 +213,12 @@ mod tests {
     #[test]
     fn two_commands_leave_room_for_the_long_isolation() {
         let keys = format!("{FAULT}\n{}", FAULT.replace("'f'", "'g'"));
-        let args = resolve_with(&keys, "--target FILE").expect("valid flags");
+        let spec = resolve_with(&keys, "--target FILE").expect("valid flags");
         for seed in 0..20 {
-            let schedule = args.plan(seed).expect("a plan").schedule;
+            let schedule = spec.plan(seed).expect("a plan").schedule;
             let first = schedule.faults.iter().find(|it| it.fault.nemesis() != Nemesis::COMMAND);
             assert!(first.is_some_and(|it| it.for_ms >= 12_000), "seed {seed}");
-            schedule.check(&args.schedule_params()).expect("it can be replayed");
+            schedule.check(&spec.schedule_params()).expect("it can be replayed");
         }
     }
 

@@ -6,7 +6,7 @@ use std::{io::ErrorKind, path::Path};
 use cartwheel_campaign::workload::CART_BUCKET;
 use cartwheel_harness::{
     cluster::process::{StoreContents, Unreadable},
-    runner::{self, CampaignArgs, Platform},
+    runner::{self, CampaignArgs},
 };
 use cartwheel_node::{IS_OPTIMIZED, Salvage, StoreError};
 
@@ -17,18 +17,16 @@ use crate::{
 };
 
 /// Runs the campaign, which prints its progress and verdict.
-pub(crate) fn run(args: &CampaignArgs) -> Result<Exit, Failure> {
-    if let Platform::Running(running) = &args.platform {
-        for address in &running.addresses {
-            let invalid = |why| format!("invalid value '{address}' for --against: {why}");
-            parse_address(address).map_err(|why| Failure::arguments(invalid(why)))?;
-        }
+pub(crate) fn run(args: CampaignArgs) -> Result<Exit, Failure> {
+    args.maybe_unlink_latest().map_err(|error| Failure::crashed(format!("{error:#}")))?;
+    let spec = args.resolve(std::env::args_os(), !IS_OPTIMIZED).map_err(Failure::arguments)?;
+    for address in spec.against() {
+        let invalid = |why| format!("invalid value '{address}' for --against: {why}");
+        parse_address(address).map_err(|why| Failure::arguments(invalid(why)))?;
     }
-    serve::check_node_options(&args.node_options())?;
-    let mut args =
-        args.clone().with_command_line(std::env::args_os()).map_err(Failure::arguments)?;
-    args.is_unoptimized = !IS_OPTIMIZED;
-    let outcome = runner::run(&args, read_store);
+    serve::check_node_options(&spec.node_options())?;
+
+    let outcome = runner::run(&spec, read_store);
     let exit = Exit::of_code(outcome.exit_code);
     match outcome.error {
         Some(error) => Err(Failure::new(exit, error)),

@@ -7,13 +7,14 @@ use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Events, Nemesis, NodeNumber,
+    Events, Nemesis, NodeNumber, PlatformKind,
     describe::{Describe, node_names, spaced},
 };
 
 pub(super) static NEMESIS: Nemesis = Nemesis {
     name: "command",
     about: "run the faults that a target file defines",
+    platforms: &[PlatformKind::Target],
     needs: &[],
     costs_disks: false,
     restarts_nodes: false,

@@ -30,7 +30,7 @@ pub use describe::{Condition, Cost, Events, LinkFault};
 pub use disk::corrupt::Corruption;
 pub use disk::wipe::Rejoin;
 pub use names::{Link, NodeNumber, ZoneNumber};
-pub use nemesis::{Need, Nemesis};
+pub use nemesis::{Need, Nemesis, PlatformKind};
 pub use network::shape::{Connections, Shape};
 pub use process::upgrade::Build;
 

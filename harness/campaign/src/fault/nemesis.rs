@@ -9,6 +9,8 @@ pub struct Nemesis {
     pub name: &'static str,
     /// The description for `--help`.
     pub about: &'static str,
+    /// The platforms that can carry out its faults.
+    pub platforms: &'static [PlatformKind],
     /// The requirements on the cluster and the machine.
     pub needs: &'static [Need],
     /// Whether its faults may lose a disk. Such nemeses alternate in a schedule.
@@ -34,13 +36,49 @@ pub enum Need {
     OwnDisks,
     /// Disks that drop unsynced writes on demand: ext4 on loop devices, or simulated disks.
     LoopDevices,
-    /// A network that filters packets: `--network kernel`.
-    KernelNetwork,
-    /// Real processes: a simulated cluster has no such fault.
-    Processes,
+}
+
+/// What a campaign runs on.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum PlatformKind {
+    /// Local processes, each behind a fault-injecting proxy.
+    Proxy,
+    /// Local processes, each in a network namespace.
+    Kernel,
+    /// One process on each of several hosts.
+    Hosts,
+    /// Another store, in network namespaces.
+    Target,
+    /// A cluster that the harness did not start. The user's commands replace the nemeses.
+    Running,
+    /// A simulated cluster in virtual time.
+    Simulator,
+}
+
+impl PlatformKind {
+    /// The platforms on which the harness injects faults itself.
+    pub const WITH_NEMESES: [Self; 5] =
+        [Self::Proxy, Self::Kernel, Self::Hosts, Self::Target, Self::Simulator];
+
+    /// Returns the flag of `campaign` that selects the platform.
+    pub fn flag(self) -> &'static str {
+        match self {
+            Self::Proxy => "--network proxy",
+            Self::Kernel => "--network kernel",
+            Self::Hosts => "--hosts",
+            Self::Target => "--target",
+            Self::Running => "--against",
+            Self::Simulator => "--on simulator",
+        }
+    }
 }
 
 impl Nemesis {
+    /// Whether this platform can carry out the nemesis's faults.
+    pub fn runs_on(&self, platform: PlatformKind) -> bool {
+        self.platforms.contains(&platform)
+    }
+
     /// Whether the nemesis has this requirement.
     pub fn needs(&self, need: Need) -> bool {
         self.needs.contains(&need)

@@ -127,7 +127,7 @@ fn a_loss_names_the_disk_loss_after_the_first_miss_which_ends_the_copy() {
         let events = script.events();
         let mut results = results(&events, &[]);
 
-        let (summary, _) = report(&events, &results, Backend::Processes);
+        let (summary, _) = report(&events, &results, PlatformKind::Proxy);
         let (text, steps) = example(&summary);
         assert!(text.ends_with(&format!("have lost a copy in the {name} at 3.000 s.")), "{text}");
         assert!(steps.iter().any(|step| step.starts_with(name)), "{steps:?}");
@@ -141,7 +141,7 @@ fn a_loss_names_the_disk_loss_after_the_first_miss_which_ends_the_copy() {
             input: String::new(),
         };
         results.traces.insert("milk".to_owned(), vec![stored]);
-        let story = report(&events, &results, Backend::Processes).0.diagnosis.stories.remove(0);
+        let story = report(&events, &results, PlatformKind::Proxy).0.diagnosis.stories.remove(0);
         assert!(story.text.contains(&format!("It lost a copy in the {name}")), "{story:?}");
         let copy = story.steps.iter().find(|step| step.who == "n1").expect("a copy");
         assert_eq!(copy.to_ns, Some(erased_ms * 1_000_000));
@@ -231,7 +231,7 @@ fn a_page_has_one_count_of_additions_and_one_meaning_of_stale() {
     let events = script.events();
     let mut check = cart::check(&events);
     check.require_fresh_reads();
-    let (summary, page) = report(&events, &results_of(check, &[]), Backend::Processes);
+    let (summary, page) = report(&events, &results_of(check, &[]), PlatformKind::Proxy);
     assert!(page.contains(">3</dt><dd>additions acknowledged"), "{page}");
     let text = summary.lines(true, false).join("\n");
     for part in [

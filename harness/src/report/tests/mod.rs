@@ -83,13 +83,13 @@ fn write_history(events: &[Event]) -> tempfile::NamedTempFile {
 fn report(
     events: &[Event],
     results: &Results<impl Explained>,
-    backend: Backend,
+    platform: PlatformKind,
 ) -> (Summary, String) {
     let file = write_history(events);
     let history = History::read(file.path(), results.judged.check.lost()).expect("a history");
     let fault = Kill { node: NodeNumber(1) }.into();
     let faults = [FaultInterval { fault, from: Duration::from_millis(500), to: None }];
-    let campaign = Finished { results, backend, faults: &faults, history: &history };
+    let campaign = Finished { results, platform, faults: &faults, history: &history };
     let statistics = Statistics::new(&results.judged.check, &history);
     let summary = Summary::of_campaign(&campaign, &statistics, Path::new("report.html"));
     let page = page::render(&campaign, &summary, &["n1.log".to_owned()]);
@@ -99,7 +99,7 @@ fn report(
 #[test]
 fn only_properties_that_were_exercised_get_a_tick() {
     let events = events(false);
-    let (summary, _) = report(&events, &results(&events, &[]), Backend::Processes);
+    let (summary, _) = report(&events, &results(&events, &[]), PlatformKind::Proxy);
     let expected = [
         "  ✓ no acknowledged addition was lost: 2 checked",
         "  - no removed item came back: not exercised",
@@ -139,7 +139,10 @@ fn a_history_with_sessions_gets_their_ticks_or_an_explanation() {
         ];
         let events: Vec<_> =
             events.into_iter().zip(0..).map(|(e, index)| e.at(index, -1)).collect();
-        report(&events, &results(&events, &[]), Backend::Processes).0.lines(false, false).join("\n")
+        report(&events, &results(&events, &[]), PlatformKind::Proxy)
+            .0
+            .lines(false, false)
+            .join("\n")
     };
     let valid = lines(true);
     for part in [
@@ -160,7 +163,7 @@ fn an_inconclusive_campaign_gets_no_tick_in_any_report() {
     let events = events(false);
     let mut results = results(&events, &["interrupted"]);
     results.judged.always_writable = Some(Writable { judged_count: 2, ..Writable::default() });
-    let (summary, page) = report(&events, &results, Backend::Simulator);
+    let (summary, page) = report(&events, &results, PlatformKind::Simulator);
     let text = summary.lines(true, false).join("\n");
     assert!(text.starts_with("UNKNOWN") && text.contains("interrupted"), "{text}");
     assert!(!text.contains('✓') && !page.contains('✓'), "{text}");
@@ -176,7 +179,7 @@ fn writes_that_were_not_judged_are_reported_with_the_cause() {
     let stalled = [("cpu-wait".to_owned(), 2), ("disk-wait".to_owned(), 1)].into();
     results.judged.always_writable =
         Some(Writable { judged_count: 2, stalled, ..Writable::default() });
-    let (summary, page) = report(&events, &results, Backend::Processes);
+    let (summary, page) = report(&events, &results, PlatformKind::Proxy);
     let expected = "3 writes during stalls of the machine: 2 cpu-wait, 1 disk-wait";
     for text in [summary.lines(false, false).join("\n"), page, markdown::render(&summary)] {
         assert!(text.contains(expected), "{text}");
@@ -190,7 +193,7 @@ fn starved_campaign_names_a_lower_rate() {
         let mut results = Results { rate, time_limit_s: 10, ..results(&events, &[]) };
         let stalled = [(cause.to_owned(), 2)].into();
         results.judged.always_writable = Some(Writable { stalled, ..Writable::unjudged(why) });
-        report(&events, &results, Backend::Processes).0.lines(false, false).join("\n")
+        report(&events, &results, PlatformKind::Proxy).0.lines(false, false).join("\n")
     };
     let starved = "stalls of the machine excused 90% of the time";
     assert!(text(starved, "cpu-wait", 400).contains("try --rate 100, or"));
@@ -208,7 +211,7 @@ fn availability_that_was_not_judged_is_in_every_headline_and_unknown_if_required
         let mut record = Record { writable: Some(writable), ..Record::default() };
         record.setup.require.extend(require);
         let results = results_with(cart::check(&events), record);
-        let (summary, page) = report(&events, &results, Backend::Processes);
+        let (summary, page) = report(&events, &results, PlatformKind::Proxy);
         let note = "; availability was not judged: it snowed";
         let lines = summary.lines(false, false);
         assert!(lines[0].starts_with(verdict) && lines[0].ends_with(note), "{lines:#?}");
@@ -241,7 +244,7 @@ fn copies_get_a_tick_or_are_in_every_headline_and_unknown_if_required() {
             ..Audit::default()
         });
         let results = results_with(cart::check(&events), record);
-        let (summary, page) = report(&events, &results, Backend::Processes);
+        let (summary, page) = report(&events, &results, PlatformKind::Proxy);
         let lines = summary.lines(false, false);
         assert!(lines[0].starts_with(verdict), "{lines:#?}");
 
@@ -259,7 +262,7 @@ fn copies_get_a_tick_or_are_in_every_headline_and_unknown_if_required() {
 #[test]
 fn markdown_has_the_verdict_and_escapes_what_it_quotes() {
     let events = events(true);
-    let (summary, _) = report(&events, &results(&events, &["a\n# log"]), Backend::Processes);
+    let (summary, _) = report(&events, &results(&events, &["a\n# log"]), PlatformKind::Proxy);
     let text = markdown::render(&summary);
     assert!(text.starts_with("### INVALID: "), "{text}");
     for part in ["\n- ✗ ", "\n- \\- ", r"in \<c\> was", "a # log"] {
@@ -272,7 +275,7 @@ fn a_loss_is_explained_with_names_and_recorded_facts() {
     let events = events(true);
     let mut results = results(&events, &[]);
     let story = |results: &Results| {
-        report(&events, results, Backend::Processes).0.diagnosis.stories.remove(0)
+        report(&events, results, PlatformKind::Proxy).0.diagnosis.stories.remove(0)
     };
     let from_history = "client 3's \"batteries\" in <c> was acknowledged at 2.000 s and never \
         removed, but no final read has it. Reads missed it from 5.000 s on. Client 4 concurrently \
@@ -298,7 +301,7 @@ fn long_explanations_are_cut_unless_verbose() {
     let long = "word ".repeat(200) + "end-of-reason";
     let mut results = results(&events, &[&long]);
     results.judged.ending.violation = Some(long);
-    let (summary, _) = report(&events, &results, Backend::Simulator);
+    let (summary, _) = report(&events, &results, PlatformKind::Simulator);
     let lines = summary.lines(false, false);
     let start = lines.iter().position(|line| line.starts_with("  invariant")).expect("a reason");
     assert!(lines[start + MAX_LINES - 1].ends_with('…'), "{lines:#?}");
@@ -311,7 +314,7 @@ fn long_explanations_are_cut_unless_verbose() {
 #[test]
 fn the_page_shows_faults_anomalies_and_logs() {
     let events = events(true);
-    let (_, page) = report(&events, &results(&events, &[]), Backend::Processes);
+    let (_, page) = report(&events, &results(&events, &[]), PlatformKind::Proxy);
     for part in [
         ">INVALID</h1>",
         "kill n2, 0.5 to 28.0 s",
@@ -332,7 +335,7 @@ fn junit_has_no_character_that_xml_forbids() {
     let forbidden = ['\0', '\u{b}', '\u{fffe}', '\u{ffff}'];
     let events = events(false);
     let results = results(&events, &[&format!("n1 exited: {}", String::from_iter(forbidden))]);
-    let (summary, _) = report(&events, &results, Backend::Processes);
+    let (summary, _) = report(&events, &results, PlatformKind::Proxy);
     let xml = junit::render(&results, &summary).expect("it renders");
     assert!(xml.contains("n1 exited") && !xml.contains(forbidden), "{xml}");
 }
@@ -341,7 +344,7 @@ fn junit_has_no_character_that_xml_forbids() {
 fn junit_names_the_violated_property() {
     let events = events(true);
     let results = results(&events, &[]);
-    let (summary, _) = report(&events, &results, Backend::Processes);
+    let (summary, _) = report(&events, &results, PlatformKind::Proxy);
     let xml = junit::render(&results, &summary).expect("it renders");
     assert!(xml.contains(r#"name="no acknowledged addition was lost""#), "{xml}");
     assert_eq!(xml.matches("<failure").count(), 1, "{xml}");
@@ -415,7 +418,7 @@ fn a_missed_sla_is_shown_in_the_summary_the_page_and_junit() {
         allowed_count: 10,
         latency_ms: Some(450.0),
     });
-    let (summary, page) = report(&events, &results, Backend::Processes);
+    let (summary, page) = report(&events, &results, PlatformKind::Proxy);
     let text = "300ms missed at 450 ms: 20 slow and 1 failed of 1,000 requests, 10 allowed";
     assert!(summary.lines(false, false).contains(&format!("  ✗ SLA p99<{text}")));
     assert!(page.contains(&format!("SLA p99&lt;{text}")));
@@ -438,7 +441,7 @@ fn a_register_campaign_explains_and_draws_its_first_violation() {
     let timed = |(event, index): (Event, u64)| event.at(index, index as i64 * 1_000_000_000);
     let events: Vec<_> = steps.into_iter().flat_map(pair).zip(0..).map(timed).collect();
     let results = results_of(cas_register::check(&events), &[]);
-    let (summary, page) = report(&events, &results, Backend::Processes);
+    let (summary, page) = report(&events, &results, PlatformKind::Proxy);
     let violation = "1 of 1 key was not linearizable";
     let example = "client 0's read returned 1 at <n1> (7.000 s), but key 7 could only hold 2 or 3.";
     let lines = summary.lines(false, false);
@@ -454,7 +457,7 @@ fn a_register_campaign_explains_and_draws_its_first_violation() {
 
     let events = &events[..6];
     let results = results_of(cas_register::check(events), &[]);
-    let lines = report(events, &results, Backend::Processes).0.lines(false, false);
+    let lines = report(events, &results, PlatformKind::Proxy).0.lines(false, false);
     assert_eq!(lines[1], "  ✓ every key was linearizable: 2 operations checked");
     assert_eq!(lines[2], "  not tested    read");
 }
@@ -467,7 +470,7 @@ fn a_failed_condition_counts_as_available() {
         cas.to_event(EventType::Fail, 0, 7).with_error(CONDITION_FAILED).at(1, 2_000_000),
     ];
     let results = results_of(cas_register::check(&events), &[]);
-    let (summary, _) = report(&events, &results, Backend::Processes);
+    let (summary, _) = report(&events, &results, PlatformKind::Proxy);
     let expected = "writable 100% of the time at any latency, longest gap 2.0 ms".to_owned();
     assert!(summary.facts.contains(&("availability", expected)), "{:?}", summary.facts);
 }
@@ -482,7 +485,7 @@ fn availability_is_reported_by_kind_of_client() {
         pinned.extras.push(("pinned".to_owned(), true.into()));
         events.extend([pinned, event(6).with_strict(true)]);
     }
-    let (summary, _) = report(&events, &results(&events, &[]), Backend::Processes);
+    let (summary, _) = report(&events, &results(&events, &[]), PlatformKind::Proxy);
     let text = summary.lines(false, false).join("\n");
     assert!(
         text.contains("100% of the time at any latency (strict 0.00%, pinned 0.00%)"),
@@ -495,7 +498,7 @@ fn availability_names_the_timeout_and_the_longest_gap() {
     let setup: Value = serde_json::from_str(r#"{"timeout-ms": 3000}"#).expect("JSON");
     let mut events = events(false);
     events.insert(0, Event { process: Process::harness(), ..Event::nemesis("setup", setup) });
-    let (summary, page) = report(&events, &results(&events, &[]), Backend::Processes);
+    let (summary, page) = report(&events, &results(&events, &[]), PlatformKind::Proxy);
     let text = summary.lines(false, false).join("\n");
     assert!(text.contains("writable 100% of the time within 3s, longest gap 2,000 ms"), "{text}");
     assert!(page.contains("writable within 3s") && page.contains("longest write gap"), "{page}");
@@ -505,7 +508,7 @@ fn availability_names_the_timeout_and_the_longest_gap() {
 fn every_report_says_that_fsync_was_not_tested() {
     let events = events(false);
     let results = results(&events, &[]);
-    let (summary, page) = report(&events, &results, Backend::Processes);
+    let (summary, page) = report(&events, &results, PlatformKind::Proxy);
     for text in [page, markdown::render(&summary), junit::render(&results, &summary).expect("XML")]
     {
         assert!(text.contains("fsync") && text.contains("not tested: no commit"), "{text}");
@@ -534,7 +537,7 @@ fn check_takes_the_faults_and_the_platform_from_the_end_event() {
 fn junit_suits_strict_schemas_and_servers_that_show_only_the_text() {
     let events = events(true);
     let results = results(&events, &[]);
-    let (summary, _) = report(&events, &results, Backend::Processes);
+    let (summary, _) = report(&events, &results, PlatformKind::Proxy);
     let xml = junit::render(&results, &summary).expect("XML");
     let root = xml.lines().find(|line| line.starts_with("<testsuites")).expect("a root");
     assert!(!root.contains("skipped"), "{root}");
@@ -550,7 +553,7 @@ fn only_a_run_without_an_anomaly_is_explained_by_stalls() {
         let mut results = results(&events, &[]);
         let why = "stalls of the machine excused 90% of the time";
         results.judged.always_writable = Some(Writable::unjudged(why));
-        let (summary, _) = report(&events, &results, Backend::Processes);
+        let (summary, _) = report(&events, &results, PlatformKind::Proxy);
         assert_eq!(summary.subject.contains("stalls"), !is_lost);
         assert_eq!(summary.reasons.iter().any(|(label, _)| *label == "remedy"), !is_lost);
     }

@@ -7,24 +7,24 @@ use cartwheel_campaign::driver::{CampaignPlan, Required, Setup};
 use cartwheel_checker::writable::Quorums;
 use cartwheel_protocol::{Config, id::ClusterId};
 
-use super::{BadArguments, CampaignArgs};
+use super::{BadArguments, CampaignSpec};
 
-impl CampaignArgs {
+impl CampaignSpec {
     /// Returns how the history of a campaign with this plan is judged.
     pub(in crate::runner) fn setup(&self, plan: &CampaignPlan) -> Setup {
-        Setup { require: self.require.clone(), ..Setup::new(plan, self.quorums(plan)) }
+        Setup { require: self.args.require.clone(), ..Setup::new(plan, self.quorums(plan)) }
     }
 
     /// Checks that the required properties can be judged at all.
     pub(super) fn check_required(&self, plan: &CampaignPlan) -> Result<(), BadArguments> {
-        if self.require.contains(&Required::Availability)
+        if self.args.require.contains(&Required::Availability)
             && let Err(why) = self.quorums(plan)
         {
             return Err(BadArguments(format!(
                 "--require availability cannot be met, because {why}"
             )));
         }
-        if self.require.contains(&Required::Copies)
+        if self.args.require.contains(&Required::Copies)
             && let Some(why) = self.why_not_audited()
         {
             return Err(BadArguments(format!("--require copies cannot be met, because {why}")));
@@ -49,7 +49,7 @@ impl CampaignArgs {
 
     /// How long the nodes wait for an owner before they try a fallback.
     fn fallback_after(&self) -> Result<Duration, String> {
-        let mut options = self.node_option.iter();
+        let mut options = self.args.node_option.iter();
         match options.rfind(|(name, _)| name.replace('_', "-") == "fallback-after") {
             Some((_, value)) => {
                 parse_duration(value).map_err(|why| format!("fallback-after: {why}"))

@@ -6,7 +6,7 @@ use std::{ffi::OsString, ops::Range, path::Path};
 
 use clap::{Arg, ArgMatches, Args as _, Command, FromArgMatches as _, parser::ValueSource};
 
-use super::CampaignArgs;
+use super::{CampaignArgs, CampaignSpec, flags::GENERATOR_FLAGS};
 
 /// Flags that only affect the output.
 const OUTPUT_FLAGS: [&str; 4] = ["store", "keep_data", "verbose", "skip_simulator"];
@@ -19,7 +19,7 @@ const TARGET_FLAGS: [&str; 3] = ["nodes", "workload", "nemesis"];
 
 /// The part of the command line that is repeated as it was typed.
 #[derive(Clone, Debug, Default)]
-pub(in crate::runner) struct Typed {
+pub(super) struct Typed {
     /// The binary's name or relative path. An absolute path would not work on another machine.
     binary: Option<String>,
     /// All flags on the command line, whatever their values.
@@ -30,6 +30,36 @@ pub(in crate::runner) struct Typed {
 }
 
 impl Typed {
+    /// Reads the command line of a campaign, whose first word is the binary.
+    pub(super) fn new(line: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
+        let mut line = line.into_iter();
+        let binary = line.next().filter(|binary| Path::new(binary).is_relative());
+        let binary = binary.map(|binary| binary.to_string_lossy().into_owned());
+
+        let mut definition = definition();
+        let matches = definition.try_get_matches_from_mut(line.skip_while(|w| w != "campaign"))?;
+        let mut typed = Self { binary, ..Self::default() };
+        for flag in definition.get_arguments() {
+            let id = flag.get_id().as_str();
+            let words = words_of(flag, &matches);
+            typed.given.extend(words.first().cloned());
+            if OUTPUT_FLAGS.contains(&id) || REPLACED_FLAGS.contains(&id) {
+                continue;
+            }
+            // Schedule and target files have their own defaults.
+            let is_always_needed = (matches.contains_id("schedule") && ADOPTED_FLAGS.contains(&id))
+                || (matches.contains_id("target") && TARGET_FLAGS.contains(&id));
+            if words.is_empty() || (!is_always_needed && is_default(&words)) {
+                continue;
+            }
+            if !ADOPTED_FLAGS.contains(&id) && !GENERATOR_FLAGS.contains(&id) {
+                typed.beside_schedule.extend(words.clone());
+            }
+            typed.words.extend(words);
+        }
+        Ok(typed)
+    }
+
     /// Whether this flag was given, even with its default value.
     pub(super) fn is_given(&self, flag: &str) -> bool {
         self.given.iter().any(|given| given == flag)
@@ -45,44 +75,7 @@ impl Typed {
     }
 }
 
-impl CampaignArgs {
-    /// Remembers the command line from which these arguments were parsed, for
-    /// [`command`](Self::command). Its first word is the binary.
-    ///
-    /// # Errors
-    /// It is not the command line of a campaign.
-    pub fn with_command_line(
-        self,
-        line: impl IntoIterator<Item = OsString>,
-    ) -> Result<Self, clap::Error> {
-        let mut line = line.into_iter();
-        let binary = line.next().filter(|binary| Path::new(binary).is_relative());
-        let binary = binary.map(|binary| binary.to_string_lossy().into_owned());
-
-        let mut definition = definition();
-        let matches = definition.try_get_matches_from_mut(line.skip_while(|w| w != "campaign"))?;
-        let mut typed = Typed { binary, ..Typed::default() };
-        for flag in definition.get_arguments() {
-            let id = flag.get_id().as_str();
-            let words = words_of(flag, &matches);
-            typed.given.extend(words.first().cloned());
-            if OUTPUT_FLAGS.contains(&id) || REPLACED_FLAGS.contains(&id) {
-                continue;
-            }
-            // Schedule and target files have their own defaults.
-            let is_always_needed = (self.schedule.is_some() && ADOPTED_FLAGS.contains(&id))
-                || (self.platform.target().is_some() && TARGET_FLAGS.contains(&id));
-            if words.is_empty() || (!is_always_needed && is_default(&words)) {
-                continue;
-            }
-            if !ADOPTED_FLAGS.contains(&id) && flag.get_help_heading() != Some("Faults") {
-                typed.beside_schedule.extend(words.clone());
-            }
-            typed.words.extend(words);
-        }
-        Ok(Self { typed, ..self })
-    }
-
+impl CampaignSpec {
     /// Returns the flags that repeat the campaign with the faults of any `--schedule`.
     pub(crate) fn flags_beside_schedule(&self) -> Vec<String> {
         let mut flags = self.typed.beside_schedule.clone();
@@ -113,7 +106,7 @@ impl CampaignArgs {
         if self.platform.is_simulated() {
             command += " --on simulator";
         }
-        if let Some(path) = &self.schedule {
+        if let Some(path) = &self.args.schedule {
             command += &format!(" --schedule {}", quoted(&path.display().to_string()));
         }
         command.extend(self.typed.words.iter().map(|word| format!(" {}", quoted(word))));
@@ -145,7 +138,7 @@ fn words_of(flag: &Arg, matches: &ArgMatches) -> Vec<String> {
 fn is_default(words: &[String]) -> bool {
     let parse = |words: &[String]| {
         let matches = definition().no_binary_name(true).try_get_matches_from(words).ok()?;
-        Some(format!("{:?}", CampaignArgs::from_arg_matches(&matches).ok()?))
+        CampaignArgs::from_arg_matches(&matches).ok()
     };
     parse(words) == parse(&[])
 }

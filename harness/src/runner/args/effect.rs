@@ -3,9 +3,9 @@
 
 use cartwheel_campaign::fault::Nemesis;
 
-use super::{BadArguments, CampaignArgs, Platform};
+use super::{BadArguments, CampaignSpec, Platform};
 
-impl CampaignArgs {
+impl CampaignSpec {
     /// Checks that every flag on the command line has an effect.
     pub(super) fn check_effects(&self) -> Result<(), BadArguments> {
         for flag in &self.typed.given {
@@ -14,8 +14,10 @@ impl CampaignArgs {
             }
         }
 
-        if let Some(pinned) = self.pinned_clients.filter(|pinned| *pinned > self.concurrency) {
-            let allowed = format!("0 to {}, the number of clients", self.concurrency);
+        if let Some(pinned) =
+            self.args.pinned_clients.filter(|pinned| *pinned > self.args.concurrency)
+        {
+            let allowed = format!("0 to {}, the number of clients", self.args.concurrency);
             return Err(BadArguments::field("--pinned-clients", pinned, allowed));
         }
         if self.zones > self.nodes {
@@ -34,8 +36,8 @@ impl CampaignArgs {
             ("--fault-every", Platform::Running(running)) if running.faults.is_empty() => {
                 Some("a running cluster has no faults without --faults")
             }
-            ("--binary", Platform::Simulator) => Some("it needs --on processes"),
-            ("--keep-data", Platform::Simulator) if self.seeds.is_none() => {
+            ("--binary" | "--network", Platform::Simulator) => Some("it needs --on processes"),
+            ("--keep-data", Platform::Simulator) if self.args.seeds.is_none() => {
                 Some("simulated nodes have no files")
             }
             ("--fault-every" | "--fault-for" | "--single-faults", _) if nemeses.is_empty() => {
@@ -44,15 +46,15 @@ impl CampaignArgs {
             ("--fault-for", _) if nemeses.iter().all(|it| has_own_duration(it)) => {
                 Some("the faults of these nemeses have their own durations")
             }
-            ("--http-fraction", _) if self.http_fraction != Some(0.0) => self.http_obstacle(),
-            ("--r", _) if self.strict_fraction == 1.0 => {
+            ("--http-fraction", _) if self.args.http_fraction != Some(0.0) => self.http_obstacle(),
+            ("--r", _) if self.args.strict_fraction == 1.0 => {
                 Some("no read is sloppy with --strict-fraction 1")
             }
             // A single node needs `--w 1` for the harness's own writes.
-            ("--w", _) if self.strict_fraction == 1.0 && self.nodes > 1 => {
+            ("--w", _) if self.args.strict_fraction == 1.0 && self.nodes > 1 => {
                 Some("no client's write is sloppy with --strict-fraction 1")
             }
-            ("--mutant", _) if self.node_option.iter().any(|(name, _)| name == "mutant") => {
+            ("--mutant", _) if self.args.node_option.iter().any(|(name, _)| name == "mutant") => {
                 Some("--node-option names a mutant too")
             }
             _ => None,

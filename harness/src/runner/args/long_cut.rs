@@ -8,21 +8,21 @@ use cartwheel_campaign::{
     schedule::{Planned, Schedule, ScheduleParams},
 };
 
-use super::{BadArguments, CampaignArgs};
+use super::{BadArguments, CampaignSpec};
 
 /// The time before a long cut, in which the clients connect to the nodes.
 const BEFORE_LONG_CUT: Duration = Duration::from_secs(5);
 /// The minimum time after a long cut. It exceeds the time for which a fault excuses failed writes.
 const AFTER_LONG_CUT: Duration = Duration::from_secs(15);
 
-impl CampaignArgs {
+impl CampaignSpec {
     /// Adds the fault of `--long-cut`, if that is given, to a generated schedule.
     pub(super) fn with_long_cut(
         &self,
         mut schedule: Schedule,
         params: &ScheduleParams,
     ) -> Result<Schedule, BadArguments> {
-        let Some(length) = self.long_cut else { return Ok(schedule) };
+        let Some(length) = self.args.long_cut else { return Ok(schedule) };
         let bad =
             |allowed: String| BadArguments::field("--long-cut", format_duration(length), allowed);
         let needed = BEFORE_LONG_CUT + length + AFTER_LONG_CUT;

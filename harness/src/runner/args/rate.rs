@@ -1,16 +1,16 @@
 //! The flag `--rate`, whose default depends on the build.
 
-use super::CampaignArgs;
+use super::CampaignSpec;
 
 /// The default number of operations per second.
 const DEFAULT: u64 = 400;
 /// The default of a live campaign in an unoptimized build, which two cores sustain without stalls.
 const UNOPTIMIZED_DEFAULT: u64 = 40;
 
-impl CampaignArgs {
+impl CampaignSpec {
     /// Returns the number of operations per second.
     pub(in crate::runner) fn rate(&self) -> u64 {
-        if self.is_rate_lowered() { UNOPTIMIZED_DEFAULT } else { self.rate.unwrap_or(DEFAULT) }
+        if self.is_rate_lowered() { UNOPTIMIZED_DEFAULT } else { self.args.rate.unwrap_or(DEFAULT) }
     }
 
     /// Returns a line that says that the build has lowered the rate, if it has.
@@ -26,7 +26,7 @@ impl CampaignArgs {
 
     /// Whether the lower default applies. The simulator's virtual time is the same in any build.
     fn is_rate_lowered(&self) -> bool {
-        self.is_unoptimized && self.rate.is_none() && !self.platform.is_simulated()
+        self.is_unoptimized && self.args.rate.is_none() && !self.platform.is_simulated()
     }
 }
 

@@ -5,12 +5,12 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use cartwheel_campaign::schedule::Schedule;
 
-use super::{BadArguments, CampaignArgs, MAX_NODES, MAX_ZONES, Nemeses, parse_time_limit};
+use super::{BadArguments, CampaignSpec, MAX_NODES, MAX_ZONES, Nemeses, parse_time_limit};
 
-impl CampaignArgs {
+impl CampaignSpec {
     /// Returns the arguments with the values of the schedule file, if there is one.
     pub(super) fn with_schedule_applied(&self) -> Result<Self, BadArguments> {
-        let Some(path) = &self.schedule else { return Ok(self.clone()) };
+        let Some(path) = &self.args.schedule else { return Ok(self.clone()) };
         read(path).and_then(|file| self.with_cluster_of(&file)).map_err(|why| unusable(path, &why))
     }
 
@@ -21,21 +21,21 @@ impl CampaignArgs {
             ensure!((1..=max.into()).contains(&count), "{field} is {count}; expected 1 to {max}");
             Ok(count as u16)
         };
-        let mut args = self.clone();
-        args.schedule_file = Some(schedule.clone());
-        args.seed = self.seed.or(Some(schedule.seed));
-        args.nemesis = Nemeses(schedule.nemeses());
+        let mut spec = self.clone();
+        spec.schedule_file = Some(schedule.clone());
+        spec.seed = self.seed.or(Some(schedule.seed));
+        spec.nemesis = Nemeses(schedule.nemeses());
         if !self.typed.is_given("--nodes") {
-            args.nodes = count("nodes", schedule.nodes, MAX_NODES)?;
+            spec.nodes = count("nodes", schedule.nodes, MAX_NODES)?;
         }
         if !self.typed.is_given("--zones") {
-            args.zones = count("zones", schedule.zones, MAX_ZONES)?;
+            spec.zones = count("zones", schedule.zones, MAX_ZONES)?;
         }
         if !self.typed.is_given("--time-limit") {
             let limit = parse_time_limit(&format!("{}ms", schedule.time_limit_ms));
-            args.time_limit = limit.map_err(anyhow::Error::msg).context("time_limit_ms")?;
+            spec.time_limit = limit.map_err(anyhow::Error::msg).context("time_limit_ms")?;
         }
-        Ok(args)
+        Ok(spec)
     }
 
     /// Returns the schedule of a file, with the seed and the time limit of this run.

@@ -6,27 +6,28 @@ use cartwheel_campaign::{
     schedule::{MIN_MEMBERS, Planned, Schedule},
 };
 
-use super::{BadArguments, CampaignArgs};
+use super::{BadArguments, CampaignSpec};
 use crate::cluster::third_party::{TargetFile, WORKLOADS};
 
-impl CampaignArgs {
+impl CampaignSpec {
     /// Returns the arguments with the defaults of a target file.
     pub(super) fn with_target_applied(&self, file: &TargetFile) -> Self {
-        let mut args = self.clone();
+        let mut spec = self.clone();
         if !self.typed.is_given("--workload") {
-            args.workload = file.workloads()[0];
+            spec.workload = file.workloads()[0];
         }
-        if !self.typed.is_given("--nodes") && self.schedule.is_none() {
-            args.nodes = file.nodes.unwrap_or(self.nodes);
+        if !self.typed.is_given("--nodes") && self.args.schedule.is_none() {
+            spec.nodes = file.nodes.unwrap_or(self.nodes);
         }
-        let has_nemeses =
-            self.typed.is_given("--nemesis") || self.schedule.is_some() || self.single_faults;
+        let has_nemeses = self.typed.is_given("--nemesis")
+            || self.args.schedule.is_some()
+            || self.args.single_faults;
         if !has_nemeses && !file.faults.is_empty() {
-            args.nemesis.0.push(Nemesis::COMMAND);
+            spec.nemesis.0.push(Nemesis::COMMAND);
         }
         // The plan needs a write quorum that fits the cluster, although no adapter sees it.
-        args.w = (args.nodes == 1).then_some(1);
-        args
+        spec.w = (spec.nodes == 1).then_some(1);
+        spec
     }
 
     /// Checks that the target file provides for the workload and the nemeses.
@@ -81,7 +82,7 @@ impl CampaignArgs {
         seed: u64,
     ) -> Result<bool, BadArguments> {
         let params = self.schedule_params();
-        let is_generated = self.schedule.is_none() && !params.nemeses.is_empty();
+        let is_generated = self.args.schedule.is_none() && !params.nemeses.is_empty();
         Ok(is_generated && params.lacks_long_faults(self.command_faults(seed)?.1))
     }
 
@@ -95,12 +96,13 @@ impl CampaignArgs {
             return Ok((Vec::new(), 0));
         };
         let share = self.time_limit / self.nemesis.0.len() as u32;
-        let time = share.max(file.faults.longest_round(self.fault_every)).min(self.time_limit);
+        let time = share.max(file.faults.longest_round(self.args.fault_every)).min(self.time_limit);
         let nodes: Vec<_> = (0..self.nodes.into()).map(NodeNumber).collect();
-        let faults = file.faults.schedule(seed, &nodes, self.fault_every, time).map_err(|why| {
-            let allowed = format!("enough time for the target's faults: {why}");
-            BadArguments::field("--time-limit", format_duration(self.time_limit), allowed)
-        })?;
+        let faults =
+            file.faults.schedule(seed, &nodes, self.args.fault_every, time).map_err(|why| {
+                let allowed = format!("enough time for the target's faults: {why}");
+                BadArguments::field("--time-limit", format_duration(self.time_limit), allowed)
+            })?;
         Ok((faults, time.as_millis() as u64))
     }
 }

@@ -1,9 +1,11 @@
 //! Flags: good and bad ones, and the command that repeats a campaign.
 
+use std::path::Path;
+
 use cartwheel_campaign::{fault::Fault, schedule::Schedule};
 use clap::Parser;
 
-use crate::runner::args::CampaignArgs;
+use crate::runner::args::{CampaignArgs, CampaignSpec};
 
 #[derive(Debug, Parser)]
 struct Command {
@@ -11,25 +13,28 @@ struct Command {
     args: CampaignArgs,
 }
 
-fn parse(words: &str) -> Result<CampaignArgs, String> {
+/// Parses and resolves the flags of a campaign in an optimized build.
+pub(in crate::runner) fn resolve(words: &str) -> Result<CampaignSpec, String> {
     let line = ["cartwheel", "campaign"].into_iter().chain(words.split_whitespace());
-    let args = Command::try_parse_from(line.clone().skip(1))
-        .and_then(|command| command.args.with_command_line(line.map(Into::into)));
-    args.map_err(|error| error.to_string())
+    let command = Command::try_parse_from(line.clone().skip(1)).map_err(|why| why.to_string())?;
+    command.args.resolve(line.map(Into::into), false).map_err(|why| why.to_string())
 }
 
-/// What a campaign does, for comparing.
-fn run(args: &CampaignArgs) -> String {
-    let dir = parse("").expect("defaults").store;
-    let keep_data = false;
-    let mut args = CampaignArgs { store: dir, keep_data, rate: Some(args.rate()), ..args.clone() };
-    args.typed.given.clear();
-    format!("{args:?}")
+/// Resolves valid flags, for a campaign that writes to `store`.
+pub(in crate::runner) fn with_store(store: &Path, words: &str) -> CampaignSpec {
+    let mut spec = resolve(words).expect("valid flags");
+    spec.args.store = store.to_owned();
+    spec
+}
+
+/// Returns the error of flags that give no plan.
+fn refusal(words: &str) -> String {
+    resolve(words).and_then(|spec| spec.plan(1).map_err(|why| why.to_string())).expect_err(words)
 }
 
 #[test]
 fn live_campaign_waits_for_enough_additions() {
-    let awaited = |flags| parse(flags).expect("flags").plan(1).expect("a plan").awaited_additions;
+    let awaited = |flags| resolve(flags).expect("flags").plan(1).expect("a plan").awaited_additions;
     assert_eq!(awaited(""), 500);
     assert_eq!(awaited("--rate 100 --time-limit 16s"), 200);
     assert_eq!(awaited("--rate 10 --time-limit 5s"), 100);
@@ -39,7 +44,7 @@ fn live_campaign_waits_for_enough_additions() {
 
 #[test]
 fn wait_is_refused_unless_its_lost_disks_are_a_minority_and_the_only_ones() {
-    let plan = |flags| parse(&format!("--nemesis wait,{flags}")).expect("flags").plan(1);
+    let plan = |flags| resolve(&format!("--nemesis wait,{flags}")).expect("flags").plan(1);
     for (flags, remedy) in [
         ("kill --nodes 4", "--nodes 5 or more"),
         ("wipe", "leave out 'wipe'"),
@@ -55,7 +60,7 @@ fn wait_is_refused_unless_its_lost_disks_are_a_minority_and_the_only_ones() {
 
 #[test]
 fn clients_do_not_miss_an_sla_by_their_own_settings() {
-    let plan = |flags| parse(flags).expect("flags").plan(1);
+    let plan = |flags| resolve(flags).expect("flags").plan(1);
     let error = plan("--sla p99<5s").expect_err("the timeout is 2s").to_string();
     assert!(error.contains("--timeout") && error.contains("at least 5s"), "{error}");
     let pinned = |flags| plan(flags).expect("a plan").pinned_clients;
@@ -72,26 +77,26 @@ fn the_printed_command_reproduces_all_flags() {
         --cart-size 9 --add-fraction 0.7 --strict-fraction 0.2 \
         --r 2 --w 1 --quiet-within 2m \
         --mutant expire-hints --node-option shards=1 --node-option gossip-every=300ms";
-    let scheduled = "--nodes 1 --schedule s.json --node-option mutant=expire-hints";
-    let dir = "--store elsewhere --keep-data";
-    for words in ["", drawn, scheduled] {
-        let args = parse(&format!("{words} {dir} --seed 9")).expect("good arguments");
-        let command = args.command(9);
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let schedule = r#"{"seed": 4, "nodes": 1, "time_limit_ms": 9000, "faults": []}"#;
+    std::fs::write(&file, schedule).expect("written");
+    let path = file.path().display();
+    let scheduled = format!("--nodes 1 --schedule {path} --node-option mutant=expire-hints");
+    for words in ["", drawn, &scheduled] {
+        let mut spec = resolve(&format!("{words} --seed 9")).expect("good arguments");
+        let command = spec.command(9);
         let (cargo, flags) = command.split_once(" campaign").expect("a campaign");
-        let again = parse(flags).expect("the command is one");
+        let again = resolve(flags).expect("the command is one");
         assert_eq!(again.command(9), command);
-        assert_eq!(again.node_options(), args.node_options());
-        if words != scheduled {
-            assert_eq!(run(&again), run(&args));
-        }
-        assert_eq!(again.nemesis, args.nemesis);
+        spec.args.rate = Some(spec.rate());
+        assert_eq!(again.args, spec.args);
         assert_eq!(cargo.contains("--features mutants"), words.contains("mutant"), "{cargo}");
     }
 }
 
 #[test]
 fn the_printed_command_omits_defaults_and_output_flags() {
-    let command = |words| parse(words).expect("good arguments").command(9);
+    let command = |words| resolve(words).expect("good arguments").command(9);
     let defaults = "--nodes 5 --nemesis partition,pause,kill --add-fraction 0.50 --on processes";
     assert_eq!(command(defaults), "cartwheel campaign --seed 9 --rate 400");
     assert_eq!(command("--time-limit 1m"), "cartwheel campaign --seed 9 --rate 400", "1m is 60s");
@@ -106,12 +111,12 @@ fn unoptimized_build_lowers_only_the_default_rate_of_live_campaigns() {
     for (words, is_unoptimized, rate) in
         [("", true, 40), ("", false, 400), ("--rate 400", true, 400), ("--on simulator", true, 400)]
     {
-        let args = CampaignArgs { is_unoptimized, ..parse(words).expect("good arguments") };
-        assert_eq!(args.plan(1).expect("a plan").rate, f64::from(rate), "{words}");
-        assert_eq!(args.rate_notice().is_some(), rate == 40, "{words}");
+        let spec = CampaignSpec { is_unoptimized, ..resolve(words).expect("good arguments") };
+        assert_eq!(spec.plan(1).expect("a plan").rate, f64::from(rate), "{words}");
+        assert_eq!(spec.rate_notice().is_some(), rate == 40, "{words}");
 
-        let shrinking = args.flags_beside_schedule().join(" ");
-        for rerun in [args.command(1), args.on_simulator().command(1), shrinking] {
+        let shrinking = spec.flags_beside_schedule().join(" ");
+        for rerun in [spec.command(1), spec.on_simulator().command(1), shrinking] {
             assert!(rerun.ends_with(&format!("--rate {rate}")), "{rerun}");
         }
     }
@@ -125,16 +130,19 @@ fn a_word_with_spaces_is_quoted_for_the_shell() {
 
 #[test]
 fn a_seed_draws_the_same_plan_again() {
-    let args = parse("").expect("defaults");
-    let plan = |seed| args.plan(seed).expect("a plan").schedule;
+    let spec = resolve("").expect("defaults");
+    let plan = |seed| spec.plan(seed).expect("a plan").schedule;
     assert_eq!(plan(3), plan(3));
     assert_ne!(plan(3).faults, plan(4).faults);
-    assert_eq!(parse("--nemesis none").expect("none").plan(3).expect("a plan").schedule.faults, []);
+    assert_eq!(
+        resolve("--nemesis none").expect("none").plan(3).expect("a plan").schedule.faults,
+        []
+    );
 }
 
 #[test]
 fn only_the_simulator_runs_two_hundred_nodes() {
-    let plan = |words| parse(words).expect("valid flags").plan(1).map(|plan| plan.schedule.nodes);
+    let plan = |words| resolve(words).expect("valid flags").plan(1).map(|plan| plan.schedule.nodes);
     assert_eq!(plan("--nodes 200 --on simulator").expect("a plan"), 200);
     let error = plan("--nodes 33").expect_err("too many processes").to_string();
     assert!(error.contains("1 to 32, or up to 200 with --on simulator"), "{error}");
@@ -153,39 +161,42 @@ fn bad_values_are_named_with_what_is_allowed() {
         ("--sla p99.9", "such as 'p99.9<300ms'"),
         ("--node-option shards", "expected NAME=VALUE"),
     ] {
-        let said = parse(words).expect_err(words);
+        let said = resolve(words).expect_err(words);
         assert!(said.contains(named), "{words}: {said}");
     }
-    let said = |words| {
-        let args = parse(words).expect("each flag alone is good");
-        args.resolve().and_then(|args| args.plan(1)).expect_err(words).to_string()
-    };
-    assert!(said("--nemesis wipe --w 1").contains("--w 2 or more"));
-    assert!(said("--zone-latency 9ms").contains("--zones 2 or more"));
-    assert!(said("--zones 3 --zone-latency 9ms,8ms").contains("pairs of zones (3)"));
-    assert!(said("--zones 3 --zone-latency 500ms").contains("--timeout 3s or more"));
-    assert!(said("--spread zone").contains("--zones 2 or more"));
-    assert!(said("--zones 2 --nemesis zone-destroy").contains("use --zones 3 or --spread zone"));
-    assert!(said("--nemesis zone").contains("--zones 2 or more"));
+    assert!(refusal("--nemesis wipe --w 1").contains("--w 2 or more"));
+    assert!(refusal("--zone-latency 9ms").contains("--zones 2 or more"));
+    assert!(refusal("--zones 3 --zone-latency 9ms,8ms").contains("pairs of zones (3)"));
+    assert!(refusal("--zones 3 --zone-latency 500ms").contains("--timeout 3s or more"));
+    assert!(refusal("--spread zone").contains("--zones 2 or more"));
+    assert!(refusal("--zones 2 --nemesis zone-destroy").contains("use --zones 3 or --spread zone"));
+    assert!(refusal("--nemesis zone").contains("--zones 2 or more"));
     assert!(
-        said("--workload cas-register --sla p99<1s").contains("for --sla: expected no such flag")
+        refusal("--workload cas-register --sla p99<1s")
+            .contains("for --sla: expected no such flag")
     );
-    assert!(said("--nemesis kill,slow --single-faults").contains("only kill, pause and partition"));
-    assert!(said("--workload cas-register --w 3").contains("no quorum per request"));
-    assert!(said("--workload cas-register --r 1").contains("no quorum per request"));
-    assert!(said("--workload cas-sloppy --add-fraction 1").contains("mix of operations is fixed"));
-    let alone = said("--nodes 1 --w 1");
+    assert!(
+        refusal("--nemesis kill,slow --single-faults").contains("only kill, pause and partition")
+    );
+    assert!(refusal("--workload cas-register --w 3").contains("no quorum per request"));
+    assert!(refusal("--workload cas-register --r 1").contains("no quorum per request"));
+    assert!(
+        refusal("--workload cas-sloppy --add-fraction 1").contains("mix of operations is fixed")
+    );
+    let alone = refusal("--nodes 1 --w 1");
     assert!(alone.contains("default nemesis partition: use --nemesis kill,pause"), "{alone}");
-    assert!(said("--nodes 1 --w 1 --nemesis partition").contains("for --nemesis: expected kill"));
-    assert!(said("--nodes 1 --nemesis none").contains("default write quorum of 2: add --w 1"));
+    assert!(
+        refusal("--nodes 1 --w 1 --nemesis partition").contains("for --nemesis: expected kill")
+    );
+    assert!(refusal("--nodes 1 --nemesis none").contains("default write quorum of 2: add --w 1"));
     let quorums = ["--nodes 1 --w 2", "--nodes 2 --w 3", "--zones 2 --spread zone --w 3"];
     for (words, allowed) in quorums.into_iter().zip(["1 to 1", "1 to 2", "1 to 2"]) {
-        let said = said(words);
+        let said = refusal(words);
         assert!(said.contains("for --w: ") && said.contains(allowed), "{words}: {said}");
     }
-    assert!(said("--schedule /nowhere.json").contains("/nowhere.json"));
-    assert!(said("--node-option engine=memory").contains("cannot restart"));
-    let paused = parse("--node-option engine=memory --nemesis pause").expect("good arguments");
+    assert!(refusal("--schedule /nowhere.json").contains("/nowhere.json"));
+    assert!(refusal("--node-option engine=memory").contains("cannot restart"));
+    let paused = resolve("--node-option engine=memory --nemesis pause").expect("good arguments");
     assert!(paused.plan(1).is_ok(), "nobody is killed");
 }
 
@@ -212,18 +223,15 @@ fn flag_without_an_effect_is_refused_by_name() {
         ("--strict-fraction 1", "--w 1"),
         ("--node-option mutant=a", "--mutant b"),
     ] {
-        let plan = parse(&format!("{mode} {flag}")).and_then(|args| {
-            args.resolve().and_then(|args| args.plan(1)).map_err(|why| why.to_string())
-        });
-        let error = plan.expect_err(flag);
+        let error = refusal(&format!("{mode} {flag}"));
         assert!(error.contains(flag.split(' ').next().expect("a name")), "{mode}: {error}");
     }
 }
 
 #[test]
 fn simulated_rerun_omits_the_flags_that_the_simulator_refuses() {
-    let args = parse("--binary old --nodes 3 --http-fraction 1").expect("flags").on_simulator();
-    assert_eq!(args.command(1), "cartwheel campaign --seed 1 --on simulator --nodes 3 --rate 400");
+    let spec = resolve("--binary old --nodes 3 --http-fraction 1").expect("flags").on_simulator();
+    assert_eq!(spec.command(1), "cartwheel campaign --seed 1 --on simulator --nodes 3 --rate 400");
 }
 
 #[test]
@@ -238,14 +246,14 @@ fn a_network_refuses_what_it_cannot_carry_out() {
         ("--network kernel --zones 3 --zone-latency 9ms", "only the proxy delays traffic"),
         ("--network kernel --long-cut 45s", "--time-limit 65s or more"),
     ] {
-        let error = parse(words).expect(words).plan(1).expect_err(words).to_string();
+        let error = refusal(words);
         assert!(error.contains(expected), "{words}: {error}");
     }
 }
 
 #[test]
 fn a_fixed_duration_must_leave_time_for_every_nemesis() {
-    let plan = |words| parse(words).expect("good arguments").plan(1);
+    let plan = |words| resolve(words).expect("good arguments").plan(1);
     assert_eq!(plan("--fault-for 20s").expect("a plan").schedule.faults[0].for_ms, 20_000);
     let error = plan("--fault-for 1m").expect_err("too long").to_string();
     assert!(error.contains("a longer --time-limit, so that kill can act"), "{error}");
@@ -253,8 +261,8 @@ fn a_fixed_duration_must_leave_time_for_every_nemesis() {
 
 #[test]
 fn a_long_cut_is_added_to_the_schedule() {
-    let args = parse("--network kernel --nodes 3 --long-cut 40s").expect("good arguments");
-    let faults = args.plan(1).expect("a plan").schedule.faults;
+    let spec = resolve("--network kernel --nodes 3 --long-cut 40s").expect("good arguments");
+    let faults = spec.plan(1).expect("a plan").schedule.faults;
     let cut = faults.iter().find(|planned| planned.for_ms == 40_000).expect("the long cut");
     assert_eq!(cut.fault.to_string(), "client-cut n1 n2 n3");
     assert!(faults.is_sorted_by_key(|planned| planned.at_ms));
@@ -266,8 +274,8 @@ fn schedule_file_sets_the_defaults_and_flags_override_them() {
     let plan = |fields: &str, flags: &str| {
         std::fs::write(&file, format!(r#"{{"seed": 4, "faults": [], {fields}}}"#))
             .expect("written");
-        let args = parse(&format!("--schedule {} {flags}", file.path().display())).expect(flags);
-        let plan = args.resolve().and_then(|args| args.plan(args.seed()));
+        let spec = resolve(&format!("--schedule {} {flags}", file.path().display()))?;
+        let plan = spec.plan(spec.seed()).map_err(|why| why.to_string());
         plan.map(|plan| (plan.seed, plan.schedule.nodes, plan.time_limit.as_secs()))
     };
     let fields = r#""nodes": 6, "zones": 3, "time_limit_ms": 9000"#;
@@ -278,14 +286,14 @@ fn schedule_file_sets_the_defaults_and_flags_override_them() {
         (r#""nodes": 0, "time_limit_ms": 9000"#, "", "nodes is 0; expected 1 to 200"),
         (r#""nodes": 3, "time_limit_ms": 0"#, "", "time_limit_ms"),
     ] {
-        let error = plan(fields, flags).expect_err(expected).to_string();
+        let error = plan(fields, flags).expect_err(expected);
         assert!(error.contains(expected), "{error}");
     }
 }
 
 #[test]
 fn shrinking_keeps_all_flags_but_those_of_the_schedule() {
-    let flags = |words| parse(words).expect(words).flags_beside_schedule().join(" ");
+    let flags = |words| resolve(words).expect(words).flags_beside_schedule().join(" ");
     assert_eq!(
         flags("--network kernel --nodes 3 --single-faults --seeds 1..3"),
         "--network kernel --rate 400"
@@ -295,7 +303,7 @@ fn shrinking_keeps_all_flags_but_those_of_the_schedule() {
         "--w 1 --on simulator --rate 400"
     );
     for words in ["--shrink dir --rate 5", "--shrink-for 1m", "--shrink-for 1m --rate 5"] {
-        assert!(parse(words).expect_err(words).contains("--shrink"));
+        assert!(resolve(words).expect_err(words).contains("--shrink"));
     }
 }
 
@@ -318,7 +326,7 @@ fn documented_schedule_format_has_every_kind_of_fault() {
 
 #[test]
 fn some_clients_use_http_wherever_it_can_be_reached() {
-    let http = |flags| parse(flags).expect("flags").plan(1).expect("a plan").http_clients;
+    let http = |flags| resolve(flags).expect("flags").plan(1).expect("a plan").http_clients;
     assert_eq!(["", "--workload cas-register", "--network kernel"].map(http), [3; 3]);
     assert_eq!(["--http-fraction 1", "--http-fraction 0.01"].map(http), [10, 1]);
     assert_eq!(["--on simulator", "--against a:1", "--workload paper-cart"].map(http), [0; 3]);
@@ -327,7 +335,7 @@ fn some_clients_use_http_wherever_it_can_be_reached() {
 
 #[test]
 fn commits_are_slow_for_half_of_the_snapshots_unless_that_could_fail_writes() {
-    let plan = |flags, seed| parse(flags).expect(flags).plan(seed).expect(flags);
+    let plan = |flags, seed| resolve(flags).expect(flags).plan(seed).expect(flags);
     for seed in 0..50 {
         let plan = plan("", seed);
         let from_ms = plan.slow_commits_from_ms().expect("a slow period");

@@ -5,19 +5,19 @@ use cartwheel_campaign::{driver::CampaignPlan, fault::Nemesis};
 use cartwheel_environment::ZoneLatency;
 use cartwheel_protocol::bucket::Spread;
 
-use super::{BadArguments, CampaignArgs, MAJORITY};
+use super::{BadArguments, CampaignSpec, MAJORITY};
 use crate::cluster::process::NetworkKind;
 
-impl CampaignArgs {
+impl CampaignSpec {
     /// Returns the spread of the buckets: that of `--spread`, or the default of `init`.
     pub(super) fn expected_spread(&self) -> Spread {
         let zones = self.zones.min(self.nodes).into();
-        self.spread.unwrap_or_else(|| Spread::default_for(MAJORITY, zones))
+        self.args.spread.unwrap_or_else(|| Spread::default_for(MAJORITY, zones))
     }
 
     /// Checks that the round-trip times fit the zones, the network and the timeout.
     pub(super) fn check_zone_latency(&self) -> Result<(), BadArguments> {
-        let Some(latency) = &self.zone_latency else { return Ok(()) };
+        let Some(latency) = &self.args.zone_latency else { return Ok(()) };
         let ZoneLatency(round_trips) = latency;
         let min_timeout = CampaignPlan::min_timeout(latency);
         let pairs = ZoneLatency::pairs(self.zones.into());
@@ -27,7 +27,7 @@ impl CampaignArgs {
             "no such flag with --network kernel, because only the proxy delays traffic".to_owned()
         } else if ![1, pairs].contains(&round_trips.len()) {
             format!("one round-trip time, or as many as there are pairs of zones ({pairs})")
-        } else if self.timeout < min_timeout {
+        } else if self.args.timeout < min_timeout {
             format!("shorter round trips, or --timeout {} or more", format_duration(min_timeout))
         } else {
             return Ok(());
@@ -39,7 +39,7 @@ impl CampaignArgs {
     /// Checks that the spread fits the cluster, and that no zone is destroyed by accident where
     /// nothing is promised.
     pub(super) fn check_spread(&self) -> Result<(), BadArguments> {
-        let Some(spread) = self.spread else {
+        let Some(spread) = self.args.spread else {
             let destroys_zones = self.nemesis.0.contains(&Nemesis::ZONE_DESTROY);
             if destroys_zones && self.expected_spread() == Spread::Node {
                 let why = "with two zones, writes do not survive zone-destroy by default";

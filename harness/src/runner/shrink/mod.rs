@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use tokio::{process::Command, runtime::Runtime};
 
 use super::{
-    args::{BadArguments, CampaignArgs},
+    args::{BadArguments, CampaignSpec},
     outcome::{BAD_ARGUMENTS, Outcome},
 };
 use crate::{
@@ -61,7 +61,7 @@ struct Rerun {
 
 /// Shrinks the campaign in `dir`, and prints the result. The outcome is invalid if the failure
 /// recurred, and otherwise unknown.
-pub(super) fn run(args: &CampaignArgs, dir: &Path, binary: &Path) -> anyhow::Result<Outcome> {
+pub(super) fn run(spec: &CampaignSpec, dir: &Path, binary: &Path) -> anyhow::Result<Outcome> {
     let bad = |why: anyhow::Error| {
         let allowed = format!("the directory of one invalid campaign ({why:#})");
         BadArguments::field("--shrink", dir.display(), allowed)
@@ -73,7 +73,7 @@ pub(super) fn run(args: &CampaignArgs, dir: &Path, binary: &Path) -> anyhow::Res
         let why = "--shrink needs a schedule to replay, and a campaign with --against has none";
         bail!(BadArguments(why.to_owned()));
     }
-    let mut params = args.with_cluster_of(&original).map_err(bad)?.schedule_params();
+    let mut params = spec.with_cluster_of(&original).map_err(bad)?.schedule_params();
     // A target may allow more lost disks. No candidate may lose more than the original did.
     while let Err(ScheduleError::TooManyLost { lost, .. }) = original.check(&params) {
         params.may_lose = lost;
@@ -82,14 +82,14 @@ pub(super) fn run(args: &CampaignArgs, dir: &Path, binary: &Path) -> anyhow::Res
     say(&format!("shrinking {}: {}", size(&original), failure.command));
     say(&format!("a run fails if it violates \"{property}\""));
 
-    let search_until = Instant::now() + args.shrink_for.mul_f64(SEARCH_FRACTION);
+    let search_until = Instant::now() + spec.args.shrink_for.mul_f64(SEARCH_FRACTION);
     let stop = Stop::default();
     let mut reruns = Reruns {
         binary,
         flags: &failure.flags,
         property,
         store: dir.canonicalize()?.join("shrink"),
-        deadline: Instant::now() + args.shrink_for,
+        deadline: Instant::now() + spec.args.shrink_for,
         runtime: runtime::interruptible(&stop)?,
         stop,
         finished: Vec::new(),

@@ -5,13 +5,14 @@ use std::slice::from_ref;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Condition, Cost, Events, Nemesis, NodeNumber, ZoneNumber,
+    Condition, Cost, Events, Nemesis, NodeNumber, PlatformKind, ZoneNumber,
     describe::{Describe, node_names},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "membership",
     about: "add, decommission, remove, replace and reweight nodes",
+    platforms: &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Simulator],
     needs: &[],
     costs_disks: true,
     restarts_nodes: true,

@@ -5,11 +5,12 @@ use std::num::{NonZeroU8, NonZeroU32};
 use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Events, Nemesis, NodeNumber, describe::Describe};
+use crate::fault::{Events, Nemesis, NodeNumber, PlatformKind, describe::Describe};
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "overload",
     about: "send an open-loop burst of additions to a few large carts",
+    platforms: &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Simulator],
     needs: &[],
     costs_disks: false,
     restarts_nodes: false,

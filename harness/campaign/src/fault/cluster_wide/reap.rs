@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Events, Nemesis, NodeNumber,
+    Events, Nemesis, NodeNumber, PlatformKind,
     describe::{Describe, node_names, spaced},
 };
 
@@ -16,6 +16,7 @@ pub const OLDER_THAN: Duration = Duration::from_secs(10);
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "reap",
     about: "garbage-collect removed cart items",
+    platforms: &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Simulator],
     needs: &[],
     costs_disks: false,
     restarts_nodes: false,

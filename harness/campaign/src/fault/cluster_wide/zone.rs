@@ -4,13 +4,15 @@ use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber, ZoneNumber,
+    Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber, PlatformKind,
+    ZoneNumber,
     describe::{Describe, link_map, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "zone",
     about: "isolate or kill a whole zone (requires --zones 2 or more)",
+    platforms: &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Simulator],
     needs: &[Need::Zones],
     costs_disks: false,
     restarts_nodes: true,

@@ -4,13 +4,15 @@ use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber, ZoneNumber,
+    Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber, PlatformKind,
+    ZoneNumber,
     describe::{Describe, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "zone-destroy",
     about: "kill or isolate a whole zone, then erase its disks (requires --zones)",
+    platforms: &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Simulator],
     needs: &[Need::Zones, Need::SecondCopy],
     costs_disks: true,
     restarts_nodes: true,

@@ -3,12 +3,16 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Nemesis, NodeNumber,
+    Nemesis, NodeNumber, PlatformKind,
     disk::lost_disk::{LostDisk, nemesis},
 };
 
-pub(in crate::fault) static NEMESIS: Nemesis =
-    nemesis("clone", "start a copy of a running member's store at another address");
+pub(in crate::fault) static NEMESIS: Nemesis = nemesis(
+    "clone",
+    "start a copy of a running member's store at another address",
+    // In a kernel network, a node's namespace has one address.
+    &[PlatformKind::Proxy, PlatformKind::Simulator],
+);
 
 /// A node is briefly stopped to copy its store, and a second process runs on the copy at another
 /// address until the fault ends. Any writes that the clone accepts are lost.

@@ -5,11 +5,14 @@ use std::{fmt, slice::from_ref};
 use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Condition, Cost, Events, Need, Nemesis, NodeNumber, describe::Describe};
+use crate::fault::{
+    Condition, Cost, Events, Need, Nemesis, NodeNumber, PlatformKind, describe::Describe,
+};
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "corrupt",
     about: "corrupt a node's data files",
+    platforms: &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Simulator],
     needs: &[Need::SecondCopy],
     costs_disks: true,
     restarts_nodes: true,

@@ -4,11 +4,14 @@ use std::slice::from_ref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Condition, Events, Need, Nemesis, NodeNumber, describe::Describe};
+use crate::fault::{
+    Condition, Events, Need, Nemesis, NodeNumber, PlatformKind, describe::Describe,
+};
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "disk-full",
     about: "fill a node's disk (requires root)",
+    platforms: &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Simulator],
     needs: &[Need::OwnDisks],
     costs_disks: false,
     restarts_nodes: true,

@@ -2,7 +2,7 @@
 
 use std::slice::from_ref;
 
-use crate::fault::{Cost, Events, Need, Nemesis, NodeNumber, describe::Describe};
+use crate::fault::{Cost, Events, Need, Nemesis, NodeNumber, PlatformKind, describe::Describe};
 
 /// A fault that loses one member's disk. Implementors get a blanket [`Describe`] implementation.
 pub(super) trait LostDisk {
@@ -17,10 +17,15 @@ pub(super) trait LostDisk {
 }
 
 /// Builds the nemesis for a [`LostDisk`] fault.
-pub(super) const fn nemesis(name: &'static str, about: &'static str) -> Nemesis {
+pub(super) const fn nemesis(
+    name: &'static str,
+    about: &'static str,
+    platforms: &'static [PlatformKind],
+) -> Nemesis {
     Nemesis {
         name,
         about,
+        platforms,
         needs: &[Need::SecondCopy],
         costs_disks: true,
         restarts_nodes: true,

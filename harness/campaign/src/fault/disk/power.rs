@@ -7,13 +7,19 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Condition, Cost, Events, Need, Nemesis, NodeNumber,
+    Condition, Cost, Events, Need, Nemesis, NodeNumber, PlatformKind,
     describe::{Describe, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "power",
     about: "drop the unsynced writes of a node, a zone or all nodes (requires root)",
+    platforms: &[
+        PlatformKind::Proxy,
+        PlatformKind::Kernel,
+        PlatformKind::Target,
+        PlatformKind::Simulator,
+    ],
     needs: &[Need::OwnDisks, Need::LoopDevices],
     costs_disks: false,
     restarts_nodes: true,

@@ -3,12 +3,15 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Nemesis, NodeNumber,
+    Nemesis, NodeNumber, PlatformKind,
     disk::lost_disk::{LostDisk, nemesis},
 };
 
-pub(in crate::fault) static NEMESIS: Nemesis =
-    nemesis("rollback", "replace a node's store with an older copy");
+pub(in crate::fault) static NEMESIS: Nemesis = nemesis(
+    "rollback",
+    "replace a node's store with an older copy",
+    &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Simulator],
+);
 
 /// A node is briefly stopped to snapshot its store. When the fault ends, the node is killed and
 /// restarted from the snapshot, losing the writes that it acknowledged since. If it rejects the

@@ -3,13 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber,
+    Condition, Connections, Cost, Events, Link, LinkFault, Need, Nemesis, NodeNumber, PlatformKind,
     describe::{Describe, link_map, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "wait",
     about: "isolate two nodes, run `cartwheel wait` under traffic, then erase both disks",
+    platforms: &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Simulator],
     needs: &[Need::FiveNodes, Need::SecondCopy],
     costs_disks: true,
     restarts_nodes: true,

@@ -3,11 +3,15 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Nemesis, NodeNumber,
+    Nemesis, NodeNumber, PlatformKind,
     disk::lost_disk::{LostDisk, nemesis},
 };
 
-pub(in crate::fault) static NEMESIS: Nemesis = nemesis("wipe", "erase a node's disk");
+pub(in crate::fault) static NEMESIS: Nemesis = nemesis(
+    "wipe",
+    "erase a node's disk",
+    &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Target, PlatformKind::Simulator],
+);
 
 /// A node is killed and its disk permanently erased. A new node starts under the same name and
 /// address, and joins as `way` specifies.

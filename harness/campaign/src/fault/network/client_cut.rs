@@ -3,14 +3,15 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Condition, Events, Need, Nemesis, NodeNumber,
+    Condition, Events, Nemesis, NodeNumber, PlatformKind,
     describe::{Describe, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "client-cut",
     about: "cut the clients off from one node or all (needs --network kernel)",
-    needs: &[Need::Processes, Need::KernelNetwork],
+    platforms: &[PlatformKind::Kernel],
+    needs: &[],
     costs_disks: false,
     restarts_nodes: false,
     lasts_ms: 1_000..=5_000,

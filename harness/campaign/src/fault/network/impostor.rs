@@ -4,12 +4,16 @@ use std::slice::from_ref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Condition, Cost, Events, Need, Nemesis, NodeNumber, describe::Describe};
+use crate::fault::{
+    Condition, Cost, Events, Need, Nemesis, NodeNumber, PlatformKind, describe::Describe,
+};
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "impostor",
     about: "start a node of another cluster at the address of a stopped member",
-    needs: &[Need::Links, Need::Processes],
+    // The impostor's cluster runs on loopback.
+    platforms: &[PlatformKind::Proxy],
+    needs: &[Need::Links],
     costs_disks: false,
     restarts_nodes: true,
     lasts_ms: 3_000..=8_000,

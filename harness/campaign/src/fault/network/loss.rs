@@ -3,14 +3,15 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Condition, Events, Link, LinkFault, Need, Nemesis, NodeNumber,
+    Condition, Events, Link, LinkFault, Need, Nemesis, NodeNumber, PlatformKind,
     describe::{Describe, link_map, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "loss",
     about: "drop packets at random (needs --network kernel)",
-    needs: &[Need::Links, Need::Processes, Need::KernelNetwork],
+    platforms: &[PlatformKind::Kernel, PlatformKind::Hosts, PlatformKind::Target],
+    needs: &[Need::Links],
     costs_disks: false,
     restarts_nodes: false,
     lasts_ms: 1_000..=8_000,

@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Condition, Connections, Events, Link, LinkFault, Need, Nemesis, NodeNumber, Shape,
+    Condition, Connections, Events, Link, LinkFault, Need, Nemesis, NodeNumber, PlatformKind,
+    Shape,
     describe::{Describe, link_map, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "partition",
     about: "partition the network",
+    platforms: &PlatformKind::WITH_NEMESES,
     needs: &[Need::Links],
     costs_disks: false,
     restarts_nodes: false,

@@ -3,13 +3,15 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Cost, Events, Need, Nemesis, NodeNumber,
+    Cost, Events, Need, Nemesis, NodeNumber, PlatformKind,
     describe::{Describe, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "readdress",
     about: "restart one node or all nodes at new addresses",
+    // In a kernel network, a node's namespace has one address.
+    platforms: &[PlatformKind::Proxy, PlatformKind::Simulator],
     needs: &[Need::Links],
     costs_disks: false,
     restarts_nodes: true,

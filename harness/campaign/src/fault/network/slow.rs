@@ -5,13 +5,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Condition, Events, Link, LinkFault, Need, Nemesis, NodeNumber,
+    Condition, Events, Link, LinkFault, Need, Nemesis, NodeNumber, PlatformKind,
     describe::{Describe, link_map, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "slow",
     about: "add latency to links and limit their bandwidth",
+    // Only the proxy delays traffic.
+    platforms: &[PlatformKind::Proxy, PlatformKind::Simulator],
     needs: &[Need::Links],
     costs_disks: false,
     restarts_nodes: false,

@@ -3,7 +3,9 @@
 use cartwheel_checker::Value;
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe};
+use crate::fault::{
+    Condition, Cost, Events, Nemesis, NodeNumber, PlatformKind, describe::Describe,
+};
 
 /// The seconds of a day.
 pub(crate) const DAY_S: i64 = 86_400;
@@ -11,6 +13,7 @@ pub(crate) const DAY_S: i64 = 86_400;
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "clock",
     about: "skew the wall clocks of nodes, clients and garbage collection by days",
+    platforms: &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Simulator],
     needs: &[],
     costs_disks: false,
     restarts_nodes: true,

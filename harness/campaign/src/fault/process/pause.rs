@@ -4,11 +4,14 @@ use std::slice::from_ref;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fault::{Condition, Cost, Events, Nemesis, NodeNumber, describe::Describe};
+use crate::fault::{
+    Condition, Cost, Events, Nemesis, NodeNumber, PlatformKind, describe::Describe,
+};
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "pause",
     about: "pause nodes with SIGSTOP",
+    platforms: &PlatformKind::WITH_NEMESES,
     needs: &[],
     costs_disks: false,
     restarts_nodes: false,

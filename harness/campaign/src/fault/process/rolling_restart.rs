@@ -3,13 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Cost, Events, Nemesis, NodeNumber,
+    Cost, Events, Nemesis, NodeNumber, PlatformKind,
     describe::{Describe, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "rolling-restart",
     about: "restart the nodes gracefully, one at a time",
+    platforms: &[PlatformKind::Proxy, PlatformKind::Kernel, PlatformKind::Simulator],
     needs: &[],
     costs_disks: false,
     restarts_nodes: true,

@@ -5,14 +5,15 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{
-    Cost, Events, Need, Nemesis, NodeNumber,
+    Cost, Events, Nemesis, NodeNumber, PlatformKind,
     describe::{Describe, node_names, spaced},
 };
 
 pub(in crate::fault) static NEMESIS: Nemesis = Nemesis {
     name: "upgrade",
     about: "roll the nodes from --binary, or this binary, to this binary and back",
-    needs: &[Need::Processes],
+    platforms: &[PlatformKind::Proxy, PlatformKind::Kernel],
+    needs: &[],
     costs_disks: false,
     restarts_nodes: true,
     lasts_ms: 8_000..=15_000,

@@ -9,7 +9,7 @@ mod zones;
 use std::sync::Arc;
 
 use anyhow::ensure;
-use cartwheel_campaign::fault::{Fault, Need, ZoneNumber};
+use cartwheel_campaign::fault::{Fault, PlatformKind, ZoneNumber};
 use cartwheel_client::AddressTranslator;
 use cartwheel_environment::ZoneLatency;
 use cartwheel_traffic::proxy::{Links, Proxy};
@@ -95,11 +95,11 @@ impl Network {
     /// Checks that this network can carry out a fault.
     pub(super) fn check(&self, fault: &Fault) -> anyhow::Result<()> {
         let condition = fault.condition();
-        let needs_kernel = fault.nemesis().needs(Need::KernelNetwork);
+        let nemesis = fault.nemesis();
         let is_possible = match self {
-            Self::Direct => !needs_kernel && condition.links.is_empty(),
-            Self::Proxy(..) => !needs_kernel,
-            Self::Kernel(_) => !matches!(fault, Fault::Slow(_)),
+            Self::Direct => nemesis.runs_on(PlatformKind::Proxy) && condition.links.is_empty(),
+            Self::Proxy(..) => nemesis.runs_on(PlatformKind::Proxy),
+            Self::Kernel(_) => nemesis.runs_on(PlatformKind::Kernel),
         };
         ensure!(is_possible, "{fault}: the cluster's network cannot carry out this fault");
         Ok(())

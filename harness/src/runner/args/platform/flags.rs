@@ -1,13 +1,12 @@
-//! The flags that choose a [`Platform`]. They are parsed here, and no other module sees them.
+//! The flags that choose a [`Platform`].
 
 use std::path::{Path, PathBuf};
 
 use cartwheel_client::Tls;
-use clap::{ArgMatches, Args, Command, FromArgMatches, error::ErrorKind, parser::ValueSource};
+use clap::Args;
 
 use super::{Platform, Running, Target};
 use crate::{
-    backend::Backend,
     cluster::{
         process::{Hosts, NetworkKind},
         running::FaultFile,
@@ -56,12 +55,12 @@ const OWN_CLUSTER_FLAGS: &[&str] = &[
     "node_option",
 ];
 
-#[derive(Args)]
-struct Flags {
+#[derive(Args, Clone, Debug, PartialEq)]
+pub(in crate::runner::args) struct PlatformFlags {
     /// Where to run: processes, or simulator (virtual time)
-    #[arg(long, value_enum, default_value_t = Backend::Processes, value_name = "BACKEND",
-        hide_possible_values = true, help_heading = "Cluster")]
-    on: Backend,
+    #[arg(long, value_parser = ["processes", "simulator"], default_value = "processes",
+        value_name = "BACKEND", hide_possible_values = true, help_heading = "Cluster")]
+    on: String,
     /// Network: proxy (loopback, no privileges), or kernel (namespaces, nftables and TLS)
     #[arg(long, value_enum, default_value_t = NetworkKind::Proxy, value_name = "KIND",
         hide_possible_values = true, help_heading = "Cluster")]
@@ -88,9 +87,9 @@ struct Flags {
     faults: Option<PathBuf>,
 }
 
-impl Flags {
+impl PlatformFlags {
     /// Returns the platform, with the contents of its files.
-    fn into_platform(self) -> Result<Platform, BadArguments> {
+    pub(in crate::runner::args) fn into_platform(self) -> Result<Platform, BadArguments> {
         Ok(if let Some(path) = self.target {
             Platform::Target(Box::new(Target { file: read_target(&path)?, path }))
         } else if !self.against.is_empty() {
@@ -101,42 +100,13 @@ impl Flags {
             })
         } else if let Some(path) = self.hosts {
             Platform::Hosts(read_hosts(&path)?)
-        } else if self.on == Backend::Simulator {
+        } else if self.on == "simulator" {
             Platform::Simulator
         } else if self.network == NetworkKind::Kernel {
             Platform::Kernel
         } else {
             Platform::Proxy
         })
-    }
-}
-
-impl FromArgMatches for Platform {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let flags = Flags::from_arg_matches(matches)?;
-        let has_network = matches.value_source("network") == Some(ValueSource::CommandLine);
-        if has_network && flags.on == Backend::Simulator {
-            let why = "--network needs --on processes\n";
-            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, why));
-        }
-        flags
-            .into_platform()
-            .map_err(|why| clap::Error::raw(ErrorKind::ValueValidation, format!("{why}\n")))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
-}
-
-impl Args for Platform {
-    fn augment_args(command: Command) -> Command {
-        Flags::augment_args(command)
-    }
-
-    fn augment_args_for_update(command: Command) -> Command {
-        Flags::augment_args_for_update(command)
     }
 }
 

@@ -1,50 +1,42 @@
 //! Platforms: what a campaign runs on, and what the harness can do there.
 
-mod flags;
+pub(super) mod flags;
 mod nemeses;
 
 use std::path::PathBuf;
 
+use cartwheel_campaign::fault::PlatformKind;
 use cartwheel_client::Tls;
 
-use crate::{
-    backend::Backend,
-    cluster::{
-        process::{Hosts, NetworkKind},
-        running::FaultFile,
-        third_party::TargetFile,
-    },
+use crate::cluster::{
+    process::{Hosts, NetworkKind},
+    running::FaultFile,
+    third_party::TargetFile,
 };
 
-/// What a campaign runs on.
+/// A [`PlatformKind`], with the contents of the files that its flags name.
 #[derive(Clone, Debug)]
-pub enum Platform {
-    /// Local processes, each behind a fault-injecting proxy.
+pub(in crate::runner) enum Platform {
     Proxy,
-    /// Local processes, each in a network namespace.
     Kernel,
-    /// One process on each of these hosts.
     Hosts(Hosts),
-    /// Another store, in network namespaces.
     Target(Box<Target>),
-    /// A cluster that the harness did not start.
     Running(Running),
-    /// A simulated cluster in virtual time.
     Simulator,
 }
 
 /// The store of `--target`.
 #[derive(Clone, Debug)]
-pub struct Target {
+pub(in crate::runner) struct Target {
     pub(in crate::runner) path: PathBuf,
     pub(in crate::runner) file: TargetFile,
 }
 
 /// The cluster of `--against`.
 #[derive(Clone, Debug)]
-pub struct Running {
+pub(in crate::runner) struct Running {
     /// The addresses of some of its nodes.
-    pub addresses: Vec<String>,
+    pub(in crate::runner) addresses: Vec<String>,
     pub(in crate::runner) tls: Option<Tls>,
     /// The user's faults; empty without `--faults`.
     pub(in crate::runner) faults: FaultFile,
@@ -55,8 +47,15 @@ impl Platform {
         matches!(self, Self::Simulator)
     }
 
-    pub(in crate::runner) fn backend(&self) -> Backend {
-        if self.is_simulated() { Backend::Simulator } else { Backend::Processes }
+    pub(in crate::runner) fn kind(&self) -> PlatformKind {
+        match self {
+            Self::Proxy => PlatformKind::Proxy,
+            Self::Kernel => PlatformKind::Kernel,
+            Self::Hosts(_) => PlatformKind::Hosts,
+            Self::Target(_) => PlatformKind::Target,
+            Self::Running(_) => PlatformKind::Running,
+            Self::Simulator => PlatformKind::Simulator,
+        }
     }
 
     /// Returns the target file, if the store is not Cartwheel.
