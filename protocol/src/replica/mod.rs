@@ -2,7 +2,7 @@
 //!
 //! `step.rs` defines its inputs and effects, and `dispatch.rs` passes each input to its handlers.
 //! `coordinator/` serves client requests with quorums, and `repair/` does the background work, such
-//! as hinted handoff. Both reach the storage through `own_copy.rs`.
+//! as hinted handoff. Both write records through `own_copy.rs`.
 
 mod admission;
 mod coordinator;

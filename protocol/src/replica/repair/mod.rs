@@ -12,7 +12,7 @@
 //! * `copies.rs`: scans for backups.
 //! * `pages.rs`: paging and rate limiting for all of these.
 //!
-//! Read repair belongs to the read path, in `replica/coordinator/quorum/read.rs`.
+//! Read repair belongs to the read path, in `replica/coordinator/reads.rs`.
 
 pub(super) mod anti_entropy;
 pub(super) mod barrier;
