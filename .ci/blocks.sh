@@ -1,4 +1,4 @@
-# Shared by .ci/docs and tests/system/drills/run: extracts shell blocks from Markdown, and runs them.
+# Shared by .ci/docs and the drills: extracts shell blocks from Markdown, and runs them.
 
 # to_script MARK PAGE
 # Prints the blocks fenced as "sh MARK" as a script with the page's line numbers. Each opening fence

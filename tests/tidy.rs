@@ -19,8 +19,8 @@ struct Source {
 /// What is wrong, where, and what to do instead.
 type Complaint = String;
 
-/// Allowed dependencies between crates (ARCHITECTURE.md). Each points to an earlier row, so there is
-/// no cycle. The binary may depend on all of them.
+/// Allowed dependencies between crates (ARCHITECTURE.md). Each points to an earlier row, so there
+/// is no cycle. The binary may depend on all of them.
 const ARROWS: &[(&str, &[&str])] = &[
     ("args", &[]),
     ("protocol", &[]),

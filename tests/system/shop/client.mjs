@@ -1,4 +1,4 @@
-// The JavaScript client, against the cluster that tests/system/shop/run starts. It runs after clients.py,
+// The JavaScript client, against the cluster that `run` starts. It runs after clients.py,
 // which has made the cluster refuse ids that are ten days old.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";

@@ -1,4 +1,4 @@
-"""The Python client, the recipes and the shop, against the cluster that tests/system/shop/run starts."""
+"""The Python client, the recipes and the shop, against the cluster that `run` starts."""
 
 import json
 import os

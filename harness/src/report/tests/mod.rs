@@ -107,7 +107,8 @@ fn only_properties_that_were_exercised_get_a_tick() {
         "  - no strict read was stale: not exercised",
         "  - all replicas converged: not exercised",
         "  faults        1 kill",
-        "  fsync         not tested: no commit could be checked, and the nemesis `power` did not run",
+        "  fsync         not tested: no commit could be checked, and the nemesis `power` did not \
+         run",
         "  availability  writable 100% of the time at any latency, longest gap 2,000 ms",
         "  reads         readable 100% of the time at any latency; 0.00% of 12 were stale",
         "  report        report.html",
