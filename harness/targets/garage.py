@@ -14,8 +14,6 @@ import os
 import sys
 import time
 
-HOST = os.environ["NODE_HOST"]
-ALL_HOSTS = [node.split("=")[1] for node in os.environ["NODES"].split()]
 KEY_ID = "GK" + "0" * 24
 SECRET = "0" * 64
 REMOVED = base64.b64encode(b"removed").decode()
@@ -84,13 +82,16 @@ def handle(request, timeout):
     return {}
 
 
-for line in sys.stdin:
-    request = json.loads(line)
-    try:
-        # The margin leaves time to answer before the harness gives up.
-        answer = {"type": "ok", **handle(request, 0.9 * request["timeout_ms"] / 1000)}
-    except Failed as error:
-        answer = {"type": "fail", "error": str(error)}
-    except (OSError, http.client.HTTPException) as error:
-        answer = {"type": "unknown", "error": str(error)}
-    print(json.dumps(answer), flush=True)
+if __name__ == "__main__":
+    HOST = os.environ["NODE_HOST"]
+    ALL_HOSTS = [node.split("=")[1] for node in os.environ["NODES"].split()]
+    for line in sys.stdin:
+        request = json.loads(line)
+        try:
+            # The margin leaves time to answer before the harness gives up.
+            answer = {"type": "ok", **handle(request, 0.9 * request["timeout_ms"] / 1000)}
+        except Failed as error:
+            answer = {"type": "fail", "error": str(error)}
+        except (OSError, http.client.HTTPException) as error:
+            answer = {"type": "unknown", "error": str(error)}
+        print(json.dumps(answer), flush=True)
