@@ -248,3 +248,13 @@ async fn every_route_checks_right_prefix_and_the_reserved_bucket() {
     assert!(is_forbidden(&admin, "GET", "/v1/buckets/%73ystem/keys/k").await);
     assert!(!is_forbidden(&of_shop, "GET", "/v1/openapi.json").await);
 }
+
+/// Generated clients read a plain integer into 32 bits, and match every object of a `oneOf`.
+#[test]
+fn description_suits_generated_clients() {
+    let schemas = &description()["components"]["schemas"];
+    for path in ["/Error/properties/floor_ms", "/Line/properties/quantity", "/Version"] {
+        assert_eq!(schemas.pointer(path).expect(path)["format"], "int64", "{path}");
+    }
+    assert!(schemas["Register"]["properties"]["values"]["items"]["$ref"].is_string());
+}
