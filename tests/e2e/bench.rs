@@ -92,6 +92,19 @@ async fn failed_requests_give_exit_code_2_and_no_latency() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn missing_bucket_is_named_with_the_command_that_creates_it() {
+    let cluster = TestCluster::start(2).await;
+    let node = cluster.nodes.addresses()[0].to_string();
+    let (code, output) = cartwheel(&["bench", "--against", &node, "--bucket", "new"]);
+    assert!(code == 255 && output.contains("the cluster has no bucket new"), "{code}: {output}");
+
+    let command = output.split('`').find_map(|part| part.strip_prefix("cartwheel "));
+    let (code, output) = cartwheel(&Vec::from_iter(command.expect("a command").split(' ')));
+    assert_eq!(code, 0, "{output}");
+    bench(&["--against", &node, "--bucket", "new", "--operation", "put", "--time-limit", "1s"]);
+}
+
 #[test]
 fn flags_without_an_effect_are_refused() {
     for (flags, reason) in [

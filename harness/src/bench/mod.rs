@@ -12,8 +12,10 @@ mod report;
 
 use std::{cell::Cell, fs, path::Path, time::Duration};
 
-use anyhow::{Context, anyhow, ensure};
-use cartwheel_campaign::{cluster_api::Cluster as _, driver::Stop, fault::Need};
+use anyhow::{Context, anyhow, bail, ensure};
+use cartwheel_campaign::{
+    cluster_api::Cluster as _, driver::Stop, fault::Need, workload::CART_BUCKET,
+};
 use cartwheel_client::{ConnectOptions, Tls};
 use cartwheel_traffic::{
     client::LazyClient,
@@ -140,12 +142,26 @@ impl Target {
         addresses: Vec<String>,
         tls: Option<Tls>,
     ) -> anyhow::Result<Self> {
+        let mut connection = format!("--node {}", addresses.join(","));
+        if tls.is_some() {
+            connection += " --tls DIR";
+        }
         let client =
             LazyClient::new(addresses, ConnectOptions { tls, ..ConnectOptions::default() });
-        let layout = client.connect().await.context("no node is reachable")?.directory();
+        let directory = client.connect().await.context("no node is reachable")?.directory();
+        let directory = directory.context("the cluster has no layout; run `cartwheel init`")?;
+
         let name = args.bucket();
+        let Some(bucket) = directory.bucket(name) else {
+            let kind =
+                if name == CART_BUCKET { "--kind cart" } else { "--conflict last-write-wins" };
+            bail!(
+                "the cluster has no bucket {name}; create it with \
+                 `cartwheel bucket create {name} {kind} {connection}`"
+            );
+        };
         ensure!(
-            !layout.is_some_and(|layout| layout.bucket(name).is_some_and(|of| of.is_atomic)),
+            !bucket.is_atomic,
             "the bucket {name} is atomic, and refuses plain writes; choose another --bucket"
         );
         Ok(Self { own: None, client })
