@@ -148,8 +148,8 @@ impl Target {
         }
         let client =
             LazyClient::new(addresses, ConnectOptions { tls, ..ConnectOptions::default() });
-        let directory = client.connect().await.context("no node is reachable")?.directory();
-        let directory = directory.context("the cluster has no layout; run `cartwheel init`")?;
+        let connected = client.connect().await.context("no node is reachable")?;
+        let directory = connected.refresh().await.context("the layout cannot be read")?;
 
         let name = args.bucket();
         let Some(bucket) = directory.bucket(name) else {
