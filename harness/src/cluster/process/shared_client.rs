@@ -58,7 +58,7 @@ impl SharedClient {
             w,
             strict: call.strict,
             timeout: call.timeout,
-            target: self.target(&call)?,
+            target: self.target(call.node, call.only)?,
         };
         let is_cart = client
             .directory()
@@ -96,12 +96,16 @@ impl SharedClient {
         owners.iter().map(|member| number(member.id.0)).collect()
     }
 
-    /// The nodes that the library may ask for a call.
-    fn target(&self, call: &Call) -> Result<Target, CallError> {
-        let Some(node) = call.node else { return Ok(Target::Owners) };
-        let id = self.roster.node(node).map(NodeId);
-        let id = id.ok_or_else(|| CallError::new(true, format!("there is no node {node}")))?;
-        Ok(if call.only { Target::Only(id) } else { Target::First(id) })
+    /// Returns the nodes that the library may ask. A client that is not pinned fails over if its
+    /// first choice has left the cluster.
+    fn target(&self, first: Option<NodeNumber>, is_pinned: bool) -> Result<Target, CallError> {
+        let Some(node) = first else { return Ok(Target::Owners) };
+        match (self.roster.node(node).map(NodeId), is_pinned) {
+            (Some(id), true) => Ok(Target::Only(id)),
+            (Some(id), false) => Ok(Target::First(id)),
+            (None, true) => Err(CallError::new(true, format!("there is no node {node}"))),
+            (None, false) => Ok(Target::Owners),
+        }
     }
 }
 
@@ -213,5 +217,18 @@ fn failed(error: Error) -> CallError {
         | Error::Contended
         | Error::Invalid(_)
         | _ => CallError::new(error.is_definite(), error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_pinned_client_fails_if_its_node_has_left() {
+        let client =
+            SharedClient::with_roster(Vec::new(), Arc::default(), ConnectOptions::default());
+        assert!(matches!(client.target(Some(NodeNumber(2)), false), Ok(Target::Owners)));
+        assert!(client.target(Some(NodeNumber(2)), true).is_err());
     }
 }
