@@ -106,7 +106,7 @@ impl Copies {
             let copy = shown.copy.as_ref()?;
             if copy.hint_targets > 0 {
                 return Some(format!(
-                    "{node} has a pending handoff to {} owners",
+                    "{node} has a pending handoff to {} of the owners",
                     copy.hint_targets
                 ));
             }
@@ -313,7 +313,7 @@ impl Campaign<'_> {
         if count > 0 {
             let seconds = self.plan.quiet_within.as_secs();
             problems.truncate(MAX_NAMED);
-            problems.insert(0, format!("{count} carts not quiet within {seconds} s"));
+            problems.insert(0, format!("{count} of the carts not quiet within {seconds} s"));
         }
         problems
     }

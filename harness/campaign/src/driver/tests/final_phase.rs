@@ -145,7 +145,10 @@ async fn divergence_needs_a_settled_cluster_or_a_wait_beyond_the_repair_interval
 async fn leftover_hints_are_unknown() {
     for (flaws, reason) in [
         (Flaws { keeps: true, ..Flaws::default() }, "non-owner n5 still stores a copy"),
-        (Flaws { keeps_hints: true, ..Flaws::default() }, "n5 has a pending handoff to 1 owners"),
+        (
+            Flaws { keeps_hints: true, ..Flaws::default() },
+            "n5 has a pending handoff to 1 of the owners",
+        ),
     ] {
         assert_unknown(&judge(flaws, FAST).await, reason);
     }
