@@ -15,7 +15,7 @@
 //! "Formats" in `CONTRIBUTING.md` says how.
 //!
 //! The test also fails for a new message variant until `tests/samples.rs` has a sample of it.
-//! Add it to the files with `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol golden`.
+//! Add it to the files with `UPDATE_GOLDENFILES=1 cargo test --lib golden`.
 //!
 //! The public functions are not generic, so the serde code is compiled once, in this crate.
 

@@ -1,7 +1,7 @@
 //! Golden bytes: the committed encoding of every kind of record and message.
 //!
-//! They are frozen since release 0.3.0. `UPDATE_GOLDENFILES=1 cargo test -p cartwheel-protocol
-//! golden` adds new samples to the files, and refuses to change or remove one.
+//! They are frozen since release 0.3.0. `UPDATE_GOLDENFILES=1 cargo test --lib golden` adds new
+//! samples to the files, and refuses to change or remove one.
 
 extern crate std;
 
