@@ -44,9 +44,6 @@ impl TreeFile {
 
     /// Removes the file, and returns its trees if they match the store's current state.
     pub(crate) fn take(&self, store: &Store) -> KeptTrees {
-        if store.engine_kind != EngineKind::Fjall {
-            return KeptTrees::default();
-        }
         let take = || -> Result<KeptTrees, Box<dyn Error>> {
             let sealed = match fs::read(store.dir.path().join(TREES)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -55,6 +52,10 @@ impl TreeFile {
                 read => read?.into(),
             };
             fs::remove_file(store.dir.checked()?.join(TREES))?;
+            // Version 0.6.0 also saved the trees of sled.
+            if store.engine_kind != EngineKind::Fjall {
+                return Ok(KeptTrees::default());
+            }
             let opened = checksum::open(&self.seal(store)?, &sealed);
             Ok(format::decode_trees(&opened.map_err(|_| "stale or corrupt file")?)?)
         };
