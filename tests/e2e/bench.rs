@@ -103,6 +103,9 @@ async fn missing_bucket_is_named_with_the_command_that_creates_it() {
     let (code, output) = cartwheel(&Vec::from_iter(command.expect("a command").split(' ')));
     assert_eq!(code, 0, "{output}");
     bench(&["--against", &node, "--bucket", "new", "--operation", "put", "--time-limit", "1s"]);
+
+    let (code, output) = cartwheel(&["bench", "--against", &node, "--bucket", "a;b"]);
+    assert!(code == 254 && !output.contains("bucket create"), "{code}: {output}");
 }
 
 #[test]

@@ -9,6 +9,7 @@ use cartwheel_campaign::{
     progress::say,
     workload::{CART_BUCKET, LWW_BUCKET},
 };
+use cartwheel_protocol::bucket::BucketName;
 use cartwheel_traffic::load::{Api, Load, Operation, Requests, Workload};
 use clap::Args;
 
@@ -80,8 +81,8 @@ pub struct BenchArgs {
     pub removals: u16,
     /// Bucket. Blind puts accumulate in a bucket that keeps siblings, so use update there [default:
     /// lww; carts for cart-add]
-    #[arg(long, value_name = "NAME", help_heading = "Workload")]
-    pub(super) bucket: Option<String>,
+    #[arg(long, value_name = "NAME", value_parser = BucketName::parse, help_heading = "Workload")]
+    pub(super) bucket: Option<BucketName>,
     /// Read quorum [default: the bucket's]
     #[arg(short, long, help_heading = "Workload")]
     pub r: Option<u8>,
@@ -163,7 +164,7 @@ impl BenchArgs {
     /// Returns the bucket of all requests.
     pub(super) fn bucket(&self) -> &str {
         match &self.bucket {
-            Some(name) => name,
+            Some(name) => name.as_str(),
             None if self.operation() == Some(Operation::CartAdd) => CART_BUCKET,
             None => LWW_BUCKET,
         }
