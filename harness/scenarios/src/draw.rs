@@ -91,6 +91,8 @@ impl Scenario {
             8 | 9 => return scenario.with_lagging_owners(&mut rng),
             10 => return scenario.with_full_carts(&mut rng),
             11 => return scenario.with_hot_cart(&mut rng),
+            // This one has no fault budget left for them.
+            31 => return scenario.with_repairs_during_faults(&mut rng),
             _ => {}
         }
 
@@ -453,11 +455,19 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
     }
 }
 
-/// Whether the schedules of seeds may include this nemesis. They are too short for a burst and the
-/// recovery from it, and `wait` excludes the disk faults that they and the adversary have.
-pub(super) fn is_drawn(nemesis: &Nemesis) -> bool {
-    nemesis.runs_on(PlatformKind::Simulator)
-        && ![Nemesis::OVERLOAD, Nemesis::WAIT].contains(&nemesis)
+/// Returns the nemeses that the schedules of seeds may include. They are too short for a burst and
+/// the recovery from it, `wait` excludes the disk faults that they and the adversary have, and
+/// every simulated crash is already a power loss.
+pub(super) fn drawn_nemeses() -> impl Iterator<Item = &'static Nemesis> {
+    NEMESES.iter().copied().filter(|nemesis| {
+        nemesis.runs_on(PlatformKind::Simulator)
+            && ![Nemesis::OVERLOAD, Nemesis::WAIT, Nemesis::POWER].contains(nemesis)
+    })
+}
+
+/// Returns the drawn nemeses that a default campaign lacks.
+pub(super) fn rare_nemeses() -> Vec<&'static Nemesis> {
+    drawn_nemeses().filter(|nemesis| !Nemesis::DEFAULT.contains(nemesis)).collect()
 }
 
 /// Generates a schedule from a random subset of the nemeses in `only`, or of all if it is empty.
@@ -476,15 +486,14 @@ fn draw_schedule(
         Need::SecondCopy => copies > 1,
         Need::Links | Need::OwnDisks => true,
         Need::FiveNodes => nodes >= Wait::MIN_NODES,
-        // Every simulated crash already drops unsynced writes.
         Need::LoopDevices => false,
     };
-    let may_act = |nemesis: &&&'static Nemesis| {
+    let may_act = |nemesis: &&'static Nemesis| {
         let is_asked = only.is_empty() || only.contains(&nemesis.name);
-        is_asked && is_drawn(nemesis) && nemesis.needs.iter().all(|need| has(*need))
+        is_asked && nemesis.needs.iter().all(|need| has(*need))
     };
 
-    let mut nemeses: Vec<&'static Nemesis> = NEMESES.iter().filter(may_act).copied().collect();
+    let mut nemeses: Vec<&'static Nemesis> = drawn_nemeses().filter(may_act).collect();
     rng.shuffle(&mut nemeses);
     nemeses.truncate(rng.between(1, 5) as usize);
 

@@ -15,15 +15,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_campaign::{
-    driver::Stop,
-    fault::{NEMESES, Need},
-};
+use cartwheel_campaign::driver::Stop;
 use cartwheel_protocol::{ReplicationPath, mutants::Mutant};
 use cartwheel_simulator::{Counts, REPLICATION_PATHS};
 use parking_lot::Mutex;
 
-use super::{Failure, Fork, Kind, Played, Scenario, Shares, play};
+use super::{Failure, Fork, Kind, Played, Scenario, Shares, draw::drawn_nemeses, play};
 use crate::simulated_cluster::{Covered, Moments};
 
 /// A batch of seeds to run.
@@ -206,12 +203,10 @@ impl Summary {
     /// Describes the combinations of nemesis and replication path that never occurred, and the
     /// judged shares that are too low. Small batches always have some.
     pub fn uncovered(&self) -> Vec<String> {
-        let nemeses = NEMESES.iter().filter(|nemesis| super::draw::is_drawn(nemesis));
-        let nemeses = nemeses.filter(|nemesis| !nemesis.needs(Need::LoopDevices));
-        let cells = nemeses.flat_map(|nemesis| {
+        let cells = drawn_nemeses().flat_map(|nemesis| {
             let covered = self.covered.get(nemesis.name).copied().unwrap_or_default();
             let empty = REPLICATION_PATHS.iter().zip(covered).filter(|(_, count)| *count == 0);
-            // A zone is destroyed only after all corrupt records have been repaired.
+            // With the usual W = 2, a destroyed zone leaves no fault budget for corruption.
             let empty = empty.filter(|((way, _), _)| {
                 nemesis.name != "zone-destroy" || *way != ReplicationPath::Recovered
             });

@@ -6,7 +6,7 @@
 use std::num::NonZeroU64;
 
 use cartwheel_campaign::{
-    fault::{DiskFull, Fault, Kill, Leave, NEMESES, NodeNumber, Pause, Rejoin, Remove, Wipe},
+    fault::{DiskFull, Fault, Kill, Leave, NEMESES, Need, NodeNumber, Pause, Rejoin, Remove, Wipe},
     schedule::{Planned, Schedule, ScheduleParams},
     workload::Workload,
 };
@@ -15,7 +15,7 @@ use cartwheel_simulator::{Adversary, DiskSpeed, Neighbours, Network, Span};
 
 use super::{
     BucketQuorums, Scenario,
-    draw::{EAGER_BYTES, LARGE_CARTS, SHARED_CHANGES},
+    draw::{EAGER_BYTES, LARGE_CARTS, SHARED_CHANGES, rare_nemeses},
 };
 use crate::simulated_cluster::Reaping;
 
@@ -243,6 +243,39 @@ impl Scenario {
             Planned::new(1_050, 4_000, Fault::from(Kill { node: voter })),
             Planned::new(rng.between(4_000, 5_500), 2_000, Fault::from(Kill { node })),
         ];
+        self
+    }
+
+    /// Corrupts records and changes weights during the faults of one of the rarer nemeses. Repair
+    /// and catch-up are brief, so they would hardly ever coincide with these faults by chance.
+    pub(super) fn with_repairs_during_faults(mut self, rng: &mut Rng) -> Self {
+        self.make_small(rng);
+        let nemesis = *rng.pick(&rare_nemeses()).expect("some nemeses are not in the default");
+        let params = ScheduleParams {
+            nodes: 6,
+            zones: if nemesis.needs(Need::Zones) { 3 } else { 1 },
+            time_limit_ms: 6_000,
+            nemeses: vec![nemesis],
+            fault_every_ms: rng.between(500, 2_000),
+            fault_for_ms: None,
+            may_lose: usize::from(nemesis.costs_disks),
+        };
+        self.schedule = Schedule::generate(self.seed, &params);
+
+        // With W = 3, a key survives a corrupt record in addition to the lost disk.
+        if nemesis.costs_disks && params.zones == 1 {
+            self.cluster.n = 5;
+            self.cluster.other_n = 5;
+        }
+        self.cluster.partitions = 8;
+        self.cluster.anti_entropy_rest_ms = rng.between(100, 500) as u32;
+        self.cluster.network = self.cluster.network.map(|of| Network { lost_ppm: 20_000, ..of });
+        self.cluster.adversary = Some(Adversary {
+            corrupt_ppm: rng.between(5_000, 50_000),
+            reserved_losses: params.may_lose,
+            change_ppm: sometimes(0.6, 30_000, rng),
+            ..Adversary::default()
+        });
         self
     }
 

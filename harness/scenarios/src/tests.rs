@@ -139,6 +139,21 @@ fn seeds_vary_page_bytes_and_tree_depth_and_withhold_messages() {
     assert!(clusters.iter().filter_map(|of| of.adversary).any(|of| of.withhold_ppm > 0));
 }
 
+/// `--must-cover` checks that they really coincide, which takes thousands of seeds.
+#[test]
+fn seeds_corrupt_records_and_change_weights_beside_every_rare_nemesis() {
+    let mut missing = draw::rare_nemeses();
+    for Scenario { cluster, schedule, .. } in (0..5_000).map(Scenario::draw) {
+        if cluster.adversary.is_some_and(|of| of.corrupt_ppm > 0 && of.change_ppm > 0) {
+            missing.retain(|nemesis| !schedule.nemeses().contains(nemesis));
+        }
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no such seed has {missing:?}");
+}
+
 #[test]
 fn many_seeds_store_carts_in_two_buckets_with_pages_of_one_record() {
     // The scenarios that judge clients have default page sizes, and check no liveness.

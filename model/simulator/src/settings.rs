@@ -74,8 +74,10 @@ pub struct Adversary {
     /// soon after a write, which may make it look fit.
     pub unfit_crash_ppm: u64,
     /// The probability that a record is corrupted on a running node soon after it was written. This
-    /// uses the key's whole fault budget, so it cannot be combined with disk losses.
+    /// uses the key's whole fault budget, except for `reserved_losses`.
     pub corrupt_ppm: u64,
+    /// How many copies of each key other faults may destroy, such as a wiped disk.
+    pub reserved_losses: usize,
     /// The probability that a client request triggers a change of the receiving node's weight.
     pub change_ppm: u64,
     /// The probability per gossip period that a node gets random operator commands. They may

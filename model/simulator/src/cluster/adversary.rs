@@ -262,7 +262,8 @@ impl Cluster {
     /// whether it did.
     fn corrupt_record(&mut self, host: usize, key: &RecordKey) -> bool {
         let bucket = self.settings.buckets.iter().find(|bucket| bucket.name == key.key.bucket);
-        let max_lost = bucket.map_or(0, |bucket| usize::from(bucket.w.min(bucket.strict_w)) - 1);
+        let budget = bucket.map_or(0, |bucket| usize::from(bucket.w.min(bucket.strict_w)) - 1);
+        let max_lost = budget.saturating_sub(self.adversary().map_or(0, |of| of.reserved_losses));
         let disk = &mut self.hosts[host].disk;
         let is_on_disk = matches!(disk.record(key), Stored::Found(_)) && disk.is_synced(key);
         if !is_on_disk || !self.ledger.maybe_lose_copy(key, host, max_lost) {
