@@ -91,7 +91,7 @@ impl Scenario {
             8 | 9 => return scenario.with_lagging_owners(&mut rng),
             10 => return scenario.with_full_carts(&mut rng),
             11 => return scenario.with_hot_cart(&mut rng),
-            // This one has no fault budget left for them.
+            // Unlike those above, this returns early because it spends the whole fault budget.
             31 => return scenario.with_repairs_during_faults(&mut rng),
             _ => {}
         }
@@ -455,9 +455,9 @@ fn draw_cluster(n: u8, has_zones: bool, rng: &mut Rng) -> ClusterPlan {
     }
 }
 
-/// Returns the nemeses that the schedules of seeds may include. They are too short for a burst and
-/// the recovery from it, `wait` excludes the disk faults that they and the adversary have, and
-/// every simulated crash is already a power loss.
+/// Returns the nemeses that a seed's schedule may include. A schedule is too short to recover from
+/// `overload`, `wait` excludes other disk faults, and every simulated crash already has the effect
+/// of `power`.
 pub(super) fn drawn_nemeses() -> impl Iterator<Item = &'static Nemesis> {
     NEMESES.iter().copied().filter(|nemesis| {
         nemesis.runs_on(PlatformKind::Simulator)

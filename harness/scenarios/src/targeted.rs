@@ -246,7 +246,7 @@ impl Scenario {
         self
     }
 
-    /// Corrupts records and changes weights during the faults of one of the rarer nemeses. Repair
+    /// Corrupts records and changes weights during the faults of one of [`rare_nemeses`]. Repair
     /// and catch-up are brief, so they would hardly ever coincide with these faults by chance.
     pub(super) fn with_repairs_during_faults(mut self, rng: &mut Rng) -> Self {
         self.make_small(rng);
@@ -254,6 +254,8 @@ impl Scenario {
         let params = ScheduleParams {
             nodes: 6,
             zones: if nemesis.needs(Need::Zones) { 3 } else { 1 },
+            // Too short for a successor to leave again. Amid weight changes, the driver might not
+            // have seen its replacement complete by then.
             time_limit_ms: 6_000,
             nemeses: vec![nemesis],
             fault_every_ms: rng.between(500, 2_000),
@@ -262,11 +264,13 @@ impl Scenario {
         };
         self.schedule = Schedule::generate(self.seed, &params);
 
-        // With W = 3, a key survives a corrupt record in addition to the lost disk.
+        // N = 5 makes W = 3, so a key survives a corrupt record in addition to the lost disk. With
+        // three zones, that quorum would need the one that is gone.
         if nemesis.costs_disks && params.zones == 1 {
             self.cluster.n = 5;
             self.cluster.other_n = 5;
         }
+        // A weight needs partitions to move, and anti-entropy needs lost messages to repair.
         self.cluster.partitions = 8;
         self.cluster.anti_entropy_rest_ms = rng.between(100, 500) as u32;
         self.cluster.network = self.cluster.network.map(|of| Network { lost_ppm: 20_000, ..of });

@@ -139,9 +139,9 @@ fn seeds_vary_page_bytes_and_tree_depth_and_withhold_messages() {
     assert!(clusters.iter().filter_map(|of| of.adversary).any(|of| of.withhold_ppm > 0));
 }
 
-/// `--must-cover` checks that they really coincide, which takes thousands of seeds.
+/// Only `--must-cover` checks that repairs run during the faults, which takes thousands of seeds.
 #[test]
-fn seeds_corrupt_records_and_change_weights_beside_every_rare_nemesis() {
+fn every_rare_nemesis_is_drawn_with_an_adversary_for_records_and_weights() {
     let mut missing = draw::rare_nemeses();
     for Scenario { cluster, schedule, .. } in (0..5_000).map(Scenario::draw) {
         if cluster.adversary.is_some_and(|of| of.corrupt_ppm > 0 && of.change_ppm > 0) {
