@@ -33,6 +33,8 @@ pub use fault_file::FaultFile;
 
 /// The timeout of one survey of the nodes.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the first survey is retried, because a handshake can time out on a busy machine.
+const START_WITHIN: Duration = Duration::from_secs(10);
 /// The pause between two surveys while a node does not respond.
 const SURVEY_EVERY: Duration = Duration::from_millis(200);
 
@@ -84,7 +86,8 @@ impl RunningCluster {
             ready_within,
             stop,
         };
-        cluster.check_ready().await.context("every member must be up at the start")?;
+        let ready = cluster.wait_until_ready(START_WITHIN).await;
+        ready.context("every member must be up at the start")?;
         cluster.update_roster()?;
         Ok(cluster)
     }
@@ -195,6 +198,18 @@ impl RunningCluster {
         Ok(unsettled_placement(&reports))
     }
 
+    /// Surveys the members until all respond. After `within`, returns the last survey's error.
+    async fn wait_until_ready(&self, within: Duration) -> anyhow::Result<()> {
+        let deadline = Instant::now() + within;
+        loop {
+            let checked = self.check_ready().await;
+            if checked.is_ok() || Instant::now() >= deadline {
+                return checked;
+            }
+            tokio::time::sleep(SURVEY_EVERY).await;
+        }
+    }
+
     /// Checks that every member responds.
     async fn check_ready(&self) -> anyhow::Result<()> {
         for NodeReport { row, members } in self.client.survey(SURVEY_TIMEOUT).await? {
@@ -296,14 +311,8 @@ impl Cluster for RunningCluster {
 
     fn ready(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
-            let deadline = Instant::now() + self.ready_within;
-            loop {
-                let checked = self.check_ready().await;
-                if checked.is_ok() || Instant::now() >= deadline {
-                    return checked.context("the cluster is not ready within --quiet-within");
-                }
-                tokio::time::sleep(SURVEY_EVERY).await;
-            }
+            let ready = self.wait_until_ready(self.ready_within).await;
+            ready.context("the cluster is not ready within --quiet-within")
         })
     }
 
