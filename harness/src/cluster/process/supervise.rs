@@ -115,13 +115,26 @@ impl ProcessCluster {
             Job::Restart | Job::Switch(_) => self.check_ready(node, address).await.is_ok(),
             // A run of reap rounds ends with its process.
             Job::Reap { .. } if !self.is_running(node).await => true,
-            Job::Reap { .. } => {
-                let Ok(client) = self.client.connect().await else { return false };
-                let seen = client.reaping_at(&address.to_string(), ANSWER_WITHIN).await.ok();
-                let over = seen.filter(|seen| seen.permille.is_none());
-                let rounds = over.as_ref().map_or(0, |seen| seen.rounds);
-                self.reap_rounds.fetch_add(rounds, Ordering::Relaxed);
-                over.is_some()
+            Job::Reap { .. } => self.poll_reap(node, &address.to_string()).await,
+        }
+    }
+
+    /// Returns whether a node's reap run has ended, and if so, counts its rounds once.
+    async fn poll_reap(&self, node: NodeNumber, address: &str) -> bool {
+        let Ok(client) = self.client.connect().await else { return false };
+        let Ok(seen) = client.reaping_at(address, ANSWER_WITHIN).await else { return false };
+        let has_ended = seen.permille.is_none();
+        if has_ended && self.uncounted_reaps.lock().remove(&node) {
+            self.reap_rounds.fetch_add(seen.rounds, Ordering::Relaxed);
+        }
+        has_ended
+    }
+
+    /// Counts the rounds of the runs that outlasted their turn or their fault.
+    pub(super) async fn count_late_reaps(&self) {
+        for (taker, address) in self.running().await {
+            if self.uncounted_reaps.lock().contains(&taker.slot) {
+                self.poll_reap(taker.slot, &address).await;
             }
         }
     }
@@ -143,7 +156,12 @@ impl ProcessCluster {
             let mut newest = self.reaped_up_to.lock();
             *newest = Some(up_to).max(*newest);
         }
-        matches!(client.reap_at(address, Some(up_to), ANSWER_WITHIN).await, Ok(Ok(())))
+        let response = client.reap_at(address, Some(up_to), ANSWER_WITHIN).await;
+        let has_begun = matches!(response, Ok(Ok(())));
+        if has_begun {
+            self.uncounted_reaps.lock().insert(node);
+        }
+        has_begun
     }
 
     /// The wall clock of the operator who has nodes reap.
