@@ -402,7 +402,7 @@ fn unrepaired_corruption(world: &World) -> Option<String> {
 }
 
 fn unacknowledged_write(world: &World) -> Option<String> {
-    let op = world.pending().find(|op| world.is_at_all_owners(*op))?;
+    let op = world.unacknowledged_write()?;
     Some(format!("Every owner has {op} and no message is in flight, but its client has no reply."))
 }
 

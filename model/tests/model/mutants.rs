@@ -89,6 +89,24 @@ fn a_message_that_is_never_resent_is_missed_only_if_messages_are_lost() {
     }
 }
 
+#[test]
+fn a_lossy_warm_up_does_not_excuse_a_later_missing_acknowledgement() {
+    // The late write follows the warm-up in the same client, or belongs to another.
+    for tasks in [
+        "client: get at n2 quorum 1, put at n2\nbegins-after: c1.1",
+        "client: put at n2\nclient: get at n2 quorum 1\nbegins-after: c2.1",
+    ] {
+        let text = format!(
+            "owners: 2\nfallbacks: 1\nzones: 0 1 1\nspread: zone\nreplica-timeout: 1\n\
+             unreachable: n3\n{tasks}\n"
+        );
+        let preset = Preset::read("late", &text, &[]).expect("a valid preset");
+        let verdict = nearest(&preset.plan, Some(Mutant::LateOwnerIgnored)).verdict;
+        let Verdict::Violated(found) = verdict else { panic!("{tasks}: {verdict:?}") };
+        assert_eq!(found.property, Property::ReplicatedWritesAreAcked, "{tasks}");
+    }
+}
+
 /// The mutant's shortest trace ends at a false acknowledgement. This one goes on to the harm.
 #[test]
 fn a_change_that_is_merged_across_a_gap_loses_an_acknowledged_addition() {

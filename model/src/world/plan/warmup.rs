@@ -20,6 +20,14 @@ impl World {
         }
     }
 
+    /// Whether an operation belongs to a warm-up with unreachable nodes, which loses messages
+    /// without spending a budget.
+    pub(crate) fn is_in_lossy_warm_up(&self, op: Op) -> bool {
+        let plan = &self.setup.plan;
+        !plan.unreachable.is_empty()
+            && plan.begins_after.is_some_and(|last| op.client == last.client && op <= last)
+    }
+
     /// Delivers all messages but those to unreachable nodes, and syncs all disks.
     fn deliver_and_sync_all(&mut self, apply: &mut dyn FnMut(&mut Self, Action)) {
         let unreachable = self.setup.plan.unreachable.clone();
