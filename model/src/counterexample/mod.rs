@@ -178,7 +178,7 @@ pub(crate) fn warm_up_text(steps: &[Step], verbose: bool) -> String {
     if steps.is_empty() {
         return String::new();
     }
-    let heading = "In the warm-up (`begins-after`), where `unreachable` nodes receive nothing:\n";
+    let heading = "In the warm-up (`begins-after`), which loses messages to `unreachable` nodes:\n";
     let steps = steps.iter().zip(1..).map(|(step, number)| step.numbered(number, verbose) + "\n");
     iter::once(heading.to_owned()).chain(steps).collect()
 }

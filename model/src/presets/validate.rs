@@ -140,11 +140,6 @@ fn check_restrictions(budgets: Budgets, lines: Lines<'_>) -> Result<(), ErrorMes
             "may-suspect" => &[Budget::Suspect],
             "reaper" => &[Budget::Reap],
             "bumping" => &[Budget::ViewBump],
-            "unreachable" if lines.with(&["begins-after"]).next().is_none() => {
-                let why = "this applies only to the warm-up, so it needs `begins-after`; to lose \
-                           messages later, use `drop`";
-                return Err(line.wrong(why));
-            }
             _ => continue,
         };
         if restricted.iter().all(|budget| budgets.left(*budget) == 0) {
@@ -327,8 +322,16 @@ fn check_layouts(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
 }
 
 fn check_warm_up(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage> {
-    let Some(op) = plan.begins_after else { return Ok(()) };
-    let why = format!("{op} cannot finish: it waits for another client or an unreachable node");
+    let Some(op) = plan.begins_after else {
+        let why = "this applies only to the warm-up, so it needs `begins-after`; to lose messages \
+                   later, use `drop`";
+        return lines.ensure(plan.unreachable.is_empty(), &["unreachable"], why);
+    };
+
+    let why = format!(
+        "{op} cannot finish: during the warm-up no other client runs, no timeout fires, and \
+         messages to `unreachable` nodes are lost, including responses to a coordinator"
+    );
     // A violation ends the warm-up. That is the core's fault, and the search reports it.
     let world = World::new(plan, None);
     lines.ensure(world.is_over(op) || world.violation().is_some(), &["begins-after"], &why)
