@@ -214,6 +214,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "delta-retry"
         "delta-early-cancel"
         "delta-bound"
+        "delta-self-cancel"
         "delta-reap"
         "delta-corruption"
         "delta-replace"

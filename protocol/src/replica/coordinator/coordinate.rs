@@ -8,6 +8,7 @@
 
 use crate::{
     bucket::Bucket,
+    id::AddId,
     invariants::{debug_invariant, invariant},
     key::RecordKey,
     record::{Record, Stored},
@@ -131,11 +132,10 @@ impl Actors {
                 Ok(Applied { object: object.delete(client_seen), dot: None })
             }
             Operation::Change { cancel, add, .. } => {
-                // Apply cancellations first, so that an add_id in both lists ends up cancelled.
                 let object = object.change(policy, cancel, None);
                 mutant!(CartJoinsContext, let object = object.delete(client_seen));
 
-                let count = new_additions(&object, add).count();
+                let count = new_additions(&before.object, cancel, add).count();
                 mutant!(KnownIdSkipsOthers, let count = if count < add.len() { 0 } else { count });
                 if count == 0 {
                     // A removal takes a dot, so that a replica can tell that it has missed it (V3).
@@ -148,7 +148,7 @@ impl Actors {
                 validate::check_cart(&before.object, &object, count, env.config.max_cart_entries)?;
                 // The additions get consecutive dots, so the actor's counter has no gaps (V2).
                 let mut last = None;
-                let entries = new_additions(&object, add).map(|added| {
+                let entries = new_additions(&before.object, cancel, add).map(|added| {
                     let dot = self.next_dot(env, last.or(before.own));
                     mutant!(AdditionsShareDot, let dot = last.unwrap_or(dot));
                     last = Some(dot);
@@ -156,8 +156,10 @@ impl Actors {
                 });
                 let object = object.change(policy, &[], entries);
                 debug_invariant!(
-                    add.iter().all(|added| object.knows(added.add_id)),
-                    "a change applies all its additions (C1)"
+                    add.iter().all(|added| object.knows(added.add_id)
+                        || cancel.contains(&added.add_id)
+                        || before.object.cancelled().contains(&added.add_id)),
+                    "a change applies all its additions that are not cancelled (C1)"
                 );
                 Ok(Applied { object, dot: last })
             }
@@ -203,12 +205,20 @@ fn delta_of(
     }
 }
 
-/// Returns the additions that need a dot: those whose add_id is neither known to the cart nor
-/// repeated from earlier in the list (C1).
-fn new_additions<'a>(cart: &'a Object, add: &'a [Addition]) -> impl Iterator<Item = &'a Addition> {
+/// Returns the additions that need a dot: those whose add_id is not known to the cart, cancelled by
+/// the same change, or repeated from earlier in the list (C1).
+///
+/// `cart` is the cart before the change. Afterwards, a full list may have displaced a cancelled id
+/// that the other owners still apply when they merge the change.
+fn new_additions<'a>(
+    cart: &'a Object,
+    cancel: &'a [AddId],
+    add: &'a [Addition],
+) -> impl Iterator<Item = &'a Addition> {
     add.iter().enumerate().filter_map(move |(at, added)| {
         let is_repeated = add[..at].iter().any(|earlier| earlier.add_id == added.add_id);
-        (!is_repeated && !cart.knows(added.add_id)).then_some(added)
+        let is_known = cart.knows(added.add_id) || cancel.contains(&added.add_id);
+        (!is_repeated && !is_known).then_some(added)
     })
 }
 
