@@ -195,8 +195,16 @@ impl World {
             repairable.iter().all(is_repaired) && !world.waits_for_a_live_source()
         };
         let mut world = self.with_free_space();
-        let ends = world.reaches(has_ended, Self::repair);
-        (ends || !world.lacks_a_view()).then_some(ends)
+        // Catch-up reads its sources one after another, and may need every owner.
+        for _ in 0..self.setup.plan.owners {
+            if world.reaches(has_ended, Self::repair) {
+                return Some(true);
+            }
+            if world.lacks_a_view() {
+                return None;
+            }
+        }
+        Some(false)
     }
 
     /// Whether a node is still catching up although all of its possible sources are intact.
