@@ -149,11 +149,10 @@ impl Setup {
         let mut before = ' ';
         while let Some(at) = rest.find(['n', 'i']) {
             let is_run = rest[at..].starts_with('i');
-            let radix = if is_run { 16 } else { 10 };
-            let is_digit = |letter: &char| letter.is_digit(radix);
-            let end = at + 1 + rest[at + 1..].chars().take_while(is_digit).count();
+            let end = at + 1 + rest[at + 1..].chars().take_while(char::is_ascii_hexdigit).count();
             let begins = !rest[..at].chars().next_back().unwrap_or(before).is_alphanumeric();
-            let number = u64::from_str_radix(&rest[at + 1..end], radix).ok().filter(|_| begins);
+            let is_word = begins && !rest[end..].starts_with(char::is_alphanumeric);
+            let number = u64::from_str_radix(&rest[at + 1..end], 16).ok().filter(|_| is_word);
             let position = number.and_then(|number| {
                 let node = NodeId(if is_run { number / 16 } else { number });
                 self.nodes.binary_search(&node).ok()
@@ -281,6 +280,13 @@ mod tests {
         let [first, _, last] = setup.nodes[..] else { panic!("there are three") };
         let text = format!("{first}→{last} in flight {}", Incarnation(last.0 * 16 + 2));
         assert_eq!(setup.renamed(&text), "n1→n3 in flight i32");
+    }
+
+    #[test]
+    fn hexadecimal_ids_are_renamed_and_words_are_not() {
+        let mut setup = Setup::new(&WorldPlan::new(2, 0, Kind::Register), None);
+        setup.nodes = [NodeId(0xa), NodeId(0xe)].into();
+        assert_eq!(setup.renamed("na names a new owner, ne"), "n1 names a new owner, n2");
     }
 
     #[test]
