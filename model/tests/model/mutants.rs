@@ -90,16 +90,16 @@ fn a_message_that_is_never_resent_is_missed_only_if_messages_are_lost() {
 }
 
 #[test]
-fn a_lossy_warm_up_does_not_excuse_a_later_missing_acknowledgement() {
-    // The late write follows the warm-up in the same client, or belongs to another.
+fn a_warm_up_excuses_only_the_acknowledgements_that_it_loses() {
+    // The write follows the warm-up, belongs to another client, or has a reachable coordinator.
     for tasks in [
-        "client: get at n2 quorum 1, put at n2\nbegins-after: c1.1",
-        "client: put at n2\nclient: get at n2 quorum 1\nbegins-after: c2.1",
+        "client: get at n2 quorum 1, put at n2\nbegins-after: c1.1\nunreachable: n2",
+        "client: put at n2\nclient: get at n2 quorum 1\nbegins-after: c2.1\nunreachable: n2",
+        "client: put at n1\nbegins-after: c1.1\nunreachable: n4\noutsiders: 1\npartitions: 4\n\
+         key-owners: n1 n3\nzones: 0 0 1 0\nsuspects: n1 n3",
     ] {
-        let text = format!(
-            "owners: 2\nfallbacks: 1\nzones: 0 1 1\nspread: zone\nreplica-timeout: 1\n\
-             unreachable: n3\n{tasks}\n"
-        );
+        let cluster = "owners: 2\nfallbacks: 1\nzones: 0 1 1\nspread: zone\nreplica-timeout: 1";
+        let text = format!("{cluster}\n{tasks}\n");
         let preset = Preset::read("late", &text, &[]).expect("a valid preset");
         let verdict = nearest(&preset.plan, Some(Mutant::LateOwnerIgnored)).verdict;
         let Verdict::Violated(found) = verdict else { panic!("{tasks}: {verdict:?}") };

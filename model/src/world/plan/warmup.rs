@@ -20,11 +20,12 @@ impl World {
         }
     }
 
-    /// Whether an operation belongs to a warm-up with unreachable nodes, which loses messages
-    /// without spending a budget.
-    pub(crate) fn is_in_lossy_warm_up(&self, op: Op) -> bool {
+    /// Whether a pending operation was sent to an unreachable node during the warm-up. The
+    /// responses to that node were lost without spending a budget.
+    pub(crate) fn lost_responses_in_warm_up(&self, op: Op) -> bool {
         let plan = &self.setup.plan;
-        !plan.unreachable.is_empty()
+        let mut attempts = self.clients[usize::from(op.client)].attempts.iter();
+        attempts.any(|attempt| attempt.step == op.step && plan.unreachable.contains(&attempt.host))
             && plan.begins_after.is_some_and(|last| op.client == last.client && op <= last)
     }
 
