@@ -296,8 +296,8 @@ fn check_layouts(plan: &WorldPlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
 
     let has_finished = past.iter().any(|decree| decree.commands.is_none());
     let has_strict = plan.clients.iter().any(|script| script.tasks.iter().any(|task| task.strict));
-    let why = "strict requests rely on `finish` waiting for the owners, so no node may start behind \
-               it; lower `decreed`";
+    let why = "strict requests rely on `finish` waiting for the owners, so no node may start \
+               behind it; lower `decreed`";
     lines.ensure(plan.behind.is_empty() || !has_finished || !has_strict, &["behind"], why)?;
 
     let keys = [
