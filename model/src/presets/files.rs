@@ -190,6 +190,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "cart-retry"
         "cart-context"
         "cart-bound"
+        "cart-bound-hint"
         "full-cart"
         "full-cart-forward"
         "cart-clients"

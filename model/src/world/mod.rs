@@ -458,7 +458,7 @@ impl World {
         let turn = self.turn(at, cause);
         let mut last_input = None;
         if let Cause::Message(packet) = cause
-            && self.cancels_here_alone(at, &packet.message, &turn)
+            && self.races_forgotten_cancel(at, &packet.message, &turn)
         {
             self.mark_dirty();
         }

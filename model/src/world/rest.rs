@@ -2,7 +2,8 @@
 //! have converged.
 
 use cartwheel_protocol::{
-    Carried, Content, Message, Sum, Timer, TreeId,
+    Content, Message, Sum, Timer, TreeId,
+    bucket::Bucket,
     id::AddId,
     key::RecordKey,
     object::{Entry, Object},
@@ -47,19 +48,37 @@ impl World {
             && !self.has_hints()
     }
 
-    /// Whether a cart's change removes an entry that its coordinator has not seen, by an id that is
-    /// too old for a full list. The coordinator keeps that entry until repair (rules V3, C1).
-    pub(super) fn cancels_here_alone(&self, at: usize, message: &Message, turn: &Turn) -> bool {
-        let Some(Content::Write { key, carried, .. }) = message.content() else { return false };
-        let Carried { object: written, base: Some(base), .. } = carried else { return false };
-        let key = RecordKey { partition: message.partition(), key: key.clone() };
-        let records = [&self.hosts[at], &turn.host].map(|host| host.disk.cell(&key)?.record());
-        let [Some(before), Some(after)] = records else { return false };
-        before.object.entries().iter().any(|(dot, entry)| {
-            let add_id = AddId(id_of(entry));
-            !base.covers(*dot)
-                && written.cancelled().contains(&add_id)
-                && !after.object.knows(add_id)
+    /// Whether a message may make the owners diverge until a repair, because a cancelled id is too
+    /// old for a full list (rules V3, C1). Either the addition arrives after its cancellation, or
+    /// it is removed here by a sender that has not seen it.
+    pub(super) fn races_forgotten_cancel(&self, at: usize, message: &Message, turn: &Turn) -> bool {
+        // No preset has enough tasks to fill a list of the default size.
+        if self.setup.bucket.cancelled_bound >= Bucket::CANCELLED_BOUND {
+            return false;
+        }
+        let Some((_, copies)) = message.copies(self.setup.nodes[at]) else { return false };
+        let base = match message.content() {
+            Some(Content::Write { carried, .. }) => carried.base,
+            Some(_) | None => None,
+        };
+
+        self.setup.keys.iter().any(|key| {
+            let before = stored_object(&self.hosts[at], key);
+            let after = stored_object(&turn.host, key);
+            let arrives_late = |(dot, entry): &(Dot, Entry)| {
+                let add_id = AddId(id_of(entry));
+                !before.seen().covers(*dot)
+                    && self.ghost.is_cancelled(add_id)
+                    && self.ghost.may_be_evicted(add_id)
+            };
+            let is_removed_unseen = |(dot, entry): &(Dot, Entry)| {
+                let add_id = AddId(id_of(entry));
+                let mut cancelling = copies.iter().filter(|of| of.cancelled().contains(&add_id));
+                !after.knows(add_id)
+                    && cancelling.any(|copy| !base.unwrap_or(copy.seen()).covers(*dot))
+            };
+            after.entries().iter().any(arrives_late)
+                || before.entries().iter().any(is_removed_unseen)
         })
     }
 
@@ -124,17 +143,15 @@ impl World {
     /// Whether every two owners with complete and equal trees read the same object for a key.
     fn trees_reflect(&self, key: &RecordKey) -> bool {
         let newest = self.newest();
-        let object = |host: &Host| -> Object {
-            let record = host.disk.cell(key).and_then(|cell| cell.record());
-            record.map(|record| record.object.clone()).unwrap_or_default()
-        };
         let hosts = self.hosts().enumerate().filter(|(at, _)| self.setup.owns_in(*at, newest, key));
         let intact = hosts.filter(|(_, host)| host.disk.is_intact());
         let complete = intact.filter_map(|(_, host)| Some((complete_trees(host, key)?, host)));
         let owners: Vec<_> = complete.collect();
         owners.windows(2).all(|pair| {
             let [(one, first), (other, second)] = pair else { return true };
-            one.is_empty() || one != other || object(first) == object(second)
+            one.is_empty()
+                || one != other
+                || stored_object(first, key) == stored_object(second, key)
         })
     }
 
@@ -172,6 +189,12 @@ impl World {
             && self.hosts().all(rests)
             && !self.hosts().any(is_purging)
     }
+}
+
+/// Returns a node's object of a key, which is empty if there is no readable record.
+fn stored_object(host: &Host, key: &RecordKey) -> Object {
+    let record = host.disk.cell(key).and_then(|cell| cell.record());
+    record.map(|record| record.object.clone()).unwrap_or_default()
 }
 
 fn is_purging(host: &Host) -> bool {
