@@ -25,25 +25,30 @@ pub struct Reservation {
 /// There is no free port or file descriptor, or the loopback interface is down.
 pub fn reserve() -> io::Result<(SocketAddr, Reservation)> {
     rlimit::increase_nofile_limit(u64::MAX)?;
-    let peer = bind_free_port()?;
+    let peer = bind_free_port(false)?;
     peer.listen(1)?;
-    let holder = bind_free_port()?;
+    // gVisor ignores `SO_REUSEADDR` after the bind. With it before the bind, macOS could choose a
+    // port that is already reserved.
+    let holder = bind_free_port(cfg!(target_os = "linux"))?;
     holder.set_reuse_address(true)?;
     holder.connect(&peer.local_addr()?)?;
     let address = holder.local_addr()?.as_socket().expect("it is an IPv4 socket");
     Ok((address, Reservation { _peer: peer, _holder: holder }))
 }
 
-/// Binds without `SO_REUSEADDR`, with which macOS could choose a port that is reserved.
-fn bind_free_port() -> io::Result<Socket> {
+fn bind_free_port(reuses_address: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(reuses_address)?;
     socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into())?;
     Ok(socket)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::{TcpListener, TcpStream};
+    use std::{
+        collections::BTreeMap,
+        net::{TcpListener, TcpStream},
+    };
 
     use super::*;
 
@@ -64,9 +69,11 @@ mod tests {
     }
 
     #[test]
-    fn reservations_exceed_a_low_limit_of_open_files() -> io::Result<()> {
+    fn reservations_are_unique_and_exceed_a_low_limit_of_open_files() -> io::Result<()> {
         let (_, hard) = rlimit::Resource::NOFILE.get()?;
         rlimit::Resource::NOFILE.set(256, hard)?;
-        (0..200).map(|_| reserve()).collect::<io::Result<Vec<_>>>().map(drop)
+        let reserved = (0..400).map(|_| reserve()).collect::<io::Result<BTreeMap<_, _>>>()?;
+        assert_eq!(reserved.len(), 400);
+        Ok(())
     }
 }

@@ -30,7 +30,12 @@ pub(crate) fn dirty_pages(file: &File) -> io::Result<u64> {
 pub(crate) fn probe(dir: &Path) -> io::Result<()> {
     use std::io::Write as _;
 
-    use rustix::fs::{Mode, OFlags, open};
+    use rustix::fs::{Mode, OFlags, open, statfs};
+
+    const BTRFS_SUPER_MAGIC: u32 = 0x9123_683e;
+    if statfs(dir)?.f_type as u32 == BTRFS_SUPER_MAGIC {
+        return Err(io::Error::other("btrfs dirties durable pages when it defragments a file"));
+    }
 
     let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
     let mut file = File::from(open(dir, flags, Mode::RUSR | Mode::WUSR)?);
