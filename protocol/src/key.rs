@@ -1,7 +1,7 @@
 //! Keys and the fixed partitions that they hash into (paper §4.2 and §6.2, strategy 3).
 
 use alloc::sync::Arc;
-use core::fmt;
+use core::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
@@ -173,6 +173,14 @@ impl TryFrom<u32> for Partitions {
 
     fn try_from(count: u32) -> Result<Self, Self::Error> {
         Self::new(count).ok_or("the number of partitions is not a power of two")
+    }
+}
+
+impl FromStr for Partitions {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().ok().and_then(Self::new).ok_or("expected a power of two from 1 to 65536")
     }
 }
 

@@ -32,6 +32,7 @@ use cartwheel_campaign::{
     progress::say,
 };
 use cartwheel_checker::Verdict;
+use cartwheel_protocol::key::Partitions;
 
 use self::{
     args::Platform,
@@ -77,6 +78,7 @@ fn run_one(
     say(&format!("seed {seed}"));
 
     let plan = spec.plan(seed)?;
+    let spec = &spec.with_partitions_for(&plan.schedule);
     spec.rate_notice().inspect(|notice| say(notice));
     spec.http_notice().inspect(|notice| say(notice));
     let refused = |why: anyhow::Error| BadArguments(format!("{why:#}"));
@@ -140,6 +142,7 @@ async fn run_on_processes(
     let audits_commits = spec.why_not_audited().is_none() && spec.args.binary.is_none();
     let cluster_spec = ClusterSpec {
         new_binary: Some(builds.own.path().to_owned()),
+        partitions: spec.args.partitions.unwrap_or(Partitions::DEFAULT),
         zones: spec.zones.into(),
         zone_latency: plan.zone_latency.clone(),
         buckets: ClusterSpec::buckets_of(plan.workload),

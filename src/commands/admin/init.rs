@@ -57,7 +57,7 @@ pub(crate) struct Args {
         value_parser = value_parser!(u16).range(1..=Layout::MAX_MEMBERS as i64))]
     expect: Option<u16>,
     /// Number of partitions, a power of two; it can never change [default: 1024]
-    #[arg(long, value_name = "N", value_parser = parse_partitions)]
+    #[arg(long, value_name = "N")]
     partitions: Option<Partitions>,
     /// What W counts in the built-in buckets [default: zone with 3 or more zones, else node]
     #[arg(long, value_parser = ["node", "zone"])]
@@ -101,11 +101,6 @@ impl Args {
         let spread = self.spread.as_deref()?;
         Some(if spread == "zone" { Spread::Zone } else { Spread::Node })
     }
-}
-
-fn parse_partitions(text: &str) -> Result<Partitions, String> {
-    let partitions = text.parse().ok().and_then(Partitions::new);
-    partitions.ok_or_else(|| format!("expected a power of two from 1 to {}", Partitions::MAX))
 }
 
 /// Bootstraps a cluster.

@@ -65,6 +65,13 @@ impl Typed {
         self.given.iter().any(|given| given == flag)
     }
 
+    /// Adds a flag to every command that repeats the campaign.
+    pub(super) fn push(&mut self, flag: &str, value: String) {
+        let words = [flag.to_owned(), value];
+        self.beside_schedule.extend(words.clone());
+        self.words.extend(words);
+    }
+
     /// Returns a copy whose command lacks these flags, each of which takes one value.
     pub(super) fn without(&self, flags: &[&str]) -> Self {
         let mut typed = self.clone();

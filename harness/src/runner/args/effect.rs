@@ -20,6 +20,12 @@ impl CampaignSpec {
             let allowed = format!("0 to {}, the number of clients", self.args.concurrency);
             return Err(BadArguments::field("--pinned-clients", pinned, allowed));
         }
+        if let Some(partitions) = self.args.partitions
+            && partitions.count() < self.nodes.into()
+        {
+            let allowed = format!("at least {}, so that every node stores data", self.nodes);
+            return Err(BadArguments::field("--partitions", partitions.count(), allowed));
+        }
         if self.zones > self.nodes {
             let allowed = format!("1 to {}, the number of nodes", self.nodes);
             return Err(BadArguments::field("--zones", self.zones, allowed));
@@ -36,7 +42,9 @@ impl CampaignSpec {
             ("--fault-every", Platform::Running(running)) if running.faults.is_empty() => {
                 Some("a running cluster has no faults without --faults")
             }
-            ("--binary" | "--network", Platform::Simulator) => Some("it needs --on processes"),
+            ("--binary" | "--network" | "--partitions", Platform::Simulator) => {
+                Some("it needs --on processes")
+            }
             ("--keep-data", Platform::Simulator) if self.args.seeds.is_none() => {
                 Some("simulated nodes have no files")
             }

@@ -10,12 +10,12 @@ use cartwheel_campaign::{
     workload::Workload,
 };
 use cartwheel_environment::ZoneLatency;
-use cartwheel_protocol::bucket::Spread;
+use cartwheel_protocol::{bucket::Spread, key::Partitions};
 use cartwheel_scenarios::SeedRange;
 use clap::Args;
 
 use super::{
-    BadArguments, CampaignSpec, MAX_NODES, MAX_ZONES, command::Typed,
+    BadArguments, CampaignSpec, MAX_NODES, MAX_ZONES, command::Typed, partitions,
     platform::flags::PlatformFlags, rate, zones,
 };
 
@@ -125,6 +125,9 @@ pub struct CampaignArgs {
         value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_NODES)),
         help_heading = "Cluster")]
     nodes: u16,
+    /// Number of partitions of the ring
+    #[arg(long, help = partitions::help(), value_name = "N", help_heading = "Cluster")]
+    pub partitions: Option<Partitions>,
     /// Number of zones, to which the nodes are assigned round-robin
     #[arg(long, default_value_t = 1, value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=i64::from(MAX_ZONES)),
@@ -210,7 +213,8 @@ pub struct CampaignArgs {
     /// Write quorum of sloppy writes [default: the bucket's]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=3), help_heading = "Workload")]
     w: Option<u8>,
-    /// How long the cluster may take to converge, and how long a slow workload may be extended
+    /// How long the cluster may take to converge, and how long the workload may be extended for
+    /// slow clients or for layout changes
     #[arg(long, default_value = "60s", value_name = "DURATION",
         value_parser = duration_in("1s", "1h"), help_heading = "Slow machines")]
     pub quiet_within: Duration,

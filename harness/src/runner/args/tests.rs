@@ -351,3 +351,27 @@ fn commits_are_slow_for_half_of_the_snapshots_unless_that_could_fail_writes() {
         assert_eq!(plan(flags, 1).slow_commits_from_ms(), None, "{flags}");
     }
 }
+
+#[test]
+fn layout_changes_of_a_small_local_cluster_default_to_few_partitions_and_reruns_keep_them() {
+    for (words, expected) in [
+        ("", None),
+        ("--nemesis membership", Some(64)),
+        ("--nemesis wipe --nodes 10 --network kernel", Some(64)),
+        ("--nemesis membership --nodes 11", None),
+        ("--nemesis membership --on simulator", None),
+        ("--nemesis membership --partitions 1024", Some(1_024)),
+    ] {
+        let spec = resolve(words).expect(words);
+        let spec = spec.with_partitions_for(&spec.plan(1).expect(words).schedule);
+        assert_eq!(spec.args.partitions.map(|it| it.count()), expected, "{words}");
+        for rerun in [spec.command(1), spec.flags_beside_schedule().join(" ")] {
+            let flags = rerun.trim_start_matches("cartwheel campaign");
+            assert_eq!(resolve(flags).expect(flags).args.partitions, spec.args.partitions);
+        }
+        assert!(!spec.on_simulator().command(1).contains("--partitions"));
+    }
+    for rest in ["48", "4", "64 --on simulator", "64 --against db:1", "64 --target etcd.toml"] {
+        assert!(refusal(&format!("--partitions {rest}")).contains("--partitions"), "{rest}");
+    }
+}
