@@ -5,6 +5,7 @@ use std::{
     collections::BTreeMap,
     fs::File,
     io::{self, BufWriter},
+    ops::Range,
     path::Path,
     time::Duration,
 };
@@ -17,7 +18,13 @@ use cartwheel_checker::{
 };
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::fault::{Fault, NodeNumber};
+use crate::{
+    cluster_api::LayoutChange,
+    fault::{Fault, NodeNumber},
+};
+
+/// The distance within which a write counts as [near](Recorder::has_write_near) an instant.
+const NEAR: Duration = Duration::from_secs(1);
 
 /// Records the history and keeps the summary that the driver needs. Shared by all clients.
 #[derive(Debug)]
@@ -35,6 +42,8 @@ struct Log {
     now: Duration,
     carts: BTreeMap<String, Additions>,
     acknowledged: u64,
+    /// The periods that are near an acknowledged write, in order and without overlaps.
+    near_writes: Vec<Range<Duration>>,
     attempted_reads: u64,
     successful_reads: u64,
     /// The faults that took effect, by their number in the schedule.
@@ -180,6 +189,7 @@ impl Recorder {
             now: Duration::ZERO,
             carts: BTreeMap::new(),
             acknowledged: 0,
+            near_writes: Vec::new(),
             attempted_reads: 0,
             successful_reads: 0,
             faults: BTreeMap::new(),
@@ -320,6 +330,19 @@ impl Recorder {
         self.log().faults.entry(id).and_modify(|interval| interval.to = Some(now));
     }
 
+    /// Moves the end of fault `id` to that of the layout changes that it began. This is for the
+    /// report, and records no event, which the availability checker would take for an excuse.
+    pub fn end_fault_with(&self, id: usize, changes: &[LayoutChange]) {
+        let mut log = self.log();
+        let Some(interval) = log.faults.get_mut(&id) else { return };
+        // A removed node stays down until its fault ends, however quick the change is.
+        let kills = !interval.fault.condition().killed.is_empty();
+        let earliest = if kills { interval.to } else { Some(interval.from) };
+        interval.to = earliest.and_then(|earliest| {
+            changes.iter().try_fold(earliest, |to, change| Some(to.max(change.ended?)))
+        });
+    }
+
     /// Whether fault `id` has taken effect and has not ended.
     pub fn is_fault_active(&self, id: usize) -> bool {
         self.log().faults.get(&id).is_some_and(|interval| interval.to.is_none())
@@ -354,6 +377,11 @@ impl Recorder {
     /// The number of additions, or of writes to registers, that have been acknowledged so far.
     pub fn acknowledged(&self) -> u64 {
         self.log().acknowledged
+    }
+
+    /// Whether a write of any workload was acknowledged within a second of `at`.
+    pub fn has_write_near(&self, at: Duration) -> bool {
+        self.log().near_writes.iter().any(|period| period.contains(&at))
     }
 
     /// Whether reads have been attempted, and none has succeeded.
@@ -415,6 +443,12 @@ impl Log {
         if event.f == "read" {
             self.attempted_reads += u64::from(event.event_type == EventType::Invoke);
             self.successful_reads += u64::from(event.event_type == EventType::Ok);
+        } else if event.event_type == EventType::Ok {
+            let from = now.saturating_sub(NEAR);
+            match self.near_writes.last_mut() {
+                Some(period) if from <= period.end => period.end = now + NEAR,
+                _ => self.near_writes.push(from..now + NEAR),
+            }
         }
         let appended = match &mut self.sink {
             Sink::File(writer) => {
@@ -573,5 +607,19 @@ mod tests {
         assert!(!recorder.kept("c")[0].has_converged);
         recorder.quiet_point(now, true);
         assert!(recorder.kept("c")[0].has_converged);
+    }
+
+    #[test]
+    fn only_acknowledged_writes_count_as_near() {
+        let at = Duration::from_millis;
+        let recorder = Recorder::in_memory();
+        let client = Invocation::by(0);
+        recorder.ok(at(2_500), &client, add("a"));
+        recorder.ok(at(3_500), &client, add("b"));
+        recorder.ok(at(6_000), &client, read(Some(Vec::new())));
+        recorder.failed(at(7_000), &client, add("c"), "timeout", false);
+        recorder.ok(at(9_500), &client, add("d"));
+        let near = (0..12).filter(|second| recorder.has_write_near(at(second * 1_000)));
+        assert_eq!(Vec::from_iter(near), [2, 3, 4, 9, 10]);
     }
 }

@@ -34,6 +34,19 @@ impl Progress {
         Self { bar, length, next_line: LINE_EVERY }
     }
 
+    /// Raises the expected duration to `length`, unless it is longer already.
+    pub fn extend_to(&mut self, length: Duration) {
+        self.length = self.length.max(length);
+        if let Some(bar) = &self.bar {
+            bar.set_length(self.length.as_secs());
+        }
+    }
+
+    /// Makes the next call of [`Progress::at`] show its message, even without a terminal.
+    pub fn show_next(&mut self) {
+        self.next_line = Duration::ZERO;
+    }
+
     /// Shows how much time has passed, with a message.
     pub fn at(&mut self, passed: Duration, message: impl FnOnce() -> String) {
         let seconds = passed.min(self.length).as_secs();

@@ -8,7 +8,7 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::{AdditionTraces, Check, Judged, LOW_DISK, Results},
+    driver::{AdditionTraces, Check, Cutovers, Judged, LOW_DISK, Results},
     fault::{Nemesis, PlatformKind},
     progress::say,
 };
@@ -91,6 +91,7 @@ impl Summary {
             audit::explain(found, &mut summary.diagnosis);
         }
 
+        summary.facts.extend(ending.cutovers.filter(|it| it.count > 0).map(cutovers));
         summary.note_excuses(&totals.not_judged, &writable);
         let untested = check.never_succeeded();
         if !untested.is_empty() {
@@ -331,6 +332,12 @@ fn over_http(history: &History) -> Option<Row> {
     (attempted > 0).then(|| {
         ("over HTTP", format!("{operations}, of which {} succeeded", percent(ok, attempted)))
     })
+}
+
+/// Reports how many layout changes took effect, and how many of them met a write.
+fn cutovers(Cutovers { count, near_write_count }: Cutovers) -> Row {
+    let changes = counted(count, "layout change");
+    ("cutovers", format!("{changes} took effect, {near_write_count} within a second of a write"))
 }
 
 /// Reports how many additions the nodes merged into shared changes.

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use cartwheel_campaign::{
     cluster_api::Cluster,
-    driver::{Campaign, CampaignPlan, Gate, LOW_DISK, Run},
+    driver::{Campaign, CampaignPlan, Gate, LOW_DISK, Phase, Run},
     history::Recorder,
     progress::Progress,
     workload::Workload,
@@ -33,12 +33,12 @@ pub(super) async fn drive(
     let disk = context.nodes_disk();
     let mut progress = Progress::new(plan.time_limit);
     let began = cluster.now();
-    let gate = Gate::default();
+    let gate = Gate::live();
     let campaign = Campaign { cluster, plan, recorder, stop, gate: &gate, epoch };
     let mut run = Box::pin(stall::record_during(cluster, recorder, disk, campaign.drive()));
 
     let mut shows = tokio::time::interval(SHOW_EVERY);
-    let mut is_final = false;
+    let mut phase = gate.phase();
     let mut last_shown = began;
     let mut clocks = Clocks::read();
     let mut clock_step = Duration::ZERO;
@@ -47,14 +47,18 @@ pub(super) async fn drive(
             run = &mut run => break run,
             _ = shows.tick() => {
                 clock_step = clock_step.max(clocks.advance(Clocks::read()));
-                let passed = cluster.now().saturating_sub(began + gate.paused_for());
-                if passed < plan.time_limit && !stop.is_requested() {
+                let is_new = std::mem::replace(&mut phase, gate.phase()) != phase;
+                if phase != Phase::Released {
+                    let passed = cluster.now() - began;
+                    progress.extend_to(passed.max(plan.time_limit + gate.paused_for()));
+                    if is_new {
+                        progress.show_next();
+                    }
                     progress.at(passed, || {
                         let since = std::mem::replace(&mut last_shown, cluster.now());
-                        progress_line(recorder, plan.workload, since)
+                        progress_line(recorder, plan.workload, phase, since)
                     });
-                } else if !is_final {
-                    is_final = true;
+                } else if is_new {
                     progress.part("healing the faults, waiting for convergence, final reads");
                 }
             }
@@ -76,16 +80,22 @@ pub(super) async fn drive(
     run
 }
 
-/// Describes the progress: the acknowledged writes, and the faults active after `since`.
-fn progress_line(recorder: &Recorder, workload: Workload, since: Duration) -> String {
+/// Describes the progress: the acknowledged writes, and the faults active after `since` or
+/// what the schedule waits for.
+fn progress_line(recorder: &Recorder, workload: Workload, phase: Phase, since: Duration) -> String {
     let faults = recorder.faults().into_iter();
     let recent = faults.filter(|interval| interval.to.is_none_or(|to| to > since));
     let mut labels: Vec<_> = recent.map(|interval| interval.fault.label()).collect();
     labels.sort_unstable();
     labels.dedup();
-    let faults = if labels.is_empty() { "no faults".to_owned() } else { labels.join(", ") };
+    let activity = match phase {
+        Phase::Paused => "clients paused until the replicas converge",
+        Phase::Outlasting => "clients working until layout changes and reaping finish",
+        Phase::Scheduled | Phase::Released if labels.is_empty() => "no faults",
+        Phase::Scheduled | Phase::Released => &labels.join(", "),
+    };
     let acknowledged = counted(recorder.acknowledged(), workload.acknowledged_noun());
-    format!("{acknowledged} acknowledged; {faults}")
+    format!("{acknowledged} acknowledged; {activity}")
 }
 
 /// The time since 1970.
@@ -129,9 +139,11 @@ mod tests {
         recorder.fault_began(0, Kill { node: NodeNumber(1) }.into(), at(1));
         recorder.fault_began(1, Pause { node: NodeNumber(2) }.into(), at(2));
         recorder.fault_ended(0, at(3));
-        let line = |since| progress_line(&recorder, Workload::Cart, at(since));
+        let line = |since| progress_line(&recorder, Workload::Cart, Phase::Scheduled, at(since));
         assert_eq!(line(0), "0 additions acknowledged; kill n2, pause n3");
         assert_eq!(line(5), "0 additions acknowledged; pause n3");
+        let paused = progress_line(&recorder, Workload::Cart, Phase::Paused, at(0));
+        assert!(paused.contains("clients paused"), "{paused}");
     }
 
     #[test]

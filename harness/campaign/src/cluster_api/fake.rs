@@ -11,8 +11,11 @@ use cartwheel_checker::cart::Item;
 use futures::future::LocalBoxFuture;
 
 use crate::{
-    cluster_api::{Action, AtomicAction, Call, CallError, CallResponse, Cluster, LocalCopy},
+    cluster_api::{
+        Action, AtomicAction, Call, CallError, CallResponse, Cluster, LayoutChange, LocalCopy,
+    },
     fault::{Fault, NodeNumber},
+    history::Recorder,
 };
 
 /// The bugs of a fake cluster; none by default.
@@ -44,6 +47,9 @@ pub(crate) struct Flaws {
     pub(crate) black_box: bool,
     /// The cluster never settles.
     pub(crate) unsettled: bool,
+    /// A membership change completes only after this many writes in all, or when the driver waits
+    /// for the cluster to settle. Its cutover is observed only in the first case.
+    pub(crate) changes_after_writes: Option<u64>,
     /// A register forgets siblings: the last write wins.
     pub(crate) last_write_wins: bool,
     /// Every compare-and-set fails without an effect.
@@ -76,6 +82,8 @@ pub(crate) struct FakeCluster {
     /// Membership changes that are not completed yet.
     changing: Cell<u64>,
     changed: Cell<u64>,
+    cutover: Cell<Option<Duration>>,
+    pub(crate) snapshots: Cell<usize>,
     /// The number of disks lost since the cluster was last settled.
     lost: Cell<usize>,
     pub(crate) max_lost: Cell<usize>,
@@ -97,6 +105,8 @@ impl FakeCluster {
             begun: Cell::new(0),
             changing: Cell::new(0),
             changed: Cell::new(0),
+            cutover: Cell::new(None),
+            snapshots: Cell::new(0),
             lost: Cell::new(0),
             max_lost: Cell::new(0),
             asked: RefCell::default(),
@@ -286,6 +296,11 @@ impl Cluster for FakeCluster {
 
     fn poll(&self) -> LocalBoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
+            match self.flaws.changes_after_writes {
+                Some(writes) if self.writes.get() < writes => return Ok(()),
+                Some(_) if self.changing.get() > 0 => self.cutover.set(Some(self.now())),
+                _ => {}
+            }
             let never = self.flaws.unsettled;
             self.changed.set(self.changed.get() + self.changing.take() * u64::from(!never));
             Ok(())
@@ -298,6 +313,9 @@ impl Cluster for FakeCluster {
         _tell: &'a mut dyn FnMut(&[String]),
     ) -> LocalBoxFuture<'a, Vec<String>> {
         Box::pin(async move {
+            if self.flaws.changes_after_writes.is_some() {
+                self.changing.set(0);
+            }
             if self.changing.get() > 0 || self.flaws.unsettled {
                 return vec!["a change is in progress".to_owned()];
             }
@@ -328,6 +346,24 @@ impl Cluster for FakeCluster {
     ) -> LocalBoxFuture<'a, anyhow::Result<Vec<NodeNumber>>> {
         let count = if self.flaws.black_box { usize::MAX } else { OWNERS };
         Box::pin(async move { Ok(self.members.borrow().iter().copied().take(count).collect()) })
+    }
+
+    fn is_changing(&self) -> LocalBoxFuture<'_, bool> {
+        Box::pin(async { self.changing.get() > 0 })
+    }
+
+    fn layout_changes(&self) -> Option<Vec<LayoutChange>> {
+        self.flaws.changes_after_writes?;
+        let cutover = self.cutover.get();
+        Some(vec![LayoutChange { cutover, ended: cutover }; self.begun.get()])
+    }
+
+    fn is_audited(&self) -> bool {
+        self.flaws.changes_after_writes.is_some()
+    }
+
+    fn snapshot<'a>(&'a self, _: &'a Recorder) -> LocalBoxFuture<'a, ()> {
+        Box::pin(async { self.snapshots.set(self.snapshots.get() + 1) })
     }
 
     fn is_black_box(&self) -> bool {

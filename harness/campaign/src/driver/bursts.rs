@@ -57,7 +57,7 @@ impl<'a> Bursts<'a> {
         Self { campaign, shared, next_process: Cell::new(FIRST_BURST_PROCESS) }
     }
 
-    /// Sends bursts until the time limit, and carries out the injector's orders.
+    /// Sends bursts until the workload ends, and carries out the injector's orders.
     pub(super) async fn run(&self, orders: UnboundedReceiver<Order>) {
         // Only the built-in cart type has shared changes.
         if self.campaign.plan.workload == Workload::Cart {
@@ -91,10 +91,10 @@ impl<'a> Bursts<'a> {
     }
 
     async fn occasional(&self) {
-        let Campaign { cluster, plan, gate, .. } = *self.campaign;
+        let Campaign { cluster, plan, .. } = *self.campaign;
         let Some(every) = plan.burst_every else { return };
         let mut rng = Rng::of(plan.seed, STREAM);
-        let goes_on = |at| at < self.shared.began + plan.time_limit + gate.paused_for();
+        let goes_on = |at| !self.campaign.is_over(self.shared.began, at);
         let next = |_| {
             let cart = self.shared.carts.for_additions(BURST_SIZE.into(), &mut rng);
             (cart, rng.chance(plan.mix.strict))
@@ -128,7 +128,7 @@ impl<'a> Bursts<'a> {
             if !goes_on(due) {
                 return None;
             }
-            stop.unless(cluster.sleep_until(due)).await?;
+            self.campaign.idle_until(due).await?;
             stop.unless(gate.opened()).await?;
             let now = cluster.now();
             goes_on(now).then(|| {

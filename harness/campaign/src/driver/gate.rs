@@ -1,5 +1,5 @@
 //! The gate that clients pass before each operation. It closes at quiet points, which also pauses
-//! the campaign's clock.
+//! the campaign's clock. In a live campaign, it also tells the clients when to exit.
 
 use std::{
     cell::{Cell, RefCell},
@@ -8,9 +8,15 @@ use std::{
 
 use futures::channel::oneshot::{self, Sender};
 
-/// Pauses the clients on behalf of the nemesis.
+use crate::driver::Stop;
+
+/// Pauses the clients on behalf of the nemesis. By default they exit at the time limit, as the
+/// simulator's saved scenarios expect.
 #[derive(Debug, Default)]
 pub struct Gate {
+    /// The signal with which the injector ends the workload, if the time limit does not.
+    release: Option<Stop>,
+    is_outlasting: Cell<bool>,
     is_shut: Cell<bool>,
     /// The number of operations in flight.
     in_flight: Cell<usize>,
@@ -22,7 +28,47 @@ pub struct Gate {
     lag: Cell<Duration>,
 }
 
+/// What the clients of a live campaign are doing.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Phase {
+    /// They work while the schedule runs.
+    Scheduled,
+    /// They work while the schedule waits for layout changes and reap runs.
+    Outlasting,
+    /// They wait at a quiet point.
+    Paused,
+    /// The workload is over.
+    Released,
+}
+
 impl Gate {
+    /// Creates the gate of a live campaign, whose clients work until the injector releases them.
+    pub fn live() -> Self {
+        Self { release: Some(Stop::default()), ..Self::default() }
+    }
+
+    /// Returns what the clients are doing.
+    pub fn phase(&self) -> Phase {
+        if self.release().is_some_and(Stop::is_requested) {
+            Phase::Released
+        } else if self.is_shut() {
+            Phase::Paused
+        } else if self.is_outlasting.get() {
+            Phase::Outlasting
+        } else {
+            Phase::Scheduled
+        }
+    }
+
+    /// Returns the signal that ends the workload; `None` if the time limit ends it.
+    pub(super) fn release(&self) -> Option<&Stop> {
+        self.release.as_ref()
+    }
+
+    pub(super) fn set_outlasting(&self, is_outlasting: bool) {
+        self.is_outlasting.set(is_outlasting);
+    }
+
     /// Whether clients have to wait.
     pub(super) fn is_shut(&self) -> bool {
         self.is_shut.get()

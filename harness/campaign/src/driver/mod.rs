@@ -35,9 +35,10 @@ use futures::{
 };
 
 pub use bursts::FIRST_BURST_PROCESS;
+pub use evidence::Cutovers;
 pub use final_phase::{FinalPhase, PROBE_CART};
 pub use final_reads::LOW_DISK;
-pub use gate::Gate;
+pub use gate::{Gate, Phase};
 pub use operations::PlannedOperation;
 pub use plan::{CampaignPlan, DEFAULT_REPAIR_INTERVAL, majority};
 pub use results::{AdditionTraces, Against, Check, Results, Totals, TraceStep};
@@ -93,6 +94,8 @@ pub struct Run {
     pub faults: BTreeMap<&'static str, u64>,
     /// The number of completed membership changes, by name.
     pub completed: BTreeMap<&'static str, u64>,
+    /// See [`Ending::cutovers`].
+    pub cutovers: Option<Cutovers>,
     /// The number of quiet points that were reached.
     pub quiet_points: u64,
     /// Whether clients attempted reads before the final phase, and none succeeded.
@@ -119,6 +122,7 @@ impl Run {
         Self {
             faults,
             completed,
+            cutovers: None,
             quiet_points: 0,
             have_all_reads_failed: false,
             final_phase,
@@ -194,11 +198,19 @@ impl Campaign<'_> {
             final_phase.missing.extend(registers.missing_evidence());
         }
 
+        let changes = self.cluster.layout_changes();
+        if let Some(changes) = &changes {
+            for (id, caused) in injected.changes {
+                self.recorder.end_fault_with(id, &changes[caused]);
+            }
+        }
+
         let completed = self.cluster.completed();
         let quiet_points = injected.quiet_points;
         Run {
             faults: injected.faults,
             completed,
+            cutovers: changes.map(|changes| Cutovers::count(&changes, self.recorder)),
             quiet_points,
             have_all_reads_failed,
             final_phase,
@@ -221,6 +233,23 @@ impl Campaign<'_> {
             gate.add_lag(now - due() + POLL_EVERY, plan.quiet_within);
         }
         due()
+    }
+
+    /// Whether a client exits instead of beginning an operation at the time `at`.
+    pub(super) fn is_over(&self, began: Duration, at: Duration) -> bool {
+        match self.gate.release() {
+            Some(release) => release.is_requested(),
+            None => at >= self.due(began, self.plan.time_limit, at),
+        }
+    }
+
+    /// Lets a client sleep until `at`. Returns `None` if it is stopped or released first.
+    pub(super) async fn idle_until(&self, at: Duration) -> Option<()> {
+        let sleep = self.stop.unless(self.cluster.sleep_until(at));
+        match self.gate.release() {
+            Some(release) => release.unless(sleep).await?,
+            None => sleep.await,
+        }
     }
 
     async fn shared_additions(&self) -> Option<u64> {

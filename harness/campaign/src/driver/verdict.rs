@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
     audit::Audit,
-    driver::{CampaignPlan, Check, Run, SlaResults, Totals, evidence},
+    driver::{CampaignPlan, Check, Cutovers, Run, SlaResults, Totals, evidence},
     history::{History, Recorder},
     workload::Workload,
 };
@@ -83,6 +83,9 @@ pub struct Ending {
     /// The number of faults that took effect, by nemesis name. The events also show the others.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_faults: Option<BTreeMap<String, u64>>,
+    /// The layout changes that took effect, on a live cluster that the harness started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cutovers: Option<Cutovers>,
     /// Whether the nodes were real processes.
     #[serde(rename = "live?", skip_serializing_if = "std::ops::Not::not")]
     pub is_live: bool,
@@ -174,7 +177,13 @@ impl Ending {
             sla = None;
             missing.push("the SLA was not judged, because the wall clock stepped".to_owned());
         }
-        Self { missing_evidence: missing, clock_step_s: run.clock_step_s, sla, ..Self::default() }
+        Self {
+            missing_evidence: missing,
+            clock_step_s: run.clock_step_s,
+            sla,
+            cutovers: run.cutovers,
+            ..Self::default()
+        }
     }
 
     /// Records the last event of a history.

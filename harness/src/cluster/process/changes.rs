@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cartwheel_campaign::fault::NodeNumber;
+use cartwheel_campaign::{cluster_api::LayoutChange, fault::NodeNumber};
 use cartwheel_client::{
     NodeId,
     members::{Command, Members, NewChange, StagedChange},
@@ -25,6 +25,8 @@ const NEW_ID_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub struct Changes {
     pending: Vec<Change>,
+    /// The progress of every counted change, including the completed ones.
+    progress: Vec<LayoutChange>,
     completed: BTreeMap<&'static str, u64>,
     /// The nodes that are replaced with `--accept-loss`.
     lost: BTreeSet<NodeId>,
@@ -50,6 +52,8 @@ struct Change {
     accept_loss: bool,
     /// The name under which its completion is counted.
     counts_as: Option<&'static str>,
+    /// Its index in [`Changes::progress`], if it is counted.
+    progress: Option<usize>,
     /// Whether the node that the change makes a member stages it by itself.
     is_of_node: bool,
     /// The last attempt to stage it.
@@ -99,6 +103,22 @@ impl<'a> NewestView<'a> {
         self.0.view.as_ref().is_some_and(|view| view.settled.contains(&id))
     }
 
+    /// Whether the current layout includes a change. A drain or the next change may be under way.
+    fn has_cut_over(self, change: &Change) -> bool {
+        let Some(view) = &self.0.view else { return false };
+        if let Command::Join(new) | Command::Replace { new, .. } = &change.change {
+            view.voters.contains(&new.id.0)
+        } else if let Command::Leave(node) | Command::Remove(node) = &change.change {
+            !view.voters.contains(&node.0) && !self.lists(node.0)
+        } else if let Command::Weight(node, weight) = &change.change {
+            self.is_settled(change.id)
+                && !self.is_on_its_way(change.id)
+                && self.0.row(node.0).is_some_and(|row| row.weight == Some(*weight))
+        } else {
+            false
+        }
+    }
+
     /// Whether a change needs no more waiting: it is fulfilled, or its member is gone.
     fn is_over(self, change: &NewChange) -> bool {
         let has_gone = matches!(
@@ -129,7 +149,12 @@ impl Changes {
     fn add(&mut self, change: Command, counts_as: Option<&'static str>, is_of_node: bool) {
         let accept_loss =
             matches!(&change, Command::Replace { old, .. } if self.lost.contains(old));
+        let progress = counts_as.and(Some(self.progress.len()));
+        if progress.is_some() {
+            self.progress.push(LayoutChange::default());
+        }
         self.pending.push(Change {
+            progress,
             change,
             accept_loss,
             id: Uuid::new_v4().as_u128(),
@@ -184,6 +209,24 @@ impl Changes {
             format!("not yet {name}: {}{why}", change.change)
         };
         self.pending.iter().map(sentence).collect()
+    }
+
+    /// The progress of every change that moves data, in the order in which they began.
+    pub fn progress(&self) -> &[LayoutChange] {
+        &self.progress
+    }
+
+    /// Notes the changes that have taken effect or are complete at the cluster's time `now`.
+    pub fn note_progress(&mut self, view: NewestView<'_>, now: Duration) {
+        for change in &self.pending {
+            let Some(index) = change.progress else { continue };
+            if view.has_cut_over(change) {
+                self.progress[index].cutover.get_or_insert(now);
+            }
+            if view.is_over(&change.to_stage()) {
+                self.progress[index].ended = Some(now);
+            }
+        }
     }
 
     /// Removes the completed changes, and returns the changes that are to be staged now. `runs`
@@ -280,7 +323,7 @@ mod tests {
         members::{Command, Member, MemberStatus, Members, ViewSeen},
     };
 
-    use super::{Changes, NEW_ID_AFTER, NewestView, NodeRun, STAGE_EVERY};
+    use super::{Changes, LayoutChange, NEW_ID_AFTER, NewestView, NodeRun, STAGE_EVERY};
 
     /// Layout `layout` with these members, and those that drain.
     fn report(layout: u64, members: &[u64], draining: &[u64]) -> Members {
@@ -410,5 +453,20 @@ mod tests {
         assert_eq!(staged(&mut changes, &report(2, &[1], &[2]), later), [], "it drains");
         assert_eq!(staged(&mut changes, &report(3, &[1], &[]), later), []);
         assert_eq!(changes.completed()["leaves-completed"], 1);
+    }
+
+    #[test]
+    fn a_leave_cuts_over_before_its_drain_ends_and_an_unchanged_weight_never_does() {
+        let mut changes = Changes::default();
+        changes.begin(Command::Leave(NodeId(2)), Some("leaves-completed"));
+        changes.begin(Command::Weight(NodeId(1), 1), Some("weights-completed"));
+        let mut joint = report(1, &[1, 2], &[2]);
+        joint.view.as_mut().expect("a view").voters = vec![1, 2];
+        for (second, members) in (0..).zip([joint, report(2, &[1], &[2]), report(3, &[1], &[])]) {
+            changes.note_progress(NewestView(&members), Duration::from_secs(second));
+        }
+        let [cutover, ended] = [1, 2].map(|second| Some(Duration::from_secs(second)));
+        assert_eq!(changes.progress()[0], LayoutChange { cutover, ended });
+        assert_eq!(changes.progress()[1].cutover, None);
     }
 }

@@ -204,6 +204,7 @@ impl ProcessCluster {
         self.roster.set_members(|node| view.lists(node));
         let running = self.running().await;
         let runs = |taker: NodeRun| running.iter().any(|(known, _)| *known == taker);
+        self.changes().note_progress(view, self.now());
         let due = self.changes().due(view, Instant::now(), runs);
         for change in due {
             let id = change.id;

@@ -53,6 +53,8 @@ pub(crate) struct History {
     /// The completed operations of clients that use the HTTP API.
     pub(super) over_http: Counts,
     pub(super) faults: Faults,
+    /// The start and end of each quiet point, during which the clients were paused.
+    pub(super) pauses_ns: Vec<[i64; 2]>,
 }
 
 /// Counts of operations.
@@ -115,13 +117,17 @@ impl History {
         let mut history = Self { staleness: Staleness::new(lost), ..Self::default() };
         let mut open = Open::default();
         let mut gaps = WriteGaps::default();
+        let mut paused_ns = None;
         for event in events {
             if let Some(setup) = Setup::from_event(&event) {
                 history.availability.concurrency = setup.concurrency;
                 history.availability.timeout = setup.timeout_ms.map(Duration::from_millis);
             }
             if event.process == Process::nemesis() {
-                if event.f == "quiet" && event.value.name() != Some("begins") {
+                if event.f == "quiet" && event.value.name() == Some("begins") {
+                    paused_ns = Some(event.time);
+                } else if event.f == "quiet" {
+                    history.pauses_ns.extend(paused_ns.take().map(|from_ns| [from_ns, event.time]));
                     history.availability.resumed_ns = event.time;
                 }
                 history.faults.observe(event);

@@ -39,6 +39,8 @@ pub(crate) struct Timeline {
     anomalies_ns: Vec<i64>,
     /// The period in which the audit delayed commits.
     slow_commits_ns: Option<[i64; 2]>,
+    /// The periods in which the clients were paused.
+    pauses_ns: Vec<[i64; 2]>,
 }
 
 impl Timeline {
@@ -50,7 +52,13 @@ impl Timeline {
         slow_commits_ns: Option<[i64; 2]>,
     ) -> Self {
         let columns = history.columns.smoothed();
-        Self { seconds: columns.seconds(), columns: columns.all, anomalies_ns, slow_commits_ns }
+        Self {
+            seconds: columns.seconds(),
+            columns: columns.all,
+            anomalies_ns,
+            slow_commits_ns,
+            pauses_ns: history.pauses_ns.clone(),
+        }
     }
 
     /// Draws a lane for each node, one for the network, and one for anomalies if there are any.
@@ -247,15 +255,16 @@ impl Timeline {
         )
     }
 
-    /// Shades the period of slow commits and the anomalies, as the background of a chart.
+    /// Shades the slow commits, the pauses and the anomalies, as the background of a chart.
     fn shading(&self) -> String {
         let mut svg = self.anomalies("anomaly shade", 0.0, HEIGHT);
-        if let Some(period) = self.slow_commits_ns {
+        let slow = self.slow_commits_ns.iter().map(|period| ("slow", period));
+        for (class, period) in slow.chain(self.pauses_ns.iter().map(|period| ("quiet", period))) {
             let [x, right] = period.map(|ns| self.x(ns as f64 / 1e9));
             let width = right - x;
             let _ = write!(
                 svg,
-                r#"<rect class="slow shade" x="{x:.1}" width="{width:.1}" height="{HEIGHT}"/>"#
+                r#"<rect class="{class} shade" x="{x:.1}" width="{width:.1}" height="{HEIGHT}"/>"#
             );
         }
         svg
@@ -263,7 +272,10 @@ impl Timeline {
 
     fn shading_keys(&self) -> impl Iterator<Item = (&str, &str)> {
         let slow = self.slow_commits_ns.map(|_| ("slow shade", "commits delayed by the audit"));
-        slow.into_iter().chain(self.has_anomalies().then_some(("anomaly shade", "anomalies")))
+        let paused = self.pauses_ns.first().map(|_| ("quiet shade", "clients paused"));
+        slow.into_iter()
+            .chain(paused)
+            .chain(self.has_anomalies().then_some(("anomaly shade", "anomalies")))
     }
 
     fn has_anomalies(&self) -> bool {
@@ -380,6 +392,7 @@ mod tests {
     use std::time::Duration;
 
     use cartwheel_campaign::fault::Kill;
+    use cartwheel_checker::Event;
 
     use super::*;
 
@@ -393,6 +406,7 @@ mod tests {
         let faults: Vec<_> = (0..36_000).step_by(3).map(kill).collect();
         let timeline = Timeline {
             slow_commits_ns: None,
+            pauses_ns: vec![],
             seconds: 36_000.0,
             columns: vec![],
             anomalies_ns: vec![],
@@ -402,5 +416,15 @@ mod tests {
         assert_eq!(height, ROW);
         let bars = svg.matches(r#"<rect class="kill""#).count();
         assert!((300..=360).contains(&bars), "{bars} bars");
+    }
+
+    #[test]
+    fn a_quiet_point_is_shaded_from_its_start_to_its_end() {
+        let quiet =
+            |value, second: i64| Event::nemesis("quiet", value).at(0, second * 1_000_000_000);
+        let history = History::new([quiet("begins", 1), quiet("reached", 3)], &[]);
+        let timeline = Timeline { seconds: 4.0, ..Timeline::new(&history, vec![], None) };
+        assert!(timeline.shading().contains(r#""quiet shade" x="331.0" width="526.0""#));
+        assert!(timeline.shading_keys().any(|(_, text)| text == "clients paused"));
     }
 }

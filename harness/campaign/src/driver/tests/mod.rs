@@ -1,5 +1,6 @@
 //! Driver tests against the fake cluster, with and without injected bugs.
 
+mod cutover;
 mod final_phase;
 
 use std::time::Duration;
@@ -84,7 +85,7 @@ async fn campaign_of(cluster: &FakeCluster, plan: CampaignPlan, stop: &Stop) -> 
         has_registers: false,
     };
     let recorder = recorder(&plan, Some(quorums));
-    let gate = Gate::default();
+    let gate = Gate::live();
     let epoch = Duration::from_secs(1_700_000_000);
     let campaign = Campaign { cluster, plan: &plan, recorder: &recorder, stop, gate: &gate, epoch };
     let run = campaign.drive().await;
