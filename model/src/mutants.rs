@@ -105,6 +105,7 @@ pub const CAUGHT: &[Caught] = &[
         Property::HintedHandoffCompletes,
     ),
     caught(Mutant::RemovedNodeDiscards, "drain", Property::AcknowledgedIsDurable),
+    caught(Mutant::CutoverTrustsCatchUp, "ring-join", Property::AcknowledgedIsDurable),
     caught(Mutant::DrainedBeforeCounted, "leave-during-handoff", Property::DrainedNodesAreEmpty),
     caught(Mutant::BarrierSkipsHints, "barrier-hint", Property::BarriersCoverEarlierWrites),
     caught(Mutant::BarrierIgnoresAcks, "barrier-hint", Property::BarriersCoverEarlierWrites),

@@ -201,6 +201,9 @@ mutants! {
     ExchangeWithFallbacks = "exchange-with-fallbacks" of "H3",
     /// A removed node discards its records instead of handing them off.
     RemovedNodeDiscards = "removed-node-discards" of "H3",
+    /// A layout change relies on catch-up alone: writes skip the new owners, and a former owner
+    /// discards its records instead of handing them off.
+    CutoverTrustsCatchUp = "cutover-trusts-catch-up" of "H3",
     /// A removed node reports that it has drained before it has counted all its partitions.
     DrainedBeforeCounted = "drained-before-counted" of "H3",
     /// A retransmitted offer carries its objects.
