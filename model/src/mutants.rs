@@ -34,6 +34,7 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::RemovalTakesNoDot, "delta-early-cancel", Property::AcksMatchDisk),
     caught(Mutant::PutOverwritesLocal, "siblings", Property::AcknowledgedIsDurable),
     caught(Mutant::CartJoinsContext, "cart-context", Property::AcknowledgedIsDurable),
+    caught(Mutant::ContextCoversUnread, "unread-value", Property::ResponsesMatchStorage),
     caught(Mutant::RepairOverwrites, "repair", Property::AcksMatchDisk),
     caught(Mutant::LastWriteWins, "siblings", Property::AcksMatchDisk),
     caught(Mutant::HighestIdWins, "last-write-times", Property::AcksMatchDisk),

@@ -85,6 +85,8 @@ mutants! {
     PutOverwritesLocal = "put-overwrites-local" of "V4",
     /// A cart operation joins the client's context into `seen`.
     CartJoinsContext = "cart-joins-context" of "V4",
+    /// A read's context also covers the writes that its coordinator stored during the read.
+    ContextCoversUnread = "context-covers-unread" of "V4",
     /// Read repair overwrites the local object instead of merging.
     RepairOverwrites = "repair-overwrites" of "V5",
     /// A merge picks one of the two objects and discards the other.

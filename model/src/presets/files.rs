@@ -134,6 +134,7 @@ const SUBJECTS: &[Subject] = subjects! {
     "vector-clocks": "Dots, siblings, contexts and deletes" [
         "restart"
         "siblings"
+        "unread-value"
         "foreign-context"
         "delete"
         "replaced"
@@ -341,6 +342,7 @@ const SUBJECTS: &[Subject] = subjects! {
     "crossings": "Background work meets a waiting hint and one fault" [
         "removal-on-full-disk"
         "reap-beside-hint"
+        "reap-two-partitions"
         "barrier-after-restart"
     ]
     "membership": "Gossip, and Paxos on ring layouts" [

@@ -225,13 +225,17 @@ impl Draft<'_> {
         }
 
         if members > owners && self.chance(25) {
-            let partitions = *self.rng.pick(&[2, 4]);
+            let partitions = if keys > 2 { 4 } else { *self.rng.pick(&[2, 4]) };
             self.line("partitions", partitions);
             // The owners of consecutive keys are one node apart, as on a classic ring.
             let of_key = |key| (key..key + owners).map(|at| node(at % members)).collect::<Vec<_>>();
-            let lists: Vec<String> =
-                (0..keys).map(|key| of_key(key % partitions).join(" ")).collect();
+            let lists: Vec<String> = (0..keys).map(|key| of_key(key).join(" ")).collect();
             self.maybe(70, "key-owners", |_| lists.join(", "));
+        } else if keys == 2 && owners <= 2 && self.chance(30) {
+            // The keys have the same owners, in different partitions.
+            let list = (0..owners.min(members)).map(node).collect::<Vec<_>>().join(" ");
+            self.line("partitions", 4);
+            self.line("key-owners", format!("{list}, {list}"));
         }
 
         if self.chance(15) {
