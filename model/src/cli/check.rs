@@ -12,7 +12,7 @@ use std::{
 use cartwheel_protocol::mutants::{HAS_MUTANTS, Mutant, coverage};
 
 use super::{
-    Check, Error, Outcome, StatesLine,
+    Check, Error, Outcome, StatesLine, bounded,
     drawn::{self, Batch},
     mutant_named,
     pool::{RunEvent, explore_all},
@@ -100,7 +100,7 @@ impl Check {
         names
     }
 
-    /// Whether it explores the presets of this crate as they are, and drawn ones as well.
+    /// Whether it explores the presets of this crate as they are, and generated ones as well.
     fn is_suite(&self) -> bool {
         let changes =
             self.mutant.is_some() || self.steps.is_some() || !self.all_settings().is_empty();
@@ -224,6 +224,9 @@ pub(super) fn check_presets(check: &Check, out: &mut dyn Write) -> Result<Outcom
         writeln!(out)?;
         let mut found = variants::explore(check, &mut worst, out)?;
         if found.is_none() {
+            found = bounded::explore_enumerated(check, None, &mut worst, out)?;
+        }
+        if found.is_none() {
             found = drawn::explore(check, Batch { seed, count: drawn::SUITE_COUNT }, None, out)?;
         }
         if let Some(violation) = found {
@@ -262,6 +265,23 @@ fn verdict(check: &Check, worst: Outcome, ticks: &Ticks, is_violated: bool) -> &
         Outcome::Violated => "a check is vacuous",
         Outcome::Incomplete => "incomplete",
     }
+}
+
+/// Writes the verdict on a batch of generated presets, given the violation that it found.
+pub(super) fn conclude_batch(
+    violation: Option<String>,
+    mutant: Option<Mutant>,
+    out: &mut dyn Write,
+) -> io::Result<Outcome> {
+    let (verdict, outcome) = match (&violation, mutant) {
+        (Some(_), Some(_)) => ("the mutant is caught", Outcome::Holds),
+        (None, Some(_)) => ("the mutant is not caught", Outcome::Violated),
+        (Some(_), None) => ("a property is violated", Outcome::Violated),
+        (None, None) => ("no violation found", Outcome::Holds),
+    };
+    writeln!(out, "{verdict}")?;
+    violation.iter().try_for_each(|line| writeln!(out, "{line}"))?;
+    Ok(outcome)
 }
 
 /// Writes what the table row leaves out: witnesses, the limit reached, or the counterexample.
@@ -336,19 +356,18 @@ pub fn write_counterexample(
         let paragraph = "This preset fails on purpose.".split(' ').chain(words);
         writeln!(out, "{}\n", wrap(paragraph, ""))?;
     }
-    writeln!(out, "In the browser: {program} {}", explore_command(scenario))?;
+    writeln!(out, "In the browser: {program} explore {}", scenario_arguments(scenario))?;
     writeln!(out, "                http://127.0.0.1:3000{}", found.address())
 }
 
-/// The subcommand that serves a scenario in the Explorer.
-fn explore_command(scenario: &Scenario) -> String {
+/// The arguments that select a scenario in `check` or `explore`.
+pub(super) fn scenario_arguments(scenario: &Scenario) -> String {
     let settings = scenario.preset.settings.iter().map(|setting| {
         let quote = if setting.contains(' ') { "'" } else { "" };
         format!(" --set {quote}{setting}{quote}")
     });
     let mutant = scenario.mutant.map(|mutant| format!(" --mutant {mutant}"));
-    let begin = format!("explore {}", scenario.preset.name);
-    settings.chain(mutant).fold(begin, |command, part| command + &part)
+    settings.chain(mutant).fold(scenario.preset.name.clone(), |command, part| command + &part)
 }
 
 /// Saves a counterexample as replay, JSON and diagram.

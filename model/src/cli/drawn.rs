@@ -13,7 +13,12 @@ use std::{
 
 use cartwheel_protocol::mutants::{self, Mutant};
 
-use super::{Check, Error, Outcome, check::write_details, mutant_named, pool::in_parallel};
+use super::{
+    Check, Error, Outcome,
+    check::{conclude_batch, write_details},
+    mutant_named,
+    pool::in_parallel,
+};
 use crate::{
     counterexample::replay::Scenario,
     explore::{Limits, Report, Verdict, random_walks, shortest},
@@ -31,7 +36,7 @@ const SHRINKING_STEPS: u64 = 15_000;
 const SEARCHED_STATES: u64 = 200_000;
 
 /// The number of drawn presets in a plain `check`.
-pub(super) const SUITE_COUNT: u64 = 3_000;
+pub(super) const SUITE_COUNT: u64 = 1_000;
 
 /// The drawn presets with these numbers.
 #[derive(Clone, Copy, Debug)]
@@ -64,15 +69,7 @@ pub(super) fn check_drawn(
     let mutant = check.mutant.as_deref().map(mutant_named).transpose()?;
     mutants::require(mutant)?;
     let violation = explore(check, batch, mutant, out)?;
-    let (verdict, outcome) = match (&violation, mutant) {
-        (Some(_), Some(_)) => ("the mutant is caught", Outcome::Holds),
-        (None, Some(_)) => ("the mutant is not caught", Outcome::Violated),
-        (Some(_), None) => ("a property is violated", Outcome::Violated),
-        (None, None) => ("no violation found", Outcome::Holds),
-    };
-    writeln!(out, "{verdict}")?;
-    violation.iter().try_for_each(|line| writeln!(out, "{line}"))?;
-    Ok(outcome)
+    Ok(conclude_batch(violation, mutant, out)?)
 }
 
 /// Explores a batch until a preset violates a property. That one is shrunk, saved and told, and a

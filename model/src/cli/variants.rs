@@ -1,21 +1,10 @@
 //! Variants of the small presets, each with one more fault, one tighter limit or no reductions.
 //! They find bugs that lie just outside what a preset's author had in mind.
 
-use std::{
-    io::{self, Write},
-    time::Instant,
-};
+use std::io::{self, Write};
 
-use super::{
-    Check, Outcome,
-    check::write_details,
-    pool::{RunEvent, explore_all},
-};
-use crate::{
-    counterexample::replay::Scenario,
-    explore::{MEMORY_LIMIT, TIME_LIMIT, Verdict},
-    presets::Preset,
-};
+use super::{Check, Outcome, bounded};
+use crate::{counterexample::replay::Scenario, presets::Preset};
 
 /// The largest number of states of presets that are varied.
 const MAX_VARIED_STATES: u64 = 5_000;
@@ -85,43 +74,13 @@ pub fn fast_variants() -> Vec<(Preset, u64)> {
     all.map(|scenario| (scenario.preset, MAX_STATES)).collect()
 }
 
-/// Explores the variants until one violates a property. A sentence says which. `worst` becomes
-/// incomplete if the limit of memory or time cuts one short.
+/// [Explores](bounded::explore) the variants.
 pub(super) fn explore(
     check: &Check,
     worst: &mut Outcome,
     out: &mut dyn Write,
 ) -> io::Result<Option<String>> {
-    let begun = Instant::now();
     let scenarios = variants(if check.fast { MAX_VARIED_STATES_FAST } else { MAX_VARIED_STATES });
     writeln!(out, "\nVariants of small presets, each with one line changed: {}", scenarios.len())?;
-    out.flush()?;
-
-    let limited = Check { max_states: check.max_states.min(MAX_STATES), ..check.clone() };
-    let mut states = 0;
-    let mut cut = 0;
-    let mut violation = None;
-    explore_all(&limited, &scenarios, |event| {
-        let RunEvent::Done { at, report } = event else { return Ok(()) };
-        states += report.states;
-        match &report.verdict {
-            Verdict::Complete => {}
-            Verdict::Incomplete(limit) => {
-                cut += 1;
-                if [MEMORY_LIMIT, TIME_LIMIT].contains(limit) && *worst == Outcome::Holds {
-                    *worst = Outcome::Incomplete;
-                    write_details(check, &scenarios[at], &report, out)?;
-                }
-            }
-            Verdict::Violated(found) => {
-                write_details(check, &scenarios[at], &report, out)?;
-                violation.get_or_insert_with(|| found.summary(&scenarios[at]));
-            }
-        }
-        Ok(())
-    })?;
-
-    let ended = if violation.is_some() { "one fails" } else { "no violation" };
-    writeln!(out, "{:.1?}, {states} states, {ended}; {cut} were cut short", begun.elapsed())?;
-    Ok(violation)
+    bounded::explore(check, &scenarios, MAX_STATES, worst, out)
 }

@@ -14,11 +14,12 @@
 //! `docs/reference/presets.md` documents the format. The files in `model/presets`, which has a
 //! directory for each [`Subject`], must pass, and those in `model/examples` fail on purpose. Both
 //! are compiled into the binary, while most of `crossings` and the nightly subject `fault-pairs`
-//! are generated. `check` also accepts the path of any other file, and [`drawn`] generates random
-//! presets.
+//! are generated. `check` also accepts the path of any other file. [`drawn`] generates random
+//! presets, and [`enumerated`] lists all of the smallest ones.
 
 mod crossings;
 pub mod drawn;
+pub mod enumerated;
 mod fault_pairs;
 mod files;
 mod read;
@@ -53,7 +54,7 @@ pub struct Preset {
     idle: Vec<Budget>,
     /// The budgets from the command line, which even a drawn preset must spend.
     requested: Vec<Budget>,
-    /// Whether it was generated at random, so that it may have useless budgets and tasks.
+    /// Whether it was drawn or enumerated, so that it may have useless budgets and tasks.
     is_drawn: bool,
     /// The property that it violates on purpose, if it is an example.
     pub expects: Option<Property>,
@@ -82,6 +83,10 @@ static ALL: LazyLock<Vec<Preset>> = LazyLock::new(|| {
 });
 static NIGHTLY: LazyLock<Vec<Preset>> = LazyLock::new(|| {
     fault_pairs::texts().map(|(name, text)| read_built_in(&name, &text)).collect()
+});
+static ENUMERATED: LazyLock<Vec<Preset>> = LazyLock::new(|| {
+    let texts = (1..).zip(enumerated::texts());
+    texts.map(|(at, text)| read_built_in(&format!("{}{at}", enumerated::PREFIX), &text)).collect()
 });
 static EXAMPLES: LazyLock<Vec<Preset>> = LazyLock::new(|| {
     files::EXAMPLES.iter().map(|file| read_built_in(file.name, file.text)).collect()
@@ -116,12 +121,20 @@ impl Preset {
         &EXAMPLES
     }
 
+    /// The [`enumerated`] presets. All properties must hold in them.
+    pub fn enumerated() -> &'static [Self] {
+        &ENUMERATED
+    }
+
     fn built_in() -> impl Iterator<Item = &'static Self> {
         Self::all().iter().chain(Self::nightly()).chain(Self::examples())
     }
 
     /// The built-in preset or example of that name.
     pub fn named(name: &str) -> Option<&'static Self> {
+        if name.starts_with(enumerated::PREFIX) {
+            return Self::enumerated().iter().find(|preset| preset.name == name);
+        }
         Self::built_in().find(|preset| preset.name == name)
     }
 
@@ -144,8 +157,8 @@ impl Preset {
         let preset = Self::read(name, text, settings)?;
         // If the warm-up of a built-in preset no longer finishes, the search must show the core's
         // bug.
-        let was_explored =
-            settings.is_empty() && Self::named(name).is_some_and(|it| it.states.is_some());
+        let was_explored = settings.is_empty()
+            && Self::named(name).is_some_and(|it| it.states.is_some() || it.is_enumerated());
         validate::validate(&preset.plan, &read::lines(text, settings)?, was_explored)?;
         Ok(preset)
     }
@@ -249,6 +262,11 @@ impl Preset {
         Subject::of(&self.name).is_some_and(|subject| subject.name == Subject::CROSSINGS)
     }
 
+    /// Whether it is one of the [`enumerated`] presets.
+    pub fn is_enumerated(&self) -> bool {
+        self.name.starts_with(enumerated::PREFIX)
+    }
+
     /// Whether it is small enough for every test run.
     pub fn is_quick(&self) -> bool {
         self.states.is_some_and(|states| states <= MAX_QUICK_STATES)
@@ -320,7 +338,7 @@ mod tests {
 
     #[test]
     fn every_built_in_preset_is_consistent() {
-        for preset in Preset::built_in() {
+        for preset in Preset::built_in().chain(Preset::enumerated()) {
             assert_eq!(Preset::checked("copy", preset.text(), &[]).err(), None, "{}", preset.name);
         }
     }

@@ -115,3 +115,12 @@ fn a_change_that_is_merged_across_a_gap_loses_an_acknowledged_addition() {
     let checker = model.checker().spawn_bfs().join();
     checker.assert_any_discovery(Property::NoAcknowledgedWriteIsLost.name());
 }
+
+#[test]
+fn an_enumerated_preset_that_fails_is_printed_with_a_command_that_repeats_it() {
+    let (_, said) = crate::run_model(&["check", "--enumerated=3000", "--mutant=expire-hints"]);
+    assert!(said.contains("client: add at") && said.contains("the mutant is caught"), "{said}");
+    let command = said.lines().find_map(|line| line.strip_prefix("Repeat: cartwheel model "));
+    let (_, again) = crate::run_model(&Vec::from_iter(command.expect(&said).split(' ')));
+    assert!(again.contains("Violated: "), "{again}");
+}
