@@ -1,4 +1,5 @@
 # Shared by .ci/docs and the drills: extracts shell blocks from Markdown, and runs them.
+source "$(dirname "${BASH_SOURCE[0]}")/isolate.sh"
 
 # to_script MARK PAGE
 # Prints the blocks fenced as "sh MARK" as a script with the page's line numbers. Each opening fence
@@ -60,7 +61,7 @@ make_scratch() {
     mkdir "$scratch/bin" "$scratch/tmp"
     ln -s "$1" "$scratch/bin/cartwheel"
     export PATH=$scratch/bin:$PATH TMPDIR=$scratch/tmp PROGRESS=$scratch/progress
-    unset CARGO_TARGET_DIR CARTWHEEL_NODE CARTWHEEL_TLS
+    unset CARGO_TARGET_DIR
 }
 
 # run_in_session LIMIT COMMAND...

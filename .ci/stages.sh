@@ -3,6 +3,7 @@
 # A script or test that cannot run a check prints "skipped: REASON". A skip is an error unless
 # "STAGE: REASON" matches the extended regular expression in EXPECTED_SKIPS.
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never} RUST_BACKTRACE=1
+source "$(dirname "${BASH_SOURCE[0]}")/isolate.sh"
 set -o pipefail
 timings=()
 skips=()

@@ -1,6 +1,8 @@
 //! Documentation checks: relative links and anchors resolve, the indexes list every page, excerpts
 //! match the code, and `.ci/docs` notices a shell block that fails.
 
+mod isolation;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,

@@ -4,6 +4,8 @@
 //! Without the feature `mutants` this program has no tests; `.ci/nightly` has a stage with it.
 #![cfg(feature = "mutants")]
 
+mod isolation;
+
 use std::{path::Path, time::Duration};
 
 use assert_cmd::Command;

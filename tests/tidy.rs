@@ -55,7 +55,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "traffic",
         ],
     ),
-    ("verify", &["args", "model", "protocol", "scenarios"]),
+    ("verify", &["args", "atomic", "model", "protocol", "scenarios"]),
 ];
 
 /// Dependencies that tests may have beside [`ARROWS`]: the node is tested through the client and

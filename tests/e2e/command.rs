@@ -9,7 +9,6 @@ use crate::reference::{Help, all_help};
 /// Runs the command. Returns its exit code and its output.
 pub(crate) fn cartwheel(arguments: &[&str]) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_cartwheel"));
-    command.env_remove("CARTWHEEL_NODE");
     command.args(arguments);
     // Even a campaign that is refused removes the link `latest` from its store.
     let store = tempfile::tempdir().expect("a directory");

@@ -20,6 +20,8 @@ mod expiry;
 mod formats;
 mod fuzz;
 mod http;
+#[path = "../isolation/mod.rs"]
+mod isolation;
 mod large_objects;
 mod layouts;
 mod listing;

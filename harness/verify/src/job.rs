@@ -1,7 +1,8 @@
 //! The protocol between `cargo verify` and its workers: one JSON value per line.
 //!
 //! A baseline's worker speaks the protocol of its own commit. Raise [`VERSION`] whenever these
-//! types or the meaning of a digest change.
+//! types or the meaning of a digest change. The [`Catalogue`] is exempt, because no baseline
+//! is asked for it.
 
 use std::{collections::HashSet, fmt, path::PathBuf, time::Duration};
 
@@ -90,6 +91,8 @@ pub(crate) struct Catalogue {
     pub(crate) all: Vec<PresetText>,
     /// The exhaustive searches of the tiny presets in which two mechanisms and a fault meet.
     pub(crate) crossings: Vec<Job>,
+    /// The bounded searches of the enumerated presets, the smallest cluster last.
+    pub(crate) enumerated: Vec<Job>,
     /// The exhaustive searches of the changed subjects, each with its approximate number of states.
     pub(crate) focus: Vec<(Job, u64)>,
     /// Partial searches of those subjects' large presets, the largest last.

@@ -4,6 +4,9 @@
 //! its share goes next, and every lane begins with cheap jobs, so the first seconds sample
 //! all explorers. Only the *crossings*, which are tiny presets, come before everything else.
 //!
+//! A pass has a *floor*, which does not depend on the speed of the machine: all crossings,
+//! enumerated presets and saved scenarios, and a fixed number of simulations.
+//!
 //! The [subjects](crate::subjects) of the changed files have two lanes of their own. One exhausts
 //! their presets from the smallest up, and the other searches a part of each from the largest down.
 //! A change of code that only the simulator runs triples the share of its seeds.
@@ -22,6 +25,7 @@ use cartwheel_scenarios::{Fork, Scenario};
 use crate::{
     job::{Catalogue, Job, PresetText},
     subjects::SIMULATOR,
+    verdict::counted,
 };
 
 /// The steps of the first random paths through a preset.
@@ -52,6 +56,8 @@ pub(crate) enum Lane {
     Crossings,
     /// Exhaustive searches of the changed subjects' presets.
     Focus,
+    /// Bounded searches of every scenario with two cart operations.
+    Enumerated,
     /// Exhaustive searches of the other presets, and of variants.
     Searches,
     /// Random paths through all built-in presets, longer in each pass.
@@ -70,7 +76,7 @@ pub(crate) enum Lane {
     Probes,
 }
 
-const LANES: [Lane; 10] = [
+const LANES: [Lane; 11] = [
     Lane::Crossings,
     Lane::Focus,
     Lane::Searches,
@@ -78,6 +84,7 @@ const LANES: [Lane; 10] = [
     Lane::Drawn,
     Lane::Seeds,
     Lane::Saved,
+    Lane::Enumerated,
     Lane::DeeperWalks,
     Lane::Forks,
     Lane::Probes,
@@ -111,8 +118,8 @@ pub(crate) struct Schedule {
     tallies: [Tally; LANES.len()],
     /// The size of the search that was scheduled last.
     last_search_states: u64,
-    /// The finished jobs, each with whether it differs if it was compared.
-    finished: Vec<(Job, Option<bool>)>,
+    /// The finished jobs, each with its lane, and whether it differs if it was compared.
+    finished: Vec<(Lane, Job, Option<bool>)>,
     deeper_walks: VecDeque<(PresetText, u64)>,
     forks: VecDeque<(u64, Fork)>,
     /// The names of the built-in presets that differ, themselves or in a variant.
@@ -123,6 +130,8 @@ pub(crate) struct Schedule {
     pub(crate) differing_seeds: Vec<String>,
     /// The presets that have outgrown their declared size, each with whether it was exhausted.
     pub(crate) outgrown: BTreeMap<String, bool>,
+    /// The number of enumerated presets that were exhausted within their limit.
+    pub(crate) exhausted_enumerated: u64,
 }
 
 impl Tally {
@@ -155,6 +164,7 @@ impl Schedule {
             differing_drawn: Vec::new(),
             differing_seeds: Vec::new(),
             outgrown: BTreeMap::new(),
+            exhausted_enumerated: 0,
         }
     }
 
@@ -172,11 +182,13 @@ impl Schedule {
         self.tally(Lane::Focus).started + self.catalogue.focus.len() as u64
     }
 
-    /// Returns the finished jobs, beginning with those that differ from the baseline.
+    /// Returns the finished jobs, beginning with those that differ from the baseline. The many
+    /// enumerated presets come last, because they resemble each other.
     pub(crate) fn into_finished(mut self, only_compared: bool) -> Vec<Job> {
-        self.finished.retain(|(_, differs)| differs.is_some() || !only_compared);
-        self.finished.sort_by_key(|(_, differs)| *differs != Some(true));
-        self.finished.into_iter().map(|(job, _)| job).collect()
+        self.finished.retain(|(.., differs)| differs.is_some() || !only_compared);
+        self.finished
+            .sort_by_key(|(lane, _, differs)| (*differs != Some(true), *lane == Lane::Enumerated));
+        self.finished.into_iter().map(|(_, job, _)| job).collect()
     }
 
     /// Whether any job has differed from the baseline.
@@ -202,7 +214,9 @@ impl Schedule {
                 tally.started <= self.catalogue.all.len() as u64 || !self.has_difference()
             }
             Lane::Drawn | Lane::Seeds => !tally.differs_commonly(),
-            Lane::Saved | Lane::DeeperWalks | Lane::Forks | Lane::Probes => false,
+            Lane::Enumerated | Lane::Saved | Lane::DeeperWalks | Lane::Forks | Lane::Probes => {
+                false
+            }
         }
     }
 
@@ -214,6 +228,7 @@ impl Schedule {
             Lane::Walks | Lane::Drawn | Lane::Seeds => tally.differed == 0,
             Lane::Crossings
             | Lane::Focus
+            | Lane::Enumerated
             | Lane::Saved
             | Lane::DeeperWalks
             | Lane::Forks
@@ -224,13 +239,19 @@ impl Schedule {
             Lane::Focus if self.catalogue.focus.is_empty() => 0,
             Lane::Probes if self.catalogue.probes.is_empty() => 0,
             Lane::Searches if self.catalogue.searches.is_empty() => 0,
+            Lane::Enumerated if self.catalogue.enumerated.is_empty() => 0,
             Lane::Saved if self.saved.is_empty() => 0,
             Lane::DeeperWalks if self.deeper_walks.is_empty() => 0,
             Lane::Forks if self.forks.is_empty() => 0,
             Lane::Walks if tally.started >= self.catalogue.all.len() as u64 => 2,
             Lane::Searches if !self.catalogue.focus.is_empty() => 3,
             Lane::DeeperWalks | Lane::Forks | Lane::Probes => 4,
-            Lane::Focus | Lane::Searches | Lane::Walks | Lane::Drawn | Lane::Saved => 6,
+            Lane::Focus
+            | Lane::Searches
+            | Lane::Walks
+            | Lane::Drawn
+            | Lane::Saved
+            | Lane::Enumerated => 6,
             Lane::Seeds if self.favours_seeds => 30,
             Lane::Seeds => 10,
         };
@@ -251,9 +272,35 @@ impl Schedule {
         self.next_of(lane)
     }
 
-    /// Returns the next saved scenario, if one is left. A pass needs all of them.
-    pub(crate) fn next_saved(&mut self) -> Option<(Lane, Task)> {
-        (!self.saved.is_empty()).then(|| self.next_of(Lane::Saved))
+    /// Returns the next task of the floor, if one is left.
+    pub(crate) fn next_of_floor(&mut self) -> Option<(Lane, Task)> {
+        let mut floor = self.floor().into_iter();
+        let (lane, ..) = floor.find(|(lane, needed, _)| self.tally(*lane).started < *needed)?;
+        Some(self.next_of(lane))
+    }
+
+    /// Describes the jobs of the floor that have not finished, such as "3 simulations".
+    pub(crate) fn left_of_floor(&self) -> Vec<String> {
+        let mut left = Vec::new();
+        for (lane, needed, noun) in self.floor() {
+            let finished = self.tally(lane).finished;
+            if finished < needed {
+                left.push(counted(needed - finished, noun));
+            }
+        }
+        left
+    }
+
+    /// Returns the lanes of the floor, each with the number of jobs that it needs, and their noun.
+    fn floor(&self) -> [(Lane, u64, &'static str); 4] {
+        let all =
+            |lane, queued: usize, noun| (lane, self.tally(lane).started + queued as u64, noun);
+        [
+            all(Lane::Crossings, self.catalogue.crossings.len(), "crossing"),
+            (Lane::Seeds, THOROUGH_SEEDS, "simulation"),
+            all(Lane::Saved, self.saved.len(), "saved scenario"),
+            all(Lane::Enumerated, self.catalogue.enumerated.len(), "enumerated preset"),
+        ]
     }
 
     fn next_of(&mut self, lane: Lane) -> (Lane, Task) {
@@ -263,6 +310,7 @@ impl Schedule {
         let job = match lane {
             Lane::Crossings => self.catalogue.crossings.pop().expect("the lane is open"),
             Lane::Focus | Lane::Searches => self.next_search(lane),
+            Lane::Enumerated => self.catalogue.enumerated.pop().expect("the lane is open"),
             Lane::Probes => self.catalogue.probes.pop().expect("the lane is open"),
             Lane::Walks => {
                 let count = self.catalogue.all.len() as u64;
@@ -322,7 +370,7 @@ impl Schedule {
 
     /// Accounts for a finished job; `differs` is `None` if it was not compared.
     pub(crate) fn finish(&mut self, lane: Lane, job: &Job, took: Duration, differs: Option<bool>) {
-        self.finished.push((job.clone(), differs));
+        self.finished.push((lane, job.clone(), differs));
         if let (Job::Exhaust { preset, .. }, Lane::Focus | Lane::Searches) = (job, lane)
             && preset.settings.is_empty()
             && let Some(is_exhausted) = self.outgrown.get_mut(&preset.name)

@@ -20,7 +20,7 @@ use cartwheel_model::{
         recorded::{described_step, record_path},
         shortest,
     },
-    presets::{Preset, Subject, drawn::draw},
+    presets::{Preset, Subject, drawn::draw, enumerated},
     property::Behaviour,
     reduction::Reductions,
 };
@@ -138,6 +138,11 @@ fn catalogue(subjects: &[String]) -> Catalogue {
         if is_focus(preset) && preset.states.is_some_and(|states| states > LARGE_STATES) {
             catalogue.probes.push(search(PROBE_STATES));
         }
+    }
+
+    for preset in Preset::enumerated().iter().rev() {
+        let max_states = enumerated::MAX_STATES;
+        catalogue.enumerated.push(Job::Exhaust { preset: text_of(preset), max_states });
     }
 
     // These are too large to exhaust here.
@@ -313,6 +318,9 @@ fn explain_preset(job: &Job, directory: &Path) -> anyhow::Result<Reply> {
     } else {
         // A broken core can stall the warm-up, for which `find` would refuse the preset.
         let preset = Preset::find(&text.name, &text.settings).or_else(|_| read(text))?;
+        if preset.is_enumerated() {
+            out = preset.to_string();
+        }
         let mut report = shortest(&preset.plan, None, limits);
         if !matches!(report.verdict, Verdict::Violated(_)) {
             report = explore(job, &preset, None, Duration::MAX).context("no search")?;

@@ -61,3 +61,7 @@ pub use config::{Config, Mutant};
 pub use driver::{Failure, Store, drive};
 pub use proposer::{Outcome, Proposer, ProposerId, Step, Update};
 pub use record::{DecodeError, KEPT_WRITES, MAX_OVERHEAD, Record, Versioned};
+
+/// The path and text of each source file of this build. Only `cargo verify` links them.
+#[doc(hidden)]
+pub const SOURCES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/sources.rs"));

@@ -1,0 +1,28 @@
+//! Lists the crate's source files for its constant `SOURCES`. Both crates of the core use this
+//! script.
+//!
+//! Cargo decides by file times what to rebuild, so `cargo verify` compares these texts with the
+//! working tree. They are read by the same run of rustc that compiles them.
+
+use std::{env, fs, io, path::PathBuf};
+
+fn main() -> io::Result<()> {
+    let mut entries = Vec::new();
+    let mut pending = vec![PathBuf::from("src")];
+    while let Some(path) = pending.pop() {
+        if path.is_dir() {
+            for entry in fs::read_dir(path)? {
+                pending.push(entry?.path());
+            }
+        } else if path.is_file() && path.extension().is_some_and(|extension| extension == "rs") {
+            // Watching the directory would rebuild the workspace for an editor's swap file.
+            println!("cargo::rerun-if-changed={}", path.display());
+            let file = format!(r#"concat!(env!("CARGO_MANIFEST_DIR"), "/", {path:?})"#);
+            entries.push(format!("({path:?}, include_str!({file}))"));
+        }
+    }
+
+    entries.sort();
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets it"));
+    fs::write(out.join("sources.rs"), format!("&[{}]", entries.join(",\n")))
+}
