@@ -36,7 +36,7 @@ pub(crate) fn run(args: CampaignArgs) -> Result<Exit, Failure> {
 
 /// Reads the carts of a store for the audit, as a salvage would.
 fn read_store(data: &Path, scratch: &Path) -> Result<StoreContents, Unreadable> {
-    let store = match Salvage::open(data, scratch) {
+    let store = match Salvage::open_snapshot(data, scratch) {
         Ok(store) => store,
         // A missing file is a property of the store, such as one that has never been opened.
         Err(StoreError::Engine(error))

@@ -81,6 +81,19 @@ impl Salvage {
     /// Returns [`StoreError::InUse`] if a node is running on the store. Also fails if the store has
     /// another format, or cannot be copied or opened.
     pub fn open(data: &Path, copy: &Path) -> Result<Self, StoreError> {
+        Self::open_with(data, copy, true)
+    }
+
+    /// Like [`Salvage::open`], for a store that was itself just copied. It does not look for
+    /// unreadable sectors.
+    ///
+    /// # Errors
+    /// See [`Salvage::open`].
+    pub fn open_snapshot(data: &Path, copy: &Path) -> Result<Self, StoreError> {
+        Self::open_with(data, copy, false)
+    }
+
+    fn open_with(data: &Path, copy: &Path, reads_source: bool) -> Result<Self, StoreError> {
         // A copied store may lack the lock file, or be on a file system without locking.
         for path in [data, &data.join(LOCK)] {
             if let Ok(Err(TryLockError::WouldBlock)) = File::open(path).map(|it| it.try_lock()) {
@@ -96,7 +109,7 @@ impl Salvage {
         let bound = identity.as_ref().and_then(|(_, binding)| Some(binding.as_ref()?.engine));
         let found = EngineKind::ON_DISK.into_iter().find(|kind| kind.dir(data).exists());
         let kind = bound.or(found).unwrap_or(EngineKind::Sled);
-        let (engine, loss) = open_copy(kind, &kind.dir(data), copy)?;
+        let (engine, loss) = open_copy(kind, &kind.dir(data), copy, reads_source)?;
 
         let identity = identity
             .map(|(store, binding)| (store.id, store.name, binding.map(|binding| binding.cluster)));
