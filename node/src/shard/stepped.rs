@@ -35,8 +35,8 @@ const CLOCK_LEAD: Duration = Duration::from_secs(24 * 3_600);
 /// The methods panic if the inbox is full, the engine fails or the shard stops.
 pub struct SteppedShard {
     pub(super) shard: Shard<Outbox>,
-    inbox: Inbox,
-    commits: Receiver<Commit>,
+    pub(super) inbox: Inbox,
+    pub(super) commits: Receiver<Commit>,
     engine: Arc<dyn Engine>,
 }
 
