@@ -232,7 +232,7 @@ impl NodeHandle {
         Some(format!(
             "has the store of a former {name} ({}), whose name now belongs to {}; if that member's \
              store is not running elsewhere, move this data directory aside, start the node with \
-             an empty one, and keep both old stores until `cartwheel wait` succeeds",
+             an empty one, and keep both old stores: each may have the only copy of a write",
             self.id(),
             member.id
         ))

@@ -37,7 +37,7 @@ impl Stores for Salvaged {
         if self.stores.iter().any(|store| store.corruption(&self.stores).is_some()) {
             output::warning(
                 "a corrupt store can yield old versions of records, and so bring back deleted \
-                 data; to avoid that, back up without it, and check that the exit code is 0",
+                 data; it is included, because it may also have the only copy of a write",
             );
         }
 
