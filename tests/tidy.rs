@@ -441,6 +441,28 @@ fn check_excuses_quote_guarantees(source: &Source, page: &str) -> Vec<Complaint>
     complaints
 }
 
+/// The page whose first table has the driver's duties and their tests.
+const DUTIES: &str = "docs/reference/node-rules.md";
+
+/// Checks that every duty names tests of the node that exist and are not ignored.
+fn check_duties_have_tests(page: &str, sources: &[Source]) -> Vec<Complaint> {
+    let table = page.lines().skip_while(|line| !line.starts_with("| Duty |"));
+    let rows: Vec<_> = table.take_while(|line| line.starts_with('|')).skip(2).collect();
+    assert!(!rows.is_empty(), "{DUTIES} has no table of duties");
+
+    let mut complaints = Vec::new();
+    for name in rows.iter().filter_map(|row| row.split('|').nth(2)).flat_map(|it| it.split(',')) {
+        let name = name.trim_matches([' ', '`']);
+        let mut of_node = sources.iter().filter(|source| source.path.starts_with("node/"));
+        let found = of_node.find_map(|source| source.text.split_once(&format!("fn {name}(")));
+        let attributes = found.and_then(|(before, _)| before.rsplit("\n\n").next());
+        if attributes.is_none_or(|attributes| attributes.contains("#[ignore")) {
+            complaints.push(format!("{DUTIES}: `{name}` is not a default test of the node"));
+        }
+    }
+    complaints
+}
+
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
@@ -501,6 +523,7 @@ fn the_tree_is_tidy() {
     complaints.extend(check_mutants_have_sites(&sources));
     complaints.extend(check_one_manual_hash(&sources));
     complaints.extend(check_reached(&sources));
+    complaints.extend(check_duties_have_tests(&read(DUTIES), &sources));
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
 }
 
@@ -681,4 +704,13 @@ fn an_excuse_that_the_guarantees_do_not_allow_is_found() {
     assert_eq!(complaints("Guarantees: \"Writes fail if it snows.\""), 1);
     assert_eq!(complaints("Guarantees: \"Writes\""), 1);
     assert_eq!(complaints("It rains."), 1);
+}
+
+#[test]
+fn a_duty_whose_test_is_missing_or_ignored_is_found() {
+    let sources = [source("node/tests/a.rs", "#[ignore]\nfn slow() {}\n\n#[test]\nfn runs() {}")];
+    for (tests, expected) in [("`runs`", 0), ("`runs`, `slow`, `gone`", 2), ("", 1)] {
+        let page = format!("| Duty | Tests |\n| --- | --- |\n| Sync. | {tests} |");
+        assert_eq!(check_duties_have_tests(&page, &sources).len(), expected, "{tests}");
+    }
 }

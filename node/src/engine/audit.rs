@@ -84,11 +84,13 @@ impl CommitAudit {
 mod tests {
     use std::{fs, sync::Arc};
 
+    use bytes::Bytes;
+
     use super::*;
     use crate::engine::{self, Batch, EngineKind, Options};
 
     /// Returns the findings of 40 commits, or `None` if the file system does not show dirty pages.
-    fn findings(kind: EngineKind, fdatasync: bool) -> Option<String> {
+    fn findings(kind: EngineKind, fdatasync: bool, key: fn(u8) -> Bytes) -> Option<String> {
         // The usual temporary directory is often a tmpfs.
         let binary = std::env::current_exe().expect("a path");
         let dir = tempfile::tempdir_in(binary.parent().expect("a parent")).expect("a directory");
@@ -106,7 +108,7 @@ mod tests {
         // The old chunks of a large value are removed after its commit, rightly without an fsync.
         for fill in 0..40 {
             let mut batch = Batch::new();
-            batch.write("k".into(), Some(vec![fill; 100_000].into()));
+            batch.write(key(fill), Some(vec![fill; 100_000].into()));
             engine.commit(batch).expect("it commits");
         }
         Some(fs::read_to_string(file).expect("the findings"))
@@ -114,10 +116,20 @@ mod tests {
 
     #[test]
     fn only_a_missing_fsync_is_a_finding_and_sled_is_not_checked() {
-        let Some(sound) = findings(EngineKind::Fjall, true) else { return };
+        let Some(sound) = findings(EngineKind::Fjall, true, |_| "k".into()) else { return };
         assert_eq!(sound, "checked 1\nchecked 16\nchecked 16\n");
-        let Some(unsynced) = findings(EngineKind::Fjall, false) else { return };
+        let Some(unsynced) = findings(EngineKind::Fjall, false, |_| "k".into()) else { return };
         assert_eq!(unsynced.matches("unsynced").count(), 1, "{unsynced}");
-        assert_eq!(findings(EngineKind::Sled, false).unwrap_or_default(), "");
+        assert_eq!(findings(EngineKind::Sled, false, |_| "k".into()).unwrap_or_default(), "");
+    }
+
+    /// The first byte of a key tells records from metadata, such as views and votes.
+    #[test]
+    fn commit_is_fsynced_whatever_its_keys() {
+        let Some(found) = findings(EngineKind::Fjall, true, |first| vec![first, b'k'].into())
+        else {
+            return;
+        };
+        assert_eq!(found, "checked 1\nchecked 16\nchecked 16\n");
     }
 }

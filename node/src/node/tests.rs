@@ -32,6 +32,7 @@ use super::*;
 use crate::{
     engine::{Batch, Engine, EngineError, Layer, MemoryEngine},
     server::scripted::{CLUSTER, Cluster, identity, node_id, until},
+    store::metadata::read_membership,
     transport::{Dropped, PeerTransport, tests::Events},
 };
 
@@ -89,6 +90,10 @@ struct Threads {
 
 impl Threads {
     fn start(me: NodeId, view: &Arc<View>) -> Self {
+        Self::resume(me, PersistentState::new(view.clone()))
+    }
+
+    fn resume(me: NodeId, saved: PersistentState) -> Self {
         let (releases, released) = channel();
         let engine = Arc::new(HeldEngine {
             memory: MemoryEngine::new(),
@@ -115,7 +120,7 @@ impl Threads {
         let wake = move || woken.notify(ControlEvent::Durable);
         let mut shards = inboxes.start(&common, &config, outbound, wake).unwrap();
 
-        let Member { name, address, .. } = view.member(me).unwrap();
+        let Member { name, address, .. } = saved.view.member(me).unwrap();
         let events = Arc::new(Events::default());
         let peers = TcpPeers::new(identity(me, address), Limits::default(), events, queued);
         let peers = Arc::new(peers);
@@ -140,8 +145,7 @@ impl Threads {
             clock: Arc::new(SharedClock::new(me, common.incarnation, router.clock())),
             joins_without_zone: false,
         };
-        let saved = Arc::new(PersistentState::new(view.clone()));
-        Control::new(parts, Some(saved)).spawn(common.fail_stop).unwrap();
+        Control::new(parts, Some(Arc::new(saved))).spawn(common.fail_stop).unwrap();
         Self { engine, releases, router, recorder, control, peers, snapshot, shards }
     }
 
@@ -324,6 +328,60 @@ async fn retransmission_that_changes_nothing_waits_for_the_first_commit() {
         let count_acknowledged = async || node.sent(coordinator, &["PutOk"]).await.len();
         assert_waits_for_each_commit(&node, submit, count_acknowledged).await;
     }
+}
+
+/// In its own turn, the retry finds no write buffered, although the first attempt is not durable.
+#[tokio::test]
+async fn retry_during_the_first_commit_waits_for_it() {
+    let view = view(UNREACHABLE);
+    let [coordinator, owner, _, _] = preference_list(&view).try_into().unwrap();
+    let node = Threads::start(coordinator, &view);
+    let _first = node.add(cart(), 0);
+    node.wait_for_commit(1).await;
+    let retry = node.add(cart(), 0);
+    let puts = node.sent(owner, &["Put"]).await;
+    assert_eq!(retry.clone().now_or_never(), None, "the coordinator's copy is not durable");
+
+    let replica = Threads::start(owner, &view);
+    for _ in 0..2 {
+        assert!(replica.router.deliver(coordinator, puts.clone()));
+        replica.wait_for_commit(1).await;
+        assert_eq!(replica.sent(coordinator, &["PutOk"]).await, [], "its copy is not durable");
+    }
+
+    // The retry may have a commit of its own.
+    node.release_commit();
+    node.release_commit();
+    until("the retry is answered", || retry.clone().now_or_never().is_some()).await;
+    assert!(matches!(retry.await, Response::Written { .. }));
+}
+
+#[tokio::test]
+async fn promise_and_vote_bind_a_restarted_node() {
+    let (node, peers, view) = connected_node().await;
+    let ballot = |round| Ballot { round, proposer: node_id(0).0 };
+    let decree = Decree::Joint { commands: [].into(), withdrawn: [].into(), reaped: view.reaped() };
+    node.gossip(MemberMessage::Accept(view.id(), ballot(2), Proposal { decree, is_bound: false }));
+    node.release_commit();
+    let saved = || read_membership(&node.engine.memory).unwrap();
+    until("the vote is durable", || saved().is_some()).await;
+    let saved = saved().unwrap();
+    drop(node);
+
+    let node = Threads::resume(node_id(1), saved);
+    until("the peer is connected", || node.peers.connected() == [node_id(0)]).await;
+    for round in [1, 3] {
+        node.gossip(MemberMessage::Prepare(view.id(), ballot(round)));
+        node.release_commit();
+    }
+    let first_promise = || {
+        peers.nodes[0].gossip.lock().unwrap().iter().find_map(|(_, sent)| {
+            let MemberMessage::Promise(_, promised, vote) = &sent.message else { return None };
+            Some((*promised, vote.is_some()))
+        })
+    };
+    until("the node promises", || first_promise().is_some()).await;
+    assert_eq!(first_promise(), Some((ballot(3), true)));
 }
 
 #[tokio::test]

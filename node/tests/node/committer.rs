@@ -170,6 +170,15 @@ fn a_round_is_bounded_in_bytes() {
 }
 
 #[test]
+fn step_that_exceeds_a_round_is_not_split() {
+    let stage = Stage::new(Config { round_bytes: 4, ..Config::default() });
+    stage.send(0, 1, &["a", "b", "c", "d", "e"]);
+    assert_eq!(stage.begun(), 6, "all keys, and the count");
+    stage.orders.send(Order::Go).unwrap();
+    stage.committer.join();
+}
+
+#[test]
 fn after_a_failed_commit_nothing_is_acknowledged() {
     for (order, message) in [
         (Order::Fail, "the store's disk failed: no storage space"),
