@@ -268,7 +268,7 @@ fn a_schedule_that_loses_more_than_is_promised_is_refused() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(254), "{said}");
     assert!(
-        said.contains("fault 2 brings the disks lost since the last quiet point to 2"),
+        said.contains("disks lost since the last pause for convergence (`quiet_at_ms`) to 2"),
         "{said}"
     );
     assert!(!store.path().join("latest").exists(), "nothing was started");

@@ -80,7 +80,7 @@ pub(super) fn explore(
     mutant: Option<Mutant>,
     out: &mut dyn Write,
 ) -> io::Result<Option<String>> {
-    writeln!(out, "\nRandom paths through {count} drawn presets (--drawn {count} --seed {seed})")?;
+    writeln!(out, "\nRandom paths through {count} random presets (--drawn {count} --seed {seed})")?;
     out.flush()?;
     let begun = Instant::now();
     let found = first_violation(check.jobs(), Batch { seed, count }, mutant, out)?;

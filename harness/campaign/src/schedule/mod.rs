@@ -162,8 +162,8 @@ pub enum ScheduleError {
     },
     /// More disks are lost than the fault budget allows.
     #[error(
-        "fault {number} brings the disks lost since the last quiet point to {lost}; \
-         the maximum is {may_lose}"
+        "fault {number} brings the disks lost since the last pause for convergence \
+         (`quiet_at_ms`) to {lost}; the maximum is {may_lose}"
     )]
     TooManyLost {
         /// The fault's number, from 1.
@@ -194,7 +194,7 @@ pub enum ScheduleError {
         number: usize,
     },
     /// A fault is active at a quiet point.
-    #[error("fault {number} is active at the quiet point at {at_ms} ms")]
+    #[error("fault {number} is active at {at_ms} ms, a pause for convergence (`quiet_at_ms`)")]
     NotQuiet {
         /// The fault's number, from 1.
         number: usize,

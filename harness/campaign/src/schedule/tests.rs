@@ -278,11 +278,15 @@ fn a_second_lost_disk_needs_a_quiet_point() {
     for quiet_at_ms in [&[][..], &[500], &[2_800]] {
         assert_eq!(
             refusal(&schedule_of(&faults, quiet_at_ms)),
-            "fault 2 brings the disks lost since the last quiet point to 2; the maximum is 1"
+            "fault 2 brings the disks lost since the last pause for convergence (`quiet_at_ms`) to \
+             2; the maximum is 1"
         );
     }
     let early = schedule_of(&faults, &[1_200]);
-    assert_eq!(refusal(&early), "fault 1 is active at the quiet point at 1200 ms");
+    assert_eq!(
+        refusal(&early),
+        "fault 1 is active at 1200 ms, a pause for convergence (`quiet_at_ms`)"
+    );
 }
 
 #[test]

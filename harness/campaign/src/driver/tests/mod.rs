@@ -317,7 +317,7 @@ async fn a_missed_quiet_point_stops_disk_losses_and_makes_the_verdict_unknown() 
     assert_eq!(cluster.max_lost.get(), 1);
     let error = results.judged.check.error.expect("a reason");
     assert!(
-        error.contains("quiet point at") && error.contains("a change is in progress"),
+        error.contains("waiting for convergence at") && error.contains("a change is in progress"),
         "{error}"
     );
 }
