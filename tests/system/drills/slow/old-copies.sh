@@ -5,6 +5,9 @@ mkdir copies volumes
 for node in n2 n3; do
     stop $node
     cp -a data/$node copies/$node
+done
+# Neither copy may remember a later start of the other node, or it would expose the rollback.
+for node in n2 n3; do
     start $node
     ready $node
 done
@@ -29,5 +32,5 @@ done
 recipe salvage-copies
 mv data old
 recipe new-cluster
-remedy restore-salvage
+remedy restore-copies
 check_cluster
