@@ -44,7 +44,7 @@ pub(super) fn explore_enumerated(
     let presets = Preset::enumerated().iter().cloned();
     let scenarios: Vec<_> = presets.map(|preset| Scenario { preset, mutant }).collect();
     let count = scenarios.len();
-    writeln!(out, "\nScenarios of two cart operations (--enumerated {max_states}): {count}")?;
+    writeln!(out, "\nUp to {max_states} states each of enumerated-1 to enumerated-{count}")?;
     explore(check, &scenarios, max_states, worst, out)
 }
 

@@ -293,6 +293,10 @@ fn unreadable(name: &str, error: &io::Error) -> ErrorMessage {
     if Subject::named(name).is_some() {
         return format!("`{name}` is a subject; `cartwheel model list {name}` shows its presets");
     }
+    if name.starts_with(enumerated::PREFIX) {
+        let count = Preset::enumerated().len();
+        return format!("no preset is named `{name}`; their numbers are 1 to {count}");
+    }
     let presets = Preset::built_in().map(|preset| preset.name.as_str());
     let names = Subject::with_nightly().map(|subject| subject.name).chain(presets);
     let hint = suggest(name, names, "`cartwheel model list` shows what can be checked");
