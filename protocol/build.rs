@@ -10,6 +10,10 @@ fn main() -> io::Result<()> {
     let mut entries = Vec::new();
     let mut pending = vec![PathBuf::from("src")];
     while let Some(path) = pending.pop() {
+        // Archivers and editors leave hidden files, such as `._lib.rs`, that are not text.
+        if path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")) {
+            continue;
+        }
         if path.is_dir() {
             for entry in fs::read_dir(path)? {
                 pending.push(entry?.path());
