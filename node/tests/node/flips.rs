@@ -37,7 +37,12 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 /// Length of a file up to its last byte that is not zero: sled's log is longer than its content.
 fn used(path: &Path) -> u64 {
     let bytes = fs::read(path).expect("it can be read");
-    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1)
+    // Skip whole pages first: an unoptimized build is slow to scan megabytes of zeros bytewise.
+    let mut content = bytes.as_slice();
+    while let Some(rest) = content.strip_suffix(&[0; 4096]) {
+        content = rest;
+    }
+    content.iter().rposition(|byte| *byte != 0).map_or(0, |at| at as u64 + 1)
 }
 
 /// Flips a random bit, in the log at least three times out of four. Returns the file and offset.
