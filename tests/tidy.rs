@@ -479,6 +479,7 @@ fn collect(dir: &Path, sources: &mut Vec<Source>) {
         if path.is_dir() && !name.starts_with('.') && !is_output {
             collect(&path, sources);
         } else if name.ends_with(".rs") {
+            assert!(!path.is_symlink(), "{path:?} is a link, which git may check out as a file");
             let relative = path.strip_prefix(root()).expect("below the root");
             let path_text = relative.to_string_lossy().replace('\\', "/");
             let text = fs::read_to_string(&path).expect("a source is text");
@@ -525,6 +526,12 @@ fn the_tree_is_tidy() {
     complaints.extend(check_reached(&sources));
     complaints.extend(check_duties_have_tests(&read(DUTIES), &sources));
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+}
+
+#[test]
+fn both_crates_of_the_core_have_the_same_build_script() {
+    let read = |path| fs::read_to_string(root().join(path)).expect("exists");
+    assert_eq!(read("protocol/build.rs"), read("protocol/atomic/build.rs"));
 }
 
 fn source(path: &str, text: &str) -> Source {
