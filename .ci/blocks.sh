@@ -1,6 +1,12 @@
 # Shared by .ci/docs and the drills: extracts shell blocks from Markdown, and runs them.
 source "$(dirname "${BASH_SOURCE[0]}")/isolate.sh"
 
+# macOS has bash 3.2, and neither of these programs.
+if ((BASH_VERSINFO[0] < 5)) || ! type setsid timeout >/dev/null 2>&1; then
+    echo "skipped: running the documentation's commands needs Linux with bash 5, setsid and timeout"
+    exit 0
+fi
+
 # to_script MARK PAGE
 # Prints the blocks fenced as "sh MARK" as a script with the page's line numbers. Each opening fence
 # records its line in $PROGRESS, and each closing fence checks the status of the last command. In a
