@@ -46,7 +46,7 @@ pub trait ClientApi {
     /// Returns the cluster state as the node sees it.
     async fn members() -> Members;
     /// Stages layout changes, all or none, and previews their effect together with the changes
-    /// already staged. With `only_plan` this is a dry run.
+    /// already staged. With `only_plan` this is a dry run. Both need an admin certificate.
     async fn stage(changes: Vec<NewChange>, only_plan: bool) -> Result<ChangePreview, StageError>;
     /// Starts reaping (garbage collection of tombstones) in the partitions of which the node is the
     /// first owner. Cancelled add_ids up to `up_to`, if given, are collected too.

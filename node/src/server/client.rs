@@ -198,8 +198,8 @@ impl<S: NodeService> ClientApi for &ClientLink<S> {
         changes: Vec<NewChange>,
         only_plan: bool,
     ) -> Result<ChangePreview, StageError> {
-        // A dry run needs no admin privileges.
-        if !only_plan && !self.caller.is_operator() {
+        // Even a dry run can occupy the control thread for many seconds.
+        if !self.caller.is_operator() {
             return Err(StageError::Forbidden);
         }
         self.service.stage(changes, only_plan).boxed().await

@@ -75,14 +75,9 @@ impl NodeHandle {
     }
 
     /// Requests the reports of the nodes at these addresses, concurrently. That takes a connection
-    /// to each, so surveys run one at a time. Dry runs have a queue of their own: any client may
-    /// request them, and they must not delay an operator's change.
-    pub(super) async fn survey(
-        &self,
-        nodes: BTreeMap<NodeId, Arc<str>>,
-        only_plan: bool,
-    ) -> Survey {
-        let _turn = if only_plan { &self.plan_survey } else { &self.change_survey }.lock().await;
+    /// to each, so surveys run one at a time.
+    pub(super) async fn survey(&self, nodes: BTreeMap<NodeId, Arc<str>>) -> Survey {
+        let _turn = self.survey_turn.lock().await;
         let asking = nodes.into_iter().map(|(node, address)| async move {
             let report = tokio::time::timeout(TIMEOUT, self.disk_of(node, &address)).await;
             (

@@ -78,10 +78,8 @@ pub(crate) struct NodeHandle {
     pub(crate) space: Arc<Space>,
     pub(crate) watchdog: Arc<Watchdog>,
     pub(crate) estimate: Arc<Mutex<Estimate>>,
-    /// Held during the disk survey of a dry run.
-    pub(crate) plan_survey: Mutex<()>,
-    /// Held during the disk survey of a change.
-    pub(crate) change_survey: Mutex<()>,
+    /// Held during a disk survey.
+    pub(crate) survey_turn: Mutex<()>,
     /// Why the node does not stage its automatic join yet, as a phrase that follows its name.
     pub(crate) join_problem: watch::Sender<Option<String>>,
     /// Why expiry is overdue, if this node starts its runs.
@@ -467,7 +465,7 @@ impl NodeService for NodeHandle {
             }
             match receiver.await.unwrap_or(Err(StageError::Busy))? {
                 Checked::Allowed { preview, .. } => return Ok(preview),
-                Checked::NeedsSurvey(nodes) => survey = Some(self.survey(nodes, only_plan).await),
+                Checked::NeedsSurvey(nodes) => survey = Some(self.survey(nodes).await),
             }
         }
     }

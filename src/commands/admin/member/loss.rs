@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use cartwheel_client::members::{ChangePreview, LoadChange, Members, ViewSeen};
+use cartwheel_client::members::{ChangePreview, LoadChange, Members};
 use cartwheel_protocol::{
     bucket::{Bucket, Kind, RestoreId, Spread},
     ring::Command,
@@ -116,17 +116,8 @@ pub(super) fn unconfirmed(losses: &[Loss], given: &[&str]) -> Option<String> {
     (!missing.is_empty()).then(|| missing.join("; "))
 }
 
-/// Returns whether `commands` may leave fewer members than a bucket's N. Every pending change is
-/// assumed to remove a member too; only a plan can tell.
-pub(super) fn may_lose_replicas(members: &Members, commands: &[&Command]) -> bool {
-    let is_short = |view: &ViewSeen| {
-        let removals = commands.len() + members.staged.len() + view.in_progress.len();
-        view.buckets.iter().any(|bucket| view.voters.len() < usize::from(bucket.n) + removals)
-    };
-    removes_member(commands) && members.view.as_ref().is_none_or(is_short)
-}
-
-fn removes_member(commands: &[&Command]) -> bool {
+/// Returns whether `commands` take a member out, which may leave fewer than a bucket's N.
+pub(super) fn removes_member(commands: &[&Command]) -> bool {
     commands.iter().any(|command| matches!(command, Command::Leave(_) | Command::Remove(_)))
 }
 

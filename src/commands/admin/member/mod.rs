@@ -35,7 +35,7 @@ use crate::{
     output,
 };
 use follow::Follower;
-use loss::{ACCEPT_LOSS, FORCE, Loss, may_lose_replicas, unconfirmed};
+use loss::{ACCEPT_LOSS, FORCE, Loss, removes_member, unconfirmed};
 use show::show_plan;
 pub(crate) use show::{members_json, print_nodes};
 use state::State;
@@ -426,10 +426,10 @@ async fn plan_and_stage(
 ) -> Result<(), Failure> {
     let within = flags.target.timeout;
     let commands: Vec<&Command> = changes.iter().filter_map(|new| new.change.command()).collect();
-    // Any client can delay a dry run, so a change waits for one only if a flag may be missing.
+    // A dry run comes first if a flag may be missing.
     let is_dry_run = flags.plan
         || unconfirmed(loss.as_slice(), confirmations).is_some()
-        || !flags.force && may_lose_replicas(members, &commands);
+        || !flags.force && removes_member(&commands);
     if flags.force && !is_dry_run {
         warn_about_skipped_check(client, changes, within).await;
     }
