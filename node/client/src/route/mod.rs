@@ -32,7 +32,10 @@ use cartwheel_protocol::{
     key::Key,
     latency::fallback_delay,
 };
-use cartwheel_rpc::{handshake::HandshakeError, names};
+use cartwheel_rpc::{
+    handshake::{HandshakeError, Refused},
+    names,
+};
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{runtime::Handle, time::sleep};
@@ -558,7 +561,7 @@ impl Endpoint {
             Some(connection) => Ok(connection),
             None => Connection::open(&self.address, &connecting).await.map(Arc::new),
         };
-        let opened = opened.map_err(|closed| closed.to_string());
+        let opened = opened.map_err(|closed| describe_failed_dial(&closed));
         *self.connection.lock() = opened.clone().ok();
         *self.failed.lock() = opened.is_err().then(Instant::now);
         *self.dialled.lock() = Some((Instant::now(), opened.clone().map(drop)));
@@ -602,6 +605,18 @@ impl Endpoint {
     fn open_connection(&self) -> Option<Arc<Connection>> {
         self.connection.lock().as_ref().filter(|connection| connection.is_open()).cloned()
     }
+}
+
+/// Describes why a dial failed. Unlike an outage, a replaced cluster needs the application to act.
+fn describe_failed_dial(error: &ConnectionError) -> String {
+    if let ConnectionError::Handshake(HandshakeError::Refused(Refused::WrongCluster { .. })) = error
+    {
+        return format!(
+            "{error}; a client never switches clusters, so if its cluster was replaced, connect \
+             again with a new client"
+        );
+    }
+    error.to_string()
 }
 
 /// Asks a node for its layout until it answers, or the client is gone.

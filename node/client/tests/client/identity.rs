@@ -47,6 +47,23 @@ async fn wrong_node_gets_no_requests(of: ClusterId, id: NodeId) {
     assert_eq!(stranger.requests(), []);
 }
 
+#[tokio::test]
+async fn client_of_a_replaced_cluster_is_told_to_connect_again() {
+    let mut cluster = Cluster::start().await;
+    let client = Client::connect(cluster.addresses.clone()).await.unwrap();
+    let mut successors = Vec::new();
+    for node in 0..cluster.addresses.len() {
+        successors.push(cluster.replace(node, ClusterId(0xbad), NodeId(77 + node as u64)).await);
+    }
+
+    // The first errors may still be about the old connections.
+    let cart = client.cart_with("ann", Options::bucket("carts").with_timeout(SHORT));
+    let advised = async {
+        while !cart.add("milk", 2).await.unwrap_err().to_string().contains("connect again") {}
+    };
+    tokio::time::timeout(LONG, advised).await.expect("the error names the remedy");
+}
+
 /// Outdated DNS records: each address in the map leads to another one.
 #[derive(Debug)]
 struct StaleDns(Mutex<BTreeMap<String, String>>);
