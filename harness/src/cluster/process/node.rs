@@ -80,14 +80,13 @@ impl NodeProcess {
             self.host.node_command(&arguments)?
         } else {
             let mut command = self.host.command(&self.binary);
-            command.args(arguments).stdin(Stdio::null());
+            command.args(arguments).stdin(Stdio::null()).process_group(0);
             command
         };
         die_with_harness(command.as_std_mut());
         let child = command
             .stdout(log.try_clone()?)
             .stderr(log)
-            .process_group(0)
             .kill_on_drop(true)
             .spawn()
             .with_context(|| format!("{} does not start", self.binary.display()))?;
@@ -248,7 +247,16 @@ impl NodeProcess {
     }
 
     fn describe_exit(&self, status: ExitStatus) -> String {
-        let tail = log_tail(&self.log, 0);
+        let mut tail = log_tail(&self.log, 0);
+        // The node's advice names a flag of `serve`, whose value comes from the hosts file.
+        if self.is_remote()
+            && let Some((error, _)) = tail.split_once("; choose another address or port")
+        {
+            tail = format!(
+                "{error}; in the hosts file, `address` must be on one of the host's own \
+                 interfaces, not behind NAT, and `port` must be free there"
+            );
+        }
         let log = self.log.display();
         format!("{} ended by itself with {status}; the end of {log}: {tail}", self.name)
     }

@@ -150,7 +150,8 @@ impl Host {
             format!("{{\nset -e\ndir={dir} ready={READY}\n{RUNNING}\n{script}\nexit\n}}\n");
         writer.write_all(script.as_bytes())?;
         let mut command = self.command("sh");
-        command.stdin(reader).process_group(0).kill_on_drop(true);
+        command.stdin(reader).kill_on_drop(true);
+        detach_from_terminal(&mut command);
         Ok((command, writer))
     }
 }
@@ -207,6 +208,16 @@ impl ProcessCluster {
 pub(super) fn shell_words(words: &[impl AsRef<str>]) -> String {
     let quoted = words.iter().map(|word| format!("'{}'", word.as_ref().replace('\'', r"'\''")));
     quoted.collect::<Vec<_>>().join(" ")
+}
+
+/// Starts the command in a session, and thus a process group, of its own. Without a terminal, ssh
+/// fails with its reason where it would prompt. In a background group it would stop in silence.
+fn detach_from_terminal(command: &mut Command) {
+    #[expect(unsafe_code, reason = "there is no safe way to run code between fork and exec")]
+    // SAFETY: the closure makes one system call, and neither allocates nor takes a lock.
+    unsafe {
+        command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?));
+    }
 }
 
 /// Starts `tar` in a local directory.
@@ -280,6 +291,14 @@ mod tests {
             host.download(STORE, local.path()).await.expect("downloaded");
             assert!(std::fs::read(&file).expect("the file") == bytes);
         }
+    }
+
+    #[tokio::test]
+    async fn prefix_leads_a_session_and_so_has_no_terminal_to_prompt_on() {
+        let shell = host(&["env"], Path::new("/")).open("echo $ready; read line").await;
+        let shell = shell.expect("it starts");
+        let pid = shell.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
+        assert_eq!(rustix::process::getsid(pid).ok(), pid);
     }
 
     #[tokio::test]
