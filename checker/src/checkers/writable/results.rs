@@ -11,7 +11,7 @@ use crate::{history::Value, verdict::Verdict};
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Writable {
-    /// Why availability was not judged, unless it was or there is a violation.
+    /// Why availability was not judged, if it was not.
     pub not_judged: Option<String>,
     /// The number of writes that were required to succeed.
     pub judged_count: u64,
@@ -25,9 +25,10 @@ pub struct Writable {
     pub sloppy_judged_count: u64,
     /// The number of judged writes whose window lies within one `zone-destroy` fault.
     pub zone_gone_judged_count: u64,
-    /// The number of violations: writes that failed without an excuse.
+    /// The number of writes that failed without an excuse. They are violations, unless availability
+    /// was not judged.
     pub refused_count: u64,
-    /// Details of the first 100 violations.
+    /// Details of the first 100 of them.
     pub refused: Vec<Refused>,
     /// The evidence of recovery from overload; `None` if the history has no such fault.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,6 +68,18 @@ impl Writable {
         Self { not_judged: Some(why.into()), ..Self::default() }
     }
 
+    /// Leaves availability unjudged if a write failed without an excuse. This is for a history that
+    /// may lack stalls, because the nodes ran where the harness could not observe them.
+    pub fn allow_for_unseen_stalls(&mut self) {
+        let writes = match self.refused_count {
+            0 => return,
+            1 => "1 write".to_owned(),
+            count => format!("{count} writes"),
+        };
+        self.not_judged =
+            Some(format!("{writes} failed despite a quorum, and stalls of hosts cannot be seen"));
+    }
+
     /// Whether availability was not judged because the machine stalled too often.
     pub fn is_starved(&self) -> bool {
         self.not_judged.as_ref().is_some_and(|why| why.contains(STARVED))
@@ -75,7 +88,7 @@ impl Writable {
     /// Returns why the history does not show a recovery from overload, although it has no
     /// violation. A cluster that stays overloaded stalls its own machine, so a stall is no excuse.
     pub fn recovery_doubt(&self) -> Option<&'static str> {
-        let after = self.after_overload.filter(|_| self.refused_count == 0)?;
+        let after = self.after_overload.filter(|_| !self.has_violation())?;
         if after.failed_count > 0 {
             Some("recovery from overload is unproven: later writes failed in a stall")
         } else if after.ok_count == 0 {
@@ -88,12 +101,16 @@ impl Writable {
     /// Returns invalid if there is a violation, and unknown if availability was not judged or a
     /// recovery is in doubt.
     pub fn verdict(&self) -> Verdict {
-        if self.refused_count > 0 {
+        if self.has_violation() {
             Verdict::Invalid
         } else if self.not_judged.is_some() || self.recovery_doubt().is_some() {
             Verdict::Unknown
         } else {
             Verdict::Valid
         }
+    }
+
+    fn has_violation(&self) -> bool {
+        self.refused_count > 0 && self.not_judged.is_none()
     }
 }

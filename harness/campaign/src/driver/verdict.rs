@@ -54,6 +54,9 @@ pub struct Setup {
     pub quorums: Option<Quorums>,
     /// Why there are no `quorums`, although the workload has carts.
     pub not_judged: Option<String>,
+    /// Whether the nodes may be on other machines, whose stalls the history lacks.
+    #[serde(rename = "remote?", skip_serializing_if = "std::ops::Not::not")]
+    pub is_remote: bool,
 }
 
 /// What the harness observed besides operations and faults.
@@ -243,7 +246,11 @@ impl Record {
 
         // The end event is found in passing, so the events are consumed even without a check.
         let mut writable = if let Some(quorums) = &setup.quorums {
-            Some(writable::check(events, quorums))
+            let mut found = writable::check(events, quorums);
+            if setup.is_remote {
+                found.allow_for_unseen_stalls();
+            }
+            Some(found)
         } else {
             events.for_each(drop);
             setup.not_judged.as_ref().map(Writable::unjudged)

@@ -7,12 +7,16 @@ use cartwheel_campaign::driver::{CampaignPlan, Required, Setup};
 use cartwheel_checker::writable::Quorums;
 use cartwheel_protocol::{Config, id::ClusterId};
 
-use super::{BadArguments, CampaignSpec};
+use super::{BadArguments, CampaignSpec, Platform};
 
 impl CampaignSpec {
     /// Returns how the history of a campaign with this plan is judged.
     pub(in crate::runner) fn setup(&self, plan: &CampaignPlan) -> Setup {
-        Setup { require: self.args.require.clone(), ..Setup::new(plan, self.quorums(plan)) }
+        Setup {
+            require: self.args.require.clone(),
+            is_remote: matches!(self.platform, Platform::Hosts(_) | Platform::Running(_)),
+            ..Setup::new(plan, self.quorums(plan))
+        }
     }
 
     /// Checks that the required properties can be judged at all.

@@ -1,11 +1,15 @@
 //! Verdicts on clusters that do not recover from their faults.
 
-use cartwheel_checker::writable::{Stall, Writable};
+use cartwheel_checker::{
+    Event, EventType,
+    cart::{CartValue, Item},
+    writable::{Stall, Writable},
+};
 
 use super::*;
 use crate::{
     cluster_api::Cluster as _,
-    driver::{FinalPhase, LOW_DISK},
+    driver::{FinalPhase, LOW_DISK, Required},
 };
 
 const N2: NodeNumber = NodeNumber(1);
@@ -101,6 +105,46 @@ async fn lost_host_excuses_failed_writes_and_never_a_loss() {
             ..Record::default()
         };
         assert_eq!(Judged::new(check, record).check.valid, expected);
+    }
+}
+
+/// Returns the record of 100 writes without any fault, of which the first `failures` fail.
+fn record_of_writes(setup: Setup, failures: u64) -> Record {
+    let recorder = Recorder::in_memory();
+    let quorums =
+        Quorums { timeout_ns: 1_000, max_unavailable: Some(1), sloppy: None, has_registers: false };
+    Setup { quorums: Some(quorums), ..setup }.record(&recorder);
+    Ending::default().record(&recorder);
+
+    let mut events = recorder.into_history().to_events();
+    for number in 0..100 {
+        let item = Item::new(format!("a{number}"), "milk", 1);
+        let add = CartValue::Add { cart: "ann".into(), item };
+        let outcome = if number < failures { EventType::Fail } else { EventType::Ok };
+        events.insert(1, Event::cart(outcome, 0, add.clone()));
+        events.insert(1, Event::cart(EventType::Invoke, 0, add));
+    }
+    Record::new(events.iter().map(Ok))
+}
+
+#[tokio::test]
+async fn writes_that_fail_on_remote_hosts_are_reported_and_are_no_violation() {
+    let sound = judge(Flaws::default(), None).await.judged.check;
+    let lossy = judge(Flaws { forgets_every: Some(2), ..Flaws::default() }, None).await;
+    let remote = Setup { is_remote: true, ..Setup::default() };
+    let required = Setup { require: vec![Required::Availability], ..remote.clone() };
+    for (check, setup, failures, expected) in [
+        (&sound, &Setup::default(), 2, Verdict::Invalid),
+        (&sound, &remote, 2, Verdict::Valid),
+        (&sound, &required, 2, Verdict::Unknown),
+        (&sound, &required, 0, Verdict::Valid),
+        (&lossy.judged.check, &remote, 2, Verdict::Invalid),
+    ] {
+        let judged = Judged::new(check.clone(), record_of_writes(setup.clone(), failures));
+        assert_eq!(judged.check.valid, expected, "{setup:?} with {failures} failures");
+        let found = judged.always_writable.expect("the setup has quorums");
+        assert_eq!(found.refused.len() as u64, failures);
+        assert_eq!(found.not_judged.is_some(), setup.is_remote && failures > 0);
     }
 }
 
