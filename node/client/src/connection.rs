@@ -12,6 +12,7 @@ use cartwheel_protocol::{
     limits::{MAX_ADDITIONS, MAX_KEY},
     request::{Operation, Refusal, Request, Response},
     requests::check_addition,
+    ring::Staged,
     wire_version::Formats,
 };
 pub use cartwheel_rpc::connect::ConnectionError;
@@ -19,6 +20,7 @@ use cartwheel_rpc::{
     codec::{Bytes, Frames, MAX_FRAME, Received},
     connect::timed_dial,
     handshake::{Hello, Kind, Welcome},
+    members::Changes,
     names,
     service::ClientApiClient,
     tls::Tls,
@@ -249,12 +251,16 @@ impl Connection {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Result<ChangePreview, StageError>, ConnectionError>> {
         Box::pin(async move {
+            if changes.len() > Staged::MAX {
+                return Ok(Err(StageError::Full(Staged::MAX as u32)));
+            }
             let commands = changes.iter().filter_map(|new| new.change.command());
             let needed = commands.map(Command::wire_version).max();
             if let Some(needed) = needed.filter(|needed| *needed > self.welcome.format) {
                 let nodes = vec![self.status(timeout).await?.name];
                 return Ok(Err(StageError::Unsupported { needed, nodes }));
             }
+            let changes = Changes(changes);
             boxed_call(timeout, move |context| self.api.stage(context, changes, only_plan)).await
         })
     }

@@ -19,7 +19,7 @@ pub use crate::directory::Directory;
 use crate::{
     codec::{Bytes, EncodedResponse},
     copies::{CopyError, CopyPage, CopyQuery},
-    members::{ChangePreview, DiskError, DiskReport, Members, NewChange, StageError},
+    members::{ChangePreview, Changes, DiskError, DiskReport, Members, StageError},
     reaping::{ReapError, ReapSeen},
 };
 
@@ -47,7 +47,7 @@ pub trait ClientApi {
     async fn members() -> Members;
     /// Stages layout changes, all or none, and previews their effect together with the changes
     /// already staged. With `only_plan` this is a dry run. Both need an admin certificate.
-    async fn stage(changes: Vec<NewChange>, only_plan: bool) -> Result<ChangePreview, StageError>;
+    async fn stage(changes: Changes, only_plan: bool) -> Result<ChangePreview, StageError>;
     /// Starts reaping (garbage collection of tombstones) in the partitions of which the node is the
     /// first owner. Cancelled add_ids up to `up_to`, if given, are collected too.
     async fn reap(up_to: Option<u128>) -> Result<(), ReapError>;

@@ -13,7 +13,7 @@ use cartwheel_rpc::{
     codec::{Bytes, EncodedResponse, FrameError, Keeper},
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
-    members::{ChangePreview, DiskError, DiskReport, Members, NewChange, StageError},
+    members::{ChangePreview, Changes, DiskError, DiskReport, Members, StageError},
     reaping::{ReapError, ReapSeen},
     service::{ClientApi, ClientApiRequest, Clocks, Directory, RequestError, Status},
     stream::Stream,
@@ -195,7 +195,7 @@ impl<S: NodeService> ClientApi for &ClientLink<S> {
     async fn stage(
         self,
         _: Context,
-        changes: Vec<NewChange>,
+        Changes(changes): Changes,
         only_plan: bool,
     ) -> Result<ChangePreview, StageError> {
         // Even a dry run can occupy the control thread for many seconds.

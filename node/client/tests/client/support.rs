@@ -12,7 +12,7 @@ use std::{
 use cartwheel_client::{
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::{self, Welcome},
-    members::{ChangePreview, DiskError, DiskReport, Members, NewChange, StageError},
+    members::{ChangePreview, Changes, DiskError, DiskReport, Members, StageError},
     reaping::{ReapError, ReapSeen},
     service::{ClientApi, Clocks, Directory, RequestError, Status},
 };
@@ -148,12 +148,7 @@ impl ClientApi for Link {
         self.0.members.lock().unwrap().clone()
     }
 
-    async fn stage(
-        self,
-        _: Context,
-        _: Vec<NewChange>,
-        _: bool,
-    ) -> Result<ChangePreview, StageError> {
+    async fn stage(self, _: Context, _: Changes, _: bool) -> Result<ChangePreview, StageError> {
         Err(StageError::NoView)
     }
 

@@ -23,7 +23,7 @@ pub use self::{
     disks::{DiskError, DiskReport, Fit, Receiver},
     preview::{ChangePreview, Disposition, LoadChange, SizeChange, StagedSeen},
     progress::Progress,
-    staged::{NewChange, StageError},
+    staged::{Changes, NewChange, StageError},
 };
 use crate::ids::parse_node_id;
 

@@ -1,11 +1,13 @@
 //! Layout changes as operators request them, and their validation.
 
+use std::fmt;
+
 use cartwheel_protocol::{
     bucket::{BucketName, SYSTEM_BUCKET},
     id::Zone,
-    ring::{Command, Member, StagedChange},
+    ring::{Command, Member, Staged, StagedChange},
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 
 use crate::{ids::new_change_id, members::ChangePreview};
 
@@ -19,6 +21,38 @@ pub struct NewChange {
     /// Whether to stage the change without checking the disks of its receivers (rule I8). A dry run
     /// still checks them, but does not refuse the change.
     pub skips_disk_check: bool,
+}
+
+/// The changes of one call, which are encoded as a plain list.
+///
+/// A call is decoded before its sender's role is checked, and a change takes far more memory than
+/// its encoding. Decoding therefore fails after [`Staged::MAX`] changes.
+#[derive(Clone, Debug, Serialize)]
+#[serde(transparent)]
+pub struct Changes(pub Vec<NewChange>);
+
+impl<'de> Deserialize<'de> for Changes {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Self(Vec::new()))
+    }
+}
+
+impl<'de> de::Visitor<'de> for Changes {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "at most {} changes", Staged::MAX)
+    }
+
+    fn visit_seq<A: de::SeqAccess<'de>>(mut self, mut list: A) -> Result<Self, A::Error> {
+        while let Some(change) = list.next_element()? {
+            if self.0.len() == Staged::MAX {
+                return Err(de::Error::invalid_length(Staged::MAX + 1, &self));
+            }
+            self.0.push(change);
+        }
+        Ok(self)
+    }
 }
 
 /// The reason why a node rejected changes. None of them was staged.
@@ -163,6 +197,17 @@ mod tests {
     };
 
     use super::*;
+
+    #[test]
+    fn changes_are_encoded_as_a_list_and_only_so_many_are_decoded() {
+        for (count, is_decoded) in [(Staged::MAX, true), (Staged::MAX + 1, false)] {
+            let list = vec![NewChange::of(Command::Leave(NodeId(1))); count];
+            let bytes = postcard::to_allocvec(&list).expect("it is encoded");
+            assert_eq!(postcard::to_allocvec(&Changes(list.clone())).as_ref(), Ok(&bytes));
+            let decoded = postcard::from_bytes(&bytes).ok().map(|Changes(decoded)| decoded);
+            assert_eq!(decoded, is_decoded.then_some(list));
+        }
+    }
 
     #[test]
     fn invalid_fields_of_a_command_are_named() {
