@@ -19,13 +19,17 @@ use cartwheel_rpc::{
     stream::Stream,
     tls::Role,
 };
-use futures::{FutureExt, SinkExt, StreamExt, future::Abortable, stream::FuturesUnordered};
+use futures::{
+    FutureExt, SinkExt, StreamExt,
+    future::{Abortable, BoxFuture},
+    stream::FuturesUnordered,
+};
 use tarpc::{
     ChannelError, Response,
     context::Context,
     server::{BaseChannel, Serve, TrackedRequest},
 };
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, watch};
 
 use super::{
     Common, NodeService, Stage, blame_stalled_disk,
@@ -143,6 +147,18 @@ impl<S: NodeService> ClientLink<S> {
         Response { request_id: call.id, message }
     }
 
+    /// Runs a call that waits in the control thread's bounded queue. Callers without admin
+    /// privileges take turns, so that they cannot fill that queue and lock out an operator.
+    async fn ask_control_thread<T: Default + Send + 'static>(
+        &self,
+        call: BoxFuture<'static, T>,
+    ) -> T {
+        if self.caller.is_operator() {
+            return call.await;
+        }
+        in_turn(&self.common.clients_turn, call).await
+    }
+
     /// Decodes a request, and counts it as in flight until the permit is dropped.
     fn admit(&self, bytes: &[u8]) -> Result<(Request, OwnedSemaphorePermit), RequestError> {
         if *self.stages.borrow() != Stage::Open {
@@ -189,7 +205,8 @@ impl<S: NodeService> ClientApi for &ClientLink<S> {
     }
 
     async fn members(self, _: Context) -> Members {
-        self.service.members().boxed().await
+        let service = self.service.clone();
+        self.ask_control_thread(async move { service.members().await }.boxed()).await
     }
 
     async fn stage(
@@ -213,7 +230,8 @@ impl<S: NodeService> ClientApi for &ClientLink<S> {
     }
 
     async fn reaping(self, _: Context) -> ReapSeen {
-        self.service.reaping().boxed().await
+        let service = self.service.clone();
+        self.ask_control_thread(async move { service.reaping().await }.boxed()).await
     }
 
     async fn copies(self, _: Context, query: CopyQuery) -> Result<CopyPage, CopyError> {
@@ -236,7 +254,36 @@ impl<S: NodeService> ClientApi for &ClientLink<S> {
     }
 }
 
+/// Runs `call` after those that hold or await `turn`. Once it has begun, it keeps its turn even if
+/// it is cancelled, because its request stays queued. Returns the default if the node is stopping.
+async fn in_turn<T: Default + Send + 'static>(
+    turn: &Arc<Mutex<()>>,
+    call: BoxFuture<'static, T>,
+) -> T {
+    let turn = turn.clone().lock_owned().await;
+    tokio::spawn(call.inspect(move |_| drop(turn))).await.unwrap_or_default()
+}
+
 fn encode_reply(Reply { response, memory }: Reply) -> EncodedResponse {
     let keeper = memory.map(|held| Box::new(held) as Keeper);
     EncodedResponse { bytes: format::encode_response(&response), keeper }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn cancelled_call_keeps_its_turn_until_it_is_answered() {
+        let turn = Arc::default();
+        let (answer, answered) = oneshot::channel::<()>();
+        let cancelled = in_turn(&turn, answered.map(drop).boxed()).now_or_never();
+        assert_eq!(cancelled, None);
+        assert!(turn.try_lock().is_err(), "the next call must wait");
+
+        answer.send(()).expect("the call still waits");
+        assert_eq!(in_turn(&turn, async { 7 }.boxed()).await, 7);
+    }
 }

@@ -198,6 +198,8 @@ struct Common {
     identity: Identity,
     limits: Limits,
     requests: Arc<Semaphore>,
+    /// Held while the control thread has a request of a caller without admin privileges.
+    clients_turn: Arc<tokio::sync::Mutex<()>>,
     connections: Connections,
     peers: AtomicUsize,
     refusals: Refusals,
@@ -258,6 +260,7 @@ impl Server {
         let common = Arc::new(Common {
             identity,
             requests: Arc::new(Semaphore::new(limits.requests_in_flight)),
+            clients_turn: Arc::default(),
             limits,
             connections,
             peers: AtomicUsize::new(0),
