@@ -79,6 +79,16 @@ impl fmt::Display for Host {
     }
 }
 
+/// Starts the command in a session, and thus a process group, of its own. Without a terminal, ssh
+/// fails with its reason where it would prompt. In a background group it would stop in silence.
+pub(in crate::cluster) fn detach_from_terminal(command: &mut Command) {
+    #[expect(unsafe_code, reason = "there is no safe way to run code between fork and exec")]
+    // SAFETY: the closure makes one system call, and neither allocates nor takes a lock.
+    unsafe {
+        command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?));
+    }
+}
+
 /// Runs a command and returns its standard output. It runs in a process group of its own, so that
 /// ctrl-c does not interrupt it halfway.
 ///

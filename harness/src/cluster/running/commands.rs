@@ -20,7 +20,10 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{process::Command, sync::Mutex};
 
 use super::fault_file::{Definition, FaultFile};
-use crate::cluster::{log::open_log, process::Host};
+use crate::cluster::{
+    log::open_log,
+    process::{Host, detach_from_terminal},
+};
 
 /// The number of final output lines that an error quotes.
 const QUOTED_LINES: usize = 10;
@@ -105,7 +108,8 @@ impl Commands {
         writeln!(log, "$ {}{command}", shown.collect::<String>())?;
         let start = log.metadata()?.len() as usize;
         let mut shell = fault.place.shell("-euc", command, &self.log)?;
-        let mut child = shell.process_group(0).spawn().context("cannot start sh")?;
+        detach_from_terminal(&mut shell);
+        let mut child = shell.spawn().context("cannot start sh")?;
         let failure = match wait(&mut child, fault.definition.timeout).await? {
             Some(status) if status.success() => return Ok(()),
             Some(status) => format!("failed ({status})"),

@@ -19,7 +19,7 @@ use tokio::{
 pub use file::Hosts;
 pub use lease::Leases;
 
-use crate::cluster::process::{ClusterSpec, Host, Prepared, ProcessCluster};
+use crate::cluster::process::{ClusterSpec, Host, Prepared, ProcessCluster, detach_from_terminal};
 
 /// The directory of a node's store on its host.
 pub(super) const STORE: &str = "store";
@@ -208,16 +208,6 @@ impl ProcessCluster {
 pub(super) fn shell_words(words: &[impl AsRef<str>]) -> String {
     let quoted = words.iter().map(|word| format!("'{}'", word.as_ref().replace('\'', r"'\''")));
     quoted.collect::<Vec<_>>().join(" ")
-}
-
-/// Starts the command in a session, and thus a process group, of its own. Without a terminal, ssh
-/// fails with its reason where it would prompt. In a background group it would stop in silence.
-fn detach_from_terminal(command: &mut Command) {
-    #[expect(unsafe_code, reason = "there is no safe way to run code between fork and exec")]
-    // SAFETY: the closure makes one system call, and neither allocates nor takes a lock.
-    unsafe {
-        command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?));
-    }
 }
 
 /// Starts `tar` in a local directory.
