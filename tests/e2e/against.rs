@@ -64,6 +64,8 @@ fn campaign_against_a_running_cluster_heals_its_faults_and_leaves_other_keys_alo
     let (code, results, said) = campaign(&store, &[&against[..], &short, &faults].concat());
     assert_eq!((code, &results["faults"]["command"]), (0, &Value::from(1)), "{said}");
     assert_eq!(signals(), "STOP\nCONT\n");
+    let history = fs::read_to_string(store.join("latest/history.jsonl")).expect("a history");
+    assert!(history.contains(r#""remote?":true"#), "the nodes' stalls are not watched");
     // On a busy machine, one stall can excuse every write that had a quorum.
     let writable = &results["always-writable"];
     let with_quorum = [&writable["judged-count"], &writable["excused"]["stall"]];

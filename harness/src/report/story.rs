@@ -158,8 +158,8 @@ impl Sources<'_> {
             None => String::new(),
         };
         let text = format!(
-            "client {}'s write to {}{}{}{} was not acknowledged{error}, although a quorum was \
-             healthy.",
+            "client {}'s write to {}{}{}{} was not acknowledged{error}, although no known \
+             fault explains it.",
             write.client,
             write.cart(),
             via(write),
