@@ -4,8 +4,8 @@
 //! its share goes next, and every lane begins with cheap jobs, so the first seconds sample
 //! all explorers. Only the *crossings*, which are tiny presets, come before everything else.
 //!
-//! A pass has a *floor*, which does not depend on the speed of the machine: all crossings,
-//! enumerated presets and saved scenarios, and a fixed number of simulations.
+//! A pass needs a *minimum exploration*, which does not depend on the speed of the machine: all
+//! crossings, enumerated presets and saved scenarios, and a fixed number of simulations.
 //!
 //! The [subjects](crate::subjects) of the changed files have two lanes of their own. One exhausts
 //! their presets from the smallest up, and the other searches a part of each from the largest down.
@@ -272,17 +272,17 @@ impl Schedule {
         self.next_of(lane)
     }
 
-    /// Returns the next task of the floor, if one is left.
-    pub(crate) fn next_of_floor(&mut self) -> Option<(Lane, Task)> {
-        let mut floor = self.floor().into_iter();
-        let (lane, ..) = floor.find(|(lane, needed, _)| self.tally(*lane).started < *needed)?;
+    /// Returns the next task of the minimum exploration, if one is left.
+    pub(crate) fn next_of_minimum(&mut self) -> Option<(Lane, Task)> {
+        let mut lanes = self.minimum().into_iter();
+        let (lane, ..) = lanes.find(|(lane, needed, _)| self.tally(*lane).started < *needed)?;
         Some(self.next_of(lane))
     }
 
-    /// Describes the jobs of the floor that have not finished, such as "3 simulations".
-    pub(crate) fn left_of_floor(&self) -> Vec<String> {
+    /// Describes the unfinished jobs of the minimum exploration, such as "3 simulations".
+    pub(crate) fn left_of_minimum(&self) -> Vec<String> {
         let mut left = Vec::new();
-        for (lane, needed, noun) in self.floor() {
+        for (lane, needed, noun) in self.minimum() {
             let finished = self.tally(lane).finished;
             if finished < needed {
                 left.push(counted(needed - finished, noun));
@@ -291,8 +291,8 @@ impl Schedule {
         left
     }
 
-    /// Returns the lanes of the floor, each with the number of jobs that it needs, and their noun.
-    fn floor(&self) -> [(Lane, u64, &'static str); 4] {
+    /// Returns the lanes of the minimum exploration, each with its number of jobs and their noun.
+    fn minimum(&self) -> [(Lane, u64, &'static str); 4] {
         let all =
             |lane, queued: usize, noun| (lane, self.tally(lane).started + queued as u64, noun);
         [
