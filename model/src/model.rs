@@ -9,7 +9,7 @@ use stateright::Model;
 use crate::{
     decrees::{Cluster, DecreePlan, Event},
     observer::{Observer, Witness, Witnesses, monitor::Monitor},
-    property::{Behaviour, Property},
+    property::{Behaviour, Property, panics},
     world::{World, action::Action, plan::WorldPlan},
 };
 
@@ -19,6 +19,8 @@ pub struct ClusterModel<S> {
     start: S,
     /// Present in the runs of [`crate::explore`], which count witnesses and enforce limits.
     monitor: Option<Arc<Monitor>>,
+    /// Whether a property holds if the core panics in its lookahead.
+    ignores_lookahead_panics: bool,
 }
 
 /// The data model: replicas serve clients while faults occur.
@@ -66,29 +68,35 @@ impl<S: State> Model for ClusterModel<S> {
 impl WorldModel {
     /// Returns the model of a plan whose replicas run `mutant`, or the correct protocol.
     pub fn new(plan: &WorldPlan, mutant: Option<Mutant>) -> Self {
-        Self { start: World::new(plan, mutant), monitor: None }
+        Self { start: World::new(plan, mutant), monitor: None, ignores_lookahead_panics: false }
     }
 }
 
 impl DecreeModel {
     /// Returns the model of a plan whose members run `mutant`, or the correct protocol.
     pub fn new(plan: &DecreePlan, mutant: Option<Mutant>) -> Self {
-        Self { start: Cluster::new(plan, mutant), monitor: None }
+        Self { start: Cluster::new(plan, mutant), monitor: None, ignores_lookahead_panics: false }
     }
 }
 
 impl<S> ClusterModel<S> {
     /// Returns the model that begins in `start` and reports to `monitor`.
-    pub(crate) fn monitored(start: S, monitor: Arc<Monitor>) -> Self {
-        Self { start, monitor: Some(monitor) }
+    pub(crate) fn monitored(
+        start: S,
+        monitor: Arc<Monitor>,
+        ignores_lookahead_panics: bool,
+    ) -> Self {
+        Self { start, monitor: Some(monitor), ignores_lookahead_panics }
     }
 }
 
 impl<S: State> ClusterModel<S> {
     fn holds(&self, state: &S, property: Property) -> bool {
+        let holds =
+            || panics::catch(|| !state.breaks(property)).unwrap_or(self.ignores_lookahead_panics);
         match &self.monitor {
-            Some(monitor) => monitor.check(|| !state.breaks(property)),
-            None => !state.breaks(property),
+            Some(monitor) => monitor.check(holds),
+            None => holds(),
         }
     }
 }
@@ -126,7 +134,7 @@ pub trait State: Clone + fmt::Debug + fmt::Display + Eq + Hash + Send + Sync + '
     /// Applies an enabled action.
     fn apply(&mut self, action: Self::Action, observer: &mut dyn Observer);
 
-    /// Whether a property is violated.
+    /// Whether a property is violated. A panic of the core in a lookahead is left to the caller.
     fn breaks(&self, property: Property) -> bool;
 
     /// Returns the property to report if any is violated.

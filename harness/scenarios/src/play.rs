@@ -21,7 +21,7 @@ use cartwheel_checker::{
 };
 use cartwheel_protocol::mutants::Mutant;
 use cartwheel_simulator::{
-    Behaviour, Cluster as Simulation, Counts, EntryEvent, Property, Settings, Subject,
+    Behaviour, Cluster as Simulation, Counts, EntryEvent, Property, Settings, Subject, panics,
     with_node_names,
 };
 
@@ -81,7 +81,7 @@ pub struct Failure {
 /// Kinds of failures.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Kind {
-    /// The simulated code panicked.
+    /// The simulator panicked, or code that it runs outside the steps of the core.
     Panic,
     /// A step has violated a property.
     Violation(Property),
@@ -172,8 +172,9 @@ pub(super) fn play_with(
     Setup { workload, ..Setup::default() }.record(&recorder);
 
     // A panic is reported as a failure of the scenario, like any other finding.
-    let run = catch_unwind(AssertUnwindSafe(|| cluster.drive(plan, &recorder, &Stop::default())));
-    if let Ok(Some(run)) = &run {
+    let drive = || panics::catch(|| cluster.drive(plan, &recorder, &Stop::default()));
+    let run = catch_unwind(AssertUnwindSafe(drive));
+    if let Ok(Ok(Some(run))) = &run {
         let missing = run.final_phase.missing.clone();
         let unexpected_errors = cluster.simulation().unexpected_errors().to_vec();
         Ending { missing_evidence: missing, unexpected_errors, ..Ending::default() }
@@ -184,14 +185,23 @@ pub(super) fn play_with(
     let history = recorder.into_history();
     let mut faults = Vec::new();
     let mut shares = Shares::default();
+    let mut behaviour = cluster.simulation().behaviour().cloned();
     let failure = match run {
         Err(panic) => {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
             Some(Failure::new(Kind::Panic, text.unwrap_or_default()))
         }
-        Ok(None) => violation(&cluster),
-        Ok(Some(run)) => {
+        Ok(Err(panic)) => {
+            if let Some(behaviour) = &mut behaviour {
+                behaviour.panic(&panic);
+                behaviour.end_step(cluster.simulation().now_us());
+            }
+            let what = with_node_names(&panic.to_string());
+            Some(Failure::new(Kind::Violation(Property::NoStepPanics), what))
+        }
+        Ok(Ok(None)) => violation(&cluster),
+        Ok(Ok(Some(run))) => {
             faults = run.faults.into_iter().collect();
             let simulation = cluster.simulation();
             let availability = Availability::of(scenario, &simulation, &history);
@@ -212,7 +222,6 @@ pub(super) fn play_with(
     } else {
         simulation.last_steps().map(str::to_owned).collect()
     };
-    let mut behaviour = simulation.behaviour().cloned();
     for line in behaviour.iter_mut().flat_map(|behaviour| &mut behaviour.description) {
         *line = with_node_names(line);
     }
@@ -400,7 +409,7 @@ impl Kind {
     /// Returns a one-sentence description.
     pub fn meaning(self) -> &'static str {
         match self {
-            Self::Panic => "The code of a node panicked.",
+            Self::Panic => "The simulator panicked, or code that it runs outside a step.",
             Self::Violation(property) => property.meaning(),
             Self::Lost => "An acknowledged addition is lost.",
             Self::Resurrected => "A cancelled addition is back.",

@@ -7,7 +7,7 @@ use cartwheel_campaign::{
 };
 use cartwheel_checker::{Verdict, cas_register};
 use cartwheel_environment::rng::Rng;
-use cartwheel_simulator::{Behaviour, Network, Span};
+use cartwheel_simulator::{Behaviour, Network, Property, Span};
 
 use super::*;
 
@@ -16,6 +16,19 @@ const SEEDS: u64 = 12;
 
 fn first_scenario(is_wanted: impl Fn(&Scenario) -> bool) -> Scenario {
     (0..1_000).map(Scenario::draw).find(is_wanted).expect("one of the first seeds draws it")
+}
+
+#[test]
+fn a_panic_of_the_core_is_a_violation_with_its_location() {
+    let scenario = Scenario::draw(0);
+    let mut settings = scenario.settings(None);
+    // The core computes the leaf of a key from four digits.
+    settings.core.tree_depth = 5;
+    let played = play::play_with(&scenario, settings, |_| {});
+
+    let failure = played.failure.expect("the core panics");
+    assert_eq!(failure.kind, Kind::Violation(Property::NoStepPanics), "{failure}");
+    assert!(failure.what.contains("at protocol/src/merkle.rs:"), "{failure}");
 }
 
 #[test]

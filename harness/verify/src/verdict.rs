@@ -28,7 +28,7 @@ pub(crate) struct Failure {
 pub(crate) enum Kind {
     /// The model or the simulator found a violated property.
     Violation,
-    /// The code panicked during an exploration, for example in an assertion.
+    /// An exploration panicked outside the steps of `Replica` and `Membership`.
     Panic,
     /// An exploration made no progress.
     Hang,

@@ -21,7 +21,7 @@ use cartwheel_model::{
         shortest,
     },
     presets::{Preset, Subject, drawn::draw, enumerated},
-    property::Behaviour,
+    property::{Behaviour, panics},
     reduction::Reductions,
 };
 use cartwheel_scenarios::{Seed, Shrinking, play, play_recorded};
@@ -47,18 +47,14 @@ const LARGE_STATES: u64 = 250_000;
 /// The size of the largest atomic preset that is checked. That search cannot be interrupted.
 const MAX_ATOMIC_STATES: u64 = 500_000;
 
-/// The first panic of the current request. The simulator catches panics and drops their location.
+/// The first panic of the current request outside a step of the core, where it would be a
+/// violation. The simulator catches such panics and drops their location.
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 /// Answers requests until the standard input is closed.
 pub(crate) fn serve() -> ! {
     panic::set_hook(Box::new(|info| {
-        let payload = info.payload();
-        let text = payload.downcast_ref::<String>().map(String::as_str);
-        let text = text.or(payload.downcast_ref::<&str>().copied()).unwrap_or_default();
-        let location = info.location().map(ToString::to_string).unwrap_or_default();
-        let mut first = PANIC.lock();
-        first.get_or_insert_with(|| format!("panicked at {location}: {text}"));
+        PANIC.lock().get_or_insert_with(|| format!("panicked at {}", panics::report(info)));
     }));
     say!("{VERSION}");
     // A thread of its own reads the input, so that even a hanging worker ends with its parent.

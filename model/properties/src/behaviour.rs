@@ -25,6 +25,8 @@ use cartwheel_protocol::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::panics::CorePanic;
+
 /// The steps of one exploration, in the order in which they were taken.
 #[derive(Clone, Debug, Default)]
 pub struct Behaviour {
@@ -122,6 +124,11 @@ impl Behaviour {
                 line(format_args!("reads the clock for {asker}"), &[]);
             }
         }
+    }
+
+    /// Records that the core has panicked, which takes the place of a step's effects.
+    pub fn panic(&mut self, panic: &CorePanic) {
+        self.result(format_args!("{} panics at {}", panic.node, panic.report));
     }
 
     /// Records the response to a client's call, which admission or the request queue may have made.

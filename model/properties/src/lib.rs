@@ -4,12 +4,13 @@
 //! be too slow for the simulator's large, long-running clusters, so a [`Ledger`] records the
 //! acknowledged writes and checks only the keys that a step touched. [`Decrees`] checks the views
 //! that members agree on in the same incremental way, and [`claims`] compares what a node says
-//! with what it stores.
+//! with what it stores. [`panics`] turns a panic of the core into a violation.
 
 mod behaviour;
 pub mod claims;
 mod decrees;
 mod ledger;
+pub mod panics;
 mod property;
 mod set;
 mod share;

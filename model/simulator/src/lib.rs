@@ -48,7 +48,7 @@ mod event;
 mod host;
 mod settings;
 
-pub use cartwheel_properties::{Behaviour, Property, Share, Violation};
+pub use cartwheel_properties::{Behaviour, Property, Share, Violation, panics};
 pub use cluster::{
     BarrierCall, Cluster, Counts, Observed, REPLICATION_PATHS,
     entry_trace::{EntryEvent, Subject},

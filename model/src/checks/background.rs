@@ -173,7 +173,7 @@ impl World {
             matches!(action, Action::Deliver(_) | Action::Sync(_) | Action::Fire(_, Timer::Trees))
         };
         while let Some(action) = self.enabled().into_iter().find(may_run) {
-            self.apply(action, &mut ());
+            self.execute(action, &mut ());
         }
     }
 
@@ -269,7 +269,7 @@ impl World {
         }
         let is_adoption = |action: &Action| matches!(action, Action::Adopt { .. });
         while let Some(action) = self.enabled().into_iter().find(is_adoption) {
-            self.apply(action, &mut ());
+            self.execute(action, &mut ());
             self.run_to_rest();
         }
     }

@@ -304,7 +304,7 @@ fn a_resurrected_reaped_entry_is_detected() {
 
 #[test]
 fn every_property_has_a_world_that_breaks_it() {
-    let tests = include_str!("tests.rs");
+    let tests = concat!(include_str!("tests.rs"), include_str!("../explore/tests.rs"));
     for property in Property::OF_WORLDS {
         let checks =
             [format!("Some(Property::{property:?})"), format!("breaks(Property::{property:?})")];

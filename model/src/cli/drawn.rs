@@ -139,11 +139,11 @@ fn first_violation(
     Ok(found.into_inner().expect("all threads have ended").map(|(_, preset)| preset))
 }
 
-/// Random paths through a preset. If the core panics, the message has its text.
+/// Random paths through a preset. If the model itself panics, the message has the preset.
 fn walk(preset: &Preset, mutant: Option<Mutant>, seed: u64, steps: u64) -> Report {
     let explore = || random_walks(&preset.plan, mutant, seed, steps);
     let report = catch_unwind(AssertUnwindSafe(explore));
-    report.unwrap_or_else(|_| panic!("the core panicked in this preset:\n{preset}"))
+    report.unwrap_or_else(|_| panic!("the model panicked in this preset:\n{preset}"))
 }
 
 /// Shrinks a preset in which the random paths of `seed` violate a property within `steps` steps.

@@ -58,6 +58,7 @@ const PREDICATES: &[(Property, Facts)] = &[
     (Property::ReplicatedWritesAreAcked, unacknowledged_write),
     (Property::LiveQuorumAnswers, unanswered_request),
     (Property::OneReplyPerRequest, missing_reply),
+    (Property::NoStepPanics, panic_in_lookahead),
 ];
 
 /// Explains the property that the world after these actions violates.
@@ -419,4 +420,14 @@ fn unanswered_request(world: &World) -> Option<String> {
 fn missing_reply(world: &World) -> Option<String> {
     let (op, host) = world.forgotten_request()?;
     Some(format!("{} has not replied to {op}, and has no deadline for it.", node_name(host)))
+}
+
+fn panic_in_lookahead(world: &World) -> Option<String> {
+    let panic = world.first_broken().err()?;
+    let summary = readable(world, panic.summary());
+    Some(format!(
+        "The model then let timers fire and messages arrive, to check liveness. There {summary} at \
+         {}",
+        panic.report
+    ))
 }

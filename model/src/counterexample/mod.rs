@@ -40,6 +40,8 @@ pub struct Counterexample {
     pub end: String,
     /// A sequence diagram in SVG; data model only.
     pub diagram: Option<String>,
+    /// Whether the core panics in a liveness check of the last state, and not in a step.
+    pub(crate) panics_in_lookahead: bool,
 }
 
 /// One step of a counterexample.
@@ -97,7 +99,9 @@ impl Counterexample {
         let why = why.unwrap_or_else(|| format!("Expected: {}", property.meaning()));
         let diagram = start.diagram(actions);
         let warm_up = start.failed_warm_up(&subjects);
-        Self { property, why, state: summary, warm_up, steps, end: state.to_string(), diagram }
+        let end = state.to_string();
+        let panics_in_lookahead = property == Property::NoStepPanics && !state.breaks(property);
+        Self { property, why, state: summary, warm_up, steps, end, diagram, panics_in_lookahead }
     }
 
     /// Returns a report's last line: the scenario, the violated property and the step count.

@@ -17,17 +17,25 @@ use cartwheel_protocol::{
 use super::notation::readable;
 use crate::{
     observer::Observer,
+    property::panics::CorePanic,
     text::crash_line,
     world::{World, action::Action, client::Op, disk::Cell, ghost::id_of},
 };
 
-/// The effects of one step, each with its node.
+/// The effects of one step, each with its node, and the panic that ended it.
 #[derive(Default)]
-struct Effects(Vec<(NodeId, Effect)>);
+struct Effects {
+    emitted: Vec<(NodeId, Effect)>,
+    panic: Option<CorePanic>,
+}
 
 impl Observer for Effects {
     fn effect(&mut self, node: NodeId, effect: &Effect) {
-        self.0.push((node, effect.clone()));
+        self.emitted.push((node, effect.clone()));
+    }
+
+    fn panic(&mut self, panic: &CorePanic) {
+        self.panic = Some(panic.clone());
     }
 }
 
@@ -55,9 +63,12 @@ pub(super) fn narrate(before: &World, action: Action, subjects: &[Op]) -> Vec<St
         }
     }
 
-    let effects = effects.0.iter();
-    lines.extend(effects.filter_map(|(node, one)| effect(before, action, *node, one)));
+    let emitted = effects.emitted.iter();
+    lines.extend(emitted.filter_map(|(node, one)| effect(before, action, *node, one)));
     lines.dedup();
+    if let Some(CorePanic { node, report, .. }) = effects.panic {
+        lines.push(format!("{} panics at {report}", node_name(before.setup.index(node))));
+    }
 
     let is_delivery = matches!(action, Action::Deliver(_) | Action::Duplicate(_));
     let sends = after.network.packets().iter().any(|new| !before.network.packets().contains(new));

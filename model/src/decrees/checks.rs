@@ -3,7 +3,11 @@
 
 use std::cell::Cell;
 
-use cartwheel_properties::{claims, describe_save, violated_by};
+use cartwheel_properties::{
+    claims, describe_save,
+    panics::{self, CorePanic},
+    violated_by,
+};
 use cartwheel_protocol::{
     Report,
     id::NodeId,
@@ -26,11 +30,16 @@ thread_local! {
 impl Cluster {
     /// Returns the violated property, if any. One that was violated during a step comes first.
     pub fn violation(&self) -> Option<Property> {
-        let here = || Property::OF_DECREES.into_iter().find(|property| self.breaks(*property));
+        let here = || self.first_broken().unwrap_or(Some(Property::NoStepPanics));
         self.ghost.violated().or_else(here)
     }
 
-    /// Whether a property is violated.
+    /// Returns the first property that this state violates, or the panic of a lookahead.
+    fn first_broken(&self) -> Result<Option<Property>, CorePanic> {
+        panics::catch(|| Property::OF_DECREES.into_iter().find(|property| self.breaks(*property)))
+    }
+
+    /// Whether a property is violated. A panic of the core in a lookahead is left to the caller.
     pub fn breaks(&self, property: Property) -> bool {
         use Property::{ConsensusTerminates, GossipConverges, ViewBumpsComplete};
         let _guard = self.enable_mutant();
@@ -54,7 +63,7 @@ impl Cluster {
         match property {
             Property::MembersAgreeOnViews => new_views()
                 .any(|view| new_views().filter(|other| other.id() == view.id()).count() > 1),
-            Property::ViewsAreMonotonic => new_views().next().is_some(),
+            Property::ViewsAreMonotonic | Property::NoStepPanics => new_views().next().is_some(),
             Property::ViewsKeepReapRounds => self.ghost.has_view_after_round(),
             Property::ConsensusTerminates => {
                 (self.is_idle() || self.must_gossip())
@@ -80,6 +89,13 @@ impl Cluster {
     pub(crate) fn why(&self, property: Property) -> Option<String> {
         let _guard = self.enable_mutant();
         let in_step = self.ghost.why().filter(|_| self.ghost.violated() == Some(property));
+        if in_step.is_none()
+            && let Err(panic) = self.first_broken()
+        {
+            return Some(format!(
+                "The model then let the members gossip and propose. There {panic}"
+            ));
+        }
         let after_gossip = || self.gossip_and_check().filter(|(found, _)| *found == property);
         in_step
             .map(str::to_owned)
@@ -150,11 +166,13 @@ impl Cluster {
             return None;
         }
         let mut voters = self.members().filter(|(_, host)| host.saved.accepted.is_some());
-        let (node, _) = voters.find(|(_, host)| {
+        let (node, _) = voters.find(|(node, host)| {
             let mut membership = host.membership.clone();
             let mut effects = Vec::new();
             let gossip = MemberInput::Timeout(MemberTimer::Gossip);
-            membership.iter_mut().for_each(|of| of.step(gossip.clone(), &mut effects));
+            if let Some(membership) = &mut membership {
+                panics::step(*node, None, || membership.step(gossip, &mut effects));
+            }
             let plans = |effect: &MemberEffect| {
                 matches!(effect, MemberEffect::Choose { choice: Choice::Backoff, .. })
             };
@@ -244,16 +262,17 @@ impl Cluster {
     /// No shard drains in this model, so a clone of the member receives reports that all other
     /// shards have drained in `view`, while this shard has not, or only in an earlier epoch.
     fn undrained_shard(&self, at: usize, view: ViewId) -> Option<u16> {
+        let node = self.setup().nodes[at];
         let shards = 0..self.setup().shards;
         let earlier = Some(self.setup().view.id()).filter(|first| first.epoch() < view.epoch());
         shards.clone().find(|late| {
             let Some(mut membership) = self.hosts[at].membership.clone() else { return false };
             let others = shards.clone().filter(|shard| shard != late).map(|shard| (shard, view));
             for (shard, view) in others.chain(earlier.map(|earlier| (*late, earlier))) {
-                let report = Report::Drained(view);
-                membership.step(MemberInput::Report { shard, report }, &mut Vec::new());
+                let input = MemberInput::Report { shard, report: Report::Drained(view) };
+                panics::step(node, None, || membership.step(input, &mut Vec::new()));
             }
-            claims::stages_own_forget(self.setup().nodes[at], &membership)
+            claims::stages_own_forget(node, &membership)
         })
     }
 

@@ -24,7 +24,7 @@ use crate::{
     budget::{Budget, Budgets},
     hashed::Hashed,
     observer::{Observer, Witness},
-    property::Property,
+    property::{Property, panics},
     reduction::Reduction,
     world::plan::clocks::{NOW_MS, clock_ms},
 };
@@ -56,31 +56,39 @@ impl Cluster {
             left: plan.budgets,
             setup: Hashed::new(setup),
         };
-        (0..cluster.hosts.len()).for_each(|at| cluster.start(at, &mut ()));
+        if let Err(panic) = panics::catch(|| cluster.start_all(plan)) {
+            let why = format!("While the nodes start, {panic}");
+            cluster.ghost.make_mut().violate(Property::NoStepPanics, why);
+        }
+        cluster
+    }
+
+    /// Starts every node, and brings it to the state in which the plan begins.
+    fn start_all(&mut self, plan: &DecreePlan) {
+        (0..self.hosts.len()).for_each(|at| self.start(at, &mut ()));
 
         // The shards report on the first view, and all but the aborting members hear of it.
         if plan.in_progress.is_some() && !plan.reports {
-            let view = cluster.setup.view.clone();
-            (0..cluster.hosts.len()).for_each(|at| cluster.queue_reports(at, &view));
+            let view = self.setup.view.clone();
+            (0..self.hosts.len()).for_each(|at| self.queue_reports(at, &view));
         }
-        while let Some(at) = cluster.hosts.iter().position(|host| !host.unreported.is_empty()) {
-            cluster.report(at, &mut ());
+        while let Some(at) = self.hosts.iter().position(|host| !host.unreported.is_empty()) {
+            self.report(at, &mut ());
         }
         for at in &plan.aborting {
-            let node = cluster.setup.nodes[usize::from(*at)];
-            cluster.network.make_mut().retain(|packet| packet.to != node);
+            let node = self.setup.nodes[usize::from(*at)];
+            self.network.make_mut().retain(|packet| packet.to != node);
         }
-        while !cluster.network.is_empty() {
-            cluster.deliver(0, &mut ());
+        while !self.network.is_empty() {
+            self.deliver(0, &mut ());
         }
 
-        for change in cluster.setup.changes.clone() {
-            cluster.step(usize::from(change.at), MemberInput::Stage(change.staged), &mut ());
+        for change in self.setup.changes.clone() {
+            self.step(usize::from(change.at), MemberInput::Stage(change.staged), &mut ());
         }
-        if cluster.setup.gossip {
-            cluster.gossip_everywhere();
+        if self.setup.gossip {
+            self.gossip_everywhere();
         }
-        cluster
     }
 
     /// The nodes.
@@ -134,12 +142,21 @@ impl Cluster {
         self.left(Budget::Crash) > 0 && (crashing.is_empty() || crashing.contains(&(at as u8)))
     }
 
-    /// Applies an enabled event.
+    /// Applies an enabled event. A panic of the core becomes a violation, after which no event is
+    /// enabled.
     ///
     /// # Panics
     ///
-    /// If the event is not enabled, or if the core panics.
+    /// If the event is not enabled.
     pub fn apply(&mut self, event: Event, observer: &mut dyn Observer) {
+        if let Err(panic) = panics::catch(|| self.execute(event, observer)) {
+            observer.panic(&panic);
+            let why = format!("In the last step, {}.", panic.summary());
+            self.ghost.make_mut().violate(Property::NoStepPanics, why);
+        }
+    }
+
+    fn execute(&mut self, event: Event, observer: &mut dyn Observer) {
         let _guard = self.enable_mutant();
         match event {
             Event::Deliver(index) => self.deliver(usize::from(index), observer),
@@ -320,8 +337,10 @@ impl Cluster {
         for index in (0..self.network.len()).rev() {
             let packet = &self.network[index];
             let host = self.host(packet.to);
-            // The second condition keeps a stale response that a changed core would count.
-            if host.ignores(&packet.message) && host.is_unaffected_by(packet) {
+            // The trial keeps a stale response that a changed core would count, or panic on.
+            if host.ignores(&packet.message)
+                && panics::catch(|| host.is_unaffected_by(packet)) == Ok(true)
+            {
                 self.network.make_mut().remove(index);
             }
         }
@@ -332,7 +351,7 @@ impl Cluster {
         let id = self.setup.nodes[at];
         let Some(membership) = &mut self.hosts[at].make_mut().membership else { return };
         let mut effects = Vec::new();
-        membership.step(input, &mut effects);
+        panics::step(id, None, || membership.step(input, &mut effects));
         for effect in effects {
             observer.member_effect(id, &effect);
             self.check_effect(at, &effect);
@@ -472,5 +491,45 @@ impl fmt::Display for Cluster {
 impl fmt::Debug for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_protocol::membership::Ballot;
+
+    use super::*;
+    use crate::{
+        counterexample::Describe as _,
+        presets::{Plan, Preset},
+    };
+
+    fn first_event(cluster: &Cluster) -> Option<Event> {
+        let mut events = Vec::new();
+        cluster.list(&mut events);
+        events.first().copied()
+    }
+
+    #[test]
+    fn a_panic_of_a_member_is_a_violation_that_ends_the_path() {
+        let preset = Preset::named("voter-crash").expect("a preset");
+        let Plan::Decrees(plan) = &preset.plan else { panic!("it has voters") };
+        let mut cluster = Cluster::new(plan, None);
+        while cluster.hosts[0].saved.accepted.is_none() {
+            cluster.apply(first_event(&cluster).expect("n1 will vote"), &mut ());
+        }
+
+        // The member restarts with a vote that it has never promised.
+        cluster.crash(0, 0, &mut ());
+        Arc::make_mut(&mut cluster.hosts[0].make_mut().saved).promised = Ballot::default();
+        let mut lines = cluster.apply_traced(Event::Restart(0));
+        while let Some(event) = first_event(&cluster) {
+            lines = cluster.apply_traced(event);
+        }
+
+        assert_eq!(cluster.violation(), Some(Property::NoStepPanics));
+        let last = lines.last().expect("the last step has a line");
+        assert!(last.starts_with("  n1 panics at protocol/src/membership/"), "{last}");
+        assert!(last.ends_with("a vote implies a promise for its ballot (L3)"), "{last}");
     }
 }

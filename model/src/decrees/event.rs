@@ -3,7 +3,7 @@
 use std::hash::{Hash, Hasher};
 
 use super::Cluster;
-use crate::{budget::Budget, hashed::FoldHasher, text::crash_line};
+use crate::{budget::Budget, hashed::FoldHasher, property::Property, text::crash_line};
 
 /// One step of a cluster. Nodes are numbered from zero, messages by their position in
 /// [`Cluster::packets`].
@@ -35,6 +35,10 @@ pub enum Event {
 impl Cluster {
     /// Lists the enabled events in a fixed order.
     pub fn list(&self, events: &mut Vec<Event>) {
+        if self.ghost.violated() == Some(Property::NoStepPanics) {
+            return;
+        }
+
         let _guard = self.enable_mutant();
         for (index, packet) in self.packets().iter().enumerate() {
             if self.host(packet.to).is_up() {

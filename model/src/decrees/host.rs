@@ -3,6 +3,7 @@
 
 use std::{fmt, sync::Arc};
 
+use cartwheel_properties::panics;
 use cartwheel_protocol::{
     Report,
     id::NodeId,
@@ -75,7 +76,7 @@ impl Host {
         let mut after = before.clone();
         let mut effects = Vec::new();
         let input = MemberInput::Message { from: packet.from, message: packet.message.clone() };
-        after.step(input, &mut effects);
+        panics::step(packet.to, None, || after.step(input, &mut effects));
         // A proposer records a surplus promise for its ballot, but has already chosen its decree.
         let promised = self.newest_save().promised;
         let is_surplus =

@@ -27,14 +27,17 @@ use crate::{
 /// The interval at which the limits of time and memory are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The number of further states in which a search looks for the steps to a lookahead's panic.
+const STATES_AFTER_LOOKAHEAD: u64 = 50_000;
+
 /// A callback that receives the number of states checked and the time elapsed, and cancels the run
 /// by returning `false`.
 pub type OnProgress<'a> = &'a mut dyn FnMut(u64, Duration) -> bool;
 
 #[derive(Clone, Copy)]
-enum Search {
+pub(super) enum Search {
     DepthFirst { threads: usize },
-    BreadthFirst,
+    BreadthFirst { ignores_lookahead_panics: bool },
 }
 
 /// Checks every reachable state of a plan depth-first, up to the first violation.
@@ -63,7 +66,27 @@ pub fn exhaust_recorded(
 /// Searches breadth-first for the shortest trace that violates a property. This needs far more
 /// memory per state than [`exhaust`].
 pub fn shortest(plan: &Plan, mutant: Option<Mutant>, limits: Limits) -> Report {
-    check_plan(plan, mutant, Search::BreadthFirst, limits, None, &mut |_, _| true)
+    match plan {
+        Plan::World(plan) => shortest_from(&World::new(plan, mutant), limits),
+        Plan::Decrees(plan) => shortest_from(&Cluster::new(plan, mutant), limits),
+    }
+}
+
+pub(super) fn shortest_from<S: Describe>(start: &S, limits: Limits) -> Report {
+    let search = |ignores_lookahead_panics, limits| {
+        let search = Search::BreadthFirst { ignores_lookahead_panics };
+        check(start, search, limits, None, &mut |_, _| true)
+    };
+    let nearest = search(false, limits);
+    if !matches!(&nearest.verdict, Verdict::Violated(found) if found.panics_in_lookahead) {
+        return nearest;
+    }
+
+    // A trace does not show the steps of a lookahead. If the budgets allow the same steps, a longer
+    // trace has them.
+    let states = limits.states.min(nearest.states + STATES_AFTER_LOOKAHEAD);
+    let longer = search(true, Limits { states, ..limits });
+    if matches!(longer.verdict, Verdict::Violated(_)) { longer } else { nearest }
 }
 
 /// Not generic, so that stateright's checkers are compiled in this crate only.
@@ -75,26 +98,38 @@ fn check_plan(
     behaviour: Option<&mut Behaviour>,
     on_progress: OnProgress<'_>,
 ) -> Report {
+    match plan {
+        Plan::World(plan) => {
+            check(&World::new(plan, mutant), search, limits, behaviour, on_progress)
+        }
+        Plan::Decrees(plan) => {
+            check(&Cluster::new(plan, mutant), search, limits, behaviour, on_progress)
+        }
+    }
+}
+
+pub(super) fn check<S: Describe>(
+    start: &S,
+    search: Search,
+    limits: Limits,
+    behaviour: Option<&mut Behaviour>,
+    on_progress: OnProgress<'_>,
+) -> Report {
     let monitor = &Arc::new(Monitor::new(limits.states, behaviour.as_deref().cloned()));
     let run = Run { monitor, limits, started: Instant::now(), on_progress };
-    let report = match plan {
-        Plan::World(plan) => check(&World::new(plan, mutant), search, run),
-        Plan::Decrees(plan) => check(&Cluster::new(plan, mutant), search, run),
+    let ignores_panics = matches!(search, Search::BreadthFirst { ignores_lookahead_panics: true });
+    let model = ClusterModel::monitored(start.clone(), Arc::clone(monitor), ignores_panics);
+    let builder = model.checker().finish_when(HasDiscoveries::AnyFailures);
+    let report = match search {
+        Search::DepthFirst { threads } => run.finish(start, builder.threads(threads).spawn_dfs()),
+        // With several threads the first violation need not be the nearest.
+        Search::BreadthFirst { .. } => run.finish(start, builder.spawn_bfs()),
     };
+
     if let Some((behaviour, recorded)) = behaviour.zip(monitor.behaviour.as_ref()) {
         *behaviour = std::mem::take(&mut recorded.lock().expect("a panic ends the run"));
     }
     report
-}
-
-fn check<S: Describe>(start: &S, search: Search, run: Run<'_, '_>) -> Report {
-    let model = ClusterModel::monitored(start.clone(), Arc::clone(run.monitor));
-    let builder = model.checker().finish_when(HasDiscoveries::AnyFailures);
-    match search {
-        Search::DepthFirst { threads } => run.finish(start, builder.threads(threads).spawn_dfs()),
-        // With several threads the first violation need not be the nearest.
-        Search::BreadthFirst => run.finish(start, builder.spawn_bfs()),
-    }
 }
 
 /// A run of a checker.

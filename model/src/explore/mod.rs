@@ -11,6 +11,8 @@
 pub mod browser;
 mod checker;
 pub mod recorded;
+#[cfg(test)]
+mod tests;
 mod walk;
 
 use std::time::Duration;

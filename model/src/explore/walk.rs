@@ -77,7 +77,7 @@ fn walk_plan(
     }
 }
 
-fn walk<S: Describe>(
+pub(super) fn walk<S: Describe>(
     start: &S,
     seed: u64,
     steps: u64,

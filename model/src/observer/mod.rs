@@ -4,7 +4,7 @@
 pub(crate) mod monitor;
 mod witness;
 
-use cartwheel_properties::{Behaviour, PropertySet, describe_saved};
+use cartwheel_properties::{Behaviour, PropertySet, describe_saved, panics::CorePanic};
 use cartwheel_protocol::{Effect, Input, id::NodeId, membership::MemberEffect};
 
 pub use self::witness::{Witness, Witnesses};
@@ -23,6 +23,9 @@ pub trait Observer {
 
     /// Called when a membership state machine emits an effect.
     fn member_effect(&mut self, _at: NodeId, _effect: &MemberEffect) {}
+
+    /// Called when the core panics. The input and the effects of that turn are not observed.
+    fn panic(&mut self, _panic: &CorePanic) {}
 
     /// Returns the recording of the results that go to clients, if this observer keeps one.
     fn behaviour(&mut self) -> Option<&mut Behaviour> {
@@ -67,6 +70,13 @@ impl Observer for Behaviour {
         self.member_effect(at, effect);
     }
 
+    fn panic(&mut self, panic: &CorePanic) {
+        if let Some(input) = &panic.input {
+            self.input(panic.node, input);
+        }
+        self.panic(panic);
+    }
+
     fn behaviour(&mut self) -> Option<&mut Behaviour> {
         Some(self)
     }
@@ -107,6 +117,13 @@ impl Observer for Lines {
             | MemberEffect::Choose { .. } => return,
         };
         self.0.push(format!("  {at} {text}"));
+    }
+
+    fn panic(&mut self, panic: &CorePanic) {
+        if let Some(input) = &panic.input {
+            self.input(panic.node, input);
+        }
+        self.0.push(format!("  {} panics at {}", panic.node, panic.report));
     }
 
     fn note(&mut self, witness: Witness) {

@@ -8,6 +8,7 @@ use cartwheel_protocol::{FreeSpace, Timer, mutants::Mutant};
 use crate::{
     budget::Budget,
     hashed::FoldHasher,
+    property::{Property, panics},
     reduction::Reduction,
     world::{World, host::Host, plan::Suspicion},
 };
@@ -212,6 +213,10 @@ impl World {
 
     /// Appends the actions of [`World::enabled`].
     pub fn list(&self, actions: &mut Vec<Action>) {
+        if self.ghost.violated == Some(Property::NoStepPanics) {
+            return;
+        }
+
         let _guard = self.enable_mutant();
         self.list_clients(actions);
         self.list_messages(actions);
@@ -263,7 +268,8 @@ impl World {
         for (at, host) in self.hosts.iter().enumerate() {
             for timer in &host.timers {
                 let has_budget = budget_of(host, *timer).is_none_or(|budget| self.left(budget) > 0);
-                if has_budget && !self.skips_timer(at, *timer) {
+                // A timer whose trial panics must fire, so that a step shows the panic.
+                if has_budget && panics::catch(|| self.skips_timer(at, *timer)) != Ok(true) {
                     actions.push(Action::Fire(at as u8, *timer));
                 }
             }

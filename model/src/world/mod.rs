@@ -49,6 +49,7 @@ use crate::{
     budget::{Budget, Budgets},
     hashed::Hashed,
     observer::{Observer, Witness, Witnesses},
+    property::panics,
     reduction::Reduction,
 };
 
@@ -102,34 +103,40 @@ impl World {
             setup: Hashed::new(setup),
         };
 
-        for at in 0..world.hosts.len() {
-            let is_behind = plan.behind.contains(&(at as u8));
-            let decreed = world.setup.decreed_views[usize::from(plan.decreed)];
-            let saved = if is_behind { 0 } else { decreed };
-            if world.setup.view(saved).lists(world.setup.nodes[at]) {
-                world.hosts[at].make_mut().saved_view = Some(saved);
-            }
-            for key in world.setup.other_keys_of(at) {
-                world.hosts[at].make_mut().disk.hold_tombstone(key);
-            }
-            world.start(at, &mut ());
+        if let Err(panic) = panics::catch(|| world.start_all(plan)) {
+            world.ghost.make_mut().note_panic(format!("While the nodes start, {panic}"));
         }
-
-        for Suspicion { node, other } in plan.suspicions.iter().copied() {
-            world.suspect(node, other, true, &mut ());
-        }
-        if world.reduces(Reduction::BuiltTrees) {
-            for at in 0..world.hosts.len() {
-                while world.hosts[at].timers.contains(&Timer::Trees) {
-                    world.input(at, Input::Timeout(Timer::Trees), &mut ());
-                }
-            }
-        }
-
         if let Some(op) = plan.begins_after {
             world.warm_up_to(op, apply);
         }
         world
+    }
+
+    /// Starts every node with the view, the records and the suspicions that the plan gives it.
+    fn start_all(&mut self, plan: &WorldPlan) {
+        for at in 0..self.hosts.len() {
+            let is_behind = plan.behind.contains(&(at as u8));
+            let decreed = self.setup.decreed_views[usize::from(plan.decreed)];
+            let saved = if is_behind { 0 } else { decreed };
+            if self.setup.view(saved).lists(self.setup.nodes[at]) {
+                self.hosts[at].make_mut().saved_view = Some(saved);
+            }
+            for key in self.setup.other_keys_of(at) {
+                self.hosts[at].make_mut().disk.hold_tombstone(key);
+            }
+            self.start(at, &mut ());
+        }
+
+        for Suspicion { node, other } in plan.suspicions.iter().copied() {
+            self.suspect(node, other, true, &mut ());
+        }
+        if self.reduces(Reduction::BuiltTrees) {
+            for at in 0..self.hosts.len() {
+                while self.hosts[at].timers.contains(&Timer::Trees) {
+                    self.input(at, Input::Timeout(Timer::Trees), &mut ());
+                }
+            }
+        }
     }
 
     /// The cluster and its clients, which never change.
@@ -184,12 +191,21 @@ impl World {
         self.setup.nodes[usize::from(at)]
     }
 
-    /// Applies an enabled action.
+    /// Applies an enabled action. A panic of the core becomes a violation, after which no action is
+    /// enabled.
     ///
     /// # Panics
     ///
-    /// If the action is not among [`World::enabled`], or if the core panics.
+    /// If the action is not among [`World::enabled`].
     pub fn apply(&mut self, action: Action, observer: &mut dyn Observer) {
+        if let Err(panic) = panics::catch(|| self.execute(action, observer)) {
+            observer.panic(&panic);
+            self.ghost.make_mut().note_panic(format!("In the last step, {}.", panic.summary()));
+        }
+    }
+
+    /// Like [`Self::apply`], but leaves a panic of the core to the caller.
+    pub(crate) fn execute(&mut self, action: Action, observer: &mut dyn Observer) {
         let _guard = self.enable_mutant();
         let had_budget = self.left != Budgets::default();
         match action {

@@ -6,7 +6,7 @@
 
 use std::{cell::RefCell, collections::HashMap, hash::BuildHasherDefault, rc::Rc};
 
-use cartwheel_properties::{Property, PropertySet, Violation, claims};
+use cartwheel_properties::{Property, PropertySet, Violation, claims, panics};
 use cartwheel_protocol::{Effect, Input, Report, SyncToken, Timer, view::View};
 
 use crate::{
@@ -167,8 +167,9 @@ impl Host {
         self.note_input(setup, &input);
         let Some(replica) = &mut self.replica else { return };
         let mut effects = Vec::new();
-        replica.step(&mut self.disk, input.clone(), &mut effects);
         let node = replica.id();
+        let step = || replica.step(&mut self.disk, input.clone(), &mut effects);
+        panics::step(node, Some(&input), step);
 
         self.reads.note_input(view, &input);
         let claimed = view.map(|view| {
