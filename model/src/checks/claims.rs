@@ -82,9 +82,7 @@ impl World {
         } else {
             return;
         };
-        if self.keeps_writes(holder, self.record_key(op))
-            && self.count_holders(op, |node| node == holder) == 0
-        {
+        if self.keeps_writes(holder, self.record_key(op)) && !self.has_applied(holder, op) {
             let why = format!(
                 "{} acknowledges {op} because {} fills a slot, but that node's disk lacks it.",
                 self.setup.nodes[at], self.setup.nodes[holder]
@@ -131,13 +129,15 @@ impl World {
             let present = newest.owners(key.partition, n);
             let is_due =
                 next.contains(&node) && (!present.contains(&node) || next.len() < present.len());
-            let is_next = |other: usize| next.contains(&self.setup.nodes[other]);
+            let counts = |other: usize| {
+                next.contains(&self.setup.nodes[other]) && self.has_applied(other, *op)
+            };
             if !is_due || !self.hosts[at].disk.durable_cell(key).is_none_or(Cell::is_intact) {
                 return false;
             }
             observer.exercise(Property::CatchUpIncludesStrictWrites.into());
-            self.count_holders(*op, |other| other == at) == 0
-                && self.count_holders(*op, is_next) < self.write_quorum(*op).into()
+            !self.has_applied(at, *op)
+                && self.count_holders(*op, counts) < self.write_quorum(*op).into()
         };
 
         let promised = self.acknowledged().filter(|write| self.ghost.lost_since(write) == 0);

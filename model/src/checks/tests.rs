@@ -452,6 +452,104 @@ fn a_response_that_differs_from_the_record_is_detected() {
     assert_eq!(claimed(&world, &input, &effects), Some(Property::ResponsesMatchStorage));
 }
 
+/// Returns the state after the warm-up of a preset.
+fn warmed_up(text: &str) -> World {
+    let world = World::new(Preset::read("test", text, &[]).expect("a preset").world(), None);
+    assert_eq!(world.violation(), None);
+    world
+}
+
+/// Returns a node's object of the first key.
+fn object_at(world: &World, at: usize) -> Object {
+    world.owner_copies(&world.setup.keys[0]).nth(at).expect("the node is an owner")
+}
+
+/// Lets n2 coordinate the next task, a read, and returns the property that it would violate by
+/// responding with `object` once it has received the copy of n1.
+fn responding(world: &World, object: Object) -> Option<Property> {
+    let mut world = world.clone();
+    world.apply(Action::Invoke { client: 0, at: 1 }, &mut ());
+    world.apply(Action::Deliver(0), &mut ());
+    let (input, mut effects) = answered(&world);
+    assert_eq!(claimed(&world, &input, &effects), None, "the true response");
+    for effect in &mut effects {
+        if let Effect::Reply { response: Response::Found { object: found, .. }, .. } = effect {
+            *found = object.clone();
+        }
+    }
+    claimed(&world, &input, &effects)
+}
+
+#[test]
+fn a_read_that_ignores_a_delete_in_the_copy_that_it_counts_is_detected() {
+    let tasks = "owners: 2\nclient: put at n1, get at n1, delete at n1, get at n2\nbegins-after:";
+    let before = object_at(&warmed_up(&format!("{tasks} c1.2")), 0);
+    let world = warmed_up(&format!("{tasks} c1.3"));
+    assert_eq!(before.seen(), object_at(&world, 0).seen(), "a delete takes no dot");
+    assert_eq!(responding(&world, before), Some(Property::ResponsesMatchStorage));
+}
+
+#[test]
+fn a_read_must_apply_the_cancellations_of_a_copy_unless_its_list_is_full() {
+    let tasks = "kind: cart\nowners: 2\nclient: cancel c2.1 at n1, get at n2\nclient: add at n1\n\
+                 begins-after: c1.1";
+    let cancelled = op(1).add_id(0);
+    let newer = AddId(cancelled.0 + 1);
+    let live = vec![(dot(9), addition(1, 1))];
+    for (bound, entries, ids, is_violation) in [
+        (2, Vec::new(), vec![cancelled], false),
+        (2, Vec::new(), vec![newer], true),
+        (2, live.clone(), vec![cancelled], true),
+        (1, live, vec![newer], false),
+    ] {
+        let world = warmed_up(&format!("{tasks}\ncancelled: {bound}"));
+        let seen = object_at(&world, 0).seen().with(dot(9));
+        let violated = responding(&world, Object::from_parts(seen, entries, ids));
+        assert_eq!(violated, is_violation.then_some(Property::ResponsesMatchStorage), "{bound}");
+    }
+}
+
+/// Returns a world with an acknowledged strict delete, which n2 has undone without changing its
+/// vector clock.
+fn with_undone_delete(lines: &str) -> (World, Op) {
+    let tasks = "client: put at n1 strict, get at n1, delete at n1 strict\nbegins-after:";
+    let before = object_at(&warmed_up(&format!("{lines}\n{tasks} c1.2")), 0);
+    let mut world = warmed_up(&format!("{lines}\n{tasks} c1.3"));
+    store_at(&mut world, 1, before);
+    (world, Op { client: 0, step: 2 })
+}
+
+#[test]
+fn a_barrier_that_completes_without_a_delete_is_detected() {
+    let (mut world, delete) = with_undone_delete("owners: 3");
+    assert_eq!(world.violation(), Some(Property::QuiescentReplicasAgree));
+    world.check_barrier(delete.bit(), world.newest().id(), &mut ());
+    assert_eq!(world.violation(), Some(Property::BarriersCoverEarlierWrites));
+}
+
+#[test]
+fn a_slot_whose_holder_lacks_a_delete_is_detected() {
+    let mut put = requested(Kind::Register, &[put()]);
+    put.apply(Action::Deliver(0), &mut ());
+    let message = put.network.packets()[0].message.clone();
+
+    let (mut world, delete) = with_undone_delete("owners: 3");
+    let acknowledgement = |at| Input::Message { from: world.node(at), message: message.clone() };
+    let [of_n2, of_n3] = [1, 2].map(acknowledgement);
+    world.check_last_slot(0, delete, &of_n3);
+    assert_eq!(world.ghost.violated, None);
+    world.check_last_slot(0, delete, &of_n2);
+    assert_eq!(world.violation(), Some(Property::AcksMatchDisk));
+}
+
+#[test]
+fn an_owner_that_catches_up_without_a_delete_is_detected() {
+    let (mut world, _) = with_undone_delete("outsiders: 1\ndecree: replace n1 by n2");
+    world.apply(Action::Decree(1), &mut ());
+    world.check_report(1, &Report::CaughtUp(world.newest().id()), &mut ());
+    assert_eq!(world.violation(), Some(Property::CatchUpIncludesStrictWrites));
+}
+
 #[test]
 fn a_new_offer_that_differs_from_the_record_is_detected() {
     for eager_bytes in ["eager-bytes=1", "eager-bytes=255"] {

@@ -183,7 +183,12 @@ impl World {
     /// After its last poll an owner may have lost its disk or adopted another layout, and it may
     /// not have detected a corrupt record yet. Those owners are excused, and so are the writes that
     /// have lost W disks.
-    fn check_barrier(&mut self, earlier: u64, view: ViewId, observer: &mut dyn Observer) {
+    pub(crate) fn check_barrier(
+        &mut self,
+        earlier: u64,
+        view: ViewId,
+        observer: &mut dyn Observer,
+    ) {
         observer.note(Witness::BarrierCompleted);
         let writes = self
             .acknowledged()
@@ -200,7 +205,7 @@ impl World {
                 return false;
             }
             observer.exercise(Property::BarriersCoverEarlierWrites.into());
-            self.count_holders(op, |holder| holder == at) == 0
+            !self.has_applied(at, op)
         });
         drop(copies);
         if let Some((op, at)) = missing {

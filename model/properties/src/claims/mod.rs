@@ -9,7 +9,7 @@
 //! | a copy, a new offer or a page of catch-up | it is exactly what is stored |
 //! | a digest is acknowledged, or listed for catch-up | it is that of a stored record |
 //! | the number of hints | it is the number of targets in the stored records |
-//! | a read's response | it includes the replica's copy that completed its quorum |
+//! | a read's response | it includes the copy that completed its quorum, and that copy's removals |
 //! | a sloppy read is *degraded*, or is not | it has waited for its owners, or has R of them |
 //! | a message's view, *adopted* | it is the shard's view |
 //! | a view is adopted | every partition has N distinct owners, spread over the zones |

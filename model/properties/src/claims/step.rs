@@ -2,7 +2,7 @@
 
 use cartwheel_protocol::{
     Carried, Content, Effect, Input, Message, Offer, Receipt, Report, SyncToken, Timer,
-    bucket::{Bucket, Conflict, Spread},
+    bucket::{Bucket, Conflict, Kind, Spread},
     id::{AddId, NodeId},
     key::{Key, Partition, RecordKey},
     object::{Entry, Object, Value},
@@ -331,14 +331,24 @@ impl<S: Storage> Step<'_, S> {
         Ok(())
     }
 
-    /// Checks that the response to a read includes the copy that completed its quorum.
+    /// Checks that the response to a read includes the copy that completed its quorum: its vector
+    /// clock, and its removals, which need not have changed that clock.
     fn check_response(&self, response: &Response) -> Result<(), Violation> {
         let (Response::Found { object, .. }, Some(Content::Copy(Some(copy)))) =
             (response, self.received())
         else {
             return Ok(());
         };
-        let is_included = copy.object.seen().dots().iter().all(|dot| has_seen(object, *dot));
+
+        // A full list may have displaced a cancellation. A response does not name its bucket.
+        let mut carts = self.view.layout().buckets().iter().filter(|of| of.kind == Kind::Cart);
+        let may_be_full = carts.any(|of| object.cancelled().len() >= of.cancelled_bound as usize);
+        let has_cancellations = copy.object.cancelled().iter().all(|id| is_cancelled(object, *id))
+            && !has_cancelled_addition(object, copy.object);
+
+        let is_included = copy.object.seen().dots().iter().all(|dot| has_seen(object, *dot))
+            && !has_removed_entry(object, copy)
+            && (may_be_full || has_cancellations);
         require(is_included, ResponsesMatchStorage, || {
             format!("{} counts the copy {}, but responds {response}", self.node, copy.object)
         })
@@ -484,6 +494,21 @@ fn is_cancelled(object: &Object, add_id: AddId) -> bool {
     object.cancelled().binary_search(&add_id).is_ok()
 }
 
+/// Whether `object` has an entry that the sender of `carried` has seen and no longer has.
+fn has_removed_entry(object: &Object, carried: Carried<'_>) -> bool {
+    let Carried { object: sent, omitted, base } = carried;
+    object.entries().iter().any(|(dot, _)| {
+        let is_omitted =
+            omitted.binary_search(dot).is_ok() || base.is_some_and(|base| base.covers(*dot));
+        has_seen(sent, *dot) && !is_live(sent, *dot) && !is_omitted
+    })
+}
+
+/// Whether `object` has an addition that `other` has cancelled.
+fn has_cancelled_addition(object: &Object, other: &Object) -> bool {
+    object.additions().iter().any(|added| is_cancelled(other, added.add_id))
+}
+
 /// Whether merging `other` into `object` would add nothing. It does not call the core's merge.
 pub fn includes(object: &Object, other: &Object, bucket: &Bucket) -> bool {
     has_merged(object, object, other.into(), bucket)
@@ -494,16 +519,10 @@ pub fn includes(object: &Object, other: &Object, bucket: &Bucket) -> bool {
 /// to a later value under last-write-wins. A cart's change brings nothing that its base covers, so
 /// `before` must have seen that (rule V3).
 fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bucket) -> bool {
-    let Carried { object, omitted, base } = carried;
+    let Carried { object, base, .. } = carried;
     let is_full = after.cancelled().len() >= bucket.cancelled_bound as usize;
     let is_remembered = |add_id: &AddId| {
         is_cancelled(after, *add_id) || (is_full && after.cancelled().first() > Some(add_id))
-    };
-
-    let is_removed = |dot: Dot| {
-        let is_omitted =
-            omitted.binary_search(&dot).is_ok() || base.is_some_and(|base| base.covers(dot));
-        has_seen(object, dot) && !is_live(object, dot) && !is_omitted
     };
 
     let has_lost = |value: &Value| {
@@ -526,12 +545,12 @@ fn has_merged(after: &Object, before: &Object, carried: Carried<'_>, bucket: &Bu
     // A full list need not remember the request's cancellations, but they must have taken effect.
     let is_change_applied = |base: &VersionVector| {
         base.dots().iter().all(|dot| has_seen(before, *dot) && has_seen(after, *dot))
-            && !after.additions().iter().any(|added| is_cancelled(object, added.add_id))
+            && !has_cancelled_addition(after, object)
     };
 
     base.is_none_or(is_change_applied)
         && object.seen().dots().iter().all(|dot| has_seen(after, *dot))
         && object.cancelled().iter().all(is_remembered)
         && object.entries().iter().all(is_kept)
-        && !after.entries().iter().any(|(dot, _)| is_removed(*dot))
+        && !has_removed_entry(after, carried)
 }

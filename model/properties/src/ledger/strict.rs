@@ -9,7 +9,7 @@ use cartwheel_protocol::{
     view::ViewId,
 };
 
-use super::{Ledger, Violation, is_readable};
+use super::{Ledger, Violation, has_entry, is_readable};
 use crate::Property;
 
 /// The state of the cluster when a strict write was acknowledged.
@@ -79,7 +79,7 @@ impl Ledger {
         match effect {
             Effect::Made(_) => {
                 let is_promised = self.promises.get(key).is_some_and(|of| of.contains_key(&entry));
-                is_promised && seen.next().is_none()
+                is_promised && !has_entry(object, entry)
             }
             Effect::Removed(_) => {
                 let cancelled = object.cancelled();

@@ -1,6 +1,6 @@
 use cartwheel_protocol::{
     bucket::BucketName,
-    id::Incarnation,
+    id::{AddId, Incarnation},
     key::{Key, Partition},
     object::Addition,
     record::Record,
@@ -20,6 +20,8 @@ impl Copies for On {
     /// Assumes N = 3 and a strict read quorum of 2.
     fn may_miss(&self, _: &RecordKey, has: &dyn Fn(&Object) -> bool) -> bool {
         assert!(!has(&Object::new()), "an empty object contains no write");
+        let Stored::Found(other) = holding(9, 9) else { unreachable!("it has a record") };
+        assert!(!has(&other.object), "nor does one whose clock merely covers the write");
         3 - self.0 >= 2
     }
 }
@@ -133,6 +135,7 @@ fn strict_write_must_be_in_every_strict_read_quorum() {
     let mut ledger = Ledger::default();
     let add = Request { strict: true, ..change(&key, &[], Some(5)) };
     ledger.invoked(1, &key, &add, &bucket, ClusterId(1));
+    assert_eq!(ledger.written(&key, &Stored::Absent, &holding(1, 5), &On(2)), Ok(()));
     assert_eq!(ledger.responded(1, &WRITTEN, &On(2)), Ok(()));
     assert_eq!(ledger.viewed(true, &On(2)), Ok(()));
     let missed = ledger.viewed(true, &On(1)).expect_err("two owners lack it");
@@ -190,6 +193,7 @@ fn a_copy_that_has_caught_up_holds_earlier_strict_writes_and_removals() {
     assert_eq!(ledger.written(&key, &Stored::Absent, &held, &On(2)), Ok(()));
     write(&mut ledger, 1, change(&key, &[], Some(5)));
     assert!(passes(&ledger, &held, 2) && !passes(&ledger, &Stored::Absent, 2));
+    assert!(!passes(&ledger, &holding(2, 6), 2), "the clock covers the write, but it is gone");
     assert!(passes(&ledger, &Stored::Absent, 1), "the write came later");
     assert!(passes(&ledger, &Stored::Corrupt, 2), "a corrupt record serves no reads");
     write(&mut ledger, 2, change(&key, &[5], None));
