@@ -56,7 +56,7 @@ pub(crate) enum Lane {
     Crossings,
     /// Exhaustive searches of the changed subjects' presets.
     Focus,
-    /// Bounded searches of every scenario with two cart operations.
+    /// Bounded searches of the smallest scenarios of a cart and of a register.
     Enumerated,
     /// Exhaustive searches of the other presets, and of variants.
     Searches,

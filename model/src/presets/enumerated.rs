@@ -1,4 +1,5 @@
-//! Enumerated presets: every scenario of two cart operations on at most three members.
+//! Enumerated presets: every scenario of two cart operations on at most three members, and of a
+//! register with three owners whose value is removed and then read.
 //!
 //! Handwritten presets share their author's blind spots, and drawn ones are only sampled. These
 //! combine all coordinators, suspected owners and layout changes within a small scope. Most are
@@ -15,9 +16,56 @@ pub(super) const PREFIX: &str = "enumerated-";
 const CLUSTERS: [(u8, u8); 3] = [(1, 1), (2, 0), (2, 1)];
 /// The operations that may follow the first addition.
 const SECOND_OPERATIONS: [&str; 3] = ["add", "get", "cancel c1.1"];
+/// The second client of a register, if it has one. Its quorum of 1 keeps the search small.
+const SIBLINGS: [&str; 4] = [
+    "",
+    "client: put at n1 quorum 1\n",
+    "client: put at n2 quorum 1\n",
+    "client: put at n3 quorum 1\n",
+];
 
 /// Returns the text of each preset, the smallest cluster first.
 pub(super) fn texts() -> Vec<String> {
+    [carts(), registers()].concat()
+}
+
+/// Returns the scenarios in which a client removes a register's value and reads the register, while
+/// another may write a sibling. With three owners, a read quorum can include one that has missed an
+/// acknowledged delete, which takes no dot and so leaves no trace in a vector clock.
+fn registers() -> Vec<String> {
+    let mut texts = Vec::new();
+    for removal in ["delete", "put"] {
+        // n1 has coordinated the value. The other two owners are alike.
+        for remover in 1..=2 {
+            for reader in 1..=3 {
+                for (mode, cluster) in quorums(remover) {
+                    texts.extend(SIBLINGS.map(|sibling| {
+                        format!(
+                            "why: One of the smallest scenarios in which a value is removed.\n\
+                             owners: 3\n{cluster}client: put at n1, get at n1, \
+                             {removal} at n{remover}{mode}, get at n{reader}{mode}\n\
+                             {sibling}begins-after: c1.2\ndrawn: yes\n"
+                        )
+                    }));
+                }
+            }
+        }
+    }
+    texts
+}
+
+/// Returns each kind of quorum as a word for the tasks and lines for the cluster: strict, strict
+/// with an owner that has missed the value, and sloppy with a hint for an owner.
+fn quorums(coordinator: u8) -> [(&'static str, String); 3] {
+    [
+        (" strict", String::new()),
+        (" strict", "unreachable: n3\n".to_owned()),
+        ("", format!("fallbacks: 1\nhandoff: 1\nsuspects: n{coordinator} n3\n")),
+    ]
+}
+
+/// Returns the scenarios in which a client adds to a cart, and then sends one more request.
+fn carts() -> Vec<String> {
     let mut texts = Vec::new();
     for (owners, fallbacks) in CLUSTERS {
         for client in clients(owners, owners + fallbacks) {
