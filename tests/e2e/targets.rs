@@ -87,7 +87,8 @@ const TWO_WIPES: &str = r#"{"seed": 1, "nodes": 3, "time_limit_ms": 3500, "quiet
   {"at_ms": 2200, "for_ms": 500, "fault": {"kind": "wipe", "node": "n2", "way": "replace"}}
 ]}"#;
 
-/// Registers in a directory that all nodes share. The fault runs `BEGIN`.
+/// Registers in a directory that all nodes share, and a journal on each node. The fault runs
+/// `BEGIN`.
 const REGISTERS: &str = r#"
 name = "toy"
 nodes = 3
@@ -104,6 +105,7 @@ while read -r request; do
         value=${request#*'"value":'}
         echo ${value%%,*} >new-$$
         mv new-$$ $key
+        echo $key >>$NODE_NAME/journal
         echo '{"type":"ok"}';;
     *'"f":"get"'*) echo '{"type":"ok","value":'"$(cat $key || echo null)}";;
     *) exit 1;;
@@ -205,6 +207,23 @@ fn no_second_disk_is_wiped_while_a_wiped_node_has_exited() {
     let flags = format!("--schedule {}", schedule.display());
     let Some((code, said)) = campaign_with(dir.path(), &target, &flags) else { return };
     assert!(code != 0 && said.contains("1 command, 1 wipe"), "{said}");
+}
+
+#[test]
+#[ignore = "slow: writes for ten seconds before it refuses"]
+fn wipe_is_refused_for_exactly_the_nodes_whose_directories_get_no_data() {
+    let dir = tempfile::tempdir().expect("a directory");
+    // The trial has one put per node, so only further keys reach the directory of n2.
+    let write =
+        "case $NODE_NAME in n2) [ ! -f written ] || echo $key >>n2/data; touch written;; esac";
+    let target = REGISTERS.replace("echo $key >>$NODE_NAME/journal", write).replace(
+        "ready = ",
+        "prepare = 'echo x >conf'\nquiet = 'true'\nmay_lose_disks = 1\nready = ",
+    );
+    let flags = "--time-limit 14s --nemesis wipe";
+    let Some((code, said)) = campaign_with(dir.path(), &target, flags) else { return };
+    assert!(code == 254 && said.contains("wipe would not affect the data of toy"), "{said}");
+    assert!(said.contains("on n1, n3; make toy keep its data in $NODE_DIR"), "{said}");
 }
 
 #[test]

@@ -4,10 +4,13 @@
 //! faults of an audit. The cart workload has only the operations that any store can implement: no
 //! strict ones, and no atomic changes.
 
+use std::time::Duration;
+
 use anyhow::bail;
 use cartwheel_campaign::{
     cluster_api::Cluster as _,
     driver::{CampaignPlan, FinalPhase, Run, Setup, Totals},
+    fault::Nemesis,
     progress::say,
     workload::Mix,
 };
@@ -26,6 +29,9 @@ use crate::{
     },
     words::counted,
 };
+
+/// How long further keys are written for a node whose data directory has no new data.
+const NEW_DATA_WITHIN: Duration = Duration::from_secs(10);
 
 impl Target {
     /// Runs the campaign.
@@ -63,7 +69,7 @@ impl Target {
             stop.clone(),
         )
         .await?;
-        let run = match stop.unless(self.start(spec, &cluster)).await {
+        let run = match stop.unless(self.start(spec, &nemeses, &cluster)).await {
             None => {
                 let why = "interrupted before the nodes answered".to_owned();
                 Ok(Run::nothing(FinalPhase::unknown(vec![why])))
@@ -99,31 +105,50 @@ impl Target {
         Ok(totals)
     }
 
-    /// Starts the store, tries its adapter, and checks that the trial left data on the disks.
-    async fn start(&self, spec: &CampaignSpec, cluster: &TargetCluster) -> anyhow::Result<()> {
+    /// Starts the store and tries its adapter. If one of the nemeses destroys data, it also checks
+    /// that the store writes to the directories that the nemesis affects.
+    async fn start(
+        &self,
+        spec: &CampaignSpec,
+        nemeses: &[&Nemesis],
+        cluster: &TargetCluster,
+    ) -> anyhow::Result<()> {
         let name = &self.file.name;
         let started = cluster.start().await;
         started.map_err(|why| BadArguments(format!("{name} did not start: {why:#}")))?;
-        let tried =
-            cluster.try_adapter(spec.workload, spec.args.concurrency, spec.args.timeout).await;
-        tried.map_err(|why| {
+
+        let trial = async || -> anyhow::Result<()> {
+            let tried =
+                cluster.try_adapter(spec.workload, spec.args.concurrency, spec.args.timeout).await;
+            let Err(why) = tried else { return Ok(()) };
             let allowed = format!("an adapter that works on the healthy cluster: {why:#}");
-            BadArguments::field("--target", self.path.display(), allowed)
-        })?;
-        if let Some(node) = cluster.node_with_unused_disk().await? {
-            bail!(BadArguments(format!(
-                "the nemesis power would not act: it affects only NODE_DIR, and that of {node} \
-                 holds no data after the first writes; make {name} keep its data in $NODE_DIR, or \
-                 run without power"
-            )));
+            bail!(BadArguments::field("--target", self.path.display(), allowed))
+        };
+        let mut destructive = nemeses.to_vec();
+        destructive.retain(|nemesis| [Nemesis::WIPE, Nemesis::POWER].contains(nemesis));
+        if destructive.is_empty() {
+            return trial().await;
         }
-        Ok(())
+
+        let nodes = cluster.nodes_without_new_data(trial, NEW_DATA_WITHIN).await?;
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+        let faults: Vec<_> = destructive.iter().map(|nemesis| nemesis.name).collect();
+        bail!(BadArguments(format!(
+            "{faults} would not affect the data of {name}: after {NEW_DATA_WITHIN:?} of writes, no \
+             file in $NODE_DIR has new data on {nodes}; make {name} keep its data in $NODE_DIR, or \
+             run without {faults}",
+            faults = faults.join(" and "),
+            nodes = nodes.join(", "),
+        )))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_campaign::{fault::Nemesis, schedule::Act};
+    use cartwheel_campaign::schedule::Act;
 
     use super::*;
 
