@@ -23,7 +23,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) session: Option<u64>,
     pub(crate) shown: Option<Cow<'a, Shown>>,
     pub(crate) reap_floor: Option<Cow<'a, str>>,
-    extras: Vec<(String, Value)>,
+    pub(crate) extras: Vec<(String, Value)>,
     /// A bitmap of the [`KEYS`] seen so far.
     seen_keys: u16,
 }

@@ -18,7 +18,7 @@ use clojure_reader::{
 };
 
 use crate::{
-    format::{draft::Draft, error::ReadError, source::Source},
+    format::{draft::Draft, error::ReadError, key_field::KeyField, source::Source},
     history::{Event, Process, Value},
 };
 
@@ -31,11 +31,17 @@ pub(crate) struct Forms<R> {
     closer: Option<u8>,
     /// The number of events so far.
     position: u64,
+    key_field: KeyField,
 }
 
 impl<R: BufRead> Forms<R> {
     pub(crate) fn new(reader: R) -> Self {
-        Self { source: Source::new(reader), closer: None, position: 0 }
+        Self {
+            source: Source::new(reader),
+            closer: None,
+            position: 0,
+            key_field: KeyField::default(),
+        }
     }
 
     /// Parses the next event; `None` at the end of the file.
@@ -81,7 +87,8 @@ impl<R: BufRead> Forms<R> {
             Err(error) => return Err(syntax_error(line, &error)),
         };
         self.position += 1;
-        to_event(&form, self.position - 1).map(Some).map_err(malformed)
+        let event = to_event(&form, self.position - 1).map_err(malformed)?;
+        self.key_field.admit(event).map(Some).map_err(malformed)
     }
 
     /// Consumes the text up to the end of the next collection, including any tag before it. Returns

@@ -11,7 +11,7 @@ use serde::{
 };
 
 use crate::{
-    format::{draft::Draft, error::ReadError, source::Source},
+    format::{draft::Draft, error::ReadError, key_field::KeyField, source::Source},
     history::{Event, EventType, Value},
 };
 
@@ -79,11 +79,12 @@ pub(crate) struct Array<R> {
     source: Source<R>,
     /// The number of events so far.
     position: u64,
+    key_field: KeyField,
 }
 
 impl<R: BufRead> Array<R> {
     pub(crate) fn new(reader: R) -> Self {
-        Self { source: Source::new(reader), position: 0 }
+        Self { source: Source::new(reader), position: 0, key_field: KeyField::default() }
     }
 
     /// Parses the next event; `None` after the closing bracket.
@@ -115,6 +116,7 @@ impl<R: BufRead> Array<R> {
         let position = self.position;
         self.position += 1;
         event
+            .and_then(|event| self.key_field.admit(event))
             .map(Some)
             .map_err(|why| self.malformed(format!("element {position} of the array: {why}")))
     }

@@ -8,6 +8,7 @@ pub(crate) mod draft;
 mod edn;
 mod error;
 pub(crate) mod json;
+pub(crate) mod key_field;
 mod source;
 
 use std::{
@@ -18,6 +19,7 @@ use std::{
 
 use serde::de::IgnoredAny;
 
+use self::key_field::KeyField;
 pub use self::{edn::write_edn, error::ReadError};
 use crate::history::Event;
 
@@ -153,12 +155,13 @@ impl<R: BufRead> Lines<R> {
 pub struct JsonLines<R> {
     lines: Lines<R>,
     text: Vec<u8>,
+    key_field: KeyField,
 }
 
 impl<R: BufRead> JsonLines<R> {
     /// Creates an iterator that starts at the current position of `reader`.
     pub fn new(reader: R) -> Self {
-        Self { lines: Lines::new(reader), text: Vec::new() }
+        Self { lines: Lines::new(reader), text: Vec::new(), key_field: KeyField::default() }
     }
 
     fn maybe_next(&mut self) -> Result<Option<Event>, ReadError> {
@@ -166,6 +169,7 @@ impl<R: BufRead> JsonLines<R> {
         let Some(line) = self.lines.read_line(&mut self.text)? else { return Ok(None) };
         json::parse(&self.text, line.position)
             .and_then(|(event, value)| event.into_event(value))
+            .and_then(|event| self.key_field.admit(event))
             .map(Some)
             .map_err(|reason| ReadError::Malformed { line: line.number, reason })
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use cartwheel_checker::{
-    Event, EventType, HistoryWriter, Process, ReadError, Value,
+    Event, EventType, HistoryWriter, Process, ReadError, Value, Verdict,
     cart::{self, CartValue, Item, Line, Shown},
     read_events, read_history, write_edn,
 };
@@ -335,6 +335,52 @@ fn an_empty_file_is_an_empty_history() {
         assert_eq!(read(name, b"\n \n"), Ok(Vec::new()), "{name}");
     }
     assert_eq!(read("h.edn", b"; nothing\n#_{:type :ok}"), Ok(Vec::new()));
+}
+
+#[test]
+fn field_key_with_a_second_value_is_malformed_in_every_format() {
+    let item = Item::new("a", "milk", 1);
+    let add = CartValue::Add { cart: "c".into(), item: item.clone() };
+    let final_read = |event_type, items| {
+        Event::cart(event_type, 0, CartValue::Read { cart: "c".into(), items }).with_final()
+    };
+    let history = [
+        Event::cart(EventType::Invoke, 0, add.clone()),
+        Event::cart(EventType::Ok, 0, add),
+        Event::nemesis("kill", "n1"),
+        final_read(EventType::Invoke, None),
+        final_read(EventType::Ok, Some(vec![item])),
+    ];
+
+    let dir = tempfile::tempdir().expect("a directory");
+    for (last_key, is_malformed) in [(Value::from("x"), false), (Value::from("y"), true)] {
+        // Neither an absent field, nor nil, nor the nemesis's field is a second value.
+        let keys = [Some("x".into()), None, Some("z".into()), Some(Value::Nil), Some(last_key)];
+        let mut events = history.clone();
+        for (event, key) in events.iter_mut().zip(keys) {
+            event.extras.extend(key.map(|key| ("key".to_owned(), key)));
+        }
+
+        let array = serde_json::to_vec(&events).expect("JSON");
+        for (name, contents, place) in [
+            ("h.jsonl", as_json(&events), "line 5"),
+            ("h.edn", as_edn(&events), "line 5"),
+            ("h.json", array, "line 1: element 4 of the array"),
+        ] {
+            let path = dir.path().join(name);
+            std::fs::write(&path, contents).expect("written");
+            let error = read_history(&path).err().map(|error| error.to_string());
+            let results = cart::check_file(&path);
+            assert_eq!(results.error, error, "{name}");
+            if is_malformed {
+                let error = error.expect(name);
+                let start = format!(r#"{place}: the field `key` is "y" here and "x" earlier"#);
+                assert!(error.starts_with(&start) && error.contains("[key, value]"), "{error}");
+            }
+            let expected = if is_malformed { Verdict::Unknown } else { Verdict::Valid };
+            assert_eq!(results.valid, expected, "{name}");
+        }
+    }
 }
 
 #[test]

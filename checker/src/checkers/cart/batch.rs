@@ -9,9 +9,12 @@ use super::{
     wait::WaitEvent,
 };
 use crate::{
-    format::draft::{Draft, Subject},
+    format::{
+        draft::{Draft, Subject},
+        key_field::KeyField,
+    },
     history::{
-        EventType, Process,
+        EventType, Process, Value,
         cart::{CartOperation, Shown, parse_down_since},
     },
 };
@@ -20,6 +23,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     pub(crate) entries: Vec<Entry>,
+    /// The values of the [`KeyField`], with their lines.
+    pub(crate) keys: Vec<(u64, Value)>,
     items: Vec<NamedItem>,
     lines: Vec<ShownLine>,
     /// All strings of the batch, concatenated.
@@ -146,6 +151,7 @@ impl Batch {
     pub(crate) fn with_capacity(lines: usize, bytes: usize) -> Self {
         Self {
             entries: Vec::with_capacity(lines),
+            keys: Vec::new(),
             items: Vec::with_capacity(bytes / 64),
             lines: Vec::new(),
             texts: String::with_capacity(bytes / 2),
@@ -155,6 +161,7 @@ impl Batch {
     /// Removes all events but keeps the allocations.
     pub(crate) fn clear(&mut self) {
         self.entries.clear();
+        self.keys.clear();
         self.items.clear();
         self.lines.clear();
         self.texts.clear();
@@ -171,6 +178,7 @@ impl Batch {
         argument: Option<Argument<'_>>,
     ) -> Result<(), String> {
         let Subject { process, event_type, f } = event.subject()?;
+        self.keys.extend(KeyField::of(process, &event.extras).map(|key| (line, key.clone())));
         let Process::Client(process) = *process else {
             let Draft { index, time, .. } = *event;
             self.entries.extend(WaitEvent::named(f).map(|event| Entry::Wait {

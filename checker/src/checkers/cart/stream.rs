@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{batch::Batch, checker::CartChecker, report, results::Results};
-use crate::format::{Line, Lines, ReadError, json};
+use crate::format::{Line, Lines, ReadError, json, key_field::KeyField};
 
 /// The target size of a batch, in bytes. A batch always ends with a complete line.
 const BATCH_BYTES: usize = 1 << 16;
@@ -36,8 +36,12 @@ pub(super) fn check(reader: impl BufRead + Send) -> Result<Results, ReadError> {
             batches
         });
         let mut checker = CartChecker::default();
+        let mut key_field = KeyField::default();
         // A closed channel marks the end of the file.
         for (batch, end) in parsers.iter().cycle().map_while(|batches| batches.recv().ok()) {
+            for &(line, ref key) in &batch.keys {
+                key_field.observe(key).map_err(|reason| ReadError::Malformed { line, reason })?;
+            }
             checker
                 .observe(&batch)
                 .map_err(|(line, reason)| ReadError::Malformed { line, reason })?;

@@ -406,6 +406,31 @@ fn truncated_set_history_is_invalid_only_if_no_later_read_could_help() {
 }
 
 #[test]
+fn no_checker_judges_a_history_that_names_its_keys_in_a_field() {
+    for (name, checker) in Checker::ALL {
+        let (f, read) = if name == "cas-register" { ("write", "1") } else { ("add", "[1]") };
+        let mut text = String::new();
+        // A read of y returns what was written to x.
+        for (f, key, argument, result) in [(f, "x", "1", "1"), ("read", "y", "null", read)] {
+            for (kind, value) in [("invoke", argument), ("ok", result)] {
+                let fields = format!(r#""f":"{f}","key":"{key}","value":{value}"#);
+                text += &format!("{{\"type\":\"{kind}\",\"process\":0,{fields}}}\n");
+            }
+        }
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&file, text).expect("a history");
+
+        let checked = check_file(file.path(), Some(checker), &[], |_| {}).expect("results");
+        assert_eq!(checked.summary.verdict(), Verdict::Unknown, "{name}");
+        // The other two checkers already stop at the first event.
+        if !["cart", "writable"].contains(&name) {
+            let error = checked.results["error"].as_str().expect("an error");
+            assert!(error.starts_with("line 3: the field `key`"), "{name}: {error}");
+        }
+    }
+}
+
+#[test]
 fn a_missed_sla_is_shown_in_the_summary_the_page_and_junit() {
     let events = events(false);
     let mut results = results(&events, &[]);
