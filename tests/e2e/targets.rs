@@ -296,6 +296,8 @@ fn adapter_that_breaks_the_protocol_later_is_named_in_every_report() {
         let report = fs::read_to_string(dir.path().join("store/latest").join(name)).expect(name);
         assert!(report.contains("answers may be mismatched"), "{name}");
     }
+    let page = fs::read_to_string(dir.path().join("store/latest/report.html")).expect("a page");
+    assert!(said.contains("restarted 1 adapter") && page.contains("restarted 1 adapter"), "{said}");
 }
 
 #[test]

@@ -16,6 +16,8 @@ use crate::words::{counted, listed, percent, seconds, thousands};
 pub(super) const CLASS: &str = "disk audit";
 pub(super) const CLAIM: &str = "every acknowledged addition was on W disks";
 pub(super) const FSYNC_CLAIM: &str = "commits were fsynced";
+/// The label of the fact that the audit delayed commits.
+pub(super) const SLOW_COMMITS: &str = "slow commits";
 
 /// Returns the property of the copies, and that of fsync if any commit was checked.
 pub(super) fn properties(audit: &Audit, is_conclusive: bool) -> impl Iterator<Item = Property> {
@@ -51,7 +53,7 @@ pub(super) fn slow_commits(audit: &Audit) -> Option<Row> {
     let text = format!(
         "the audit delayed commits from {from} to {to} s; latencies and rates include that"
     );
-    Some(("slow commits", text))
+    Some((SLOW_COMMITS, text))
 }
 
 fn copies(audit: &Audit, is_conclusive: bool) -> Property {

@@ -9,7 +9,9 @@ pub(super) fn render(summary: &Summary) -> String {
     for property in &summary.properties {
         lines.push(format!("- {} {}", escape(property.status.mark()), escape(&property.sentence)));
     }
-    for (label, text) in summary.explanations().iter().chain(&summary.facts) {
+    for (label, text) in
+        summary.explanations().iter().chain(&summary.facts).chain(&summary.next_steps)
+    {
         lines.push(format!("\n**{label}:** {}", escape(text)));
     }
     lines.join("\n") + "\n"

@@ -53,6 +53,7 @@ struct ResultsFile<'a, C> {
 /// Writes `results.json`, `report.html`, `junit.xml` and `summary.md` into a campaign's directory,
 /// which contains its history, and `failure.json` if it is invalid. The summary is printed first,
 /// and the large files come last. `flags` are those that repeat the campaign with another schedule.
+/// `notices` are the remarks on the campaign that have already been printed.
 ///
 /// # Errors
 /// The history cannot be read, or a file cannot be written.
@@ -62,6 +63,7 @@ pub(crate) fn write(
     platform: PlatformKind,
     flags: Vec<String>,
     faults: &[FaultInterval],
+    notices: &[String],
     verbose: bool,
 ) -> anyhow::Result<()> {
     let history = History::read(&dir.join("history.jsonl"), results.judged.check.lost())?;
@@ -80,7 +82,7 @@ pub(crate) fn write(
     let fsync = summary.untested_fsync().map(|(_, text)| text.as_str());
     dir.write_json("results.json", &ResultsFile { results, statistics: &statistics, fsync })?;
     dir.write(page::STYLE_FILE, page::STYLE)?;
-    dir.write("report.html", &page::render(&campaign, &summary, &logs(dir)))
+    dir.write("report.html", &page::render(&campaign, &summary, notices, &logs(dir)))
 }
 
 /// The names of the nodes' log files, in the order of the nodes. Simulated nodes have none.

@@ -12,10 +12,7 @@ use cartwheel_campaign::{
     fault::{Nemesis, PlatformKind},
     progress::say,
 };
-use cartwheel_checker::{
-    Verdict,
-    writable::{ClientKind, Writable},
-};
+use cartwheel_checker::{Verdict, writable::Writable};
 
 use super::{
     audit, count_faults,
@@ -50,8 +47,11 @@ pub struct Summary {
     /// The violated invariant, and why the history is inconclusive.
     pub(super) reasons: Vec<Row>,
     pub(super) diagnosis: Diagnosis,
-    /// Rows that are always printed, on one line each so that commands can be copied.
+    /// The figures and limits of the campaign, on one line each. Only JUnit omits some.
     pub(super) facts: Vec<Row>,
+    /// Where the report is and how to repeat the campaign, on one line each so that commands can be
+    /// copied.
+    pub(super) next_steps: Vec<Row>,
     /// Rows that only `--verbose` prints.
     pub(super) details: Vec<Row>,
 }
@@ -131,9 +131,9 @@ impl Summary {
         summary.facts.extend(over_http(history));
         summary.facts.extend(results.shared_addition_count.filter(|count| *count > 0).map(shared));
         summary.facts.extend(results.versions.as_ref().and_then(statistics::versions));
-        summary.facts.push(("report", page.display().to_string()));
-        summary.facts.push(("reproduce", results.command.clone()));
-        summary.facts.extend(results.simulated.clone().map(|text| ("simulator", text)));
+        summary.next_steps.push(("report", page.display().to_string()));
+        summary.next_steps.push(("reproduce", results.command.clone()));
+        summary.next_steps.extend(results.simulated.clone().map(|text| ("simulator", text)));
         summary.details.splice(0..0, statistics.details());
         summary.details.extend(campaign_details(results));
         summary
@@ -147,6 +147,7 @@ impl Summary {
             reasons: error.iter().map(|error| ("inconclusive", (*error).to_owned())).collect(),
             diagnosis: Diagnosis::default(),
             facts: Vec::new(),
+            next_steps: Vec::new(),
             details: Vec::new(),
         }
     }
@@ -247,7 +248,8 @@ impl Summary {
             lines.extend(paragraph(label, &text));
         }
 
-        lines.extend(self.facts.iter().map(|(label, text)| row(label, text)));
+        let rows = self.facts.iter().chain(&self.next_steps);
+        lines.extend(rows.map(|(label, text)| row(label, text)));
         if verbose {
             lines.push(String::new());
             lines.extend(self.details.iter().map(|(label, text)| row(label, text)));
@@ -360,14 +362,7 @@ pub(super) fn list(counts: &BTreeMap<impl AsRef<str>, u64>) -> String {
 pub(super) fn availability(history: &History) -> Option<Row> {
     let writable = history.availability.writes().percent()?;
     let mut text = format!("writable {writable} of the time {}", history.availability.limit());
-    let share = |kind| history.availability.cart_writes.get(&kind)?.percent();
-    let others: Vec<_> = [(ClientKind::Strict, "strict"), (ClientKind::Pinned, "pinned")]
-        .iter()
-        .filter_map(|(kind, name)| Some(format!("{name} {}", share(*kind)?)))
-        .collect();
-    if !others.is_empty() {
-        text += &format!(" ({})", others.join(", "));
-    }
+    text.extend(history.availability.other_writes().map(|others| format!(" ({others})")));
     let gap = history.availability.longest_gap_ms;
     text.extend(gap.map(|ms| format!(", longest gap {}", millis(ms))));
     Some(("availability", text))

@@ -38,6 +38,8 @@ pub(super) struct Observations<'a> {
     pub(super) against: Option<Against>,
     /// The name of the store, if it is not Cartwheel.
     pub(super) target: Option<String>,
+    /// Remarks on the campaign that have been printed, and that the HTML report repeats.
+    pub(super) notices: Vec<String>,
     /// Tries the flags and seed of a failed campaign in the simulator, and describes the result.
     pub(super) reproduce: Option<fn(&CampaignSpec, u64) -> String>,
 }
@@ -130,12 +132,16 @@ fn publish<C: Explained>(
     let against = seen.against.clone();
     let target = seen.target.clone();
     let results = Results { against, target, mutant: spec.mutant(), ..results };
+    let counters = seen.network.as_ref().and_then(network::describe);
+    let mut notices = seen.notices.clone();
+    notices.extend([spec.rate_notice(), spec.http_notice(), counters].into_iter().flatten());
     report::write(
         dir,
         &results,
         spec.platform.kind(),
         spec.flags_beside_schedule(),
         faults,
+        &notices,
         spec.args.verbose,
     )?;
     Ok(results.judged.totals())

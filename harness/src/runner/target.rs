@@ -53,8 +53,11 @@ impl Target {
         let plan = CampaignPlan { mix, repair_interval, ..plan.clone() };
         let count = counted(spec.nodes.into(), "node");
         context.announce(&format!("{count} of {}, ", file.name), &plan);
+        let mut notices = Vec::new();
         if spec.commands_displace_long_faults(plan.seed)? {
-            say("the target's own faults leave no time for long faults; raise --time-limit");
+            let line = "the target's own faults leave no time for long faults; raise --time-limit";
+            say(line);
+            notices.push(line.to_owned());
         }
         let setup = Setup { fresh_reads: file.fresh_reads, ..spec.setup(&plan) };
         let recorder = begin_history(dir, &setup)?;
@@ -85,11 +88,13 @@ impl Target {
 
         for line in cluster.leader_summary().into_iter().chain(cluster.adapter_restarts()) {
             say(&line);
+            notices.push(line);
         }
         let seen = Observations {
             network: Some(cluster.network_report()),
             unexpected_errors: cluster.unexpected_errors(),
             target: Some(file.name.clone()),
+            notices,
             ..Observations::default()
         };
         let totals = check_history(spec, &plan, context, recorder, run, &seen)?;

@@ -76,6 +76,17 @@ impl Availability {
         self.cart_writes.get(&ClientKind::Failover).unwrap_or(&self.all_writes)
     }
 
+    /// Formats the figures of the cart clients that the headline may leave out, if there are any:
+    /// `strict 86%, pinned 43%`.
+    pub(crate) fn other_writes(&self) -> Option<String> {
+        let mut shares = Vec::new();
+        for (kind, name) in [(ClientKind::Strict, "strict"), (ClientKind::Pinned, "pinned")] {
+            let share = self.cart_writes.get(&kind).and_then(Uptime::percent);
+            shares.extend(share.map(|share| format!("{name} {share}")));
+        }
+        (!shares.is_empty()).then(|| shares.join(", "))
+    }
+
     /// Returns the figure for the cart reads of the same clients as [`Self::writes`].
     pub(crate) fn reads(&self) -> &Uptime {
         if self.cart_writes.contains_key(&ClientKind::Failover) {

@@ -1,14 +1,14 @@
 //! The HTML report: one page without scripts, which works alone. It shows the totals and the
-//! properties first, then the charts, the anomalies and the details.
+//! terminal's summary first, then the charts, the anomalies and the details.
 
 use std::fmt::Write as _;
 
 use super::{
     audit,
-    explained::{Explained, Finished, Headline},
+    explained::{Explained, Finished, Headline, Row},
     property::{Property, Status},
     story::Story,
-    summary::Summary,
+    summary::{FSYNC, Summary},
     svg::{chart::Timeline, diagram},
 };
 use crate::words::{escape, millis, thousands};
@@ -19,10 +19,12 @@ pub(super) const STYLE_FILE: &str = "report.css";
 /// The files that every campaign writes beside the page.
 const FILES: [&str; 4] = ["history.jsonl", "results.json", "schedule.json", "junit.xml"];
 
-/// Renders the page. `logs` are the names of the log files in the directory `nodes`.
+/// Renders the page. `notices` are the remarks that the terminal showed before the summary, and
+/// `logs` the names of the log files in the directory `nodes`.
 pub(super) fn render(
     campaign: &Finished<'_, impl Explained>,
     summary: &Summary,
+    notices: &[String],
     logs: &[String],
 ) -> String {
     let Finished { results, faults, history, .. } = *campaign;
@@ -32,13 +34,10 @@ pub(super) fn render(
     let audit = results.judged.ending.audit.as_ref();
     let timeline = Timeline::new(history, anomalies, audit.and_then(|it| it.slow_commits_ns));
 
-    let slow_commits = audit.and_then(audit::slow_commits);
-    let mut reasons = String::new();
-    for (label, text) in
-        summary.explanations().iter().chain(summary.untested_fsync()).chain(&slow_commits)
-    {
-        let _ = write!(reasons, r#"<tr><th>{label}</th><td>{}</td></tr>"#, escape(text));
-    }
+    // The facts that limit what was tested are highlighted, like the explanations.
+    let is_limit = |(label, _): &Row| [FSYNC, audit::SLOW_COMMITS].contains(label);
+    let (limits, mut facts): (Vec<_>, Vec<_>) = summary.facts.iter().cloned().partition(is_limit);
+    facts.extend(notices.iter().map(|notice| ("note", notice.clone())));
     format!(
         r#"<!doctype html>
 <html lang="en">
@@ -55,6 +54,7 @@ pub(super) fn render(
 <dl class="totals">{totals}</dl>
 <ul class="properties">{properties}</ul>
 <table class="reasons">{reasons}</table>
+<table class="facts">{facts}</table>
 {faults}
 {throughput}
 {latency}
@@ -70,6 +70,8 @@ pub(super) fn render(
         version = results.version,
         totals = totals(campaign),
         properties = summary.properties.iter().map(property).collect::<String>(),
+        reasons = rows(&[summary.explanations(), limits].concat()),
+        facts = rows(&facts),
         faults = timeline.faults(results.nodes, faults),
         throughput = timeline.throughput(),
         latency = timeline.latency(),
@@ -88,7 +90,8 @@ fn totals(campaign: &Finished<'_, impl Explained>) -> String {
         (failures, _) => ("invalid", thousands(failures)),
     };
     let availability = &campaign.history.availability;
-    let writable = format!("of the time writable {}", availability.limit());
+    let mut writable = format!("of the time writable {}", availability.limit());
+    writable.extend(availability.other_writes().map(|others| format!("<br>({others})")));
     let is_delayed =
         campaign.results.judged.ending.audit.iter().any(|it| it.slow_commits_ns.is_some());
     let latency = if is_delayed { "p99.9 with slow commits" } else { "p99.9 latency" };
@@ -104,6 +107,14 @@ fn totals(campaign: &Finished<'_, impl Explained>) -> String {
         format!(r#"<div><dt class="{class}">{value}</dt><dd>{name}</dd></div>"#)
     };
     totals.map(tile).concat()
+}
+
+fn rows(rows: &[Row]) -> String {
+    rows.iter().map(|(label, text)| row(label, &escape(text))).collect()
+}
+
+fn row(label: &str, html: &str) -> String {
+    format!("<tr><th>{label}</th><td>{html}</td></tr>")
 }
 
 fn property(property: &Property) -> String {
@@ -152,6 +163,5 @@ fn details(campaign: &Finished<'_, impl Explained>, summary: &Summary, logs: &[S
     }
     rows.push(("files", FILES.map(|file| link("", file)).concat()));
     rows.extend(summary.details.iter().map(|(label, text)| (*label, escape(text))));
-    let row = |(label, html): (&str, String)| format!("<tr><th>{label}</th><td>{html}</td></tr>");
-    rows.into_iter().map(row).collect()
+    rows.iter().map(|(label, html)| row(label, html)).collect()
 }

@@ -92,7 +92,7 @@ fn report(
     let campaign = Finished { results, platform, faults: &faults, history: &history };
     let statistics = Statistics::new(&results.judged.check, &history);
     let summary = Summary::of_campaign(&campaign, &statistics, Path::new("report.html"));
-    let page = page::render(&campaign, &summary, &["n1.log".to_owned()]);
+    let page = page::render(&campaign, &summary, &[], &["n1.log".to_owned()]);
     (summary, page)
 }
 
@@ -511,12 +511,37 @@ fn availability_is_reported_by_kind_of_client() {
         pinned.extras.push(("pinned".to_owned(), true.into()));
         events.extend([pinned, event(6).with_strict(true)]);
     }
-    let (summary, _) = report(&events, &results(&events, &[]), PlatformKind::Proxy);
+    let (summary, page) = report(&events, &results(&events, &[]), PlatformKind::Proxy);
     let text = summary.lines(false, false).join("\n");
     assert!(
         text.contains("100% of the time at any latency (strict 0.00%, pinned 0.00%)"),
         "{text}"
     );
+    let tile = "100%</dt><dd>of the time writable at any latency<br>(strict 0.00%, pinned 0.00%)";
+    assert!(page.contains(tile), "{page}");
+}
+
+#[test]
+fn the_page_shows_every_row_of_the_terminal_but_its_own_path() {
+    let events = events(false);
+    let mut results = results(&events, &["interrupted"]);
+    results.shared_addition_count = Some(2);
+    results.simulated = Some("<not reproduced>".to_owned());
+    results.judged.ending.audit = Some(Audit { slow_commits_ns: Some([0, 1]), ..Audit::default() });
+    let (summary, page) = report(&events, &results, PlatformKind::Proxy);
+
+    let lines = summary.lines(false, false);
+    let mut labels = Vec::new();
+    for line in &lines[1 + summary.properties.len()..] {
+        let (label, text) = line.trim().split_once("  ").expect("a label and a text");
+        let is_shown = page.contains(&format!("<th>{label}</th>"))
+            && page.contains(&format!(">{}<", crate::words::escape(text.trim())));
+        assert_eq!(is_shown, label != "report", "{line}");
+        labels.push(label);
+    }
+    for label in ["slow commits", "fsync", "faults", "availability", "reads", "hot keys"] {
+        assert!(labels.contains(&label), "{labels:?}");
+    }
 }
 
 #[test]
