@@ -78,8 +78,9 @@ impl Salvage {
     /// there.
     ///
     /// # Errors
-    /// Returns [`StoreError::InUse`] if a node is running on the store. Also fails if the store has
-    /// another format, or cannot be copied or opened.
+    /// Returns [`StoreError::InUse`] if a node is running on the store. It returns
+    /// [`StoreError::NotFormatted`] if there is no store, or one that never had an engine. Also
+    /// fails if the store has another format, or cannot be copied or opened.
     pub fn open(data: &Path, copy: &Path) -> Result<Self, StoreError> {
         Self::open_with(data, copy, true)
     }
@@ -109,6 +110,13 @@ impl Salvage {
         let bound = identity.as_ref().and_then(|(_, binding)| Some(binding.as_ref()?.engine));
         let found = EngineKind::ON_DISK.into_iter().find(|kind| kind.dir(data).exists());
         let kind = bound.or(found).unwrap_or(EngineKind::Sled);
+        if !kind.dir(data).try_exists().unwrap_or(true) {
+            let path = data.to_owned();
+            return Err(match bound {
+                Some(_) => StoreError::Lost { path, records: kind.dir(data) },
+                None => StoreError::NotFormatted { path },
+            });
+        }
         let (engine, loss) = open_copy(kind, &kind.dir(data), copy, reads_source)?;
 
         let identity = identity
@@ -168,14 +176,19 @@ impl Salvage {
         let (Some(runs), Some(_)) = (&self.runs, &self.view) else {
             return Some("its metadata is missing or corrupt".to_owned());
         };
+        let corrupt = self.corrupt.get();
+        if corrupt > 0 {
+            return Some(format!("corrupt records or key ranges: {corrupt}"));
+        }
+
+        // A rollback comes last: it is expected of old copies, and must not hide another reason.
         let node = self.node().map(|(id, _)| id);
         let known = peers.into_iter().flat_map(|peer| &peer.runs).flat_map(|runs| &runs.known);
         let mut known = known.filter(|known| Some(known.node) == node);
         if known.any(|known| !runs.own.holds(&known.run)) {
             return Some("it was rolled back: another store remembers a later state".to_owned());
         }
-        let corrupt = self.corrupt.get();
-        (corrupt > 0).then(|| format!("corrupt records or key ranges: {corrupt}"))
+        None
     }
 
     /// Reads all records.

@@ -257,6 +257,9 @@ fn rollback_is_detected_from_an_incarnation_that_a_peer_has_seen() {
     let new = open("new", 2, 2);
     assert_eq!(new.corruption([&old]), None);
     assert!(old.corruption([&new]).is_some_and(|corruption| corruption.contains("rolled back")));
+
+    old.count_corrupt();
+    assert_eq!(old.corruption([&new]).as_deref(), Some("corrupt records or key ranges: 1"));
 }
 
 #[test]
