@@ -6,7 +6,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    bucket::{Bucket, SYSTEM_BUCKET},
+    bucket::{Bucket, BucketName, SYSTEM_BUCKET},
     ring::Layout,
 };
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,9 @@ use crate::{
     error::{BackupError, Fault},
     part::{FORMAT, Part},
 };
+
+/// The prefix of a key in [`Coverage::corrupt`] that names a bucket. No node's name has a space.
+const OMITTED: &str = "omitted bucket ";
 
 /// The source of a backup.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
@@ -31,15 +34,17 @@ pub struct Origin {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Coverage {
-    /// The nodes that were unreachable at some time, or whose stores were absent or unreadable.
+    /// The nodes that were unreachable at some time, or whose stores were absent, and the
+    /// directories that a salvage left out.
     pub unavailable: BTreeSet<String>,
-    /// The nodes whose stores were corrupt, truncated or rolled back, each with the reason.
+    /// The nodes whose stores were corrupt, truncated or rolled back, each with the reason. The
+    /// format is frozen, so the [omitted buckets](Self::omit) are stored here too.
     #[serde(rename = "damaged")] // Format 3 froze this key.
     pub corrupt: BTreeMap<String, String>,
     /// The largest number of nodes that were unavailable or corrupt for the same key range.
     pub max_incomplete: usize,
     /// Whether a key range was read while the nodes had different views. A record that moved at
-    /// that moment may be missing.
+    /// that moment may be missing. A salvage sets it if it omits a bucket.
     pub is_unsettled: bool,
     /// The buckets that an unfinished restore had closed. The backup has their records only as far
     /// as that restore had written them.
@@ -83,6 +88,27 @@ struct FormatHeader {
     format: u32,
 }
 
+impl Coverage {
+    /// Records that a salvage has omitted records of a bucket. Its stores had different views, so
+    /// it is unsettled, which gives the same exit code in releases that know no omitted buckets.
+    pub fn omit(&mut self, bucket: &BucketName, reason: String) {
+        self.corrupt.insert(format!("{OMITTED}{bucket}"), reason);
+        self.is_unsettled = true;
+    }
+
+    /// Returns the reason for each omitted bucket.
+    pub fn omitted(&self) -> BTreeMap<&str, &str> {
+        let entries = self.corrupt.iter();
+        entries.filter_map(|(key, why)| Some((key.strip_prefix(OMITTED)?, why.as_str()))).collect()
+    }
+
+    /// Returns the reason for each corrupt node.
+    pub fn corrupt_nodes(&self) -> BTreeMap<&str, &str> {
+        let nodes = self.corrupt.iter().filter(|(key, _)| !key.starts_with(OMITTED));
+        nodes.map(|(node, why)| (node.as_str(), why.as_str())).collect()
+    }
+}
+
 impl Manifest {
     /// The number of records.
     pub fn records(&self) -> u64 {
@@ -95,14 +121,17 @@ impl Manifest {
     }
 
     /// The buckets of which acknowledged writes may be missing, because at least as many copies
-    /// were incomplete as their write quorum, or because they were being restored (rule I6).
+    /// were incomplete as their write quorum, or because they were being restored or were omitted
+    /// (rule I6).
     pub fn buckets_at_risk(&self) -> Vec<&str> {
         let Coverage { max_incomplete, is_unsettled, .. } = self.coverage;
         let is_at_risk = |w: u8| is_unsettled || max_incomplete >= usize::from(w);
         let buckets = self.buckets.iter().filter(|bucket| {
             is_at_risk(bucket.w) || self.coverage.closed.contains(bucket.name.as_str())
         });
-        buckets.map(|bucket| bucket.name.as_str()).collect()
+        let mut names: BTreeSet<_> = buckets.map(|bucket| bucket.name.as_str()).collect();
+        names.extend(self.coverage.omitted().into_keys());
+        names.into_iter().collect()
     }
 
     pub(crate) fn encode(&self) -> String {

@@ -190,3 +190,17 @@ fn directory_with_other_files_is_refused() {
     let why = BackupDir::open(temporary.path()).expect_err("no backup");
     assert!(why.to_string().contains("no backup.json"), "{why}");
 }
+
+#[test]
+fn omitted_bucket_is_at_risk_although_every_store_was_intact() {
+    let temporary = tempfile::tempdir().expect("a directory");
+    let mut coverage = Coverage::default();
+    coverage.omit(&key(0, "lists", "ann").key.bucket, "a reason".to_owned());
+    let dir = NewBackup::begin(temporary.path()).expect("it begins");
+    dir.complete(origin(), buckets(), Vec::new(), coverage).expect("it is complete");
+
+    let dir = BackupDir::open(temporary.path()).expect("it opens");
+    assert_eq!(dir.manifest().buckets_at_risk(), ["carts", "default", "lists"]);
+    assert_eq!(dir.manifest().coverage.omitted(), [("lists", "a reason")].into());
+    assert!(dir.manifest().coverage.corrupt_nodes().is_empty());
+}

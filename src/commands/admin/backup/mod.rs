@@ -30,7 +30,9 @@ contains every write that was acknowledged before it started and not removed sin
 fewer than W nodes were unavailable or corrupt. After an interruption, the same command starts over.
 
 If the cluster cannot start, --from-stores reads its data directories, even corrupt ones. It works
-on temporary copies inside the backup directory and never modifies the originals.
+on temporary copies inside the backup directory and never modifies the originals. A directory that
+it cannot open counts as unavailable. If it has to omit a bucket that was not deleted, it names the
+stores to salvage separately, and exits with 2.
 
 Exit codes: 0 done, 1 refused or corrupt, 2 done but acknowledged writes may be missing."
 )]
@@ -125,8 +127,8 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
             "directory": dir.path(), "id": manifest.id, "cluster": manifest.origin.cluster,
             "began_unix_s": manifest.began_unix_s, "ended_unix_s": manifest.ended_unix_s,
             "buckets": buckets, "records": manifest.records(), "bytes": manifest.bytes(),
-            "unavailable": coverage.unavailable, "corrupt": coverage.corrupt,
-            "closed": coverage.closed,
+            "unavailable": coverage.unavailable, "corrupt": coverage.corrupt_nodes(),
+            "omitted": coverage.omitted(), "closed": coverage.closed,
             "unsettled": coverage.is_unsettled, "min_covered_w": incomplete + 1,
             "buckets_at_risk": at_risk, "may_miss_writes": !at_risk.is_empty(),
         }))?;
@@ -143,15 +145,21 @@ fn report(dir: &BackupDir, as_json: bool) -> Result<Exit, Failure> {
     for node in &coverage.unavailable {
         output::line(format!("unavailable: {node}"));
     }
-    for (node, reason) in &coverage.corrupt {
+    for (node, reason) in coverage.corrupt_nodes() {
         output::line(format!("corrupt: {node}: {reason}"));
+    }
+    for (bucket, reason) in coverage.omitted() {
+        output::line(format!("omitted: bucket {bucket}: {reason}"));
     }
     for bucket in &coverage.closed {
         output::line(format!("closed for a restore: {bucket}"));
     }
 
     if !at_risk.is_empty() {
-        let cause = if coverage.is_unsettled {
+        let cause = if !coverage.omitted().is_empty() {
+            "the stores disagree on the buckets; keep them, and see docs/how-to/old-copies.md"
+                .to_owned()
+        } else if coverage.is_unsettled {
             "the nodes did not agree on the layout in time; take another backup".to_owned()
         } else if at_risk.iter().all(|name| coverage.closed.contains(*name)) {
             "a restore was unfinished; finish or abort it, and take another backup".to_owned()
