@@ -24,6 +24,10 @@ from cartwheel import Cart, Client, Error, derive_id, to_json
 
 SECRET = os.environb.get(b"SHOP_SECRET") or secrets.token_bytes(32)
 MAX_FORM_BYTES = 100_000
+# For how many days a cookie lasts after its last change. A guest's cookie is the only way to her
+# cart and may never change, so it gets the most that browsers allow.
+GUEST_DAYS = 400
+LOGIN_DAYS = 30
 HTML = {"Content-Type": "text/html; charset=utf-8"}
 # The pauses before the attempts of a background task, in seconds.
 BACKOFF = [0, 1, 2, 4, 8, 15, 30, 60, 120, 240]
@@ -220,7 +224,7 @@ class Handler(BaseHTTPRequestHandler):
             return self.send_error(404)
         visitor = Visitor(self.server.client, self.cookies())
         html = visitor.show(dict(parse_qsl(url.query)).get("notice"))
-        self.respond(200, HTML, visitor.cookies(), html)
+        self.respond(200, HTML, visitor, html)
 
     def do_POST(self):
         if self.path not in ACTIONS:
@@ -230,7 +234,7 @@ class Handler(BaseHTTPRequestHandler):
             form = self.read_form()
             if not hmac.compare_digest(form.get("csrf", "").encode(), visitor.csrf.encode()):
                 # Another site's form arrives without our cookies, and must not replace them.
-                return self.respond(303, {"Location": "/?notice=outdated"}, {})
+                return self.respond(303, {"Location": "/?notice=outdated"})
             ACTIONS[self.path](visitor, form)
             location = "/"
         except (KeyError, TypeError, ValueError, OverflowError) as error:
@@ -250,8 +254,8 @@ class Handler(BaseHTTPRequestHandler):
             elif error.code == "cart_full":
                 location = "/?notice=full"
             else:
-                return self.respond(503, HTML, visitor.cookies(), page.retry(self.path, form))
-        self.respond(303, {"Location": location}, visitor.cookies())
+                return self.respond(503, HTML, visitor, page.retry(self.path, form))
+        self.respond(303, {"Location": location}, visitor)
 
     def read_form(self):
         length = int(self.headers.get("Content-Length", 0))
@@ -264,21 +268,27 @@ class Handler(BaseHTTPRequestHandler):
         pairs = re.findall(r"([^\s;=]+)=([^;]*)", self.headers.get("Cookie", ""))
         return {name: text for name, signed in pairs if (text := verify(name, signed))}
 
-    def respond(self, status, headers, cookies, html=""):
+    def respond(self, status, headers, visitor=None, html=""):
+        """Sends a response, with the cookies of `visitor` if there is one."""
         self.send_response(status)
         for name, value in headers.items():
             self.send_header(name, value)
         self.send_header("Cache-Control", "no-store")
         self.send_header("Content-Security-Policy", page.POLICY)
+        if visitor:
+            self.send_cookies(visitor)
+        self.end_headers()
+        self.wfile.write(html.encode())
+
+    def send_cookies(self, visitor):
+        days = LOGIN_DAYS if visitor.user else GUEST_DAYS
         received = self.cookies()
-        for name, text in cookies.items():
+        for name, text in visitor.cookies().items():
             # Resending an unchanged cookie could undo what an overlapping request has saved.
             if text != received.get(name):
                 # Behind HTTPS, add Secure.
-                options = f"Max-Age={30 * 86400 if text else 0}; Path=/; HttpOnly; SameSite=Lax"
+                options = f"Max-Age={days * 86400 if text else 0}; Path=/; HttpOnly; SameSite=Lax"
                 self.send_header("Set-Cookie", f"{name}={sign(name, text or '')}; {options}")
-        self.end_headers()
-        self.wfile.write(html.encode())
 
 
 def main():

@@ -2,6 +2,7 @@
 
 import re
 from html import unescape
+from http.cookiejar import CookieJar
 from urllib.error import HTTPError
 from urllib.parse import urlencode, urljoin
 from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
@@ -11,7 +12,8 @@ class Browser:
     """Keeps cookies, follows redirects, and submits the forms of its current page."""
 
     def __init__(self, url):
-        self.opener = build_opener(ProxyHandler({}), HTTPCookieProcessor())
+        self.cookies = CookieJar()
+        self.opener = build_opener(ProxyHandler({}), HTTPCookieProcessor(self.cookies))
         self.url = url
         self.open("/")
 

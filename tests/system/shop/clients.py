@@ -686,6 +686,19 @@ class Shop(Case):
         # This leaves room for a Location, and for Secure on each cookie.
         self.assertLess(len(headers), 4096 - 100)
 
+    def test_cookie_of_a_guest_outlasts_a_login_and_is_sent_only_when_it_changes(self):
+        def days_left():
+            [cookie] = [each for each in self.browser.cookies if each.name == "visitor"]
+            return round((cookie.expires - now_ms() / 1000) / 86_400)
+
+        self.assertEqual(days_left(), 400)
+        self.log_in()
+        self.assertEqual(days_left(), 30)
+        self.browser.submit("/logout")
+        self.assertEqual(days_left(), 400)
+        with self.browser.opener.open(self.server.url) as response:
+            self.assertNotIn("visitor=", str(response.headers))
+
     def test_cart_remembers_no_more_than_fits_in_a_cookie(self):
         for n in range(MAX_SENT + 1):
             self.account.set_quantity({"sku": f"{n}", "add_ids": []}, 1)
