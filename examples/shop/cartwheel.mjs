@@ -47,12 +47,19 @@ export function newId(unixMs = Date.now()) {
 /**
  * Sends requests to any of `nodes`, which are base URLs.
  *
- * `token` is an access token, and `caFile` the certificate of a private CA. An attempt may take
- * `timeoutMs`, and none starts more than `deadlineMs` after the first.
+ * `token` is an access token, which may keep the line ending of its file, and `caFile` the
+ * certificate of a private CA. An attempt may take `timeoutMs`, and none starts more than
+ * `deadlineMs` after the first. No error contains a token.
  */
 export class Client {
   constructor(nodes, { token, caFile, timeoutMs = 3000, deadlineMs = 10_000 } = {}) {
     this.nodes = [...nodes];
+    // Errors name the node.
+    if (this.nodes.some(node => node.includes("@"))) {
+      throw new TypeError("a node's URL must have no credentials; pass the token separately");
+    }
+    token = String(token ?? "").trim();
+    if (/[^ -~]/.test(token)) throw new TypeError("the token must be one line of printable ASCII");
     this.headers = token ? { Authorization: `Bearer ${token}` } : {};
     this.ca = caFile && readFileSync(caFile);
     this.timeoutMs = timeoutMs;

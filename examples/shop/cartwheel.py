@@ -62,13 +62,19 @@ def new_id(unix_ms=None):
 class Client:
     """Sends requests to any of `nodes`, which are base URLs. Threads may share a client.
 
-    `token` is an access token, and `ca_file` the certificate of a private CA. An attempt may take
-    `timeout` seconds, and none starts more than `deadline` seconds after the first.
+    `token` is an access token, which may keep the line ending of its file, and `ca_file` the
+    certificate of a private CA. An attempt may take `timeout` seconds, and none starts more than
+    `deadline` seconds after the first. No error contains a token.
     """
 
     def __init__(self, nodes, token=None, ca_file=None, timeout=3, deadline=10):
         self.nodes = list(nodes)
+        # Errors name the node.
+        if any("@" in node for node in self.nodes):
+            raise ValueError("a node's URL must have no credentials; pass the token separately")
+        token = (token or "").strip()
         self.headers = {"Authorization": f"Bearer {token}"} if token else {}
+        _check_headers(self.headers)
         self.tls = ssl.create_default_context(cafile=ca_file)
         self.timeout = timeout
         self.deadline = deadline
@@ -84,6 +90,7 @@ class Client:
         path += f"{'&' if '?' in path else '?'}timeout_ms={round(800 * self.timeout)}"
         data = None if body is None else to_json(body).encode()
         headers = {"Content-Type": "application/json", **self.headers, **(headers or {})}
+        _check_headers(headers)
         is_idempotent = _is_idempotent(method, path, body, headers)
         deadline = time.monotonic() + self.deadline
         first = self.current
@@ -203,6 +210,13 @@ class Cart:
         body, headers = self.client.request(method, path, body, headers)
         self.session = headers["Cartwheel-Session"]
         return body
+
+
+def _check_headers(headers):
+    """Refuses an invalid header before http.client does, whose error would quote its token."""
+    for name, value in headers.items():
+        if not (str(value).isascii() and str(value).isprintable()):
+            raise ValueError(f"the header {name} must be one line of printable ASCII")
 
 
 def _is_idempotent(method, path, body, headers):

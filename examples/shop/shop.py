@@ -300,8 +300,11 @@ def main():
     arguments = parser.parse_args()
     server = ThreadingHTTPServer(("127.0.0.1", arguments.port), Handler)
     token = os.environ.get("CARTWHEEL_TOKEN")
-    # A shopper is waiting, so give up after two slow attempts.
-    server.client = Client(arguments.nodes, token, arguments.ca, timeout=2, deadline=3)
+    try:
+        # A shopper is waiting, so give up after two slow attempts.
+        server.client = Client(arguments.nodes, token, arguments.ca, timeout=2, deadline=3)
+    except ValueError as error:
+        parser.error(f"check the URLs and CARTWHEEL_TOKEN: {error}")
     print(f"The shop is open at http://127.0.0.1:{server.server_port}", flush=True)
     with suppress(KeyboardInterrupt):
         server.serve_forever()

@@ -6,6 +6,7 @@ import { once } from "node:events";
 import http from "node:http";
 import { createServer } from "node:net";
 import { test } from "node:test";
+import { inspect } from "node:util";
 import * as cartwheel from "../../../examples/shop/cartwheel.mjs";
 
 const { Cart, CartwheelError, Client, deriveId, newId } = cartwheel;
@@ -119,6 +120,21 @@ test("token and CA are required", async () => {
   const read = options => new Cart(new Client(nodes, options), "ann").read();
   await assert.rejects(read({ caFile: access.caFile }), { status: 401 });
   await assert.rejects(read({ token: access.token }), { code: "unreachable", unknown: false });
+});
+
+test("token may keep the line ending of its file", async () => {
+  for (const ending of ["\n", "\r\n"]) {
+    const options = { ...access, token: access.token + ending, timeoutMs: 10_000 };
+    assert.deepEqual((await new Cart(new Client(nodes, options), newId()).read()).items, []);
+  }
+});
+
+test("misplaced or malformed token is refused and not quoted", async () => {
+  const secret = access.token;
+  const isSafe = error => !inspect(error).includes(secret);
+  assert.throws(() => new Client(nodes, { token: `${secret}\n${secret}` }), isSafe);
+  assert.throws(() => new Client([`https://shop:${secret}@localhost`]), isSafe);
+  await assert.rejects(new Cart(client, "ann", `${secret}\n`).read(), isSafe);
 });
 
 test("failover from a dead and a silent node", async () => {

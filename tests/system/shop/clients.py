@@ -8,6 +8,7 @@ import socket
 import string
 import subprocess
 import threading
+import traceback
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -189,6 +190,23 @@ class Requests(Case):
             Cart(Client(NODES, ca_file=ACCESS["ca_file"]), "ann").read()
         with self.fails("unreachable"):
             Cart(Client(NODES, ACCESS["token"]), "ann").read()
+
+    def test_token_may_keep_the_line_ending_of_its_file(self):
+        for ending in "\n", "\r\n":
+            client = Client(NODES, ACCESS["token"] + ending, ACCESS["ca_file"], timeout=10)
+            self.assertEqual(Cart(client, new_id()).read()["items"], [])
+
+    def test_misplaced_or_malformed_token_is_refused_and_not_quoted(self):
+        secret = ACCESS["token"]
+        for call in [
+            lambda: Client(NODES, f"{secret}\n{secret}"),
+            lambda: Client(NODES, f"\ufeff{secret}"),
+            lambda: Client([f"https://shop:{secret}@localhost"]),
+            lambda: Cart(CLIENT, "ann", session=f"{secret}\n").read(),
+        ]:
+            with self.assertRaises(ValueError) as raised:
+                call()
+            self.assertNotIn(secret, "".join(traceback.format_exception(raised.exception)))
 
     def test_failover_from_a_dead_and_a_silent_node(self):
         with socket.socket() as dead, socket.create_server(("127.0.0.1", 0)) as silent:
