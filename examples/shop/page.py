@@ -138,6 +138,9 @@ def product(form, sku):
 
 def cart(form, view, user):
     lines = view.contents["items"]
+    rows = f"<ul>{''.join(row(form, line) for line in lines)}</ul>"
+    if any(line["sku"] not in CATALOGUE for line in lines):
+        return f'{rows}<p class="hint">To check out, remove what is no longer available.</p>'
     if view.can_order:
         fields = {"shown": " ".join(add_ids(view.contents)), "last_order": number(view.order)}
         checkout = form("/checkout", '<button class="primary">Check out</button>', **fields)
@@ -145,13 +148,12 @@ def cart(form, view, user):
         checkout = '<p class="hint">Checkout will be back shortly.</p>'
     else:
         checkout = '<p class="hint">Log in to check out. Your cart comes with you.</p>'
-    return f"""<ul>{"".join(row(form, line) for line in lines)}</ul>
-      <h3>Total <span>{money(sum(map(price, lines)))}</span></h3>{checkout}"""
+    return f"{rows}<h3>Total <span>{money(sum(map(price, lines)))}</span></h3>{checkout}"
 
 
 def pending(lines):
     rows = "".join(
-        f"<li><h3>{line['quantity']} × {title(line)}<span>{money(price(line))}</span></h3></li>"
+        f"<li><h3>{line['quantity']} × {title(line)}<span>{price_tag(line)}</span></h3></li>"
         for line in lines
     )
     return f"""<section class="pending" aria-label="From before you logged in">
@@ -171,7 +173,7 @@ def row(form, line):
     # A change names the ids that this page shows, so it spares whatever is added later.
     return f"""<li>
       <h3>{name}{"<small>syncing</small>" if is_syncing else ""}
-        <span>{money(price(line))}</span></h3>
+        <span>{price_tag(line)}</span></h3>
       {form("/set", update, line=line)}{form("/set", remove, line=line, quantity=0)}
     </li>"""
 
@@ -186,7 +188,11 @@ def title(line):
 
 
 def price(line):
-    return line["quantity"] * CATALOGUE[line["sku"]].cents if line["sku"] in CATALOGUE else 0
+    return line["quantity"] * CATALOGUE[line["sku"]].cents
+
+
+def price_tag(line):
+    return money(price(line)) if line["sku"] in CATALOGUE else "no longer available"
 
 
 def money(cents):

@@ -22,19 +22,20 @@ RECHECK_MS = 7 * 86_400_000
 
 
 class CartChanged(Exception):
-    """The cart's owners store other additions than the shopper saw. Nothing was claimed."""
+    """The cart is not what the shopper saw, or has a withdrawn product. Nothing was claimed."""
 
 
-def checkout(cart, shown, last_shown):
+def checkout(cart, shown, last_shown, for_sale=None):
     """Orders the additions with the ids `shown`, and returns the order; None if there are none.
 
     `last_shown` is the number of the last order that the shopper saw, or 0. If there is a later
-    one, it finishes and returns that one instead.
+    one, it finishes and returns that one instead. If `for_sale` is given, a new order may have only
+    those SKUs.
     """
     last = finish_last_order(cart, last_shown)
     if number(last) > last_shown:
         return last
-    order = claim(cart, number(last) + 1, shown)
+    order = claim(cart, number(last) + 1, shown, for_sale)
     if order:
         finish(cart, order)
     return order
@@ -133,7 +134,7 @@ def without_copies(contents, guest_ids):
     return {**contents, "items": items}
 
 
-def claim(cart, position, shown, **fields):
+def claim(cart, position, shown, for_sale=None, **fields):
     """Returns the claim with the number `position`. If there is none, it claims the ids `shown`.
 
     It returns None if there is neither a claim nor anything to claim.
@@ -145,6 +146,8 @@ def claim(cart, position, shown, **fields):
         return found
     if add_ids(stored) != set(shown):
         raise CartChanged(f"the owners of {cart.name} store other additions than were shown")
+    if for_sale is not None and any(line["sku"] not in for_sale for line in stored["items"]):
+        raise CartChanged(f"{cart.name} has a product that is not for sale")
     new = {"number": position, "unix_ms": now_ms(), "items": stored["items"], **fields}
     return put_once(cart.client, key, new) if shown else None
 

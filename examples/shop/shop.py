@@ -169,7 +169,7 @@ class Visitor:
             raise ValueError("log in first")
         shown = set(form["shown"].split())
         try:
-            order = recipes.checkout(self.cart, shown, int(form["last_order"]))
+            order = recipes.checkout(self.cart, shown, int(form["last_order"]), page.CATALOGUE)
         except Error:
             # The order may have been placed. Once it is finished, the page shows it.
             in_background(recipes.finish_last_order, self.cart, BACKOFF)

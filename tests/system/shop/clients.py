@@ -384,6 +384,14 @@ class Checkout(Case):
                 checkout(cart, shown, 0)
         self.assertIsNone(get(CLIENT, claim_key(cart, 1)))
 
+    def test_order_is_finished_although_its_product_was_withdrawn_after_the_claim(self):
+        cart = new_cart(tea=2)
+        shown = add_ids(cart.read())
+        with self.assertRaises(Crash):
+            checkout(through(crash, is_change, cart), shown, 0, for_sale={"tea"})
+        order = checkout(cart, shown, 0, for_sale=set())
+        self.assertEqual((quantities(order), stored(cart)), ({"tea": 2}, {}))
+
     def test_wrong_hint_neither_repeats_nor_skips_an_order(self):
         cart = new_cart()
         for last_shown, expected in (0, 1), (1, 2), (0, 2), (9, 3):
@@ -685,6 +693,21 @@ class Shop(Case):
         self.assertIn("already placed", self.browser.html)
         self.assertIn("order 1:<br>1 × Green tea</p>", self.browser.html)
         self.assertEqual(stored(self.account), {"milk": 1})
+
+    def test_withdrawn_product_has_no_price_and_is_not_ordered_even_from_an_older_page(self):
+        self.log_in()
+        self.add("tea")
+        self.add("milk")
+        with patch.dict(shop.page.CATALOGUE):
+            del shop.page.CATALOGUE["tea"]
+            self.browser.submit("/checkout")
+            self.assertIsNone(get(CLIENT, claim_key(self.account, 1)))
+            self.assertIn("no longer available", self.browser.html)
+            self.assertNotIn("€0.00", self.browser.html)
+            self.assertEqual(self.browser.forms("/checkout"), [])
+            self.browser.submit("/set", "Remove tea")
+            self.browser.submit("/checkout")
+        self.assertIn("order 1:<br>1 × Oat milk</p>", self.browser.html)
 
     def test_fullest_response_fits_in_the_default_header_buffer_of_nginx(self):
         def fill(visitor, _form=None):
