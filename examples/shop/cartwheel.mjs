@@ -12,6 +12,7 @@ import http from "node:http";
 import https from "node:https";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
+import { inspect } from "node:util";
 
 // The number of its own additions that a Cart remembers, so that they and its session token fit in
 // the 4 KiB of response headers that nginx allows by default.
@@ -156,6 +157,10 @@ export class Cart {
 
   /** Sets the quantity of a line that `read` returned; 0 removes it. It is safe to repeat. */
   async setQuantity(line, quantity) {
+    // JSON omits an undefined quantity, and the API's default is 1.
+    if (!Number.isInteger(quantity) || quantity < 0) {
+      throw new TypeError(`a quantity is a whole number from 0, not ${inspect(quantity)}`);
+    }
     // Her larger setting, or an addition that arrives late, would change the new quantity.
     const own = Object.keys(this.sent).filter(addId => this.sent[addId] === lineKey(line));
     const remove = [...new Set([...line.add_ids, ...own])].sort();

@@ -165,6 +165,9 @@ class Cart:
 
     def set_quantity(self, line, quantity):
         """Sets the quantity of a line that `read` returned; 0 removes it. It is safe to repeat."""
+        # False would remove the line.
+        if type(quantity) is not int or quantity < 0:
+            raise ValueError(f"a quantity is a whole number from 0, not {quantity!r}")
         # Her larger setting, or an addition that arrives late, would change the new quantity.
         own = [add_id for add_id, key in self.sent.items() if key == _line_key(line)]
         remove = sorted({*line["add_ids"], *own})

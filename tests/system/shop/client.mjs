@@ -204,6 +204,16 @@ test("setting cancels the session's own setting, and an addition that arrives la
   assert.deepEqual(await stored(cart), []);
 });
 
+test("quantity that is not a whole number changes nothing", async () => {
+  const cart = new Cart(client, newId());
+  await cart.add("milk", 5);
+  const [line] = (await cart.read()).items;
+  for (const quantity of [undefined, null, NaN, "", "3", 1.5, -1]) {
+    await assert.rejects(cart.setQuantity(line, quantity), TypeError);
+  }
+  assert.deepEqual(await stored(cart), [5]);
+});
+
 test("id from a fast clock does not block its line", async () => {
   const cart = new Cart(lossy(), newId());
   const adding = cart.add("milk", 1, null, newId(Date.now() + 86_400_000));

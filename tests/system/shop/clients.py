@@ -288,6 +288,14 @@ class Quantities(Case):
             Cart(CLIENT, cart.name).set_quantity(line, 3)
         self.assertEqual(stored(cart), {"milk": 3})
 
+    def test_quantity_that_is_not_a_whole_number_changes_nothing(self):
+        cart = new_cart(milk=5)
+        [line] = cart.read()["items"]
+        for quantity in False, None, "", "3", 1.5, -1:
+            with self.assertRaises(ValueError):
+                cart.set_quantity(line, quantity)
+        self.assertEqual(stored(cart), {"milk": 5})
+
     def test_outdated_page_replaces_the_shoppers_own_setting(self):
         cart = new_cart(milk=2)
         [line] = cart.read()["items"]
