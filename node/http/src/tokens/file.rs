@@ -17,7 +17,7 @@ use super::{Expiry, Grant, Token, TokenError, Tokens, sha256};
 /// The maximum size of a token file. It has room for thousands of tokens.
 const MAX_FILE_BYTES: usize = 1 << 20;
 /// The start of every token, by which secret scanners and people recognize one.
-const SECRET_PREFIX: &str = "cw_";
+pub(super) const SECRET_PREFIX: &str = "cw_";
 
 /// Reads a token file.
 ///

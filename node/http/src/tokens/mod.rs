@@ -139,6 +139,10 @@ impl Tokens {
         let entries: BTreeMap<String, Token> = toml::from_str(text).map_err(|error| {
             let before = &text.as_bytes()[..error.span().map_or(0, |span| span.start)];
             let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
+            // The message quotes a value of the wrong type, and an unknown field.
+            if error.message().contains(file::SECRET_PREFIX) {
+                return format!("line {line}: expected an entry of `token create`, found a token");
+            }
             format!("line {line}: {}", error.message().replace('\n', " "))
         })?;
         let mut tokens = Self::default();

@@ -73,6 +73,14 @@ fn invalid_entry_breaks_the_whole_file() {
 }
 
 #[test]
+fn token_that_was_pasted_into_the_file_is_not_quoted() {
+    for text in ["shop = 'cw_secret'", "[shop]\nright = 'cw_secret'", "[shop]\ncw_secret = 1"] {
+        let error = Tokens::parse(text).expect_err(text);
+        assert!(error.contains("found a token") && !error.contains("secret"), "{error}");
+    }
+}
+
+#[test]
 fn refused_change_leaves_the_file_as_it_is() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("tokens.toml");
