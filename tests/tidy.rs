@@ -442,7 +442,7 @@ fn check_excuses_quote_guarantees(source: &Source, page: &str) -> Vec<Complaint>
 }
 
 /// The page whose first table has the driver's duties and their tests.
-const DUTIES: &str = "docs/reference/node-rules.md";
+const DUTIES: &str = "docs/reference/rules/storage.md";
 
 /// Checks that every duty names tests of the node that exist and are not ignored.
 fn check_duties_have_tests(page: &str, sources: &[Source]) -> Vec<Complaint> {

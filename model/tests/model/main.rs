@@ -10,6 +10,7 @@ mod examples;
 mod mutants;
 mod presets;
 mod reductions;
+mod rules;
 mod ticks;
 mod validation;
 
