@@ -12,6 +12,11 @@ pub struct Config {
     pub fallback_after_ms: u32,
     /// Maximum exponent of the retransmission backoff of requests and offers. Without backoff,
     /// retransmissions to a slow node keep it from catching up.
+    ///
+    /// It is also the number of requests for an object that a shard ignores after sending it,
+    /// because they may answer earlier retransmissions of its offer. If those and the object were
+    /// lost, transfers to that peer pause for one timeout more than that number: with the defaults,
+    /// for up to five timeouts, or 40 seconds.
     pub retransmit_doublings: u8,
     /// Whether sloppy quorums are enabled. If not, only owners fill slots and coordinate writes, so
     /// writes create no hints and fail if too few owners respond. Campaigns disable them to test

@@ -52,7 +52,7 @@ macro_rules! mutants {
                 match self { $(Self::$variant => $name,)+ }
             }
 
-            /// Returns the id of the violated rule in `docs/reference/rules.md`.
+            /// Returns the id of the violated rule in `docs/reference/rules/`.
             pub const fn rule(self) -> &'static str {
                 match self { $(Self::$variant => $rule,)+ }
             }

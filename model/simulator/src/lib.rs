@@ -21,7 +21,7 @@
 //! crashed, which keeps an arbitrary prefix of each shard's unsynced steps. Disks can be lost,
 //! corrupted or full, or hang until their node is out of memory, and clocks can be skewed. An
 //! [`Adversary`] injects faults at specific protocol steps, and [`Neighbours`] add hot keys. The
-//! caller must stay within the fault budget (`docs/reference/rules.md`): a cluster that loses W
+//! caller must stay within the fault budget (`docs/reference/rules/`): a cluster that loses W
 //! disks may lose a write.
 //!
 //! # Invariants

@@ -16,7 +16,7 @@ pub struct Rule {
     pub says: &'static str,
 }
 
-/// Every rule, in the order of `docs/reference/rules.md`.
+/// Every rule that has mutants in the core, with its title in `docs/reference/rules/`.
 pub const RULES: &[Rule] = &[
     rule("P1", "a partition has N distinct owners, in as many zones as possible"),
     rule("P2", "a key's placement depends only on the view"),
