@@ -53,11 +53,11 @@ has_skus carts '["jam"]'
 fails cartwheel cart show bob --bucket lists
 has_order orders shipped
 
-remedy restore-again
-has_skus carts '["jam", "milk"]'
-has_skus lists '["tea"]'
 recipe compare-histories
 has_order real-orders shipped
 has_order copies-orders cancelled
+remedy restore-again
+has_skus carts '["jam", "milk"]'
+has_skus lists '["tea"]'
 start_shoppers
 check_cluster
