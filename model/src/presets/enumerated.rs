@@ -24,9 +24,10 @@ const SIBLINGS: [&str; 4] = [
     "client: put at n3 quorum 1\n",
 ];
 
-/// Returns the text of each preset, the smallest cluster first.
+/// Returns the text of each preset. The few of a register come first, so that `cargo verify`
+/// reaches both kinds early.
 pub(super) fn texts() -> Vec<String> {
-    [carts(), registers()].concat()
+    [registers(), carts()].concat()
 }
 
 /// Returns the scenarios in which a client removes a register's value and reads the register, while
@@ -64,7 +65,8 @@ fn quorums(coordinator: u8) -> [(&'static str, String); 3] {
     ]
 }
 
-/// Returns the scenarios in which a client adds to a cart, and then sends one more request.
+/// Returns the scenarios in which a client adds to a cart, and then sends one more request. The
+/// smallest cluster comes first.
 fn carts() -> Vec<String> {
     let mut texts = Vec::new();
     for (owners, fallbacks) in CLUSTERS {
