@@ -31,8 +31,7 @@ fewer than W nodes were unavailable or corrupt. After an interruption, the same 
 
 If the cluster cannot start, --from-stores reads its data directories, even corrupt ones. It works
 on temporary copies inside the backup directory and never modifies the originals. A directory that
-it cannot open counts as unavailable. If it has to omit a bucket that was not deleted, it names the
-stores to salvage separately, and exits with 2.
+it cannot open counts as unavailable, and a bucket that it has to omit is named.
 
 Exit codes: 0 done, 1 refused or corrupt, 2 done but acknowledged writes may be missing."
 )]
