@@ -69,7 +69,7 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::AckBeforeSync, "owners-crash", Property::AcksMatchDisk),
     caught(Mutant::AckNoopBeforeSync, "cart-retry", Property::AcksMatchDisk),
     caught(Mutant::AckDigestBeforeSync, "hint-digests", Property::AcksMatchDisk),
-    caught(Mutant::AckCountsForOtherWrites, "delete-late-ack", Property::NoResurrectedSibling),
+    caught(Mutant::AckCountsForOtherWrites, "delete-late-ack", Property::AcksMatchDisk),
     caught(Mutant::FallbackTwice, "two-unresponsive", Property::AcksMatchDisk),
     caught(Mutant::AckOneCopyEarly, "duplicates", Property::LimitsHold),
     caught(Mutant::CountDuplicateAcks, "duplicates", Property::AcksMatchDisk),
