@@ -4,7 +4,12 @@
 use std::io::{self, Write};
 
 use super::{Check, Outcome, bounded};
-use crate::{counterexample::replay::Scenario, presets::Preset};
+use crate::{
+    budget::Budget,
+    counterexample::replay::Scenario,
+    presets::{Plan, Preset},
+    property::Property,
+};
 
 /// The largest number of states of presets that are varied.
 const MAX_VARIED_STATES: u64 = 5_000;
@@ -60,12 +65,25 @@ fn variants(max_states: u64) -> Vec<Scenario> {
         // Some do not fit the preset: it has no use for them, or no room.
         let vary = |setting| {
             let mut variant = Preset::find(&preset.name, &[setting]).ok()?;
+            if requires_more_than_is_guaranteed(&variant) {
+                return None;
+            }
             variant.shows.clear();
             Some(Scenario { preset: variant, mutant: None })
         };
         all.extend(more.chain(settings).filter_map(vary));
     }
     all
+}
+
+/// Whether a preset requires that no write is lost, although a write may lose all of its W disks.
+fn requires_more_than_is_guaranteed(preset: &Preset) -> bool {
+    let Plan::World(plan) = &preset.plan else { return false };
+    let lost_disks = plan.budgets.left(Budget::Wipe) + plan.budgets.left(Budget::Corrupt);
+    let tasks = plan.clients.iter().flat_map(|client| &client.tasks);
+    let mut writes = tasks.filter(|task| task.kind.is_entry());
+    plan.required.contains(&Property::NoAcknowledgedWriteIsLost)
+        && writes.any(|write| write.quorum.unwrap_or(plan.quorums.w) <= lost_disks)
 }
 
 /// Returns the variants of `--fast`, each with the number of states at which it is given up.
@@ -83,4 +101,19 @@ pub(super) fn explore(
     let scenarios = variants(if check.fast { MAX_VARIED_STATES_FAST } else { MAX_VARIED_STATES });
     writeln!(out, "\nVariants of small presets, each with one line changed: {}", scenarios.len())?;
     bounded::explore(check, &scenarios, MAX_STATES, worst, out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_variant_requires_a_write_to_survive_the_loss_of_all_its_disks() {
+        let all = variants(MAX_VARIED_STATES);
+        let is_variant = |name: &str| all.iter().any(|variant| variant.to_string() == name);
+
+        // Both presets require that no write is lost, and only the first has writes with W = 1.
+        assert!(!is_variant("delta-gap wipe=1") && !is_variant("delta-gap corrupt=1"));
+        assert!(is_variant("delta-gap crash=1") && is_variant("unread-value wipe=1"));
+    }
 }
