@@ -20,7 +20,7 @@ use crate::{
     model::ClusterModel,
     observer::monitor::Monitor,
     presets::Plan,
-    property::Behaviour,
+    property::{Behaviour, Property},
     world::World,
 };
 
@@ -86,7 +86,10 @@ pub(super) fn shortest_from<S: Describe>(start: &S, limits: Limits) -> Report {
     // trace has them.
     let states = limits.states.min(nearest.states + STATES_AFTER_LOOKAHEAD);
     let longer = search(true, Limits { states, ..limits });
-    if matches!(longer.verdict, Verdict::Violated(_)) { longer } else { nearest }
+    match &longer.verdict {
+        Verdict::Violated(found) if found.property == Property::NoStepPanics => longer,
+        Verdict::Violated(_) | Verdict::Complete | Verdict::Incomplete(_) => nearest,
+    }
 }
 
 /// Not generic, so that stateright's checkers are compiled in this crate only.

@@ -72,6 +72,12 @@ fn every_search_reports_a_panic_that_only_a_lookahead_reaches() {
 }
 
 #[test]
+fn a_later_violation_does_not_hide_a_panic_in_a_lookahead() {
+    let stale_read = "client: get at n1\nrequire: every read sees acknowledged writes";
+    panic_of(shortest_from(&hint_for_itself(stale_read), Limits::default()), MESSAGE);
+}
+
+#[test]
 fn a_panic_is_recorded_for_the_baseline_and_ends_the_path() {
     let mut world = hint_for_itself("handoff: 2");
     let fire = world.enabled()[0];
