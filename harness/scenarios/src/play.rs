@@ -33,7 +33,7 @@ use super::{
 use crate::simulated_cluster::{Covered, Moments, SimulatedCluster};
 
 /// The result of a simulated campaign.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Played {
     /// The failure, if any.
     pub failure: Option<Failure>,
@@ -159,7 +159,14 @@ pub(super) fn play_with(
     settings: Settings,
     prepare: impl FnOnce(&mut SimulatedCluster),
 ) -> Played {
-    let simulation = Simulation::new(settings).expect("the scenario has a valid layout");
+    let simulation = match panics::catch(|| Simulation::new(settings)) {
+        Ok(simulation) => simulation.expect("the scenario has a valid layout"),
+        Err(panic) => {
+            let what = with_node_names(&format!("while the nodes start, {panic}"));
+            let failure = Failure::new(Kind::Violation(Property::NoStepPanics), what);
+            return Played { failure: Some(failure), ..Played::default() };
+        }
+    };
     let mut cluster = SimulatedCluster::new(simulation);
     prepare(&mut cluster);
     cluster.set_uses_other(scenario.cluster.uses_other);

@@ -11,7 +11,7 @@ use std::{
 };
 
 use cartwheel_environment::rng::Rng;
-use cartwheel_properties::{Property, Violation};
+use cartwheel_properties::{Property, Violation, panics};
 use cartwheel_protocol::{
     Effect, FreeSpace, Input, Replica, SyncToken, Timer,
     id::{Incarnation, NodeId, RequestId},
@@ -136,7 +136,8 @@ fn is_acknowledged(
         inputs.extend(timer.take().map(|timer| (0, Input::Timeout(timer))));
         while let Some((at, input)) = inputs.pop_front() {
             let mut effects = Vec::new();
-            replicas[at].step(&mut stores[at], input, &mut effects);
+            let step = || replicas[at].step(&mut stores[at], input.clone(), &mut effects);
+            panics::step(nodes[at], Some(&input), step);
             for effect in effects {
                 match effect {
                     Effect::Reply { number: of, response } if of == number => {
