@@ -390,10 +390,7 @@ fn save(
     if let Some(diagram) = &found.diagram {
         write("svg", diagram)?;
     }
-    match scenario.preset.plan {
-        Plan::World(_) => write("replay", &replay::write(scenario, found, &commit())),
-        Plan::Decrees(_) => Ok(()),
-    }
+    write("replay", &replay::write(scenario, found, &commit()))
 }
 
 /// Writes how often the core asked for each rule, which only builds with mutants count.

@@ -85,7 +85,7 @@ fn facts(world: &World, property: Property) -> Option<String> {
 }
 
 /// Describes a world without its path: its state, its acknowledged writes and its violation.
-pub(crate) fn overview(world: &World) -> String {
+pub(super) fn overview(world: &World) -> String {
     let mut lines = state(world);
     let acknowledged = world.acknowledged().map(|write| write.op);
     lines.extend(acknowledged.map(|op| format!("acknowledged: {op} ({})", world.task(op).kind)));

@@ -12,7 +12,7 @@ use std::{fmt, iter};
 use serde_json::json;
 
 use self::explain::Explanation;
-pub(crate) use self::{explain::overview, notation::legend};
+pub(crate) use self::notation::legend;
 use crate::{
     decrees::{Cluster, Event},
     model::State,
@@ -241,7 +241,7 @@ impl Describe for World {
     }
 
     fn overview(&self) -> String {
-        overview(self)
+        explain::overview(self)
     }
 
     fn apply_traced(&mut self, action: Action) -> Vec<String> {

@@ -6,10 +6,11 @@ use std::fmt;
 use cartwheel_protocol::mutants::{self, Mutant, NoMutants};
 
 use crate::{
-    counterexample::{Counterexample, Step},
+    counterexample::{Counterexample, Describe, Step},
+    decrees::Cluster,
     presets::{ErrorMessage, Plan, Preset},
     property::Property,
-    world::{World, action::Action},
+    world::World,
 };
 
 /// A preset and the mutant that replaces a rule: the start of an exploration and of its replay.
@@ -32,6 +33,17 @@ pub struct Replay {
     pub commit: String,
     /// Its actions, with their line numbers in the file.
     pub actions: Vec<(usize, String)>,
+}
+
+/// The result of a replay whose actions all applied.
+#[derive(Clone, Debug)]
+pub struct Replayed {
+    /// The first property that was violated, if any.
+    pub violated: Option<Property>,
+    /// The last state in the protocol's exact notation.
+    pub state: String,
+    /// The last state in the readable notation.
+    pub overview: String,
 }
 
 /// The reason why a replay failed.
@@ -146,9 +158,6 @@ impl Replay {
             Preset::checked(name, &preset_lines.join("\n"), &settings)
         };
         let preset = preset.map_err(|why| wrong(at, why))?;
-        if let Plan::Decrees(_) = preset.plan {
-            return Err(wrong(at, "traces of decrees cannot be replayed".into()));
-        }
 
         let is_action = |(_, line): &(usize, &str)| !line.is_empty() && !line.starts_with('#');
         let actions = lines.filter(is_action).map(|(at, line)| (at, line.to_owned())).collect();
@@ -159,43 +168,53 @@ impl Replay {
     /// Returns the URL path of the final state in the Explorer.
     pub fn address(&self) -> Result<String, ReplayError> {
         let mut path = "/#/steps/0".to_owned();
-        self.follow(&mut |world, action| {
-            let index = world.enabled().iter().position(|enabled| *enabled == action);
-            path += &format!("/{}", index.expect("the action is enabled"));
-            world.apply(action, &mut ());
-        })?;
+        self.follow(&mut |step| path += &format!("/{}", step.index))?;
         Ok(path)
     }
 
-    /// Applies the actions one by one, and passes the description of each to `on_step`.
-    pub fn run(&self, on_step: &mut dyn FnMut(Step)) -> Result<World, ReplayError> {
-        let mut found = None;
-        let world = self.follow(&mut |world, action| {
-            found = found.or_else(|| world.violation());
-            on_step(Step::take(world, action, &[]));
-        })?;
-        let found = found.or_else(|| world.violation());
+    /// Applies the actions one by one, and passes the description of each to `on_step`. Fails
+    /// unless they violate the expected property.
+    pub fn run(&self, on_step: &mut dyn FnMut(Step)) -> Result<Replayed, ReplayError> {
+        let replayed = self.follow(on_step)?;
+        let found = replayed.violated;
         if found != self.expected {
             return Err(ReplayError::Unexpected { expected: self.expected, found });
         }
-        Ok(world)
+        Ok(replayed)
     }
 
-    /// Calls `apply` for each action, and returns the final world.
-    fn follow(&self, apply: &mut dyn FnMut(&mut World, Action)) -> Result<World, ReplayError> {
+    fn follow(&self, on_step: &mut dyn FnMut(Step)) -> Result<Replayed, ReplayError> {
         let mutant = self.scenario.checked_mutant().map_err(|NoMutants| ReplayError::NoMutants)?;
-        let mut world = World::new(self.scenario.preset.world(), mutant);
-        for (at, line) in &self.actions {
-            let Some(action) = world.named(line) else {
-                let enabled = world.enabled().into_iter().map(|action| world.line(action));
-                let action = line.clone();
-                let line = *at;
-                return Err(ReplayError::NotEnabled { line, action, enabled: enabled.collect() });
-            };
-            apply(&mut world, action);
+        match &self.scenario.preset.plan {
+            Plan::World(plan) => self.follow_from(World::new(plan, mutant), on_step),
+            Plan::Decrees(plan) => self.follow_from(Cluster::new(plan, mutant), on_step),
         }
-        Ok(world)
     }
+
+    fn follow_from<S: Describe>(
+        &self,
+        mut state: S,
+        on_step: &mut dyn FnMut(Step),
+    ) -> Result<Replayed, ReplayError> {
+        let mut violated = state.violation();
+        for (at, line) in &self.actions {
+            let enabled = labelled_actions(&state);
+            let Some((_, action)) = enabled.iter().find(|(label, _)| label == line) else {
+                let enabled = enabled.into_iter().map(|(label, _)| label).collect();
+                return Err(ReplayError::NotEnabled { line: *at, action: line.clone(), enabled });
+            };
+            on_step(Step::take(&mut state, *action, &[]));
+            violated = violated.or_else(|| state.violation());
+        }
+        Ok(Replayed { violated, state: state.to_string(), overview: state.overview() })
+    }
+}
+
+/// Returns the enabled actions with their lines in a replay file.
+fn labelled_actions<S: Describe>(state: &S) -> Vec<(String, S::Action)> {
+    let mut actions = Vec::new();
+    state.actions(&mut actions);
+    actions.into_iter().map(|action| (state.label(action), action)).collect()
 }
 
 impl fmt::Display for ReplayError {
@@ -219,6 +238,8 @@ impl std::error::Error for ReplayError {}
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     fn with(actions: &str) -> Result<Replay, ReplayError> {
@@ -256,20 +277,20 @@ mod tests {
 
     #[test]
     fn every_line_names_one_enabled_action() {
-        for preset in Preset::all() {
-            let Plan::World(plan) = &preset.plan else { continue };
-            let mut world = World::new(plan, None);
+        fn walk(mut state: impl Describe, preset: &str) {
             for step in 0..30_usize {
-                let enabled = world.enabled();
-                let mut lines: Vec<String> = enabled.iter().map(|a| world.line(*a)).collect();
-                for (action, line) in enabled.iter().zip(&lines) {
-                    assert_eq!(world.named(line), Some(*action), "{}: {line}", preset.name);
-                }
-                lines.sort_unstable();
-                lines.dedup();
-                assert_eq!(lines.len(), enabled.len());
-                let Some(action) = enabled.get(step % enabled.len().max(1)) else { break };
-                world.apply(*action, &mut ());
+                let enabled = labelled_actions(&state);
+                let lines: BTreeSet<_> = enabled.iter().map(|(line, _)| line).collect();
+                assert_eq!(lines.len(), enabled.len(), "{preset}: {enabled:?}");
+                let Some((_, action)) = enabled.get(step % enabled.len().max(1)) else { break };
+                state.apply(*action, &mut ());
+            }
+        }
+
+        for preset in Preset::all() {
+            match &preset.plan {
+                Plan::World(plan) => walk(World::new(plan, None), &preset.name),
+                Plan::Decrees(plan) => walk(Cluster::new(plan, None), &preset.name),
             }
         }
     }

@@ -77,10 +77,7 @@ impl Cluster {
     pub fn line(&self, event: Event) -> String {
         let node = |at: u8| self.setup().nodes[usize::from(at)];
         match event {
-            Event::Deliver(index) => {
-                let packet = &self.packets()[usize::from(index)];
-                format!("{} receives {} from {}", packet.to, packet.message, packet.from)
-            }
+            Event::Deliver(index) => self.delivery_line(usize::from(index)),
             Event::Sync(at) => format!("{} syncs its disk", node(at)),
             Event::Propose(at) => format!("{} proposes", node(at)),
             Event::Report(at) => format!("the shards of {} report", node(at)),
@@ -88,6 +85,19 @@ impl Cluster {
             Event::Reap(at) => format!("{} begins a reap round", node(at)),
             Event::Crash { node: at, keep } => crash_line(node(at), keep),
             Event::Restart(at) => format!("{} restarts", node(at)),
+        }
+    }
+
+    /// A message's text omits details, so messages in flight with the same text are numbered.
+    fn delivery_line(&self, index: usize) -> String {
+        let text = |at: usize| {
+            let packet = &self.packets()[at];
+            format!("{} receives {} from {}", packet.to, packet.message, packet.from)
+        };
+        let line = text(index);
+        match (0..index).filter(|earlier| text(*earlier) == line).count() {
+            0 => line,
+            earlier => format!("{line} #{}", earlier + 1),
         }
     }
 

@@ -161,11 +161,6 @@ impl World {
         }
     }
 
-    /// The enabled action that this line names.
-    pub fn named(&self, line: &str) -> Option<Action> {
-        self.enabled().into_iter().find(|action| self.line(*action) == line)
-    }
-
     /// Returns an id for an action that, unlike a message's position, is the same in every world in
     /// which the action is enabled.
     pub fn action_id(&self, action: Action) -> u64 {

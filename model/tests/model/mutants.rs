@@ -8,7 +8,7 @@ use std::{fs, path::Path};
 
 use cartwheel_model::{
     budget::Budget,
-    counterexample::replay::{self, Scenario},
+    counterexample::replay::{self, Replay, Scenario},
     explore::{Limits, Report, Verdict, exhaust, shortest},
     model::WorldModel,
     mutants::Caught,
@@ -64,6 +64,19 @@ fn every_mutant_is_caught_as_declared() {
     };
     let wrong: Vec<String> = Caught::all().filter_map(caught).collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn counterexamples_of_the_membership_model_replay() {
+    let is_of_membership = |entry: &&Caught| matches!(entry.preset().plan, Plan::Decrees(_));
+    let entry = Caught::all().find(is_of_membership).expect("it catches a mutant");
+    let scenario = Scenario { preset: entry.preset().clone(), mutant: Some(entry.mutant) };
+    let report = nearest(&scenario.preset.plan, scenario.mutant);
+    let Verdict::Violated(found) = report.verdict else { panic!("{scenario} holds") };
+
+    let replay = Replay::read(&replay::write(&scenario, &found, "test")).expect("a valid file");
+    let replayed = replay.run(&mut |_| {}).expect("it violates the same property");
+    assert_eq!(replayed.state, found.end);
 }
 
 /// `model check` searches depth-first, so it must find what the breadth-first search finds.
