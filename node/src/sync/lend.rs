@@ -1,28 +1,30 @@
 //! Lent futures: lets a shard write to a connection on its own thread.
 //!
 //! Handing a few messages to a network thread costs a wakeup and cache misses. So a connection's
-//! task [`lend`]s its future, and a shard that wakes the future within [`borrow`] also polls it.
+//! task [`lend`]s its future, and a shard that wakes the future within `borrow` also polls it.
 //! The task remains the *owner*: it handles every other wakeup, such as a readable socket or a
 //! timer, and takes over whatever a borrower leaves. Neither waits for the other's poll.
 //!
-//! In version 0.5.0 this gives 1.11 times the puts per second, as the median of nine alternating
-//! rounds of `bench --operation put --keys 10000` on two cores. A single client gains nothing.
+//! In version 0.9.0 this gives 1.14 times the puts and 1.16 times the additions per second. These
+//! are medians of nine alternating rounds of `bench --keys 10000 --time-limit 5s` on two cores,
+//! with `--operation put` and with `--operation cart-add --items 50 --removals 50`.
 
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
     future::poll_fn,
-    sync::Arc,
-    task::{Context, Poll},
+    sync::{Arc, PoisonError},
+    task::{Context, Poll, Waker},
 };
 
 use futures::{
     FutureExt,
     future::BoxFuture,
-    task::{ArcWake, AtomicWaker, waker_ref},
+    task::{ArcWake, waker, waker_ref},
 };
-use parking_lot::{Mutex, MutexGuard};
 use tokio::runtime::Handle;
+
+use super::{Mutex, MutexGuard, thread_local};
 
 /// The most bytes that a borrower writes to a connection. Framing and encrypting more would delay a
 /// shard's next turn.
@@ -35,7 +37,7 @@ const MAX_POLLS: usize = 4;
 
 thread_local! {
     /// Whether this thread is within [`borrow`].
-    static IS_BORROWER: Cell<bool> = const { Cell::new(false) };
+    static IS_BORROWER: Cell<bool> = Cell::default();
     /// The futures that this thread has woken there, and has yet to poll.
     static WOKEN: RefCell<VecDeque<Arc<Lent>>> = RefCell::default();
 }
@@ -43,13 +45,14 @@ thread_local! {
 /// A lent future, and its waker.
 struct Lent {
     state: Mutex<State>,
-    owner: AtomicWaker,
 }
 
 #[derive(Default)]
 struct State {
     /// `None` while a thread polls it, and after it has ended.
     future: Option<BoxFuture<'static, ()>>,
+    /// The owner's waker, unless it has been woken since its last poll.
+    owner: Option<Waker>,
     /// Whether a second thread has tried to poll it meanwhile.
     has_missed_poll: bool,
     is_cancelled: bool,
@@ -59,12 +62,12 @@ struct State {
 struct CancelOnDrop(Arc<Lent>);
 
 /// Runs a future that borrowers may poll too. If it panics, the caller does.
-pub(crate) async fn lend<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
+pub async fn lend<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
     let (future, mut output) = future.remote_handle();
     let state = Mutex::new(State { future: Some(future.boxed()), ..State::default() });
-    let lent = CancelOnDrop(Arc::new(Lent { state, owner: AtomicWaker::new() }));
+    let lent = CancelOnDrop(Arc::new(Lent { state }));
     poll_fn(|cx| {
-        lent.0.owner.register(cx.waker());
+        lent.0.lock().owner = Some(cx.waker().clone());
         lent.0.poll();
         output.poll_unpin(cx)
     })
@@ -74,31 +77,40 @@ pub(crate) async fn lend<T: Send + 'static>(future: impl Future<Output = T> + Se
 /// Calls `wake`, and then polls the lent futures of `runtime` that it has woken on this thread.
 pub(crate) fn borrow(runtime: &Handle, wake: impl FnOnce()) {
     let _context = runtime.enter();
-    let next = || WOKEN.with_borrow_mut(VecDeque::pop_front);
-    IS_BORROWER.set(true);
+    let left = poll_woken(wake);
+    if !left.is_empty() {
+        // A network thread that was woken for each future would preempt this one each time.
+        runtime.spawn(async move { left.into_iter().for_each(Waker::wake) });
+    }
+}
+
+/// Calls `wake`, and then polls the lent futures that it has woken on this thread. Returns the
+/// wakers of those that still need a poll, which the caller must wake.
+#[must_use]
+pub fn poll_woken(wake: impl FnOnce()) -> Vec<Waker> {
+    IS_BORROWER.with(|is_borrower| is_borrower.set(true));
     wake();
+
+    let next = || WOKEN.with(|woken| woken.borrow_mut().pop_front());
     for _ in 0..MAX_POLLS {
-        let woken = WOKEN.with_borrow(VecDeque::len);
+        let woken = WOKEN.with(|woken| woken.borrow().len());
         if woken > MAX_FUTURES {
             break;
         }
         std::iter::from_fn(next).take(woken).for_each(|lent| lent.poll());
     }
-    IS_BORROWER.set(false);
-    let left: Vec<_> = std::iter::from_fn(next).collect();
-    if !left.is_empty() {
-        // A network thread that was woken for each future would preempt this one each time.
-        runtime.spawn(async move { left.iter().for_each(|lent| lent.owner.wake()) });
-    }
+
+    IS_BORROWER.with(|is_borrower| is_borrower.set(false));
+    std::iter::from_fn(next).map(waker).collect()
 }
 
 /// Returns whether this thread is within [`borrow`].
 pub(crate) fn is_borrower() -> bool {
-    IS_BORROWER.get()
+    IS_BORROWER.with(Cell::get)
 }
 
 /// Is ready unless a borrower polls it, in which case the owner will poll the lent future again.
-pub(crate) fn poll_as_owner(cx: &mut Context<'_>) -> Poll<()> {
+pub fn poll_as_owner(cx: &mut Context<'_>) -> Poll<()> {
     if !is_borrower() {
         return Poll::Ready(());
     }
@@ -125,21 +137,30 @@ impl Lent {
         let has_missed_poll = std::mem::take(&mut state.has_missed_poll);
         drop(state);
         if has_missed_poll {
-            self.owner.wake();
+            self.wake_owner();
+        }
+    }
+
+    fn wake_owner(&self) {
+        // The lock is released before the owner wakes up and takes it.
+        let owner = self.lock().owner.take();
+        if let Some(owner) = owner {
+            owner.wake();
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl ArcWake for Lent {
     fn wake_by_ref(lent: &Arc<Self>) {
         if !is_borrower() {
-            return lent.owner.wake();
+            return lent.wake_owner();
         }
-        WOKEN.with_borrow_mut(|woken| {
+        WOKEN.with(|woken| {
+            let mut woken = woken.borrow_mut();
             if !woken.iter().any(|other| Arc::ptr_eq(other, lent)) {
                 woken.push_back(lent.clone());
             }

@@ -4,5 +4,6 @@
 
 mod drain;
 mod gate;
+mod lend;
 mod wakeup;
 mod watermark;
