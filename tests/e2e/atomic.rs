@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cartwheel_client::{Atomic, AtomicError, Client, Options, Update, Versioned};
+use cartwheel_client::{Atomic, AtomicError, Client, Error, Options, Update, Versioned};
 use futures::future::join_all;
 
 use crate::cluster::{TestCluster, run};
@@ -34,7 +34,8 @@ fn atomic_registers_are_linearizable_and_need_a_quorum() {
         let hasty =
             client.atomic(Options::bucket("orders").with_timeout(Duration::from_millis(300)));
         let refused = hasty.update(b"counter", increment).await;
-        assert!(matches!(refused, Err(AtomicError::Unavailable(_))), "{refused:?}");
+        let Err(AtomicError::Unavailable(cause)) = refused else { panic!("{refused:?}") };
+        assert_ne!(cause, Error::Contended, "the lost quorum must be named");
         cluster.nodes.stop().await;
     });
 }

@@ -161,7 +161,7 @@ async fn an_atomic_bucket_is_restored_as_atomic_and_never_merged() {
 
     let new = TestCluster::start(3).await;
     let locks = connect(&new).await.atomic(options("orders"));
-    locks.compare_and_swap(b"lock", Some(b"ann"), None).await.expect_err("it has no value");
+    locks.compare_and_swap(b"lock", None, None).await.expect("a deletion leaves a record");
     let said = assert_refused(&new, &format!("restore {monday} --merge"), "in an atomic");
     assert!(said.contains("--as NAME"), "{said}");
     assert_eq!(locks.get(b"lock").await.expect("the bucket is open").value, None);

@@ -219,8 +219,8 @@ fn run_atomic(name: &str) -> anyhow::Result<Outcome> {
     let mut outcome = Outcome::default();
     match atomic::check(preset, preset.config(), Reductions::default()).verdict {
         atomic::Verdict::Holds => {}
-        atomic::Verdict::Violated(trace) => {
-            let what = format!("has a history that is not linearizable\n\n{trace}\n");
+        atomic::Verdict::Violated { property, trace } => {
+            let what = format!("violates `{property}`\n\n{trace}\n");
             outcome.failure = Some(Failure { kind: Kind::Violation, what });
         }
         atomic::Verdict::Vacuous(missing) => {

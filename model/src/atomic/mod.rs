@@ -12,6 +12,7 @@
 
 mod presets;
 mod register;
+mod settlement;
 mod spec;
 mod trace;
 mod world;
@@ -25,8 +26,8 @@ use world::{Action, Witness, World};
 
 use crate::reduction::Reductions;
 
-/// The name of the model's only property.
-pub(crate) const LINEARIZABLE: &str = "the history is linearizable";
+const LINEARIZABLE: &str = "the history is linearizable";
+const SETTLED: &str = "a failed condition settles earlier attempts";
 
 /// The result of checking one preset.
 #[derive(Debug)]
@@ -42,10 +43,15 @@ pub struct Report {
 /// What the checker found in a preset.
 #[derive(Debug, Eq, PartialEq)]
 pub enum Verdict {
-    /// Every reachable history is linearizable, and every witness occurred.
+    /// The properties hold in every reachable state, and every witness occurred.
     Holds,
-    /// A history is not linearizable. The text is a shortest trace, one step per line.
-    Violated(String),
+    /// A history violates a property.
+    Violated {
+        /// The name of the property.
+        property: &'static str,
+        /// A shortest trace, one step per line.
+        trace: String,
+    },
     /// No history is wrong, but these witnesses never occurred, so the preset tests too little.
     Vacuous(Vec<&'static str>),
 }
@@ -55,11 +61,15 @@ pub fn check(preset: &'static Preset, config: Config, reductions: Reductions) ->
     let started = Instant::now();
     let builder = AtomicModel { preset, config, reductions }.checker();
     let checker = builder.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-    let mut discoveries = checker.discoveries();
+    let discoveries = checker.discoveries();
     let witnesses = preset.witnesses.iter().map(|witness| witness.property().name);
     let missing: Vec<_> = witnesses.filter(|name| !discoveries.contains_key(name)).collect();
-    let verdict = match discoveries.remove(LINEARIZABLE) {
-        Some(path) => Verdict::Violated(trace::narrate(checker.model(), &path.into_actions())),
+    let violated = preset.properties().find_map(|name| Some((name, discoveries.get(name)?)));
+    let verdict = match violated {
+        Some((property, path)) => {
+            let trace = trace::narrate(checker.model(), &path.clone().into_actions());
+            Verdict::Violated { property, trace }
+        }
         None if missing.is_empty() => Verdict::Holds,
         None => Verdict::Vacuous(missing),
     };
@@ -92,7 +102,8 @@ impl Model for AtomicModel {
 
     fn properties(&self) -> Vec<Property<Self>> {
         let linearizable = Property::always(LINEARIZABLE, |_, world: &World| world.is_linearizable);
+        let settled = Property::always(SETTLED, |_, world: &World| !world.settlement.is_violated);
         let witnesses = self.preset.witnesses.iter().copied().map(Witness::property);
-        witnesses.chain([linearizable]).collect()
+        witnesses.chain([linearizable, settled]).collect()
     }
 }

@@ -3,6 +3,7 @@
 use cartwheel_atomic::{Config, Mutant};
 
 use super::{
+    LINEARIZABLE, SETTLED,
     spec::Operation::{self, Append, Delete, Lock, Read},
     world::Witness::{self, *},
 };
@@ -25,6 +26,8 @@ pub struct Preset {
     pub(super) unknown_puts: u8,
     /// The number of latest writes that a record lists.
     kept_writes: usize,
+    /// Whether a failed condition must settle earlier attempts. That multiplies the states.
+    pub(super) checks_settlement: bool,
     pub(super) witnesses: &'static [Witness],
 }
 
@@ -44,6 +47,7 @@ const NO_FAULTS: Preset = Preset {
     failed_gets: 0,
     unknown_puts: 0,
     kept_writes: 8,
+    checks_settlement: false,
     witnesses: &[],
 };
 
@@ -86,9 +90,18 @@ pub const PRESETS: &[Preset] = &[
         ..NO_FAULTS
     },
     Preset {
+        name: "three-rounds",
+        summary: "one writer with three rounds; two puts time out",
+        states: 230,
+        clients: &[&[(Append(b'a'), 3)]],
+        unknown_puts: 2,
+        witnesses: &[AllWritten, OwnWriteFound],
+        ..NO_FAULTS
+    },
+    Preset {
         name: "locks",
         summary: "two clients compete for a lock and retry; a get fails and a put times out",
-        states: 240_000,
+        states: 320_000,
         clients: &[&[(Lock(b'a'), 2)], &[(Lock(b'b'), 2)]],
         failed_gets: 1,
         unknown_puts: 1,
@@ -98,10 +111,39 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "lock-then-read",
         summary: "a client tries a contended lock, then reads it; a put times out",
-        states: 6_400,
+        states: 7_900,
         clients: &[&[(Lock(b'a'), 1)], &[(Lock(b'b'), 1), (Read, 1)]],
         unknown_puts: 1,
         witnesses: &[ConditionFailed, ReadRound],
+        ..NO_FAULTS
+    },
+    Preset {
+        name: "held-lock",
+        summary: "a client takes a lock and retries, while a rival tries it twice; a put times out",
+        states: 170_000,
+        clients: &[&[(Lock(b'a'), 2)], &[(Lock(b'b'), 1), (Lock(b'c'), 1)]],
+        unknown_puts: 1,
+        witnesses: &[ConditionFailed, FailsAtOnce, OwnWriteFound],
+        ..NO_FAULTS
+    },
+    Preset {
+        name: "late-attempt",
+        summary: "a condition fails after a write of unknown outcome, and a read follows",
+        states: 3_400,
+        clients: &[&[(Lock(b'a'), 1), (Read, 1), (Append(b'b'), 1), (Lock(b'c'), 2), (Read, 1)]],
+        unknown_puts: 2,
+        witnesses: &[GivesUpUnknown, FailsAtOnce, AttemptSettled],
+        checks_settlement: true,
+        ..NO_FAULTS
+    },
+    Preset {
+        name: "slow-attempt",
+        summary: "a condition fails while a rival's write is under way; a put times out",
+        states: 88_000,
+        clients: &[&[(Lock(b'a'), 1), (Read, 1), (Append(b'b'), 1)], &[(Lock(b'c'), 1)]],
+        unknown_puts: 1,
+        witnesses: &[FailsAtOnce, AttemptSettled],
+        checks_settlement: true,
         ..NO_FAULTS
     },
     Preset {
@@ -117,7 +159,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "deletion",
         summary: "a lock is taken and deleted while a rival tries it; a put times out",
-        states: 87_000,
+        states: 110_000,
         clients: &[&[(Lock(b'a'), 1), (Delete, 1)], &[(Lock(b'b'), 2)]],
         unknown_puts: 1,
         witnesses: &[AllWritten, ConditionFailed, OwnWriteFound],
@@ -135,7 +177,7 @@ pub const PRESETS: &[Preset] = &[
     Preset {
         name: "two-locks-one-reader",
         summary: "two clients compete for a lock while a third reads",
-        states: 23_000,
+        states: 28_000,
         clients: &[&[(Lock(b'a'), 1)], &[(Lock(b'b'), 1)], &[(Read, 1)]],
 
         witnesses: &[Siblings, ConditionFailed, ReadRound],
@@ -163,6 +205,11 @@ impl Preset {
         Config::keeping(self.kept_writes)
     }
 
+    /// Returns the names of the properties that the preset checks.
+    pub fn properties(&self) -> impl Iterator<Item = &'static str> {
+        [LINEARIZABLE].into_iter().chain(self.checks_settlement.then_some(SETTLED))
+    }
+
     /// Returns the operations of all clients, client by client.
     pub(super) fn operations(&self) -> impl Iterator<Item = Planned> {
         self.clients.iter().enumerate().flat_map(|(client, operations)| {
@@ -180,7 +227,7 @@ impl Preset {
     }
 }
 
-/// Returns a preset in which `mutant` leads to a history that is not linearizable.
+/// Returns a preset in which `mutant` violates a property.
 pub fn preset_catching(mutant: Mutant) -> &'static Preset {
     let name = match mutant {
         Mutant::NoFinalGet
@@ -192,8 +239,11 @@ pub fn preset_catching(mutant: Mutant) -> &'static Preset {
         | Mutant::SharedBallots
         | Mutant::LostRoundIsDefinite
         | Mutant::FailedConditionWritesNothing
+        | Mutant::ConditionFailsUndecided
         | Mutant::ReadUndecided
         | Mutant::MarkDecidedEarly => "lock-then-read",
+        Mutant::ConditionIgnoresPromise => "late-attempt",
+        Mutant::ConditionIgnoresProposal => "held-lock",
         Mutant::RetryAppliedTwice => "failed-gets",
         Mutant::ForgottenWriteRetried => "forgotten-write",
         Mutant::DeletionDropsRecord => "deletion",

@@ -39,6 +39,16 @@ impl Operation {
             (Self::Lock(_), Some(_)) | (Self::Read, _) => Update::Abort,
         }
     }
+
+    /// Returns the value that the operation writes over `old`, if it writes one.
+    pub(super) fn written(self, old: &Versioned) -> Option<Versioned> {
+        let value = match self.change(old.value.as_deref()) {
+            Update::Set(value) => Some(value),
+            Update::Delete => None,
+            Update::Abort => return None,
+        };
+        Some(Versioned { value, version: old.version + 1 })
+    }
 }
 
 impl SequentialSpec for Sequential {
@@ -46,13 +56,11 @@ impl SequentialSpec for Sequential {
     type Ret = Answer;
 
     fn invoke(&mut self, operation: &Operation) -> Answer {
-        let value = match operation.change(self.0.value.as_deref()) {
-            Update::Set(value) => Some(value),
-            Update::Delete => None,
-            Update::Abort if *operation == Operation::Read => return Answer::Ok(self.0.clone()),
-            Update::Abort => return Answer::ConditionFailed(self.0.clone()),
-        };
-        self.0 = Versioned { value, version: self.0.version + 1 };
+        match operation.written(&self.0) {
+            Some(written) => self.0 = written,
+            None if *operation == Operation::Read => {}
+            None => return Answer::ConditionFailed(self.0.clone()),
+        }
         Answer::Ok(self.0.clone())
     }
 

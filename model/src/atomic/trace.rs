@@ -42,9 +42,11 @@ pub(super) fn narrate(model: &AtomicModel, actions: &[Action]) -> String {
         };
         lines.push(format!("         {reaction}"));
     }
-    format!(
-        "{}\n\nNo order of the operations that respects real time explains these answers:\n{}",
-        lines.join("\n"),
-        answers.join("\n")
-    )
+
+    let conclusion = if world.is_linearizable {
+        "A value that was sent before a failing operation began took effect after it"
+    } else {
+        "No order of the operations that respects real time explains these answers"
+    };
+    format!("{}\n\n{conclusion}:\n{}", lines.join("\n"), answers.join("\n"))
 }

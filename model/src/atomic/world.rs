@@ -1,6 +1,6 @@
 //! The state of the model: the register, the clients' proposers and the history so far.
 
-use cartwheel_atomic::{Mutant, Outcome, Proposer, ProposerId, Record, Step};
+use cartwheel_atomic::{Mutant, Outcome, Proposer, ProposerId, Record, Step, Versioned};
 use stateright::{
     Property,
     semantics::{ConsistencyTester, LinearizabilityTester},
@@ -10,6 +10,7 @@ use super::{
     AtomicModel,
     presets::Planned,
     register::{Puts, Register},
+    settlement::Settlement,
     spec::{Answer, Operation, Sequential},
 };
 use crate::{hashed::Hashed, reduction::Reduction};
@@ -25,6 +26,8 @@ pub(super) struct World {
     /// while its client goes on.
     history: Hashed<LinearizabilityTester<usize, Sequential>>,
     pub(super) is_linearizable: bool,
+    /// Stays empty unless the preset checks it.
+    pub(super) settlement: Settlement,
     /// The witness produced by the last action, if the preset requires it. The next action clears
     /// it.
     witness: Option<Witness>,
@@ -98,7 +101,9 @@ macro_rules! witnesses {
 witnesses! {
     Siblings = "a value is computed from siblings",
     AllWritten = "an answer includes every write",
-    ConditionFailed = "a condition fails",
+    ConditionFailed = "a condition fails in a round",
+    FailsAtOnce = "a condition fails without a round",
+    AttemptSettled = "a failed condition rules out a value that was sent earlier",
     ReadRound = "a read finishes a round",
     MarkedRead = "a read returns a marked value at once",
     OwnWriteFound = "a retry finds its own write",
@@ -116,6 +121,7 @@ impl World {
             unknown_puts_left: model.preset.unknown_puts,
             history: Hashed::new(LinearizabilityTester::default()),
             is_linearizable: true,
+            settlement: Settlement::default(),
             witness: None,
         }
     }
@@ -179,6 +185,11 @@ impl World {
             }
             (Reaction::End(None), _) => {}
         }
+        if let Reaction::End(answer) = &reaction
+            && self.settlement.on_end(at, answer.as_ref())
+        {
+            self.observe(model, Witness::AttemptSettled);
+        }
 
         if model.reductions.has(Reduction::ReplacedPuts) {
             self.forget_replaced_puts(model);
@@ -188,6 +199,9 @@ impl World {
 
     fn begin(&mut self, model: &AtomicModel, at: usize, operation: Operation) -> Running {
         self.history.make_mut().on_invoke(at, operation).expect("an operation begins once");
+        if matches!(operation, Operation::Lock(_)) && model.preset.checks_settlement {
+            self.settlement.on_begin(at);
+        }
         let start = if operation == Operation::Read { Proposer::read } else { Proposer::update };
         Running {
             proposer: Hashed::new(start(ProposerId(at as u64 + 1), model.config)),
@@ -210,16 +224,13 @@ impl World {
             Event::Found(view) => {
                 let siblings = self.register.siblings(view).cloned();
                 let found = siblings.fold(Record::default(), Record::merge);
-                let mut is_computed = false;
+                let mut computed_from = None;
                 let step = proposer.on_found(found, |old| {
-                    is_computed = true;
+                    computed_from = Some(old.clone());
                     operation.change(old.value.as_deref())
                 });
-                let is_proposal = running.puts == 1 && matches!(step, Step::Put(_));
-                if is_computed && self.register.siblings(view).count() > 1 {
-                    self.observe(model, Witness::Siblings);
-                } else if is_proposal && !is_computed && operation != Operation::Read {
-                    self.observe(model, Witness::OwnWriteFound);
+                if running.puts == 1 && matches!(step, Step::Put(_)) {
+                    self.observe_proposal(model, operation, view, computed_from);
                 }
                 step
             }
@@ -238,6 +249,30 @@ impl World {
                 self.unknown_puts_left -= 1;
                 proposer.on_failed()
             }
+        }
+    }
+
+    /// Notes the second put of a round, which follows a get that saw `view`.
+    fn observe_proposal(
+        &mut self,
+        model: &AtomicModel,
+        operation: Operation,
+        view: Puts,
+        computed_from: Option<Versioned>,
+    ) {
+        let Some(old) = computed_from else {
+            if operation != Operation::Read {
+                self.observe(model, Witness::OwnWriteFound);
+            }
+            return;
+        };
+        if self.register.siblings(view).count() > 1 {
+            self.observe(model, Witness::Siblings);
+        }
+        if model.preset.checks_settlement
+            && let Some(written) = operation.written(&old)
+        {
+            self.settlement.on_sent(written);
         }
     }
 
@@ -263,7 +298,9 @@ impl World {
             Step::Retry => (Some(Answer::Unavailable), Some(Witness::GivesUpUnavailable)),
             Step::Done(Outcome::Unknown) => (None, Some(Witness::OwnWriteForgotten)),
             Step::Done(Outcome::Aborted(current)) => {
-                (Some(Answer::ConditionFailed(current)), Some(Witness::ConditionFailed))
+                let witness =
+                    if running.puts == 0 { Witness::FailsAtOnce } else { Witness::ConditionFailed };
+                (Some(Answer::ConditionFailed(current)), Some(witness))
             }
             Step::Done(Outcome::Ok(current)) => {
                 let witness = match operation {

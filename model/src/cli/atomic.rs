@@ -1,6 +1,7 @@
 //! `model atomic`: checks the presets of the atomic register.
 
 use std::{
+    collections::BTreeSet,
     io::{self, Write},
     sync::{
         Arc,
@@ -14,7 +15,7 @@ use clap::Args;
 
 use super::{Error, Outcome};
 use crate::{
-    atomic::{LINEARIZABLE, PRESETS, Preset, Verdict, check, preset_catching},
+    atomic::{PRESETS, Preset, Verdict, check, preset_catching},
     reduction::{Reduction, Reductions},
     suggest::suggest,
 };
@@ -25,7 +26,7 @@ use crate::{
   cartwheel model atomic                          check all presets of the atomic register
   cartwheel model atomic --mutant no-final-get    see what a broken rule leads to
 
-Exit codes: 0 every history is linearizable (with --mutant: the mutant is caught), 1 otherwise,
+Exit codes: 0 every property holds (with --mutant: the mutant is caught), 1 otherwise,
 2 interrupted, 254 bad arguments.")]
 pub struct AtomicArgs {
     /// Preset names, from `model list atomic` [default: all, or the one that catches --mutant]
@@ -54,7 +55,7 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
     }
 
     let mut outcome = Outcome::Holds;
-    for preset in presets {
+    for &preset in &presets {
         let config = match mutant {
             Some(mutant) => preset.config().with_mutant(mutant).ok_or(NoMutants)?,
             None => preset.config(),
@@ -63,8 +64,8 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
         let (result, is_expected) = match (&report.verdict, mutant) {
             (Verdict::Holds, None) => ("holds", true),
             (Verdict::Vacuous(_), None) => ("VACUOUS", false),
-            (Verdict::Violated(_), None) => ("VIOLATED", false),
-            (Verdict::Violated(_), Some(_)) => ("caught", true),
+            (Verdict::Violated { .. }, None) => ("VIOLATED", false),
+            (Verdict::Violated { .. }, Some(_)) => ("caught", true),
             (Verdict::Holds | Verdict::Vacuous(_), Some(_)) => ("NOT CAUGHT", false),
         };
 
@@ -73,7 +74,7 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
         writeln!(out, "{:24} {:>9} states {seconds:>6.1} s  {result}", preset.name, report.states)?;
         match &report.verdict {
             Verdict::Holds => {}
-            Verdict::Violated(trace) => writeln!(out, "\n{trace}\n")?,
+            Verdict::Violated { trace, .. } => writeln!(out, "\n{trace}\n")?,
             Verdict::Vacuous(missing) => writeln!(out, "  never reached: {}", missing.join("; "))?,
         }
         if !is_expected {
@@ -83,7 +84,11 @@ pub(super) fn run(args: &AtomicArgs, out: &mut dyn Write) -> Result<Outcome, Err
 
     // The premise is a preset's witnesses, without which it is vacuous.
     if outcome == Outcome::Holds && mutant.is_none() {
-        writeln!(out, "\nProperties exercised:\n  ✓ {LINEARIZABLE}")?;
+        writeln!(out, "\nProperties exercised:")?;
+        let properties = presets.iter().flat_map(|preset| preset.properties());
+        for property in properties.collect::<BTreeSet<_>>() {
+            writeln!(out, "  ✓ {property}")?;
+        }
     }
     Ok(outcome)
 }

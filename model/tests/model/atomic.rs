@@ -29,7 +29,10 @@ fn every_mutant_is_caught_with_a_trace() {
     for mutant in cartwheel_atomic::Mutant::ALL {
         let (outcome, output) = run_model(&["atomic", "--mutant", mutant.name()]);
         assert_eq!(outcome, Outcome::Holds, "{mutant:?}: {output}");
-        assert!(output.contains("returns: ") && output.contains("No order of"), "{output}");
+        // The history of this mutant is linearizable.
+        let is_unsettled = *mutant == cartwheel_atomic::Mutant::ConditionIgnoresPromise;
+        let conclusion = if is_unsettled { "took effect after it" } else { "No order of" };
+        assert!(output.contains("returns: ") && output.contains(conclusion), "{output}");
     }
 }
 

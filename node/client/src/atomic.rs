@@ -1,6 +1,9 @@
 //! Atomic registers: drives the proposer of `cartwheel-atomic` with strict gets and puts.
 
-use std::time::{Duration, Instant};
+use std::{
+    fmt::Display,
+    time::{Duration, Instant},
+};
 
 use cartwheel_atomic::{
     Config, Failure, MAX_OVERHEAD, Proposer, ProposerId, Record, Store, Update, Versioned, drive,
@@ -16,9 +19,9 @@ use crate::{
 
 /// Linearizable reads and updates of the keys in one bucket; see [`Client::atomic`].
 ///
-/// An update is a round of CASPaxos: three strict gets and two strict puts. Concurrent updates of
-/// one key interrupt each other and retry with randomized backoff. Unlike the rest of the store, an
-/// atomic register is unavailable without a quorum of its owners.
+/// An update is a round of CASPaxos: three strict gets and two strict puts. It waits for a round
+/// that is under way on its key, and retries with randomized backoff if another interrupts it.
+/// Unlike the rest of the store, an atomic register is unavailable without a quorum of its owners.
 ///
 /// The bucket must be atomic (`cartwheel bucket create --atomic`), which refuses plain writes. A
 /// deleted key keeps a small record forever. Dropping the future of an update leaves its outcome
@@ -57,8 +60,8 @@ pub struct Atomic {
 
 /// The error of an operation on an atomic register.
 ///
-/// The variant says whether the register may have changed. The [`Error`] inside only describes the
-/// last request or round that failed.
+/// The variant says whether the register may have changed. The [`Error`] inside only describes why
+/// no round finished.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AtomicError {
@@ -67,14 +70,33 @@ pub enum AtomicError {
     ConditionFailed(Versioned),
     /// No round finished in time, for lack of a strict quorum or because of contention or overload.
     /// Nothing has changed, and it is safe to retry.
-    #[error("the atomic register is unavailable and was not changed ({0})")]
+    #[error("the atomic register is unavailable and was not changed ({})", cause(.0))]
     Unavailable(Error),
     /// The update may have taken effect, or may do so later. Repeating it may apply it twice.
-    #[error("the atomic register may or may not have changed ({0})")]
+    #[error("the atomic register may or may not have changed ({})", cause(.0))]
     Unknown(Error),
     /// The request is invalid or forbidden, so a retry cannot succeed. Nothing has changed.
     #[error(transparent)]
     Rejected(Error),
+}
+
+impl AtomicError {
+    fn of_failure(failure: Failure<Error>) -> Self {
+        match failure {
+            Failure::Aborted(current) => Self::ConditionFailed(current),
+            Failure::Unavailable(cause) => Self::Unavailable(cause.unwrap_or(Error::Contended)),
+            Failure::Unknown(cause) => Self::Unknown(cause.unwrap_or(Error::Contended)),
+            Failure::Rejected(cause @ Error::Refused(refusal)) if refusal.is_overload() => {
+                Self::Unavailable(cause)
+            }
+            Failure::Rejected(cause) => Self::Rejected(cause),
+        }
+    }
+}
+
+/// Describes a failed request without its own outcome, which is not that of the operation.
+fn cause(error: &Error) -> &dyn Display {
+    if let Error::Unknown(ambiguity) = error { ambiguity } else { error }
 }
 
 impl Client {
@@ -120,6 +142,7 @@ impl Atomic {
 
     /// Like [`Atomic::compare_and_swap`], for any condition on the current value and version. A
     /// condition on the version also notices a value that was changed and changed back.
+    /// `condition` may run several times.
     ///
     /// # Errors
     /// See [`Atomic::compare_and_swap`].
@@ -139,8 +162,9 @@ impl Atomic {
 
     /// Atomically applies `change` to the current value, and returns the new value and version.
     ///
-    /// `change` may run several times, also on values that never take effect. At most one of its
-    /// results is applied, and not necessarily the last, so rely only on the returned value.
+    /// `change` may run twice without contention, and more often with it, also on values that never
+    /// take effect. At most one of its results is applied, and not necessarily the last, so rely
+    /// only on the returned value.
     ///
     /// # Errors
     /// Returns [`AtomicError::ConditionFailed`] if `change` returns [`Update::Abort`], and
@@ -159,8 +183,7 @@ impl Atomic {
         key: &[u8],
         change: &mut (dyn FnMut(&Versioned) -> Update + Send),
     ) -> Result<Versioned, AtomicError> {
-        // An oversized value aborts the update. That finishes the round, which rules out the
-        // proposals of earlier rounds.
+        // An oversized value aborts the update, which rules out the proposals of earlier rounds.
         let mut oversized = None;
         let mut limited = |old: &Versioned| {
             let update = change(old);
@@ -195,17 +218,7 @@ impl Atomic {
             began: Instant::now(),
         };
         let result = drive(register, proposer, change, self.options.timeout).await;
-        result.map_err(|failure| match failure {
-            Failure::Aborted(current) => AtomicError::ConditionFailed(current),
-            Failure::Unavailable(cause) => {
-                AtomicError::Unavailable(cause.unwrap_or(Error::Contended))
-            }
-            Failure::Unknown(cause) => AtomicError::Unknown(cause.unwrap_or(Error::Contended)),
-            Failure::Rejected(cause @ Error::Refused(refusal)) if refusal.is_overload() => {
-                AtomicError::Unavailable(cause)
-            }
-            Failure::Rejected(cause) => AtomicError::Rejected(cause),
-        })
+        result.map_err(AtomicError::of_failure)
     }
 
     /// Refuses a bucket in which a plain write could erase a promise (rule A3).
@@ -269,6 +282,17 @@ impl Store for Register {
         }
     }
 
+    fn may_be_timeout(error: &Error) -> bool {
+        // A node sheds a request that it cannot serve before its deadline.
+        matches!(
+            error,
+            Error::Unavailable { .. }
+                | Error::Unknown(_)
+                | Error::Unreachable(_)
+                | Error::Refused(Refusal::Overloaded)
+        )
+    }
+
     fn now(&self) -> Duration {
         self.began.elapsed()
     }
@@ -279,5 +303,27 @@ impl Store for Register {
 
     fn jitter(&mut self) -> f64 {
         rand::random()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cartwheel_protocol::client::retry::Ambiguity;
+
+    use super::*;
+
+    #[test]
+    fn an_error_names_one_outcome_and_its_cause() {
+        let text = |failure| AtomicError::of_failure(failure).to_string();
+        assert_eq!(
+            text(Failure::Unknown(None)),
+            "the atomic register may or may not have changed (too many concurrent operations on \
+             the key; try a longer timeout)"
+        );
+        let lost_promise = Error::Unknown(Ambiguity::Unavailable { have: 1, need: 2 });
+        assert_eq!(
+            text(Failure::Unavailable(Some(lost_promise))),
+            "the atomic register is unavailable and was not changed (1 of 2 acknowledged in time)"
+        );
     }
 }

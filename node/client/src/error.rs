@@ -48,9 +48,9 @@ pub enum Error {
     /// A [`Resolver`](crate::Resolver) failed to decode a stored value.
     #[error("cannot decode a value: {0}")]
     BadValue(String),
-    /// Concurrent operations on an [`Atomic`](crate::Atomic) register kept interrupting this one.
+    /// Concurrent operations on an [`Atomic`](crate::Atomic) register used up this one's time.
     /// It occurs only as the cause of an [`AtomicError`](crate::AtomicError).
-    #[error("too many concurrent operations on the key")]
+    #[error("too many concurrent operations on the key; try a longer timeout")]
     Contended,
     /// The client rejected an invalid request, for this reason. Nothing has changed.
     #[error("{0}")]

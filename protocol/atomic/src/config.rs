@@ -91,6 +91,12 @@ mutants! {
     LostRoundIsDefinite = "lost-round-is-definite" of "A1",
     /// A failed condition is reported without finishing the round.
     FailedConditionWritesNothing = "failed-condition-writes-nothing" of "A2",
+    /// A condition fails without a round on a value that is not decided.
+    ConditionFailsUndecided = "condition-fails-undecided" of "A2",
+    /// A condition fails without a round although a higher promise is open.
+    ConditionIgnoresPromise = "condition-ignores-promise" of "A2",
+    /// A condition fails without a round although the operation has sent a value.
+    ConditionIgnoresProposal = "condition-ignores-proposal" of "A2",
     /// A read returns the highest accepted value, decided or not.
     ReadUndecided = "read-undecided" of "A2",
     /// A value is marked as decided in the put that proposes it.

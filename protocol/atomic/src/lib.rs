@@ -28,9 +28,9 @@
 //!
 //! # Reads and failed conditions
 //!
-//! For the same reason, a value that was only read may still vanish. A failed condition therefore
-//! finishes its round with the unchanged value. So does a read, which then marks the value as
-//! decided so that later reads take a single get (A2).
+//! For the same reason, a value that was only read may still vanish. A read or a failed condition
+//! therefore finishes a round with the unchanged value, and then marks the value as decided. Later
+//! reads take a single get, and so do failed conditions while no other round has begun (A2).
 //!
 //! # Retries
 //!
@@ -44,7 +44,8 @@
 //! - Nothing else may write or delete the key, and its bucket must keep siblings (A3).
 //! - A deleted value keeps its record, because its ballots still fence off older rounds (A5).
 //! - There is no progress without a strict quorum (A6), and competing proposers can interrupt each
-//!   other indefinitely. The driver must back off at [`Step::Retry`].
+//!   other indefinitely. [`drive`] makes that unlikely: it waits for a round that is under way, and
+//!   backs off at [`Step::Retry`]. Safety depends on neither.
 //!
 //! [CASPaxos]: https://arxiv.org/abs/1802.07000
 
@@ -54,6 +55,7 @@ extern crate alloc;
 
 mod config;
 mod driver;
+mod pacing;
 mod proposer;
 mod record;
 

@@ -87,6 +87,11 @@ impl Record {
     pub(crate) fn is_decided(&self) -> bool {
         self.is_marked || self.accepted == Ballot::default()
     }
+
+    /// Returns whether a round has begun after the accepted one, and may still replace the value.
+    pub(crate) fn has_open_promise(&self) -> bool {
+        self.promised > self.accepted
+    }
 }
 
 impl State {
@@ -157,6 +162,15 @@ mod tests {
             assert_eq!(one.clone().merge(other.clone()), merged);
             assert_eq!(other.merge(one), merged);
         }
+    }
+
+    /// Stored keys and clients of earlier releases rely on these bytes.
+    #[test]
+    fn encoding_never_changes() {
+        assert_eq!(
+            record(3, 2, true).encode(),
+            b"\xffCAS1\x03\x01\x02\x01\x01\x01\x01\x02\x01\x01\x02\x01"
+        );
     }
 
     #[test]

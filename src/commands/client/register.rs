@@ -227,7 +227,9 @@ fn atomic_failure(client: &Client, bucket: &str, error: AtomicError) -> Failure 
             Failure::new(Exit::Failed, error)
         }
         AtomicError::Unknown(_) | _ => {
-            Failure::new(Exit::Unknown, format!("{error}; `get` shows its current value"))
+            let advice = "repeat the command until it succeeds or its condition fails, and then \
+                          use `get` to see whose value the key has";
+            Failure::new(Exit::Unknown, format!("{error}; {advice}"))
         }
     }
 }

@@ -145,6 +145,10 @@ impl Store for Register<'_> {
         }
     }
 
+    fn may_be_timeout(failure: &Failure) -> bool {
+        !matches!(failure, Failure::Refused(refusal) if *refusal != Refusal::Overloaded)
+    }
+
     fn now(&self) -> Duration {
         self.cluster.now()
     }
