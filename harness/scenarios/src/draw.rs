@@ -143,7 +143,6 @@ impl Scenario {
             scenario.use_registers(&mut Rng::of(seed, STREAM + 3));
         }
         scenario.maybe_separate_zones(&mut Rng::of(seed, STREAM + 5));
-        scenario.prolong_distant_registers();
         scenario.draw_extremes(&mut Rng::of(seed, STREAM + 6));
         scenario.maybe_hang_disks(&mut Rng::of(seed, STREAM + 20));
         // Barriers repair replicas, so in every seed they would hide the bugs of other repairs.
@@ -276,19 +275,6 @@ impl Scenario {
         clients.rate = rng.between(30, 100) as u32;
         clients.carts = clients.concurrency.div_ceil(rng.between(1, 4)) as usize;
         clients.cart_size = 2 << rng.between(0, 5);
-    }
-
-    /// Without faults, some write to a register must succeed. Between distant zones an operation
-    /// takes up to a second, so a short run may draw only a few writes, which can all lose to a
-    /// competing proposer.
-    fn prolong_distant_registers(&mut self) {
-        let is_distant = !self.cluster.zone_latency_ms.0.is_empty();
-        if self.clients.workload == Workload::CasRegister
-            && is_distant
-            && self.schedule.faults.is_empty()
-        {
-            self.schedule.time_limit_ms = 30_000;
-        }
     }
 
     /// Stores half of the carts in a bucket with a higher N, which tolerates at least as many lost

@@ -324,7 +324,13 @@ impl Scenario {
             w: None,
             spread: self.spread(),
             zone_latency: cluster.zone_latency_ms.clone(),
-            timeout: Duration::from_secs(2),
+            // An atomic operation has the client library's default, because one round between
+            // distant zones takes more than a second.
+            timeout: Duration::from_secs(if clients.workload == Workload::CasRegister {
+                5
+            } else {
+                2
+            }),
             // The network stays lossy after healing, and reaping with one-key pages takes minutes.
             quiet_within: Duration::from_secs(900),
             repair_interval: None,
