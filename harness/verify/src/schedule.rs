@@ -5,7 +5,8 @@
 //! all explorers. Only the *crossings*, which are tiny presets, come before everything else.
 //!
 //! A pass needs a *minimum exploration*, which does not depend on the speed of the machine: all
-//! crossings, enumerated presets and saved scenarios, and a fixed number of simulations.
+//! crossings, enumerated presets and saved scenarios, and a fixed number of simulations. A change
+//! of the atomic register's proposer also needs the presets of that subject.
 //!
 //! The [subjects](crate::subjects) of the changed files have two lanes of their own. One exhausts
 //! their presets from the smallest up, and the other searches a part of each from the largest down.
@@ -115,6 +116,7 @@ pub(crate) struct Schedule {
     catalogue: Catalogue,
     saved: Vec<Scenario>,
     favours_seeds: bool,
+    is_focus_required: bool,
     tallies: [Tally; LANES.len()],
     /// The size of the search that was scheduled last.
     last_search_states: u64,
@@ -155,6 +157,7 @@ impl Schedule {
             catalogue,
             saved: Vec::new(),
             favours_seeds: subjects.iter().any(|subject| subject == SIMULATOR),
+            is_focus_required: false,
             tallies: Default::default(),
             last_search_states: 0,
             finished: Vec::new(),
@@ -171,6 +174,11 @@ impl Schedule {
     /// Adds saved scenarios, each of which is replayed once.
     pub(crate) fn with_saved(self, saved: Vec<Scenario>) -> Self {
         Self { saved, ..self }
+    }
+
+    /// Sets whether the presets of the changed subjects belong to the minimum exploration.
+    pub(crate) fn with_required_focus(self, is_focus_required: bool) -> Self {
+        Self { is_focus_required, ..self }
     }
 
     pub(crate) const fn tally(&self, lane: Lane) -> Tally {
@@ -292,7 +300,7 @@ impl Schedule {
     }
 
     /// Returns the lanes of the minimum exploration, each with its number of jobs and their noun.
-    fn minimum(&self) -> [(Lane, u64, &'static str); 4] {
+    fn minimum(&self) -> [(Lane, u64, &'static str); 5] {
         let all =
             |lane, queued: usize, noun| (lane, self.tally(lane).started + queued as u64, noun);
         [
@@ -300,6 +308,11 @@ impl Schedule {
             (Lane::Seeds, THOROUGH_SEEDS, "simulation"),
             all(Lane::Saved, self.saved.len(), "saved scenario"),
             all(Lane::Enumerated, self.catalogue.enumerated.len(), "enumerated preset"),
+            (
+                Lane::Focus,
+                if self.is_focus_required { self.focus_presets() } else { 0 },
+                "subject preset",
+            ),
         ]
     }
 

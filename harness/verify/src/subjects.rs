@@ -12,6 +12,7 @@ pub(crate) const SIMULATOR: &str = "simulator";
 /// have none.
 const SUBJECTS: &[(&[&str], &[&str])] = &[
     (&[ATOMIC], &["atomic/src"]),
+    (&[SIMULATOR], &["atomic/src/driver", "atomic/src/pacing.rs"]),
     (&["barriers"], &["src/replica/repair/barrier"]),
     (&["carts", SIMULATOR], &["src/client/cart"]),
     (&["corruption"], &["src/replica/repair/corruption"]),
@@ -124,6 +125,15 @@ pub(crate) fn of(paths: &[String]) -> (BTreeSet<&'static str>, Vec<&str>) {
     (subjects, unmapped)
 }
 
+/// Returns whether these files include the atomic register's proposer or record, and besides only
+/// tests and other files of its model, such as the list of mutants.
+pub(crate) fn are_all_atomic(paths: &[String]) -> bool {
+    let is_modelled = |path: &String| of_file(path) == Some(&[ATOMIC]);
+    let is_main = |path: &String| path.ends_with("/proposer.rs") || path.ends_with("/record.rs");
+    paths.iter().any(is_main)
+        && paths.iter().all(|path| is_modelled(path) || path.ends_with("/tests.rs"))
+}
+
 fn of_file(path: &str) -> Option<&'static [&'static str]> {
     let row = |path: &str| SUBJECTS.iter().find(|(_, paths)| paths.contains(&path));
     let path = path.strip_prefix("protocol/")?;
@@ -152,6 +162,16 @@ mod tests {
         let subjects = Subject::all().iter().map(|subject| subject.name);
         assert_eq!(found, subjects.chain([ATOMIC, SIMULATOR]).collect());
         Ok(())
+    }
+
+    #[test]
+    fn the_atomic_model_runs_the_proposer_and_its_record_but_not_the_driver() {
+        let with = |other| ["protocol/atomic/src/proposer.rs", other].map(str::to_owned);
+        assert!(are_all_atomic(&with("protocol/atomic/src/record.rs")));
+        assert!(!are_all_atomic(&with("protocol/atomic/src/driver/mod.rs")));
+        assert!(are_all_atomic(&with("protocol/atomic/src/driver/tests.rs")));
+        assert!(!are_all_atomic(&with("protocol/src/key.rs")));
+        assert!(!are_all_atomic(&["protocol/atomic/src/config.rs".to_owned()]));
     }
 
     #[test]
