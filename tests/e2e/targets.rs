@@ -223,7 +223,8 @@ fn wipe_is_refused_for_exactly_the_nodes_whose_directories_get_no_data() {
     let flags = "--time-limit 14s --nemesis wipe";
     let Some((code, said)) = campaign_with(dir.path(), &target, flags) else { return };
     assert!(code == 254 && said.contains("wipe would not affect the data of toy"), "{said}");
-    assert!(said.contains("on n1, n3; make toy keep its data in $NODE_DIR"), "{said}");
+    assert!(said.contains("on n1, n3. Either toy stores its data elsewhere"), "{said}");
+    assert!(said.contains("or it writes there late or never"), "{said}");
 }
 
 #[test]
