@@ -10,10 +10,10 @@ use cartwheel_protocol::{
     object::{self, Addition, Object},
     record::HintTargets,
     vector_clock::{Actor, Dot, VersionVector},
-    view::ViewId,
+    view::{ViewBump, ViewId},
     wire_version::BASE_VERSION,
 };
-use proptest::prelude::*;
+use proptest::{prelude::*, sample::Index};
 
 use super::*;
 use crate::{
@@ -133,6 +133,8 @@ fn flipped(row: &[u8], at: usize) -> Option<Bytes> {
 #[derive(Clone, Debug)]
 enum Step {
     Write(Edit),
+    /// Changes one field of the record, and leaves the others as they are.
+    Set(Field, u64),
     Read,
     Evict,
     Sync,
@@ -153,8 +155,74 @@ enum Edit {
     Remove,
 }
 
+/// A part of a record, apart from its entries and cancellations. An index selects one of the
+/// numbers in that part.
+#[derive(Clone, Copy, Debug)]
+#[deny(dead_code)]
+enum Field {
+    Clock,
+    Own(Index),
+    HintOwners,
+    HintView(Index),
+    Corrupt(Index),
+}
+
+// The patterns below list every field, so that a new one does not compile until it is varied.
+#[deny(unused_variables)]
+impl Field {
+    /// Sets this field to a value that depends on `choice`. Zero clears an optional field.
+    fn set(self, mut record: Record, choice: u64) -> Record {
+        let Record { object, own, hint_targets, corrupt } = &mut record;
+        let first_view = ViewId::of_layout(1);
+        let first_dot = Dot { actor: Actor { incarnation: Incarnation(9), n: 1 }, counter: 1 };
+
+        match self {
+            Self::Clock => {
+                let dot = Dot { counter: choice + 1, ..first_dot };
+                let seen = object.seen().join(&VersionVector::from_dots([dot]));
+                let entries = object.entries().to_vec();
+                *object = Object::from_parts(seen, entries, object.cancelled().to_vec());
+            }
+            Self::Own(_) if choice == 0 => *own = None,
+            Self::Own(at) => {
+                let Dot { actor: Actor { incarnation, n }, counter } = own.get_or_insert(first_dot);
+                **at.get_mut(&mut [&mut incarnation.0, n, counter]) = choice;
+            }
+            Self::HintOwners => {
+                let view = hint_targets.as_ref().map_or(first_view, |targets| targets.view);
+                let owners = [1, 2].into_iter().filter(|bit| choice & bit != 0);
+                *hint_targets = HintTargets::new(view, owners.map(NodeId));
+            }
+            Self::HintView(at) => {
+                if let Some(HintTargets { view, owners: _ }) = hint_targets {
+                    Self::set_in_view(view, at, choice);
+                }
+            }
+            Self::Corrupt(_) if choice == 0 => *corrupt = None,
+            Self::Corrupt(at) => Self::set_in_view(corrupt.get_or_insert(first_view), at, choice),
+        }
+        record
+    }
+
+    fn set_in_view(view: &mut ViewId, at: Index, choice: u64) {
+        let ViewId { layout, decree, bump: ViewBump { number, by } } = view;
+        **at.get_mut(&mut [layout, decree, number, &mut by.0]) = choice;
+    }
+}
+
+fn field() -> impl Strategy<Value = Field> {
+    prop_oneof![
+        Just(Field::Clock),
+        any::<Index>().prop_map(Field::Own),
+        Just(Field::HintOwners),
+        any::<Index>().prop_map(Field::HintView),
+        any::<Index>().prop_map(Field::Corrupt),
+    ]
+}
+
 impl Edit {
-    fn apply(&self, before: &Object) -> Option<Record> {
+    /// Returns the edited object, or `None` if it is removed.
+    fn apply(&self, before: &Object) -> Option<Object> {
         let mut entries = BTreeMap::from_iter(before.entries().iter().cloned());
         let mut cancelled = before.cancelled().to_vec();
         match self {
@@ -177,7 +245,7 @@ impl Edit {
             }
             Self::Remove => return None,
         }
-        Some(record(entries.into_iter().collect(), cancelled))
+        Some(record(entries.into_iter().collect(), cancelled).object)
     }
 }
 
@@ -198,6 +266,7 @@ fn step() -> impl Strategy<Value = Step> {
     ];
     prop_oneof![
         16 => edit.prop_map(Step::Write),
+        12 => (field(), 0..4_u64).prop_map(|(field, to)| Step::Set(field, to)),
         3 => Just(Step::Read),
         2 => Just(Step::Evict),
         4 => Just(Step::Sync),
@@ -230,14 +299,18 @@ fn compare_with_plain_storage(kind: EngineKind, steps: Vec<(u8, Step)>) {
 
     for (number, step) in steps {
         let key = key(number);
+        let old = plain.get(&key).cloned().unwrap_or_default();
+        let mut write = |record: Option<Record>| {
+            plain.write(key.clone(), record.clone());
+            let before = shard.row_bytes();
+            let commit = shard.write(number, record);
+            check_accounting(&commit, &before, &shard.row_bytes());
+        };
         match step {
             Step::Write(edit) => {
-                let record = edit.apply(&plain.get(&key).cloned().unwrap_or_default().object);
-                plain.write(key, record.clone());
-                let before = shard.row_bytes();
-                let commit = shard.write(number, record);
-                check_accounting(&commit, &before, &shard.row_bytes());
+                write(edit.apply(&old.object).map(|object| Record { object, ..old }))
             }
+            Step::Set(field, choice) => write(Some(field.set(old, choice))),
             Step::Read => assert_eq!(shard.storage.read(&key), plain.read(&key)),
             Step::Evict => shard.storage.cache.get_mut().remove(&key),
             Step::Sync => {
