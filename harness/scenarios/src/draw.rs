@@ -152,6 +152,9 @@ impl Scenario {
         scenario.draw_lines(&mut Rng::of(seed, STREAM + 41));
         scenario.draw_transfers(&mut Rng::of(seed, STREAM + 42));
         scenario.maybe_defer_busy_trees(&mut Rng::of(seed, STREAM + 43));
+        if let Some(adversary) = &mut scenario.cluster.adversary {
+            adversary.creates_buckets = adversary.change_ppm > 0;
+        }
         scenario
     }
 

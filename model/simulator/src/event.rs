@@ -54,6 +54,8 @@ pub(crate) enum TargetedFault {
     PowerLoss,
     Corrupt(RecordKey),
     Change,
+    /// A write to the new bucket that copies the settings of the bucket with this index.
+    EarlyWrite(usize),
     RollBack,
 }
 

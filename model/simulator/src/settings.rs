@@ -80,6 +80,9 @@ pub struct Adversary {
     pub reserved_losses: usize,
     /// The probability that a client request triggers a change of the receiving node's weight.
     pub change_ppm: u64,
+    /// Whether some of those changes create a bucket instead. The first nodes that know it get
+    /// writes to it at once.
+    pub creates_buckets: bool,
     /// The probability per gossip period that a node gets random operator commands. They may
     /// withdraw any change, so they cannot be combined with other membership changes.
     pub command_ppm: u64,
@@ -118,6 +121,7 @@ impl fmt::Display for Adversary {
             (self.unfit_crash_ppm > 0, "crashes nodes that are not fit in a reap round"),
             (self.corrupt_ppm > 0, "corrupts records"),
             (self.change_ppm > 0, "changes weights"),
+            (self.change_ppm > 0 && self.creates_buckets, "writes to buckets as it creates them"),
             (self.command_ppm > 0, "issues and withdraws operator commands"),
             (self.upgrades, "upgrades and rolls back nodes"),
             (self.fill_ppm > 0, "fills disks"),

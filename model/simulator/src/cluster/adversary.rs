@@ -88,7 +88,7 @@ impl Cluster {
         self.settings.adversary.is_some_and(|of| of.hangs_disks && !of.accepts_losses)
     }
 
-    fn adversary(&self) -> Option<Adversary> {
+    pub(super) fn adversary(&self) -> Option<Adversary> {
         self.settings.adversary.filter(|_| !self.is_adversary_paused)
     }
 
@@ -192,7 +192,7 @@ impl Cluster {
         }
     }
 
-    /// Randomly schedules a weight change after a node has received a client request.
+    /// Randomly schedules a layout change after a node has received a client request.
     pub(super) fn maybe_inject_after_request(&mut self, run: Run) {
         let Some(adversary) = self.adversary() else { return };
         self.maybe_inject(run, adversary.change_ppm, TargetedFault::Change);
@@ -243,7 +243,10 @@ impl Cluster {
             }
             TargetedFault::Corrupt(key) => self.corrupt_record(of.host, key),
             // A new change would complete, and so hide, a vote left pending by the power loss.
-            TargetedFault::Change => !self.has_lost_power && self.change_weight(of.host),
+            TargetedFault::Change => !self.has_lost_power && self.change_layout(of.host),
+            TargetedFault::EarlyWrite(template) => {
+                return self.write_to_new_bucket(of.host, *template);
+            }
             TargetedFault::RollBack => self.maybe_roll_back(of.host, false),
         };
         self.counts.targeted_faults += u64::from(has_acted);
@@ -280,14 +283,16 @@ impl Cluster {
         true
     }
 
-    /// Stages a random weight for the node on `host`, unless it already has a staged change.
-    fn change_weight(&mut self, host: usize) -> bool {
+    /// Stages a random weight for the node on `host`, or a new bucket, unless it already has a
+    /// staged change.
+    fn change_layout(&mut self, host: usize) -> bool {
         let process = self.hosts[host].process.as_ref();
         if process.is_none_or(|process| process.membership.staged().next().is_some()) {
             return false;
         }
         let mut rng = self.random(Purpose::Adversary, host as u64);
-        let command = Command::Weight(self.hosts[host].id(), 1 << rng.below(4));
+        let weight = Command::Weight(self.hosts[host].id(), 1 << rng.below(4));
+        let command = self.maybe_create_bucket(host, &mut rng).unwrap_or(weight);
         self.stage(host, self.next_change_id(), command).is_ok()
     }
 

@@ -14,6 +14,7 @@ mod expiry;
 pub(crate) mod links;
 mod member_trace;
 mod neighbours;
+mod new_buckets;
 mod nodes;
 mod operator;
 mod peers;

@@ -21,7 +21,7 @@ use super::{Cluster, commands::SPARE_BUCKET};
 /// The probability of each kind of mistake in a request.
 const MISTAKE: f64 = 0.06;
 /// The timeout of a request, in milliseconds.
-const TIMEOUT_MS: u32 = 500;
+pub(super) const TIMEOUT_MS: u32 = 500;
 /// The lowest id of an entry. It is above those of the workloads, and above every reap floor.
 const FIRST_ID: u128 = 1 << 127;
 /// The distance between the timestamps of late additions, in milliseconds.
@@ -129,7 +129,7 @@ fn change(bucket: &Bucket, id: u128, rng: &mut Rng) -> Operation {
     Operation::Change { cancel: cancel.into(), add: add.into(), context: None }
 }
 
-fn small_addition(id: u128) -> Addition {
+pub(super) fn small_addition(id: u128) -> Addition {
     Addition::new(AddId(id), "s", 1)
 }
 

@@ -36,7 +36,7 @@ pub(crate) use self::{
     barriers::Barriers, changes::Listings, progress::Outages, quorums::Probes, rounds::Rounds,
     transfers::Transfers, views::Known,
 };
-use super::{Cluster, commands::SPARE_BUCKET, entry_trace::shows};
+use super::{Cluster, commands::SPARE_BUCKET, entry_trace::shows, new_buckets::template_of};
 use crate::host::{Host, with_node_names};
 
 /// The disks of a cluster. With `must_run`, only copies on running nodes are counted.
@@ -179,7 +179,8 @@ impl Cluster {
         // Commands change the spare bucket's W and spread at any time, so it gets the weakest.
         let spare = buckets.first().filter(|_| request.key.bucket.as_str() == SPARE_BUCKET);
         let spare = spare.map(|first| Bucket { w: 1, spread: Spread::Node, ..first.clone() });
-        if let Some(bucket) = bucket.or(spare.as_ref()) {
+        let new = template_of(&request.key.bucket, buckets);
+        if let Some(bucket) = bucket.or(new).or(spare.as_ref()) {
             let partition = self.settings.partitions.of(&request.key);
             let key = RecordKey { partition, key: request.key.clone() };
             let cluster = self.settings.core.cluster;
