@@ -1,5 +1,6 @@
 //! Clusters of real processes, which implement [`cartwheel_campaign::cluster_api::Cluster`].
 
+mod exit;
 mod group;
 mod log;
 pub mod process;
@@ -7,4 +8,5 @@ mod quiet;
 pub mod running;
 pub mod third_party;
 
+pub use exit::UnexpectedExit;
 pub use quiet::wait_until_quiet;

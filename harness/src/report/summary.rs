@@ -8,7 +8,7 @@ use std::{
 };
 
 use cartwheel_campaign::{
-    driver::{AdditionTraces, Check, Cutovers, Judged, LOW_DISK, Results},
+    driver::{AdditionTraces, Check, Cutovers, Ending, Judged, LOW_DISK, Results},
     fault::{Nemesis, PlatformKind},
     progress::say,
 };
@@ -26,6 +26,8 @@ use crate::words::{counted, millis, percent, seconds, thousands, wrap};
 
 /// The maximum number of lines of an explanation without `--verbose`.
 pub(super) const MAX_LINES: usize = 5;
+/// The maximum number of explanations with the same label without `--verbose`.
+const MAX_ROWS: usize = 4;
 /// The label of the fact that fsync was not tested, and the name of its skipped JUnit test case.
 pub(crate) const FSYNC: &str = "fsync";
 /// The width of the column of labels.
@@ -66,7 +68,8 @@ impl Summary {
     ) -> Self {
         let Judged { check, always_writable, ending, .. } = judged;
         let totals = judged.totals();
-        let mut summary = Self::new(totals.verdict, subject, totals.error.as_deref());
+        let mut summary = Self::new(totals.verdict, subject, None);
+        summary.note_doubts(totals.error.as_deref().unwrap_or_default(), ending);
         let writable = always_writable.clone().unwrap_or_default();
         summary.properties = check.properties(history, &writable);
         summary.properties.extend(ending.sla.as_ref().map(statistics::sla));
@@ -149,6 +152,21 @@ impl Summary {
             facts: Vec::new(),
             next_steps: Vec::new(),
             details: Vec::new(),
+        }
+    }
+
+    /// Lists why the history is inconclusive. `doubts` begins with the unexpected errors, each of
+    /// which gets a row of its own, because it may end with an excerpt of a log.
+    fn note_doubts(&mut self, mut doubts: &str, ending: &Ending) {
+        for error in &ending.unexpected_errors {
+            let Some(rest) = doubts.strip_prefix(error) else { break };
+            self.reasons.push(("inconclusive", error.clone()));
+            doubts = rest.trim_start_matches("; ");
+        }
+        if !doubts.is_empty() {
+            // The exits of nodes that were stopped from outside say less than that fact.
+            let at = if ending.killed_nodes.is_empty() { self.reasons.len() } else { 0 };
+            self.reasons.insert(at, ("inconclusive", doubts.to_owned()));
         }
     }
 
@@ -239,13 +257,15 @@ impl Summary {
             lines.push(format!("  {} {sentence}", paint(*status, status.mark())));
         }
 
-        for (label, text) in self.explanations() {
-            let mut text = wrap(&text, TEXT_WIDTH);
-            if !verbose && text.len() > MAX_LINES {
-                text.truncate(MAX_LINES);
-                text[MAX_LINES - 1].push_str(" …");
+        for rows in self.explanations().chunk_by(|one, next| one.0 == next.0) {
+            let shown = if verbose { rows.len() } else { rows.len().min(MAX_ROWS) };
+            for (label, text) in &rows[..shown] {
+                let text = if verbose { wrap(text, TEXT_WIDTH) } else { shorten(text) };
+                lines.extend(paragraph(label, &text));
             }
-            lines.extend(paragraph(label, &text));
+            if shown < rows.len() {
+                lines.push(row("", &format!("and {} more (see --verbose)", rows.len() - shown)));
+            }
         }
 
         let rows = self.facts.iter().chain(&self.next_steps);
@@ -257,6 +277,29 @@ impl Summary {
         }
         lines
     }
+}
+
+/// Wraps an explanation, and cuts it short. The lines after its first are an excerpt of a log, of
+/// which the last ones are kept, because they say why the process has exited.
+fn shorten(text: &str) -> Vec<String> {
+    let cut = |line| {
+        let mut lines = wrap(line, TEXT_WIDTH);
+        if lines.len() > MAX_LINES {
+            lines.truncate(MAX_LINES);
+            lines[MAX_LINES - 1].push_str(" …");
+        }
+        lines
+    };
+
+    let (first, excerpt) = text.split_once('\n').unwrap_or((text, ""));
+    let mut last = Vec::new();
+    for line in excerpt.lines().rev().map(cut) {
+        if last.len() + line.len() > MAX_LINES {
+            break;
+        }
+        last.splice(0..0, line);
+    }
+    [cut(first), last].concat()
 }
 
 fn row(label: &str, text: &str) -> String {

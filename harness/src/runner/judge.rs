@@ -1,9 +1,12 @@
 //! The history of a campaign: begins and ends it, checks it, and reports the verdict.
 
+use std::collections::BTreeSet;
+
 use anyhow::Context as _;
 use cartwheel_campaign::{
     audit::Audit,
     driver::{Against, CampaignPlan, Check as _, Ending, Record, Results, Run, Setup, Totals},
+    fault::NodeNumber,
     history::{FaultInterval, Recorder},
     progress::say,
 };
@@ -34,6 +37,7 @@ pub(super) struct Observations<'a> {
     pub(super) unexpected_errors: Vec<String>,
     pub(super) violation: Option<String>,
     pub(super) lost_host: Option<String>,
+    pub(super) killed_nodes: BTreeSet<NodeNumber>,
     pub(super) key_traces: Option<KeyTraces<'a>>,
     pub(super) against: Option<Against>,
     /// The name of the store, if it is not Cartwheel.
@@ -74,6 +78,7 @@ pub(super) fn check_history(
     let violation = seen.violation.clone();
     let lost_host = seen.lost_host.clone();
     let mut ending = Ending { unexpected_errors, violation, lost_host, ..Ending::new(plan, &run) };
+    ending.killed_nodes = seen.killed_nodes.clone();
     ending.observed_faults = Some(report::count_faults(&faults));
     ending.is_live = !spec.platform.is_simulated();
     if ending.is_live && plan.workload.has_carts() {

@@ -196,6 +196,7 @@ async fn run_on_processes(
         audit: cluster.as_ref().and_then(ProcessCluster::finish_audit),
         unexpected_errors,
         lost_host,
+        killed_nodes: cluster.as_ref().map(ProcessCluster::killed_nodes).unwrap_or_default(),
         key_traces,
         reproduce,
         ..Observations::default()

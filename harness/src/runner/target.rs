@@ -93,6 +93,7 @@ impl Target {
         let seen = Observations {
             network: Some(cluster.network_report()),
             unexpected_errors: cluster.unexpected_errors(),
+            killed_nodes: cluster.killed_nodes(),
             target: Some(file.name.clone()),
             notices,
             ..Observations::default()

@@ -4,7 +4,11 @@
 //! operations and faults do not show. A campaign, a later check of its history and a seed of
 //! `cartwheel simulate` all get their findings from [`Judged::new`], so they cannot disagree.
 
-use std::{borrow::Borrow, collections::BTreeMap, path::Path};
+use std::{
+    borrow::Borrow,
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use cartwheel_checker::{
     Event, Process, ReadError, Verdict, cart, cas_register, read_events,
@@ -15,6 +19,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::{
     audit::Audit,
     driver::{CampaignPlan, Check, Cutovers, Run, SlaResults, Totals, evidence},
+    fault::NodeNumber,
     history::{History, Recorder},
     workload::Workload,
 };
@@ -73,6 +78,10 @@ pub struct Ending {
     /// availability nor the SLA is judged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_host: Option<String>,
+    /// The nodes that another program has ended, such as a CI runner or the OOM killer. No fault in
+    /// the history excuses that, so neither availability nor the SLA is judged.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub killed_nodes: BTreeSet<NodeNumber>,
     /// The largest step of the machine's wall clock, in seconds. Nodes may then refuse the
     /// clients' add_ids, so neither availability nor the SLA is judged.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -194,6 +203,19 @@ impl Ending {
         record(recorder, END, self);
     }
 
+    /// Returns how the cluster was disturbed from outside, if it was: briefly, and in detail.
+    fn interference(&self) -> Option<(&'static str, String)> {
+        if let Some(why) = &self.lost_host {
+            return Some(("a host was lost", why.clone()));
+        }
+        if self.killed_nodes.is_empty() {
+            return None;
+        }
+        let nodes: Vec<_> = self.killed_nodes.iter().map(ToString::to_string).collect();
+        let why = format!("another program seems to have stopped {}", nodes.join(", "));
+        Some(("a node was stopped from outside", why))
+    }
+
     /// Returns why copies were not judged, if they were not.
     fn copies_not_judged(&self) -> Option<String> {
         match &self.audit {
@@ -276,10 +298,10 @@ impl Record {
 impl<C: Check> Judged<C> {
     /// Combines the results of the workload's checker with the rest of the history.
     pub fn new(mut check: C, mut record: Record) -> Self {
-        if let Some(why) = &record.ending.lost_host {
-            record.writable = record.writable.map(|_| Writable::unjudged("a host was lost"));
+        if let Some((what, why)) = record.ending.interference() {
+            record.writable = record.writable.map(|_| Writable::unjudged(what));
             record.ending.sla = None;
-            record.ending.missing_evidence.insert(0, why.clone());
+            record.ending.missing_evidence.insert(0, why);
         }
 
         let needs_availability = record.setup.require.contains(&Required::Availability);

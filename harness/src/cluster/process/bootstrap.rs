@@ -94,8 +94,8 @@ impl ClusterSpec {
 async fn first_unexpected_exit(mut processes: Vec<&mut NodeProcess>) -> anyhow::Result<String> {
     loop {
         for process in &mut processes {
-            if let Some(error) = process.poll_unexpected_exit()? {
-                return Ok(error);
+            if let Some(exit) = process.poll_unexpected_exit()? {
+                return Ok(exit.description);
             }
         }
         sleep(RETRY_EVERY).await;

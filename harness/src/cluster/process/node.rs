@@ -15,6 +15,7 @@ use tokio::process::Child;
 
 use crate::{
     cluster::{
+        UnexpectedExit,
         group::ProcessGroup,
         log::log_tail,
         process::{Host, remote},
@@ -135,11 +136,11 @@ impl NodeProcess {
     ///
     /// # Errors
     /// The system does not tell.
-    pub fn poll_unexpected_exit(&mut self) -> anyhow::Result<Option<String>> {
+    pub fn poll_unexpected_exit(&mut self) -> anyhow::Result<Option<UnexpectedExit>> {
         let Some(child) = &mut self.child else { return Ok(None) };
         let Some(status) = child.try_wait()? else { return Ok(None) };
         self.child = None;
-        Ok(Some(self.describe_exit(status)))
+        Ok(Some(UnexpectedExit::found(status, self.describe_exit(status))))
     }
 
     /// Sends SIGKILL to its process group, and waits until every process has exited.
@@ -184,27 +185,28 @@ impl NodeProcess {
     ///
     /// # Errors
     /// The system refuses.
-    pub async fn stop(&mut self, patience: Duration) -> anyhow::Result<Option<String>> {
+    pub async fn stop(&mut self, patience: Duration) -> anyhow::Result<Option<UnexpectedExit>> {
         if let Some(error) = self.poll_unexpected_exit()? {
             return Ok(Some(error));
         }
         self.pause(false).await?;
         self.signal(Signal::TERM, "TERM").await?;
         let Some(child) = &mut self.child else { return Ok(None) };
-        match stall::timeout(patience, child.id(), child.wait()).await {
+        let error = match stall::timeout(patience, child.id(), child.wait()).await {
             Some(status) => {
                 let status = status?;
                 self.child = None;
                 // A process that has not logged yet may not have installed its signal handler.
                 let was_starting = self.ended_by(status, Signal::TERM)
                     && self.log.metadata()?.len() == self.log_start;
-                Ok((!status.success() && !was_starting).then(|| self.describe_exit(status)))
+                (!status.success() && !was_starting).then(|| self.describe_exit(status))
             }
             None => {
                 self.kill().await?;
-                Ok(Some(format!("{} did not end within {patience:?} of SIGTERM", self.name)))
+                Some(format!("{} did not end within {patience:?} of SIGTERM", self.name))
             }
-        }
+        };
+        Ok(error.map(UnexpectedExit::while_stopping))
     }
 
     fn is_remote(&self) -> bool {
@@ -258,7 +260,7 @@ impl NodeProcess {
             );
         }
         let log = self.log.display();
-        format!("{} ended by itself with {status}; the end of {log}: {tail}", self.name)
+        format!("{} ended by itself with {status}; the end of {log}:\n{tail}", self.name)
     }
 }
 
@@ -323,7 +325,7 @@ mod tests {
             error.is_some()
         })
         .await;
-        let error = error.expect("it has ended");
+        let error = error.expect("it has ended").description;
         assert!(error.contains("n1 ended by itself") && error.contains("alas"), "{error}");
         assert!(!error.contains("earlier"), "{error}");
         assert!(!node.is_up());
@@ -357,6 +359,6 @@ mod tests {
         deaf.start().expect("a shell");
         until("the second has set its trap", || said("deaf")).await;
         let error = deaf.stop(Duration::from_millis(50)).await.expect("stopped");
-        assert!(error.expect("it was deaf").contains("did not end within"));
+        assert!(error.expect("it was deaf").description.contains("did not end within"));
     }
 }

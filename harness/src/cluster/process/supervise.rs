@@ -187,8 +187,8 @@ impl ProcessCluster {
             Some((build, binary)) => slot.process.set_build(build, binary),
             None => {}
         }
-        if let Some(error) = slot.process.stop(STOP_WITHIN).await? {
-            self.record_unexpected_error(error);
+        if let Some(exit) = slot.process.stop(STOP_WITHIN).await? {
+            self.record_exit(node, exit);
         }
         slot.process.start()?;
         Ok(true)
@@ -256,8 +256,8 @@ impl ProcessCluster {
             if is_awaited || !view.is_single() {
                 continue;
             }
-            if let Some(error) = slot.process.stop(STOP_WITHIN).await? {
-                self.record_unexpected_error(error);
+            if let Some(exit) = slot.process.stop(STOP_WITHIN).await? {
+                self.record_exit(slot.number, exit);
             }
             slot.role = Role::Over;
             self.roster.remove(slot.number);

@@ -313,6 +313,26 @@ fn long_explanations_are_cut_unless_verbose() {
 }
 
 #[test]
+fn summary_keeps_the_last_line_that_each_exited_node_logged() {
+    let events = events(false);
+    let log = "a line that is of no interest\n".repeat(20);
+    let exit = |node| format!("n{node} ended; the end of its log:\n{log}error: cause {node}");
+    let lines = |exits: u32| {
+        let unexpected_errors = (1..=exits).map(exit).collect();
+        let missing_evidence = vec!["no final read".to_owned()];
+        let ending = Ending { unexpected_errors, missing_evidence, ..Ending::default() };
+        let results = results_with(cart::check(&events), Record { ending, ..Record::default() });
+        report(&events, &results, PlatformKind::Proxy).0.lines(false, false).join("\n")
+    };
+    let text = lines(2);
+    for part in ["n1 ended", "error: cause 1", "n2 ended", "error: cause 2", "no final read"] {
+        assert!(text.contains(part), "{text}");
+    }
+    let text = lines(50);
+    assert!(text.contains("and 47 more") && text.lines().count() < 50, "{text}");
+}
+
+#[test]
 fn the_page_shows_faults_anomalies_and_logs() {
     let events = events(true);
     let (_, page) = report(&events, &results(&events, &[]), PlatformKind::Proxy);

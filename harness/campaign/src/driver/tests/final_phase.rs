@@ -96,15 +96,24 @@ async fn low_disk_excuses_divergence_and_never_a_loss() {
 }
 
 #[tokio::test]
-async fn lost_host_excuses_failed_writes_and_never_a_loss() {
-    for (forgets_every, expected) in [(None, Verdict::Unknown), (Some(2), Verdict::Invalid)] {
+async fn only_interference_from_outside_excuses_failed_writes_and_never_a_loss() {
+    let lost_host = Ending { lost_host: Some("n1 is gone".to_owned()), ..Ending::default() };
+    let killed = Ending { killed_nodes: [NodeNumber(0)].into(), ..Ending::default() };
+    let crashed = Ending { unexpected_errors: vec!["n1 panicked".to_owned()], ..Ending::default() };
+    for (ending, forgets_every, expected) in [
+        (&lost_host, None, Verdict::Unknown),
+        (&lost_host, Some(2), Verdict::Invalid),
+        (&killed, None, Verdict::Unknown),
+        (&killed, Some(2), Verdict::Invalid),
+        (&crashed, None, Verdict::Invalid),
+    ] {
         let check = judge(Flaws { forgets_every, ..Flaws::default() }, None).await.judged.check;
         let record = Record {
             writable: Some(Writable { refused_count: 3, ..Writable::default() }),
-            ending: Ending { lost_host: Some("n1 is gone".to_owned()), ..Ending::default() },
+            ending: ending.clone(),
             ..Record::default()
         };
-        assert_eq!(Judged::new(check, record).check.valid, expected);
+        assert_eq!(Judged::new(check, record).check.valid, expected, "{ending:?}");
     }
 }
 

@@ -54,7 +54,7 @@ impl ProcessCluster {
             if !slot.is_corrupt || !slot.is_in_use() {
                 continue;
             }
-            let refused = slot.process.poll_unexpected_exit()?;
+            let refused = slot.process.poll_unexpected_exit()?.map(|exit| exit.description);
             // The fault of a node that is down has still to end.
             if refused.is_some() || slot.is_running() {
                 found.push((slot.number, slot.address, refused));

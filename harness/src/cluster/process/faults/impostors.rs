@@ -49,8 +49,8 @@ impl ProcessCluster {
         let deadline = Instant::now() + READY_WITHIN;
         while let Err(why) = takes_writes(&address.to_string()).await {
             for process in &mut processes {
-                if let Some(error) = process.poll_unexpected_exit()? {
-                    bail!("the impostor at {number}: {error}");
+                if let Some(exit) = process.poll_unexpected_exit()? {
+                    bail!("the impostor at {number}: {}", exit.description);
                 }
             }
             if Instant::now() >= deadline {
