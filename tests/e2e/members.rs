@@ -242,6 +242,29 @@ fn buckets_are_created_listed_and_set() {
 }
 
 #[test]
+fn parallel_leaves_never_go_below_n_unnoticed() {
+    run(async {
+        let cluster = TestCluster::start(4).await;
+        let node = cluster.nodes.addresses()[0].to_string();
+        let leave = |name| cartwheel(&["member", "leave", name, "--node", &node]);
+        let results = std::thread::scope(|scope| {
+            let commands = ["n3", "n4"].map(|name| scope.spawn(move || leave(name)));
+            commands.map(|command| command.join().expect("the command ends"))
+        });
+        done(&node, &["wait"]);
+
+        // Only an exit with 2 admits that a withdrawal may have come too late.
+        let exits = |code| results.iter().filter(|(exit, _)| *exit == code).count();
+        assert!(exits(0) < 2, "{results:?}");
+        let status = json(&node, &["status"]);
+        let members = json(&node, &["ring"])["members"].as_array().expect("members").len();
+        assert!(members >= 3 || exits(2) > 0, "{results:?}");
+        assert_eq!(status["warning"].is_string(), members < 3, "{status}");
+        cluster.nodes.stop().await;
+    });
+}
+
+#[test]
 fn change_withdrawn_in_progress_is_not_reported_as_done() {
     run(async {
         let cluster = TestCluster::start(4).await;

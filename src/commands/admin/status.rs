@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::{
     commands::admin::{
         member::{members_json, print_nodes},
-        survival::survival,
+        survival::{shortage, survival},
     },
     connect::{Target, block_on, failure},
     exit::{Exit, Failure},
@@ -54,13 +54,15 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     })?;
     let Verdict { is_healthy, summary } = verdict(&members, &answers);
     let survives = survival(&members, &answers);
+    let warning = members.view.as_ref().and_then(shortage);
     if args.target.json {
         let nodes: Vec<Value> = answers.iter().map(|node| node_json(&members, node)).collect();
         output::json(&json!({ "healthy": is_healthy, "summary": summary, "survives": survives,
-            "nodes": nodes }))?;
+            "warning": warning, "nodes": nodes }))?;
     } else {
         output::line(summary);
         output::line(survives);
+        warning.iter().for_each(output::warning);
         output::table(COLUMNS, answers.iter().map(|(row, answer)| cells(&members, row, answer)));
         if args.verbose {
             print_details(&members, &answers);

@@ -1,6 +1,6 @@
-//! The line of `cartwheel status` that says which losses a write survives.
+//! The lines of `cartwheel status` that say which losses a write survives.
 //!
-//! The line describes new writes at each bucket's default W. Only `cartwheel wait` can tell that
+//! They describe new writes at each bucket's default W. Only `cartwheel wait` can tell that
 //! older writes have the same protection.
 
 use std::collections::BTreeMap;
@@ -37,6 +37,24 @@ pub(crate) fn survival(members: &Members, answers: &[(MemberStatus, Answer)]) ->
     } else {
         format!("once all nodes are up with layout {}, {claim}", view.layout)
     }
+}
+
+/// Returns a warning if the cluster has fewer members than a bucket's N.
+pub(crate) fn shortage(view: &ViewSeen) -> Option<String> {
+    let members = view.voters.len();
+    let is_short = |bucket: &&Bucket| !bucket.is_deleted() && usize::from(bucket.n) > members;
+    let short = || view.buckets.iter().filter(is_short);
+    let n = short().map(|bucket| bucket.n).max()?;
+    let w = short().map(|bucket| usize::from(bucket.w)).max()?;
+    let outage = match members.checked_sub(w) {
+        Some(spare) => format!("writes can fail with {} down", count(spare + 1, "member")),
+        None => format!("writes that need {w} copies fail"),
+    };
+    Some(format!(
+        "buckets have N = {n}, but the cluster has only {}: each key has only {}, and {outage}",
+        count(members, "member"),
+        count(members, "replica"),
+    ))
 }
 
 fn claim(view: &ViewSeen, zones: &BTreeMap<&str, usize>) -> String {
@@ -158,6 +176,20 @@ mod tests {
         check("aab", &[carts, system], &format!("to system survive the loss of {needs_zones}"));
         check("aaa", &[carts], needs_zones);
         check("a", &[system], "may not survive the loss of a disk");
+    }
+
+    #[test]
+    fn fewer_members_than_n_get_a_warning() {
+        let warning =
+            |zones, w| shortage(&cluster(zones, &[("carts", Node, w)]).view.expect("a view"));
+        assert_eq!(warning("aaa", 2), None);
+        for (zones, w, part) in [
+            ("aa", 2, "only 2 replicas, and writes can fail with one member down"),
+            ("aa", 1, "writes can fail with 2 members down"),
+            ("a", 2, "only one replica, and writes that need 2 copies fail"),
+        ] {
+            assert!(warning(zones, w).is_some_and(|said| said.contains(part)), "{zones} {w}");
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use cartwheel_client::members::{ChangePreview, LoadChange, Members};
+use cartwheel_client::members::{ChangePreview, Disposition, LoadChange, Members};
 use cartwheel_protocol::{
     bucket::{Bucket, Kind, RestoreId, Spread},
     ring::Command,
@@ -74,6 +74,11 @@ impl Loss {
             .iter()
             .any(|command| matches!(command, Command::Remove(_) | Command::Replace { .. }));
         let mut losses = Vec::new();
+        if shrinks && plan.changes.iter().any(|change| change.disposition == Disposition::Later) {
+            let what =
+                "more changes are staged than a plan covers, so fewer than N members may remain";
+            losses.push(Self { what: what.to_owned(), flag: FORCE });
+        }
         for size in &plan.sizes {
             let mut add = |what: String, flag| {
                 losses.push(Self { what: format!("buckets with N = {}: {what}", size.n), flag });
@@ -142,7 +147,7 @@ fn counted(number: u64, noun: &str) -> String {
 mod tests {
     use std::num::NonZeroU32;
 
-    use cartwheel_client::members::SizeChange;
+    use cartwheel_client::members::{SizeChange, StagedSeen};
     use cartwheel_protocol::id::NodeId;
 
     use super::*;
@@ -178,6 +183,14 @@ mod tests {
                 _ => assert_eq!(loss.as_deref(), expected, "{command}"),
             }
         }
+    }
+
+    #[test]
+    fn a_leave_that_the_plan_may_omit_needs_force() {
+        let deferred = StagedSeen { disposition: Disposition::Later, ..StagedSeen::default() };
+        let plan = ChangePreview { changes: vec![deferred], ..ChangePreview::default() };
+        let losses = Loss::of_plan(&[&Command::Leave(NodeId(3))], &plan);
+        assert!(unconfirmed(&losses, &[]).is_some() && unconfirmed(&losses, &[FORCE]).is_none());
     }
 
     #[test]

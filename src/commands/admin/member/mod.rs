@@ -395,7 +395,7 @@ async fn apply(
     }
     // The plan of a running change would be empty, as if that were complete.
     if flags.plan || !missing.iter().all(|change| state.is_running(change.id)) {
-        plan_and_stage(client, &state.members, &missing, flags, loss, confirmations).await?;
+        plan_and_stage(client, state, &missing, flags, loss, confirmations).await?;
     }
     if flags.plan {
         return Ok(Exit::Done);
@@ -418,12 +418,13 @@ async fn apply(
 /// `confirmations` has the flag of every loss.
 async fn plan_and_stage(
     client: &Client,
-    members: &Members,
+    state: &State,
     changes: &[NewChange],
     flags: &ChangeFlags,
     loss: Option<Loss>,
     confirmations: &[&str],
 ) -> Result<(), Failure> {
+    let members = &state.members;
     let within = flags.target.timeout;
     let commands: Vec<&Command> = changes.iter().filter_map(|new| new.change.command()).collect();
     // A dry run comes first if a flag may be missing.
@@ -457,9 +458,57 @@ async fn plan_and_stage(
         if let Some(lost) = unconfirmed(&losses, confirmations) {
             return Err(Failure::new(Exit::Failed, format!("nothing was changed: {lost}")));
         }
-        stage(client, changes, false, within).await?.map_err(refusal)?;
+        let staged = stage(client, changes, false, within).await?.map_err(refusal)?;
+
+        // Another command may have taken a member out since the dry run.
+        if removes_member(&commands)
+            && !are_done(changes, &staged)
+            && let Some(lost) = unconfirmed(&Loss::of_plan(&commands, &staged), confirmations)
+        {
+            return withdraw_own(client, state, changes, flags, &lost).await;
+        }
     }
     Ok(())
+}
+
+/// Withdraws those of the staged `changes` that this command has created, because they would give
+/// up what `lost` describes. Fails unless it has created none, and only follows earlier changes.
+async fn withdraw_own(
+    client: &Client,
+    state: &State,
+    changes: &[NewChange],
+    flags: &ChangeFlags,
+    lost: &str,
+) -> Result<(), Failure> {
+    let own = changes.iter().filter(|new| state.pending_id(&new.change).is_none());
+    let own: Vec<u128> = own.map(|new| new.id).collect();
+    if own.is_empty() {
+        return Ok(());
+    }
+
+    let withdrawal = |id: &u128| NewChange {
+        skips_disk_check: true,
+        ..NewChange::new(StagedChange::Withdraw(*id))
+    };
+    let withdrawals: Vec<_> = own.iter().map(withdrawal).collect();
+    let withdrawn = async {
+        stage(client, &withdrawals, false, flags.target.timeout).await?.map_err(refusal)?;
+        let mut follower = Follower::new(client, state, &[], flags);
+        follower.show("withdrawing this change, because another was made at the same time");
+        for withdrawal in &withdrawals {
+            follower.await_layout(withdrawal).await?;
+        }
+        Ok::<_, Failure>(())
+    };
+
+    let cause = format!("it coincided with another change; {lost}");
+    let Err(why) = withdrawn.await else {
+        return Err(Failure::new(Exit::Failed, format!("the change was withdrawn: {cause}")));
+    };
+    output::warning(format_args!("the withdrawal came too late, or is not confirmed: {why}"));
+    let ids: Vec<String> = own.iter().map(|id| format!("{id:032x}")).collect();
+    let advice = format!("check `cartwheel member list` for {}", ids.join(", "));
+    Err(Failure::new(Exit::Unknown, format!("the change may take effect, but {cause}; {advice}")))
 }
 
 /// Stages the changes unless this is a dry run, and returns the node's answer.
