@@ -1,12 +1,16 @@
 //! Restores (rule I6): verification first, aborts, merges, and the reserved bucket.
 
-use std::{fs, path::Path, pin::pin};
+use std::{fs, path::Path, pin::pin, time::Duration};
 
 use cartwheel_backup::{
     BackupDir,
     restore::{Mode, Restore, abort},
 };
-use cartwheel_client::{Client, Options};
+use cartwheel_client::{Client, Options, members::NewChange};
+use cartwheel_protocol::{
+    bucket::{Bucket, BucketName, Kind},
+    ring::Command,
+};
 use tokio::{sync::Notify, time::timeout};
 
 use crate::{
@@ -173,6 +177,62 @@ async fn an_atomic_bucket_is_restored_as_atomic_and_never_merged() {
     new.run("wait");
     let said = assert_refused(&new, &format!("restore {monday}"), "orders was deleted");
     assert!(said.contains("--bucket BUCKET --as NAME"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: takes dozens of layout changes"]
+async fn more_buckets_than_can_be_staged_are_restored_after_interruptions() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let names: Vec<String> = (0..130).map(|number| format!("b{number:03}")).collect();
+    let create = |(number, name): (usize, &String)| {
+        // Atomic buckets come first by name, but must be opened last.
+        let is_atomic = number < 40;
+        let kind = if is_atomic { Kind::Register } else { Kind::Cart };
+        let name = BucketName::new(name).expect("a valid name");
+        NewChange::of(Command::BucketCreate(Bucket { is_atomic, ..Bucket::new(name, kind, 3) }))
+    };
+    let old = TestCluster::start(3).await;
+    let creations = names.iter().enumerate().map(create).collect();
+    let staged = connect(&old).await.stage(creations, false, MAX_WAIT).await;
+    staged.expect("the node answers").expect("the names are free");
+    old.run("wait");
+    old.run("put 17 paid --bucket b000 --if-absent");
+    old.run("put 17 paid --bucket b039 --if-absent");
+    old.run("cart add ann milk --bucket b129 --strict");
+    let monday = back_up(&old, dir.path(), "monday");
+    old.nodes.stop().await;
+
+    let new = TestCluster::start(3).await;
+    let client = connect(&new).await;
+    let backup = BackupDir::open(Path::new(&monday)).expect("a backup");
+    let buckets = names.iter().map(|name| (name.clone(), name.clone())).collect();
+    let plan = async || Restore::plan(&client, &backup, &buckets, Mode::Merge, MAX_WAIT).await;
+    let until_is_closed = async |name: &str, is_closed: bool| {
+        while client.refresh().await.expect("a layout").restore_of(name).is_some() != is_closed {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+
+    let mut interrupted = plan().await.expect("the cluster is empty");
+    tokio::select! {
+        result = interrupted.close() => panic!("the last batch has finished too: {result:?}"),
+        () = until_is_closed("b000", true) => {}
+    }
+
+    let mut repeated = plan().await.expect("the restore resumes");
+    repeated.close().await.expect("the other buckets close");
+    repeated.write(|_| ()).await.expect("the records are written");
+    tokio::select! {
+        result = repeated.commit().await.expect("it commits").open() => panic!("{result:?}"),
+        () = until_is_closed("b000", false) => {}
+    }
+
+    new.run("restore --abort");
+    assert_eq!(client.refresh().await.expect("a layout").restores(), []);
+    for bucket in ["b000", "b039"] {
+        assert!(new.run(&format!("get 17 --bucket {bucket}")).contains("paid"));
+    }
+    assert!(new.run("cart show ann --bucket b129 --strict").contains("milk"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -25,6 +25,10 @@ pub(super) const MAX_LAYOUT_LAG: Duration = Duration::from_secs(5);
 /// The pause between two reads of the layout.
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(50);
 
+/// The number of buckets that are changed at a time, with up to two commands each. A node limits
+/// its staged changes, and drops those that have waited for `Staged::TOO_OLD` layouts.
+const BATCH_BUCKETS: usize = 32;
+
 /// A change of a bucket's state, on behalf of one restore.
 #[derive(Clone, Copy)]
 pub(super) enum Step {
@@ -58,18 +62,29 @@ impl Step {
 }
 
 /// Creates the buckets `new`, and takes `step` for each bucket in `restores` to which it applies.
-/// Returns when it applies to none.
+/// Returns when it applies to none. The buckets are changed in batches, in the order of `restores`.
 pub(super) async fn change(
+    client: &Client,
+    new: &[Bucket],
+    step: Step,
+    restores: &[(BucketName, RestoreId)],
+    timeout: Duration,
+) -> Result<(), BackupError> {
+    for batch in restores.chunks(BATCH_BUCKETS) {
+        let is_in_batch = |bucket: &&Bucket| batch.iter().any(|(name, _)| *name == bucket.name);
+        let new = new.iter().filter(is_in_batch).cloned().collect();
+        change_batch(client, new, step, batch, timeout).await?;
+    }
+    Ok(())
+}
+
+async fn change_batch(
     client: &Client,
     new: Vec<Bucket>,
     step: Step,
     restores: &[(BucketName, RestoreId)],
     timeout: Duration,
 ) -> Result<(), BackupError> {
-    if restores.is_empty() {
-        return Ok(());
-    }
-
     let pending = |directory: &Directory| -> Vec<Command> {
         let due = restores
             .iter()
@@ -103,12 +118,27 @@ pub(super) async fn change(
 
 /// Returns whether one of `changes` is known to have been withdrawn, or reverted by a later one.
 async fn is_any_undone(client: &Client, changes: &[NewChange], timeout: Duration) -> bool {
-    for change in changes {
-        if matches!(client.progress(change, timeout).await, Ok(Progress::GivenUp { .. })) {
-            return true;
+    let Ok(members) = client.members(timeout).await else { return false };
+    changes.iter().any(|change| matches!(members.progress(change), Progress::GivenUp { .. }))
+}
+
+/// Like [`settled`], but returns the current layout if none has finished for `timeout`. The changes
+/// of an interrupted restore follow each other quickly, whereas a join may take hours.
+pub(super) async fn settled_or_slow(
+    client: &Client,
+    timeout: Duration,
+) -> Result<Arc<Directory>, BackupError> {
+    let mut before = client.refresh().await.map_err(unreachable)?;
+    loop {
+        if let Ok(settled) = tokio::time::timeout(timeout, settled(client, timeout)).await {
+            return settled;
         }
+        let now = client.refresh().await.map_err(unreachable)?;
+        if now.layout().number() <= before.layout().number() {
+            return Ok(now);
+        }
+        before = now;
     }
-    false
 }
 
 /// Returns the layout once no change is due or in progress: an interrupted restore may have staged

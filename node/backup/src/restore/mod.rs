@@ -78,7 +78,8 @@ type Cancelled = BTreeMap<TargetKey, Vec<AddId>>;
 #[must_use = "its buckets are still closed"]
 pub struct Committed<'a> {
     client: &'a Client,
-    restores: Vec<(BucketName, RestoreId)>,
+    merged: Vec<(BucketName, RestoreId)>,
+    filled: Vec<(BucketName, RestoreId)>,
     timeout: Duration,
 }
 
@@ -115,12 +116,7 @@ impl<'a> Restore<'a> {
         timeout: Duration,
     ) -> Result<Self, BackupError> {
         let with_records = buckets_with_records(dir)?;
-        // The change of an interrupted restore is quick, but a join may take hours.
-        let directory = match tokio::time::timeout(timeout, layout::settled(client, timeout)).await
-        {
-            Ok(settled) => settled?,
-            Err(_elapsed) => client.refresh().await.map_err(unreachable)?,
-        };
+        let directory = layout::settled_or_slow(client, timeout).await?;
 
         let mut targets = BTreeMap::new();
         for (old, new) in buckets {
@@ -152,8 +148,16 @@ impl<'a> Restore<'a> {
         }
 
         let plan = Self { client, dir, timeout, targets, cancelled: Cancelled::new() };
-        plan.check_existing().await?;
-        Ok(plan)
+        let is_resumed = plan.targets.values().any(|target| target.state == State::Closed);
+        match plan.check_existing().await {
+            Ok(_) => Ok(plan),
+            Err(BackupError::Refused(why)) if is_resumed => Err(BackupError::Refused(format!(
+                "{why}. If this restore was interrupted while it opened its buckets, run \
+                 `cartwheel restore --abort` instead, which opens the rest and keeps their records. \
+                 Otherwise, finish each closed bucket with --bucket"
+            ))),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the cluster's buckets into which the backup is merged.
@@ -176,17 +180,23 @@ impl<'a> Restore<'a> {
             }
         }
         let new = self.targets.values().filter(|target| target.state == State::Missing);
-        let new =
+        let new: Vec<_> =
             new.map(|target| Bucket { expire_after_s: None, ..target.bucket.clone() }).collect();
         let closing = self.targets.values().filter(|target| target.state != State::Closed);
-        let restores: Vec<_> =
-            closing.map(|target| (target.bucket.name.clone(), target.restore)).collect();
-        layout::change(self.client, new, Step::Close, &restores, self.timeout).await?;
+        // Buckets that must be empty come first. A write to one would keep an interrupted restore
+        // from being repeated, and only a repeat opens a merged bucket.
+        let mut closing: Vec<_> = closing.collect();
+        closing.sort_by_key(|target| target.mode == Mode::Merge);
+        let mut restores: Vec<_> = closing
+            .into_iter()
+            .map(|target| (target.bucket.name.clone(), target.restore))
+            .collect();
+        layout::change(self.client, &new, Step::Close, &restores, self.timeout).await?;
         match self.check_existing().await {
             Ok(cancelled) => self.cancelled = cancelled,
             Err(error) => {
-                layout::change(self.client, Vec::new(), Step::Open, &restores, self.timeout)
-                    .await?;
+                restores.reverse();
+                layout::change(self.client, &[], Step::Open, &restores, self.timeout).await?;
                 return Err(error);
             }
         }
@@ -228,18 +238,20 @@ impl<'a> Restore<'a> {
     pub async fn commit(self) -> Result<Committed<'a>, BackupError> {
         let Self { client, timeout, .. } = self;
         let directory = client.refresh().await.map_err(unreachable)?;
-        let mut restores = Vec::new();
+        let mut merged = Vec::new();
+        let mut filled = Vec::new();
         for Target { bucket: Bucket { name, .. }, restore, .. } in self.targets.into_values() {
             let mut states = directory.view.layouts().map(|layout| layout.bucket(&name)?.restore);
             if states.any(|state| state != Some(restore)) {
                 return Err(interfered(name.as_str()));
             }
             match decide(client, name.as_str(), restore, Outcome::Committed, timeout).await? {
-                Outcome::Committed | Outcome::Merge => restores.push((name, restore)),
+                Outcome::Merge => merged.push((name, restore)),
+                Outcome::Committed => filled.push((name, restore)),
                 Outcome::Aborted => return Err(interfered(name.as_str())),
             }
         }
-        Ok(Committed { client, restores, timeout })
+        Ok(Committed { client, merged, filled, timeout })
     }
 
     /// Returns the writes that restore one record of the backup.
@@ -309,10 +321,15 @@ impl Committed<'_> {
     /// Opens the buckets, and returns their names.
     ///
     /// # Errors
-    /// [`BackupError`] if the layout cannot be changed. The restore can then be repeated.
+    /// [`BackupError`] if the layout cannot be changed. A repeat or an abort then finishes the
+    /// restore.
     pub async fn open(self) -> Result<Vec<String>, BackupError> {
-        layout::change(self.client, Vec::new(), Step::Open, &self.restores, self.timeout).await?;
-        Ok(self.restores.into_iter().map(|(name, _)| name.to_string()).collect())
+        // Only a repeat opens a merged bucket, and it is refused once a filled one is open.
+        for restores in [&self.merged, &self.filled] {
+            layout::change(self.client, &[], Step::Open, restores, self.timeout).await?;
+        }
+        let names = self.merged.iter().chain(&self.filled).map(|(name, _)| name.to_string());
+        Ok(Vec::from_iter(names.collect::<BTreeSet<_>>()))
     }
 }
 
@@ -337,7 +354,7 @@ pub async fn abort(
     // it.
     let mut aborted = directory.restores();
     aborted.retain(|(name, _)| outcomes[name.as_str()] == Outcome::Aborted);
-    layout::change(client, Vec::new(), Step::Fence, &aborted, timeout).await?;
+    layout::change(client, &[], Step::Fence, &aborted, timeout).await?;
 
     let buckets: Vec<_> =
         aborted.iter().filter_map(|(name, _)| directory.bucket(name.as_str())).cloned().collect();
@@ -357,7 +374,7 @@ pub async fn abort(
 
     let mut ended = directory.restores();
     ended.retain(|(name, _)| outcomes[name.as_str()] != Outcome::Merge);
-    layout::change(client, Vec::new(), Step::Open, &ended, timeout).await?;
+    layout::change(client, &[], Step::Open, &ended, timeout).await?;
     Ok(outcomes)
 }
 
