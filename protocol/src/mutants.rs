@@ -515,7 +515,7 @@ pub struct NoMutants;
 
 impl fmt::Display for NoMutants {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("this build has no mutants; run cargo run --release --features mutants -- …")
+        f.write_str("this build has no mutants; run cargo run --features mutants -- …")
     }
 }
 

@@ -208,7 +208,7 @@ fn a_build_without_mutants_says_how_to_get_them() {
     for arguments in cases {
         let (code, said) = cartwheel(arguments);
         assert_eq!(code, 254, "{arguments:?} said:\n{said}");
-        let how = "this build has no mutants; run cargo run --release --features mutants -- …";
+        let how = "this build has no mutants; run cargo run --features mutants -- …";
         assert!(said.contains(how), "{arguments:?} said:\n{said}");
     }
 }

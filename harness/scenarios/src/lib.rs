@@ -10,7 +10,6 @@
 //!
 //! ```text
 //! cargo run --bin cartwheel-simulate -- --seeds 1..100
-//! cargo run --bin cartwheel-simulate --features mutants -- --mutant ack-before-sync
 //! ```
 
 mod args;

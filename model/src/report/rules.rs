@@ -89,7 +89,7 @@ pub fn write(out: &mut dyn Write) -> io::Result<()> {
     for rule in RULES {
         writeln!(out, "* {}: {}", rule.id, rule.says)?;
     }
-    let mutants = if HAS_MUTANTS { "" } else { "cargo run --release --features mutants -- " };
+    let mutants = if HAS_MUTANTS { "" } else { "cargo run --features mutants -- " };
     writeln!(out, "\nTo check that each is caught, run: {mutants}model check --mutants")
 }
 
