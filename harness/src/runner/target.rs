@@ -144,9 +144,9 @@ impl Target {
         let faults: Vec<_> = destructive.iter().map(|nemesis| nemesis.name).collect();
         bail!(BadArguments(format!(
             "{faults} would not affect the data of {name}: after {NEW_DATA_WITHIN:?} of writes, no \
-             file in $NODE_DIR has new data on {nodes}. Either {name} stores its data elsewhere, so \
-             point it at $NODE_DIR; or it writes there late or never, so that kill already loses \
-             those writes, and you can run without {faults}",
+             file in $NODE_DIR has new data on {nodes}. Either {name} stores its data elsewhere, \
+             so point it at $NODE_DIR; or it writes there late or never, so that kill already \
+             loses those writes, and you can run without {faults}",
             faults = faults.join(" and "),
             nodes = nodes.join(", "),
         )))

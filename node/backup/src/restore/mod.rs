@@ -153,8 +153,8 @@ impl<'a> Restore<'a> {
             Ok(_) => Ok(plan),
             Err(BackupError::Refused(why)) if is_resumed => Err(BackupError::Refused(format!(
                 "{why}. If this restore was interrupted while it opened its buckets, run \
-                 `cartwheel restore --abort` instead, which opens the rest and keeps their records. \
-                 Otherwise, finish each closed bucket with --bucket"
+                 `cartwheel restore --abort` instead, which opens the rest and keeps their \
+                 records. Otherwise, finish each closed bucket with --bucket"
             ))),
             Err(error) => Err(error),
         }
