@@ -4,10 +4,12 @@ use std::fs;
 
 use cartwheel_client::{NodeId, members::Command};
 use cartwheel_node::{EngineKind, NodeError, set_aside_stores, store_id};
+use tokio::{net::TcpListener, time::timeout};
 
 use crate::{
     changes::{change, client, converge, id, is_member, within},
-    cluster::{Cluster, add, put},
+    cluster::{Cluster, TIMEOUT, add, put},
+    identity::begin,
 };
 
 /// Starts a cluster with one addition on every owner, and kills its last node.
@@ -73,6 +75,50 @@ async fn replacement_on_a_full_disk_requires_discarding_the_old_store() {
     cluster.restart(2).await.expect("a new node");
     assert_ne!(NodeId(id(&cluster, 2)), old.id);
     assert!(set_aside_stores(&data).expect("a list").is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seed_that_missed_a_join_is_no_proof_of_a_removal() {
+    let mut cluster = with_last_node_down(3).await;
+    let joiner = cluster.join("n4", &[0]).await;
+    let client = client(&cluster, &[0]).await;
+    is_member(&client, id(&cluster, joiner)).await;
+    for node in [joiner, 0, 1] {
+        cluster.kill(node).await;
+    }
+    cluster.restart(2).await.expect("it starts with the layout before the join");
+
+    // Seeds are asked in order, so a call to the second shows that the first has answered.
+    let second_seed = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let seeds = [cluster.configs[2].listen, second_seed.local_addr().expect("an address")];
+    allow_joining(&mut cluster, joiner);
+    cluster.configs[joiner].seed = seeds.map(|seed| seed.to_string()).into();
+    let data = cluster.configs[joiner].data.clone();
+    let old = store_id(&data).expect("a store");
+    fs::write(data.join("fjall/damaged"), "page 7").expect("a marker");
+    let start = begin(&cluster.configs[joiner]);
+    timeout(TIMEOUT, second_seed.accept()).await.expect("in time").expect("a connection");
+    drop(second_seed);
+    assert_eq!(store_id(&data).expect("a store"), old, "the store was set aside without a decree");
+
+    cluster.restart(0).await.expect("its store is intact");
+    cluster.restart(1).await.expect("its store is intact");
+    cluster.put(joiner, start.await.expect("no panic").expect("a new node"));
+    is_member(&client, id(&cluster, joiner)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removed_node_with_an_unusable_store_joins_as_a_new_node() {
+    let mut cluster = with_last_node_down(4).await;
+    let data = cluster.configs[3].data.clone();
+    let client = client(&cluster, &[0]).await;
+    change(&client, Command::Remove(store_id(&data).expect("a store").id)).await;
+    fs::write(data.join("fjall/damaged"), "page 7").expect("a marker");
+
+    allow_joining(&mut cluster, 3);
+    cluster.restart(3).await.expect("a new node");
+    is_member(&client, id(&cluster, 3)).await;
+    assert!(data.join("set-aside-1/fjall").is_dir());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
