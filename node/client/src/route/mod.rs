@@ -18,7 +18,7 @@ use std::{
     collections::{BTreeMap, HashSet},
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -64,6 +64,8 @@ const REDIAL_AFTER: Duration = Duration::from_millis(20);
 pub(crate) struct Routes {
     connecting: ConnectOptions,
     seeds: Vec<String>,
+    /// The index of the seed that is asked for the directory first, modulo the number of seeds.
+    first_seed: AtomicUsize,
     directory: Mutex<Option<Arc<Directory>>>,
     refreshed: Mutex<Option<Instant>>,
     endpoints: Mutex<BTreeMap<String, Arc<Endpoint>>>,
@@ -138,6 +140,7 @@ impl Routes {
         Self {
             connecting,
             seeds,
+            first_seed: AtomicUsize::new(0),
             directory: Mutex::default(),
             refreshed: Mutex::default(),
             endpoints: Mutex::default(),
@@ -348,17 +351,10 @@ impl Routes {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Arc<Directory>, String>> {
         Box::pin(async move {
-            let known = self.directory();
-            let mut addresses: Vec<String> = self.seeds.clone();
-            if let Some(directory) = &known {
-                addresses.extend(directory.members.iter().map(|member| member.address.to_string()));
-            }
             let now = Instant::now();
             *self.refreshed.lock() = Some(now);
-            addresses.sort_by_cached_key(|address| self.is_unpromising(address, now));
-            addresses.dedup();
             let mut first_error = None;
-            for address in addresses {
+            for address in self.next_directory_sources(now) {
                 if now.elapsed() >= timeout {
                     break;
                 }
@@ -371,6 +367,27 @@ impl Routes {
             }
             Err(first_error.unwrap_or_else(|| "no address is known".to_owned()))
         })
+    }
+
+    /// Returns the addresses to ask for the directory: the seeds and then the members, with those
+    /// that failed recently last.
+    ///
+    /// While a member cannot be reached, each call starts at the next seed. The previous one may be
+    /// isolated, and unaware that the member has moved (rule I2).
+    fn next_directory_sources(&self, now: Instant) -> Vec<String> {
+        let directory = self.directory();
+        let members = directory.iter().flat_map(|directory| &directory.members);
+        let members: Vec<String> = members.map(|member| member.address.to_string()).collect();
+        if members.iter().any(|address| self.is_unpromising(address, now)) {
+            self.first_seed.fetch_add(1, Ordering::Relaxed);
+        }
+
+        let mut addresses = self.seeds.clone();
+        addresses.rotate_left(self.first_seed.load(Ordering::Relaxed) % self.seeds.len().max(1));
+        addresses.extend(members);
+        addresses.sort_by_cached_key(|address| self.is_unpromising(address, now));
+        addresses.dedup();
+        addresses
     }
 
     /// Like [`Routes::refresh`], but asks only the node at `address`.

@@ -1,11 +1,12 @@
-//! Connections that go silent without being closed, and dials that are slow.
+//! Connections that go silent without being closed, slow dials, and stale addresses.
 
 use std::{
     sync::{Arc, atomic::Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use cartwheel_client::{Client, ClientConfig, ConnectOptions, Options, Target};
+use cartwheel_rpc::ports::reserve;
 use tokio::sync::Notify;
 
 use crate::{
@@ -89,5 +90,24 @@ async fn dial_may_take_longer_than_the_hedge_delay() {
         let options = Options { target, ..Options::default().with_timeout(LONG) };
         client.get(b"k", &options).await.unwrap();
         assert_eq!(node.accepted.load(Ordering::Relaxed), 1, "{target:?}");
+    }
+}
+
+/// Regression: a client took its layout from the first seed alone. If that node was isolated, the
+/// client never learned that the others had moved.
+#[tokio::test]
+async fn stale_addresses_from_one_seed_are_corrected_by_another() {
+    let cluster = Cluster::start().await;
+    let (vacated, _reserved) = reserve().unwrap();
+    let mut stale = cluster.nodes[0].directory.lock().unwrap().clone().unwrap();
+    stale.members[1].address = vacated.to_string().into();
+    *cluster.nodes[0].directory.lock().unwrap() = Some(stale);
+    cluster.nodes[1].will([Act::Answer(WRITTEN)]);
+
+    let client = Client::connect(cluster.addresses.clone()).await.unwrap();
+    let options = Options::default().with_timeout(LONG).at(Target::Only(node_id(1)));
+    let deadline = Instant::now() + LONG;
+    while let Err(error) = client.put(b"k", None, b"v", &options).await {
+        assert!(Instant::now() < deadline, "the node was not found at its new address: {error}");
     }
 }
