@@ -44,6 +44,23 @@ fn cluster_reconnects_through_seeds_after_all_addresses_change() {
     });
 }
 
+/// Regression: a joiner ignored its seed's handshake, which came before its first view. It then
+/// dialled the view's stale addresses until the seeds were probed again, 30 s later.
+#[test]
+fn joiner_reaches_its_seed_although_its_first_view_has_stale_addresses() {
+    with_seeds(0..20, |seed| {
+        // Without a majority, the layout keeps the old addresses.
+        let mut cluster = Members::new(seed, 5, bucket(2, 2));
+        (1..=5).for_each(|node| cluster.crash(node));
+        cluster.start_elsewhere(1);
+        cluster.add_joiner(6, &[1]);
+        cluster.wait(LONG, "it has a view", |cluster| cluster.view(6).is_some())?;
+        cluster.wait(5_000, "it gossips with its seed", |cluster| {
+            cluster.membership(6).rows().any(|row| row.node == NodeId(1) && row.heartbeat > 0)
+        })
+    });
+}
+
 #[test]
 fn node_without_seeds_is_found_at_its_new_address() {
     with_seeds(0..20, |seed| {

@@ -22,7 +22,8 @@ const SEED_RETRY_US: u64 = 500_000;
 const SEED_REFRESH_US: u64 = 30_000_000;
 
 impl Cluster {
-    /// Dials every contact that the node is not connected to.
+    /// Dials every contact that the node is not connected to. Like a real node, it closes a
+    /// connection if the peer is now believed to be at another address.
     pub(super) fn dial_contacts(&mut self, host: usize) {
         let Some(process) = &mut self.hosts[host].process else { return };
         let run = process.run;
@@ -32,6 +33,11 @@ impl Cluster {
         connected.retain(|node, _| contacts.contains_key(node));
         let missing: Vec<NodeId> =
             contacts.keys().copied().filter(|node| !connected.contains_key(node)).collect();
+        for (node, to) in connected.clone() {
+            if contacts[&node] != self.hosts[to].member.address {
+                self.disconnect(host, to);
+            }
+        }
         for node in missing {
             self.events.add(self.now_us + 1, Event::Dial { of: run, node });
         }

@@ -283,10 +283,13 @@ impl Membership {
     }
 
     /// Records the incarnation and address that a peer announced in a handshake.
+    ///
+    /// The peer need not have a row yet: a joiner meets its seeds before it has a view, and that
+    /// view may list them at stale addresses.
     fn record_handshake(&mut self, met: LastSeenIncarnation, effects: &mut MemberEffects) {
-        let Some(row) = self.roster.row(met.node).filter(|row| row.node != self.me) else { return };
-        let newest = self.met.get(&met.node).map_or(row.run, |known| known.run.max(row.run));
-        if met.run.follows(&newest) {
+        let gossiped = self.roster.row(met.node).map_or(Run::UNKNOWN, |row| row.run);
+        let newest = self.met.get(&met.node).map_or(gossiped, |known| known.run.max(gossiped));
+        if met.node != self.me && met.run.follows(&newest) {
             self.met.insert(met.node, met);
             effects.push(MemberEffect::Addresses);
         }
