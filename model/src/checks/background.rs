@@ -96,8 +96,14 @@ impl World {
     }
 
     /// Whether a node holds a hint for which no lost node is an excuse.
+    ///
+    /// A forgotten node hands nothing off. A write that it still coordinates may store its copy
+    /// again, but that copy fills no slot, and `acknowledged is durable` does not count it (H3).
     pub(crate) fn holds_a_deliverable_hint(&self, at: usize) -> bool {
         let Some(view) = self.view_of(at) else { return self.holds_a_hint(at) };
+        if !view.lists(self.setup.nodes[at]) {
+            return false;
+        }
         let is_live = |node: &NodeId| !self.hosts[self.setup.index(*node)].is_lost;
         self.setup.keys.iter().any(|key| {
             let record = self.hosts[at].disk.durable_cell(key).and_then(Cell::record);
