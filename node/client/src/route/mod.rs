@@ -378,7 +378,9 @@ impl Routes {
         let directory = self.directory();
         let members = directory.iter().flat_map(|directory| &directory.members);
         let members: Vec<String> = members.map(|member| member.address.to_string()).collect();
-        if members.iter().any(|address| self.is_unpromising(address, now)) {
+        // A failure counts however old it is, because requests may be far apart.
+        let has_failed = |address: &String| self.endpoint(address).failed.lock().is_some();
+        if members.iter().any(|address| has_failed(address) || names::is_unresolved(address)) {
             self.first_seed.fetch_add(1, Ordering::Relaxed);
         }
 
@@ -396,13 +398,26 @@ impl Routes {
         address: &str,
         timeout: Duration,
     ) -> Result<Arc<Directory>, String> {
-        let fetched = self.directory_of(address, timeout).await?;
+        let mut fetched = self.directory_of(address, timeout).await?;
+        self.keep_working_addresses(&mut fetched);
         let mut known = self.directory.lock();
         let newer = known.take().filter(|known| known.epoch() > fetched.epoch());
         let directory = known.insert(newer.unwrap_or_else(|| Arc::new(fetched))).clone();
         drop(known);
         self.measure_members(&directory, address);
         Ok(directory)
+    }
+
+    /// Keeps the known address of each member that is still connected there. Directories of one
+    /// epoch cannot be ordered, and the fetched one may come from an isolated node (rule I2).
+    fn keep_working_addresses(&self, fetched: &mut Directory) {
+        let known = self.directory().filter(|known| known.epoch() == fetched.epoch());
+        let Some(known) = known else { return };
+        for (member, known) in fetched.members.iter_mut().zip(&known.members) {
+            if member.address != known.address && self.endpoint(&known.address).reaches(member.id) {
+                member.address = known.address.clone();
+            }
+        }
     }
 
     /// Returns every known address: the members', those that failed lately after the others, then
@@ -600,6 +615,12 @@ impl Endpoint {
 
     fn is_avoided(&self, now: Instant) -> bool {
         self.has_failed_recently(now) || self.is_suspected.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the open connection leads to `node`, and is not avoided.
+    fn reaches(&self, node: NodeId) -> bool {
+        let is_connected = self.open_connection().is_some_and(|open| open.node() == node);
+        is_connected && !self.is_avoided(Instant::now())
     }
 
     fn has_failed_recently(&self, now: Instant) -> bool {

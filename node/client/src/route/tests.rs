@@ -56,6 +56,19 @@ fn first_attempt_considers_other_members_only_if_all_owners_are_avoided() {
 }
 
 #[test]
+fn seeds_take_turns_until_a_failed_member_responds() {
+    let mut routes = routes();
+    Arc::get_mut(&mut routes).expect("not shared").seeds = vec!["s1".into(), "s2".into()];
+    let much_later = Instant::now() + 10 * FAILURE_PENALTY;
+    let first_source = || routes.next_directory_sources(much_later).remove(0);
+    assert_eq!([first_source(), first_source()], ["s1", "s1"]);
+    routes.mark_failed("n1", "a failure");
+    assert_eq!([first_source(), first_source()], ["s2", "s1"]);
+    route(&routes, "n1").mark_ok();
+    assert_eq!([first_source(), first_source()], ["s1", "s1"]);
+}
+
+#[test]
 fn an_owner_that_leaves_its_requests_unanswered_is_tried_after_the_other_owners() {
     let routes = routes();
     let began = Instant::now();

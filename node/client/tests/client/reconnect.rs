@@ -111,3 +111,26 @@ async fn stale_addresses_from_one_seed_are_corrected_by_another() {
         assert!(Instant::now() < deadline, "the node was not found at its new address: {error}");
     }
 }
+
+#[tokio::test]
+async fn stale_seed_does_not_replace_an_address_that_works() {
+    let mut cluster = Cluster::start().await;
+    let (vacated, _reserved) = reserve().unwrap();
+    let mut stale = cluster.nodes[1].directory.lock().unwrap().clone().unwrap();
+    stale.members[0].address = vacated.to_string().into();
+    *cluster.nodes[1].directory.lock().unwrap() = Some(stale);
+    cluster.kill(2).await;
+
+    // The dead member makes the client ask its seeds in turn.
+    let client = Client::connect(cluster.addresses[..2].to_vec()).await.unwrap();
+    client.members_at(&cluster.addresses[2], LONG).await.unwrap_err();
+    for _seed in 0..2 {
+        let directory = client.refresh().await.unwrap();
+        assert_eq!(*directory.members[0].address, cluster.addresses[0]);
+    }
+    assert_ne!(
+        cluster.nodes[1].accepted.load(Ordering::Relaxed),
+        0,
+        "the stale seed was not asked"
+    );
+}
