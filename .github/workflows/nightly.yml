@@ -1,4 +1,4 @@
-# The long checks, one machine per stage of .ci/nightly, with new seeds each night.
+# The long checks, one machine per stage of .ci/nightly, most with new seeds each night.
 name: nightly
 on:
   schedule:

@@ -23,10 +23,10 @@ impl Subject {
     /// The name of the subject of tiny presets, most of which are generated.
     pub const CROSSINGS: &'static str = "crossings";
 
-    /// The subject whose presets are generated, and take hours.
+    /// The subject whose presets are generated, and are too large for `.ci/run`.
     pub const NIGHTLY: &'static Self = &Self {
         name: "fault-pairs",
-        about: "The default cart under every pair of faults (takes hours)",
+        about: "The default cart under every pair of faults (20 minutes on two cores)",
         files: &[],
     };
 

@@ -111,7 +111,7 @@ impl Preset {
         &ALL
     }
 
-    /// The presets of [`Subject::NIGHTLY`], which take hours and are checked only by name.
+    /// The presets of [`Subject::NIGHTLY`], which are large and are checked only by name.
     pub fn nightly() -> &'static [Self] {
         &NIGHTLY
     }
