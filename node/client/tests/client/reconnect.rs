@@ -134,3 +134,23 @@ async fn stale_seed_does_not_replace_an_address_that_works() {
         "the stale seed was not asked"
     );
 }
+
+#[tokio::test]
+async fn address_is_replaced_if_its_connection_is_open_but_silent() {
+    let cluster = Cluster::start().await;
+    // A probe that timed out would discard the connection.
+    let connecting = ConnectOptions { handshake: LONG, ..ConnectOptions::default() };
+    let config = ClientConfig { connecting, ..ClientConfig::default() };
+    let client = Client::connect_with(cluster.addresses[1..2].to_vec(), config).await.unwrap();
+    client.members_at(&cluster.addresses[0], LONG).await.unwrap();
+    cluster.nodes[0].silence_connections();
+    client.members_at(&cluster.addresses[0], SHORT).await.unwrap_err();
+
+    let (moved, _reserved) = reserve().unwrap();
+    let mut current = cluster.nodes[1].directory.lock().unwrap().clone().unwrap();
+    current.members[0].address = moved.to_string().into();
+    *cluster.nodes[1].directory.lock().unwrap() = Some(current);
+
+    let directory = client.refresh().await.unwrap();
+    assert_eq!(*directory.members[0].address, moved.to_string());
+}
