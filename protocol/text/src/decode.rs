@@ -1,0 +1,96 @@
+//! Turns the bytes of a file into text.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+
+use encoding_rs_rw::{DecodingReader, MalformedError};
+
+/// A reader that yields its input as UTF-8 without a byte-order mark.
+#[derive(Debug)]
+pub struct Decoder<R: BufRead>(DecodingReader<R>);
+
+impl<R: BufRead> Decoder<R> {
+    /// Wraps `reader`, which is at the start of its text.
+    pub fn new(reader: R) -> Self {
+        Self(DecodingReader::new(reader, encoding_rs::UTF_8.new_decoder()))
+    }
+}
+
+impl<R: BufRead> Read for Decoder<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self.0.read(buffer) {
+            Err(error) if MalformedError::wrapped_in(&error).is_some() => Err(not_text()),
+            // NUL is valid in UTF-8, but stands only in binary data and in unmarked UTF-16.
+            Ok(length) if buffer[..length].contains(&0) => Err(not_text()),
+            result => result,
+        }
+    }
+}
+
+fn not_text() -> io::Error {
+    let message = "not text: expected UTF-8, or UTF-16 with a byte-order mark";
+    io::Error::new(io::ErrorKind::InvalidData, message)
+}
+
+/// Returns the text that `bytes` encode.
+///
+/// # Errors
+/// They are not text.
+pub fn decode(bytes: &[u8]) -> io::Result<String> {
+    io::read_to_string(Decoder::new(bytes))
+}
+
+/// Returns the text of a file.
+///
+/// # Errors
+/// The file cannot be read, or is not text.
+pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
+    io::read_to_string(Decoder::new(BufReader::new(File::open(path)?)))
+}
+
+/// Returns the text of a TOML file with LF line ends. The parser would keep a carriage return in a
+/// multi-line string, and a shell would take it for a part of the command.
+///
+/// # Errors
+/// The file cannot be read, or is not text.
+pub fn read_toml(path: impl AsRef<Path>) -> io::Result<String> {
+    Ok(read(path)?.replace("\r\n", "\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "café = \"🛒\"\r\n";
+
+    fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(to_bytes).collect()
+    }
+
+    #[test]
+    fn every_marked_encoding_gives_the_same_text() {
+        let marked = format!("\u{feff}{TEXT}");
+        let files = [
+            TEXT.as_bytes().to_vec(),
+            marked.as_bytes().to_vec(),
+            utf16(&marked, u16::to_le_bytes),
+            utf16(&marked, u16::to_be_bytes),
+        ];
+        for bytes in files {
+            assert_eq!(decode(&bytes).expect("text"), TEXT);
+        }
+    }
+
+    #[test]
+    fn malformed_text_is_an_error() {
+        let latin1 = b"caf\xe9\n".to_vec();
+        let lone_surrogate = b"\xff\xfe\x00\xd8a\x00".to_vec();
+        let half_a_unit = b"\xff\xfea\x00b".to_vec();
+        let unmarked = utf16("cart", u16::to_le_bytes);
+        for bytes in [latin1, lone_surrogate, half_a_unit, unmarked] {
+            let error = decode(&bytes).expect_err("not text");
+            assert!(error.to_string().starts_with("not text"), "{bytes:?}: {error}");
+        }
+    }
+}

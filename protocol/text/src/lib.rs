@@ -1,0 +1,9 @@
+//! Text that other people and programs wrote.
+//!
+//! Every text file is read through [`Decoder`]. It is UTF-8, or UTF-16 with a byte-order mark, as
+//! PowerShell writes it. Malformed text is an error, because a replacement character could make two
+//! different values equal.
+
+mod decode;
+
+pub use decode::{Decoder, decode, read, read_toml};
