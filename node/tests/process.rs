@@ -274,6 +274,23 @@ fn node_whose_working_directory_is_renamed_stops_and_keeps_its_store() {
 }
 
 #[test]
+fn node_that_cannot_rewrite_its_store_exits_with_the_fail_stop_code_and_keeps_it() {
+    let one = One::new(false);
+    drop(one.start(false));
+    let ledger = one.dir.path().join("data/sled/commits");
+    let kept = one.dir.path().join("commits");
+    // Not even root can write to a directory.
+    std::fs::rename(&ledger, &kept).expect("it is renamed");
+    std::fs::create_dir(&ledger).expect("a directory");
+    let mut process = spawn(&one.dir.path().join("node.toml"), false);
+    assert_eq!(process.0.wait().expect("it ends").code(), Some(cartwheel_node::EXIT_FAIL_STOP));
+
+    std::fs::remove_dir(&ledger).expect("it is empty");
+    std::fs::rename(&kept, &ledger).expect("it is renamed");
+    drop(one.start(false));
+}
+
+#[test]
 fn waiting_node_whose_directory_is_displaced_exits_with_the_fail_stop_code() {
     let one = One::new(false);
     let mut process = spawn(&one.dir.path().join("node.toml"), false);

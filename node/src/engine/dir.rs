@@ -1,21 +1,26 @@
-//! An engine's directory: crash-safe creation, and the marker file for a corrupt store.
+//! An engine's directory: crash-safe creation, the rewrite before it opens, and the marker file
+//! for a corrupt store.
 
 use std::{
     ffi::OsString,
-    fs::{self, DirEntry, File},
+    fs::{self, DirEntry, File, TryLockError},
     io,
     panic::{self, AssertUnwindSafe},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use super::{
     DiskSpace, EngineError, Options,
     ledger::{self, Ledger},
 };
-use crate::system::durable;
+use crate::system::{durable, lock::wait_for_lock};
 
 /// Marker file that is written when corruption is detected at runtime. Format 3 froze its name.
 const CORRUPT_FILE: &str = "damaged";
+/// Timeout for acquiring an engine's lock. A closed store releases the lock only after its
+/// background threads have exited.
+pub(super) const LOCK_WAIT: Duration = Duration::from_secs(2);
 
 /// Returns the directory in which the store `path` is created. A crash may leave it behind.
 pub(crate) fn unfinished_dir(path: &Path) -> PathBuf {
@@ -26,13 +31,14 @@ pub(crate) fn unfinished_dir(path: &Path) -> PathBuf {
 
 /// Creates a store atomically, unless `path` already holds one. `create` builds it in a temporary
 /// directory, which is fsynced and then renamed, so a crash never leaves a partial store at `path`.
+/// Returns whether it has created one.
 pub(super) fn create_if_absent(
     path: &Path,
     options: &Options,
     create: impl FnOnce(&Path) -> Result<(), EngineError>,
-) -> Result<(), EngineError> {
+) -> Result<bool, EngineError> {
     if !options.may_create || !is_absent_or_empty(path)? {
-        return Ok(());
+        return Ok(false);
     }
     let temporary = unfinished_dir(path);
     if temporary.exists() {
@@ -44,7 +50,30 @@ pub(super) fn create_if_absent(
     Ledger::create(&temporary)?;
     sync_all_below(&temporary)?;
     fs::rename(&temporary, path)?;
-    Ok(durable::sync_dir(parent)?)
+    durable::sync_dir(parent)?;
+    Ok(true)
+}
+
+/// Makes durable what the last run may have failed to fsync (rule R3): first the engine's own
+/// files, by `rewrite_files`, and then the ledger and the directory. The engine must not be open
+/// yet, because its recovery writes. Its file `lock` is locked meanwhile.
+pub(super) fn rewrite(
+    path: &Path,
+    lock: &str,
+    rewrite_files: impl FnOnce() -> io::Result<()>,
+) -> Result<(), EngineError> {
+    let unsynced = EngineError::unsynced(path);
+    let lock = File::options().write(true).open(path.join(lock)).map_err(&unsynced)?;
+    match wait_for_lock(&lock, LOCK_WAIT) {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Err(EngineError::InUse { path: path.to_owned() }),
+        Err(TryLockError::Error(error)) => return Err(unsynced(error)),
+    }
+
+    rewrite_files().map_err(&unsynced)?;
+    Ledger::rewrite(path).map_err(&unsynced)?;
+    durable::sync_dir(path).map_err(&unsynced)?;
+    lock.unlock().map_err(unsynced)
 }
 
 /// Opens a store, and turns the engine's panics into errors.

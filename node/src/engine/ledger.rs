@@ -7,14 +7,15 @@
 //! ledger once the commit is durable. A log that ends before the ledger's number has lost commits
 //! that may have been acknowledged.
 //!
-//! The ledger is fsynced only once, when the store is created. It fits in one sector, so a power
-//! loss leaves either the newest number or an older one, which is still a valid lower bound. A
-//! power loss cannot remove the file or make it unreadable. A missing or unreadable ledger
+//! The ledger is fsynced only when the store is created or opened. It fits in one sector, so a
+//! power loss leaves either the newest number or an older one, which is still a valid lower bound.
+//! A power loss cannot remove the file or make it unreadable. A missing or unreadable ledger
 //! therefore means corruption, and the log cannot be verified.
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
 use super::{EngineError, checksum};
+use crate::system::rewrite;
 
 /// Name of the file in the engine's directory.
 pub(super) const FILE: &str = "commits";
@@ -51,6 +52,14 @@ impl Ledger {
             )));
         }
         Ok(ledger)
+    }
+
+    /// Rewrites the ledger in `dir`. A missing one is left for [`Self::open_verified`] to refuse.
+    pub(super) fn rewrite(dir: &Path) -> io::Result<()> {
+        match rewrite::whole(&dir.join(FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            rewritten => rewritten,
+        }
     }
 
     /// Reads the last durable commit number in `dir`; `None` if the ledger is missing or corrupt.

@@ -3,8 +3,13 @@
 use std::{
     fs::{self, DirBuilder, File},
     io::{self, Write as _},
-    os::unix::fs::DirBuilderExt as _,
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
     path::{Path, PathBuf},
+};
+
+use rustix::{
+    fs::{Access, access},
+    io::Errno,
 };
 
 /// Writes `text` to `path` atomically: a crash leaves either the old file or the new one.
@@ -43,6 +48,24 @@ pub(crate) fn create_dir(path: &Path) -> io::Result<()> {
         sync_dir(dir)?;
         if Some(dir) == there.as_deref() {
             break;
+        }
+    }
+    Ok(())
+}
+
+/// Fsyncs the directories above `path` that an interrupted [`create_dir`] may have changed: those
+/// on the same file system that this process may write.
+pub(crate) fn sync_ancestors(path: &Path) -> io::Result<()> {
+    let path = path.canonicalize()?;
+    let device = path.metadata()?.dev();
+    for dir in path.ancestors().skip(1) {
+        if dir.metadata()?.dev() != device {
+            break;
+        }
+        match access(dir, Access::READ_OK | Access::WRITE_OK) {
+            Ok(()) => sync_dir(dir)?,
+            Err(Errno::ACCESS | Errno::PERM | Errno::ROFS) => break,
+            Err(error) => return Err(error.into()),
         }
     }
     Ok(())

@@ -1,6 +1,9 @@
 //! File contents: the data that reads return, and the data that survives a power loss.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use crate::random::Random;
 
@@ -79,6 +82,8 @@ pub(crate) struct FileBytes {
     durable: Image,
     /// Changes since the last fsync, in order.
     pending: Vec<Change>,
+    /// The pages whose fsync has failed, and that were not written since. No fsync writes them.
+    stale: BTreeSet<u64>,
 }
 
 impl FileBytes {
@@ -91,10 +96,31 @@ impl FileBytes {
     }
 
     pub(crate) fn write(&mut self, offset: u64, bytes: &[u8]) {
+        // A write makes its pages dirty as a whole.
+        for (page, ..) in parts(offset, bytes.len()) {
+            if self.stale.remove(&page) {
+                let offset = page * PAGE as u64;
+                self.pending.push(Change::Write { offset, bytes: self.now.read(offset, PAGE) });
+            }
+        }
         self.change(Change::Write { offset, bytes: bytes.to_vec() });
     }
 
+    /// Returns the first offset from `offset` on that is in a hole or, unless `is_hole`, in data.
+    /// A page that has failed to reach the disk counts as a hole, although reads return it.
+    pub(crate) fn seek(&self, offset: u64, is_hole: bool) -> Option<u64> {
+        let has_data = |page: &u64| {
+            let image = if self.stale.contains(page) { &self.durable } else { &self.now };
+            image.pages.contains_key(page)
+        };
+        let mut pages = offset / PAGE as u64..self.len().div_ceil(PAGE as u64);
+        let found = pages.find(|page| has_data(page) != is_hole);
+        let found = found.map(|page| offset.max(page * PAGE as u64));
+        if offset >= self.len() { None } else { found.or(is_hole.then_some(self.len())) }
+    }
+
     pub(crate) fn set_len(&mut self, len: u64) {
+        self.stale.retain(|page| page * (PAGE as u64) < len);
         self.change(Change::Length(len));
     }
 
@@ -107,6 +133,19 @@ impl FileBytes {
         for change in self.pending.drain(..) {
             self.durable.apply(&change);
         }
+    }
+
+    /// Fails an fsync as Linux does: the dirty pages count as clean, but are not on the disk.
+    pub(crate) fn fail_sync(&mut self) {
+        for change in std::mem::take(&mut self.pending) {
+            match change {
+                Change::Write { offset, bytes } => {
+                    self.stale.extend(parts(offset, bytes.len()).map(|(page, ..)| page));
+                }
+                Change::Length(_) => self.pending.push(change),
+            }
+        }
+        self.pending.push(Change::Length(self.len()));
     }
 
     /// Returns the file after a power loss. The unsynced changes that survive are chosen at random:
@@ -142,6 +181,6 @@ impl FileBytes {
                 }
             }
         }
-        Self { now: image.clone(), durable: image, pending: Vec::new() }
+        Self { now: image.clone(), durable: image, ..Self::default() }
     }
 }

@@ -8,7 +8,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Write},
+    io::{self, Read, Seek, Write},
     ops::Range,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
@@ -21,7 +21,10 @@ use rustix::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::number_of;
-use crate::engine::{EngineError, chunks, ledger::Ledger};
+use crate::{
+    engine::{EngineError, chunks, ledger::Ledger},
+    system::rewrite,
+};
 
 /// Tag and size of a batch's start: the tag, the number of items, the sequence number.
 const START: (u8, usize) = (1, 13);
@@ -30,6 +33,8 @@ const ITEM: (u8, usize) = (2, 21);
 /// Tag and size of a batch's end: the tag, the checksum, [`TRAILER`].
 const END: (u8, usize) = (3, 13);
 const TRAILER: &[u8] = b"FJL\x03";
+/// More zeros in a row than a batch can contain, in bytes: a key and a value have 64 KiB each.
+const MAX_ZEROS: u64 = 256 << 10;
 
 /// A journal batch that could be parsed. Its checksum may still mismatch.
 struct Parsed {
@@ -41,6 +46,19 @@ struct Parsed {
     /// Whether the batch has entries other than chunks and commit marks. Such a batch was fsynced
     /// before the next one was written.
     has_heads: bool,
+}
+
+/// The valid batches of a journal that the ledger does not show to be durable.
+pub(super) struct Tail {
+    journal: PathBuf,
+    bytes: Range<u64>,
+}
+
+impl Tail {
+    /// Writes the batches again, and fsyncs the journal.
+    pub(super) fn rewrite(self) -> io::Result<()> {
+        rewrite::part(&self.journal, self.bytes)
+    }
 }
 
 /// Lists the journals of a store, oldest first.
@@ -58,13 +76,17 @@ pub(super) fn journal_id(path: &Path) -> Option<u64> {
 }
 
 /// Refuses a store in which a durable batch follows corrupt bytes. It runs before fjall opens the
-/// store, so that the batches after the corruption are kept for a salvage.
-pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
+/// store, so that the batches after the corruption are kept for a salvage. Returns the tail of each
+/// journal.
+pub(super) fn verify(store: &Path) -> Result<Vec<Tail>, EngineError> {
+    let recorded = Ledger::recorded_in(store)?;
     // A store without a readable ledger is refused in any case.
-    let durable = Ledger::recorded_in(store)?.unwrap_or(u64::MAX);
+    let durable = recorded.unwrap_or(u64::MAX);
+    let mut tails = Vec::new();
     for journal in journals(store)? {
         let bytes = read_used_part(&journal)?;
         let mut end = 0;
+        let mut recorded_end = 0;
         for batch in valid_batches(&bytes) {
             if batch.bytes.start > end && batch.number <= durable {
                 let name = journal.file_name().unwrap_or_default().display();
@@ -72,14 +94,18 @@ pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
                 return Err(EngineError::CannotOpen { path: store.to_owned(), reason });
             }
             end = batch.bytes.end;
+            if recorded.is_some_and(|recorded| batch.number <= recorded) {
+                recorded_end = end;
+            }
         }
+        tails.push(Tail { journal, bytes: recorded_end as u64..end as u64 });
     }
-    Ok(())
+    Ok(tails)
 }
 
 /// Reads a journal without the hole at its end, which is the part that fjall has not written yet.
 fn read_used_part(journal: &Path) -> io::Result<Vec<u8>> {
-    let file = File::open(journal)?;
+    let mut file = File::open(journal)?;
     let mut used = 0;
     loop {
         match seek(&file, SeekFrom::Data(used)) {
@@ -90,9 +116,19 @@ fn read_used_part(journal: &Path) -> io::Result<Vec<u8>> {
             Err(error) => return Err(error.into()),
         }
     }
-    let mut bytes = vec![0; used as usize];
+    let mut bytes = Vec::with_capacity((used + 2 * MAX_ZEROS) as usize);
+    bytes.resize(used as usize, 0);
     file.read_exact_at(&mut bytes, 0)?;
-    Ok(bytes)
+
+    // Pages whose fsync has failed may be reported as a hole, but fjall will read them.
+    file.seek(io::SeekFrom::Start(used))?;
+    loop {
+        let start = bytes.len();
+        (&file).take(MAX_ZEROS).read_to_end(&mut bytes)?;
+        if rewrite::is_zero(&bytes[start..]) {
+            return Ok(bytes);
+        }
+    }
 }
 
 /// Truncates the newest journal before a batch that a power loss may have torn, and returns whether

@@ -4,11 +4,18 @@
 //! file, both little-endian. fjall stores this checksum and never compares it, although a flipped
 //! bit in the list can make old entries hide newer ones.
 
-use std::{fs, io, os::unix::fs::FileExt, path::Path};
+use std::{
+    fs, io,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+};
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::engine::EngineError;
+use crate::{
+    engine::EngineError,
+    system::{durable, rewrite},
+};
 
 /// The directories of fjall's own keyspace and of the records.
 pub(super) const KEYSPACES: [&str; 2] = ["keyspaces/0", "keyspaces/1"];
@@ -28,6 +35,22 @@ pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
         };
         let reason = format!("the version file of {keyspace} {problem}");
         return Err(EngineError::CannotOpen { path: store.to_owned(), reason });
+    }
+    Ok(())
+}
+
+/// Rewrites the lists of tables, and fsyncs their directories. Recovery deletes whatever the
+/// current list has replaced, so a power loss must not bring back the previous one.
+///
+/// The tables need no rewrite: fjall lists one only after its fsync and its directory's succeeded.
+pub(super) fn rewrite(store: &Path) -> io::Result<()> {
+    for keyspace in KEYSPACES {
+        let dir = store.join(keyspace);
+        let current = dir.join(CURRENT);
+        let list = named_by(&dir, &fs::read(&current)?).ok_or(io::ErrorKind::InvalidData)?;
+        rewrite::whole(&list)?;
+        rewrite::whole(&current)?;
+        durable::sync_dir(&dir)?;
     }
     Ok(())
 }
@@ -54,9 +77,14 @@ pub(in crate::engine) fn accept(copy: &Path) -> io::Result<()> {
 
 /// Computes the checksum of the version file that `current` names; `None` if there is no such file.
 fn checksum(keyspace: &Path, current: &[u8]) -> io::Result<Option<[u8; 16]>> {
-    let Some(number) = current.first_chunk() else { return Ok(None) };
-    match fs::read(keyspace.join(format!("v{}", u64::from_le_bytes(*number)))) {
+    let Some(list) = named_by(keyspace, current) else { return Ok(None) };
+    match fs::read(list) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => Ok(Some(xxh3_128(&read?).to_le_bytes())),
     }
+}
+
+/// Returns the path of the version file that `current` names; `None` if `current` is too short.
+fn named_by(keyspace: &Path, current: &[u8]) -> Option<PathBuf> {
+    Some(keyspace.join(format!("v{}", u64::from_le_bytes(*current.first_chunk()?))))
 }

@@ -9,10 +9,16 @@ use std::{
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     thread,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
-use crate::engine::{EngineError, Options, dir};
+use crate::{
+    engine::{
+        EngineError, Options,
+        dir::{self, LOCK_WAIT},
+    },
+    system::{lock::LOCK_RETRY, rewrite},
+};
 
 /// sled's log file, whose synced bytes are the durable data.
 pub(super) const LOG_FILE: &str = "db";
@@ -20,11 +26,6 @@ pub(super) const LOG_FILE: &str = "db";
 pub(super) const CONFIGURATION_FILE: &str = "conf";
 /// Largest segment that sled allows, in bytes.
 pub(super) const SEGMENT_BYTES: usize = 16 * 1024 * 1024;
-/// Timeout for acquiring the store's lock. A closed store releases the lock only after its
-/// background threads have exited.
-const LOCK_WAIT: Duration = Duration::from_secs(2);
-/// Interval between attempts to lock.
-const LOCK_RETRY: Duration = Duration::from_millis(5);
 /// Prefix of the names of sled's snapshots: summaries of the log that can be computed again.
 const SNAPSHOT_PREFIX: &str = "snap.";
 /// Suffix of the name of an unfinished snapshot.
@@ -36,12 +37,16 @@ const UNFINISHED_SUFFIX: &str = ".generating";
 pub(super) fn open(path: &Path, options: &Options) -> Result<sled::Db, EngineError> {
     // sled uses memory beyond its cache. Leave headroom, or large objects exceed the budget.
     let cache_bytes = options.cache_bytes / 9 * 5;
-    dir::create_if_absent(path, options, |temporary| {
+    let is_new = dir::create_if_absent(path, options, |temporary| {
         let flushed = open_caught(temporary, cache_bytes)?.and_then(|db| db.flush());
         flushed.map(drop).map_err(|error| cannot_open(path, error))
     })?;
     dir::refuse_foreign(foreign_entries(path)?)?;
     dir::check_files(path, &[CONFIGURATION_FILE, LOG_FILE])?;
+    if options.rewrites && !is_new {
+        // sled reuses the segments of its log, so its last writes may be anywhere.
+        dir::rewrite(path, LOG_FILE, || rewrite::whole(&path.join(LOG_FILE)))?;
+    }
     read_segment_headers(path)?;
     remove_snapshots(path, |name| name.ends_with(UNFINISHED_SUFFIX))?;
     let db = match open_unlocked(path, cache_bytes)? {

@@ -3,7 +3,8 @@
 //! Each top-level directory is a *disk*. A power loss copies the surviving content of one disk to a
 //! new one; the writer of the old disk notices nothing. Durability follows strict POSIX: `fsync` of
 //! a file persists its data and length, but only `fsync` of its directory persists its name. Any
-//! part of the unsynced changes may survive.
+//! part of the unsynced changes may survive. After a failed `fsync`, as on Linux, reads still
+//! return a file's unsynced pages, but a later `fsync` persists only those written again.
 //!
 //! Files use direct I/O to bypass the page cache. The kernel does not pass `sync_file_range` to
 //! FUSE, so that call gives no durability, just as on a disk with a write cache.

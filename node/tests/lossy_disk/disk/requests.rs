@@ -9,7 +9,8 @@ use std::{
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo,
     LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
+    WriteFlags,
 };
 
 use super::{Dir, Node, State, TTL, locked};
@@ -264,9 +265,30 @@ impl Filesystem for Lossy {
 
     fn fsync(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         if let Some(error) = self.fault(request, "fsync", ino) {
-            return reply.error(error);
+            return reply_empty(
+                reply,
+                self.state().file(ino.0).map(FileBytes::fail_sync).and(Err(error)),
+            );
         }
         reply_empty(reply, self.changing().file(ino.0).map(FileBytes::sync));
+    }
+
+    /// The kernel passes on only the searches for holes and data.
+    fn lseek(
+        &self,
+        _: &Request,
+        ino: INodeNo,
+        _: FileHandle,
+        offset: i64,
+        whence: i32,
+        reply: ReplyLseek,
+    ) {
+        let is_hole = whence == nix::libc::SEEK_HOLE;
+        match self.state().file(ino.0).map(|file| file.seek(offset as u64, is_hole)) {
+            Ok(Some(found)) => reply.offset(found as i64),
+            Ok(None) => reply.error(Errno::ENXIO),
+            Err(error) => reply.error(error),
+        }
     }
 
     fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
