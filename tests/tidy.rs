@@ -36,7 +36,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node", &["args", "protocol", "rpc", "text"]),
     ("http", &["client", "text"]),
     ("backup", &["client", "protocol", "text"]),
-    ("campaign", &["args", "checker", "environment", "protocol"]),
+    ("campaign", &["args", "checker", "environment", "protocol", "text"]),
     (
         "scenarios",
         &["args", "atomic", "campaign", "checker", "environment", "protocol", "simulator", "text"],
