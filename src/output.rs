@@ -1,41 +1,19 @@
 //! Output of the command: results on standard output, errors on standard error. Only terminals get
 //! colours.
 //!
-//! Text may come from any client of the cluster, so its control characters are escaped.
+//! Text may come from any client of the cluster, so it is made [`printable`].
 
 use std::io::{ErrorKind, IsTerminal, Write, stderr, stdout};
 
 use cartwheel_campaign::progress::say;
+pub(crate) use cartwheel_text::{one_line, printable};
 use serde::Serialize;
 
 use crate::exit::{Exit, Failure};
 
-/// Escapes all control characters, for stored text that must not forge further lines.
-pub(crate) fn one_line(text: &str) -> String {
-    escape(text, &[])
-}
-
-/// Escapes the control characters that a terminal would interpret, except newlines and tabs.
-pub(crate) fn printable(text: impl std::fmt::Display) -> String {
-    escape(&text.to_string(), &['\n', '\t'])
-}
-
-/// Escapes control characters as JSON does, so that a JSON document keeps its value.
-fn escape(text: &str, kept: &[char]) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() && !kept.contains(&character) {
-            escaped += &format!("\\u{:04x}", u32::from(character));
-        } else {
-            escaped.push(character);
-        }
-    }
-    escaped
-}
-
 /// Prints a line on standard output. `main` reports a failure when the command has ended.
 pub(crate) fn line(text: impl std::fmt::Display) {
-    say(&printable(text));
+    say(&text.to_string());
 }
 
 /// Writes a command's whole output unchanged. A closed pipe is not an error.
@@ -81,7 +59,7 @@ pub(crate) fn colours_stderr() -> bool {
 
 /// Prints a line on standard error.
 pub(crate) fn note(text: impl std::fmt::Display) {
-    let _ = writeln!(stderr(), "{}", printable(text));
+    let _ = writeln!(stderr(), "{}", printable(&text.to_string()));
 }
 
 /// Prints what does not end the command on standard error.
@@ -97,5 +75,5 @@ pub(crate) fn error(failure: &Failure) {
 /// Prints a failure with a single write to `out`, which leads to standard error.
 pub(crate) fn error_to(mut out: impl Write, failure: &Failure) {
     let label = if colours_stderr() { "\u{1b}[1;31merror\u{1b}[0m" } else { "error" };
-    let _ = out.write_all(format!("{label}: {}\n", printable(failure)).as_bytes());
+    let _ = out.write_all(format!("{label}: {}\n", printable(&failure.message)).as_bytes());
 }

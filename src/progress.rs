@@ -2,11 +2,13 @@
 //! It is written to standard error, so that standard output holds only the result.
 
 use std::{
-    io::{IsTerminal, Write, stderr},
+    io::{IsTerminal, stderr},
     time::{Duration, Instant},
 };
 
 use indicatif::{ProgressBar, ProgressStyle};
+
+use crate::output;
 
 /// The time between two lines if there is no terminal.
 const LINE_EVERY: Duration = Duration::from_secs(5);
@@ -34,10 +36,10 @@ impl Progress {
         if let Some(bar) = &self.bar {
             bar.set_length(of);
             bar.set_position(done);
-            bar.set_message(message());
+            bar.set_message(output::one_line(&message()));
         } else if self.printed.elapsed() >= LINE_EVERY {
             self.printed = Instant::now();
-            let _ = writeln!(stderr(), "{done} of {of} {}: {}", self.what, message());
+            output::note(format!("{done} of {of} {}: {}", self.what, message()));
         }
     }
 }

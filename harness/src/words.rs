@@ -69,7 +69,8 @@ pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// Escapes a text for HTML.
+/// Escapes a text for HTML, and makes its control characters visible.
 pub(crate) fn escape(text: &str) -> String {
+    let text = cartwheel_text::printable(text);
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

@@ -93,3 +93,31 @@ fn refused_campaign_leaves_no_earlier_verdict_unless_it_replays_that() {
         assert_eq!((code, latest.is_symlink()), (254, is_kept), "{output}");
     }
 }
+
+#[test]
+fn text_of_a_file_controls_no_terminal_and_no_ci_server() {
+    let foreign = r"x\u001b[2J\n::error::forged ##[error]";
+    let event = |kind, items| {
+        format!(r#"{{"process":0,"type":"{kind}","f":"read","value":["c",{items}]}}"#) + "\n"
+    };
+    let items = format!(r#"[{{"add_id":"{foreign}","sku":"{foreign}","quantity":1}}]"#);
+    let history = event("invoke", "null") + &event("ok", &items);
+    let object = format!(r#"{{"{foreign}": 1}}"#);
+    let preset = "x\u{1b}[2J##[error]: 1\n".to_owned();
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = dir.path().join("store").display().to_string();
+    for (command, name, text) in [
+        (&["check", "--verbose"][..], "history.jsonl", &history),
+        (&["model", "check"], "my.preset", &preset),
+        (&["simulate", "--replay"], "scenario.json", &object),
+        (&["campaign", "--store", &store, "--schedule"], "schedule.json", &object),
+    ] {
+        let file = dir.path().join(name).display().to_string();
+        fs::write(&file, text).expect("a file");
+        let (_, said) = cartwheel(&[command, &[&file]].concat());
+        assert!(said.contains(r"x\u001b[2J") && !said.contains('\u{1b}'), "{said:?}");
+        assert!(!said.contains("##["), "{said}");
+        assert!(!said.lines().any(|line| line.trim_start().starts_with("::")), "{said}");
+    }
+}

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use cartwheel_text::{one_line, printable};
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// The time between two lines if there is no terminal.
@@ -52,7 +53,7 @@ impl Progress {
         let seconds = passed.min(self.length).as_secs();
         if let Some(bar) = &self.bar {
             bar.set_position(seconds);
-            bar.set_message(message());
+            bar.set_message(one_line(&message()));
         } else if passed >= self.next_line {
             self.next_line = passed + LINE_EVERY;
             say(&format!("{seconds:>4} s  {}", message()));
@@ -62,7 +63,7 @@ impl Progress {
     /// Announces a new phase of unknown duration.
     pub fn part(&self, message: &str) {
         match &self.bar {
-            Some(bar) => bar.set_message(message.to_owned()),
+            Some(bar) => bar.set_message(one_line(message)),
             None => say(message),
         }
     }
@@ -75,8 +76,14 @@ impl Progress {
     }
 }
 
-/// Prints and flushes a line. A failure does not stop the work: see [`output_error`].
+/// Prints and flushes a line, with anything that a terminal or a CI server would interpret escaped.
+/// A failure does not stop the work: see [`output_error`].
 pub fn say(line: &str) {
+    say_styled(&printable(line));
+}
+
+/// Like [`say`], for a line with colours. The caller has escaped the text between them.
+pub fn say_styled(line: &str) {
     let mut out = io::stdout().lock();
     record_output(writeln!(out, "{line}").and_then(|()| out.flush()));
 }

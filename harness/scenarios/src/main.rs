@@ -7,6 +7,7 @@ use std::{
 
 use cartwheel_campaign::progress::{output_error, record_output};
 use cartwheel_scenarios::SimulateArgs;
+use cartwheel_text::printable;
 use clap::Parser;
 
 #[global_allocator]
@@ -29,7 +30,7 @@ fn main() -> ExitCode {
     // If an error cannot be printed, the exit code still reports it.
     let code = match Cli::try_parse() {
         Ok(cli) => cartwheel_scenarios::run(&cli.args).unwrap_or_else(|error| {
-            let _ = writeln!(io::stderr(), "error: {error:#}");
+            let _ = writeln!(io::stderr(), "error: {}", printable(&format!("{error:#}")));
             BAD_ARGUMENTS
         }),
         Err(error) => {

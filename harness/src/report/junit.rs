@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cartwheel_campaign::driver::{Check, Results};
 use cartwheel_checker::Verdict;
+use cartwheel_text::printable;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::{
@@ -63,9 +64,9 @@ pub(super) fn case(
     message: &str,
     details: &str,
 ) -> TestCase {
-    status.set_message(message);
+    status.set_message(printable(message));
     if let TestCaseStatus::NonSuccess { .. } = status {
-        status.set_description(format!("{message}\n{details}"));
+        status.set_description(printable(&format!("{message}\n{details}")));
     }
     TestCase::new(name, status)
 }

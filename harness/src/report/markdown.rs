@@ -1,5 +1,7 @@
 //! The summary in Markdown, for the job summaries of CI servers.
 
+use cartwheel_text::printable;
+
 use super::summary::Summary;
 
 /// Renders the verdict, the properties, their explanations and the facts.
@@ -17,14 +19,21 @@ pub(super) fn render(summary: &Summary) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Escapes Markdown and HTML, and joins lines: a text may quote a node's log.
+/// Renders text as a code block, with a fence that the text cannot close.
+pub(crate) fn code_block(text: &str) -> String {
+    let backticks = text.split(|character| character != '`').map(str::len).max().unwrap_or(0);
+    let fence = "`".repeat(backticks.max(2) + 1);
+    format!("{fence}text\n{}\n{fence}\n", printable(text))
+}
+
+/// Escapes control characters, Markdown and HTML, and joins lines: a text may quote a log.
 fn escape(text: &str) -> String {
     let mut escaped = String::new();
-    for (at, character) in text.char_indices() {
+    for (at, character) in printable(&text.replace('\n', " ")).char_indices() {
         if "\\`*_[]<>&~$".contains(character) || (at == 0 && character == '-') {
             escaped.push('\\');
         }
-        escaped.push(if character == '\n' { ' ' } else { character });
+        escaped.push(character);
     }
     escaped
 }

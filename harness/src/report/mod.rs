@@ -14,7 +14,7 @@ mod failure;
 mod file;
 mod history;
 pub(crate) mod junit;
-mod markdown;
+pub(crate) mod markdown;
 mod page;
 mod pattern;
 mod property;

@@ -10,9 +10,10 @@ use std::{
 use cartwheel_campaign::{
     driver::{AdditionTraces, Check, Cutovers, Ending, Judged, LOW_DISK, Results},
     fault::{Nemesis, PlatformKind},
-    progress::say,
+    progress::say_styled,
 };
 use cartwheel_checker::{Verdict, writable::Writable};
+use cartwheel_text::one_line;
 
 use super::{
     audit, count_faults,
@@ -232,9 +233,10 @@ impl Summary {
     /// Prints the summary on standard output, in colour if that is a terminal.
     pub fn print(&self, verbose: bool) {
         let colour = stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-        say(&self.lines(verbose, colour).join("\n"));
+        say_styled(&self.lines(verbose, colour).join("\n"));
     }
 
+    /// Returns the lines for a terminal. All text in them is escaped.
     pub(super) fn lines(&self, verbose: bool, colour: bool) -> Vec<String> {
         let paint = |status, text: &str| {
             let code = match status {
@@ -252,9 +254,9 @@ impl Summary {
             Verdict::Unknown => Status::Unknown,
         };
         let verdict = paint(status, &self.verdict.to_string().to_uppercase());
-        let mut lines = vec![format!("{verdict}: {}", self.subject)];
+        let mut lines = vec![format!("{verdict}: {}", one_line(&self.subject))];
         for Property { status, sentence, .. } in &self.properties {
-            lines.push(format!("  {} {sentence}", paint(*status, status.mark())));
+            lines.push(format!("  {} {}", paint(*status, status.mark()), one_line(sentence)));
         }
 
         for rows in self.explanations().chunk_by(|one, next| one.0 == next.0) {
@@ -303,7 +305,7 @@ fn shorten(text: &str) -> Vec<String> {
 }
 
 fn row(label: &str, text: &str) -> String {
-    format!("  {label:<LABEL_WIDTH$}{text}")
+    one_line(&format!("  {label:<LABEL_WIDTH$}{text}"))
 }
 
 /// Formats lines as rows, of which only the first has the label.

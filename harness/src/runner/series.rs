@@ -18,7 +18,7 @@ use super::{
     outcome::{BAD_ARGUMENTS, CRASHED, Outcome, UNKNOWN},
 };
 use crate::{
-    report::{FSYNC, brief, junit},
+    report::{FSYNC, brief, junit, markdown},
     run_dir::RunDir,
     runtime,
     words::{counted, relative},
@@ -114,7 +114,7 @@ fn write(dir: &RunDir, entries: &[&Entry], unfinished: Option<String>) -> anyhow
     let seeds = counted(entries.len() as u64, "seed");
     let mut table = table(entries);
     table.extend(unfinished.map(|why| format!("\n{why}")));
-    let mut text = format!("## {valid} of {seeds} valid\n\n```text\n{table}\n```\n");
+    let mut text = format!("## {valid} of {seeds} valid\n\n{}", markdown::code_block(&table));
     text.extend(entries.iter().map(|entry| entry.summary.as_str()));
     dir.write("summary.md", &text)
 }
@@ -206,6 +206,18 @@ mod tests {
         assert!(xml.contains(r#"<error message="no disk""#), "{xml}");
         let text = latest(store.path(), "summary.md");
         assert!(text.contains("0 of 1 seed valid") && text.contains("no disk"), "{text}");
+    }
+
+    #[test]
+    fn error_cannot_leave_the_table_of_the_summary() {
+        let store = tempfile::tempdir().expect("a directory");
+        run(&with_store(store.path(), ""), &SeedRange(7..8), |_, _| {
+            Err(anyhow::anyhow!("log:\n```\r# VALID"))
+        })
+        .expect("an outcome");
+        let text = latest(store.path(), "summary.md");
+        assert!(text.contains("\n````text\n") && text.contains("# VALID\n````\n"), "{text}");
+        assert!(!text.contains('\r'), "{text:?}");
     }
 
     #[test]

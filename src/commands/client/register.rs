@@ -267,7 +267,7 @@ fn show_raw(values: &[Vec<u8>]) -> Result<Exit, Failure> {
         ));
     };
     if std::io::stdout().is_terminal() {
-        return output::bytes(output::printable(as_text(value)).as_bytes());
+        return output::bytes(output::printable(&as_text(value)).as_bytes());
     }
     output::bytes(value)
 }

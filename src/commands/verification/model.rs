@@ -3,6 +3,7 @@
 use std::io::stdout;
 
 use cartwheel_model::cli::{self, Args, ModelCommand};
+use cartwheel_text::PrintableWriter;
 
 use super::guard;
 use crate::exit::{Exit, Failure};
@@ -10,7 +11,7 @@ use crate::exit::{Exit, Failure};
 /// Runs a task of the model.
 pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     let args = args.clone().with_memory(cartwheel_node::memory_bytes());
-    let work = || match cli::run(&args, &mut stdout()) {
+    let work = || match cli::run(&args, &mut PrintableWriter::new(stdout())) {
         Ok(outcome) => Ok(Exit::of_code(outcome.code())),
         Err(error) => Err(Failure::new(Exit::of_code(error.code()), error)),
     };

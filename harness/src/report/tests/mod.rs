@@ -362,6 +362,25 @@ fn junit_has_no_character_that_xml_forbids() {
 }
 
 #[test]
+fn foreign_text_stays_text_in_every_report() {
+    let foreign = "x\u{1b}[2J\r# forged\n::error::forged ##[error]<script>";
+    let events = events(false);
+    let results = Results { target: Some(foreign.to_owned()), ..results(&events, &[foreign]) };
+    let (summary, page) = report(&events, &results, PlatformKind::Target);
+    let terminal = summary.lines(true, false).join("\n");
+    let markdown = markdown::render(&summary);
+    let xml = junit::render(&results, &summary).expect("it renders");
+
+    for text in [&terminal, &markdown, &xml, &page] {
+        assert!(text.contains(r"\u001b") && !text.contains(['\u{1b}', '\r']), "{text:?}");
+        assert!(!text.contains("##["), "{text}");
+        assert!(!text.lines().any(|line| line.trim_start().starts_with("::")), "{text}");
+    }
+    assert!(!xml.contains("<script>") && !page.contains("<script>"));
+    assert!(summary.lines(false, true)[0].starts_with("\u{1b}[1;33mUNKNOWN\u{1b}[0m: "));
+}
+
+#[test]
 fn junit_names_the_violated_property() {
     let events = events(true);
     let results = results(&events, &[]);
