@@ -7,6 +7,7 @@ use std::{
 };
 
 use cartwheel_model::cli::{Args, run};
+use cartwheel_text::{PrintableWriter, printable};
 use clap::Parser;
 
 /// Model-check Cartwheel's protocol in every reachable state of small clusters
@@ -18,12 +19,12 @@ struct Line {
 }
 
 fn main() -> ExitCode {
+    let mut out = PrintableWriter::new(io::stdout());
     // Nothing can be done if even an error cannot be printed.
-    let code = match Line::try_parse().map(|line| run(&line.args.in_checkout(), &mut io::stdout()))
-    {
+    let code = match Line::try_parse().map(|line| run(&line.args.in_checkout(), &mut out)) {
         Ok(Ok(outcome)) => outcome.code(),
         Ok(Err(error)) => {
-            let _ = writeln!(io::stderr(), "error: {error}");
+            let _ = writeln!(io::stderr(), "error: {}", printable(&error.to_string()));
             error.code()
         }
         Err(usage) => {
