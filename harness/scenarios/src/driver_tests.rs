@@ -7,7 +7,7 @@ use cartwheel_campaign::{
     driver::{CampaignPlan, Ending, Judged, Judgement, Results, Setup, Stop},
     fault::{Fault, Kill, NodeNumber, Pause, Wait},
     history::Recorder,
-    schedule::{Planned, Schedule},
+    schedule::{Planned, Schedule, Version},
     workload::{Mix, Workload},
 };
 use cartwheel_checker::Verdict;
@@ -23,8 +23,15 @@ fn plan_of(faults: &[(u64, Fault)]) -> CampaignPlan {
     let planned = |(at_ms, fault): &(u64, Fault)| Planned::new(*at_ms, 100, fault.clone());
     let faults = faults.iter().map(planned).collect();
     let quiet_at_ms = Vec::new();
-    let schedule =
-        Schedule { seed: 1, nodes: 5, zones: 1, time_limit_ms: 700, faults, quiet_at_ms };
+    let schedule = Schedule {
+        version: Version,
+        seed: 1,
+        nodes: 5,
+        zones: 1,
+        time_limit_ms: 700,
+        faults,
+        quiet_at_ms,
+    };
     CampaignPlan {
         seed: 1,
         workload: Workload::Cart,

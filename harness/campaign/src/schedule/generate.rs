@@ -7,7 +7,7 @@ use cartwheel_environment::rng::Rng;
 use crate::{
     fault::{Connections, Kill, Nemesis, Partition, Shape},
     schedule::{
-        Planned, Schedule, ScheduleParams, generators, max_nodes_down,
+        Planned, Schedule, ScheduleParams, Version, generators, max_nodes_down,
         planner::{Generated, MIN_FAULT_MS, Planner},
     },
 };
@@ -111,7 +111,7 @@ impl Schedule {
     pub(super) fn draw(seed: u64, draw: u64, profile: Profile, params: &ScheduleParams) -> Self {
         let (faults, quiet_at_ms) = Attempt::new(seed, draw, profile, params).run();
         let ScheduleParams { nodes, zones, time_limit_ms, .. } = *params;
-        Self { seed, nodes, zones, time_limit_ms, faults, quiet_at_ms }
+        Self { version: Version, seed, nodes, zones, time_limit_ms, faults, quiet_at_ms }
     }
 }
 

@@ -9,6 +9,7 @@
 //! may kill a majority. A [`Wait`] counts as one lost disk.
 
 mod aim;
+mod file;
 mod generate;
 mod generators;
 mod leader;
@@ -24,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{Fault, Nemesis, NodeNumber, Wait};
+pub use file::Version;
 
 /// The minimum cluster size that a schedule leaves: the default replication factor.
 pub const MIN_MEMBERS: usize = 3;
@@ -52,6 +54,9 @@ pub struct ScheduleParams {
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Schedule {
+    /// The version of the format.
+    #[serde(default)]
+    pub version: Version,
     /// The seed from which the schedule was generated.
     pub seed: u64,
     /// The number of nodes at the beginning.

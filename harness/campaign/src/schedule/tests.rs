@@ -10,8 +10,8 @@ use crate::{
         ZoneDestroy, ZoneKill, ZoneNumber,
     },
     schedule::{
-        Act, MIN_MEMBERS, Planned, Schedule, ScheduleError, ScheduleParams, generate::Profile,
-        max_nodes_down,
+        Act, MIN_MEMBERS, Planned, Schedule, ScheduleError, ScheduleParams, Version,
+        generate::Profile, max_nodes_down,
     },
 };
 
@@ -232,7 +232,15 @@ fn schedule_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> Schedule {
     let planned = |(at_ms, fault): &(u64, Fault)| Planned::new(*at_ms, 500, fault.clone());
     let faults = faults.iter().map(planned).collect();
     let quiet_at_ms = quiet_at_ms.to_vec();
-    Schedule { seed: 1, nodes: 5, zones: 1, time_limit_ms: 60_000, faults, quiet_at_ms }
+    Schedule {
+        version: Version,
+        seed: 1,
+        nodes: 5,
+        zones: 1,
+        time_limit_ms: 60_000,
+        faults,
+        quiet_at_ms,
+    }
 }
 
 /// Returns the validation error of a schedule under the default parameters.

@@ -95,7 +95,7 @@ impl FaultFile {
     /// # Errors
     /// The file is unreadable, is not of the expected form, or defines no fault.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
-        Self::parse(&std::fs::read_to_string(path)?)
+        Self::parse(&cartwheel_text::read_toml(path)?)
     }
 
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
@@ -238,6 +238,7 @@ mod tests {
             let faults = vec![planned(0, "stop", 1), second];
             let quiet_at_ms = Vec::new();
             file.check(&Schedule {
+                version: cartwheel_campaign::schedule::Version,
                 seed: 1,
                 nodes: 3,
                 zones: 1,

@@ -11,7 +11,9 @@ impl CampaignSpec {
     /// Returns the arguments with the values of the schedule file, if there is one.
     pub(super) fn with_schedule_applied(&self) -> Result<Self, BadArguments> {
         let Some(path) = &self.args.schedule else { return Ok(self.clone()) };
-        read(path).and_then(|file| self.with_cluster_of(&file)).map_err(|why| unusable(path, &why))
+        Schedule::read(path)
+            .and_then(|file| self.with_cluster_of(&file))
+            .map_err(|why| unusable(path, &why))
     }
 
     /// Returns the arguments with a schedule's nemeses, and with its seed, nodes, zones and time
@@ -49,10 +51,6 @@ impl CampaignSpec {
         schedule.check(&params).map_err(|why| unusable(path, &why.into()))?;
         Ok(Schedule { seed, time_limit_ms: params.time_limit_ms, ..schedule.clone() })
     }
-}
-
-fn read(path: &Path) -> anyhow::Result<Schedule> {
-    Ok(serde_json::from_slice(&std::fs::read(path)?)?)
 }
 
 fn unusable(path: &Path, why: &anyhow::Error) -> BadArguments {

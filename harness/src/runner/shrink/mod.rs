@@ -20,7 +20,6 @@ use cartwheel_campaign::{
 };
 use cartwheel_checker::Verdict;
 use rustix::process::{Pid, Signal, kill_process};
-use serde::de::DeserializeOwned;
 use tokio::{process::Command, runtime::Runtime};
 
 use super::{
@@ -66,8 +65,9 @@ pub(super) fn run(spec: &CampaignSpec, dir: &Path, binary: &Path) -> anyhow::Res
         let allowed = format!("the directory of one invalid campaign ({why:#})");
         BadArguments::field("--shrink", dir.display(), allowed)
     };
-    let failure: Failure = read_json(&dir.join(Failure::FILE)).map_err(bad)?;
-    let original: Schedule = read_json(&dir.join("schedule.json")).map_err(bad)?;
+    let failure = read_failure(dir).map_err(bad)?;
+    let original =
+        Schedule::read(&dir.join("schedule.json")).context("schedule.json").map_err(bad)?;
     let property = failure.violated.first().context("it violated no property").map_err(bad)?;
     if failure.flags.iter().any(|flag| flag == "--against") {
         let why = "--shrink needs a schedule to replay, and a campaign with --against has none";
@@ -135,7 +135,7 @@ impl Reruns<'_> {
         let result = match verdicts.into_iter().find(|verdict| exited_with(verdict.exit_code())) {
             Some(Verdict::Invalid) => {
                 let dir = self.store.join("latest").canonicalize()?;
-                let Failure { violated, command, .. } = read_json(&dir.join(Failure::FILE))?;
+                let Failure { violated, command, .. } = read_failure(&dir)?;
                 if violated.iter().any(|property| property == self.property) {
                     failure = Some((dir, command));
                     "failed".to_owned()
@@ -233,7 +233,8 @@ fn size(schedule: &Schedule) -> String {
     format!("{faults} in {} s", schedule.time_limit_ms / 1_000)
 }
 
-fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
-    let bytes = fs::read(path).with_context(|| path.display().to_string())?;
-    serde_json::from_slice(&bytes).with_context(|| path.display().to_string())
+fn read_failure(dir: &Path) -> anyhow::Result<Failure> {
+    let path = dir.join(Failure::FILE);
+    let text = cartwheel_text::read(&path).with_context(|| path.display().to_string())?;
+    serde_json::from_str(&text).with_context(|| path.display().to_string())
 }

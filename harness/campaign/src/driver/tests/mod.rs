@@ -16,7 +16,7 @@ use crate::{
     },
     fault::{Fault, Join, Kill, Leave, NEMESES, Nemesis, NodeNumber, Rejoin, Wipe, ZoneNumber},
     history::{History, Recorder},
-    schedule::{Planned, Schedule, ScheduleParams},
+    schedule::{Planned, Schedule, ScheduleParams, Version},
     workload::{Mix, Workload},
 };
 
@@ -261,8 +261,15 @@ fn plan_of(faults: &[(u64, Fault)], quiet_at_ms: &[u64]) -> CampaignPlan {
     let planned = |(at_ms, fault): &(u64, Fault)| Planned::new(*at_ms, 100, fault.clone());
     let faults = faults.iter().map(planned).collect();
     let quiet_at_ms = quiet_at_ms.to_vec();
-    let schedule =
-        Schedule { seed: 1, nodes: 5, zones: 1, time_limit_ms: 700, faults, quiet_at_ms };
+    let schedule = Schedule {
+        version: Version,
+        seed: 1,
+        nodes: 5,
+        zones: 1,
+        time_limit_ms: 700,
+        faults,
+        quiet_at_ms,
+    };
     schedule.check(&params()).expect("it keeps within the budget");
     CampaignPlan { nemeses: schedule.nemeses(), schedule, ..plan(Workload::Cart) }
 }
