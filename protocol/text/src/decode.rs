@@ -55,7 +55,13 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<String> {
 /// # Errors
 /// The file cannot be read, or is not text.
 pub fn read_toml(path: impl AsRef<Path>) -> io::Result<String> {
-    Ok(read(path)?.replace("\r\n", "\n"))
+    Ok(with_lf_line_ends(&read(path)?))
+}
+
+/// A file that was converted to CRLF twice has two carriage returns in each line.
+fn with_lf_line_ends(text: &str) -> String {
+    let lines: Vec<_> = text.split('\n').map(|line| line.trim_end_matches('\r')).collect();
+    lines.join("\n")
 }
 
 #[cfg(test)]
@@ -80,6 +86,11 @@ mod tests {
         for bytes in files {
             assert_eq!(decode(&bytes).expect("text"), TEXT);
         }
+    }
+
+    #[test]
+    fn no_line_ends_with_a_carriage_return_and_an_escaped_one_stays() {
+        assert_eq!(with_lf_line_ends("a\r\nb\r\r\nc\\r\n"), "a\nb\nc\\r\n");
     }
 
     #[test]

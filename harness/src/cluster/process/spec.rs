@@ -405,7 +405,7 @@ impl ClusterSpec {
 /// Reads the identity of the store in `data`; `None` if there is no store.
 fn stored_identity(data: &Path) -> anyhow::Result<Option<StoredIdentity>> {
     let path = data.join("node.toml");
-    let text = match std::fs::read_to_string(&path) {
+    let text = match cartwheel_text::read_toml(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         text => text.with_context(|| path.display().to_string())?,
     };

@@ -221,6 +221,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn heal_of_a_file_from_windows_has_its_effect() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("faults.toml");
+        let heal = format!("heal = '''\r\nrm -f {}\r\n'''", path.display());
+        fs::write(&path, format!("\u{feff}[[fault]]\r\nname = 'f'\r\nbegin = ':'\r\n{heal}"))
+            .expect("a file");
+        let file = FaultFile::read(&path).expect("a valid file");
+        let commands = Commands::new(file, dir.path().join("log"), None);
+        commands.begin("f", node()).await.expect("it begins");
+        commands.heal().await.expect("it heals");
+        assert!(!path.exists());
+    }
+
+    #[tokio::test]
     async fn hanging_command_times_out() {
         let dir = tempfile::tempdir().expect("a directory");
         let commands = commands(dir.path(), "begin = 'sleep 600'\nheal = ':'\ntimeout = '100ms'");
