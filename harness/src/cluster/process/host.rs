@@ -14,11 +14,16 @@ use crate::{
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// The variables that name a web proxy, which no process in our network namespaces can reach.
 const PROXY_VARIABLES: [&str; 4] = ["http_proxy", "https_proxy", "all_proxy", "grpc_proxy"];
+/// What stands for an argument of a prefix in a message.
+const MASK: &str = "***";
 
 /// A place to run commands, given as a command prefix. The default is the harness's own
 /// environment.
-#[derive(Clone, Debug, Default)]
+///
+/// A prefix may contain a password, as with `sshpass -p`, so a host is shown only by its name.
+#[derive(Clone, Default)]
 pub struct Host {
+    name: String,
     prefix: Vec<String>,
     /// The campaign's directory on a remote host, which shares no files or pids with the harness.
     directory: Option<String>,
@@ -28,12 +33,12 @@ impl Host {
     /// The network namespace with this file. `nsenter` does not fork, so signals reach the command.
     pub(super) fn in_namespace(path: &str) -> Self {
         let prefix = vec!["nsenter".to_owned(), format!("--net={path}"), "--".to_owned()];
-        Self { prefix, directory: None }
+        Self { name: path.to_owned(), prefix, directory: None }
     }
 
     /// A machine or container behind a prefix such as `ssh n1`, with the campaign's directory.
-    pub(super) fn remote(prefix: Vec<String>, directory: String) -> Self {
-        Self { prefix, directory: Some(directory) }
+    pub(super) fn remote(name: String, prefix: Vec<String>, directory: String) -> Self {
+        Self { name, prefix, directory: Some(directory) }
     }
 
     /// The same host, with commands running as this user and group. `setpriv` does not fork.
@@ -71,11 +76,44 @@ impl Host {
         }
         command
     }
+
+    /// Masks the arguments of the prefix in its own error output, which may repeat them.
+    pub(super) fn mask(&self, output: &str) -> String {
+        let is_separator = |character: char| character.is_whitespace() || "'\"".contains(character);
+        let arguments = self.prefix.iter().skip(1).flat_map(|word| word.split(is_separator));
+        let mut masked = vec![false; output.len()];
+        for argument in arguments.filter(|argument| !argument.is_empty()) {
+            for (start, _) in output.match_indices(argument) {
+                let end = start + argument.len();
+                let is_inside_word = output[..start].ends_with(char::is_alphanumeric)
+                    || output[end..].starts_with(char::is_alphanumeric);
+                if !is_inside_word {
+                    masked[start..end].fill(true);
+                }
+            }
+        }
+
+        let mut shown = String::new();
+        for (at, character) in output.char_indices() {
+            if !masked[at] {
+                shown.push(character);
+            } else if !shown.ends_with(MASK) {
+                shown += MASK;
+            }
+        }
+        shown
+    }
+}
+
+impl fmt::Debug for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Host").field("name", &self.name).finish_non_exhaustive()
+    }
 }
 
 impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.prefix.join(" "))
+        f.write_str(&self.name)
     }
 }
 

@@ -81,13 +81,12 @@ impl NodeProcess {
             self.host.node_command(&arguments)?
         } else {
             let mut command = self.host.command(&self.binary);
-            command.args(arguments).stdin(Stdio::null()).process_group(0);
+            command.args(arguments).stdin(Stdio::null()).stderr(log.try_clone()?).process_group(0);
             command
         };
         die_with_harness(command.as_std_mut());
         let child = command
-            .stdout(log.try_clone()?)
-            .stderr(log)
+            .stdout(log)
             .kill_on_drop(true)
             .spawn()
             .with_context(|| format!("{} does not start", self.binary.display()))?;
@@ -343,6 +342,17 @@ mod tests {
         let mut starting = shell("exec sleep 60", dir.path());
         starting.start().expect("a shell");
         assert_eq!(starting.stop(patience).await.expect("stopped"), None);
+    }
+
+    #[tokio::test]
+    async fn errors_of_a_remote_prefix_stay_out_of_the_log() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let prefix = ["sh", "-c", "echo $0 >&2; echo served", "hunter2"].map(str::to_owned);
+        let host = super::Host::remote("n1".to_owned(), prefix.into(), "/".to_owned());
+        let mut node = shell("", dir.path()).on(host);
+        node.start().expect("a shell");
+        node.child.as_mut().expect("a process").wait().await.expect("it ends");
+        assert_eq!(std::fs::read_to_string(dir.path().join("log")).expect("a log"), "served\n");
     }
 
     #[tokio::test]

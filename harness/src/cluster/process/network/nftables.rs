@@ -158,7 +158,9 @@ mod tests {
 
     #[test]
     fn campaigns_share_a_table_only_if_they_share_the_locked_directory() {
-        let of = |prefix: &str, dir: &str| table(&Host::remote(vec![prefix.into()], dir.into()));
+        let of = |prefix: &str, dir: &str| {
+            table(&Host::remote(String::new(), vec![prefix.into()], dir.into()))
+        };
         assert_ne!(of("ssh", "/a"), of("ssh", "/b"));
         assert_eq!(of("ssh", "/a"), of("docker", "/a"));
     }

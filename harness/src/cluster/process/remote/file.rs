@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use cartwheel_campaign::fault::NodeNumber;
 use serde::Deserialize;
 
@@ -46,11 +46,11 @@ impl Hosts {
     /// # Errors
     /// The file cannot be read, or is invalid. The message says what is allowed.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
-        Self::parse(&std::fs::read_to_string(path)?)
+        Self::parse(&cartwheel_text::read_toml(path)?)
     }
 
     pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
-        let file: File = toml::from_str(text)?;
+        let file: File = toml::from_str(text).map_err(|error| without_values(text, &error))?;
         let count = file.host.len();
         ensure!(
             (1..=MAX_HOSTS).contains(&count),
@@ -72,7 +72,10 @@ impl Hosts {
             );
             // The name is fixed, so that the next campaign finds what this one left.
             let directory = format!("{parent}/cartwheel-campaign-{address}");
-            hosts.push((Host::remote(command, directory), SocketAddr::from((address, port))));
+            hosts.push((
+                Host::remote(address.to_string(), command, directory),
+                SocketAddr::from((address, port)),
+            ));
         }
         Ok(Self(hosts))
     }
@@ -92,6 +95,19 @@ impl Hosts {
     }
 }
 
+/// Describes an error without quoting its line or its value, which may be a password.
+fn without_values(text: &str, error: &toml::de::Error) -> anyhow::Error {
+    let start = error.span().map_or(0, |span| span.start);
+    let line = 1 + text.bytes().take(start).filter(|byte| *byte == b'\n').count();
+    let message = error.message();
+    match message.rsplit_once(", expected ") {
+        Some((found, expected)) if found.starts_with("invalid type") => {
+            anyhow!("line {line}: expected {expected}")
+        }
+        Some(_) | None => anyhow!("line {line}: {message}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -103,10 +119,22 @@ mod tests {
         let second = "[[host]]\ncommand = ['docker', 'exec', '-i', 'n2']\naddress = '192.0.2.2'";
         let hosts = Hosts::parse(&format!("port = 9\n{HOST}{second}")).expect("a valid file");
         let (host, address) = hosts.get(NodeNumber(1)).expect("two hosts");
-        assert_eq!(host.to_string(), "docker exec -i n2");
+        let command = host.command("sh");
+        let arguments: Vec<_> = command.as_std().get_args().collect();
+        assert_eq!(arguments, ["exec", "-i", "n2", "sh"]);
+        assert_eq!(host.to_string(), "192.0.2.2");
         assert_eq!(host.directory(), Some("/var/tmp/cartwheel-campaign-192.0.2.2"));
         assert_eq!(address.to_string(), "192.0.2.2:9");
         assert_eq!(hosts.count(), 2);
+    }
+
+    #[test]
+    fn errors_name_the_line_and_quote_no_password() {
+        for command in ["'sshpass -p 4711 ssh'", "['sshpass', '-p', 4711]", "['-p' '4711']"] {
+            let text = HOST.replace("['ssh', 'n1']", command);
+            let error = format!("{:#}", Hosts::parse(&text).expect_err(command));
+            assert!(error.starts_with("line 2: ") && !error.contains("4711"), "{error}");
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use futures::future::join_all;
 use tokio::{io::AsyncWriteExt as _, process::Child, task::JoinHandle};
 
-use super::{COMMAND_TIMEOUT, Hosts, finish, within};
+use super::{COMMAND_TIMEOUT, Hosts, within};
 use crate::cluster::process::{Host, network};
 
 /// The time without a heartbeat after which a host cleans up.
@@ -21,8 +21,9 @@ pub struct Leases(Vec<Lease>);
 
 #[derive(Debug)]
 struct Lease {
-    /// The node and its command prefix, for messages.
+    /// The node and its address, for messages.
     name: String,
+    host: Host,
     shell: Child,
     /// Owns the shell's stdin.
     heartbeats: JoinHandle<()>,
@@ -86,12 +87,12 @@ impl Lease {
                 tokio::time::sleep(HEARTBEAT_EVERY).await;
             }
         });
-        Ok(Self { name, shell, heartbeats })
+        Ok(Self { name, host: host.clone(), shell, heartbeats })
     }
 
     async fn release(self) -> anyhow::Result<()> {
         self.heartbeats.abort();
-        within(COMMAND_TIMEOUT, finish(self.shell)).await.map(drop).with_context(|| {
+        within(COMMAND_TIMEOUT, self.host.finish(self.shell)).await.map(drop).with_context(|| {
             format!(
                 "{} did not confirm its cleanup; it cleans up by itself {EXPIRY:?} after losing \
                  the connection, or else in the next campaign",

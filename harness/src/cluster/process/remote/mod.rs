@@ -49,17 +49,20 @@ const ENTER: &str =
 impl Host {
     /// Runs a script in the campaign's directory, and returns its standard output.
     pub(super) async fn run_script(&self, script: &str) -> anyhow::Result<Vec<u8>> {
-        let run = async { within(COMMAND_TIMEOUT, finish(self.enter(script).await?)).await };
-        run.await.with_context(|| format!("a command on `{self}` failed"))
+        let run = async { within(COMMAND_TIMEOUT, self.finish(self.enter(script).await?)).await };
+        run.await.with_context(|| format!("a command on {self} failed"))
     }
 
     /// Returns a command that runs the host's copy of the binary. Its output is the node's, and its
-    /// exit code is the node's, or 128 plus the signal that ended the node.
+    /// exit code is the node's, or 128 plus the signal that ended the node. The prefix's own
+    /// error output is dropped, because it may repeat a password.
     pub(super) fn node_command(&self, arguments: &[String]) -> anyhow::Result<Command> {
         // The shell stays, because `--die-with-parent` needs a parent inside a container.
         let arguments = shell_words(arguments);
-        self.shell(&format!("{ENTER}\n./cartwheel {arguments} 2>&1 &\nwait $! 2>/dev/null"))
-            .map(|(command, _stdin)| command)
+        let script = format!("exec 2>&1\n{ENTER}\n./cartwheel {arguments} &\nwait $! 2>/dev/null");
+        let (mut command, _stdin) = self.shell(&script)?;
+        command.stderr(Stdio::null());
+        Ok(command)
     }
 
     /// Sends the signal with this name to the node. Waits for a node that is just being started.
@@ -92,13 +95,13 @@ impl Host {
         let file = tokio::fs::File::open(binary).await?;
         let script = r#"cd "$dir"; echo "$ready"; cat >cartwheel; chmod 700 cartwheel
             ./cartwheel --version"#;
-        within(COPY_TIMEOUT, feed(self.open(script).await?, file)).await
+        within(COPY_TIMEOUT, self.feed(self.open(script).await?, file)).await
     }
 
     /// Copies a local directory to a new directory on the host.
     async fn upload(&self, local: &Path, remote: &str) -> anyhow::Result<()> {
         let unpack = self.enter(&format!("mkdir {remote}; tar -xof - -C {remote}")).await?;
-        pipe(local_tar(local, &["-cf", "-", "."])?, unpack).await
+        self.pipe(local_tar(local, &["-cf", "-", "."])?, unpack).await
     }
 
     /// Replaces a local directory by a directory of the host, if that exists.
@@ -108,7 +111,7 @@ impl Host {
             std::fs::remove_dir_all(local)?;
         }
         std::fs::create_dir_all(local)?;
-        pipe(pack, local_tar(local, &["-xof", "-"])?).await
+        self.pipe(pack, local_tar(local, &["-xof", "-"])?).await
     }
 
     /// Starts a script in the campaign's directory.
@@ -120,7 +123,7 @@ impl Host {
     async fn open(&self, script: &str) -> anyhow::Result<Child> {
         let (mut command, stdin) = self.shell(script)?;
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut shell = command.spawn().context("the command does not start")?;
+        let mut shell = command.spawn().context("the program of its `command` does not start")?;
         drop(command);
         let stdin = std::process::ChildStdin::from(std::os::fd::OwnedFd::from(stdin));
         shell.stdin = Some(tokio::process::ChildStdin::from_std(stdin)?);
@@ -131,7 +134,7 @@ impl Host {
             let mut byte = [0];
             while !printed.ends_with(last_line.as_bytes()) {
                 if stdout.read(&mut byte).await? == 0 {
-                    finish(shell).await?;
+                    self.finish(shell).await?;
                     bail!("the command must pass stdin on to `sh`, as `docker exec -i` does");
                 }
                 printed.extend(byte);
@@ -154,6 +157,35 @@ impl Host {
         detach_from_terminal(&mut command);
         Ok((command, writer))
     }
+
+    /// Copies the output of one process to the input of another. Both must succeed.
+    async fn pipe(&self, mut from: Child, to: Child) -> anyhow::Result<()> {
+        let output = from.stdout.take().context("the process has no stdout")?;
+        let both = async { tokio::try_join!(self.finish(from), self.feed(to, output)).map(drop) };
+        within(COPY_TIMEOUT, both).await
+    }
+
+    /// Copies `input` to a process, which must succeed.
+    async fn feed(
+        &self,
+        mut process: Child,
+        mut input: impl AsyncRead + Unpin,
+    ) -> anyhow::Result<()> {
+        let mut stdin = process.stdin.take().context("the process has no stdin")?;
+        let copy = async move { tokio::io::copy(&mut input, &mut stdin).await };
+        let (copied, finished) = tokio::join!(copy, self.finish(process));
+        // The process's own error explains a broken pipe.
+        finished?;
+        Ok(copied.map(drop)?)
+    }
+
+    /// Waits until a process has succeeded, and returns the rest of its standard output.
+    async fn finish(&self, process: Child) -> anyhow::Result<Vec<u8>> {
+        let output = process.wait_with_output().await?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{} ({})", self.mask(error.trim()), output.status);
+        Ok(output.stdout)
+    }
 }
 
 impl ClusterSpec {
@@ -167,7 +199,7 @@ impl ClusterSpec {
         try_join_all(dirs.iter().map(|(dir, name)| host.upload(dir, name)))
             .await
             .map(drop)
-            .with_context(|| format!("cannot copy the files of {} to `{host}`", node.number))
+            .with_context(|| format!("cannot copy the files of {} to {host}", node.number))
     }
 }
 
@@ -218,31 +250,6 @@ fn local_tar(dir: &Path, arguments: &[&str]) -> anyhow::Result<Child> {
     tar.spawn().context("cannot run `tar`; install the package tar")
 }
 
-/// Copies the output of one process to the input of another. Both must succeed.
-async fn pipe(mut from: Child, to: Child) -> anyhow::Result<()> {
-    let output = from.stdout.take().context("the process has no stdout")?;
-    let both = async { tokio::try_join!(finish(from), feed(to, output)).map(drop) };
-    within(COPY_TIMEOUT, both).await
-}
-
-/// Copies `input` to a process, which must succeed.
-async fn feed(mut process: Child, mut input: impl AsyncRead + Unpin) -> anyhow::Result<()> {
-    let mut stdin = process.stdin.take().context("the process has no stdin")?;
-    let copy = async move { tokio::io::copy(&mut input, &mut stdin).await };
-    let (copied, finished) = tokio::join!(copy, finish(process));
-    // The process's own error explains a broken pipe.
-    finished?;
-    Ok(copied.map(drop)?)
-}
-
-/// Waits until a process has succeeded, and returns the rest of its standard output.
-async fn finish(process: Child) -> anyhow::Result<Vec<u8>> {
-    let output = process.wait_with_output().await?;
-    let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{} ({})", error.trim(), output.status);
-    Ok(output.stdout)
-}
-
 async fn within<T>(
     limit: Duration,
     work: impl Future<Output = anyhow::Result<T>>,
@@ -257,7 +264,7 @@ mod tests {
 
     fn host(prefix: &[&str], dir: &Path) -> Host {
         let prefix = prefix.iter().map(ToString::to_string).collect();
-        Host::remote(prefix, dir.display().to_string())
+        Host::remote("n1".to_owned(), prefix, dir.display().to_string())
     }
 
     #[tokio::test]
@@ -289,6 +296,21 @@ mod tests {
         let shell = shell.expect("it starts");
         let pid = shell.id().and_then(|id| rustix::process::Pid::from_raw(id.cast_signed()));
         assert_eq!(rustix::process::getsid(pid).ok(), pid);
+    }
+
+    #[tokio::test]
+    async fn password_is_in_no_error_even_if_the_prefix_prints_it() {
+        let script = r#"echo "refused: $0" >&2; exit 5"#;
+        let host = host(&["sh", "-c", script, "hunter2"], Path::new("/"));
+        let error = host.run(&["true"]).await.expect_err("the prefix fails");
+        assert_eq!(format!("{error:#}"), "a command on n1 failed: *** *** (exit status: 5)");
+        assert!(!format!("{host:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn mask_keeps_the_reason_of_a_failure() {
+        let host = host(&["sshpass", "-p", "t", "sh", "-c", "ssh 'n1'"], Path::new("/"));
+        assert_eq!(host.mask("sshpass -p 't': n1: timeout"), "sshpass *** '***': ***: timeout");
     }
 
     #[tokio::test]
