@@ -200,31 +200,48 @@ fn no_second_disk_is_wiped_while_a_wiped_node_has_exited() {
     let dir = tempfile::tempdir().expect("a directory");
     let schedule = dir.path().join("schedule.json");
     fs::write(&schedule, TWO_WIPES.replace("stop", "compact")).expect("a file");
+    // The registers are on n3, and no node starts once the command has run.
     let target = REGISTERS
         .replace("BEGIN", "true")
-        .replace("exec sleep", "mkdir $TARGET_DIR/once-$NODE_NAME; touch up; exec sleep")
+        .replace("new-$$ $key", "new-$$ n3/$key")
+        .replace("cat $key", "cat n3/$key")
+        .replace("exec sleep", "test ! -f $TARGET_DIR/healed; touch up; exec sleep")
         .replace("ready = 'true'", "ready = 'test -f up'\nquiet = 'true'\nmay_lose_disks = 1");
     let flags = format!("--schedule {}", schedule.display());
     let Some((code, said)) = campaign_with(dir.path(), &target, &flags) else { return };
     assert!(code != 0 && said.contains("1 command, 1 wipe"), "{said}");
 }
 
+/// Runs a campaign with `wipe` on [`REGISTERS`], whose nodes run `start` before they sleep.
+fn wipe_registers(dir: &Path, start: &str) -> Option<(i32, String)> {
+    let start = format!("{start}; touch up; sleep 600 & wait");
+    let target = REGISTERS.replace("exec sleep 600", &start);
+    let target = target.replace("'true'", "'test -f up'\nquiet = 'true'\nmay_lose_disks = 1");
+    campaign_with(dir, &target, "--time-limit 14s --nemesis wipe")
+}
+
 #[test]
-#[ignore = "slow: writes for ten seconds before it refuses"]
-fn wipe_is_refused_for_exactly_the_nodes_whose_directories_get_no_data() {
+fn wipe_is_refused_if_the_directories_have_only_a_log() {
     let dir = tempfile::tempdir().expect("a directory");
-    // The trial has one put per node, so only further keys reach the directory of n2.
-    let write =
-        "case $NODE_NAME in n2) [ ! -f written ] || echo $key >>n2/data; touch written;; esac";
-    let target = REGISTERS.replace("echo $key >>$NODE_NAME/journal", write).replace(
-        "ready = ",
-        "prepare = 'echo x >conf'\nquiet = 'true'\nmay_lose_disks = 1\nready = ",
-    );
-    let flags = "--time-limit 14s --nemesis wipe";
-    let Some((code, said)) = campaign_with(dir.path(), &target, flags) else { return };
+    let Some((code, said)) = wipe_registers(dir.path(), ":") else { return };
     assert!(code == 254 && said.contains("wipe would not affect the data of toy"), "{said}");
-    assert!(said.contains("on n1, n3. Either toy stores its data elsewhere"), "{said}");
-    assert!(said.contains("or it writes there late or never"), "{said}");
+    assert!(said.contains("n1, n2 and n3 still returned a key"), "{said}");
+}
+
+#[test]
+fn wipe_is_refused_if_the_data_goes_elsewhere_only_at_a_shutdown() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let start = r#"[ -f ../saved ] || rm -f ../marker-*; trap "touch ../saved" TERM"#;
+    let Some((code, said)) = wipe_registers(dir.path(), start) else { return };
+    assert!(code == 254 && said.contains("still returned a key"), "{said}");
+}
+
+#[test]
+fn verdict_is_unknown_if_the_store_does_not_start_on_emptied_directories() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let start = "mkdir $TARGET_DIR/once-$NODE_NAME";
+    let Some((code, said)) = wipe_registers(dir.path(), start) else { return };
+    assert!(code == 2 && said.contains("cannot prove that wipe would affect"), "{said}");
 }
 
 #[test]
@@ -251,6 +268,16 @@ fn failed_command_is_healed_and_makes_the_verdict_unknown() {
     let Some((code, said)) = campaign_with(dir.path(), &target, COMMANDS) else { return };
     assert!(code == 2 && said.contains("no-such-table"), "{said}");
     assert!(dir.path().join("healed").exists());
+}
+
+#[test]
+fn failed_heal_makes_the_verdict_unknown_even_if_its_repetition_succeeds() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let heal = r#"[ -f tried ] || { touch tried; printf "\033[2J ##[error]"; exit 3; }"#;
+    let target = REGISTERS.replace("BEGIN", "true").replace("touch $TARGET_DIR/healed", heal);
+    let Some((code, said)) = campaign_with(dir.path(), &target, COMMANDS) else { return };
+    assert!(code == 2 && said.contains("the nemesis failed"), "{said}");
+    assert!(!said.contains('\u{1b}') && !said.contains("##["), "{said:?}");
 }
 
 #[test]

@@ -4,8 +4,6 @@
 //! faults of an audit. The cart workload has only the operations that any store can implement: no
 //! strict ones, and no atomic changes.
 
-use std::time::Duration;
-
 use anyhow::bail;
 use cartwheel_campaign::{
     cluster_api::Cluster as _,
@@ -27,11 +25,8 @@ use crate::{
         process::{Disk, DiskKind},
         third_party::TargetCluster,
     },
-    words::counted,
+    words::{counted, listed},
 };
-
-/// How long further keys are written for a node whose data directory has no new data.
-const NEW_DATA_WITHIN: Duration = Duration::from_secs(10);
 
 impl Target {
     /// Runs the campaign.
@@ -78,7 +73,8 @@ impl Target {
                 Ok(Run::nothing(FinalPhase::unknown(vec![why])))
             }
             Some(Err(error)) => Err(error),
-            Some(Ok(())) => {
+            Some(Ok(Err(why))) => Ok(Run::nothing(FinalPhase::unknown(vec![why]))),
+            Some(Ok(Ok(()))) => {
                 cluster.reset_clock();
                 Ok(drive(&cluster, &plan, &recorder, context, unix_time()).await)
             }
@@ -111,45 +107,51 @@ impl Target {
         Ok(totals)
     }
 
-    /// Starts the store and tries its adapter. If one of the nemeses destroys data, it also checks
-    /// that the store writes to the directories that the nemesis affects.
+    /// Starts the store and tries its adapter. If one of the nemeses destroys data, it also proves
+    /// that the data is in the directories that the nemesis affects. The inner error says why that
+    /// proof could not run.
     async fn start(
         &self,
         spec: &CampaignSpec,
         nemeses: &[&Nemesis],
         cluster: &TargetCluster,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Result<(), String>> {
         let name = &self.file.name;
         let started = cluster.start().await;
         started.map_err(|why| BadArguments(format!("{name} did not start: {why:#}")))?;
 
-        let trial = async || -> anyhow::Result<()> {
-            let tried =
-                cluster.try_adapter(spec.workload, spec.args.concurrency, spec.args.timeout).await;
-            let Err(why) = tried else { return Ok(()) };
+        let timeout = spec.args.timeout;
+        let trial = || cluster.try_adapter(spec.workload, spec.args.concurrency, timeout);
+        trial().await.map_err(|why| {
             let allowed = format!("an adapter that works on the healthy cluster: {why:#}");
-            bail!(BadArguments::field("--target", self.path.display(), allowed))
-        };
-        let mut destructive = nemeses.to_vec();
-        destructive.retain(|nemesis| [Nemesis::WIPE, Nemesis::POWER].contains(nemesis));
-        if destructive.is_empty() {
-            return trial().await;
-        }
+            BadArguments::field("--target", self.path.display(), allowed)
+        })?;
 
-        let nodes = cluster.nodes_without_new_data(trial, NEW_DATA_WITHIN).await?;
-        if nodes.is_empty() {
-            return Ok(());
+        let destructive = [Nemesis::WIPE, Nemesis::POWER].into_iter();
+        let faults: Vec<_> =
+            destructive.filter(|it| nemeses.contains(it)).map(|it| it.name).collect();
+        if faults.is_empty() {
+            return Ok(Ok(()));
         }
-        let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
-        let faults: Vec<_> = destructive.iter().map(|nemesis| nemesis.name).collect();
-        bail!(BadArguments(format!(
-            "{faults} would not affect the data of {name}: after {NEW_DATA_WITHIN:?} of writes, no \
-             file in $NODE_DIR has new data on {nodes}. Either {name} stores its data elsewhere, \
-             so point it at $NODE_DIR; or it writes there late or never, so that kill already \
-             loses those writes, and you can run without {faults}",
-            faults = faults.join(" and "),
-            nodes = nodes.join(", "),
-        )))
+        let faults = listed(&faults, "and");
+        say(&format!("checking that {name} keeps its data in $NODE_DIR"));
+        let unproven = |why: anyhow::Error| {
+            format!("cannot prove that {faults} would affect the data of {name}: {why:#}")
+        };
+        let nodes = match cluster.nodes_with_data_elsewhere(spec.workload, timeout).await {
+            Ok(nodes) => nodes,
+            Err(why) => return Ok(Err(unproven(why))),
+        };
+        if !nodes.is_empty() {
+            let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+            bail!(BadArguments(format!(
+                "{faults} would not affect the data of {name}: after $NODE_DIR was emptied on all \
+                 nodes, {} still returned a key; make {name} keep its data there",
+                listed(&nodes, "and"),
+            )));
+        }
+        // The new cluster must work too, or the absence of the key would prove nothing.
+        Ok(trial().await.map_err(unproven))
     }
 }
 
