@@ -4,13 +4,18 @@
 use std::time::{Duration, Instant};
 
 use cartwheel_campaign::fault::{NodeNumber, ZoneNumber};
-use cartwheel_client::{Client, NodeReport};
+use cartwheel_client::{
+    Client, NodeId, NodeReport,
+    members::{Command, NewChange},
+};
+use cartwheel_protocol::bucket::{Bucket, BucketName, Kind};
 use serde_json::{Value, json};
 
 use crate::{
     cluster::{TestCluster, run},
     command::cartwheel,
     refusals::{Row, check, json},
+    running::Running,
 };
 
 /// Timeout of whatever a test waits for.
@@ -260,6 +265,65 @@ fn parallel_leaves_never_go_below_n_unnoticed() {
         let members = json(&node, &["ring"])["members"].as_array().expect("members").len();
         assert!(members >= 3 || exits(2) > 0, "{results:?}");
         assert_eq!(status["warning"].is_string(), members < 3, "{status}");
+        cluster.nodes.stop().await;
+    });
+}
+
+#[test]
+fn command_withdraws_its_change_if_that_is_refused_after_it_was_staged() {
+    run(async {
+        let cluster = TestCluster::start(4).await;
+        let node = cluster.nodes.addresses()[0].to_string();
+        let client = Client::connect([&node]).await.expect("a response");
+        let members = client.members(MAX_WAIT).await.expect("a response");
+        let id = |name| NodeId(members.node(name).expect("a member").node);
+        let stage = async |id, command| {
+            let change = NewChange { id, skips_disk_check: true, ..NewChange::of(command) };
+            let staged = client.stage(vec![change], false, MAX_WAIT).await.expect("a response");
+            staged.expect("the change is valid");
+        };
+        let list = || json(&node, &["member", "list"]);
+
+        // All later changes stay staged, because this one waits for a dead node.
+        cluster.kill(3).await;
+        stage(1, Command::Weight(id("n4"), 5)).await;
+        until("the change is under way", list, |list| list["view"]["under_way"][0].is_string())
+            .await;
+
+        let dir = tempfile::tempdir().expect("a directory");
+        let start = |line: &str| {
+            let line = format!("{line} --node {node}");
+            let command = Running::start(&line.split(' ').collect::<Vec<_>>(), dir.path());
+            command.until("staged: ");
+            command
+        };
+        let owners = ["member leave n3", "bucket create lists"].map(start);
+        let duplicate = start("bucket create same");
+        drop(start("bucket create wishes"));
+        let follower = start("bucket create wishes");
+
+        // Lower ids are tried first, so these changes displace those of the commands.
+        let create = |name, kind| {
+            Command::BucketCreate(Bucket::new(BucketName::new(name).expect("a name"), kind, 3))
+        };
+        stage(2, create("same", Kind::Register)).await;
+        stage(3, create("lists", Kind::Cart)).await;
+        stage(4, create("wishes", Kind::Cart)).await;
+        stage(5, Command::Leave(id("n2"))).await;
+        for owner in &owners {
+            owner.until("withdrawing this change");
+        }
+        assert_eq!(follower.finish().1, Some(2), "it leaves another command's change staged");
+
+        cluster.restart(3).await;
+        assert_eq!(owners.map(|owner| owner.finish().1), [Some(1); 2]);
+        assert_eq!(duplicate.finish().1, Some(0), "an equal change has the same effect");
+        until("only the followed change stays staged", list, |list| {
+            matches!(&list["staged"].as_array().expect("changes")[..],
+                [change] if change.to_string().contains("wishes"))
+        })
+        .await;
+        assert_eq!(ring_field(&node, "n3", "weight"), 1);
         cluster.nodes.stop().await;
     });
 }

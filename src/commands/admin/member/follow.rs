@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use cartwheel_client::{
     Client, Progress,
-    members::{Command, Members, NewChange, StagedChange},
+    members::{Command, Disposition, Members, NewChange, StagedChange, StagedSeen},
 };
 use cartwheel_protocol::id::NodeId;
 use serde_json::json;
@@ -19,6 +19,15 @@ use crate::{
 const POLL_EVERY: Duration = Duration::from_millis(100);
 /// How long gossip may take to bring a staged change to the node that is polled.
 const UNKNOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How the wait for a command's changes has ended.
+#[must_use]
+pub(super) enum Awaited {
+    /// A layout with all of them is active.
+    Applied,
+    /// Another change has made this one invalid. It stays staged until it is withdrawn (rule L0).
+    Refused(StagedSeen),
+}
 
 /// Waits for the changes of one command, for at most `--wait` in total.
 pub(super) struct Follower<'a> {
@@ -50,11 +59,17 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Waits until a layout with `change` is active.
-    pub(super) async fn await_layout(&mut self, change: &NewChange) -> Result<(), Failure> {
+    /// Waits until a layout with all `changes` is active, or one of them is refused.
+    pub(super) async fn await_layout(&mut self, changes: &[NewChange]) -> Result<Awaited, Failure> {
         let mut last_known = Instant::now();
-        loop {
+        let mut pending = changes;
+        while let [change, rest @ ..] = pending {
             let members = self.poll().await?;
+            // The first change may depend on a later one, as when two dead members are removed.
+            if let Some(refused) = find_refused(&members, pending) {
+                return Ok(Awaited::Refused(refused.clone()));
+            }
+
             self.before.check_withdrawal(&change.change, &members)?;
             let mut progress = members.progress(change);
             if progress == Progress::Unknown {
@@ -66,7 +81,10 @@ impl<'a> Follower<'a> {
             }
 
             match progress {
-                Progress::Done { .. } | Progress::Draining => return Ok(()),
+                Progress::Done { .. } | Progress::Draining => {
+                    pending = rest;
+                    continue;
+                }
                 Progress::GivenUp { .. } => return Err(Failure::new(Exit::Failed, progress)),
                 Progress::Unknown if last_known.elapsed() >= UNKNOWN_TIMEOUT => {
                     let why = "the change is neither staged nor part of the layout; the node that \
@@ -80,6 +98,7 @@ impl<'a> Follower<'a> {
             }
             self.check_majority(&members).await?;
         }
+        Ok(Awaited::Applied)
     }
 
     /// Returns the progress of a change whose id the node does not know. Another change may have
@@ -188,6 +207,18 @@ impl<'a> Follower<'a> {
         let pending = "the change stays pending, and continues if a majority returns";
         Err(Failure::new(Exit::Unknown, format!("{why}; {pending}")))
     }
+}
+
+/// Returns the first of `changes` that is refused, unless an equal change is about to do its work.
+fn find_refused<'a>(members: &'a Members, changes: &[NewChange]) -> Option<&'a StagedSeen> {
+    let is_next = |text: &str| {
+        members.staged.iter().any(|it| it.text == text && it.disposition == Disposition::Next)
+    };
+    members.staged.iter().find(|staged| {
+        staged.disposition == Disposition::Refused
+            && changes.iter().any(|change| change.id == staged.id)
+            && !is_next(&staged.text)
+    })
 }
 
 /// Returns the advice to repeat a command with ids, since a new node may have taken a name by then.

@@ -2,7 +2,7 @@
 //!
 //! Each command prints the plan of a change (which partitions move, and what is lost), stages it if
 //! flags confirm every loss, and polls until it has been applied. A command that is repeated
-//! follows the change that is under way.
+//! follows the change that is under way. One whose change is refused after all withdraws it.
 
 mod buckets;
 mod follow;
@@ -34,7 +34,7 @@ use crate::{
     exit::{Exit, Failure},
     output,
 };
-use follow::Follower;
+use follow::{Awaited, Follower};
 use loss::{ACCEPT_LOSS, FORCE, Loss, removes_member, unconfirmed};
 use show::show_plan;
 pub(crate) use show::{members_json, print_nodes};
@@ -405,8 +405,18 @@ async fn apply(
     if missing.is_empty() {
         follower.show("the layout already has this change");
     }
-    for change in &missing {
-        follower.await_layout(change).await?;
+    if let Awaited::Refused(refused) = follower.await_layout(&missing).await? {
+        let why = format!("{}: {}", refused.text, refused.why);
+        let own = own_ids(state, &missing);
+        if own.contains(&refused.id) {
+            return Err(withdraw(client, state, &own, flags, &why).await);
+        }
+        let advice = format!(
+            "it was staged before this command, and may still take effect unless you run \
+             `cartwheel member withdraw {:032x}`",
+            refused.id
+        );
+        return Err(Failure::new(Exit::Unknown, format!("{why}; {advice}")));
     }
     for command in changes.iter().filter_map(StagedChange::command) {
         follower.await_handoff(command).await?;
@@ -461,31 +471,33 @@ async fn plan_and_stage(
         let staged = stage(client, changes, false, within).await?.map_err(refusal)?;
 
         // Another command may have taken a member out since the dry run.
+        let own = own_ids(state, changes);
         if removes_member(&commands)
+            && !own.is_empty()
             && !are_done(changes, &staged)
             && let Some(lost) = unconfirmed(&Loss::of_plan(&commands, &staged), confirmations)
         {
-            return withdraw_own(client, state, changes, flags, &lost).await;
+            return Err(withdraw(client, state, &own, flags, &lost).await);
         }
     }
     Ok(())
 }
 
-/// Withdraws those of the staged `changes` that this command has created, because they would give
-/// up what `lost` describes. Fails unless it has created none, and only follows earlier changes.
-async fn withdraw_own(
+/// Returns the ids of the `changes` that this command has created, and does not merely follow.
+fn own_ids(state: &State, changes: &[NewChange]) -> Vec<u128> {
+    let own = changes.iter().filter(|new| state.pending_id(&new.change).is_none());
+    own.map(|new| new.id).collect()
+}
+
+/// Withdraws this command's `own` changes, to which another change has caused `problem`. Returns
+/// the failure that ends the command.
+async fn withdraw(
     client: &Client,
     state: &State,
-    changes: &[NewChange],
+    own: &[u128],
     flags: &ChangeFlags,
-    lost: &str,
-) -> Result<(), Failure> {
-    let own = changes.iter().filter(|new| state.pending_id(&new.change).is_none());
-    let own: Vec<u128> = own.map(|new| new.id).collect();
-    if own.is_empty() {
-        return Ok(());
-    }
-
+    problem: &str,
+) -> Failure {
     let withdrawal = |id: &u128| NewChange {
         skips_disk_check: true,
         ..NewChange::new(StagedChange::Withdraw(*id))
@@ -495,20 +507,20 @@ async fn withdraw_own(
         stage(client, &withdrawals, false, flags.target.timeout).await?.map_err(refusal)?;
         let mut follower = Follower::new(client, state, &[], flags);
         follower.show("withdrawing this change, because another was made at the same time");
-        for withdrawal in &withdrawals {
-            follower.await_layout(withdrawal).await?;
+        match follower.await_layout(&withdrawals).await? {
+            Awaited::Applied => Ok(()),
+            Awaited::Refused(refused) => Err(Failure::new(Exit::Failed, refused.why)),
         }
-        Ok::<_, Failure>(())
     };
 
-    let cause = format!("it coincided with another change; {lost}");
+    let cause = format!("it coincided with another change; {problem}");
     let Err(why) = withdrawn.await else {
-        return Err(Failure::new(Exit::Failed, format!("the change was withdrawn: {cause}")));
+        return Failure::new(Exit::Failed, format!("the change was withdrawn: {cause}"));
     };
     output::warning(format_args!("the withdrawal came too late, or is not confirmed: {why}"));
     let ids: Vec<String> = own.iter().map(|id| format!("{id:032x}")).collect();
     let advice = format!("check `cartwheel member list` for {}", ids.join(", "));
-    Err(Failure::new(Exit::Unknown, format!("the change may take effect, but {cause}; {advice}")))
+    Failure::new(Exit::Unknown, format!("the change may take effect, but {cause}; {advice}"))
 }
 
 /// Stages the changes unless this is a dry run, and returns the node's answer.
