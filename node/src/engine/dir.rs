@@ -12,6 +12,7 @@ use std::{
 
 use super::{
     DiskSpace, EngineError, Options,
+    anchor::Anchor,
     ledger::{self, Ledger},
 };
 use crate::system::{durable, lock::wait_for_lock};
@@ -35,7 +36,7 @@ pub(crate) fn unfinished_dir(path: &Path) -> PathBuf {
 pub(super) fn create_if_absent(
     path: &Path,
     options: &Options,
-    create: impl FnOnce(&Path) -> Result<(), EngineError>,
+    create: impl FnOnce(&Anchor) -> Result<(), EngineError>,
 ) -> Result<bool, EngineError> {
     if !options.may_create || !is_absent_or_empty(path)? {
         return Ok(false);
@@ -46,7 +47,8 @@ pub(super) fn create_if_absent(
     }
     let parent = durable::parent(path);
     durable::create_dir(parent)?;
-    create(&temporary)?;
+    fs::create_dir(&temporary)?;
+    create(&Anchor::open(&temporary)?)?;
     Ledger::create(&temporary)?;
     sync_all_below(&temporary)?;
     fs::rename(&temporary, path)?;
@@ -58,15 +60,16 @@ pub(super) fn create_if_absent(
 /// files, by `rewrite_files`, and then the ledger and the directory. The engine must not be open
 /// yet, because its recovery writes. Its file `lock` is locked meanwhile.
 pub(super) fn rewrite(
-    path: &Path,
+    dir: &Anchor,
     lock: &str,
     rewrite_files: impl FnOnce() -> io::Result<()>,
 ) -> Result<(), EngineError> {
-    let unsynced = EngineError::unsynced(path);
+    let Anchor { name, path, .. } = dir;
+    let unsynced = EngineError::unsynced(name);
     let lock = File::options().write(true).open(path.join(lock)).map_err(&unsynced)?;
     match wait_for_lock(&lock, LOCK_WAIT) {
         Ok(()) => {}
-        Err(TryLockError::WouldBlock) => return Err(EngineError::InUse { path: path.to_owned() }),
+        Err(TryLockError::WouldBlock) => return Err(EngineError::InUse { path: name.clone() }),
         Err(TryLockError::Error(error)) => return Err(unsynced(error)),
     }
 

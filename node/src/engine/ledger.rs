@@ -14,7 +14,7 @@
 
 use std::{fs::File, io, os::unix::fs::FileExt, path::Path};
 
-use super::{EngineError, checksum};
+use super::{EngineError, anchor::Anchor, checksum};
 use crate::system::rewrite;
 
 /// Name of the file in the engine's directory.
@@ -35,15 +35,15 @@ impl Ledger {
 
     /// Opens the ledger, and refuses the store if the ledger is missing, corrupt, or ahead of
     /// `commits`, the last commit in the log.
-    pub(super) fn open_verified(path: &Path, commits: u64) -> Result<Self, EngineError> {
-        let cannot_open = |reason| EngineError::CannotOpen { path: path.to_owned(), reason };
+    pub(super) fn open_verified(dir: &Anchor, commits: u64) -> Result<Self, EngineError> {
+        let cannot_open = |reason| EngineError::CannotOpen { path: dir.name.clone(), reason };
         let unknown = |is: &str| {
             cannot_open(format!(
                 "the file with the number of durable commits is {is}, so the log cannot be \
                  verified"
             ))
         };
-        let ledger = Self::open(path)?.ok_or_else(|| unknown("missing"))?;
+        let ledger = Self::open(&dir.path)?.ok_or_else(|| unknown("missing"))?;
         let recorded = ledger.recorded()?.ok_or_else(|| unknown("corrupt"))?;
         if commits < recorded {
             return Err(cannot_open(format!(

@@ -12,7 +12,7 @@ use std::{
 
 use cartwheel_node::{
     EngineKind::{self, Fjall, Sled},
-    Store, StoreError,
+    Salvage, Store, StoreError,
     engine::{EngineError, Options},
     format_store, store_id,
 };
@@ -158,6 +158,21 @@ fn sled_is_not_rewritten_after_a_clean_shutdown() {
     disks.inject(Fault::new(0, Errno::EIO, true, ledger));
     drop(start(&data, Sled, &Options::default()).unwrap());
     assert!(start(&data, Sled, &Options::default()).is_err(), "that run did not end cleanly");
+}
+
+#[test]
+fn salvage_does_not_write_to_a_store() {
+    on_each_engine(|disks, kind| {
+        let data = disks.format("disk").join(DATA);
+        drop(start(&data, kind, &Options::default()).unwrap());
+        let changes: Filter = |_, operation| {
+            !["open", "read", "stat"].iter().any(|reading| operation.starts_with(reading))
+        };
+        disks.inject(Fault::new(0, Errno::EROFS, true, changes));
+        let copy = tempfile::tempdir().unwrap();
+        Salvage::open_snapshot(&data, &copy.path().join("copy")).unwrap();
+        assert_eq!(disks.remove_fault(), None);
+    });
 }
 
 #[test]

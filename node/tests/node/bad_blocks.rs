@@ -150,7 +150,11 @@ fn scrub_does_not_mark_another_store_at_its_path() {
     fs::rename(&data, hidden).and_then(|()| fs::rename(other, &data)).expect("they are swapped");
 
     let scrubbed = scrub(&*engine);
-    assert!(matches!(scrubbed, Err(EngineError::Vanished(_))), "{scrubbed:?}");
+    if cfg!(target_os = "linux") {
+        scrubbed.expect("the engine still reads its own tables");
+    } else {
+        assert!(matches!(scrubbed, Err(EngineError::Vanished(_))), "{scrubbed:?}");
+    }
     assert!(!data.join("fjall/damaged").exists());
 }
 

@@ -13,9 +13,9 @@ use fjall::{AbstractTree, Database, Keyspace};
 use parking_lot::Mutex;
 
 use super::{
-    NEEDED_FILES, compactor,
+    NEEDED_FILES,
     journal::{journal_id, journals},
-    version_file::KEYSPACES,
+    version_file::{KEYSPACES, RECORDS_KEYSPACE},
 };
 use crate::engine::{
     EngineError, dir, ledger,
@@ -54,7 +54,7 @@ impl OpenFiles {
         // fjall may replace these files during a check, but a loss is permanent.
         let check = || self.check_journals(db).and_then(|()| self.check_metadata());
         check().or_else(|_| check())?;
-        check_tables(records)
+        check_tables(&self.store.path, records)
     }
 
     /// Checks the lists of tables, and fjall's own keyspace.
@@ -102,10 +102,15 @@ impl OpenFiles {
     }
 }
 
-fn check_tables(records: &Keyspace) -> Result<(), EngineError> {
+/// Returns the directory of the tables with a store's records.
+pub(super) fn tables(store: &Path) -> PathBuf {
+    store.join(RECORDS_KEYSPACE).join("tables")
+}
+
+fn check_tables(store: &Path, records: &Keyspace) -> Result<(), EngineError> {
     // A compaction deletes no table of a version that is still referenced.
     let version = records.tree.current_version();
-    let tables = compactor::tables(records);
+    let tables = tables(store);
     let found: HashSet<_> = entries(&tables)?.iter().map(|it| number(&it.file_name())).collect();
     match version.iter_tables().find(|table| !found.contains(&Some(table.id()))) {
         Some(table) => Err(EngineError::Missing(tables.join(table.id().to_string()))),

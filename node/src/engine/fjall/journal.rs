@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::number_of;
 use crate::{
-    engine::{EngineError, chunks, ledger::Ledger},
+    engine::{EngineError, anchor::Anchor, chunks, ledger::Ledger},
     system::rewrite,
 };
 
@@ -78,12 +78,12 @@ pub(super) fn journal_id(path: &Path) -> Option<u64> {
 /// Refuses a store in which a durable batch follows corrupt bytes. It runs before fjall opens the
 /// store, so that the batches after the corruption are kept for a salvage. Returns the tail of each
 /// journal.
-pub(super) fn verify(store: &Path) -> Result<Vec<Tail>, EngineError> {
-    let recorded = Ledger::recorded_in(store)?;
+pub(super) fn verify(store: &Anchor) -> Result<Vec<Tail>, EngineError> {
+    let recorded = Ledger::recorded_in(&store.path)?;
     // A store without a readable ledger is refused in any case.
     let durable = recorded.unwrap_or(u64::MAX);
     let mut tails = Vec::new();
-    for journal in journals(store)? {
+    for journal in journals(&store.path)? {
         let bytes = read_used_part(&journal)?;
         let mut end = 0;
         let mut recorded_end = 0;
@@ -91,7 +91,7 @@ pub(super) fn verify(store: &Path) -> Result<Vec<Tail>, EngineError> {
             if batch.bytes.start > end && batch.number <= durable {
                 let name = journal.file_name().unwrap_or_default().display();
                 let reason = format!("the journal {name} is corrupt at byte {end}");
-                return Err(EngineError::CannotOpen { path: store.to_owned(), reason });
+                return Err(EngineError::CannotOpen { path: store.name.clone(), reason });
             }
             end = batch.bytes.end;
             if recorded.is_some_and(|recorded| batch.number <= recorded) {

@@ -13,20 +13,22 @@ use std::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    engine::EngineError,
+    engine::{EngineError, anchor::Anchor},
     system::{durable, rewrite},
 };
 
 /// The directories of fjall's own keyspace and of the records.
-pub(super) const KEYSPACES: [&str; 2] = ["keyspaces/0", "keyspaces/1"];
+pub(super) const KEYSPACES: [&str; 2] = ["keyspaces/0", RECORDS_KEYSPACE];
+/// The directory of the only keyspace that changes after a store is created.
+pub(super) const RECORDS_KEYSPACE: &str = "keyspaces/1";
 const CURRENT: &str = "current";
 /// Offset of the checksum in [`CURRENT`].
 const CHECKSUM_AT: usize = size_of::<u64>();
 
 /// Refuses a store with a version file that is missing or corrupt.
-pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
+pub(super) fn verify(store: &Anchor) -> Result<(), EngineError> {
     for keyspace in KEYSPACES {
-        let dir = store.join(keyspace);
+        let dir = store.path.join(keyspace);
         let current = fs::read(dir.join(CURRENT))?;
         let problem = match checksum(&dir, &current)? {
             Some(actual) if current[CHECKSUM_AT..].starts_with(&actual) => continue,
@@ -34,25 +36,22 @@ pub(super) fn verify(store: &Path) -> Result<(), EngineError> {
             None => "is missing",
         };
         let reason = format!("the version file of {keyspace} {problem}");
-        return Err(EngineError::CannotOpen { path: store.to_owned(), reason });
+        return Err(EngineError::CannotOpen { path: store.name.clone(), reason });
     }
     Ok(())
 }
 
-/// Rewrites the lists of tables, and fsyncs their directories. Recovery deletes whatever the
+/// Rewrites the records' list of tables, and fsyncs its directory. Recovery deletes whatever the
 /// current list has replaced, so a power loss must not bring back the previous one.
 ///
 /// The tables need no rewrite: fjall lists one only after its fsync and its directory's succeeded.
 pub(super) fn rewrite(store: &Path) -> io::Result<()> {
-    for keyspace in KEYSPACES {
-        let dir = store.join(keyspace);
-        let current = dir.join(CURRENT);
-        let list = named_by(&dir, &fs::read(&current)?).ok_or(io::ErrorKind::InvalidData)?;
-        rewrite::whole(&list)?;
-        rewrite::whole(&current)?;
-        durable::sync_dir(&dir)?;
-    }
-    Ok(())
+    let dir = store.join(RECORDS_KEYSPACE);
+    let current = dir.join(CURRENT);
+    let list = named_by(&dir, &fs::read(&current)?).ok_or(io::ErrorKind::InvalidData)?;
+    rewrite::whole(&list)?;
+    rewrite::whole(&current)?;
+    durable::sync_dir(&dir)
 }
 
 /// Returns whether the version with this number is known to be the keyspace's current one on disk.

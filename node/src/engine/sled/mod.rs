@@ -15,7 +15,7 @@ mod open;
 
 use std::{
     fs::File,
-    path::{Path, PathBuf},
+    path::Path,
     sync::atomic::{AtomicU64, Ordering},
 };
 
@@ -25,6 +25,7 @@ pub(super) use self::open::foreign_entries;
 use self::open::{CONFIGURATION_FILE, LOG_FILE, SEGMENT_BYTES};
 use super::{
     Batch, DiskSpace, Engine, EngineError, Entry, Options,
+    anchor::Anchor,
     chunks::Tags,
     dir,
     ledger::{self, Ledger},
@@ -41,7 +42,6 @@ pub struct SledEngine {
     db: sled::Db,
     /// Log file of sled, opened a second time to sync it.
     log: File,
-    path: PathBuf,
     /// The directory, and the files that receive commits.
     files: Vec<Pinned>,
     fdatasync: bool,
@@ -49,6 +49,8 @@ pub struct SledEngine {
     commits: AtomicU64,
     ledger: Ledger,
     values: Values,
+    /// The last field, so that it is dropped after the database.
+    dir: Anchor,
 }
 
 impl SledEngine {
@@ -66,20 +68,20 @@ impl SledEngine {
     /// # Errors
     /// See [`SledEngine::open`].
     pub fn open_with(path: &Path, options: &Options) -> Result<Self, EngineError> {
-        let db = open::open(path, options)?;
-        let log = File::open(path.join(LOG_FILE))?;
+        let (dir, db) = open::open(path, options)?;
+        let log = File::open(dir.path.join(LOG_FILE))?;
         let commits = last_commit(&db)?;
-        let ledger = Ledger::open_verified(path, commits)?;
+        let ledger = Ledger::open_verified(&dir, commits)?;
         let files = ["", LOG_FILE, ledger::FILE].map(|name| path.join(name));
         let engine = Self {
             db,
             log,
-            path: path.to_owned(),
             files: files.into_iter().map(Pinned::new).collect::<Result<_, _>>()?,
             fdatasync: options.fdatasync,
             commits: AtomicU64::new(commits),
             ledger,
             values: Values::new(options),
+            dir,
         };
         Values::recover(&engine)?;
         Ok(engine)
@@ -105,7 +107,7 @@ impl Engine for SledEngine {
         until: Option<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError> {
-        dir::read_or_mark(&self.path, || self.values.scan(self, from, until, limit))
+        dir::read_or_mark(&self.dir.path, || self.values.scan(self, from, until, limit))
     }
 
     fn commit(&self, batch: Batch) -> Result<(), EngineError> {
@@ -116,8 +118,8 @@ impl Engine for SledEngine {
         for file in &self.files {
             file.check()?;
         }
-        check_exists(&self.path.join(CONFIGURATION_FILE))?;
-        dir::check_mark(&self.path)
+        check_exists(&self.dir.name.join(CONFIGURATION_FILE))?;
+        dir::check_mark(&self.dir.name)
     }
 
     fn size_bytes(&self) -> Result<u64, EngineError> {
@@ -125,7 +127,7 @@ impl Engine for SledEngine {
     }
 
     fn space(&self) -> Result<DiskSpace, EngineError> {
-        Ok(dir::space(&self.path)?)
+        Ok(dir::space(&self.dir.path)?)
     }
 
     /// One segment, to which sled moves the live pages of a fragmented one. sled has no call that
@@ -139,7 +141,7 @@ impl Tree for SledEngine {
     const TAGS: Tags = Tags { chunks: 1, inline: &[0], chunked: &[1] };
 
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        dir::read_or_mark(&self.path, || Ok(self.db.get(key)?.map(Bytes::from_owner)))
+        dir::read_or_mark(&self.dir.path, || Ok(self.db.get(key)?.map(Bytes::from_owner)))
     }
 
     fn range(

@@ -15,6 +15,7 @@ use std::{
 use crate::{
     engine::{
         EngineError, Options,
+        anchor::Anchor,
         dir::{self, LOCK_WAIT},
     },
     system::{lock::LOCK_RETRY, rewrite},
@@ -34,7 +35,7 @@ const UNFINISHED_SUFFIX: &str = ".generating";
 /// Opens the store in `path`, and creates it if `path` is absent or an empty directory.
 ///
 /// On return, all data in the store is durable, including unsynced writes of a killed process.
-pub(super) fn open(path: &Path, options: &Options) -> Result<sled::Db, EngineError> {
+pub(super) fn open(path: &Path, options: &Options) -> Result<(Anchor, sled::Db), EngineError> {
     // sled uses memory beyond its cache. Leave headroom, or large objects exceed the budget.
     let cache_bytes = options.cache_bytes / 9 * 5;
     let is_new = dir::create_if_absent(path, options, |temporary| {
@@ -43,22 +44,25 @@ pub(super) fn open(path: &Path, options: &Options) -> Result<sled::Db, EngineErr
     })?;
     dir::refuse_foreign(foreign_entries(path)?)?;
     dir::check_files(path, &[CONFIGURATION_FILE, LOG_FILE])?;
+
+    let anchor = Anchor::open(path)?;
+    let store = &anchor.path;
     if options.rewrites && !is_new {
         // sled reuses the segments of its log, so its last writes may be anywhere.
-        dir::rewrite(path, LOG_FILE, || rewrite::whole(&path.join(LOG_FILE)))?;
+        dir::rewrite(&anchor, LOG_FILE, || rewrite::whole(&store.join(LOG_FILE)))?;
     }
-    read_segment_headers(path)?;
-    remove_snapshots(path, |name| name.ends_with(UNFINISHED_SUFFIX))?;
-    let db = match open_unlocked(path, cache_bytes)? {
+    read_segment_headers(store)?;
+    remove_snapshots(store, |name| name.ends_with(UNFINISHED_SUFFIX))?;
+    let db = match open_unlocked(&anchor, cache_bytes)? {
         Ok(db) => db,
         Err(sled::Error::Corruption { .. }) => {
-            remove_snapshots(path, |_| true)?;
-            open_unlocked(path, cache_bytes)?.map_err(|error| cannot_open(path, error))?
+            remove_snapshots(store, |_| true)?;
+            open_unlocked(&anchor, cache_bytes)?.map_err(|error| cannot_open(path, error))?
         }
         Err(error) => return Err(cannot_open(path, error)),
     };
-    dir::sync_all_below(path)?;
-    Ok(db)
+    dir::sync_all_below(store)?;
+    Ok((anchor, db))
 }
 
 /// Reads the start of each segment of the log. If sled fails to read it, it silently discards the
@@ -87,12 +91,12 @@ pub(in crate::engine) fn foreign_entries(store: &Path) -> io::Result<Vec<PathBuf
 
 /// Opens sled, retrying for up to [`LOCK_WAIT`] while the store is locked.
 fn open_unlocked(
-    path: &Path,
+    dir: &Anchor,
     cache_bytes: u64,
 ) -> Result<Result<sled::Db, sled::Error>, EngineError> {
     let began = Instant::now();
     loop {
-        let result = open_caught(path, cache_bytes)?;
+        let result = open_caught(dir, cache_bytes)?;
         if !result.as_ref().is_err_and(is_locked) || began.elapsed() > LOCK_WAIT {
             return Ok(result);
         }
@@ -102,15 +106,15 @@ fn open_unlocked(
 
 /// Opens sled, and turns its panics into errors.
 fn open_caught(
-    path: &Path,
+    dir: &Anchor,
     cache_bytes: u64,
 ) -> Result<Result<sled::Db, sled::Error>, EngineError> {
     let config = sled::Config::new()
-        .path(path)
+        .path(&dir.path)
         .cache_capacity(cache_bytes)
         .segment_size(SEGMENT_BYTES)
         .flush_every_ms(None);
-    dir::catch_panic(path, || config.open())
+    dir::catch_panic(&dir.name, || config.open())
 }
 
 fn cannot_open(path: &Path, error: sled::Error) -> EngineError {
