@@ -95,7 +95,7 @@ mutants! {
     ConditionFailsUndecided = "condition-fails-undecided" of "A2",
     /// A condition fails without a round although a higher promise is open.
     ConditionIgnoresPromise = "condition-ignores-promise" of "A2",
-    /// A condition fails without a round although the operation has sent a value.
+    /// A condition fails without a round although the value may be the operation's own.
     ConditionIgnoresProposal = "condition-ignores-proposal" of "A2",
     /// A read returns the highest accepted value, decided or not.
     ReadUndecided = "read-undecided" of "A2",

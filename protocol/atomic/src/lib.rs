@@ -37,7 +37,8 @@
 //! A proposer that loses its round in step 5 cannot tell whether the winner built on its value. The
 //! record therefore lists the ballots of its latest [`KEPT_WRITES`] writes. In its next round the
 //! proposer either finds its write there, or knows that it was not applied, or, if the list no
-//! longer reaches back far enough, reports an unknown outcome (A4).
+//! longer reaches back far enough, reports an unknown outcome (A4). It needs no further round if
+//! its write is listed in a value that is marked as decided.
 //!
 //! # Caveats
 //!

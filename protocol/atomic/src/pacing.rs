@@ -26,6 +26,9 @@ const WAIT_REQUESTS: f64 = 2.0;
 /// after a failed condition, so one that polls a lock would otherwise starve all others.
 const MAX_AWAITED_VALUES: u8 = 3;
 
+/// The longest time for which a failing condition yields to promises that may have been abandoned.
+const MAX_YIELD: Duration = Duration::from_secs(2);
+
 /// The pauses of one operation, and what it has spent its time on.
 pub(crate) struct Pacing {
     timeout: Duration,
@@ -44,6 +47,8 @@ pub(crate) struct Pacing {
     /// The ballot and version of the latest unmarked value that was waited for.
     awaited_value: Option<(Ballot, u64)>,
     awaited_values: u8,
+    /// The total duration of the waits for open promises, each with the get that follows it.
+    yielded: Duration,
 }
 
 impl Pacing {
@@ -59,6 +64,7 @@ impl Pacing {
             awaited_promise: Ballot::default(),
             awaited_value: None,
             awaited_values: 0,
+            yielded: Duration::ZERO,
         }
     }
 
@@ -91,22 +97,33 @@ impl Pacing {
     /// begin a round now. `left` is the time until the deadline.
     ///
     /// The rival may have died, so each ballot is waited for once while its promise is open, and
-    /// once while its value is unmarked.
+    /// once while its value is unmarked. An operation that `would_abort` waits longer for a
+    /// promise: if it polls a lock, the rival may be a much slower holder that is releasing it.
     pub(crate) fn wait_for(
         &mut self,
         found: &Record,
+        would_abort: bool,
         left: Duration,
         jitter: f64,
     ) -> Option<Duration> {
-        let pause = self.latest.mul_f64(WAIT_REQUESTS * (1.0 + jitter)).min(self.timeout / 4);
+        let mut pause = self.latest.mul_f64(WAIT_REQUESTS * (1.0 + jitter)).min(self.timeout / 4);
 
-        if found.has_open_promise() {
+        if found.has_open_promise() && found.promised <= self.awaited_promise {
+            // The pauses grow, so that a long wait takes few gets.
+            let spare = (left / 4).min(MAX_YIELD).saturating_sub(self.yielded + self.latest);
+            if !would_abort || spare < pause {
+                return None;
+            }
+            pause = (self.yielded / 4).clamp(pause, spare);
+            self.yielded += pause + self.latest;
+        } else if found.has_open_promise() {
             // Otherwise one abandoned promise would lock out all clients with a short timeout.
             let is_affordable = self.has_met_rival || pause + self.latest <= left / 4;
-            if found.promised <= self.awaited_promise || !is_affordable {
+            if !is_affordable {
                 return None;
             }
             self.awaited_promise = found.promised;
+            self.yielded += pause + self.latest;
         } else {
             // Every update leaves its value unmarked, so by itself that is no sign of a rival.
             let version = found.state.current.version;
