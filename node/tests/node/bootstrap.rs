@@ -320,6 +320,61 @@ async fn the_only_seed_joins_its_old_cluster_again_when_it_has_lost_its_disk() {
     assert_eq!(shown.items.len(), 1);
 }
 
+/// No seed has the cluster at first, so the seeds can learn of it only from their caller.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn seeds_follow_a_bootstrap_by_a_node_that_is_no_seed() {
+    let template = Template::new(3, 2);
+    let starting = template.start_all(0..3);
+    template.bootstrap(2, 3).await.expect("all nodes wait");
+    are_members(&all_started(starting).await, 3).await;
+}
+
+/// Starts a cluster whose member n1 is dead. Returns its n2, which keeps dialling n1's address.
+async fn caller_of_a_dead_member(template: &Template) -> Node {
+    let starting = template.start_all(0..2);
+    template.bootstrap(0, 2).await.expect("it waits");
+    let mut nodes = all_started(starting).await;
+    nodes.remove(0).kill().await;
+    nodes.remove(0)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_with_other_seeds_follows_them_and_not_a_caller_that_lists_its_name() {
+    let old = Template::new(2, 2);
+    let caller = caller_of_a_dead_member(&old).await;
+    let mut new = Template::new(2, 0);
+    new.configs[0].listen = old.configs[0].listen;
+    new.configs[0].seed = vec![new.address(0), new.address(1)];
+
+    let mut starting = new.start_all(0..2);
+    let foreign = format!("in cluster {:016x}", caller.status().cluster);
+    new.waits(0, &foreign).await;
+    for word in [&foreign, "--seed", "another address"] {
+        new.refuses(0, 1, word).await;
+    }
+
+    let bootstrapped = new.bootstrap(1, 2).await.expect("nobody dials the second node");
+    assert_eq!(started(starting.remove(0)).await.status().cluster, bootstrapped.cluster.0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_seed_does_not_follow_a_caller_that_lacks_its_name() {
+    let old = Template::new(2, 1);
+    let caller = caller_of_a_dead_member(&old).await;
+    let mut new = Template::new(1, 0);
+    new.configs[0].name = Some("staging".to_owned());
+    new.configs[0].listen = old.configs[0].listen;
+    new.configs[0].seed = vec![new.address(0)];
+
+    let starting = new.start(0);
+    new.waits(0, &format!("in cluster {:016x}", caller.status().cluster)).await;
+    starting.abort();
+    assert!(starting.await.is_err_and(|error| error.is_cancelled()), "it is still waiting");
+
+    new.configs[0].seed.push(old.address(1));
+    assert_eq!(started(new.start(0)).await.status().cluster, caller.status().cluster);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_with_seeds_in_two_clusters_reports_both_and_keeps_waiting() {
     let one = Template::new(1, 0);

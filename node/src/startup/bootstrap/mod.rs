@@ -1,9 +1,10 @@
 //! Bootstrap: a node with a new store joins the cluster that it discovers, and creates a cluster
 //! only when an operator runs `cartwheel init` (rule I4).
 //!
-//! The node discovers clusters through its seeds and through members that connect to it, because
-//! the node that lost its disk may be the cluster's only seed. If it bootstrapped on its own after
-//! such a loss, it would acknowledge writes into a cluster that no other node knows.
+//! The node discovers clusters through its seeds, and through the members that connect to it, its
+//! *callers*, because the node that lost its disk may be the cluster's only seed. If it
+//! bootstrapped on its own after such a loss, it would acknowledge writes into a cluster that no
+//! other node knows. [`Probes::cluster`] decides which cluster it joins.
 //!
 //! A waiting node remembers the nodes that probe it as its *contacts*. The node that `init` asks
 //! probes its seeds, its contacts and theirs, and computes layout 1 from their responses. The
@@ -30,16 +31,20 @@ use cartwheel_rpc::{
     tls::Tls,
 };
 use futures::{FutureExt, future::join_all};
+use tarpc::context;
 use tokio::{sync::mpsc, task::spawn_blocking, time::timeout};
 
 pub(crate) use self::acceptor::BootstrapRequest;
 use self::{
     acceptor::{Acceptor, Event},
     first_layout::{Objection, first_layout},
-    probes::{ProbeResult, Probes, Source, Target},
+    probes::{Listing, ProbeResult, Probes, Source, Target},
 };
 use super::listeners::{Listeners, answer_handshakes};
-use crate::{server::http::Pages, transport::Limits};
+use crate::{
+    server::{disks, http::Pages},
+    transport::Limits,
+};
 
 /// Delay after the first round of probes. It doubles with every round.
 const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(20);
@@ -107,11 +112,11 @@ impl ClusterWait<'_> {
         loop {
             self.callers.retain(|_, called| called.elapsed() < CALLER_TTL);
             let probes = self.probe_all(self.seeds_and_callers(), false).await;
-            if let Some((cluster, mut nodes)) = probes.cluster() {
+            if let Some((cluster, mut nodes)) = probes.cluster(&self.acceptor.me.member) {
                 tracing::info!(%cluster, nodes = nodes.join(" "), "discovered a cluster");
                 nodes.retain(|node| !self.seeds.contains(node));
                 if let Some(request) = request {
-                    self.refuse(request, Objection::NotYet(probes.to_string()));
+                    self.refuse(request, Objection::NotYet(format!("it is joining {cluster}")));
                 }
                 return Discovery { cluster, nodes, bootstrap: None };
             }
@@ -234,7 +239,16 @@ impl ClusterWait<'_> {
         let Limits { connect, handshake, .. } = Limits::default();
         let result = match dial(&target.address, hello, self.tls, connect, handshake).await {
             Ok((_, welcome)) if welcome.node == me.id => ProbeResult::Itself,
-            Ok((_, welcome)) => ProbeResult::Cluster(welcome.cluster),
+            Ok((_, welcome)) if target.source == Source::Caller => {
+                match self.fetch_listing(&target.address, welcome.cluster).await {
+                    Ok(listing) => ProbeResult::Cluster(welcome.cluster, listing),
+                    Err(why) => {
+                        tracing::debug!(%target, why, "cannot fetch the members");
+                        ProbeResult::Cluster(welcome.cluster, Listing::Unlisted)
+                    }
+                }
+            }
+            Ok((_, welcome)) => ProbeResult::Cluster(welcome.cluster, Listing::Unlisted),
             Err(ConnectionError::Handshake(HandshakeError::Refused(Refused::Waiting(node)))) => {
                 if node.member == *me {
                     ProbeResult::Itself
@@ -246,6 +260,16 @@ impl ClusterWait<'_> {
             Err(other) => ProbeResult::Silent(other.to_string()),
         };
         (target, result)
+    }
+
+    /// Asks the member of `cluster` at `address` whether that cluster lists this node.
+    async fn fetch_listing(&self, address: &str, cluster: ClusterId) -> Result<Listing, String> {
+        let me = &self.acceptor.me.member;
+        let (client, _) = disks::connect(address, &me.address, Some(cluster), self.tls).await?;
+        let mut context = context::current();
+        context.deadline = Instant::now() + Limits::default().handshake;
+        let members = client.members(context).await.map_err(|error| error.to_string())?;
+        Ok(Listing::of(me, &members))
     }
 
     fn refuse(&self, request: BootstrapRequest, objection: Objection) {

@@ -5,8 +5,8 @@ use std::{
     fmt,
 };
 
-use cartwheel_protocol::id::ClusterId;
-use cartwheel_rpc::bootstrap::WaitingNode;
+use cartwheel_protocol::{id::ClusterId, ring::Member};
+use cartwheel_rpc::{bootstrap::WaitingNode, members::Members};
 
 /// Maximum number of addresses listed in a status message.
 const MAX_LISTED: usize = 4;
@@ -14,14 +14,38 @@ const MAX_LISTED: usize = 4;
 /// The result of probing one address.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum ProbeResult {
-    /// The node belongs to the given cluster.
-    Cluster(ClusterId),
+    /// The node belongs to the given cluster. Only callers are asked for the [`Listing`].
+    Cluster(ClusterId, Listing),
     /// The node is also waiting for a cluster.
     Waiting(Box<WaitingNode>),
     /// The address is the probing node's own, as happens when all nodes share one seed list.
     Itself,
     /// The probe failed with the given error.
     Silent(String),
+}
+
+/// How a cluster's members include the probing node.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Listing {
+    /// No member is known to have its name or its id.
+    Unlisted,
+    /// A member has its name, so that member may have lost its disk.
+    Name,
+    /// A member has its id, which is random, so the cluster has chosen this very store.
+    Id,
+}
+
+impl Listing {
+    /// Looks for `me` among a cluster's `members`.
+    pub(super) fn of(me: &Member, members: &Members) -> Self {
+        if members.lists(me.id.0) {
+            Self::Id
+        } else if members.rows.iter().any(|row| *row.name == *me.name && members.lists(row.node)) {
+            Self::Name
+        } else {
+            Self::Unlisted
+        }
+    }
 }
 
 /// A probed address and how it was learned.
@@ -58,26 +82,48 @@ impl fmt::Display for Target {
 pub(super) struct Probes(pub(super) Vec<(Target, ProbeResult)>);
 
 impl Probes {
-    /// Returns the cluster id and its nodes' addresses if the probes found exactly one cluster.
-    pub(super) fn cluster(&self) -> Option<(ClusterId, Vec<String>)> {
-        let mut clusters = self.clusters().into_iter();
-        let (cluster, nodes) = clusters.next()?;
-        let nodes = nodes.into_iter().map(str::to_owned).collect();
-        clusters.next().is_none().then_some((cluster, nodes))
+    /// Returns the cluster that `me` joins and its nodes' addresses, if there is exactly one.
+    ///
+    /// The seeds decide if any of them has a cluster. A caller may have dialled an address that has
+    /// passed from its cluster to another, so it counts only if its cluster lists this node's id,
+    /// or lists the name of a node that has no seed to ask (rule I4).
+    pub(super) fn cluster(&self, me: &Member) -> Option<(ClusterId, Vec<String>)> {
+        let has_other_seed = self.0.iter().any(|(target, result)| {
+            let is_me = *result == ProbeResult::Itself || *target.address == *me.address;
+            target.source == Source::Seed && !is_me
+        });
+
+        let mut candidates = self.clusters(|source, _| source == Source::Seed);
+        if candidates.is_empty() {
+            candidates = self.clusters(|_, listing| listing == Listing::Id);
+        }
+        if candidates.is_empty() && !has_other_seed {
+            candidates = self.clusters(|_, listing| listing == Listing::Name);
+        }
+        let (cluster, _) = candidates.pop_first().filter(|_| candidates.is_empty())?;
+
+        let nodes = self.clusters(|_, _| true).remove(&cluster)?;
+        Some((cluster, nodes.into_iter().map(str::to_owned).collect()))
     }
 
     /// Returns the other nodes that wait for a cluster.
     pub(super) fn waiting(&self) -> impl Iterator<Item = &WaitingNode> {
         self.0.iter().filter_map(|(_, result)| match result {
             ProbeResult::Waiting(node) => Some(&**node),
-            ProbeResult::Cluster(_) | ProbeResult::Itself | ProbeResult::Silent(_) => None,
+            ProbeResult::Cluster(..) | ProbeResult::Itself | ProbeResult::Silent(_) => None,
         })
     }
 
-    fn clusters(&self) -> BTreeMap<ClusterId, BTreeSet<&str>> {
+    /// Returns the addresses of each cluster's nodes, among the results that `counts` selects.
+    fn clusters(
+        &self,
+        counts: impl Fn(Source, Listing) -> bool,
+    ) -> BTreeMap<ClusterId, BTreeSet<&str>> {
         let mut clusters: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
         for (target, result) in &self.0 {
-            if let ProbeResult::Cluster(cluster) = result {
+            if let ProbeResult::Cluster(cluster, listing) = result
+                && counts(target.source, *listing)
+            {
                 clusters.entry(*cluster).or_default().insert(&target.address);
             }
         }
@@ -87,11 +133,13 @@ impl Probes {
     /// Returns why bootstrapping is unsafe, or `None` if it is allowed. An unreachable node may
     /// already have a cluster, so it blocks the bootstrap unless `despite_silence` is set.
     pub(super) fn bootstrap_objection(&self, despite_silence: bool) -> Option<String> {
-        if self.clusters().len() > 1 {
-            return Some(self.to_string());
+        if let Some(why) = self.conflict() {
+            return Some(why);
         }
         self.0.iter().find_map(|(target, result)| match result {
-            ProbeResult::Cluster(cluster) => Some(format!("{target} belongs to cluster {cluster}")),
+            ProbeResult::Cluster(cluster, _) => {
+                Some(format!("{target} belongs to cluster {cluster}"))
+            }
             ProbeResult::Waiting(node) if node.is_bootstrapping => {
                 Some(format!("{target} is bootstrapping one"))
             }
@@ -102,24 +150,46 @@ impl Probes {
             ProbeResult::Waiting(_) | ProbeResult::Itself | ProbeResult::Silent(_) => None,
         })
     }
+
+    /// Describes the clusters among which only an operator can choose: several that the seeds
+    /// belong to or, if the seeds have none, those of the callers.
+    fn conflict(&self) -> Option<String> {
+        let describe = |clusters: BTreeMap<ClusterId, BTreeSet<&str>>, verb: &str| {
+            let parts = clusters.iter().map(|(cluster, nodes)| {
+                let nodes: Vec<&str> = nodes.iter().take(MAX_LISTED).copied().collect();
+                format!("{} {verb} {cluster}", nodes.join(" and "))
+            });
+            Vec::from_iter(parts).join(", ")
+        };
+
+        let of_seeds = self.clusters(|source, _| source == Source::Seed);
+        if of_seeds.len() > 1 {
+            return Some(format!(
+                "its seeds belong to different clusters: {}; it will join when they agree",
+                describe(of_seeds, "to")
+            ));
+        }
+        let of_callers = self.clusters(|source, _| source == Source::Caller);
+        if !of_seeds.is_empty() || of_callers.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "no seed has a cluster, but its address is being dialled ({}); to rejoin that cluster, \
+             add one of its members as --seed, and for a new cluster, use another address",
+            describe(of_callers, "in cluster")
+        ))
+    }
 }
 
 /// Explains why the node is still waiting.
 impl fmt::Display for Probes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let clusters = self.clusters();
-        if clusters.len() > 1 {
-            f.write_str("its seeds and peers belong to different clusters:")?;
-            for (number, (cluster, nodes)) in clusters.iter().enumerate() {
-                let comma = if number > 0 { "," } else { "" };
-                let nodes: Vec<&str> = nodes.iter().take(MAX_LISTED).copied().collect();
-                write!(f, "{comma} {} to {cluster}", nodes.join(" and "))?;
-            }
-            return f.write_str("; it will join when they agree");
+        if let Some(why) = self.conflict() {
+            return f.write_str(&why);
         }
         let others = self.0.iter().filter(|(_, result)| *result != ProbeResult::Itself);
         let mut message = others.clone().take(MAX_LISTED).map(|(target, result)| match result {
-            ProbeResult::Cluster(cluster) => format!("{target} belongs to cluster {cluster}"),
+            ProbeResult::Cluster(cluster, _) => format!("{target} belongs to cluster {cluster}"),
             ProbeResult::Waiting(_) => format!("{target} is also waiting"),
             ProbeResult::Silent(why) => format!("{target} is unreachable ({why})"),
             ProbeResult::Itself => String::new(),
@@ -138,6 +208,8 @@ impl fmt::Display for Probes {
 
 #[cfg(test)]
 mod tests {
+    use cartwheel_rpc::members::{MemberStatus, ViewSeen};
+
     use super::*;
     use crate::startup::bootstrap::first_layout;
 
@@ -147,6 +219,28 @@ mod tests {
     fn probes(result: &[ProbeResult]) -> Probes {
         let target = |number| Target { address: format!("n{number}:7400"), source: Source::Seed };
         Probes(result.iter().enumerate().map(|(at, result)| (target(at), result.clone())).collect())
+    }
+
+    fn me() -> Member {
+        first_layout::tests::waiting(9, None).member
+    }
+
+    fn member_of(cluster: ClusterId) -> ProbeResult {
+        ProbeResult::Cluster(cluster, Listing::Unlisted)
+    }
+
+    /// Returns the probes of these seeds, and of one caller from each of these clusters.
+    fn called(seeds: &[ProbeResult], callers: &[(ClusterId, Listing)]) -> Probes {
+        let mut probes = probes(seeds);
+        for (number, (cluster, listing)) in callers.iter().enumerate() {
+            let target = Target { address: format!("c{number}:7400"), source: Source::Caller };
+            probes.0.push((target, ProbeResult::Cluster(*cluster, *listing)));
+        }
+        probes
+    }
+
+    fn joined(seeds: &[ProbeResult], callers: &[(ClusterId, Listing)]) -> Option<ClusterId> {
+        called(seeds, callers).cluster(&me()).map(|(cluster, _)| cluster)
     }
 
     fn waiting() -> ProbeResult {
@@ -163,17 +257,76 @@ mod tests {
     }
 
     #[test]
-    fn cluster_is_joined_only_if_all_probes_agree() {
-        let cluster = |result: &[ProbeResult]| probes(result).cluster();
+    fn cluster_is_joined_only_if_all_seeds_agree() {
+        let cluster = |result: &[ProbeResult]| probes(result).cluster(&me());
         let n1 = vec!["n1:7400".to_owned()];
-        assert_eq!(cluster(&[waiting(), ProbeResult::Cluster(C1), silent()]), Some((C1, n1)));
+        assert_eq!(cluster(&[waiting(), member_of(C1), silent()]), Some((C1, n1)));
         assert_eq!(cluster(&[waiting(), bootstrapping(), silent(), ProbeResult::Itself]), None);
         assert_eq!(cluster(&[]), None);
-        let differ = [ProbeResult::Cluster(C1), waiting(), ProbeResult::Cluster(C2)];
+        let differ = [member_of(C1), waiting(), member_of(C2)];
         assert_eq!(cluster(&differ), None);
         let message = probes(&differ).to_string();
         let named = format!("n0:7400 to {C1}, n2:7400 to {C2}");
         assert!(message.contains("different clusters") && message.contains(&named), "{message}");
+    }
+
+    #[test]
+    fn cluster_of_a_seed_outranks_callers() {
+        for listing in [Listing::Unlisted, Listing::Name, Listing::Id] {
+            let probes = called(&[member_of(C1)], &[(C2, listing), (C1, Listing::Unlisted)]);
+            let nodes = ["c1:7400", "n0:7400"].map(str::to_owned).to_vec();
+            assert_eq!(probes.cluster(&me()), Some((C1, nodes)));
+            assert_eq!(joined(&[member_of(C1), member_of(C2)], &[(C1, listing)]), None);
+        }
+    }
+
+    #[test]
+    fn caller_is_followed_for_a_name_only_without_another_seed() {
+        let namesake = [(C1, Listing::Name)];
+        for seeds in [&[][..], &[ProbeResult::Itself]] {
+            assert_eq!(joined(seeds, &namesake), Some(C1));
+            assert_eq!(joined(seeds, &[(C1, Listing::Unlisted)]), None);
+            assert_eq!(joined(seeds, &[(C1, Listing::Unlisted), (C2, Listing::Name)]), Some(C2));
+            assert_eq!(joined(seeds, &[(C1, Listing::Name), (C2, Listing::Name)]), None);
+        }
+        for other in [waiting(), silent()] {
+            assert_eq!(joined(&[ProbeResult::Itself, other], &namesake), None);
+        }
+
+        // A node may be unable to reach the address that it advertises.
+        let me = Member { address: "n0:7400".into(), ..me() };
+        assert!(called(&[silent()], &namesake).cluster(&me).is_some());
+    }
+
+    #[test]
+    fn caller_whose_cluster_lists_the_id_is_followed_despite_other_seeds() {
+        let callers = [(C1, Listing::Name), (C2, Listing::Id)];
+        assert_eq!(joined(&[waiting(), silent()], &callers), Some(C2));
+        assert_eq!(joined(&[], &callers), Some(C2));
+    }
+
+    #[test]
+    fn only_present_members_count_as_listed() {
+        let listing = |node, name: &str, weight, draining: &[u64]| {
+            let row = MemberStatus { node, name: name.into(), weight, ..MemberStatus::default() };
+            let view = Some(ViewSeen { draining: draining.to_vec(), ..ViewSeen::default() });
+            Listing::of(&me(), &Members { rows: vec![row], view, ..Members::default() })
+        };
+        assert_eq!(listing(9, "n9", Some(1), &[]), Listing::Id);
+        assert_eq!(listing(1, "n9", Some(1), &[]), Listing::Name);
+        assert_eq!(listing(1, "n1", Some(1), &[]), Listing::Unlisted);
+        assert_eq!(listing(1, "n9", None, &[]), Listing::Unlisted);
+        assert_eq!(listing(1, "n9", Some(1), &[1]), Listing::Unlisted);
+    }
+
+    #[test]
+    fn caller_that_is_not_followed_is_named_with_both_ways_out() {
+        let probes = called(&vec![silent(); 9], &[(C1, Listing::Name)]);
+        for message in [probes.to_string(), probes.bootstrap_objection(true).expect("a cluster")] {
+            for part in [&format!("c0:7400 in cluster {C1}"), "--seed", "another address"] {
+                assert!(message.contains(part), "{part} is missing in: {message}");
+            }
+        }
     }
 
     #[test]
@@ -184,7 +337,7 @@ mod tests {
         let silence = against(&[waiting(), silent()]).expect("there may be a cluster");
         assert!(silence.contains("n1:7400") && silence.contains("--despite-silence"), "{silence}");
         assert_eq!(probes(&[waiting(), silent()]).bootstrap_objection(true), None);
-        for result in [ProbeResult::Cluster(C1), bootstrapping()] {
+        for result in [member_of(C1), bootstrapping()] {
             assert!(probes(&[result]).bootstrap_objection(true).is_some());
         }
     }
