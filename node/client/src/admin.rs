@@ -296,8 +296,8 @@ impl Client {
     ///
     /// # Errors
     /// Returns [`Error::Refused`] if the bucket is in another state or the object is invalid, and
-    /// [`Error::Unknown`] if the write was not acknowledged. It is idempotent, so it is safe to
-    /// retry.
+    /// [`Error::Unknown`] if the write was not acknowledged. It is safe to retry only in a closed
+    /// bucket.
     #[doc(hidden)]
     pub async fn restore(
         &self,

@@ -419,8 +419,8 @@ impl Message {
         }
     }
 
-    /// Returns whether the transport may deliver the message twice. Only forwarded register puts
-    /// and deletes must not be duplicated (F1).
+    /// Returns whether the transport may deliver the message twice. Only a forwarded request that
+    /// is not repeatable must not be duplicated (F1).
     pub fn may_be_duplicated(&self) -> bool {
         match &self.body {
             Body::Forward { asked, .. } => asked.operation.is_repeatable(),

@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use cartwheel_protocol::{
-    Config, CopyQuery, Effect, Effects, Input, ReapRun, Replica, Report,
+    Config, CopyQuery, Effect, Effects, Input, ReapRun, Replica, Report, Timer,
     bucket::{BucketName, RestoreId},
     id::{AddId, ClusterId, Incarnation, NodeId, PutId},
-    key::{Partition, RecordKey},
+    key::{Key, Partition, RecordKey},
     object::{Addition, Entry, Object, Value},
     record::Record,
     request::{Operation, Refusal, Request, Response},
@@ -185,6 +185,33 @@ fn a_late_restore_into_an_open_bucket_does_not_revive_a_reaped_addition() {
     cluster.reap(NodeId(1), Some(AddId(5)));
     assert_eq!(run(&mut cluster, restore(AddId(5))), 0);
     assert_eq!(run(&mut cluster, restore(AddId(6))), 3);
+}
+
+/// The owner may have applied the restore, and its value may since have been replaced and reaped.
+#[test]
+fn forwarder_does_not_coordinate_a_restore_in_an_open_bucket() {
+    let first = view(1..=4, 16);
+    let is_foreign = |key: &Key| !first.owns(NodeId(1), first.partitions().of(key), 3);
+    let mut keys = (0..100).map(|number| key("default", format!("k{number}")));
+    let key = keys.find(is_foreign).expect("a key that n1 does not own");
+    let closed = changed(&first, Some(restore_id()));
+    let Operation::Restore { object, .. } = restored(restore_id()) else { unreachable!() };
+
+    // A reap round needs the forwarder's verdict, so that knows by then that the bucket is open.
+    for (at_first, restore) in [(&first, None), (&closed, Some(restore_id()))] {
+        let (mut replica, mut disk) = started(at_first);
+        let request = sloppy(key.clone(), Operation::Restore { restore, object: object.clone() });
+        let effects = step(&mut replica, &mut disk, Input::Request { number: 1, request });
+        step(&mut replica, &mut disk, Input::View(changed(&closed, None)));
+        let timer = effects.into_iter().find_map(|effect| {
+            let Effect::SetTimer { timer: timer @ Timer::Fallback(_), .. } = effect else {
+                return None;
+            };
+            Some(timer)
+        });
+        step(&mut replica, &mut disk, Input::Timeout(timer.expect("it was forwarded")));
+        assert!(disk.is_empty(), "{restore:?}");
+    }
 }
 
 #[test]
