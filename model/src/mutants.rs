@@ -51,6 +51,8 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::ReplicaWithoutCancelled, "cart-replica", Property::AcksMatchDisk),
     caught(Mutant::HintWithoutCancelled, "cart-hint", Property::ResponsesMatchStorage),
     caught(Mutant::MergeKeepsOneEntry, "cart-retry", Property::AcksMatchDisk),
+    caught(Mutant::DisplacedIdAccepted, "cart-late-retry", Property::ReapFloorsAreEnforced),
+    caught(Mutant::FutureFloorApplies, "cart-future-ids", Property::ResponsesMatchStorage),
     caught(Mutant::TrimCancelledTooEarly, "cart-bound", Property::AcksMatchDisk),
     caught(Mutant::KnownIdSkipsOthers, "cart-batch", Property::AcksMatchDisk),
     caught(Mutant::SettingsAddUp, "settings", Property::QuantitiesAreRight),

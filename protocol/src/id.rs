@@ -5,7 +5,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::serde_fields::fixed;
+use crate::{limits::MAX_ID_LEAD_MS, serde_fields::fixed};
 
 /// Identifies a node: a store (a disk) and the process that serves it. The 64 random bits are
 /// generated when the store is formatted, so a wiped or rebuilt disk is a new node. Printed as `n`
@@ -56,6 +56,11 @@ impl AddId {
     /// Returns the UUIDv7 timestamp, in milliseconds since the Unix epoch.
     pub const fn time_ms(self) -> u64 {
         (self.0 >> 80) as u64
+    }
+
+    /// Returns whether the timestamp is more than [`MAX_ID_LEAD_MS`] after `time_ms`.
+    pub const fn is_ahead_of(self, time_ms: u64) -> bool {
+        self.time_ms().saturating_sub(time_ms) > MAX_ID_LEAD_MS
     }
 
     /// Returns the lowest id with this timestamp, in milliseconds since the Unix epoch.

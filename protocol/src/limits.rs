@@ -1,4 +1,4 @@
-//! Limits on client requests, enforced in `requests/validate.rs`. Merges ignore them, because
+//! Limits on client requests, enforced before a request starts. Merges ignore them, because
 //! replicas that diverged within the limits must still converge.
 
 /// The maximum length of a key, in bytes.
@@ -16,3 +16,6 @@ pub const MAX_ADDITIONS: usize = 1_000;
 pub const MAX_QUANTITY: u32 = 1_000_000;
 /// The number of siblings at which a register refuses puts that resolve none of them.
 pub const MAX_SIBLINGS: usize = 64;
+/// How far the id of an addition may be ahead of the cluster's time, in milliseconds. A cart keeps
+/// the cancelled ids with the latest timestamps, so those from the future displace real ones (C1).
+pub const MAX_ID_LEAD_MS: u64 = 3_600_000;

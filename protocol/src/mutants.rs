@@ -125,6 +125,10 @@ mutants! {
     TrimCancelledTooEarly = "trim-cancelled-too-early" of "C1",
     /// A change with one known add_id is treated as a retry, and its other additions are skipped.
     KnownIdSkipsOthers = "known-id-skips-others" of "C1",
+    /// An unknown add_id is accepted although a full list may have displaced its cancellation.
+    DisplacedIdAccepted = "displaced-id-accepted" of "C1",
+    /// A cart whose list is full of cancelled ids from the future refuses all older ids.
+    FutureFloorApplies = "future-floor-applies" of "C1",
     /// Concurrent settings of a line's quantity are added up.
     SettingsAddUp = "settings-add-up" of "C2",
     /// A line with a setting does not count its plain additions.

@@ -311,10 +311,8 @@ async fn two_tabs_that_set_a_quantity_agree_and_bad_tokens_and_ids_block_nothing
     // An addition under an invalid id stays removable.
     let client =
         Client::connect([cluster.nodes.addresses()[0].to_string()]).await.expect("a client");
-    let cart =
-        client.cart_with("bo", Options::bucket("carts").with_quorums(None, Some(3)).strict());
     let invalid = AddId(u128::MAX);
-    cart.change(&[], &[Addition::new(invalid, "tea", 1)]).await.expect("it is added");
+    store_verbatim(&client, "bo", &[Addition::new(invalid, "tea", 1)]).await;
     let clear = json!({ "remove": [add_id_text(invalid), milk.body["add_id"]] }).to_string();
     assert_eq!(v1(node, "POST", "carts/bo/changes?strict=true", &clear).0, 200);
     assert_eq!(v1(node, "GET", "carts/bo?strict=true", "").1["items"], json!([]));

@@ -2,6 +2,7 @@
 //! directories.
 
 mod access;
+mod add_ids;
 mod against;
 mod atomic;
 mod availability;

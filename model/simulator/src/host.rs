@@ -114,6 +114,8 @@ pub(crate) struct Shard {
     pub(crate) timers: BTreeMap<Timer, u64>,
     /// The shard's current view.
     pub(crate) view: Option<Arc<View>>,
+    /// The cluster's time as the shard was last given it, in milliseconds.
+    pub(crate) time_ms: u64,
     /// The last epoch in which the shard caught up.
     pub(crate) caught_up: Option<Epoch>,
     /// The partners with which each tree was found equal in this view, and not written since.

@@ -9,6 +9,9 @@ use cartwheel_protocol::{
 };
 use serde::{Deserialize, Serialize};
 
+/// The default wall-clock time at which a simulation begins, in microseconds since 1970.
+pub(crate) const EPOCH_US: u64 = 1_767_225_600_000_000;
+
 /// An inclusive range.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -273,7 +276,7 @@ impl Settings {
             clock_restart_ppm: 0,
             encodes_messages: false,
             // 2026-01-01.
-            epoch_us: 1_767_225_600_000_000,
+            epoch_us: EPOCH_US,
         }
     }
 

@@ -610,6 +610,7 @@ fn reported(world: &World, node: NodeId, view: &View, report: Report) -> Option<
     let step = claims::Step {
         node,
         view,
+        time_ms: 0,
         input: &Input::Space(FreeSpace::Ample),
         effects: &[Effect::Report(report)],
         written: &[(world.setup.keys[0].clone(), Stored::Absent)],

@@ -194,6 +194,8 @@ const SUBJECTS: &[Subject] = subjects! {
         "cart-context"
         "cart-bound"
         "cart-bound-hint"
+        "cart-late-retry"
+        "cart-future-ids"
         "full-cart"
         "full-cart-forward"
         "cart-clients"

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use cartwheel_properties::claims::SloppyReads;
 use cartwheel_protocol::{
-    Config, FreeSpace, Replica, Timer,
+    Config, FreeSpace, Input, Replica, Timer,
     id::{Incarnation, NodeId},
     membership::{IncarnationHistory, LastSeenIncarnation, LastSeenIncarnations, Progress, Run},
     view::ViewId,
@@ -59,6 +59,9 @@ pub(crate) struct Copy {
 }
 
 impl Host {
+    /// The cluster's time, which stands still: 100 days. A later timestamp is from the future.
+    pub(crate) const TIME_MS: u64 = 100 * 86_400_000;
+
     /// A node that has never run.
     pub(crate) fn new() -> Self {
         Self {
@@ -86,7 +89,9 @@ impl Host {
     pub(crate) fn start(&mut self, id: NodeId, config: &Arc<Config>) {
         self.starts += 1;
         let incarnation = Incarnation(id.0 * 16 + u64::from(self.starts));
-        self.replica = Some(Replica::new(id, incarnation, Arc::clone(config)));
+        let mut replica = Replica::new(id, incarnation, Arc::clone(config));
+        replica.step(&mut self.disk, Input::Time(Self::TIME_MS), &mut Vec::new());
+        self.replica = Some(replica);
     }
 
     /// Ends the process. Of the unsynced batches the first `keep` survive.

@@ -236,7 +236,8 @@ impl Host {
         let storage = &self.disk;
         let written = &storage.overwritten();
         let durable = &|key: &_| storage.read_durable(key);
-        let step = claims::Step { node, view, input, effects, written, storage, durable };
+        let time_ms = Self::TIME_MS;
+        let step = claims::Step { node, view, time_ms, input, effects, written, storage, durable };
         step.check()?;
         let may_be_corrupted = setup.plan.budgets.left(Budget::Corrupt) > 0;
         claims::check_hint_count(replica, view, storage, may_be_corrupted)?;
@@ -269,6 +270,7 @@ impl Host {
             Input::Abandon { .. }
             | Input::Connection { .. }
             | Input::Latency { .. }
+            | Input::Time(_)
             | Input::Message { .. }
             | Input::Synced(_)
             | Input::Barrier(_)

@@ -11,10 +11,12 @@ use cartwheel_protocol::{
 };
 use cartwheel_rpc::ids::new_put_id;
 use futures::{FutureExt, future::BoxFuture};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
     attempts::{self, OperationResult},
+    clocks::Reading,
     connection::ConnectOptions,
     error::Error,
     route::Routes,
@@ -60,6 +62,8 @@ impl Default for ClientConfig {
 pub struct Client {
     routes: Arc<Routes>,
     pub(crate) config: ClientConfig,
+    /// The last reading of the cluster's time.
+    pub(crate) reading: Arc<Mutex<Option<Reading>>>,
 }
 
 /// The result of a read, before it is decoded.
@@ -110,7 +114,7 @@ impl Client {
         let listed = members.chain(directory.layout().draining());
         let names: Vec<&str> = listed.map(|member| &*member.address).collect();
         config.connecting.await_names(&names, names.len() / 2 + 1).await;
-        Ok(Self { routes, config })
+        Ok(Self { routes, config, reading: Arc::default() })
     }
 
     /// Returns the cached layout, which may be out of date. Requests refresh it in the background

@@ -67,12 +67,12 @@ impl Error {
         }
     }
 
-    /// If an addition was refused because its id is too old, returns an id above which the cluster
-    /// accepts it.
+    /// If an addition was refused because of its id's timestamp, returns an id just above which the
+    /// cluster accepts it.
     ///
-    /// The cluster refuses ids from a period whose cancellations it may have garbage-collected,
-    /// and those that would expire too soon. Nothing has changed, so the addition can be retried
-    /// under a newer id, as [`Cart::add`](crate::Cart::add) does.
+    /// The cluster refuses ids whose cancellations the cart may have forgotten, those that would
+    /// expire too soon, and those that are over an hour ahead. Nothing has changed, so the addition
+    /// can be retried under another id, as [`Cart::add`](crate::Cart::add) does.
     pub fn floor(&self) -> Option<AddId> {
         match self {
             Self::Refused(Refusal::TooOld(floor)) => Some(*floor),

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use cartwheel_client::{
-    AddId, Addition, Cart, Error, ErrorCode, Options, add_id_text, new_add_id, parse_add_id,
+    AddId, Addition, Cart, Error, ErrorCode, add_id_text, new_add_id, parse_add_id,
 };
 
 use crate::{
@@ -53,12 +53,10 @@ pub(crate) async fn check_sku(cart: &Cart, sku: &str, remove: &[AddId]) -> Resul
 }
 
 /// Refuses the removal of random or future ids, which would displace real cancellations, unless the
-/// cart knows them. Only such ids cause a read. It has no session, because a forged token could
-/// vouch for any id.
+/// cart knows them. Only such ids cause a read.
 pub(crate) async fn check_removable(
     api: &Api,
-    cart: &str,
-    options: &Options,
+    cart: &Cart,
     remove: &[AddId],
 ) -> Result<(), Failure> {
     let mut invalid = BTreeSet::new();
@@ -67,28 +65,6 @@ pub(crate) async fn check_removable(
             invalid.insert(add_id);
         }
     }
-    let mut is_degraded = false;
-    // One replica usually knows them, and is available whenever a write is.
-    for r in [Some(1), None] {
-        if invalid.is_empty() {
-            break;
-        }
-        let options = Options { r, strict: false, ..options.clone() };
-        let contents = api.client().await?.cart_with(cart, options).show().await?;
-        is_degraded = contents.degraded;
-        let live = contents.items.iter().flat_map(|line| &line.additions).map(|it| it.add_id);
-        for known in live.chain(contents.cancelled) {
-            invalid.remove(&known);
-        }
-    }
-    for add_id in invalid {
-        if is_degraded {
-            let id = add_id_text(add_id);
-            let why =
-                format!("add_id {id} is invalid, and too few owners answer to find it in the cart");
-            return Err(Failure::new(ErrorCode::Unavailable, why));
-        }
-        api.check_add_id(add_id).await?;
-    }
-    Ok(())
+    let Some(unknown) = cart.find_unknown(invalid).await? else { return Ok(()) };
+    api.check_add_id(unknown).await
 }

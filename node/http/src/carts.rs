@@ -37,8 +37,6 @@ type Result<T> = std::result::Result<T, Failure>;
 /// A cart with the session of one request.
 struct Session<'a> {
     api: &'a Api,
-    name: &'a str,
-    options: Options,
     cart: Cart,
     /// Whether the request had a token that was ignored.
     is_invalid: bool,
@@ -150,18 +148,18 @@ impl<'a> Session<'a> {
     /// Resumes the session of the request's token. Without a valid one, a new session begins.
     async fn resume(
         api: &'a Api,
-        name: &'a str,
+        name: &str,
         options: Options,
         headers: &HeaderMap,
     ) -> Result<Self> {
         preconditions::refuse(headers)?;
         api.bucket(&options, Kind::Cart).await?;
-        let cart = api.client().await?.cart_with(name, options.clone());
+        let cart = api.client().await?.cart_with(name, options);
         let token = headers.get(SESSION).filter(|token| !token.is_empty());
         let is_invalid = token.is_some_and(|token| {
             !token.to_str().is_ok_and(|token| cart.resume_session(token).is_ok())
         });
-        Ok(Self { api, name, options, cart, is_invalid })
+        Ok(Self { api, cart, is_invalid })
     }
 
     /// Validates and makes a change, and returns the ids of its additions.
@@ -170,7 +168,7 @@ impl<'a> Session<'a> {
         remove: &[AddId],
         new: Vec<NewAddition>,
     ) -> Result<(Vec<String>, Written)> {
-        let Self { api, name, options, cart, .. } = self;
+        let Self { api, cart, .. } = self;
         let has_given_ids = new.iter().any(|new| new.add_id.is_some());
         let mut add = Vec::with_capacity(new.len());
         for new in new {
@@ -178,7 +176,7 @@ impl<'a> Session<'a> {
         }
         let mut add = Cart::canonicalize(&add)?;
         add_ids::check_distinct(remove, &add)?;
-        add_ids::check_removable(api, name, options, remove).await?;
+        add_ids::check_removable(api, cart, remove).await?;
         let held = if !has_given_ids {
             cart.change_with_fresh_ids(remove, &mut add).await?
         } else if let ([], [only]) = (remove, &add[..]) {

@@ -42,6 +42,11 @@ impl SharedClock {
         self.clock.borrow().time(self.local())
     }
 
+    /// Returns the time that the shards give to their replicas.
+    pub(crate) fn replica_time(&self) -> u64 {
+        self.clock.borrow().replica_time(self.local())
+    }
+
     /// Waits until the time is agreed, for at most [`STARTUP_WAIT`] after the first view, so that a
     /// starting node does not use its own clock although it could know better.
     pub(crate) async fn await_agreement(&self) {

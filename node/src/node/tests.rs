@@ -106,6 +106,7 @@ impl Threads {
             core: Arc::new(CoreConfig { max_timeout_ms: NEVER_MS, ..CoreConfig::new(CLUSTER) }),
             engine: engine.clone(),
             trees: KeptTrees::default(),
+            time: Arc::new(|| 0),
             fail_stop: Arc::new(|reason| panic!("the node stopped: {reason}")),
         };
         let config = NodeConfig { shards: 1, ..NodeConfig::default() };

@@ -68,6 +68,7 @@ impl SteppedShard {
             storage: ShardStorage::new(overlay, ShardId(0), 1, Counter::noop())
                 .with_cache(config.record_cache_mib() << 20),
             prefetcher: None,
+            time: Arc::new(|| 0),
             receiver,
             watermarks: Arc::new(Watermarks::new(1, Box::new(wake))),
             commits: sender,

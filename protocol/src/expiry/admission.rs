@@ -1,10 +1,10 @@
 //! Admission of writes: keeps a new write from being stored with an old timestamp, which would make
-//! it expire early.
+//! it expire early, or with an id from the future, whose cancellation would displace real ones.
 
 use crate::{
     bucket::Bucket,
     id::AddId,
-    membership::{ClusterClock, LocalTime},
+    membership::{ClusterClock, ClusterTime, LocalTime},
     requests::request::{Operation, Refusal, Request},
 };
 
@@ -14,6 +14,9 @@ use crate::{
 /// value unless the cluster's time contradicts it. A restore keeps its timestamps.
 ///
 /// # Errors
+/// [`Refusal::TooOld`] with the current time if an addition's id is too far ahead of an agreed
+/// time. A removal is never refused, because the cart may have such an id.
+///
 /// Only in an expiring bucket: [`Refusal::TooOld`] if an add_id is older than half the period, and
 /// [`Refusal::NotReady`] if the node cannot rule that out, or cannot check its own clock. That
 /// includes a timestamp that is so old by a peer's clock that has just jumped ahead.
@@ -23,6 +26,13 @@ pub fn admit(
     clock: &ClusterClock,
     now: LocalTime,
 ) -> Result<(), Refusal> {
+    if let Operation::Change { add, .. } = &request.operation
+        && let ClusterTime { unix_ms, is_agreed: true } = clock.time(now)
+        && add.iter().any(|added| added.add_id.is_ahead_of(unix_ms))
+    {
+        return Err(Refusal::TooOld(AddId::first_at(unix_ms)));
+    }
+
     let is_too_old = |time_ms: u64, now_ms: u64| {
         let age_ms = u128::from(now_ms.saturating_sub(time_ms));
         bucket.expire_after().is_some_and(|period| age_ms > period.as_millis() / 2)

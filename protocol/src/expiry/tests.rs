@@ -303,6 +303,19 @@ fn id_older_than_half_the_period_is_refused_with_the_current_time() {
 }
 
 #[test]
+fn only_an_addition_is_refused_as_too_far_ahead_and_only_by_an_agreed_time() {
+    let limit_ms = NOW_MS + crate::limits::MAX_ID_LEAD_MS;
+    for own_ms in [NOW_MS, NOW_MS + YEAR_MS, NOW_MS - YEAR_MS] {
+        let agreed = [own_ms, NOW_MS, NOW_MS, NOW_MS];
+        assert_eq!(add(limit_ms, &agreed), Ok(()));
+        assert_eq!(add(limit_ms + 1, &agreed), Err(Refusal::TooOld(AddId::first_at(NOW_MS))));
+        let removal = Operation::change(&[AddId(u128::MAX)], &[]);
+        assert_eq!(Receiver::new(&agreed).admit(removal.clone()), Ok(removal));
+    }
+    assert_eq!(add(NOW_MS + YEAR_MS, &[NOW_MS, NOW_MS]), Ok(()));
+}
+
+#[test]
 fn without_agreement_an_id_is_accepted_only_if_it_is_certainly_recent() {
     let slow_ms = NOW_MS - YEAR_MS;
     let fast_ms = NOW_MS + YEAR_MS;

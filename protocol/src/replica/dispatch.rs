@@ -92,7 +92,7 @@ impl Concerns<'_> {
             }
             Input::Reap(run) => self.reaping.start(env, run),
             Input::Barrier(scope) => self.passes.request(env, scope),
-            Input::Latency { .. } | Input::Space(_) => {}
+            Input::Latency { .. } | Input::Space(_) | Input::Time(_) => {}
         }
     }
 

@@ -77,6 +77,8 @@ pub struct Replica {
     latencies: BTreeMap<NodeId, Latency>,
     /// The level of free disk space.
     space: FreeSpace,
+    /// The last [`Input::Time`].
+    time_ms: u64,
     actors: Actors,
     in_flight: InFlight,
     forwards: Forwards,
@@ -105,6 +107,7 @@ impl Replica {
             disconnected: BTreeSet::new(),
             latencies: BTreeMap::new(),
             space: FreeSpace::Ample,
+            time_ms: 0,
             actors: Actors::default(),
             in_flight: InFlight::default(),
             forwards: Forwards::default(),
@@ -313,6 +316,10 @@ impl Replica {
                     self.trees.busy.end_period();
                 }
             }
+            Input::Time(time_ms) => {
+                self.time_ms = time_ms;
+                return false;
+            }
             Input::Request { .. }
             | Input::Abandon { .. }
             | Input::Message { .. }
@@ -341,6 +348,7 @@ impl Replica {
             disconnected: &self.disconnected,
             latencies: &self.latencies,
             space: self.space,
+            time_ms: self.time_ms,
             marks: &mut self.marks,
             loss_requests: &mut self.loss_requests,
             storage,

@@ -74,6 +74,10 @@ pub enum Input {
     },
     /// The level of free disk space has changed (H2). The initial level is [`FreeSpace::Ample`].
     Space(FreeSpace),
+    /// The cluster's time in milliseconds since the Unix epoch, from
+    /// [`ClusterClock::replica_time`](crate::membership::ClusterClock::replica_time). It has no
+    /// effects, and only keeps a cart that is full of future ids writable (C1).
+    Time(u64),
     /// Starts a reap run over the partitions whose first owner is this node (T1), unless one is in
     /// progress. [`Report::ReapEnded`] reports its end.
     Reap(ReapRun),
@@ -352,6 +356,7 @@ impl fmt::Display for Input {
                 write!(f, "{node} reads in {read_ms} ms and writes in {write_ms} ms")
             }
             Self::Barrier(scope) => write!(f, "barrier pass over {scope}"),
+            Self::Time(unix_ms) => write!(f, "time {unix_ms} ms"),
             Self::Space(FreeSpace::Ample) => f.write_str("space free"),
             Self::Space(FreeSpace::Short) => f.write_str("space short"),
             Self::Space(FreeSpace::Critical) => f.write_str("space critical"),

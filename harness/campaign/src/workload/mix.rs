@@ -57,8 +57,6 @@ pub struct Generator {
     epoch: Duration,
     /// How far this client's wall clock is ahead, in milliseconds.
     ahead_ms: i64,
-    /// Whether removals and settings leave out the ids that are ahead of the true time.
-    spares_future_ids: bool,
     /// The cart to remove items from once the pending read completes.
     removing: Option<String>,
     /// The cart and the change that comes next.
@@ -106,7 +104,6 @@ impl Generator {
             carts,
             epoch,
             ahead_ms: 0,
-            spares_future_ids: false,
             removing: None,
             next: None,
             unresolved: Vec::new(),
@@ -116,12 +113,6 @@ impl Generator {
     /// Sets the skew of the wall clock that timestamps this client's add ids.
     pub fn set_clock(&mut self, ahead_ms: i64) {
         self.ahead_ms = ahead_ms;
-    }
-
-    /// Makes this client remove no id from the future. The HTTP API refuses to unless a read finds
-    /// the id in the cart, so such a write can fail long after a clock fault has ended.
-    pub fn spare_future_ids(&mut self) {
-        self.spares_future_ids = true;
     }
 
     /// Returns a retry of a refused operation, with an `add_id` above the reap floor `floor_ms` (in
@@ -221,10 +212,12 @@ impl Generator {
         CartValue::Change { cart, cancel, add }
     }
 
+    /// Returns whether an id is not from the future. Clients refuse to remove such an id unless a
+    /// read finds it in the cart, so that write could fail long after a clock fault has ended.
     fn may_remove(&self, add_id: &str, now: Duration) -> bool {
         // The first 48 bits of an id are its timestamp, in milliseconds.
         let is_future = |id: Uuid| id.as_u128() >> 80 > (self.epoch + now).as_millis();
-        !(self.spares_future_ids && add_id.parse().is_ok_and(is_future))
+        !add_id.parse().is_ok_and(is_future)
     }
 
     /// Returns a new addition at campaign time `now`.
@@ -363,13 +356,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_client_that_spares_future_ids_never_removes_one() {
-        for (spares, settings) in [(false, 0.0), (false, 1.0), (true, 0.0), (true, 1.0)] {
+    fn client_never_removes_an_id_from_the_future() {
+        for settings in [0.0, 1.0] {
             let mut generator =
                 generator(Mix { adds: 0.0, removes: 1.0, settings, ..Mix::default() });
-            if spares {
-                generator.spare_future_ids();
-            }
             let [present, live, unknown] =
                 [0, 86_400_000, 86_400_000].map(|ms| generator.add_id(1_700_000_000_000 + ms));
             let add_ids = vec![present.clone(), live.clone()];
@@ -391,7 +381,7 @@ mod tests {
                 }
             }
             let found = [present, live, unknown].map(|add_id| removed.contains(&add_id));
-            assert_eq!(found, [true, !spares, !spares && settings > 0.0], "{spares} {settings}");
+            assert_eq!(found, [true, false, false], "{settings}");
         }
     }
 

@@ -7,7 +7,7 @@ use cartwheel_protocol::{
     key::{Key, Partition, RecordKey},
     object::{Entry, Object, Value},
     record::{Storage, Stored},
-    request::Response,
+    request::{Refusal, Response},
     vector_clock::{Dot, VersionVector},
     view::{View, ViewId},
 };
@@ -27,6 +27,8 @@ pub struct Step<'a, S> {
     pub node: NodeId,
     /// The newest view installed in the shard, up to and including this step.
     pub view: &'a View,
+    /// The cluster's time as the shard was last given it, in milliseconds.
+    pub time_ms: u64,
     /// The input that the shard handled.
     pub input: &'a Input,
     /// The effects that the shard emitted.
@@ -61,6 +63,9 @@ impl<S: Storage> Step<'_, S> {
                 // The message is sent after the fsync, so check it against unsynced writes too.
                 Effect::Sync(SyncToken::Acknowledge { message, .. }) => {
                     self.check_message(message, &|key| self.storage.read(key))?;
+                }
+                Effect::Reply { response: Response::Refused(Refusal::TooOld(floor)), .. } => {
+                    self.check_refusal(*floor)?;
                 }
                 Effect::Reply { response, .. } => self.check_response(response)?,
                 Effect::Report(report) => self.check_report(report)?,
@@ -433,9 +438,19 @@ impl<S: Storage> Step<'_, S> {
         Ok(())
     }
 
-    /// Checks that the step has coordinated no addition at or below the floor (rule T1).
+    /// Checks that a refusal leaves ids with the current time acceptable (rule C1).
+    fn check_refusal(&self, floor: AddId) -> Result<(), Violation> {
+        let is_fair = floor.time_ms() <= self.time_ms || self.is_refused(floor);
+        require(is_fair, ResponsesMatchStorage, || {
+            format!("{} refuses the ids up to {floor}, which is ahead of its time", self.node)
+        })
+    }
+
+    /// Checks that the step has coordinated no addition whose cancellation the cart may have
+    /// forgotten: one at or below the reap floor (rule T1), or older than a full list (rule C1).
     fn check_floor(&self, key: &RecordKey, before: &Stored) -> Result<(), Violation> {
-        if self.view.reaped().floor.is_none() {
+        let oldest_remembered = self.oldest_in_full_list(key, before);
+        if self.view.reaped().floor.is_none() && oldest_remembered.is_none() {
             return Ok(());
         }
         let Stored::Found(record) = self.storage.read(key) else { return Ok(()) };
@@ -450,12 +465,24 @@ impl<S: Storage> Step<'_, S> {
                 && is_own(*dot)
                 && !has_seen(&before, *dot)
             {
-                require(!self.is_refused(added.add_id), ReapFloorsAreEnforced, || {
+                let is_refused =
+                    self.is_refused(added.add_id) || Some(added.add_id) < oldest_remembered;
+                require(!is_refused, ReapFloorsAreEnforced, || {
                     format!("{} accepts {}, which is not above its floor", self.node, added.add_id)
                 })?;
             }
         }
         Ok(())
+    }
+
+    /// Returns a record's oldest cancelled id, if its list is full and that id is in the past.
+    fn oldest_in_full_list(&self, key: &RecordKey, stored: &Stored) -> Option<AddId> {
+        let Stored::Found(record) = stored else { return None };
+        let cancelled = record.object.cancelled();
+        let oldest = *cancelled.first()?;
+        let is_full =
+            cancelled.len() >= self.view.bucket(&key.key.bucket)?.cancelled_bound as usize;
+        (is_full && oldest.time_ms() <= self.time_ms).then_some(oldest)
     }
 
     /// Whether the view's floor requires that an addition be refused.

@@ -221,6 +221,7 @@ impl Watch {
             | Input::Suspect { .. }
             | Input::Connection { .. }
             | Input::Latency { .. }
+            | Input::Time(_)
             | Input::Abandon { .. } => false,
         }
     }

@@ -4,6 +4,8 @@
 //! out of reach. They are in no history, so they may fail. The checks of durability and of refusals
 //! apply to each of them, and the workload's writes must succeed in spite of them (rule O2).
 
+use std::ops::Range;
+
 use cartwheel_environment::rng::Rng;
 use cartwheel_protocol::{
     bucket::Kind,
@@ -13,11 +15,14 @@ use cartwheel_protocol::{
     request::{Operation, Request},
 };
 
-use super::{Cluster, Purpose};
+use super::{Cluster, Purpose, requests::ID_TIME_MS};
 use crate::settings::Neighbours;
 
-/// The lowest id of a neighbour's addition. It is above all others, and none is ever retried.
-pub(super) const FIRST_ID: AddId = AddId(3 << 126);
+/// The ids of the neighbours' additions. None is ever retried.
+pub(super) const IDS: Range<u128> = {
+    let first = AddId::first_at(ID_TIME_MS + 1).0;
+    first..first + (1 << 64)
+};
 /// The probability that an addition is invalid.
 const INVALID: f64 = 0.1;
 /// The probability that a request is strict.
@@ -46,7 +51,7 @@ impl Cluster {
         let Some((name, n)) = carts.map(|bucket| (bucket.name.clone(), bucket.n)) else { return };
         let key = Key::new(name, format!("neighbour-{}", rng.below(neighbours.carts)).as_bytes());
         for _ in 0..rng.between(1, neighbours.max_burst) {
-            let add_id = AddId(FIRST_ID.0 + u128::from(self.requests));
+            let add_id = AddId(IDS.start + u128::from(self.requests));
             let quantity = u32::from(!rng.chance(INVALID));
             let add = [Addition::new(add_id, "s", quantity)].into();
             let request = Request {

@@ -10,20 +10,24 @@ use cartwheel_protocol::{
     bucket::{Bucket, BucketName, Conflict, Kind, RestoreId},
     id::{AddId, Incarnation, PutId},
     key::Key,
-    limits::{MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE},
+    limits::{
+        MAX_ADDITIONS, MAX_ATTRIBUTES, MAX_ID_LEAD_MS, MAX_KEY, MAX_QUANTITY, MAX_SKU, MAX_VALUE,
+    },
     object::{Addition, Entry, Object, Value},
     request::{Operation, Request},
     vector_clock::{Actor, Dot, VersionVector},
 };
 
 use super::{Cluster, commands::SPARE_BUCKET};
+use crate::settings::EPOCH_US;
 
 /// The probability of each kind of mistake in a request.
 const MISTAKE: f64 = 0.06;
 /// The timeout of a request, in milliseconds.
 pub(super) const TIMEOUT_MS: u32 = 500;
-/// The lowest id of an entry. It is above those of the workloads, and above every reap floor.
-const FIRST_ID: u128 = 1 << 127;
+/// The timestamp of the entries' ids. It is almost as far ahead as nodes allow, so that the ids
+/// stay above those of the workloads, and above every reap floor.
+pub(super) const ID_TIME_MS: u64 = EPOCH_US / 1_000 + MAX_ID_LEAD_MS - 60_000;
 /// The distance between the timestamps of late additions, in milliseconds.
 const LATE_STEP_MS: u64 = 200;
 /// The number of recent timestamps among which a late write chooses.
@@ -80,7 +84,7 @@ impl Cluster {
 
 /// Returns the first of 65,536 ids that belong to a request. Their order is not that of requests.
 pub(super) fn unique_id(number: u64) -> u128 {
-    FIRST_ID + (u128::from(number.reverse_bits()) << 16)
+    AddId::first_at(ID_TIME_MS).0 + (u128::from(number.reverse_bits()) << 16)
 }
 
 /// Generates an operation. `number` makes its ids unique.

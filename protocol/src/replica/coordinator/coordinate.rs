@@ -23,7 +23,7 @@ use crate::{
     },
     versions::{
         change::Change,
-        object::{Addition, Object, Value},
+        object::{Addition, MergePolicy, Object, Value},
         vector_clock::{Actor, Dot, VersionVector},
     },
 };
@@ -145,6 +145,12 @@ impl Actors {
                     return Ok(Applied { object: object.covering(dot), dot });
                 }
 
+                if let Some(floor) = floor_of(env, &before.object, policy)
+                    && new_additions(&before.object, cancel, add).any(|new| new.add_id <= floor)
+                {
+                    // The floor of a busy cart will have moved on when the client retries.
+                    return Err(Refusal::TooOld(AddId::first_at(env.time_ms).max(floor)));
+                }
                 validate::check_cart(&before.object, &object, count, env.config.max_cart_entries)?;
                 // The additions get consecutive dots, so the actor's counter has no gaps (V2).
                 let mut last = None;
@@ -203,6 +209,17 @@ fn delta_of(
         | Operation::GetLocal
         | Operation::AcceptLoss => None,
     }
+}
+
+/// Returns the newest id that a cart refuses unless it knows it, because it may have forgotten its
+/// cancellation (C1). A cart that is full of ids from the future would refuse every addition, so it
+/// has no floor.
+fn floor_of(env: &Env<'_>, cart: &Object, policy: MergePolicy) -> Option<AddId> {
+    mutant!(DisplacedIdAccepted, return None);
+    let floor = cart.displaced(policy)?;
+    let is_ahead = floor.time_ms() > env.time_ms;
+    mutant!(FutureFloorApplies, let is_ahead = false);
+    (!is_ahead).then_some(floor)
 }
 
 /// Returns the additions that need a dot: those whose add_id is not known to the cart, cancelled by

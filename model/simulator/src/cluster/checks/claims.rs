@@ -44,7 +44,8 @@ impl Cluster {
         let node = at.id();
         let Some(process) = &mut at.process else { return };
         let shards = process.shards.len() as u16;
-        let Shard { replica, view, reads, .. } = &mut process.shards[usize::from(shard)];
+        let Shard { replica, view, time_ms, reads, .. } = &mut process.shards[usize::from(shard)];
+        let time_ms = *time_ms;
         reads.note_input(view.as_deref(), input);
         let Some(view) = view else { return };
 
@@ -55,7 +56,8 @@ impl Cluster {
         let storage = &ShardDisk { disk: &mut at.disk, shard, shards };
         let durable = &|key: &RecordKey| storage.disk.durable(key).clone();
         let mut checked =
-            Step { node, view, input, effects, written: &written, storage, durable }.check();
+            Step { node, view, time_ms, input, effects, written: &written, storage, durable }
+                .check();
 
         if let Some((key, _)) = written.first().filter(|_| is_audit_due) {
             let read = |query: &CopyQuery| replica.copies(storage, query).expect("it has a view");

@@ -26,13 +26,13 @@ impl Cluster {
         let is_true = if let Refusal::Quantity(quantity) = *refusal {
             has(&|added| added.quantity == quantity)
         } else if let Refusal::TooOld(floor) = *refusal {
-            has(&|added| added.add_id <= floor)
+            has(&|added| added.add_id <= floor || added.add_id.is_ahead_of(floor.time_ms()))
         } else if let Refusal::TooManyAdditions(count) = *refusal {
             add.len() == count
         } else {
             // Any other client's addition may have been stored by an earlier attempt.
             let was_stored = |added: &Addition| {
-                added.add_id >= neighbours::FIRST_ID && self.ledger.was_stored(added.add_id.0)
+                neighbours::IDS.contains(&added.add_id.0) && self.ledger.was_stored(added.add_id.0)
             };
             *refusal != Refusal::Overloaded || !has(&was_stored)
         };
