@@ -121,37 +121,34 @@ impl Target {
         started.map_err(|why| BadArguments(format!("{name} did not start: {why:#}")))?;
 
         let timeout = spec.args.timeout;
-        let trial = || cluster.try_adapter(spec.workload, spec.args.concurrency, timeout);
-        trial().await.map_err(|why| {
+        let misbehaves = |why: anyhow::Error| {
             let allowed = format!("an adapter that works on the healthy cluster: {why:#}");
             BadArguments::field("--target", self.path.display(), allowed)
-        })?;
+        };
+        cluster.try_adapter(spec.workload, timeout).await.map_err(misbehaves)?;
 
         let destructive = [Nemesis::WIPE, Nemesis::POWER].into_iter();
         let faults: Vec<_> =
             destructive.filter(|it| nemeses.contains(it)).map(|it| it.name).collect();
-        if faults.is_empty() {
-            return Ok(Ok(()));
+        if !faults.is_empty() {
+            say(&format!("checking that {name} keeps its data in $NODE_DIR"));
+            let claim = format!("{} would affect the data of {name}", listed(&faults, "and"));
+            let nodes = match cluster.nodes_with_data_elsewhere(spec.workload, timeout).await {
+                Ok(nodes) => nodes.iter().map(ToString::to_string).collect::<Vec<_>>(),
+                Err(why) => return Ok(Err(format!("cannot prove that {claim}: {why:#}"))),
+            };
+            if !nodes.is_empty() {
+                bail!(BadArguments(format!(
+                    "{} would not affect the data of {name}: after $NODE_DIR was emptied on all \
+                     nodes, {} still returned a key; make {name} keep its data there",
+                    listed(&faults, "and"),
+                    listed(&nodes, "and"),
+                )));
+            }
         }
-        let faults = listed(&faults, "and");
-        say(&format!("checking that {name} keeps its data in $NODE_DIR"));
-        let unproven = |why: anyhow::Error| {
-            format!("cannot prove that {faults} would affect the data of {name}: {why:#}")
-        };
-        let nodes = match cluster.nodes_with_data_elsewhere(spec.workload, timeout).await {
-            Ok(nodes) => nodes,
-            Err(why) => return Ok(Err(unproven(why))),
-        };
-        if !nodes.is_empty() {
-            let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
-            bail!(BadArguments(format!(
-                "{faults} would not affect the data of {name}: after $NODE_DIR was emptied on all \
-                 nodes, {} still returned a key; make {name} keep its data there",
-                listed(&nodes, "and"),
-            )));
-        }
-        // The new cluster must work too, or the absence of the key would prove nothing.
-        Ok(trial().await.map_err(unproven))
+
+        cluster.warm_up(spec.workload, spec.args.concurrency, timeout).await.map_err(misbehaves)?;
+        Ok(Ok(()))
     }
 }
 
