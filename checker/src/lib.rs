@@ -14,7 +14,7 @@
 //!
 //! The modules import downwards: `checkers` → `format` → `history`, and `checkers` → `verdict`. The
 //! crate depends on no other crate of the workspace, so it cannot share a bug with the protocol
-//! that it checks.
+//! that it checks. It reads plain UTF-8, unless a [`HistoryFile`] comes with a decoder.
 //!
 //! # Example
 //!
@@ -57,7 +57,8 @@ mod verdict;
 
 pub use checkers::{cart, cas_register, duplicates, set, set_full, writable};
 pub use format::{
-    Events, HistoryWriter, JsonLines, ReadError, read_events, read_history, write_edn,
+    Decode, Events, HistoryFile, HistoryWriter, JsonLines, ReadError, limits, read_events,
+    read_history, write_edn,
 };
 pub use history::{Event, EventType, Float, Process, Value};
 pub use verdict::Verdict;

@@ -2,6 +2,10 @@
 
 use std::borrow::Cow;
 
+use super::{
+    limits::{self, MAX_FIELDS},
+    version,
+};
 use crate::history::{Event, EventType, Process, Value, cart::Shown, duplicate_key};
 
 /// The fields of an event parsed so far, except its value. Strings are borrowed where possible.
@@ -26,6 +30,8 @@ pub(crate) struct Draft<'a> {
     pub(crate) extras: Vec<(String, Value)>,
     /// A bitmap of the [`KEYS`] seen so far.
     seen_keys: u16,
+    /// The number of all keys seen so far.
+    field_count: usize,
 }
 
 /// The recognized keys. Others are kept as extras.
@@ -46,6 +52,9 @@ const KEYS: [&str; 15] = [
     "shown",
     "reap-floor",
 ];
+
+/// The bit of `value` in a bitmap of the [`KEYS`].
+const VALUE_BIT: u16 = 1 << 5;
 
 /// The required fields of an event, which determine the type of its value.
 #[derive(Clone, Copy, Debug)]
@@ -76,19 +85,28 @@ impl<'a> Draft<'a> {
             reap_floor: None,
             extras: Vec::new(),
             seen_keys: 0,
+            field_count: 0,
         }
     }
 
-    /// Marks `key` as seen, before its value is parsed. Fails on a duplicate key.
+    /// Marks `key` as seen, before its value is parsed. Fails on a duplicate key, a misspelt one,
+    /// or one too many.
     #[inline]
     pub(crate) fn mark_seen(&mut self, key: &str) -> Result<(), String> {
+        self.field_count += 1;
+        if self.field_count > MAX_FIELDS {
+            return Err(limits::too_many_fields());
+        }
         let twice = match KEYS.iter().position(|known| *known == key) {
             Some(place) => {
                 let before = self.seen_keys;
                 self.seen_keys |= 1 << place;
                 self.seen_keys == before
             }
-            None => self.extras.iter().any(|(extra, _)| extra == key),
+            None => {
+                reject_misspelling(key)?;
+                self.extras.iter().any(|(extra, _)| extra == key)
+            }
         };
         if twice { Err(duplicate_key(key)) } else { Ok(()) }
     }
@@ -115,15 +133,16 @@ impl<'a> Draft<'a> {
             },
             ("f", value) => {
                 self.is_f_edn = value.name().is_none();
-                self.f = Some(value.name().map_or_else(|| value.to_string(), str::to_owned).into());
+                self.f = Some(as_name(&value));
             }
             ("error", value) => self.error = Some(value),
-            ("node", Value::Text(node) | Value::Keyword(node)) => self.node = Some(node.into()),
+            ("node" | "strict" | "final?" | "local?" | "digest", Value::Nil) => {}
+            ("node", value) => self.node = Some(as_name(&value)),
             ("strict", Value::Bool(strict)) => self.strict = strict,
             ("final?", Value::Bool(final_read)) => self.final_read = final_read,
             ("local?", Value::Bool(local)) => self.local = local,
             ("digest", Value::Text(digest)) => self.digest = Some(digest.into()),
-            ("node" | "strict" | "final?" | "local?" | "digest", Value::Nil) => {}
+            ("digest", value) => self.digest = Some(as_name(&value)),
             ("session" | "shown" | "reap-floor", Value::Nil) => {}
             ("session", Value::Int(session)) if session >= 0 => {
                 self.session = Some(session.unsigned_abs());
@@ -132,6 +151,10 @@ impl<'a> Draft<'a> {
             ("reap-floor", Value::Text(floor)) => self.reap_floor = Some(floor.into()),
             ("reap-floor", value) => return wrong("an add_id", &value),
             ("strict" | "final?" | "local?", value) => return wrong("true or false", &value),
+            (version::FIELD, value) => {
+                version::require_known(&value)?;
+                self.extras.push((key.to_owned(), value));
+            }
             (_, value) => self.extras.push((key.to_owned(), value)),
         }
         Ok(())
@@ -147,6 +170,16 @@ impl<'a> Draft<'a> {
         match process {
             Process::Client(_) if self.is_f_edn => {
                 Err(format!("f is {f}, not an operation's name"))
+            }
+            // A missing value would count as nil, which a register can hold and a set can contain.
+            Process::Client(_) if self.seen_keys & VALUE_BIT == 0 && needs_value(event_type, f) => {
+                Err(missing("field `value`"))
+            }
+            // Without its session, what a read was shown would seem to have no cause.
+            Process::Client(_)
+                if self.shown.is_some() && self.extras.iter().any(|(key, _)| key == "session") =>
+            {
+                Err("session is not a whole number from 0".to_owned())
             }
             // The checkers skip named processes, so they would miss this client's operations.
             Process::Named(name)
@@ -182,6 +215,28 @@ impl<'a> Draft<'a> {
     }
 }
 
+/// Fails if `key` is another spelling of one of the [`KEYS`]. Ignoring it could change a verdict.
+fn reject_misspelling(key: &str) -> Result<(), String> {
+    let name = if key.eq_ignore_ascii_case("strict?") { "strict" } else { key };
+    match KEYS.iter().find(|known| known.eq_ignore_ascii_case(name)) {
+        Some(known) => Err(format!("the field `{key}` must be spelt `{known}`")),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether an event has the argument of a write or the result of a read.
+fn needs_value(event_type: EventType, f: &str) -> bool {
+    matches!(
+        (event_type, f),
+        (EventType::Invoke, "add" | "write" | "cas") | (EventType::Ok, "read")
+    )
+}
+
+/// Returns the text of a name, and the EDN of any other value.
+fn as_name(value: &Value) -> Cow<'static, str> {
+    value.name().map_or_else(|| value.to_string(), str::to_owned).into()
+}
+
 /// Borrows all fields of an event except its value, error and extras.
 impl<'a> From<&'a Event> for Draft<'a> {
     fn from(event: &'a Event) -> Self {
@@ -199,6 +254,7 @@ impl<'a> From<&'a Event> for Draft<'a> {
             session: event.session,
             shown: event.shown.as_deref().map(Cow::Borrowed),
             reap_floor: event.reap_floor.as_deref().map(Cow::Borrowed),
+            seen_keys: VALUE_BIT,
             ..Self::new(event.index)
         }
     }

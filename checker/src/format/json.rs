@@ -1,4 +1,4 @@
-//! The parsers for JSON histories: for one line, and for an array of events.
+//! The parsers for JSON histories: for the text of one event, and for an array of events.
 //!
 //! The caller chooses the type of the event's `value`, which is deserialized in the same pass as
 //! the other keys.
@@ -11,7 +11,7 @@ use serde::{
 };
 
 use crate::{
-    format::{draft::Draft, error::ReadError, key_field::KeyField, source::Source},
+    format::{draft::Draft, error::ReadError, key_field::KeyField, limits, source::Source},
     history::{Event, EventType, Value},
 };
 
@@ -36,7 +36,7 @@ impl<'de> EventValue<'de> for Value {
     }
 }
 
-/// Parses one line. `position` is the default for the event's index.
+/// Parses the text of one event. `position` is the default for the event's index.
 ///
 /// # Errors
 /// Fails if the line is not valid JSON or a field is invalid.
@@ -89,6 +89,7 @@ impl<R: BufRead> Array<R> {
 
     /// Parses the next event; `None` after the closing bracket.
     pub(crate) fn maybe_next(&mut self) -> Result<Option<Event>, ReadError> {
+        self.source.begin_event();
         let is_separated = self.accept(if self.position == 0 { b'[' } else { b',' })?;
         if (self.position == 0 || !is_separated) && self.accept(b']')? {
             return match self.visible()? {
@@ -143,14 +144,17 @@ fn reason(error: &serde_json::Error) -> String {
     if error.is_eof() {
         return format!("the line ends in the middle of an event, at column {column}");
     }
-    format!("{} at column {column}", message(error))
+    match error.line() {
+        0 | 1 => format!("{} at column {column}", message(error)),
+        line => format!("{} at column {column} of the event's line {line}", message(error)),
+    }
 }
 
 /// Formats a JSON error without its position.
 fn message(error: &serde_json::Error) -> String {
     let mut message = error.to_string();
     message.truncate(message.rfind(" at line ").unwrap_or(message.len()));
-    message
+    if message == "recursion limit exceeded" { limits::too_deep() } else { message }
 }
 
 /// A JSON string, borrowed from the input unless it contains escapes.

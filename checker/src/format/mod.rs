@@ -9,24 +9,78 @@ mod edn;
 mod error;
 pub(crate) mod json;
 pub(crate) mod key_field;
+pub mod limits;
+pub(crate) mod lines;
 mod source;
+mod version;
 
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, BufWriter, Seek as _, Write},
-    path::Path,
+    io::{self, BufRead, BufReader, BufWriter, Read, Seek as _, Write},
+    path::{Path, PathBuf},
 };
 
-use serde::de::IgnoredAny;
-
-use self::key_field::KeyField;
+pub(crate) use self::error::at_event;
 pub use self::{edn::write_edn, error::ReadError};
+use self::{key_field::KeyField, lines::Lines};
 use crate::history::Event;
+
+/// The size of each buffer between a file and its parser.
+const BUFFER_BYTES: usize = 1 << 16;
+
+/// A history file, which a check reads several times. A path converts to a file in plain UTF-8.
+#[derive(Clone, Debug)]
+pub struct HistoryFile {
+    path: PathBuf,
+    decode: Decode,
+}
+
+/// Wraps an open file in a reader that yields its text as UTF-8, without a byte-order mark.
+pub type Decode = fn(BufReader<File>) -> Box<dyn Read + Send>;
+
+impl HistoryFile {
+    /// Returns the file at `path`, whose every pass goes through `decode`.
+    pub fn new(path: impl Into<PathBuf>, decode: Decode) -> Self {
+        Self { path: path.into(), decode }
+    }
+
+    /// Opens the file and detects its format, without consuming any text.
+    pub(crate) fn open(&self) -> io::Result<(Format, BufReader<Box<dyn Read + Send>>)> {
+        // Each pass would get a different part of a pipe.
+        if !self.path.metadata()?.is_file() {
+            return Err(io::Error::other("not a regular file"));
+        }
+
+        // On macOS, opening `/dev/stdin` again keeps the offset of the previous pass.
+        let mut file = File::open(&self.path)?;
+        file.rewind()?;
+        let text = (self.decode)(BufReader::with_capacity(BUFFER_BYTES, file));
+        let mut reader = BufReader::with_capacity(BUFFER_BYTES, text);
+        let format = Format::of(&self.path, reader.fill_buf()?);
+        Ok((format, reader))
+    }
+
+    /// Streams the events. See [`read_events`].
+    pub(crate) fn events(&self) -> Result<Events, ReadError> {
+        let (format, reader) = self.open()?;
+        Ok(match format {
+            Format::JsonLines => until_error(JsonLines::new(reader), JsonLines::maybe_next),
+            Format::JsonArray => until_error(json::Array::new(reader), json::Array::maybe_next),
+            Format::Edn => until_error(edn::Forms::new(reader), edn::Forms::maybe_next),
+        })
+    }
+}
+
+impl<P: AsRef<Path>> From<P> for HistoryFile {
+    fn from(path: P) -> Self {
+        Self::new(path.as_ref(), |file| Box::new(file))
+    }
+}
 
 /// Formats of history files.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Format {
-    /// One JSON object per line: Cartwheel's native format.
+    /// One JSON object per line, which is Cartwheel's native format, or per run of lines.
     JsonLines,
     /// One JSON array of objects.
     JsonArray,
@@ -57,8 +111,8 @@ impl Format {
 ///
 /// # Errors
 /// Fails if the file cannot be read or contains a malformed event.
-pub fn read_history(path: impl AsRef<Path>) -> Result<Vec<Event>, ReadError> {
-    read_events(path.as_ref())?.collect()
+pub fn read_history(file: impl Into<HistoryFile>) -> Result<Vec<Event>, ReadError> {
+    read_events(file)?.collect()
 }
 
 /// The events of a history file.
@@ -68,13 +122,8 @@ pub type Events = Box<dyn Iterator<Item = Result<Event, ReadError>>>;
 ///
 /// # Errors
 /// Fails if the file cannot be opened, or is not a regular file.
-pub fn read_events(path: &Path) -> Result<Events, ReadError> {
-    let (format, reader) = open(path)?;
-    Ok(match format {
-        Format::JsonLines => until_error(JsonLines::new(reader), JsonLines::maybe_next),
-        Format::JsonArray => until_error(json::Array::new(reader), json::Array::maybe_next),
-        Format::Edn => until_error(edn::Forms::new(reader), edn::Forms::maybe_next),
-    })
+pub fn read_events(file: impl Into<HistoryFile>) -> Result<Events, ReadError> {
+    file.into().events()
 }
 
 fn until_error<P: 'static>(
@@ -87,67 +136,6 @@ fn until_error<P: 'static>(
         parser.take_if(|_| !matches!(event, Some(Ok(_))));
         event
     }))
-}
-
-/// Opens a history file and detects its format, without consuming any input.
-pub(crate) fn open(path: &Path) -> io::Result<(Format, BufReader<File>)> {
-    // A check makes several passes, and each would get a different part of a pipe.
-    if !path.metadata()?.is_file() {
-        return Err(io::Error::other("not a regular file"));
-    }
-
-    // On macOS, opening `/dev/stdin` again keeps the offset of the previous pass.
-    let mut file = File::open(path)?;
-    file.rewind()?;
-    let mut reader = BufReader::with_capacity(1 << 16, file);
-    let format = Format::of(path, reader.fill_buf()?);
-    Ok((format, reader))
-}
-
-/// A line reader that skips blank lines.
-#[derive(Debug)]
-pub(crate) struct Lines<R> {
-    reader: R,
-    /// The number of lines read, including blank ones.
-    lines: u64,
-    events: u64,
-}
-
-/// A line of a file.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Line {
-    /// The 1-based line number.
-    pub(crate) number: u64,
-    /// The 0-based position of the line's event in the history.
-    pub(crate) position: u64,
-    /// The line's end offset in the caller's buffer.
-    pub(crate) end: usize,
-}
-
-impl<R: BufRead> Lines<R> {
-    pub(crate) fn new(reader: R) -> Self {
-        Self { reader, lines: 0, events: 0 }
-    }
-
-    /// Appends the next line to `text`; `None` at the end of the file.
-    pub(crate) fn read_line(&mut self, text: &mut Vec<u8>) -> Result<Option<Line>, ReadError> {
-        let start = text.len();
-        while self.reader.read_until(b'\n', text)? > 0 {
-            self.lines += 1;
-            if !text[start..].trim_ascii().is_empty() {
-                self.events += 1;
-                let number = self.lines;
-                let is_json = || serde_json::from_slice::<IgnoredAny>(&text[start..]).is_ok();
-                if !text.ends_with(b"\n") && !is_json() {
-                    return Err(ReadError::Truncated { line: number });
-                }
-                let position = self.events - 1;
-                return Ok(Some(Line { number, position, end: text.len() }));
-            }
-            text.truncate(start);
-        }
-        Ok(None)
-    }
 }
 
 /// An iterator over the events of a JSON-lines history. Blank lines are skipped.
@@ -166,7 +154,7 @@ impl<R: BufRead> JsonLines<R> {
 
     fn maybe_next(&mut self) -> Result<Option<Event>, ReadError> {
         self.text.clear();
-        let Some(line) = self.lines.read_line(&mut self.text)? else { return Ok(None) };
+        let Some(line) = self.lines.read_event(&mut self.text)? else { return Ok(None) };
         json::parse(&self.text, line.position)
             .and_then(|(event, value)| event.into_event(value))
             .and_then(|event| self.key_field.admit(event))

@@ -31,7 +31,8 @@ pub enum Value {
     Text(String),
     /// An EDN keyword, without its colon.
     Keyword(String),
-    /// An EDN symbol. Rationals, which no checker uses, are also stored here as text.
+    /// An EDN symbol. It is also the text of what Clojure prints and no other variant holds
+    /// exactly: a ratio, a big integer or decimal, a var or a regular expression.
     Symbol(String),
     /// An EDN vector or list, a JSON array.
     Vector(Vec<Self>),
@@ -272,6 +273,9 @@ fn write_value(out: &mut impl fmt::Write, value: &Value) -> fmt::Result {
         Value::Nil => out.write_str("nil"),
         Value::Bool(truth) => write!(out, "{truth}"),
         Value::Int(number) => write!(out, "{number}"),
+        Value::Float(number) if number.get().is_nan() => out.write_str("##NaN"),
+        Value::Float(number) if number.get() == f64::INFINITY => out.write_str("##Inf"),
+        Value::Float(number) if number.get() == f64::NEG_INFINITY => out.write_str("##-Inf"),
         // `Debug` keeps the decimal point, so the number is not read back as an integer.
         Value::Float(number) => write!(out, "{:?}", number.get()),
         Value::Text(text) => write_string(out, text),
@@ -289,8 +293,11 @@ fn write_value(out: &mut impl fmt::Write, value: &Value) -> fmt::Result {
 
 /// Returns whether every EDN parser accepts `name` as a keyword.
 fn is_keyword(name: &str) -> bool {
-    let symbol = |c: char| c.is_ascii_alphanumeric() || "*+!-_?<>=.".contains(c);
-    name.starts_with(|c: char| c.is_ascii_alphabetic()) && name.chars().all(symbol)
+    let is_symbolic = |byte: u8| {
+        byte.is_ascii_alphanumeric()
+            || matches!(byte, b'*' | b'+' | b'!' | b'-' | b'_' | b'?' | b'<' | b'>' | b'=' | b'.')
+    };
+    name.as_bytes().first().is_some_and(u8::is_ascii_alphabetic) && name.bytes().all(is_symbolic)
 }
 
 fn write_all<'a>(
@@ -322,7 +329,7 @@ fn write_map(out: &mut impl fmt::Write, entries: &BTreeMap<Value, Value>) -> fmt
     out.write_str("}")
 }
 
-/// Writes an EDN string. Control characters that have no EDN escape are written verbatim.
+/// Writes an EDN string. It escapes every control character.
 fn write_string(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
     out.write_str("\"")?;
     for c in text.chars() {
@@ -332,6 +339,7 @@ fn write_string(out: &mut impl fmt::Write, text: &str) -> fmt::Result {
             '\n' => out.write_str("\\n")?,
             '\r' => out.write_str("\\r")?,
             '\t' => out.write_str("\\t")?,
+            control if control.is_control() => write!(out, "\\u{:04x}", u32::from(control))?,
             other => out.write_char(other)?,
         }
     }

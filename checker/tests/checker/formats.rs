@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use cartwheel_checker::{
     Event, EventType, HistoryWriter, Process, ReadError, Value, Verdict,
     cart::{self, CartValue, Item, Line, Shown},
-    read_events, read_history, write_edn,
+    cas_register, read_events, read_history, set, set_full, write_edn,
 };
-use proptest::prelude::*;
+use proptest::{prelude::*, sample::Index, test_runner::RngSeed};
 
 /// Writes a file and reads it as a history.
-fn read(name: &str, contents: &[u8]) -> Result<Vec<Event>, String> {
+pub(crate) fn read(name: &str, contents: &[u8]) -> Result<Vec<Event>, String> {
     let dir = tempfile::tempdir().expect("a directory");
     let path: PathBuf = dir.path().join(name);
     std::fs::write(&path, contents).expect("written");
@@ -34,6 +34,7 @@ fn text() -> impl Strategy<Value = String> {
     prop_oneof![
         "[a-z]{1,8}",
         any::<String>(),
+        "[\\x00-\\x1f\\x7f]{1,3}",
         Just(":key".to_owned()),
         Just("nil \"quoted\" \\ \n\t\r;".to_owned()),
     ]
@@ -74,6 +75,14 @@ fn edn_value() -> impl Strategy<Value = Value> {
     value().prop_recursive(2, 8, 3, |inner| {
         prop_oneof![
             "[a-z]{1,5}".prop_map(Value::Keyword),
+            prop_oneof![
+                prop::num::f64::NORMAL,
+                Just(f64::INFINITY),
+                Just(f64::NEG_INFINITY),
+                Just(f64::NAN)
+            ]
+            .prop_map(|number| Value::Float(number.into())),
+            "-?[1-9]([0-9]{20}N|\\.[0-9]{2}M|/7)".prop_map(Value::Symbol),
             "[a-z]{2,5}x".prop_map(Value::Symbol),
             prop::collection::btree_set(inner.clone(), 0..3).prop_map(Value::Set),
             ("[a-z]{1,5}", inner).prop_map(|(tag, inner)| Value::Tagged(tag, Box::new(inner))),
@@ -153,7 +162,70 @@ fn event(value: impl Strategy<Value = Value>) -> impl Strategy<Value = Event> {
     )
 }
 
+/// Generates a history in some format, with a few of its bytes replaced by noise or by syntax.
+fn corrupt_history() -> impl Strategy<Value = Vec<u8>> {
+    let events = prop::collection::vec(cart_value(), 1..3).prop_map(|values| {
+        let pair =
+            |it| [EventType::Invoke, EventType::Ok].map(|t| Event::cart(t, 0, Clone::clone(&it)));
+        values.into_iter().flat_map(pair).collect::<Vec<_>>()
+    });
+    let file = (events, 0..3).prop_map(|(events, format)| match format {
+        0 => as_json(&events),
+        1 => serde_json::to_vec_pretty(&events).expect("JSON"),
+        _ => as_edn(&events),
+    });
+    let noise = prop_oneof![
+        prop::collection::vec(any::<u8>(), 0..4),
+        r##"[\[\]{}()#_^\\":;,'\n 0-9uoNMrxé/.e-]{1,6}"##.prop_map(String::into_bytes),
+    ];
+    let edits = prop::collection::vec((any::<Index>(), 0..8_usize, noise), 1..4);
+    (file, edits).prop_map(|(mut file, edits)| {
+        for (at, removed, inserted) in edits {
+            let at = at.index(file.len() + 1);
+            file.splice(at..file.len().min(at + removed), inserted);
+        }
+        file
+    })
+}
+
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn arbitrary_bytes_never_panic_and_what_is_refused_is_never_valid(
+        bytes in prop_oneof![1 => any::<Vec<u8>>(), 4 => corrupt_history()],
+    ) {
+        let dir = tempfile::tempdir().expect("a directory");
+        for name in ["h.json", "h.edn"] {
+            let path = dir.path().join(name);
+            std::fs::write(&path, &bytes).expect("written");
+            let verdicts =
+                [cart::check_file(&path).valid, cas_register::check_file(&path, &Value::Nil).valid];
+            match read_history(&path) {
+                Ok(events) => {
+                    set::check(&events);
+                    set_full::check(|| &events, set_full::Options::default());
+                }
+                Err(_) => prop_assert!(!verdicts.contains(&Verdict::Valid)),
+            }
+        }
+    }
+
+    #[test]
+    fn events_may_be_pretty_printed(
+        events in prop::collection::vec((event(value()), any::<bool>()), 0..5),
+        line_end in "\r?\n",
+    ) {
+        let mut text = String::new();
+        for (event, is_pretty) in &events {
+            let print = if *is_pretty { serde_json::to_string_pretty } else { serde_json::to_string };
+            text += &(print(event).expect("JSON") + "\n");
+        }
+        let text = text.replace('\n', &line_end);
+        let events: Vec<_> = events.into_iter().map(|(event, _)| event).collect();
+        prop_assert_eq!(read("h", text.as_bytes()), Ok(events));
+    }
+
     #[test]
     fn json_to_edn_and_back_changes_nothing(
         events in prop::collection::vec(event(value()), 0..5),
@@ -196,8 +268,14 @@ fn parse_error_names_the_first_bad_line() {
     let cases = [
         (
             "h.jsonl",
-            format!("{good}\n\n{{\"type\":\"ok\",\n"),
+            format!("{good}\n\n{{\"type\":\"ok\",\n{good}"),
             "line 3: the line ends in the middle",
+        ),
+        ("h.jsonl", format!("{good}\n{{\n  \"type\": \"ok\",\n"), "line 2: the file ends"),
+        (
+            "h.jsonl",
+            format!("{good}\n{{\n  \"type\": \"ok\"\n  \"f\": 1\n}}\n"),
+            "line 2: expected `,` or `}` at column 3 of the event's line 3",
         ),
         (
             "h.jsonl",
@@ -214,15 +292,11 @@ fn parse_error_names_the_first_bad_line() {
             "line 1: f is 7, not an operation's name",
         ),
         ("h.edn", "\n[{:type :ok :process 0 :f :add} 7]".into(), "line 2: not an event"),
-        (
-            "h.edn",
-            "{:type :ok :process 0 :f :add}\n}".into(),
-            "line 2: not EDN: UnmatchedDelimiter",
-        ),
+        ("h.edn", "{:type :ok :process 0 :f :add}\n}".into(), "line 2: not EDN: unexpected `}`"),
         ("h.json", format!("[{good},\n{good}"), "line 2: the file ends in the middle"),
         ("h.json", format!("[{good}\n{good}]"), "line 2: expected `,` or `]`"),
         ("h.json", format!("[{good},\n]"), "line 2: element 1 of the array: expected value"),
-        ("h.edn", "[{:type :ok :process 0 :f :add}\n)".into(), "line 2: not EDN: Unmatched"),
+        ("h.edn", "[{:type :ok :process 0 :f :add}\n)".into(), "line 2: not EDN: unexpected `)`"),
         ("h.json", format!("[{good},\n{{}}]"), "line 2: element 1 of the array: the event has no"),
         ("h.json", format!("[{good}]\n[{good}]"), "line 2: trailing characters"),
         ("h", "what is this".into(), "line 1: not an event"),
@@ -251,7 +325,8 @@ fn brackets_in_edn_strings_characters_and_comments_do_not_end_an_event() {
 fn array_or_vector_that_is_cut_anywhere_yields_its_whole_events_and_then_says_so() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let json = r#"{"type":"ok","process":0,"f":"add","value":["é",1.5,null]}"#;
-    let edn = r#"#jepsen.history.Op{:type :ok :process 0 :f :add :value ["é" 1.5 nil]}"#;
+    let edn =
+        r#"#jepsen.history.Op{:type :ok :process 0 :f :add :value ["é" ##Inf \u00e9 1.5e3 nil]}"#;
     for event in [json, edn] {
         let text = format!("[{event},\n{event}]");
         for length in 3..text.len() {
@@ -306,15 +381,29 @@ fn composed_nemesis_is_accepted() {
 }
 
 #[test]
-fn integer_beyond_64_bits_is_rejected() {
+fn json_integer_beyond_64_bits_is_rejected() {
     let min = i128::from(i64::MIN);
     let max = i128::from(i64::MAX);
     for number in [min - 1, min, max, max + 1, (1 << 64) + 1] {
         let json = format!(r#"{{"type":"ok","process":0,"f":"add","value":{number}}}"#);
-        let edn = format!("{{:type :ok :process 0 :f :add :value {number}}}");
-        for contents in [format!("[{json}]"), json, edn] {
+        for contents in [format!("[{json}]"), json] {
             let value = read("h", contents.as_bytes()).map(|events| events[0].value.clone());
             assert_eq!(value.ok(), i64::try_from(number).ok().map(Value::Int), "{contents}");
+        }
+    }
+}
+
+#[test]
+fn version_is_read_and_a_newer_one_is_refused() {
+    let first = Event::nemesis("kill", "n1").with_version();
+    for print in [as_json, as_edn] {
+        assert_eq!(read("h", &print(std::slice::from_ref(&first))), Ok(vec![first.clone()]));
+        for (version, reason) in
+            [(2, "has format version 2, but"), (0, "not a whole number from 1")]
+        {
+            let extras = vec![("history-version".to_owned(), Value::Int(version))];
+            let error = read("h", &print(&[Event { extras, ..first.clone() }])).expect_err(reason);
+            assert!(error.contains(reason), "{error}");
         }
     }
 }

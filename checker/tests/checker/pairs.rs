@@ -70,7 +70,10 @@ const UNKNOWN: [(&str, &str); 12] = [
     ("senseless-overlap", "line 2: session 0 has overlapping operations on one cart"),
     ("senseless-reused", "line 5: process 1 is reused after an unknown outcome"),
     ("senseless-uninvited", "line 3: process 1 has no open operation"),
-    ("senseless-shape", "line 3: invalid value for cancel"),
+    (
+        "senseless-shape",
+        r#"line 3: {:add_id "a9", :quantity 1, :sku "milk"} is not a list of add_ids"#,
+    ),
     ("senseless-operation", "line 3: drop is not a cart operation (add, cancel, change, read)"),
 ];
 

@@ -169,15 +169,7 @@ impl<'de> EventValue<'de> for Option<Argument<'de>> {
     }
 
     fn convert(event: &Draft<'_>, value: Value) -> Result<Self, String> {
-        let event = event.subject()?;
-        operation_with_value(event)?;
-        Argument::of(event, &value).map_err(|_| match (event.event_type, value.elements()) {
-            (EventType::Ok, _) => MISSING_ITEMS.to_owned(),
-            (_, Some(pair)) if matches!(pair[..], [Value::Text(_), _]) => {
-                format!("invalid value for {}", event.f)
-            }
-            (_, _) => "the value is not a [cart, value] pair".to_owned(),
-        })
+        Argument::of(event.subject()?, &value)
     }
 }
 

@@ -39,8 +39,6 @@ mod timeline;
 mod tracker;
 mod wait;
 
-use std::path::Path;
-
 pub use results::{
     Anomaly, Availability, Class, Diverged, Excused, OpCounts, Results, ShownCounts,
 };
@@ -50,7 +48,7 @@ pub use wait::{DESTROY_DISKS, START_WAIT, STOP_WAIT};
 use self::{argument::Argument, batch::Batch, checker::CartChecker};
 pub use crate::history::cart::{CartValue, Item, Line, Shown, down_since};
 use crate::{
-    format::{self, Format, ReadError, draft::Draft},
+    format::{self, Format, HistoryFile, ReadError, at_event, draft::Draft},
     history::Event,
 };
 
@@ -71,7 +69,7 @@ pub fn check_typed<'a>(
     let mut batch = Batch::default();
     for (event, typed) in events {
         if let Err(reason) = observe(&mut checker, &mut batch, event, typed) {
-            return Results::unreadable(format!("event {}: {reason}", event.index));
+            return Results::unreadable(at_event(event.index, &reason));
         }
     }
     report::report(checker)
@@ -81,13 +79,12 @@ pub fn check_typed<'a>(
 ///
 /// If the file is unreadable or malformed, the verdict is unknown and the result's `error` says
 /// why. If it is truncated, the verdict is invalid or unknown.
-pub fn check_file(path: impl AsRef<Path>) -> Results {
-    let path = path.as_ref();
-    let results =
-        format::open(path).map_err(ReadError::Io).and_then(|(format, reader)| match format {
-            Format::JsonLines => stream::check(reader),
-            Format::JsonArray | Format::Edn => check_events(format::read_events(path)?),
-        });
+pub fn check_file(file: impl Into<HistoryFile>) -> Results {
+    let file = file.into();
+    let results = file.open().map_err(ReadError::Io).and_then(|(format, reader)| match format {
+        Format::JsonLines => stream::check(reader),
+        Format::JsonArray | Format::Edn => check_events(file.events()?),
+    });
     results.unwrap_or_else(|error| Results::unreadable(error.to_string()))
 }
 
@@ -100,7 +97,7 @@ fn check_events(events: format::Events) -> Result<Results, ReadError> {
             Err(error) => return report::report_until(checker, error),
         };
         if let Err(reason) = observe(&mut checker, &mut batch, &event, None) {
-            return Ok(Results::unreadable(format!("event {}: {reason}", event.index)));
+            return Ok(Results::unreadable(at_event(event.index, &reason)));
         }
     }
     Ok(report::report(checker))

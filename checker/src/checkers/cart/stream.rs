@@ -2,15 +2,19 @@
 //! batches of lines while the calling thread checks them. Bounded queues limit memory use.
 
 use std::{
-    io::{self, BufRead},
+    io::BufRead,
     sync::mpsc::{self, Receiver, Sender, SyncSender},
     thread,
 };
 
 use super::{batch::Batch, checker::CartChecker, report, results::Results};
-use crate::format::{Line, Lines, ReadError, json, key_field::KeyField};
+use crate::format::{
+    ReadError, json,
+    key_field::KeyField,
+    lines::{Line, Lines},
+};
 
-/// The target size of a batch, in bytes. A batch always ends with a complete line.
+/// The target size of a batch, in bytes. A batch always ends with a complete event.
 const BATCH_BYTES: usize = 1 << 16;
 /// The maximum number of batches that each parser may queue for the checker.
 const BATCHES_AHEAD: usize = 4;
@@ -84,13 +88,8 @@ fn read_batch(
     lines: &mut Vec<Line>,
 ) -> Result<(), ReadError> {
     while text.len() < BATCH_BYTES {
-        let Some(line) = file.read_line(text)? else { break };
+        let Some(line) = file.read_event(text)? else { break };
         lines.push(line);
-    }
-    // Offsets within a batch are 32-bit.
-    if text.len() > u32::MAX as usize {
-        lines.pop();
-        return Err(io::Error::other("a line is longer than 4 GiB").into());
     }
     Ok(())
 }

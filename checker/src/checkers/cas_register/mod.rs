@@ -18,7 +18,7 @@ mod operations;
 mod results;
 mod search;
 
-use std::{borrow::Borrow, path::Path};
+use std::borrow::Borrow;
 
 pub use operations::{Moment, Operation, Outcome};
 pub use results::{Results, Violation};
@@ -26,7 +26,7 @@ pub use results::{Results, Violation};
 use self::{operations::Counts, results::Findings};
 pub use crate::history::cas_register::{CONDITION_FAILED, Request};
 use crate::{
-    format::{ReadError, read_events},
+    format::{HistoryFile, ReadError},
     history::{Event, Value},
     verdict::Verdict,
 };
@@ -42,9 +42,9 @@ pub fn check(events: &[Event]) -> Results {
 /// Checks a history file of any format, in which every register starts with the value `initial`.
 /// If the file cannot be read, the verdict is unknown. If it is truncated, the operations that
 /// are open at its end have an unknown outcome, and the verdict is invalid or unknown.
-pub fn check_file(path: impl AsRef<Path>, initial: &Value) -> Results {
-    check_stream(|| read_events(path.as_ref()), initial, |_| true)
-        .unwrap_or_else(Results::unreadable)
+pub fn check_file(file: impl Into<HistoryFile>, initial: &Value) -> Results {
+    let file = file.into();
+    check_stream(|| file.events(), initial, |_| true).unwrap_or_else(Results::unreadable)
 }
 
 /// A convention of other checkers, under which an invalid history would be linearizable.
@@ -60,14 +60,15 @@ pub enum Convention {
 /// `results` are those of [`check_file`] with the same arguments. This checks the file again if
 /// its first violation suggests a convention.
 pub fn excusing_convention(
-    path: impl AsRef<Path>,
+    file: impl Into<HistoryFile>,
     initial: &Value,
     results: &Results,
 ) -> Option<Convention> {
+    let file = file.into();
     let request = &results.violations.first()?.operation.request;
     let is_nil_read = |request: &Request<Value>| *request == Request::Read(Value::Nil);
     let is_linearizable = |initial: &Value, is_checked: &dyn Fn(&Operation) -> bool| {
-        check_stream(|| read_events(path.as_ref()), initial, is_checked)
+        check_stream(|| file.events(), initial, is_checked)
             .is_ok_and(|results| results.violations.is_empty() && results.undecided_keys.is_empty())
     };
     if is_nil_read(request) {

@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 
 use super::{CONDITION_FAILED, Request};
 use crate::{
-    format::ReadError,
+    format::{ReadError, at_event},
     history::{Event, EventType, Process, Value},
 };
 
@@ -104,7 +104,7 @@ pub(super) fn by_key(
         let event = event.map_err(|error| error.to_string())?;
         let event: &Event = event.borrow();
         let Process::Client(process) = event.process else { continue };
-        let malformed = |why: String| format!("event {}: {why}", event.index);
+        let malformed = |why: String| at_event(event.index, &why);
         let moment = Moment { position, time_ns: event.time };
         if event.event_type == EventType::Invoke {
             let (key, request) = Request::from_event(event).map_err(malformed)?;

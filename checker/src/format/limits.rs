@@ -1,0 +1,21 @@
+//! The limits of one event. They are far above those of real histories, and bound the stack, the
+//! memory and the time that parsing an event takes.
+
+/// The maximum length of an event, in bytes of UTF-8.
+pub const MAX_EVENT_BYTES: usize = 64 << 20;
+/// The maximum nesting of collections, counting the event itself. It is that of `serde_json`.
+pub const MAX_DEPTH: usize = 127;
+/// The maximum number of an event's fields.
+pub const MAX_FIELDS: usize = 1_000;
+
+pub(super) fn too_long() -> String {
+    format!("the event is longer than the limit of {} MiB", MAX_EVENT_BYTES >> 20)
+}
+
+pub(super) fn too_deep() -> String {
+    format!("the event is nested deeper than the limit of {MAX_DEPTH} levels")
+}
+
+pub(super) fn too_many_fields() -> String {
+    format!("the event has more than the limit of {MAX_FIELDS} fields")
+}
