@@ -10,5 +10,6 @@ pub mod cas_register;
 pub mod duplicates;
 pub mod set;
 pub mod set_full;
+mod set_workload;
 mod suffix_max;
 pub mod writable;

@@ -4,13 +4,18 @@
 //! Definitions and result keys are Jepsen's: the final read is the *last* read that succeeded, a
 //! failed addition that is found counts as recovered, and an element returned twice goes unnoticed
 //! (see [`crate::duplicates`]).
+//!
+//! Unlike Jepsen's, the verdict is unknown if an operation is not understood, and instead of valid
+//! if no addition was acknowledged and the final read is empty.
 
 use std::{borrow::Borrow, collections::BTreeSet, fmt::Write as _};
 
 use serde::Serialize;
 
 use crate::{
-    history::{Event, EventType, Value},
+    checkers::set_workload::SetWorkload,
+    format::at_event,
+    history::{Event, EventType, Process, Value},
     verdict::Verdict,
 };
 
@@ -18,13 +23,13 @@ use crate::{
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Results {
-    /// Whether nothing is lost or unexpected; unknown if there was no read.
+    /// Whether nothing is lost or unexpected; unknown if there is an `error`.
     #[serde(rename = "valid?")]
     pub valid: Verdict,
     /// The reason why the verdict is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The counts; none if the verdict is unknown.
+    /// The counts; none if the history has no read or is not understood.
     #[serde(flatten)]
     pub counts: Option<Counts>,
 }
@@ -60,8 +65,13 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>) -> Results {
     let mut attempts = BTreeSet::new();
     let mut acknowledged = BTreeSet::new();
     let mut last_read = None;
+    let mut workload = SetWorkload::default();
     for item in events {
         let event: &Event = item.borrow();
+        let Process::Client(_) = event.process else { continue };
+        if let Err(error) = workload.observe(event) {
+            return unknown(error);
+        }
         match (event.f.as_str(), event.event_type) {
             ("add", EventType::Invoke) => {
                 attempts.insert(event.value.clone());
@@ -74,12 +84,16 @@ pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>) -> Results {
         }
     }
 
+    if let Err(error) = workload.finish() {
+        return unknown(error);
+    }
+
     let last_read: Option<&Event> = last_read.as_ref().map(Borrow::borrow);
     let Some(read) = last_read.filter(|read| read.value != Value::Nil) else {
         return unknown("Set was never read".to_owned());
     };
     let Some(returned) = read.value.elements() else {
-        return unknown(format!("event {}: {} is not a collection", read.index, read.value));
+        return unknown(at_event(read.index, &format!("{} is not a collection", read.value)));
     };
 
     let returned: BTreeSet<&Value> = returned.into_iter().collect();
@@ -96,9 +110,16 @@ fn count(
     let unexpected: BTreeSet<_> = returned.difference(attempts).copied().collect();
     let lost: BTreeSet<_> = acknowledged.difference(returned).copied().collect();
     let recovered: BTreeSet<_> = ok.difference(acknowledged).copied().collect();
+    let (valid, error) = if !lost.is_empty() || !unexpected.is_empty() {
+        (Verdict::Invalid, None)
+    } else if acknowledged.is_empty() && returned.is_empty() {
+        (Verdict::Unknown, Some("no addition was acknowledged or read".to_owned()))
+    } else {
+        (Verdict::Valid, None)
+    };
     Ok(Results {
-        valid: Verdict::from_bool(lost.is_empty() && unexpected.is_empty()),
-        error: None,
+        valid,
+        error,
         counts: Some(Counts {
             attempt_count: attempts.len(),
             acknowledged_count: acknowledged.len(),

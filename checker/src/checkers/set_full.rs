@@ -5,6 +5,9 @@
 //! [`crate::duplicates`]), and whether permanently diverged replicas are detected depends on which
 //! is read last.
 //!
+//! Unlike Jepsen's, the verdict is unknown if an operation is not understood, or if staleness
+//! matters and cannot be measured.
+//!
 //! Jepsen compares each read with every element. Here a missing element is set aside until a read
 //! returns it again, so the check is linear in the size of the history.
 
@@ -16,7 +19,8 @@ use std::{
 use serde::Serialize;
 
 use crate::{
-    checkers::suffix_max::SuffixMax,
+    checkers::{set_workload::SetWorkload, suffix_max::SuffixMax},
+    format::at_event,
     history::{Event, EventType, Process, Value},
     verdict::Verdict,
 };
@@ -41,7 +45,7 @@ pub struct Results {
     /// Invalid if anything is lost or, when linearizable, stale; unknown if nothing is stable.
     #[serde(rename = "valid?")]
     pub valid: Verdict,
-    /// Why the history is malformed. Jepsen throws an exception instead.
+    /// Why the history cannot be judged. Jepsen has no such key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// Distinct elements whose addition was invoked.
@@ -101,7 +105,9 @@ where
 {
     let mut elements = Elements::default();
     let mut numbered = events().into_iter().enumerate();
-    match numbered.try_for_each(|(position, event)| elements.observe(event.borrow(), position)) {
+    let observed =
+        numbered.try_for_each(|(position, event)| elements.observe(event.borrow(), position));
+    match observed.and_then(|()| elements.workload.finish()) {
         Ok(()) => elements.outcomes().results(events(), options),
         Err(error) => {
             Results { error: Some(error), ..Outcomes::default().results(events(), options) }
@@ -141,11 +147,20 @@ struct Elements {
     invocations: SuffixMax<Place>,
     /// The invocation of each in-flight read, by process.
     reading: HashMap<u64, Place>,
+    workload: SetWorkload,
+    /// The index of the latest event of a client.
+    last_index: Option<u64>,
 }
 
 impl Elements {
     fn observe(&mut self, event: &Event, position: usize) -> Result<(), String> {
         let Process::Client(process) = event.process else { return Ok(()) };
+        self.workload.observe(event)?;
+        if let Some(last) = self.last_index.replace(event.index).filter(|it| *it >= event.index) {
+            let reason = format!("it follows event {last}, but indexes must increase");
+            return Err(at_event(event.index, &reason));
+        }
+
         let place = Place { index: event.index, position, time: event.time };
         match (event.f.as_str(), event.event_type) {
             ("add", EventType::Invoke) => self.add(&event.value),
@@ -185,7 +200,7 @@ impl Elements {
     }
 
     fn read(&mut self, event: &Event, place: Place, began: Place) -> Result<(), String> {
-        let odd = || format!("event {}: {} is not a collection", event.index, event.value);
+        let odd = || at_event(event.index, &format!("{} is not a collection", event.value));
         let returned = match event.value.elements() {
             Some(returned) => returned,
             None if event.value == Value::Nil => Vec::new(),
@@ -242,6 +257,8 @@ struct Outcomes {
     stale: Vec<(Value, i64, Record)>,
     stable_latencies: Vec<i64>,
     lost_latencies: Vec<i64>,
+    /// Whether a read missed a known element, and one of the two events has no time.
+    has_untimed_miss: bool,
 }
 
 impl Outcomes {
@@ -257,6 +274,9 @@ impl Outcomes {
             Some(known) if present.is_some() && absent < present => {
                 let latency = since_known(record.last_absent, known);
                 self.stable_latencies.push(latency);
+                self.has_untimed_miss |= record.last_absent.is_some_and(|missed| {
+                    known.index < missed.index && known.time.min(missed.time) < 0
+                });
                 if latency > 0 {
                     self.stale.push((element, latency, *record));
                 }
@@ -300,16 +320,22 @@ impl Outcomes {
         options: Options,
     ) -> Results {
         let stable = self.stable_latencies.len();
-        let valid = match (self.lost.len(), stable, self.stale.len()) {
+        let mut valid = match (self.lost.len(), stable, self.stale.len()) {
             (1.., _, _) => Verdict::Invalid,
             (0, 0, _) => Verdict::Unknown,
             (0, 1.., 1..) if options.linearizable => Verdict::Invalid,
             (0, 1.., _) => Verdict::Valid,
         };
+        let mut error = None;
+        if valid == Verdict::Valid && options.linearizable && self.has_untimed_miss {
+            valid = Verdict::Unknown;
+            error = Some("a read missed an element, but staleness needs the events' `time`".into());
+        }
+
         let worst_stale = self.worst_stale(events);
         Results {
             valid,
-            error: None,
+            error,
             attempt_count: stable + self.lost.len() + self.never_read.len(),
             stable_count: stable,
             lost_count: self.lost.len(),

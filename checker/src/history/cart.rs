@@ -169,7 +169,7 @@ impl CartValue {
         Ok(match operation {
             CartOperation::Add => Self::Add { cart, item: item(inner)? },
             CartOperation::Cancel => Self::Cancel { cart, add_ids: add_ids(inner)? },
-            CartOperation::Change if !matches!(inner, Value::Map(_)) => {
+            CartOperation::Change if !is_change(inner) => {
                 return Err(format!("{inner} is not a map with the keys cancel and add"));
             }
             CartOperation::Change => Self::Change {
@@ -285,6 +285,14 @@ fn map<const N: usize>(entries: [(&str, Option<Value>); N]) -> Value {
 
 fn ids_value(add_ids: Vec<String>) -> Value {
     Value::Vector(add_ids.into_iter().map(Value::Text).collect())
+}
+
+/// Returns whether a value is the map of a `change`. It may lack `cancel` or `add`, unless it has
+/// another key, which could be a misspelling of that one.
+fn is_change(value: &Value) -> bool {
+    let Value::Map(entries) = value else { return false };
+    let known = entries.keys().filter(|key| matches!(key.name(), Some("cancel" | "add"))).count();
+    known == 2 || known == entries.len()
 }
 
 /// A map's value for `name`, unless it is nil.

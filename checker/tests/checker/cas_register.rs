@@ -169,6 +169,8 @@ fn a_history_that_proves_nothing_is_unknown() {
         &[][..],
         &[(write(1), Outcome::Info), (read(None), OK), (cas(1, 2), Outcome::ConditionFailed)],
         &[(write(1), OK), (read(1), Outcome::Info)],
+        &[(read(None), OK), (write(1), OK)],
+        &[(Request::Write(None), OK), (read(None), OK)],
     ] {
         assert_eq!(check(&sequence(steps)).valid, Unknown, "{steps:?}");
     }

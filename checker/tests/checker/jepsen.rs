@@ -21,6 +21,16 @@ fn results(file: &Path) -> [Value; 3] {
     [json!(set::check(&events)), json!(full(false)), json!(full(true))]
 }
 
+/// Returns Jepsen's results, except that `set` is not valid if it had no element to check.
+fn if_exercised(jepsens: &Value) -> Value {
+    let mut results = jepsens.clone();
+    if jepsens["valid?"] == true && jepsens["acknowledged-count"] == 0 && jepsens["ok-count"] == 0 {
+        results["valid?"] = "unknown".into();
+        results["error"] = "no addition was acknowledged or read".into();
+    }
+    results
+}
+
 #[test]
 fn samples_match_in_every_key() {
     let samples = expected("expected.jsonl");
@@ -29,7 +39,7 @@ fn samples_match_in_every_key() {
         let file = sample["file"].as_str().expect("a file name");
         let keys = ["set", "set-full", "set-full linearizable"];
         for (key, ours) in keys.iter().zip(results(&data(file))) {
-            assert_eq!(ours, sample[key], "{file} {key}");
+            assert_eq!(ours, if_exercised(&sample[key]), "{file} {key}");
         }
     }
 }
@@ -42,7 +52,7 @@ fn edge_cases_match_in_every_key() {
         let file = sample["file"].as_str().expect("a file name");
         let keys = ["set", "set-full", "set-full-lin"];
         for (key, ours) in keys.iter().zip(results(&data("edge").join(file))) {
-            assert_eq!(ours, sample["results"][key], "{file} {key}");
+            assert_eq!(ours, if_exercised(&sample["results"][key]), "{file} {key}");
         }
     }
 }

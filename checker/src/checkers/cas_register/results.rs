@@ -71,16 +71,24 @@ pub(super) struct Findings<'a> {
     results: Results,
     /// The keys on which the search reached its limit, with the position at which it did.
     undecided: BTreeMap<Value, usize>,
+    /// Whether any key [`is_exercised`].
+    has_exercised_key: bool,
 }
 
 impl<'a> Findings<'a> {
     /// Starts a check in which every register first has the value `initial`.
     pub(super) fn new(initial: &'a Value) -> Self {
-        Self { initial, results: Results::empty(), undecided: BTreeMap::new() }
+        Self {
+            initial,
+            results: Results::empty(),
+            undecided: BTreeMap::new(),
+            has_exercised_key: false,
+        }
     }
 
     /// Checks all operations on one key.
     pub(super) fn check(&mut self, key: &Value, operations: &[Operation]) {
+        self.has_exercised_key |= is_exercised(operations, self.initial);
         let results = &mut self.results;
         results.key_count += 1;
         operations.iter().for_each(|operation| results.count(operation));
@@ -105,7 +113,7 @@ impl<'a> Findings<'a> {
 
     /// Computes the verdict.
     pub(super) fn into_results(self) -> Results {
-        let Self { mut results, undecided, .. } = self;
+        let Self { mut results, undecided, has_exercised_key, initial } = self;
         results.undecided_keys = undecided.keys().cloned().collect();
         results.error = if let Some((key, position)) = undecided.first_key_value() {
             Some(format!(
@@ -120,6 +128,10 @@ impl<'a> Findings<'a> {
             Some("no write or cas succeeded".to_owned())
         } else if results.checked_count == results.ops["write"].ok_count {
             Some("no read or cas observed a value".to_owned())
+        } else if !has_exercised_key {
+            Some(format!(
+                "no read or cas observed a register after a write of a value other than {initial}"
+            ))
         } else {
             None
         };
@@ -168,6 +180,20 @@ impl Results {
         self.checked_count += u64::from(operation.is_definite());
         self.condition_failed_count += u64::from(operation.outcome == Outcome::ConditionFailed);
     }
+}
+
+/// Returns whether a register's history could have shown a lost write: a successful write or `cas`
+/// involves a value other than the initial one, and some observation does not precede it.
+fn is_exercised(operations: &[Operation], initial: &Value) -> bool {
+    let first_change = operations.iter().find(|Operation { request, outcome, .. }| {
+        let Some(written) = request.written() else { return false };
+        *outcome == Outcome::Ok
+            && (written != initial || request.expected().is_some_and(|old| old != initial))
+    });
+    let Some(change) = first_change else { return false };
+    let mut observations =
+        operations.iter().filter(|it| it.is_definite() && it.request.expected().is_some());
+    observations.any(|observation| !observation.precedes(change))
 }
 
 /// Selects the operations that help to understand why `culprit` cannot be linearized.
