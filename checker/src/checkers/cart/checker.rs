@@ -1,6 +1,8 @@
 //! The cart checker's state machine: it pairs completions with invocations and applies the rules to
 //! the affected cart.
 
+use std::collections::BTreeMap;
+
 use hashbrown::HashTable;
 
 use super::{
@@ -24,6 +26,7 @@ pub(crate) struct CartChecker {
     pub(crate) counts: [OpCounts; 4],
     /// The interned node names.
     pub(crate) nodes: Vec<String>,
+    node_indexes: BTreeMap<String, u32>,
     /// The anomalies found so far, at most one per addition and class.
     pub(crate) found: Vec<Finding>,
     pub(crate) waits: Waits,
@@ -311,10 +314,12 @@ impl CartChecker {
 
     /// Interns a node name and returns its index.
     fn node(&mut self, name: &str) -> u32 {
-        let position = self.nodes.iter().position(|node| node == name).unwrap_or_else(|| {
-            self.nodes.push(name.to_owned());
-            self.nodes.len() - 1
-        });
-        position as u32
+        if let Some(index) = self.node_indexes.get(name) {
+            return *index;
+        }
+        let index = self.nodes.len() as u32;
+        self.nodes.push(name.to_owned());
+        self.node_indexes.insert(name.to_owned(), index);
+        index
     }
 }

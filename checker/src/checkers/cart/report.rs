@@ -105,7 +105,8 @@ fn is_unreplicated_removal(checker: &CartChecker, finding: &Finding) -> bool {
     if finding.class != Class::Resurrected || state.resurrected_strictly {
         return false;
     }
-    let holders = cart.copies.iter().filter(|copy| copy.returned.contains(&finding.addition));
+    let holders =
+        cart.copies.iter().filter(|copy| copy.returned.binary_search(&finding.addition).is_ok());
     (1..cart.copies.len()).contains(&holders.count()) || cart.unread_nodes().next().is_some()
 }
 

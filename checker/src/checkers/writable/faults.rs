@@ -14,6 +14,9 @@ use crate::{
     history::{Event, Value},
 };
 
+/// The maximum number of records of faults that are active or recovering at once, and of nodes that
+/// have joined, left or moved. Each write is compared with all of them.
+pub(super) const MAX_TRACKED: usize = 1_000;
 /// The faults of links, whose values end in a map from each receiver to its senders.
 ///
 /// Guarantees: "A slow or lossy link counts as cut"
@@ -84,7 +87,12 @@ const PERSISTENT: [(&str, &str); 11] = [
 /// disturbs only the nodes that it names. An unknown one excuses every write until the next quiet
 /// point.
 pub fn is_known_fault(begin: &str, end: &str) -> bool {
-    TRANSIENT.iter().chain(&PERSISTENT).any(|known| *known == (begin, end))
+    known_end(begin) == Some(end)
+}
+
+/// Returns the event that ends or follows up a known fault.
+pub(super) fn known_end(begin: &str) -> Option<&'static str> {
+    TRANSIENT.iter().chain(&PERSISTENT).find(|(known, _)| *known == begin).map(|(_, end)| *end)
 }
 
 /// A node's index: 0 for `n1`.
@@ -115,6 +123,8 @@ pub(super) struct Faults {
     pub(super) zone_gone_since: Option<i64>,
     /// Whether any burst has begun.
     pub(super) has_had_overload: bool,
+    /// Whether [`MAX_TRACKED`] was exceeded. The rest of the history is then one unknown fault.
+    pub(super) is_past_limit: bool,
 }
 
 #[derive(Debug)]
@@ -158,6 +168,9 @@ pub(super) struct Disturbance {
 impl Faults {
     /// Applies an event of the nemesis.
     pub(super) fn observe(&mut self, event: &Event) {
+        if self.is_past_limit {
+            return;
+        }
         self.cached = None;
         let f = event.f.as_str();
         match f {
@@ -186,6 +199,11 @@ impl Faults {
         } else {
             self.begin(f, &event.value);
             self.note_paused_restarts(event.time);
+        }
+
+        if self.recent.len() + self.moved.len() + self.uncertain_members.len() > MAX_TRACKED {
+            self.is_past_limit = true;
+            self.recent.clear();
         }
     }
 
@@ -244,6 +262,9 @@ impl Faults {
 
     /// Returns what was disturbed at any moment since `time`; `None` during an unknown fault.
     pub(super) fn since(&mut self, time: i64) -> Option<Arc<Disturbance>> {
+        if self.is_past_limit {
+            return None;
+        }
         let phase = |fault: &Fault, time| (fault.recovered() >= time, fault.has_reconnected(time));
         if let Some((then, all)) = &self.cached
             && self.recent.iter().all(|fault| phase(fault, *then) == phase(fault, time))

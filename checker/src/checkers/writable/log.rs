@@ -12,7 +12,10 @@ use super::{
     is_http,
     pairing::{always_ends, is_fault_event},
 };
-use crate::history::{Event, EventType, Process, Value};
+use crate::{
+    format::at_event,
+    history::{Event, EventType, Process, Value, cart::CartOperation},
+};
 
 /// What the checker keeps of a history.
 #[derive(Debug, Default)]
@@ -22,6 +25,10 @@ pub(super) struct Log {
     nemesis: Vec<Event>,
     /// The stalls, by start time.
     stalls: Vec<Stall>,
+    /// For each stall, when it and all earlier ones have recovered.
+    all_recovered: Vec<i64>,
+    /// Names the first operation that is not understood, and so might be a write.
+    pub(super) error: Option<String>,
     /// For each register, when the write after its first [`MAX_SIBLINGS`] was invoked.
     many_siblings_since: BTreeMap<Option<Value>, i64>,
 }
@@ -72,7 +79,11 @@ impl Log {
             end = end.max(event.time);
             match &event.process {
                 Process::Client(process) => {
-                    if event.final_read || !matches!(&*event.f, "add" | "cancel" | "change") {
+                    let operation = CartOperation::from_name(&event.f);
+                    if let Err(reason) = &operation {
+                        log.error.get_or_insert_with(|| at_event(event.index, reason));
+                    }
+                    if event.final_read || matches!(operation, Ok(CartOperation::Read) | Err(_)) {
                         continue;
                     }
                     if event.event_type == EventType::Invoke {
@@ -96,6 +107,11 @@ impl Log {
         log.writes.extend(open.into_values().filter(|write| write.deadline < end));
         log.writes.sort_by_key(|write| write.invoked);
         log.stalls.sort_by_key(|stall| stall.from);
+        let mut recovered = i64::MIN;
+        for stall in &log.stalls {
+            recovered = recovered.max(stall.recovered());
+            log.all_recovered.push(recovered);
+        }
 
         let mut puts = BTreeMap::new();
         for put in log.writes.iter().filter(|_| quorums.has_registers) {
@@ -110,6 +126,7 @@ impl Log {
 
     pub(super) fn forget_stalls(&mut self) {
         self.stalls.clear();
+        self.all_recovered.clear();
     }
 
     pub(super) fn has_faults(&self) -> bool {
@@ -122,8 +139,9 @@ impl Log {
 
     /// Returns the longest stall that overlaps a period, counting its recovery.
     pub(super) fn stall_in(&self, from: i64, to: i64) -> Option<&Stall> {
-        let begun = &self.stalls[..self.stalls.partition_point(|stall| stall.from <= to)];
-        let overlapping = begun.iter().filter(|stall| from <= stall.recovered());
+        let begun = self.stalls.partition_point(|stall| stall.from <= to);
+        let over = self.all_recovered[..begun].partition_point(|recovered| *recovered < from);
+        let overlapping = self.stalls[over..begun].iter().filter(|it| from <= it.recovered());
         overlapping.max_by_key(|stall| stall.to.abs_diff(stall.from))
     }
 }

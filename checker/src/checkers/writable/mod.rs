@@ -40,7 +40,10 @@ pub use kinds::{ClientKind, ERROR_KIND, ErrorKind, HTTP, PINNED, VIA, is_http};
 pub use quorums::{Quorums, SloppyQuorum};
 pub use results::{AfterOverload, Refused, Writable};
 
-use self::log::{Log, Replay, Write};
+use self::{
+    faults::MAX_TRACKED,
+    log::{Log, Replay, Write},
+};
 use crate::{history::Event, verdict::Verdict};
 
 /// The minimum number of judged writes for a valid verdict.
@@ -59,6 +62,9 @@ const MAX_DESCRIBED: usize = 100;
 /// Checks the write availability of a cart workload.
 pub fn check(events: impl IntoIterator<Item = impl Borrow<Event>>, quorums: &Quorums) -> Writable {
     let mut log = Log::new(events, quorums);
+    if let Some(error) = log.error.take() {
+        return Writable::unjudged(error);
+    }
     let found = judge(&log, quorums);
     if !found.is_starved() {
         return found;
@@ -115,6 +121,7 @@ fn judge(log: &Log, quorums: &Quorums) -> Writable {
         unjudged_failures.extend(failure.map(|failure| (write, failure)));
     }
     found.after_overload = replay.faults.has_had_overload.then_some(after_overload);
+    let is_past_limit = replay.faults.is_past_limit;
 
     unjudged_failures.sort_by_key(|(_, failure)| failure.time);
     let mut replay = Replay::new(log, quorums);
@@ -127,7 +134,9 @@ fn judge(log: &Log, quorums: &Quorums) -> Writable {
     violations.sort_by_key(|failure| failure.refused.index);
     found.refused_count = violations.len() as u64;
     found.refused = violations.iter().take(MAX_DESCRIBED).map(|it| it.refused.clone()).collect();
-    if violations.is_empty() {
+    if violations.is_empty() && is_past_limit {
+        found.not_judged = Some(format!("more than {MAX_TRACKED} faults were in effect at once"));
+    } else if violations.is_empty() {
         found.not_judged = lack_of_evidence(log, quorums, &found, outside_bursts);
     }
     found

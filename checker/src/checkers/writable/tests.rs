@@ -124,6 +124,26 @@ fn stall(from_ms: i64, to_ms: i64) -> Step {
 }
 
 #[test]
+fn operation_that_is_not_understood_leaves_availability_unjudged() {
+    let misspelt = (S, Event { f: "Add".to_owned(), ..failure(1).1 });
+    assert_eq!(check_writes(&[], successes(0..20), &OWNERS).verdict(), Verdict::Valid);
+    let found = check_writes(&[], successes(0..20).chain([misspelt]), &OWNERS);
+    assert!(found.not_judged.expect("a reason").contains("Add is not a cart operation"));
+}
+
+#[test]
+fn too_many_faults_at_once_end_the_judging_but_keep_earlier_violations() {
+    let found = |faults, failure| {
+        let faults = vec![(30, "kill", "n2".into()); faults];
+        check_writes(&faults, successes(0..20).chain([failure]), &OWNERS)
+    };
+    assert_eq!(found(MAX_TRACKED, failure(40)).verdict(), Verdict::Invalid);
+    assert_eq!(found(MAX_TRACKED + 1, failure(10)).verdict(), Verdict::Invalid);
+    let why = found(MAX_TRACKED + 1, failure(40)).not_judged;
+    assert_eq!(why.as_deref(), Some("more than 1000 faults were in effect at once"));
+}
+
+#[test]
 fn short_stall_does_not_hide_a_long_one_around_it() {
     assert!(!is_violation(&[stall(0, 19_000), stall(1_000, 1_200)], None));
 }
