@@ -8,7 +8,7 @@ use cartwheel_campaign::fault::NodeNumber;
 use cartwheel_checker::{
     Event, Value,
     cart::DESTROY_DISKS,
-    writable::pairing::{always_ends, can_end, ended_by, is_fault_event},
+    writable::pairing::{Pairing, is_fault_event},
 };
 
 use crate::words::listed;
@@ -33,6 +33,7 @@ const NOUNS: [(&str, &str); 12] = [
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
     all: Vec<Fault>,
+    pairing: Pairing,
     /// The previous event, unless it was a repetition.
     previous: Option<(String, Value)>,
 }
@@ -67,14 +68,13 @@ impl Faults {
             previous == *f && (first == *value || matches!(first, Value::Nil | Value::Keyword(_)))
         });
         self.previous = (!is_repeated).then(|| (f.clone(), value.clone()));
-        let is_end = always_ends(f) || self.all.iter().any(|fault| can_end(&fault.begin.0, f));
-        if !is_end {
+        if !self.pairing.is_end(f) {
             self.all.pop_if(|_| is_repeated);
+            self.pairing.begin(self.all.len(), &event);
             self.all.push(Fault::new(event.f, event.value, event.time));
         } else if !is_repeated {
-            let active = self.all.iter_mut().filter(|fault| fault.to_ns.is_none());
-            for fault in ended_by(&event, active, |fault| (&fault.begin.0, &fault.begin.1)) {
-                fault.to_ns = Some(*time);
+            for number in self.pairing.end(&event) {
+                self.all[number].to_ns = Some(*time);
             }
         }
     }
