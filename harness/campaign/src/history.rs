@@ -1,5 +1,5 @@
 //! History recording. Each event is flushed to the file before the next one is recorded, so the
-//! history can be checked even if the campaign crashes.
+//! history can be checked even if the campaign crashes. [`file()`] reads one back.
 
 use std::{
     collections::BTreeMap,
@@ -11,11 +11,12 @@ use std::{
 };
 
 use cartwheel_checker::{
-    Event, EventType, HistoryWriter, Process, Value,
+    Event, EventType, Events, HistoryFile, HistoryWriter, Process, ReadError, Value,
     cart::{self, CartValue, Shown},
     cas_register,
     writable::{ERROR_KIND, ErrorKind, HTTP, PINNED, STALL, Stall, VIA},
 };
+use cartwheel_text::Decoder;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::{
@@ -25,6 +26,19 @@ use crate::{
 
 /// The distance within which a write counts as [near](Recorder::has_write_near) an instant.
 const NEAR: Duration = Duration::from_secs(1);
+
+/// Returns the history at `path` for the checkers. It may have any encoding that [`Decoder`] reads.
+pub fn file(path: &Path) -> HistoryFile {
+    HistoryFile::new(path, |bytes| Box::new(Decoder::new(bytes)))
+}
+
+/// Streams the events of the [`file()`] at `path`. The iteration ends after its first error.
+///
+/// # Errors
+/// Fails if the file cannot be opened, or does not begin with text.
+pub fn read_events(path: &Path) -> Result<Events, ReadError> {
+    cartwheel_checker::read_events(file(path))
+}
 
 /// Records the history and keeps the summary that the driver needs. Shared by all clients.
 #[derive(Debug)]
@@ -439,7 +453,10 @@ impl Log {
         }
         self.now = now;
         let time = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
-        let event = event.at(self.next_index, time);
+        let mut event = event.at(self.next_index, time);
+        if self.next_index == 0 {
+            event = event.with_version();
+        }
         if event.f == "read" {
             self.attempted_reads += u64::from(event.event_type == EventType::Invoke);
             self.successful_reads += u64::from(event.event_type == EventType::Ok);
@@ -542,6 +559,8 @@ mod tests {
         let indices: Vec<_> = events.iter().map(|event| event.index).collect();
         assert_eq!(indices, [0, 1, 2, 3, 4]);
         assert_eq!(events[4].time, 4_000_000);
+        assert_eq!(events[0].extras, [("history-version".to_owned(), 1.into())]);
+        assert_eq!(events[1].extras, []);
         cart::check(&events)
     }
 
