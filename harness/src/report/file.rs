@@ -4,11 +4,10 @@ use std::{cell::RefCell, path::Path};
 
 use cartwheel_campaign::{
     driver::{AdditionTraces, Judged, Record, Required},
+    history::{file, read_events},
     workload::Workload,
 };
-use cartwheel_checker::{
-    ReadError, Value, Verdict, cart, cas_register, duplicates, read_events, set, set_full,
-};
+use cartwheel_checker::{ReadError, Value, Verdict, cart, cas_register, duplicates, set, set_full};
 
 use super::{
     brief,
@@ -77,7 +76,8 @@ pub fn check_file(
     let default = if is_cas { Checker::CasRegister { initial: Value::Nil } } else { Checker::Cart };
     match checker.unwrap_or(default) {
         Checker::Cart => {
-            let judged = brief::judge(cart::check_file(path), record, |_, what| on_violation(what));
+            let judged =
+                brief::judge(cart::check_file(file(path)), record, |_, what| on_violation(what));
             let mut checked = explain(path, &judged)?;
             if judged.check.cart_count == 0 {
                 checked.summary.clear_findings();
@@ -85,12 +85,12 @@ pub fn check_file(
             Ok(checked)
         }
         Checker::CasRegister { initial } => {
-            let check = cas_register::check_file(path, &initial);
+            let check = cas_register::check_file(file(path), &initial);
             // The conventions of a campaign's history are ours.
             let convention = if is_cas {
                 None
             } else {
-                cas_register::excusing_convention(path, &initial, &check)
+                cas_register::excusing_convention(file(path), &initial, &check)
             };
             let judged = brief::judge(check, record, |_, what| on_violation(what));
             let mut checked = explain(path, &judged)?;

@@ -11,7 +11,7 @@ use std::{
 };
 
 use cartwheel_checker::{
-    Event, Process, ReadError, Verdict, cart, cas_register, read_events,
+    Event, Process, ReadError, Verdict, cart, cas_register,
     writable::{self, Quorums, Writable},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -20,7 +20,7 @@ use crate::{
     audit::Audit,
     driver::{CampaignPlan, Check, Cutovers, Run, SlaResults, Totals, evidence},
     fault::NodeNumber,
-    history::{History, Recorder},
+    history::{History, Recorder, read_events},
     workload::Workload,
 };
 

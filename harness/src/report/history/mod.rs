@@ -12,12 +12,11 @@ use std::{
     time::Duration,
 };
 
-use cartwheel_campaign::driver::Setup;
+use cartwheel_campaign::{driver::Setup, history::read_events};
 use cartwheel_checker::{
     Event, EventType, Process, ReadError, Value,
     cart::{CartValue, Item, Shown, WriteGaps},
     cas_register::CONDITION_FAILED,
-    read_events,
     writable::{self, ClientKind},
 };
 
