@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{BufWriter, ErrorKind, Write as _},
+    io::{BufWriter, Write as _},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -10,8 +10,8 @@ use std::{
     },
 };
 
-use cartwheel_campaign::driver::Required;
-use cartwheel_checker::{ReadError, Value, read_events, write_edn};
+use cartwheel_campaign::{driver::Required, history::read_events};
+use cartwheel_checker::{ReadError, Value, write_edn};
 use cartwheel_harness::report::{Checker, check_file};
 
 use super::guard;
@@ -23,15 +23,15 @@ use crate::{
 /// Arguments of `cartwheel check`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
-  cartwheel check store/latest/history.jsonl
-  cartwheel check store/latest/history.jsonl --require availability
+  cartwheel check store/latest
+  cartwheel check store/latest --require availability
   cartwheel check history.jsonl --checker cas-register --verbose
-  cartwheel check store/latest/history.jsonl --write-edn history.edn
+  cartwheel check store/latest --write-edn history.edn
   cartwheel check history.edn --checker set-full --json
 
 Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments.")]
 pub(crate) struct Args {
-    /// History file, in JSON lines, a JSON array or EDN
+    /// History file, in JSON lines, a JSON array or EDN, or a campaign's directory
     file: PathBuf,
     /// Checker: cart, cas-register, writable, set, set-full or set-full-linearizable [default:
     /// that of the campaign's workload, or cart]
@@ -92,17 +92,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         return Err(Failure::arguments("--require needs --checker cart or writable"));
     }
 
-    let metadata = args.file.metadata().map_err(|error| Failure::unreadable(&args.file, &error))?;
-    if metadata.is_dir() {
-        return Err(Failure::unreadable(&args.file, &ErrorKind::IsADirectory.into()));
-    }
-    if !metadata.is_file() {
-        return Err(Failure::arguments(format!(
-            "{} is not a regular file; save the history first, because it is read several times",
-            args.file.display()
-        )));
-    }
-
+    let history = history_at(&args.file)?;
     let create = |path: &PathBuf| {
         let refuse =
             |error| Failure::arguments(format!("cannot create {}: {error}", path.display()));
@@ -116,7 +106,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
             is_violated.store(true, Ordering::SeqCst);
             output::note(format!("violation found: {what}"));
         };
-        let checked = check_file(&args.file, checker, &args.require, on_violation);
+        let checked = check_file(&history, checker, &args.require, on_violation);
         let checked = checked.map_err(Failure::crashed)?;
         let exit = Exit::of_code(checked.summary.verdict().exit_code());
         is_violated.store(exit == Exit::Failed, Ordering::SeqCst);
@@ -126,9 +116,22 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
             checked.summary.print(args.verbose);
         }
         let incomplete = |why| Failure::new(Exit::Unknown, format!("the EDN is incomplete: {why}"));
-        edn.map_or(Ok(()), |file| convert(&args.file, file)).map_err(incomplete)?;
+        edn.map_or(Ok(()), |file| convert(&history, file)).map_err(incomplete)?;
         Ok(exit)
     })
+}
+
+/// Returns the history file that `path` names: itself, or that of a campaign's directory.
+fn history_at(path: &Path) -> Result<PathBuf, Failure> {
+    let file = if path.is_dir() { path.join("history.jsonl") } else { path.to_owned() };
+    let metadata = file.metadata().map_err(|error| Failure::unreadable(&file, &error))?;
+    if !metadata.is_file() {
+        return Err(Failure::arguments(format!(
+            "{} is not a regular file; save the history first, because it is read several times",
+            file.display()
+        )));
+    }
+    Ok(file)
 }
 
 /// Writes a history of any format to `file` as EDN, one event at a time.

@@ -1,0 +1,73 @@
+//! `cartwheel check` on history files as releases and people save them.
+
+use std::{fs, path::Path};
+
+use serde_json::Value;
+
+use crate::command::cartwheel;
+
+/// Short simulated campaigns with kills, as release 0.10.0 wrote them.
+const CARTS: &str = include_str!("../../checker/tests/data/released/cart.jsonl");
+const REGISTERS: &str = include_str!("../../checker/tests/data/released/cas-register.jsonl");
+
+fn check(path: &Path, options: &[&str]) -> (i32, String) {
+    cartwheel(&[&["check", path.to_str().expect("a path in UTF-8")], options].concat())
+}
+
+/// Checks a file with these contents, and returns the results.
+fn results(contents: impl AsRef<[u8]>, options: &[&str]) -> Value {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    fs::write(&file, contents).expect("a history");
+    let (_, said) = check(file.path(), &[&["--json"], options].concat());
+    serde_json::from_str(&said).expect(&said)
+}
+
+#[test]
+fn histories_without_a_version_are_read_whole() {
+    for (history, count, expected) in
+        [(CARTS, "acknowledged-count", 11), (REGISTERS, "checked-count", 25)]
+    {
+        let results = results(history, &[]);
+        assert_eq!(results[count], expected, "{results}");
+        assert_eq!(results["observed-faults"]["kill"], 3, "{results}");
+        // The campaigns were too short for a verdict.
+        let error = results["error"].as_str().expect("a reason");
+        assert!(error.starts_with("only ") && !error.contains(';'), "{error}");
+    }
+}
+
+#[test]
+fn every_checker_reads_a_byte_order_mark_and_utf16() {
+    let set = "{:process 0 :type :invoke :f :add :value 1} {:process 0 :type :ok :f :add :value 1}
+        {:process 0 :type :invoke :f :read} {:process 0 :type :ok :f :read :value [1]}";
+    for (history, checker) in [(CARTS, "cart"), (REGISTERS, "cas-register"), (set, "set")] {
+        let options = ["--checker", checker];
+        let expected = results(history, &options);
+        let marked = format!("\u{feff}{}", history.replace('\n', "\r\n"));
+        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(results(marked, &options), expected);
+        assert_eq!(results(utf16, &options), expected);
+    }
+}
+
+#[test]
+fn file_that_is_not_text_is_called_so() {
+    let gzip = b"\x1f\x8b\x08\x00".to_vec();
+    let latin1 = [CARTS.as_bytes(), b"{\"caf\xe9\": 1}\n"].concat();
+    for (contents, cause) in [(gzip, "not text"), (latin1, "line 95 or later: not text")] {
+        let results = results(contents, &[]);
+        assert_eq!(results["valid?"], "unknown");
+        assert!(results["error"].as_str().expect("a reason").contains(cause), "{results}");
+    }
+}
+
+#[test]
+fn directory_stands_for_its_history() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (code, said) = check(dir.path(), &[]);
+    assert!(code == 254 && said.contains("history.jsonl: no such file"), "{said}");
+
+    let history = dir.path().join("history.jsonl");
+    fs::write(&history, CARTS).expect("a history");
+    assert_eq!(check(dir.path(), &[]), check(&history, &[]));
+}
