@@ -20,6 +20,7 @@ mod durability;
 mod expiry;
 mod formats;
 mod fuzz;
+mod histories;
 mod http;
 #[path = "../isolation/mod.rs"]
 mod isolation;
