@@ -20,12 +20,16 @@ impl Event {
 
 /// Fails unless this release reads histories of this version.
 pub(super) fn require_known(version: &Value) -> Result<(), String> {
-    match *version {
-        Value::Int(1..=CURRENT) => Ok(()),
-        Value::Int(newer) if newer > CURRENT => Err(format!(
+    if let Value::Int(newer) = *version
+        && newer > CURRENT
+    {
+        return Err(format!(
             "the history has format version {newer}, but this release reads only up to version \
              {CURRENT}; check it with a newer release of Cartwheel"
-        )),
-        _ => Err(format!("{FIELD} is {version}, not a whole number from 1")),
+        ));
     }
+    if !matches!(version, Value::Int(1..)) {
+        return Err(format!("{FIELD} is {version}, not a whole number from 1"));
+    }
+    Ok(())
 }
