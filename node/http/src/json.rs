@@ -7,7 +7,7 @@ use base64::{display::Base64Display, engine::general_purpose::STANDARD};
 use cartwheel_client::{ErrorCode, Written};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
-    de::{MapAccess, Visitor, value::MapAccessDeserializer},
+    de::{DeserializeOwned, MapAccess, Visitor, value::MapAccessDeserializer},
 };
 use serde_json::{Value as Json, json};
 
@@ -27,10 +27,7 @@ pub(crate) enum ShownBytes {
 }
 
 /// Parses the body of a `POST`. An error names the field at fault, such as `add[1].quantity`.
-pub(crate) fn parse<'a, T: Deserialize<'a>>(
-    headers: &HeaderMap,
-    body: &'a [u8],
-) -> Result<T, Failure> {
+pub(crate) fn parse<T: DeserializeOwned>(headers: &HeaderMap, body: &[u8]) -> Result<T, Failure> {
     // A form of another site can send a body, but not with this type.
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next());
     if !kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json")) {
@@ -38,7 +35,8 @@ pub(crate) fn parse<'a, T: Deserialize<'a>>(
         return Err(Failure::new(ErrorCode::UnsupportedMediaType, why));
     }
     let invalid = |error: &dyn fmt::Display| bad_request(&format!("invalid body: {error}"));
-    let mut json = serde_json::Deserializer::from_slice(body);
+    let text = cartwheel_text::decode(body).map_err(|error| invalid(&error))?;
+    let mut json = serde_json::Deserializer::from_str(&text);
     let Object(fields) = serde_path_to_error::deserialize(&mut json).map_err(|e| invalid(&e))?;
     json.end().map_err(|error| invalid(&error))?;
     Ok(fields)
@@ -94,6 +92,19 @@ fn in_base64<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Err
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn body_may_have_a_byte_order_mark_and_must_be_text() {
+        let json = "application/json".try_into().expect("a valid value");
+        let headers = HeaderMap::from_iter([(CONTENT_TYPE, json)]);
+        let marked = "\u{feff}{\r\n\"sku\": \"thé\"}\r\n";
+        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for body in [marked.as_bytes(), &utf16] {
+            assert_eq!(parse::<Json>(&headers, body).expect("JSON"), json!({ "sku": "thé" }));
+        }
+        let failure = parse::<Json>(&headers, b"{\"sku\": \"th\xe9\"}").expect_err("Latin-1");
+        assert!(failure.message.contains("not text"), "{failure:?}");
+    }
 
     #[test]
     fn no_value_more_than_doubles_in_json() {

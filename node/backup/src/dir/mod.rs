@@ -121,7 +121,7 @@ impl BackupDir {
     /// [`BackupError`], also if there is none or it is unfinished.
     pub fn open(path: &Path) -> Result<Self, BackupError> {
         let file = path.join(MANIFEST);
-        let text = match fs::read_to_string(&file) {
+        let text = match cartwheel_text::read(&file) {
             Ok(text) => text,
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(io_error(&file)(error));

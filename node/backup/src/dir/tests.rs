@@ -164,6 +164,18 @@ fn interrupted_backup_is_refused_and_starts_over() {
 }
 
 #[test]
+fn manifest_that_was_saved_on_windows_is_read() {
+    let (_temporary, path) = backup();
+    let file = path.join(MANIFEST);
+    let text =
+        format!("\u{feff}{}", fs::read_to_string(&file).expect("text")).replace('\n', "\r\n");
+    for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
+        fs::write(&file, bytes).expect("room");
+        verify(&path).expect("it is whole");
+    }
+}
+
+#[test]
 fn only_the_owner_can_read_a_backup() {
     let (_temporary, path) = backup();
     let mode = |path: &Path| path.metadata().expect("it is there").permissions().mode() & 0o777;

@@ -2,13 +2,14 @@
 
 use std::{
     fs::{self, File},
-    io::{self, Read, Write},
+    io::{self, BufReader, Read, Write},
     os::unix::fs::{MetadataExt, fchown},
     path::Path,
     time::SystemTime,
 };
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use cartwheel_text::Decoder;
 use ring::rand::{SecureRandom, SystemRandom};
 use tempfile::NamedTempFile;
 
@@ -26,6 +27,7 @@ pub(super) const SECRET_PREFIX: &str = "cw_";
 pub fn read(path: &Path) -> Result<Tokens, TokenError> {
     let mut text = String::new();
     File::open(path)
+        .map(|file| Decoder::new(BufReader::new(file)))
         .and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_string(&mut text))
         .map_err(failed(path))?;
     let tokens = check_size(&text).and_then(|()| Tokens::parse(&text));

@@ -97,6 +97,19 @@ fn refused_change_leaves_the_file_as_it_is() {
 }
 
 #[test]
+fn file_that_was_saved_on_windows_has_the_same_tokens() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("tokens.toml");
+    let secret = add(&path, "shop").expect("a token");
+    let text =
+        format!("\u{feff}{}", fs::read_to_string(&path).expect("a file")).replace('\n', "\r\n");
+    for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
+        fs::write(&path, bytes).expect("it is written");
+        assert!(read(&path).expect("it is read").find(&secret).is_some());
+    }
+}
+
+#[test]
 fn new_file_is_private_and_a_change_keeps_modes_and_links() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("tokens.toml");
