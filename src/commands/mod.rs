@@ -2,4 +2,5 @@
 
 pub(crate) mod admin;
 pub(crate) mod client;
+mod private_file;
 pub(crate) mod verification;

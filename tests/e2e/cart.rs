@@ -4,6 +4,7 @@ use cartwheel_campaign::cluster_api::Cluster;
 use serde_json::{Value, json};
 
 use crate::{
+    access::{mode, public_file},
     cluster::{TestCluster, run},
     refusals::{check, json},
 };
@@ -64,7 +65,11 @@ fn degraded_read_says_so_and_no_removal_after_it_reports_success() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("token").display().to_string();
         let session = ["--bucket", "single", "--session", &file];
+        public_file(file.as_ref());
         json(node, &[&["cart", "add", "ann", "milk"], &session[..]].concat());
+        assert_eq!(mode(file.as_ref()), 0o600);
+        let saved = std::fs::read_to_string(&file).expect("a token");
+        std::fs::write(&file, format!("\u{feff}{}\r\n", saved.trim())).expect("it is written");
         let key = key_owned_by(&cluster, "plain", owner).await;
         json(node, &["put", &key, "old", "--bucket", "plain"]);
         cluster.kill(owner).await;

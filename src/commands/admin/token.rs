@@ -1,6 +1,8 @@
 //! `cartwheel token`: the file of access tokens for the HTTP port.
 
 use std::{
+    io::stdout,
+    os::fd::AsFd,
     path::{Path, PathBuf},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -11,6 +13,7 @@ use clap::Subcommand;
 use serde_json::json;
 
 use crate::{
+    commands::private_file,
     exit::{Exit, Failure},
     output,
 };
@@ -71,7 +74,10 @@ pub(crate) fn run(Args { file, action }: Args) -> Result<Exit, Failure> {
         Action::Create { name, right, prefix, valid_for } => {
             let grant = Grant { right, prefix: prefix.unwrap_or_default() };
             let expires = valid_for.map(|lifetime| SystemTime::now() + lifetime);
+            let printed_to = stdout().as_fd().try_clone_to_owned().map_err(Failure::crashed)?;
             let secret = tokens::create(&file, &name, grant, expires).map_err(failure)?;
+            // A shell creates the file of `>shop.token` for everybody to read.
+            private_file::restrict(&printed_to.into());
             output::bytes(format!("{secret}\n").as_bytes())
         }
         Action::List { json } => list(&file, json),

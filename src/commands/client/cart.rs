@@ -15,6 +15,7 @@ use serde_json::json;
 
 use crate::{
     commands::client::register::{copies_json, degraded_failure, print_written, warn_if_degraded},
+    commands::private_file,
     connect::{KeyFormat, Quorum, Target, block_on, failure, failure_in},
     exit::{Exit, Failure},
     output,
@@ -276,7 +277,7 @@ impl<'a> OpenCart<'a> {
         let client = flags.target.connect().await?;
         let cart = client.cart_with(key, flags.target.options(&flags.bucket, &flags.quorum));
         if let Some(path) = &flags.session {
-            match std::fs::read_to_string(path) {
+            match cartwheel_text::read(path) {
                 // Ignoring an invalid token, as HTTP does, would overwrite the wrong file.
                 Ok(token) if !token.trim().is_empty() => {
                     cart.resume_session(token.trim()).map_err(|why| {
@@ -297,7 +298,7 @@ impl<'a> OpenCart<'a> {
     /// retry of a write that has succeeded.
     fn save_session(&self) {
         let Some(path) = &self.flags.session else { return };
-        let save = || anyhow::Ok(std::fs::write(path, self.cart.session_token()? + "\n")?);
+        let save = || anyhow::Ok(private_file::write(path, &(self.cart.session_token()? + "\n"))?);
         if let Err(why) = save() {
             output::warning(format!("cannot save the session in {}: {why}", path.display()));
         }
