@@ -88,6 +88,15 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
         )));
     }
 
+    for host in host {
+        if let Some(other) = foreign_role(host, role.role()) {
+            return Err(Failure::arguments(format!(
+                "invalid --host '{host}': it matches {}, the name of another role",
+                other.name()
+            )));
+        }
+    }
+
     // The role travels as one of the certificate's names.
     let mut names = vec![role.role().name().to_owned(), "localhost".to_owned()];
     names.push("127.0.0.1".to_owned());
@@ -114,7 +123,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     // A node that finds a mix of old and new files keeps the old ones and retries.
     write(&holder_dir.join("tls.key"), &key.serialize_pem(), 0o600)?;
     write(&holder_dir.join("tls.crt"), &certificate.pem(), 0o644)?;
-    let root = fs::read_to_string(dir.join(CA_CERTIFICATE)).map_err(Failure::crashed)?;
+    let root = cartwheel_text::read(dir.join(CA_CERTIFICATE)).map_err(Failure::crashed)?;
     write(&holder_dir.join(CA_CERTIFICATE), &root, 0o644)?;
 
     // Reading the files back shows that a node can load them.
@@ -132,6 +141,16 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
 
 const CA_CERTIFICATE: &str = "ca.crt";
 const CA_KEY: &str = "ca.key";
+
+/// Returns a role besides `own` that `host` names, or a higher one that it covers as a wildcard.
+fn foreign_role(host: &str, own: Role) -> Option<Role> {
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    let covered_domain = host.strip_prefix("*.");
+    Role::ALL.into_iter().find(|role| {
+        let domain = role.name().split_once('.').map(|(_, domain)| domain);
+        (*role != own && role.name() == host) || (*role > own && domain == covered_domain)
+    })
+}
 
 /// Returns whether `dir` has any trace of a CA: its key, its certificate, or a holder's copy of it.
 fn has_ca(dir: &Path) -> Result<bool, Failure> {
@@ -155,10 +174,10 @@ fn read_ca_key(dir: &Path) -> Result<KeyPair, Failure> {
             dir.join(file).display()
         ))
     };
-    let pem = fs::read_to_string(dir.join(CA_KEY)).map_err(|error| refused(CA_KEY, &error))?;
-    let key = KeyPair::from_pem(&pem).map_err(|error| refused(CA_KEY, &error))?;
-    let bundle: Vec<_> = CertificateDer::pem_file_iter(dir.join(CA_CERTIFICATE))
-        .and_then(Iterator::collect)
+    let read = |file| cartwheel_text::read(dir.join(file)).map_err(|error| refused(file, &error));
+    let key = KeyPair::from_pem(&read(CA_KEY)?).map_err(|error| refused(CA_KEY, &error))?;
+    let bundle = CertificateDer::pem_slice_iter(read(CA_CERTIFICATE)?.as_bytes())
+        .collect::<Result<Vec<_>, _>>()
         .map_err(|error| refused(CA_CERTIFICATE, &error))?;
     let public = key.subject_public_key_info();
     if !bundle.iter().any(|ca| ca.windows(public.len()).any(|bytes| bytes == public)) {
@@ -203,7 +222,9 @@ fn create_dir(path: &Path) -> Result<(), Failure> {
 
 /// Replaces a file atomically.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
-    let new = path.with_extension("new");
+    // A leftover of another file would keep its mode.
+    let mut new = path.as_os_str().to_owned();
+    new.push(".new");
     let write = || {
         let mut file =
             fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new)?;
