@@ -92,7 +92,7 @@ const COUNTERS: &[(&str, &str)] = &[
     ("cartwheel_reaped_total", "Data freed on this node by garbage collection, by kind"),
     ("cartwheel_undecodable_total", "Connections closed because of undecodable data"),
     ("cartwheel_connections_refused_total", "RPC connections refused or with a failed handshake"),
-    ("cartwheel_connections_evicted_total", "Connections evicted for new ones, by port"),
+    ("cartwheel_connections_evicted_total", "Connections evicted for others, by port"),
     ("cartwheel_log_lines_dropped_total", "Log lines lost because standard error hung or failed"),
     (
         "cartwheel_slow_readers_closed_total",

@@ -6,11 +6,17 @@ use std::{
     net::TcpStream,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    sync::Arc,
+    sync::{
+        Arc,
+        mpsc::{self, TryRecvError},
+    },
+    thread,
     time::{Duration, UNIX_EPOCH},
 };
 
-use cartwheel_client::{Tls, ports::Reservation};
+use cartwheel_client::{
+    Client, ClientConfig as Config, ConnectOptions, Options, Tls, ports::Reservation,
+};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use time::OffsetDateTime;
 use tokio_rustls::rustls::{
@@ -23,7 +29,7 @@ use crate::{
     access::{certificate, token},
     bootstrap::{reserve, until},
     command::cartwheel,
-    running::eventually,
+    running::{MAX_WAIT, eventually},
 };
 
 /// A node with TLS, whose certificate is in `DIR/certs/NAME`.
@@ -151,6 +157,20 @@ fn cert_refuses_a_wildcard_that_clients_reject() {
 }
 
 #[test]
+fn cert_refuses_the_name_of_another_role() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for (role, host) in [
+        ("client", "*.cartwheel.internal"),
+        ("client", "admin.cartwheel.internal"),
+        ("admin", "NODE.Cartwheel.internal."),
+    ] {
+        let (code, said) = cert(dir.path(), &[role, "app", "--host", host]);
+        assert!(code == 254 && said.contains("another role"), "{code}: {said}");
+    }
+    assert_eq!(cert(dir.path(), &["node", "n1", "--host", "*.cartwheel.internal"]).0, 0);
+}
+
+#[test]
 fn node_does_not_start_with_a_foreign_key_or_ca() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
@@ -259,6 +279,24 @@ fn bench_loads_a_cluster_with_tls() {
     assert_eq!(code, 0, "{said}");
 }
 
+/// Writes to both nodes of a cluster through one client, until `stop` is disconnected. A put is not
+/// repeated after an unknown outcome, so a connection that is cut fails it.
+fn keep_writing(address: &str, tls: &str, stop: &mpsc::Receiver<()>) {
+    let tls = Some(Tls::read(tls.as_ref()).expect("valid files"));
+    let connecting = ConnectOptions { tls, ..ConnectOptions::default() };
+    let config = Config { connecting, ..Config::default() };
+    let options = Options::default().with_quorums(None, Some(2)).with_timeout(MAX_WAIT);
+    tokio::runtime::Runtime::new().expect("a runtime").block_on(async {
+        let client = Client::connect_with([address.to_owned()], config).await.expect("a client");
+        for number in 0_u64.. {
+            client.put(number.to_string(), None, b"milk", &options).await.expect("no put fails");
+            if stop.try_recv() == Err(TryRecvError::Disconnected) {
+                return;
+            }
+        }
+    });
+}
+
 /// Follows the three steps of the operations guide, one node at a time.
 #[test]
 #[ignore = "slow: waits for certificates to be reloaded"]
@@ -287,6 +325,17 @@ fn ca_is_rotated_without_a_restart_or_a_failed_request() {
     };
     let accepts = |node: &Node, tls: &str| node.run(tls, &["ring"]).0 == 0;
 
+    let app = certificate(dir, "client", "app");
+    let new_app = certificate(&next, "client", "app");
+    trust_both(app.as_ref());
+    assert_writable(&app);
+    let (stop, stopped) = mpsc::channel();
+    let writer = thread::spawn({
+        let address = n1.address.clone();
+        let app = app.clone();
+        move || keep_writing(&address, &app, &stopped)
+    });
+
     trust_both(old_admin.as_ref());
     trust_both(new_admin.as_ref());
     for (node, _) in &nodes {
@@ -297,15 +346,26 @@ fn ca_is_rotated_without_a_restart_or_a_failed_request() {
         assert_writable(&old_admin);
     }
     copy("ca.crt", next.join("certs"), &new_admin);
+    copy("tls.crt", &new_app, &app);
+    copy("tls.key", &new_app, &app);
     for (node, new_files) in &nodes {
         copy("tls.crt", new_files, &node.tls);
         copy("tls.key", new_files, &node.tls);
         eventually("the node presents its new certificate", || accepts(node, &new_admin));
         assert_writable(&old_admin);
     }
+    // The guide's pause, in which every dialler reloads its files and reconnects.
+    thread::sleep(Duration::from_secs(2));
     for (node, new_files) in &nodes {
         copy("ca.crt", new_files, &node.tls);
         eventually("the node rejects the old CA", || !accepts(node, &old_admin));
         assert_writable(&new_admin);
+    }
+
+    drop(stop);
+    writer.join().expect("no put fails");
+    for (node, _) in &nodes {
+        let log = fs::read_to_string(&node.log).expect("a log");
+        assert!(!log.contains("closing a connection"), "a dialler kept its old certificate: {log}");
     }
 }

@@ -23,7 +23,7 @@ use cartwheel_rpc::{
     members::Changes,
     names,
     service::ClientApiClient,
-    tls::Tls,
+    tls::{self, Tls},
 };
 use futures::future::BoxFuture;
 use tarpc::{
@@ -115,6 +115,8 @@ pub struct Connection {
     pub(crate) round_trip: Duration,
     received: Received,
     dispatching: JoinHandle<()>,
+    /// Ends when the connection is outdated.
+    watching: JoinHandle<()>,
 }
 
 /// The result of sending one request to one node.
@@ -147,6 +149,7 @@ impl Connection {
             let address = how.translate(address)?;
             let (stream, welcome, round_trip) =
                 timed_dial(&address, &hello, how.tls.as_ref(), how.connect, how.handshake).await?;
+            let outdated = tls::outdated(&stream);
             let received = Received::default();
             let frames = Frames::of_dialler(welcome.format).counting(received.clone());
             let transport = frames.over(stream);
@@ -157,7 +160,8 @@ impl Connection {
                     tracing::debug!(%error, "a connection to a node broke");
                 }
             });
-            Ok(Self { api: client, welcome, round_trip, received, dispatching })
+            let watching = tokio::spawn(outdated);
+            Ok(Self { api: client, welcome, round_trip, received, dispatching, watching })
         })
     }
 
@@ -179,6 +183,12 @@ impl Connection {
     /// Returns `false` once the connection has been lost.
     pub fn is_open(&self) -> bool {
         !self.dispatching.is_finished()
+    }
+
+    /// Returns whether the connection should be replaced, because the certificate files have been
+    /// reloaded or the node's certificate has expired. Calls in flight may still finish on it.
+    pub fn is_outdated(&self) -> bool {
+        self.watching.is_finished()
     }
 
     /// Sends a request and waits up to `timeout` for the response. Dropping the future leaves the
@@ -321,6 +331,7 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.dispatching.abort();
+        self.watching.abort();
     }
 }
 

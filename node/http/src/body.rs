@@ -2,35 +2,36 @@
 //!
 //! A request's body waits for memory twice: to be *received*, and then to be *processed*. Each
 //! stage has its own pool, so clients that stall while sending cannot take the memory of those that
-//! have finished, and a request never waits for a pool of which it holds a part.
+//! have finished, and a request never waits for a pool of which it holds a part. A body that waits
+//! for the first pool evicts those that have stalled.
 //!
 //! A response can be far larger than its request, and stays in memory until the client has read it.
-//! It counts against the second pool, but cannot wait for it, so a read is refused instead. A write
-//! has taken effect, so its response is always sent, and then counts against the node's budget
-//! alone. Every shortage lets the node disconnect its slow readers.
+//! It counts against the second pool, but cannot wait for it. It displaces the unread responses of
+//! a caller that holds more, or else a read is refused. A write has taken effect, so its response
+//! is always sent, and then counts against the node's budget alone. Every shortage lets the node
+//! disconnect its slow readers.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{net::IpAddr, pin::pin, sync::Arc, time::Duration};
 
 use axum::{
     body::{Body, BodyDataStream, Bytes, HttpBody, to_bytes},
-    http::{Method, header::CONTENT_ENCODING, request::Parts},
+    http::{
+        HeaderMap, Method,
+        header::{CONTENT_ENCODING, CONTENT_RANGE, TRANSFER_ENCODING},
+        request::Parts,
+    },
     response::Response,
 };
 use cartwheel_client::{ErrorCode, MAX_VALUE, service::LocalNode};
+use cartwheel_rpc::pool::{Caller, CancellationToken, Claim, Evicted, GRACE, Pool, SMALL_BYTES};
 use futures::StreamExt;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
-};
+use tokio::{sync::OwnedSemaphorePermit, time::timeout};
 
 use crate::response::{Failure, Refusable, bad_request};
 
 /// The maximum size of a JSON body. It has room for a change that removes 2,048 ids and makes 1,000
 /// additions with 800 bytes of SKU and attributes each.
 const MAX_JSON_BYTES: usize = 1 << 20;
-/// A body of this size is received or sent without a reservation, so that stalled clients cannot
-/// block small requests. The connection limit bounds their total.
-const SMALL_BYTES: usize = 16 << 10;
 /// The time in which a client must deliver a small body, and again the rest of a large one.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(50);
 /// The interval at which a request that waits for memory reports the shortage.
@@ -42,8 +43,9 @@ const COPIES: usize = 4;
 /// The memory for the bodies of requests and responses.
 #[derive(Debug)]
 pub(crate) struct Bodies {
-    receiving: Pool,
-    processing: Pool,
+    receiving: Arc<Pool>,
+    processing: Arc<Pool>,
+    node: Option<Arc<dyn LocalNode>>,
     receive_timeout: Duration,
 }
 
@@ -56,50 +58,44 @@ pub(crate) struct Buffered {
 
 /// Memory that is counted until this is dropped.
 pub(crate) struct Reservation {
-    _in_pool: Option<OwnedSemaphorePermit>,
-    _in_node_budget: Option<Box<dyn Send + Sync>>,
+    _in_pool: OwnedSemaphorePermit,
+    _in_node_budget: Counted,
 }
+
+/// Memory that counts against the node's budget until this is dropped.
+type Counted = Option<Box<dyn Send + Sync>>;
 
 /// A response that has not been sent completely.
 struct Unsent {
     bytes: Bytes,
-    _memory: Reservation,
-}
-
-#[derive(Debug)]
-struct Pool {
-    /// One permit per byte.
-    free: Arc<Semaphore>,
-    /// The most permits that one body takes. On a small node, a response that exceeds the pool must
-    /// still be possible.
-    max_permits: u32,
-    node: Option<Arc<dyn LocalNode>>,
+    _in_pool: Option<Claim>,
+    _in_node_budget: Counted,
 }
 
 impl Bodies {
     /// Divides a budget among the pools. Reservations also count against the budget of `node`.
     pub(crate) fn new(budget_bytes: usize, node: Option<&Arc<dyn LocalNode>>) -> Self {
-        let pool = |bytes: usize| Pool {
-            free: Arc::new(Semaphore::new(bytes)),
-            max_permits: u32::try_from(bytes / 2).unwrap_or(u32::MAX),
-            node: node.cloned(),
-        };
         let quarter = budget_bytes / 4;
-        let receive_timeout = RECEIVE_TIMEOUT;
-        Self { receiving: pool(quarter), processing: pool(3 * quarter), receive_timeout }
+        Self {
+            receiving: Pool::new(quarter, GRACE),
+            processing: Pool::new(3 * quarter, GRACE),
+            node: node.cloned(),
+            receive_timeout: RECEIVE_TIMEOUT,
+        }
     }
 
     /// Reads the body of a request, and reserves the memory to process it. The body of a `POST` is
     /// JSON on every route.
     ///
     /// # Errors
-    /// It is compressed or too large, or does not arrive in time.
-    pub(crate) async fn receive(&self, head: &Parts, body: Body) -> Result<Buffered, Failure> {
-        let mut encodings = head.headers.get_all(CONTENT_ENCODING).iter();
-        if !encodings.all(|encoding| encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
-            let why = "Content-Encoding is not supported; send the body as it is";
-            return Err(Failure::new(ErrorCode::UnsupportedMediaType, why));
-        }
+    /// It is encoded, partial or too large, or does not arrive in time.
+    pub(crate) async fn receive(
+        &self,
+        head: &Parts,
+        caller: &Caller,
+        body: Body,
+    ) -> Result<Buffered, Failure> {
+        check_whole_and_plain(&head.headers)?;
 
         let max_bytes = match head.method {
             Method::PUT => MAX_VALUE,
@@ -119,64 +115,83 @@ impl Bodies {
         // A small body needs no reservation, so it never waits behind large ones.
         let mut chunks = body.into_data_stream();
         let mut bytes = Vec::new();
-        if self.read_up_to(SMALL_BYTES, &mut chunks, &mut bytes).await? {
+        if self.read_up_to(SMALL_BYTES, &mut chunks, &mut bytes, |_| {}).await? {
             return Ok(Buffered { bytes: bytes.into(), reservation: None });
         }
 
-        let _receiving = self.receiving.reserve(limit).await;
+        let refuse = |why: Evicted| Failure::new(ErrorCode::Overloaded, why.to_string());
+        let claiming = self.receiving.clone().claim_upload(caller.source, limit);
+        let mut claim = claiming.await.map_err(refuse)?;
+        let _receiving = self.count(limit);
         bytes.reserve_exact(limit.saturating_sub(bytes.len()));
-        if !self.read_up_to(limit, &mut chunks, &mut bytes).await? {
+        let evicted = claim.evicted();
+        let reading = self.read_up_to(limit, &mut chunks, &mut bytes, |sum| claim.received(sum));
+        let is_complete = tokio::select! {
+            biased;
+            read = reading => read?,
+            why = evicted => return Err(refuse(why)),
+        };
+        if !is_complete {
             return Err(too_long());
         }
+        claim.complete();
         bytes.shrink_to_fit();
 
-        let mut reserving = pin!(self.processing.reserve(COPIES * bytes.len()));
-        loop {
-            match timeout(REPORT_EVERY, &mut reserving).await {
-                Ok(held) => return Ok(Buffered { bytes: bytes.into(), reservation: Some(held) }),
-                Err(_) => self.processing.report_shortage(),
+        let needed = COPIES * bytes.len();
+        let mut acquiring = pin!(self.processing.acquire(needed));
+        let permit = loop {
+            match timeout(REPORT_EVERY, &mut acquiring).await {
+                Ok(permit) => break permit,
+                Err(_) => self.report_shortage(),
             }
-        }
+        };
+        let reservation = Reservation { _in_pool: permit, _in_node_budget: self.count(needed) };
+        Ok(Buffered { bytes: bytes.into(), reservation: Some(reservation) })
     }
 
     /// Counts the body of a response until it is dropped.
     ///
     /// # Errors
     /// The response is [`Refusable`], and the memory is in use.
-    pub(crate) async fn respond(&self, response: Response) -> Result<Response, Failure> {
+    pub(crate) async fn respond(
+        &self,
+        caller: &Caller,
+        response: Response,
+    ) -> Result<Response, Failure> {
         if response.body().size_hint().lower() <= SMALL_BYTES as u64 {
             return Ok(response);
         }
         let (head, body) = response.into_parts();
         // Every route responds with a single buffer, which this does not copy.
         let bytes = to_bytes(body, usize::MAX).await.expect("a buffer can be read");
-        let pool = &self.processing;
-        let permit = pool.free.clone().try_acquire_many_owned(pool.permits(bytes.len())).ok();
-        if permit.is_none() {
-            pool.report_shortage();
+        let claim = self.processing.claim_response(caller, bytes.len());
+        if claim.is_none() {
+            self.report_shortage();
             if head.extensions.get::<Refusable>().is_some() {
                 let why = "the node has no memory for this response now; retry, or raise its \
                            --memory";
                 return Err(Failure::new(ErrorCode::Overloaded, why));
             }
         }
-        let unsent = Unsent { _memory: pool.count(permit, bytes.len()), bytes };
+        let unsent = Unsent { _in_pool: claim, _in_node_budget: self.count(bytes.len()), bytes };
         Ok(Response::from_parts(head, Bytes::from_owner(unsent).into()))
     }
 
-    /// Appends chunks to `bytes`. Returns true at the end of the body, and false once it exceeds
-    /// `limit`.
+    /// Appends chunks to `bytes`, and passes their length to `on_progress`. Returns true at the end
+    /// of the body, and false once it exceeds `limit`.
     async fn read_up_to(
         &self,
         limit: usize,
         chunks: &mut BodyDataStream,
         bytes: &mut Vec<u8>,
+        mut on_progress: impl FnMut(usize),
     ) -> Result<bool, Failure> {
         let read = async {
             while bytes.len() <= limit {
                 let Some(chunk) = chunks.next().await else { return Ok(true) };
                 let unreadable = |error| bad_request(&format!("cannot read the body: {error}"));
                 bytes.extend_from_slice(&chunk.map_err(unreadable)?);
+                on_progress(bytes.len());
             }
             Ok(false)
         };
@@ -184,6 +199,16 @@ impl Bodies {
             let why = format!("the body did not arrive within {:?}", self.receive_timeout);
             Err(Failure::new(ErrorCode::RequestTimeout, why))
         })
+    }
+
+    fn count(&self, bytes: usize) -> Counted {
+        self.node.as_ref()?.count_body(bytes)
+    }
+
+    fn report_shortage(&self) {
+        if let Some(node) = &self.node {
+            node.report_memory_shortage();
+        }
     }
 }
 
@@ -193,27 +218,34 @@ impl AsRef<[u8]> for Unsent {
     }
 }
 
-impl Pool {
-    /// Waits until `bytes` are free, and reserves them.
-    async fn reserve(&self, bytes: usize) -> Reservation {
-        let permit = self.free.clone().acquire_many_owned(self.permits(bytes)).await;
-        self.count(Some(permit.expect("the semaphore is never closed")), bytes)
-    }
+/// Removes the caller from a request. All requests that came over no connection count as one.
+pub(crate) fn take_caller(head: &mut Parts) -> Caller {
+    head.extensions.remove().unwrap_or_else(|| Caller {
+        source: IpAddr::from([0; 4]).into(),
+        disconnect: CancellationToken::new(),
+    })
+}
 
-    fn permits(&self, bytes: usize) -> u32 {
-        u32::try_from(bytes).unwrap_or(u32::MAX).min(self.max_permits)
+/// Refuses a body that is only a part of the content, or still has a coding once its chunks are
+/// joined. It would be taken for the content itself.
+fn check_whole_and_plain(headers: &HeaderMap) -> Result<(), Failure> {
+    if headers.contains_key(CONTENT_RANGE) {
+        return Err(bad_request("Content-Range is not supported; send the whole body"));
     }
-
-    fn count(&self, permit: Option<OwnedSemaphorePermit>, bytes: usize) -> Reservation {
-        let counted = self.node.as_ref().and_then(|node| node.count_body(bytes));
-        Reservation { _in_pool: permit, _in_node_budget: counted }
-    }
-
-    fn report_shortage(&self) {
-        if let Some(node) = &self.node {
-            node.report_memory_shortage();
-        }
-    }
+    let mut content = headers.get_all(CONTENT_ENCODING).iter();
+    let mut transfer = headers.get_all(TRANSFER_ENCODING).iter();
+    let why = if !content.all(|coding| coding.as_bytes().eq_ignore_ascii_case(b"identity")) {
+        "Content-Encoding is not supported; send the body as it is"
+    } else if transfer
+        .next()
+        .is_some_and(|first| !first.as_bytes().eq_ignore_ascii_case(b"chunked"))
+        || transfer.next().is_some()
+    {
+        "a Transfer-Encoding other than one `chunked` is not supported; send the body as it is"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(ErrorCode::UnsupportedMediaType, why))
 }
 
 #[cfg(test)]
@@ -232,8 +264,12 @@ mod tests {
         request.expect("a request").into_parts().0
     }
 
+    fn caller() -> Caller {
+        take_caller(&mut head(Method::GET, "identity"))
+    }
+
     async fn put(bodies: &Bodies, body: impl Into<Body>) -> Result<Buffered, Failure> {
-        bodies.receive(&head(Method::PUT, "identity"), body.into()).await
+        bodies.receive(&head(Method::PUT, "identity"), &caller(), body.into()).await
     }
 
     /// Returns a body without a length, which sends `bytes` and then stalls.
@@ -244,7 +280,7 @@ mod tests {
 
     fn read(bodies: &Bodies, bytes: usize) -> Result<Response, ErrorCode> {
         let response = (Extension(Refusable), " ".repeat(bytes)).into_response();
-        let result = bodies.respond(response).now_or_never().expect("it never waits");
+        let result = bodies.respond(&caller(), response).now_or_never().expect("it never waits");
         result.map_err(|failure| failure.code)
     }
 
@@ -259,7 +295,8 @@ mod tests {
             (Method::GET, "identity", stalled(SMALL_BYTES + 1), "at most 16384 bytes"),
             (Method::PUT, "gzip", Body::empty(), "not supported"),
         ] {
-            let failure = bodies.receive(&head(method, encoding), body).await.err().expect(why);
+            let received = bodies.receive(&head(method, encoding), &caller(), body).await;
+            let failure = received.err().expect(why);
             assert!(failure.message.contains(why), "{failure:?}");
         }
     }
@@ -282,9 +319,45 @@ mod tests {
         let unread: Vec<_> = (0..6).map(|_| read(&bodies, MIB).expect("it fits")).collect();
         assert_eq!(read(&bodies, MIB).err(), Some(ErrorCode::Overloaded));
         assert!(read(&bodies, SMALL_BYTES).is_ok());
-        assert!(bodies.respond(" ".repeat(MIB).into_response()).await.is_ok());
+        assert!(bodies.respond(&caller(), " ".repeat(MIB).into_response()).await.is_ok());
         drop(unread);
         assert!(read(&bodies, 9 * MIB).is_ok());
+    }
+
+    #[tokio::test]
+    async fn large_body_evicts_a_stalled_one() {
+        let receiving = Pool::new(2 * MIB, Duration::from_millis(1));
+        let bodies = Bodies { receiving, ..Bodies::new(8 * MIB, None) };
+        let mut senders = [(); 2].map(|()| put(&bodies, stalled(2 * SMALL_BYTES)).boxed());
+        assert!(senders.iter_mut().all(|sender| sender.now_or_never().is_none()));
+
+        let [oldest, _stalled] = senders;
+        let (evicted, served) = tokio::join!(oldest, put(&bodies, vec![0; MIB]));
+        assert_eq!(evicted.err().map(|failure| failure.code), Some(ErrorCode::Overloaded));
+        assert_eq!(served.expect("it has the memory").bytes.len(), MIB);
+    }
+
+    #[test]
+    fn body_must_be_whole_and_have_no_coding_but_chunked() {
+        let check = |headers: &[(&'static str, &str)]| {
+            let request = headers
+                .iter()
+                .fold(Request::builder(), |request, (name, value)| request.header(*name, *value));
+            let checked = check_whole_and_plain(request.headers_ref().expect("valid headers"));
+            checked.err().map(|failure| failure.code.status())
+        };
+        let chunked = ("transfer-encoding", "Chunked");
+        assert_eq!(check(&[chunked, ("content-encoding", "identity")]), None);
+        assert_eq!(check(&[("content-range", "bytes 5-9/10")]), Some(400));
+        for headers in [
+            &[("transfer-encoding", "gzip, chunked")][..],
+            &[("transfer-encoding", "gzip"), chunked],
+            &[("transfer-encoding", "chunked, chunked")],
+            &[chunked, chunked],
+            &[("content-encoding", "identity"), ("content-encoding", "br")],
+        ] {
+            assert_eq!(check(headers), Some(415), "{headers:?}");
+        }
     }
 
     #[tokio::test]
@@ -293,7 +366,7 @@ mod tests {
         let bodies = Bodies { receive_timeout, ..Bodies::new(8 * MIB, None) };
         let mut senders = [(); 2].map(|()| put(&bodies, stalled(2 * SMALL_BYTES)).boxed());
         assert!(senders.iter_mut().all(|sender| sender.now_or_never().is_none()));
-        assert_eq!(bodies.receiving.free.available_permits(), 0);
+        assert!(bodies.receiving.acquire(1).now_or_never().is_none());
         assert!(put(&bodies, "milk").now_or_never().is_some_and(|body| body.is_ok()));
         assert!(read(&bodies, 3 * MIB).is_ok());
         for sender in senders {

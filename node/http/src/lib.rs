@@ -133,16 +133,17 @@ async fn admit(
     request: Request,
 ) -> Result<Response, Failure> {
     let (mut head, body) = request.into_parts();
+    let caller = body::take_caller(&mut head);
     let authenticate = || api.access.authenticate(&head.headers, api.now().as_secs());
     // Only writers may take memory for a large body.
     authenticate()?.check_right(if head.method.is_safe() { Right::Read } else { Right::Write })?;
-    let Buffered { bytes, reservation } = api.bodies.receive(&head, body).await?;
+    let Buffered { bytes, reservation } = api.bodies.receive(&head, &caller, body).await?;
     // A slow body must not carry a request past the revocation or expiry of its token.
     let grant = authenticate()?;
     head.extensions.insert(grant);
     let Ok(response) = routes.call(Request::from_parts(head, Body::from(bytes))).await;
     drop(reservation);
-    api.bodies.respond(response::with_error_code(response).await).await
+    api.bodies.respond(&caller, response::with_error_code(response).await).await
 }
 
 async fn description(RawQuery(query): RawQuery) -> Result<impl IntoResponse, Failure> {

@@ -30,7 +30,8 @@ pub const MAX_FRAME: usize = 16 << 20;
 /// the length prefix limits it.
 pub const MAX_RESPONSE: usize = u32::MAX as usize;
 
-const LENGTH_BYTES: usize = 4;
+/// The size of a frame's length prefix, in bytes.
+pub const LENGTH_BYTES: usize = 4;
 
 /// The framed transport over one connection: `In` is read, `Out` is written.
 pub type Transport<In, Out> = Framed<Stream, Frames<In, Out>>;
@@ -128,10 +129,7 @@ impl<In: DeserializeOwned, Out> Decoder for Frames<In, Out> {
     type Error = FrameError;
 
     fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<In>, FrameError> {
-        let Some(length) = buffer.first_chunk::<LENGTH_BYTES>() else {
-            return Ok(None);
-        };
-        let len = u32::from_be_bytes(*length) as usize;
+        let Some(len) = announced_length(buffer) else { return Ok(None) };
         if len > self.max_in {
             return Err(FrameError::TooLong { len, max: self.max_in });
         }
@@ -171,6 +169,11 @@ impl<In, Out: Serialize> Encoder<Out> for Frames<In, Out> {
         buffer[start..start + LENGTH_BYTES].copy_from_slice(&(len as u32).to_be_bytes());
         Ok(())
     }
+}
+
+/// Returns the length of the frame at the start of `buffer`, once its prefix has arrived.
+pub fn announced_length(buffer: &[u8]) -> Option<usize> {
+    buffer.first_chunk::<LENGTH_BYTES>().map(|length| u32::from_be_bytes(*length) as usize)
 }
 
 /// Decodes untrusted bytes. tarpc's context adds the deadline that they carry to the clock, which
@@ -253,7 +256,11 @@ impl From<Vec<u8>> for EncodedResponse {
 
 #[cfg(test)]
 mod tests {
+    use proptest::{collection::vec, prelude::*, test_runner::RngSeed};
+    use tarpc::{ClientMessage, Response};
+
     use super::*;
+    use crate::service::{ClientApiRequest, ClientApiResponse, PeerRequest, PeerResponse};
 
     fn frame(value: &(u32, Bytes)) -> BytesMut {
         let mut buffer = BytesMut::new();
@@ -266,19 +273,50 @@ mod tests {
         Frames::<(u32, Bytes), ()>::of_acceptor(1).decode(buffer)
     }
 
-    #[test]
-    fn frames_come_out_as_they_went_in_however_they_are_cut() {
-        let values = [(7, Bytes(vec![1, 2, 3])), (300, Bytes(vec![]))];
-        let mut wire = frame(&values[0]);
-        wire.extend_from_slice(&frame(&values[1]));
-        let mut buffer = BytesMut::new();
-        let mut decoded = Vec::new();
-        for byte in wire {
-            buffer.put_u8(byte);
-            decoded.extend(decode(&mut buffer).expect("the frames are sound"));
+    /// Decodes frames until the bytes are used up or refused, and checks that each consumes some.
+    fn decode_all<T: DeserializeOwned>(bytes: &[u8]) {
+        let mut buffer = BytesMut::from(bytes);
+        let mut left = buffer.len();
+        while let Ok(Some(_)) = Frames::<T, ()>::of_acceptor(1).decode(&mut buffer) {
+            assert!(buffer.len() < left);
+            left = buffer.len();
         }
-        assert_eq!(decoded, values);
-        assert!(buffer.is_empty());
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+        #[test]
+        fn arbitrary_bytes_never_panic(
+            // Small numbers are valid variants and lengths, so decoding gets further with them.
+            content in vec(prop_oneof![8 => 0..2_u8, 2 => 0..12_u8, 1 => any::<u8>()], 0..200),
+        ) {
+            let length = (content.len() as u32 + 1).to_be_bytes();
+            for bytes in [[&length[..], &[1], &content].concat(), content] {
+                decode_all::<ClientMessage<ClientApiRequest>>(&bytes);
+                decode_all::<ClientMessage<PeerRequest>>(&bytes);
+                decode_all::<Response<ClientApiResponse>>(&bytes);
+                decode_all::<Response<PeerResponse>>(&bytes);
+            }
+        }
+
+        #[test]
+        fn frames_come_out_as_they_went_in_however_they_are_cut(
+            values in vec((any::<u32>(), vec(any::<u8>(), 0..300).prop_map(Bytes)), 0..5),
+            piece_bytes in 1..400_usize,
+        ) {
+            let wire: Vec<u8> = values.iter().flat_map(frame).collect();
+            let mut buffer = BytesMut::new();
+            let mut decoded = Vec::new();
+            for piece in wire.chunks(piece_bytes) {
+                buffer.extend_from_slice(piece);
+                while let Some(value) = decode(&mut buffer)? {
+                    decoded.push(value);
+                }
+            }
+            prop_assert_eq!(decoded, values);
+            prop_assert!(buffer.is_empty());
+        }
     }
 
     #[test]

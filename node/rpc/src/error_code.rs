@@ -68,7 +68,7 @@ error_codes! {
     PreconditionFailed = 412 "precondition_failed",
     /// The body exceeds its limit.
     BodyTooLarge = 413 "body_too_large",
-    /// The body is compressed, or not declared as JSON.
+    /// The body has a content or transfer coding, or is not declared as JSON.
     UnsupportedMediaType = 415 "unsupported_media_type",
     /// A write to an atomic register has no condition.
     PreconditionRequired = 428 "precondition_required",

@@ -20,6 +20,7 @@ pub mod http_route;
 pub mod ids;
 pub mod members;
 pub mod names;
+pub mod pool;
 pub mod ports;
 pub mod reaping;
 pub mod service;

@@ -10,7 +10,8 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
-use tokio_rustls::TlsStream;
+
+use crate::tls::Session;
 
 /// A connection between two processes.
 #[derive(Debug)]
@@ -18,7 +19,16 @@ pub enum Stream {
     /// Unencrypted, unauthenticated TCP.
     Plain(TcpStream),
     /// TCP secured with TLS.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<Session>),
+}
+
+impl Stream {
+    pub(crate) fn session(&self) -> Option<&Session> {
+        match self {
+            Self::Plain(_) => None,
+            Self::Tls(session) => Some(session),
+        }
+    }
 }
 
 impl From<TcpStream> for Stream {
@@ -32,7 +42,7 @@ macro_rules! either {
     ($stream:expr, $method:ident $(, $argument:expr)*) => {
         match $stream.get_mut() {
             Self::Plain(stream) => Pin::new(stream).$method($($argument),*),
-            Self::Tls(stream) => Pin::new(stream).$method($($argument),*),
+            Self::Tls(session) => Pin::new(&mut session.stream).$method($($argument),*),
         }
     };
 }
@@ -67,7 +77,7 @@ impl AsyncWrite for Stream {
     fn is_write_vectored(&self) -> bool {
         match self {
             Self::Plain(stream) => stream.is_write_vectored(),
-            Self::Tls(stream) => stream.is_write_vectored(),
+            Self::Tls(session) => session.stream.is_write_vectored(),
         }
     }
 

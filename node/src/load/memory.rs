@@ -9,12 +9,16 @@
 //! The HTTP API accounts for its bodies including all their copies. It limits them to half
 //! of the non-cache budget, which leaves memory for the storage requests that they cause.
 //!
+//! A large frame from a client counts while it arrives. Such frames wait for a pool of their own,
+//! from which stalled ones are evicted.
+//!
 //! A response counts until it is written to its socket. Its size is unknown when its request is
 //! admitted, so a large response to a read is refused afterwards if responses have used up their
 //! share. Small requests are still served then, and the shortage evicts slow readers.
 
 use std::{sync::Arc, time::Duration};
 
+use cartwheel_rpc::pool::{GRACE, Pool};
 use tokio::sync::watch;
 
 use crate::{config::NodeConfig, engine::Engine, sync::Gate};
@@ -46,11 +50,13 @@ pub(crate) enum Part {
     Responses,
     /// Bodies of HTTP requests and responses, with everything that is parsed or copied from them.
     Bodies,
+    /// Clients' frames that have not arrived completely.
+    Frames,
 }
 
 impl Part {
     /// All parts with their names, in discriminant order.
-    pub(crate) const ALL: [(Self, &'static str); 7] = [
+    pub(crate) const ALL: [(Self, &'static str); 8] = [
         (Self::Requests, "requests"),
         (Self::Messages, "messages"),
         (Self::InFlight, "in-flight"),
@@ -58,13 +64,14 @@ impl Part {
         (Self::Peers, "peers"),
         (Self::Responses, "answers"),
         (Self::Bodies, "bodies"),
+        (Self::Frames, "frames"),
     ];
 
     /// Returns the divisor that derives this part's limit from the total limit.
     fn divisor(self) -> usize {
         match self {
             Self::Requests | Self::Commits => 4,
-            Self::Messages => 2,
+            Self::Messages | Self::Frames => 2,
             Self::InFlight | Self::Peers | Self::Responses | Self::Bodies => 1,
         }
     }
@@ -77,6 +84,7 @@ pub(crate) struct Memory {
     cache_bytes: usize,
     waiting_limit: usize,
     parts: [Arc<Gate>; Part::ALL.len()],
+    frames: Arc<Pool>,
     shortages: watch::Sender<()>,
 }
 
@@ -93,7 +101,9 @@ impl Memory {
         let waiting_limit = budget_bytes.saturating_sub(cache_bytes) / COPIES;
         let gate = |(part, _): (Part, _)| Arc::new(Gate::new(waiting_limit / part.divisor()));
         let shortages = watch::Sender::new(());
-        Self { budget_bytes, cache_bytes, waiting_limit, parts: Part::ALL.map(gate), shortages }
+        let frames = Pool::new(waiting_limit / Part::Frames.divisor(), GRACE);
+        let parts = Part::ALL.map(gate);
+        Self { budget_bytes, cache_bytes, waiting_limit, parts, frames, shortages }
     }
 
     /// Creates the budget that a configuration describes.
@@ -125,6 +135,11 @@ impl Memory {
     /// Returns the number of bytes within which the HTTP API must keep [`Part::Bodies`].
     pub(crate) fn body_limit(&self) -> usize {
         self.waiting_limit * COPIES / 2
+    }
+
+    /// Returns the pool that keeps [`Part::Frames`] within its limit.
+    pub(crate) fn frames(&self) -> &Arc<Pool> {
+        &self.frames
     }
 
     /// Returns the counter and limit of one part.
@@ -163,6 +178,8 @@ impl Memory {
             let bytes = self.part(part).in_use();
             match part {
                 Part::Bodies => bytes / COPIES,
+                // Stalled frames must never use up the room, however large they are.
+                Part::Frames => bytes.min(self.waiting_limit / 2) / COPIES,
                 // Within their limit, responses leave half of the room to other requests.
                 Part::Responses => bytes - bytes.min(self.waiting_limit) / RESPONSE_COPIES,
                 Part::Requests | Part::Messages | Part::InFlight | Part::Commits | Part::Peers => {

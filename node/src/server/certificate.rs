@@ -2,19 +2,12 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use cartwheel_rpc::tls::{Expiry, RELOAD_INTERVAL, Tls};
+use cartwheel_rpc::tls::{Expiry, Tls};
 use metrics::gauge;
 
 /// Reloads the certificate's files and logs each change, until the task is aborted.
 pub(crate) async fn watch(tls: Tls) {
-    let mut ticks = tokio::time::interval(RELOAD_INTERVAL);
-    let mut reloads = 0;
-    loop {
-        ticks.tick().await;
-        if std::mem::replace(&mut reloads, tls.reloads()) != reloads {
-            tracing::info!("reloaded the certificate files");
-        }
-    }
+    match tls.follow(|| tracing::info!("reloaded the certificate files")).await {}
 }
 
 /// Sets the gauges of the expiry times.

@@ -1,6 +1,17 @@
 //! Client connections: serves concurrent data requests and administrative calls.
 
-use std::{collections::VecDeque, future::poll_fn, pin::pin, sync::Arc, task::Poll};
+use std::{
+    collections::VecDeque,
+    future::poll_fn,
+    io::ErrorKind,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::Poll,
+    time::Duration,
+};
 
 use cartwheel_protocol::{
     BarrierStatus, PassScope,
@@ -14,10 +25,13 @@ use cartwheel_rpc::{
     copies::{CopyError, CopyPage, CopyQuery},
     handshake::Welcome,
     members::{ChangePreview, Changes, DiskError, DiskReport, Members, StageError},
+    pool::Source,
     reaping::{ReapError, ReapSeen},
-    service::{ClientApi, ClientApiRequest, Clocks, Directory, RequestError, Status},
+    service::{
+        ClientApi, ClientApiRequest, ClientApiResponse, Clocks, Directory, RequestError, Status,
+    },
     stream::Stream,
-    tls::Role,
+    tls::{self, Role},
 };
 use futures::{
     FutureExt, SinkExt, StreamExt,
@@ -25,17 +39,23 @@ use futures::{
     stream::FuturesUnordered,
 };
 use tarpc::{
-    ChannelError, Response,
+    ChannelError, Response, ServerError,
     context::Context,
     server::{BaseChannel, Serve, TrackedRequest},
 };
-use tokio::sync::{Mutex, OwnedSemaphorePermit, watch};
+use tokio::{
+    sync::{Mutex, OwnedSemaphorePermit, watch},
+    time::timeout,
+};
 
 use super::{
-    Common, NodeService, Stage, blame_stalled_disk,
+    Common, NodeService, Stage,
+    barriers::Pace,
+    blame_stalled_disk,
     refusals::Sender,
     responses::{Counted, Responses},
     slow_readers,
+    uploads::Uploads,
 };
 use crate::{shard::Reply, sync::lend};
 
@@ -48,13 +68,33 @@ pub(super) async fn serve<S: NodeService>(
     stages: watch::Receiver<Stage>,
     service: Arc<S>,
 ) {
-    let (stream, watchdog) = slow_readers::watch(stream);
-    let transport = Responses::over(stream, welcome.format);
-    let link = ClientLink { caller, common, stages, service };
+    let link = ClientLink {
+        caller,
+        common,
+        stages,
+        service,
+        barrier_pace: Pace::default(),
+        is_distrusted: AtomicBool::new(false),
+        is_closing: AtomicBool::new(false),
+    };
     let memory = link.service.memory();
+    let distrusted = tls::distrusted(&stream);
+    let (stream, watchdog) = slow_readers::watch(stream);
+    let transport = Responses::over(stream, welcome.format, Uploads::new(memory, caller.source));
+
+    let served = async {
+        let mut serving = pin!(link.serve_calls(transport));
+        tokio::select! {
+            biased;
+            // It comes first, because a busy connection uses up the task's budget of polls.
+            why = distrusted => link.common.refusals.note_distrusted(caller.from, &why),
+            served = &mut serving => return served,
+        }
+        link.drain(serving).await
+    };
     tokio::select! {
         biased;
-        served = link.serve_calls(transport) => match served {
+        served = served => match served {
             Ok(()) => {}
             Err(ChannelError::Read(error)) => link.common.note_broken(caller.from, &error),
             Err(error) => tracing::debug!(%error, "a connection broke"),
@@ -69,11 +109,17 @@ pub(super) async fn serve<S: NodeService>(
 /// At the limit the server stops reading requests.
 pub(super) const MAX_IN_FLIGHT: usize = 1_024;
 
+/// The time for which a distrusted connection stays open to refuse the calls that are on their way.
+/// Their outcome would otherwise be unknown to the client.
+const LINGER: Duration = Duration::from_millis(200);
+
 /// The address and role of a connected client.
 #[derive(Clone, Copy)]
 pub(super) struct Caller {
     pub(super) from: Sender,
     pub(super) role: Option<Role>,
+    /// The source that its uploads count against; `None` for a node.
+    pub(super) source: Option<Source>,
 }
 
 impl Caller {
@@ -102,12 +148,17 @@ struct ClientLink<S> {
     common: Arc<Common>,
     stages: watch::Receiver<Stage>,
     service: Arc<S>,
+    barrier_pace: Pace,
+    /// Whether the caller's certificate is refused by now, and with it every new call.
+    is_distrusted: AtomicBool,
+    /// Whether the connection ends once all responses are written.
+    is_closing: AtomicBool,
 }
 
 impl<S: NodeService> ClientLink<S> {
     /// Reads calls, runs them concurrently and writes their responses. Responses that are ready
     /// together share one write.
-    async fn serve_calls(&self, transport: Responses) -> Result<(), ChannelError<FrameError>> {
+    async fn serve_calls(&self, transport: Responses<'_>) -> Result<(), ChannelError<FrameError>> {
         let mut channel = pin!(BaseChannel::with_defaults(transport));
         let mut running = FuturesUnordered::new();
         let mut unsent = VecDeque::new();
@@ -132,17 +183,38 @@ impl<S: NodeService> ClientLink<S> {
                 };
                 running.push(Abortable::new(self.execute(request), abort_registration));
             }
-            let _: Poll<()> = channel.poll_flush_unpin(cx)?;
+            let is_flushed = channel.poll_flush_unpin(cx)?.is_ready();
+            let is_idle = is_flushed && running.is_empty() && unsent.is_empty();
+            if is_idle && self.is_closing.load(Ordering::Relaxed) {
+                return Poll::Ready(Ok(()));
+            }
             Poll::Pending
         })
         .await
+    }
+
+    /// Refuses new calls, and lets `serving` finish those in flight.
+    async fn drain<E>(
+        &self,
+        mut serving: impl Future<Output = Result<(), E>> + Unpin,
+    ) -> Result<(), E> {
+        self.is_distrusted.store(true, Ordering::Relaxed);
+        if let Ok(served) = timeout(LINGER, &mut serving).await {
+            return served;
+        }
+        self.is_closing.store(true, Ordering::Relaxed);
+        timeout(self.common.limits.request, serving).await.unwrap_or(Ok(()))
     }
 
     /// Runs a call, and counts its response against the memory budget.
     async fn execute(&self, call: tarpc::Request<ClientApiRequest>) -> Response<Counted> {
         // A shard that writes a response may find the next call buffered, and handlers may block.
         poll_fn(lend::poll_as_owner).await;
-        let served = ClientApi::serve(self).serve(call.context, call.message).await;
+        let served = if self.is_distrusted.load(Ordering::Relaxed) {
+            refuse_distrusted(&call.message)
+        } else {
+            ClientApi::serve(self).serve(call.context, call.message).await
+        };
         let message = served.map(|response| Counted::new(response, self.service.memory()));
         Response { request_id: call.id, message }
     }
@@ -242,7 +314,10 @@ impl<S: NodeService> ClientApi for &ClientLink<S> {
     }
 
     async fn barrier(self, _: Context, request: Option<PassScope>) -> Vec<BarrierStatus> {
-        self.service.barrier(request).boxed().await
+        let service = self.service.clone();
+        let serve = move |request| async move { service.barrier(request).await };
+        self.barrier_pace.wait().boxed().await;
+        self.common.barriers.call(request, serve).await
     }
 
     async fn disk(self, _: Context) -> Result<DiskReport, DiskError> {
@@ -262,6 +337,15 @@ async fn in_turn<T: Default + Send + 'static>(
 ) -> T {
     let turn = turn.clone().lock_owned().await;
     tokio::spawn(call.inspect(move |_| drop(turn))).await.unwrap_or_default()
+}
+
+/// Refuses a call on a distrusted connection. A request gets the refusal after which clients retry.
+fn refuse_distrusted(call: &ClientApiRequest) -> Result<ClientApiResponse, ServerError> {
+    if matches!(call, ClientApiRequest::Request { .. }) {
+        return Ok(ClientApiResponse::Request(Err(RequestError::ShuttingDown)));
+    }
+    let why = "the certificate of this connection is not trusted any more";
+    Err(ServerError::new(ErrorKind::PermissionDenied, why.to_owned()))
 }
 
 fn encode_reply(Reply { response, memory }: Reply) -> EncodedResponse {

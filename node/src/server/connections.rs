@@ -11,12 +11,15 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     io::{self, ErrorKind},
-    net::{IpAddr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use cartwheel_rpc::handshake::Refused;
+use cartwheel_rpc::{
+    handshake::Refused,
+    pool::{GRACE, Source},
+};
 use futures::FutureExt;
 use metrics::counter;
 use parking_lot::Mutex;
@@ -165,7 +168,7 @@ impl Connection {
     /// Records that an HTTP request has arrived.
     pub(crate) fn begin_request(&self) {
         if let Some(activity) = self.table.lock().established.get_mut(&self.id) {
-            activity.is_busy = true;
+            *activity = Activity { is_busy: true, used_at: Instant::now() };
         }
     }
 
@@ -190,12 +193,8 @@ struct Id {
 }
 
 impl Id {
-    /// Returns the IPv4 address or the IPv6 /64, all of which one host may use.
-    fn source(self) -> IpAddr {
-        match self.from.to_canonical() {
-            IpAddr::V4(address) => address.into(),
-            IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
-        }
+    fn source(self) -> Source {
+        self.from.into()
     }
 }
 
@@ -214,8 +213,7 @@ struct Table {
     /// A task is `None` while it is being spawned.
     tasks: BTreeMap<Id, Option<JoinHandle<()>>>,
     established: BTreeMap<Id, Activity>,
-    /// By [`Id::source`].
-    anonymous: BTreeMap<IpAddr, BTreeSet<Id>>,
+    anonymous: BTreeMap<Source, BTreeSet<Id>>,
 }
 
 impl Table {
@@ -283,13 +281,26 @@ impl Table {
         first?.first().copied()
     }
 
+    /// Returns an idle or stalled connection of the source that has the most connections. One whose
+    /// request has begun recently goes last.
     fn established_victim(&self) -> Option<Id> {
-        self.established.iter().min_by_key(|(_, activity)| *activity).map(|(id, _)| *id)
+        let mut counts = BTreeMap::<Source, usize>::new();
+        for id in self.established.keys() {
+            *counts.entry(id.source()).or_default() += 1;
+        }
+        let now = Instant::now();
+        let victim = self.established.iter().min_by_key(|(id, activity)| {
+            let is_working = activity.is_busy && now < activity.used_at + GRACE;
+            (is_working, Reverse(counts[&id.source()]), *activity)
+        });
+        victim.map(|(id, _)| *id)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv6Addr;
+
     use tokio::sync::oneshot;
 
     use super::*;
@@ -339,6 +350,23 @@ mod tests {
         all.push(open(&connections, 1, idle).await);
         assert_eq!(closed(&all), [1, 2]);
         assert!(!probe.is_closed());
+    }
+
+    #[test]
+    fn stalled_requests_of_the_largest_holder_go_before_the_idle_connection_of_another() {
+        let mut table = Table::default();
+        let ids = [1, 2, 2].map(|host| table.insert(IpAddr::from([10, 0, 0, host])));
+        for id in ids {
+            table.set_established(id, true);
+        }
+        let mut victim_if_begun_at = |used_at| {
+            for id in &ids[1..] {
+                table.established.insert(*id, Activity { is_busy: true, used_at });
+            }
+            ids.iter().position(|id| Some(*id) == table.established_victim())
+        };
+        assert_eq!(victim_if_begun_at(Instant::now() + 100 * GRACE), Some(0));
+        assert_eq!(victim_if_begun_at(Instant::now() - GRACE), Some(1));
     }
 
     #[tokio::test]

@@ -9,6 +9,7 @@
 //! [lent](crate::sync::lend), so a shard usually writes its replies to the socket itself.
 
 mod acks;
+mod barriers;
 pub(crate) mod certificate;
 mod client;
 pub(crate) mod connections;
@@ -26,6 +27,9 @@ pub(crate) mod scripted;
 mod slow_readers;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod trust_tests;
+mod uploads;
 
 use std::{
     future::Future,
@@ -64,6 +68,7 @@ use tokio::{
 
 pub(crate) use self::handle::NodeHandle;
 use self::{
+    barriers::Barriers,
     client::Caller,
     connections::{Connection, Connections},
     refusals::{Refusals, Sender},
@@ -200,6 +205,7 @@ struct Common {
     requests: Arc<Semaphore>,
     /// Held while the control thread has a request of a caller without admin privileges.
     clients_turn: Arc<tokio::sync::Mutex<()>>,
+    barriers: Arc<Barriers>,
     connections: Connections,
     peers: AtomicUsize,
     refusals: Refusals,
@@ -261,6 +267,7 @@ impl Server {
             identity,
             requests: Arc::new(Semaphore::new(limits.requests_in_flight)),
             clients_turn: Arc::default(),
+            barriers: Arc::default(),
             limits,
             connections,
             peers: AtomicUsize::new(0),
@@ -363,8 +370,8 @@ async fn serve<S: NodeService>(
             }
             Kind::IdentityQuery { .. } | Kind::Probe { .. } => {}
             Kind::Client { .. } => {
-                let from = Sender::At(from.ip());
-                let caller = Caller { from, role };
+                let source = (!is_node(&hello, role)).then(|| from.ip().into());
+                let caller = Caller { from: Sender::At(from.ip()), role, source };
                 lend(client::serve(stream, caller, welcome, common, closed, service)).await;
             }
             // The handshake has already refused bootstrap requests.
@@ -378,6 +385,11 @@ async fn serve<S: NodeService>(
         () = serving => {}
         _ = stages.wait_for(|stage| *stage == Stage::Closed) => {}
     }
+}
+
+/// Returns whether a client runs in the process of a node.
+fn is_node(hello: &Hello, role: Option<Role>) -> bool {
+    matches!(hello.kind, Kind::Client { origin: Some(_) }) && role == Some(Role::Node)
 }
 
 impl Common {
@@ -419,8 +431,7 @@ impl Common {
 
         let max = if is_peer {
             peer_limit(&self.limits)
-        } else if matches!(hello.kind, Kind::Client { origin: Some(_) }) && role == Some(Role::Node)
-        {
+        } else if is_node(hello, role) {
             // Nodes find their seeds and survey disks as clients, and an overloaded cluster must be
             // able to grow. They may use half of the peers' reserve.
             self.limits.connections.midpoint(peer_limit(&self.limits))

@@ -12,6 +12,7 @@ use cartwheel_rpc::{
     handshake::Welcome,
     service::{Chunk, DeliverError, Peer},
     stream::Stream,
+    tls,
 };
 use futures::FutureExt;
 use tarpc::{Request, Response, context::Context, server::Serve};
@@ -19,7 +20,8 @@ use tarpc::{Request, Response, context::Context, server::Serve};
 use super::{Common, NodeService, Overloaded, acks::Acks, refusals::Sender};
 use crate::transport::Assembler;
 
-/// Serves a peer until its connection ends, or it sends bytes that cannot be decoded.
+/// Serves a peer until its connection ends, it sends bytes that cannot be decoded, or its
+/// certificate is refused. No call is ever left running, so there is nothing to drain.
 pub(super) async fn serve<S: NodeService>(
     stream: Stream,
     peer: LastSeenIncarnation,
@@ -31,7 +33,16 @@ pub(super) async fn serve<S: NodeService>(
     let format = welcome.format;
     let assemblers = Default::default();
     let link = PeerLink { from, run, format, common, service, assemblers, is_broken: false };
-    match link.serve_calls(Acks::over(stream, format)).await {
+    let distrusted = tls::distrusted(&stream);
+    let served = tokio::select! {
+        biased;
+        why = distrusted => {
+            let _peer = peer_span(service, from).entered();
+            return common.refusals.note_distrusted(Sender::Peer(from), &why);
+        }
+        served = link.serve_calls(Acks::over(stream, format)) => served,
+    };
+    match served {
         Ok(()) => tracing::debug!(peer = %from, "a peer's connection ended"),
         Err(error) => {
             peer_span(service, from).in_scope(|| common.note_broken(Sender::Peer(from), &error));

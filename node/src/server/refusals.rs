@@ -124,6 +124,13 @@ impl Refusals {
         }
     }
 
+    /// Logs that an open connection is closed, because its certificate would be refused by now.
+    pub(crate) fn note_distrusted(&self, from: Sender, why: &dyn fmt::Display) {
+        if self.should_warn(from, why.to_string()) {
+            tracing::warn!(%from, %why, "closing a connection whose certificate is not trusted");
+        }
+    }
+
     fn should_warn(&self, from: Sender, reason: String) -> bool {
         let reason = (from, reason);
         let mut logged = self.logged.lock();

@@ -2,7 +2,6 @@
 //! is written to the socket.
 
 use std::{
-    io,
     pin::Pin,
     task::{Context, Poll, ready},
     time::{Duration, Instant},
@@ -10,7 +9,7 @@ use std::{
 
 use bytes::BytesMut;
 use cartwheel_rpc::{
-    codec::{self, FrameError, Keeper},
+    codec::{FrameError, Keeper},
     copies::CopyError,
     service::{ClientApiRequest, ClientApiResponse},
     stream::Stream as Socket,
@@ -21,7 +20,10 @@ use serde::Serialize;
 use tarpc::{ClientMessage, Response};
 use tokio_util::codec::Framed;
 
-use super::slow_readers::Watched;
+use super::{
+    slow_readers::Watched,
+    uploads::{Codec, Frames, Uploads},
+};
 use crate::load::memory::Memory;
 
 /// A write buffer that has held more than this is freed once it is empty.
@@ -29,9 +31,6 @@ const MAX_KEPT_BYTES: usize = 32 << 10;
 /// Upper bound on a call's deadline, because tarpc's timers have a limited range. It is generous:
 /// large responses may queue for a long time, and dropping one would leave the client waiting.
 const MAX_WAIT: Duration = Duration::from_secs(3_600);
-
-type Frames =
-    Framed<Watched<Socket>, codec::Frames<ClientMessage<ClientApiRequest>, Response<Counted>>>;
 
 /// The response to any call, with its memory reservation.
 #[derive(Serialize)]
@@ -60,18 +59,19 @@ impl Counted {
 }
 
 /// The transport of one client's connection.
-pub(super) struct Responses {
+pub(super) struct Responses<'a> {
     frames: Frames,
+    uploads: Uploads<'a>,
     /// Memory reservations of the responses in the write buffer.
     unwritten: Vec<Keeper>,
     /// Whether the write buffer has exceeded [`MAX_KEPT_BYTES`].
     is_enlarged: bool,
 }
 
-impl Responses {
-    pub(super) fn over(stream: Watched<Socket>, format: u8) -> Self {
-        let frames = Framed::new(stream, codec::Frames::of_acceptor(format));
-        Self { frames, unwritten: Vec::new(), is_enlarged: false }
+impl<'a> Responses<'a> {
+    pub(super) fn over(stream: Watched<Socket>, format: u8, uploads: Uploads<'a>) -> Self {
+        let frames = Framed::new(stream, Codec::new(format));
+        Self { frames, uploads, unwritten: Vec::new(), is_enlarged: false }
     }
 
     /// Frees the memory reservations and the enlarged write buffer once the buffer is flushed.
@@ -86,13 +86,12 @@ impl Responses {
     }
 }
 
-impl Stream for Responses {
+impl Stream for Responses<'_> {
     type Item = Result<ClientMessage<ClientApiRequest>, FrameError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        // After a plain end of the stream, tarpc would finish calls for which nobody waits.
-        let closed = || Err(io::Error::from(io::ErrorKind::ConnectionAborted).into());
-        let mut next = ready!(Pin::new(&mut self.frames).poll_next(cx)).unwrap_or_else(closed);
+        let Self { frames, uploads, .. } = &mut *self;
+        let mut next = ready!(uploads.poll_message(frames, cx));
         if let Ok(ClientMessage::Request(call)) = &mut next {
             call.context.deadline = call.context.deadline.min(Instant::now() + MAX_WAIT);
         }
@@ -100,7 +99,7 @@ impl Stream for Responses {
     }
 }
 
-impl Sink<Response<Counted>> for Responses {
+impl Sink<Response<Counted>> for Responses<'_> {
     type Error = FrameError;
 
     fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
@@ -144,17 +143,17 @@ mod tests {
     use crate::{load::memory::Part, server::slow_readers};
 
     /// Opens a connection that accepts small writes while the returned listener is alive.
-    async fn connect() -> (Responses, TcpListener) {
+    async fn connect(memory: &Memory) -> (Responses<'_>, TcpListener) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let stream = TcpStream::connect(listener.local_addr().expect("its address")).await;
         let (stream, _) = slow_readers::watch(stream.expect("a connection").into());
-        (Responses::over(stream, 1), listener)
+        (Responses::over(stream, 1, Uploads::new(memory, None)), listener)
     }
 
     #[tokio::test]
     async fn response_counts_against_memory_until_written() {
         let memory = Memory::new(1 << 20, 0);
-        let (mut responses, _listener) = connect().await;
+        let (mut responses, _listener) = connect(&memory).await;
         let counted = Arc::new(());
         let response =
             || Ok(EncodedResponse { bytes: vec![7], keeper: Some(Box::new(counted.clone())) });

@@ -9,6 +9,7 @@ use cartwheel_protocol::{
     context::{Binding, Context},
     format,
     id::ClusterId,
+    key::Key,
     queue::stall::MAX_COMMIT_AGE,
     request::{Operation, Refusal, Request, Response},
     vector_clock::VersionVector,
@@ -258,6 +259,42 @@ async fn client_that_does_not_read_is_disconnected_when_memory_is_short() {
     until("the memory is free again", || memory.has_room()).await;
     let counts = || cluster.servers[0].as_ref().unwrap().counter().counts();
     until("the connection is closed", || counts().connections == 0).await;
+}
+
+#[tokio::test]
+async fn stalled_uploads_stay_within_the_budget_and_yield_to_other_clients() {
+    use super::NodeService;
+    use crate::load::memory::Part;
+
+    let cluster = Cluster::start(&Limits::default()).await;
+    let address = &cluster.addresses[0];
+    let node = &cluster.nodes[0];
+    let frame_bytes = node.memory().waiting_limit() / 4;
+    let mut stalled = Vec::new();
+    for _ in 0..2 {
+        let mut stream = greet(address, Kind::Client { origin: None }).await;
+        stream.write_u32(frame_bytes as u32).await.unwrap();
+        stalled.push(stream);
+    }
+    let frames = node.memory().part(Part::Frames);
+    until("the frames fill their pool", || frames.in_use() == 2 * frame_bytes).await;
+
+    // Small requests and nodes do not wait, and so evict nobody.
+    node.will([(); 3].map(|()| Act::Respond(WRITTEN)));
+    let key = Key::new(get(0).key.bucket, &[0; 100_000][..]);
+    let large = Request { key, ..get(5_000) };
+    let of_node =
+        ConnectOptions { origin: Some("127.0.0.1:1".into()), ..ConnectOptions::default() };
+    let of_node = Connection::open(address, &of_node).await.unwrap();
+    let client = Connection::open(address, &ConnectOptions::default()).await.unwrap();
+    assert_eq!(client.request(&get(5_000), PATIENCE).await, Attempt::Answered(WRITTEN));
+    assert_eq!(of_node.request(&large, PATIENCE).await, Attempt::Answered(WRITTEN));
+    assert_eq!(frames.in_use(), 2 * frame_bytes);
+    assert!(node.memory().has_room());
+
+    assert_eq!(client.request(&large, PATIENCE).await, Attempt::Answered(WRITTEN));
+    ends(&mut stalled[0]).await;
+    assert_eq!(frames.in_use(), frame_bytes);
 }
 
 #[tokio::test]

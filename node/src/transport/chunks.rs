@@ -52,6 +52,11 @@ impl Chunker {
         if self.is_done() { Chunk::Last { number, bytes } } else { Chunk::Part { number, bytes } }
     }
 
+    /// Starts again at the first chunk.
+    pub(crate) fn rewind(&mut self) {
+        self.parts = 0;
+    }
+
     fn sent_bytes(&self) -> usize {
         self.parts as usize * self.chunk_bytes
     }

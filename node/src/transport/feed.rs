@@ -2,7 +2,6 @@
 
 use std::{
     collections::VecDeque,
-    convert::Infallible,
     future::poll_fn,
     pin::pin,
     task::{Context, Poll, ready},
@@ -46,14 +45,14 @@ struct Calls<'a> {
     in_flight: VecDeque<BoxFuture<'a, Acknowledgement>>,
 }
 
-/// Sends queued messages until the connection closes, and returns the cause. `format` is the
-/// connection's wire version.
+/// Sends queued messages until the link is paused and all of them are acknowledged, or the
+/// connection fails. `format` is the connection's wire version.
 pub(super) async fn feed(
     dialer: Dialer,
     stream: Stream,
     format: u8,
     round_trip: Duration,
-) -> ConnectionError {
+) -> Result<(), ConnectionError> {
     let mut config = client::Config::default();
     // Calls that had to wait for this buffer could overtake each other.
     config.pending_request_buffer = MAX_BATCHES;
@@ -70,7 +69,7 @@ pub(super) async fn feed(
     };
     let mut timer = pin!(sleep_until(calls.window.deadline()));
 
-    let closed = poll_fn(|cx| {
+    poll_fn(|cx| {
         dialer.link.register_sender(cx.waker());
         // The queue is shared, so it may hold much more than a borrower's own messages.
         if dialer.link.queued_bytes() > lend::MAX_BYTES {
@@ -90,6 +89,9 @@ pub(super) async fn feed(
             if calls.receive_acknowledgements(cx)? {
                 continue;
             }
+            if !calls.window.has_unacknowledged() && dialer.link.is_paused() {
+                return Poll::Ready(Ok(()));
+            }
             // The deadline changes with every batch, so the timer is set anew only if it is late.
             let deadline = calls.window.deadline();
             if deadline < timer.deadline() {
@@ -101,10 +103,8 @@ pub(super) async fn feed(
             }
             timer.as_mut().reset(calls.window.deadline());
         }
-    });
-
-    let Err(closed): Result<Infallible, _> = closed.await;
-    closed
+    })
+    .await
 }
 
 impl<'a> Calls<'a> {
@@ -112,7 +112,7 @@ impl<'a> Calls<'a> {
     fn send_queued(&mut self, cx: &mut Context<'_>) -> Result<(), ConnectionError> {
         let Dialer { link, limits, .. } = self.dialer;
         let client = self.client;
-        while self.window.may_send() {
+        while self.window.may_send() && !link.is_paused() {
             if let Some(chunk) = link.take_gossip() {
                 self.start(cx, chunk.bytes(), |context| client.gossip(context, chunk))?;
                 continue;

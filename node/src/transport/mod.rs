@@ -6,6 +6,9 @@
 //! waiting for a timeout. An idle connection is probed with empty batches, so a link that silently
 //! drops packets is detected too.
 //!
+//! A connection whose certificates are [outdated](tls::outdated) is replaced without losing a
+//! message.
+//!
 //! A connection is [lent](crate::sync::lend), so a shard usually writes its batches itself.
 
 mod chunks;
@@ -20,7 +23,9 @@ mod window;
 
 use std::{
     collections::BTreeMap,
+    convert::Infallible,
     fmt,
+    pin::pin,
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
@@ -30,6 +35,7 @@ use cartwheel_rpc::{
     connect::{ConnectionError, timed_dial},
     handshake::{HandshakeError, Refused, Welcome},
     stream::Stream,
+    tls,
 };
 use futures::FutureExt;
 use metrics::counter;
@@ -309,8 +315,7 @@ impl Dialer {
                     tracing::debug!(peer = %self.node, "connected");
                     self.events.on_opened(self.node, round_trip);
                     min_round_trip = min_round_trip.min(round_trip);
-                    let closed =
-                        lend(feed(self.clone(), stream, welcome.format, min_round_trip)).await;
+                    let Err(closed) = self.send_over(stream, welcome.format, min_round_trip).await;
                     self.link.close();
                     let has_timed_out = matches!(closed, ConnectionError::Silent(_));
                     self.link.outage.lock().closed(has_timed_out, Instant::now());
@@ -325,6 +330,31 @@ impl Dialer {
             }
             self.back_off(backoff).await;
             backoff = (backoff * 2).min(self.limits.max_backoff);
+        }
+    }
+
+    /// Sends the link's messages over a connection and its replacements, until one of them fails.
+    async fn send_over(
+        &self,
+        mut stream: Stream,
+        mut format: u8,
+        round_trip: Duration,
+    ) -> Result<Infallible, ConnectionError> {
+        loop {
+            let outdated = tls::outdated(&stream);
+            let mut feeding = pin!(lend(feed(self.clone(), stream, format, round_trip)));
+            let (replacement, welcome, _) = tokio::select! {
+                biased;
+                fed = &mut feeding => return Err(fed.expect_err("only a paused feed succeeds")),
+                connected = outdated.then(|()| self.connect()) => connected?,
+            };
+
+            // Messages stay in order only if the old connection has delivered all of its own.
+            self.link.pause();
+            feeding.await?;
+            self.link.resume(welcome.format);
+            stream = replacement;
+            format = welcome.format;
         }
     }
 

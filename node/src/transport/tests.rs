@@ -49,7 +49,7 @@ use crate::{
 pub(crate) const DIALER: NodeId = NodeId(0xd1);
 
 /// Decodes the sample messages from the golden file.
-fn messages() -> Vec<Message> {
+pub(crate) fn messages() -> Vec<Message> {
     let golden = include_str!("../../../protocol/tests/golden_bytes/data.txt");
     let lines = golden.lines().filter(|line| !line.starts_with(['#', 'r']));
     let bytes = lines.map(|line| line.split_once(": ").unwrap().1.as_bytes());

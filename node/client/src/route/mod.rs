@@ -640,8 +640,11 @@ impl Endpoint {
         })
     }
 
+    /// Returns the pooled connection, unless it must be replaced. An outdated one closes when its
+    /// requests in flight have ended.
     fn open_connection(&self) -> Option<Arc<Connection>> {
-        self.connection.lock().as_ref().filter(|connection| connection.is_open()).cloned()
+        let pooled = self.connection.lock();
+        pooled.as_ref().filter(|pooled| pooled.is_open() && !pooled.is_outdated()).cloned()
     }
 }
 

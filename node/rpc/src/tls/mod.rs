@@ -4,11 +4,14 @@
 //! does. The holder's [`Role`] is a DNS name among the certificate's subject alternative names.
 //! Host names are not verified, so a node keeps its certificate when its address changes. Replaced
 //! files are reloaded without a restart. `ca.crt` may be a bundle of several CAs, which allows CA
-//! rotation without downtime.
+//! rotation without downtime. An open connection is trusted only for as long as a new one would be:
+//! see [`distrusted`] and [`outdated`].
 
+mod session;
 mod validity;
 
 use std::{
+    convert::Infallible,
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -17,27 +20,28 @@ use std::{
 
 use humantime::format_rfc3339_seconds;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::{io::AsyncWriteExt, net::TcpStream};
+use tokio::{io::AsyncWriteExt, net::TcpStream, sync::watch, time::sleep_until};
 use tokio_rustls::{
     TlsAcceptor, TlsConnector,
     rustls::{
         self, CertificateError, ClientConfig, RootCertStore, ServerConfig,
-        client::verify_server_name,
         crypto::{CryptoProvider, ring},
         pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
-        server::{ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
+        server::{WebPkiClientVerifier, danger::ClientCertVerifier},
         version::TLS13,
     },
 };
+use webpki::EndEntityCert;
 
-use self::validity::Validity;
+pub use self::session::{Session, distrusted, outdated};
+use self::{session::Handshake, validity::Validity};
 use crate::{
     handshake::{self, Hello, HelloResponse, Kind, Refused},
     stream::Stream,
 };
 
 /// The minimum time between checks for replaced files.
-pub const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The first byte of a TLS connection. That of ours is 0.
 const TLS_HANDSHAKE: u8 = 22;
 
@@ -82,11 +86,11 @@ impl Role {
         }
     }
 
+    /// Returns the highest role whose exact name a certificate has. A wildcard grants none.
     fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let parsed = ParsedCertificate::try_from(certificate).ok()?;
+        let parsed = EndEntityCert::try_from(certificate).ok()?;
         Self::ALL.into_iter().find(|role| {
-            ServerName::try_from(role.name())
-                .is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
+            parsed.valid_dns_names().any(|name| name.eq_ignore_ascii_case(role.name()))
         })
     }
 }
@@ -118,7 +122,7 @@ pub struct Expiry {
 
 /// A certificate, its private key and the trusted CAs. Cloning is cheap.
 ///
-/// New connections pick up replaced files within a second. Open connections are not affected.
+/// Replaced files take effect within a second.
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Shared>);
 
@@ -126,6 +130,7 @@ pub struct Tls(Arc<Shared>);
 struct Shared {
     dir: PathBuf,
     read: Mutex<Read>,
+    configs: watch::Sender<Arc<Configs>>,
 }
 
 /// The files as they were read last.
@@ -133,16 +138,16 @@ struct Shared {
 struct Read {
     checked_at: Instant,
     changed: [Option<SystemTime>; 3],
-    configs: Configs,
-    reloads: u64,
     /// Why the files on disk are not the ones in use.
     reload_error: Option<TlsError>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Configs {
     dialler: Arc<ClientConfig>,
     acceptor: Arc<ServerConfig>,
+    /// The acceptor's check of a dialler's certificate.
+    verifier: Arc<dyn ClientCertVerifier>,
     /// For HTTPS, where clients present no certificate.
     https: Arc<ServerConfig>,
     role: Role,
@@ -159,10 +164,9 @@ impl Tls {
     /// loaded, so that a node can run until it is renewed; see [`Tls::check_validity`].
     pub fn read(dir: &Path) -> Result<Self, TlsError> {
         let changed = changed(dir);
-        let configs = Configs::read(dir)?;
-        let checked_at = Instant::now();
-        let read = Read { checked_at, changed, configs, reloads: 0, reload_error: None };
-        Ok(Self(Arc::new(Shared { dir: dir.to_owned(), read: Mutex::new(read) })))
+        let configs = watch::Sender::new(Arc::new(Configs::read(dir)?));
+        let read = Mutex::new(Read { checked_at: Instant::now(), changed, reload_error: None });
+        Ok(Self(Arc::new(Shared { dir: dir.to_owned(), read, configs })))
     }
 
     /// Returns the role that the certificate grants.
@@ -172,7 +176,7 @@ impl Tls {
 
     /// Returns when the certificate and its CA expire.
     pub fn expiry(&self) -> Expiry {
-        let Configs { validity, ca_validity, .. } = self.configs();
+        let Configs { validity, ca_validity, .. } = *self.configs();
         Expiry { certificate: validity.not_after, ca: ca_validity.not_after }
     }
 
@@ -188,10 +192,11 @@ impl Tls {
     /// Returns a sentence for each problem that needs an operator: the certificate or its CA has
     /// expired or is about to, or replaced files cannot be loaded.
     pub fn problems(&self) -> Vec<String> {
-        let read = self.refresh();
+        let configs = self.configs();
+        let read = self.0.read.lock();
         let now = SystemTime::now();
-        let certificate = read.configs.validity.warning(now);
-        let ca = read.configs.ca_validity.warning(now);
+        let certificate = configs.validity.warning(now);
+        let ca = configs.ca_validity.warning(now);
         let problems = [
             certificate.map(|why| format!("the certificate {why}; renew it")),
             ca.map(|why| format!("the CA certificate {why}; rotate the CA")),
@@ -202,9 +207,16 @@ impl Tls {
         problems.into_iter().flatten().collect()
     }
 
-    /// Returns how many times replaced files have been loaded.
-    pub fn reloads(&self) -> u64 {
-        self.refresh().reloads
+    /// Checks the files every second, and calls `on_reload` whenever new ones have been loaded.
+    pub async fn follow(&self, on_reload: impl Fn()) -> Infallible {
+        let mut configs = self.0.configs.subscribe();
+        loop {
+            let due = self.refresh().checked_at + RELOAD_INTERVAL;
+            if configs.borrow_and_update().has_changed() {
+                on_reload();
+            }
+            sleep_until(due.into()).await;
+        }
     }
 
     /// Secures a connection to a node, on its RPC or its HTTP port.
@@ -215,8 +227,16 @@ impl Tls {
         // In TLS 1.3 the server's rejection would only arrive after the handshake.
         self.check_validity().map_err(io::Error::other)?;
         let name = ServerName::try_from(Role::Node.name()).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(self.configs().dialler).connect(name, stream).await;
-        Ok(Stream::Tls(Box::new(stream.map_err(explain_expiry)?.into())))
+        let handshake = Handshake::begin(self);
+        let stream = TlsConnector::from(handshake.configs.dialler.clone()).connect(name, stream);
+        let stream = handshake.finish(stream.await.map_err(explain_expiry)?.into())?;
+
+        // rustls also accepts a wildcard for the name.
+        if role(&stream) != Some(Role::Node) {
+            let why = format!("the node's certificate lacks the name {}", Role::Node.name());
+            return Err(io::Error::other(why));
+        }
+        Ok(stream)
     }
 
     /// Secures a connection that a node or a client has opened. One that speaks without TLS is told
@@ -229,8 +249,9 @@ impl Tls {
             stream.shutdown().await?;
             return Err(io::Error::other("the caller did not use TLS"));
         }
-        let stream = TlsAcceptor::from(self.configs().acceptor).accept(stream).await?;
-        Ok(Stream::Tls(Box::new(stream.into())))
+        let handshake = Handshake::begin(self);
+        let stream = TlsAcceptor::from(handshake.configs.acceptor.clone()).accept(stream).await?;
+        handshake.finish(stream.into())
     }
 
     /// Performs the server side of a TLS handshake without requiring a client certificate, for
@@ -239,18 +260,20 @@ impl Tls {
     /// # Errors
     /// Returns an error if the connection is lost or the handshake fails.
     pub async fn accept_anonymous(&self, stream: TcpStream) -> io::Result<Stream> {
-        let stream = TlsAcceptor::from(self.configs().https).accept(stream).await?;
-        Ok(Stream::Tls(Box::new(stream.into())))
+        let handshake = Handshake::begin(self);
+        let stream = TlsAcceptor::from(handshake.configs.https.clone()).accept(stream).await?;
+        handshake.finish(stream.into())
     }
 
-    fn configs(&self) -> Configs {
-        self.refresh().configs.clone()
+    fn configs(&self) -> Arc<Configs> {
+        drop(self.refresh());
+        self.0.configs.borrow().clone()
     }
 
     /// Reloads the files if they were replaced. Files that cannot be loaded, perhaps because only
     /// some of them have been copied so far, are tried again at every check.
     fn refresh(&self) -> MutexGuard<'_, Read> {
-        let Shared { dir, read } = &*self.0;
+        let Shared { dir, read, configs } = &*self.0;
         let mut read = read.lock();
         if read.checked_at.elapsed() < RELOAD_INTERVAL {
             return read;
@@ -260,10 +283,9 @@ impl Tls {
         let changed = changed(dir);
         if changed != read.changed {
             match Configs::read(dir) {
-                Ok(configs) => {
+                Ok(reloaded) => {
                     read.changed = changed;
-                    read.configs = configs;
-                    read.reloads += 1;
+                    configs.send_replace(Arc::new(reloaded));
                 }
                 Err(error) => read.reload_error = Some(error),
             }
@@ -297,10 +319,7 @@ pub async fn accept(tls: Option<&Tls>, stream: TcpStream, timeout: Duration) -> 
 pub fn role(stream: &Stream) -> Option<Role> {
     match stream {
         Stream::Plain(_) => Some(Role::Node),
-        Stream::Tls(stream) => {
-            let shown = stream.get_ref().1.peer_certificates();
-            shown.and_then(<[_]>::first).and_then(Role::of)
-        }
+        Stream::Tls(session) => session.remote_chain().first().and_then(Role::of),
     }
 }
 
@@ -329,7 +348,7 @@ impl Configs {
             return Err(TlsError::new(&chain_file, why));
         };
 
-        let key = PrivateKeyDer::from_pem_file(&key_file);
+        let key = PrivateKeyDer::from_pem_slice(read_pem(&key_file)?.as_bytes());
         let key = key.map_err(|error| TlsError::new(&key_file, error))?;
 
         let cas = certificates(&ca_file)?;
@@ -364,7 +383,8 @@ impl Configs {
             .with_client_auth_cert(chain.clone(), key.clone_key())?;
         let server =
             ServerConfig::builder_with_provider(crypto()).with_protocol_versions(&[&TLS13])?;
-        let mut acceptor = (server.clone().with_client_cert_verifier(verifier(roots)?))
+        let verifier = verifier(roots)?;
+        let mut acceptor = (server.clone().with_client_cert_verifier(verifier.clone()))
             .with_single_cert(chain.clone(), key.clone_key())?;
         // A resumed session skips certificate verification, so it would outlive the certificate.
         acceptor.send_tls13_tickets = 0;
@@ -373,6 +393,7 @@ impl Configs {
         Ok(Self {
             dialler: Arc::new(dialler),
             acceptor: Arc::new(acceptor),
+            verifier,
             https: Arc::new(https),
             role,
             validity,
@@ -408,10 +429,14 @@ fn issuer_validity(
     Err(error)
 }
 
+fn read_pem(path: &Path) -> Result<String, TlsError> {
+    cartwheel_text::read(path).map_err(|error| TlsError::new(path, error))
+}
+
 /// Reads the certificates in a PEM file. There is at least one.
 fn certificates(path: &Path) -> Result<Vec<(CertificateDer<'static>, Validity)>, TlsError> {
     let mut found = Vec::new();
-    for item in CertificateDer::pem_file_iter(path).map_err(|error| TlsError::new(path, error))? {
+    for item in CertificateDer::pem_slice_iter(read_pem(path)?.as_bytes()) {
         let certificate = item.map_err(|error| TlsError::new(path, error))?;
         let validity = Validity::parse(&certificate)
             .map_err(|error| TlsError::new(path, format!("invalid certificate: {error}")))?;

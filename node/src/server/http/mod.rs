@@ -28,6 +28,7 @@ use axum::{
 use cartwheel_rpc::{
     connect::set_options,
     error_code::ErrorCode,
+    pool::{Caller, CancellationToken},
     service::{LocalNode, TokenReport},
     tls::Tls,
 };
@@ -188,6 +189,8 @@ async fn serve_connection(
     max_pause: Duration,
 ) -> Result<(), BoxError> {
     set_options(&stream)?;
+    let source = stream.peer_addr()?.ip().into();
+    let caller = Caller { source, disconnect: CancellationToken::new() };
     let stream = match tls {
         Some(tls) => timeout(HEADER_TIMEOUT, tls.accept_anonymous(stream)).await??,
         None => stream.into(),
@@ -199,8 +202,9 @@ async fn serve_connection(
     let request_began = Mutex::new(Instant::now());
     let began = || request_began.lock();
     let admission = Admission::new(&pages.shutdown);
-    let service = service_fn(|request| {
+    let service = service_fn(|mut request: Request<Incoming>| {
         *began() = Instant::now();
+        request.extensions_mut().insert(caller.clone());
         counters::count(request, |request| route(pages, connection, &admission, request))
     });
     let deadline = || *began() + max_pause;
@@ -226,6 +230,10 @@ async fn serve_connection(
         biased;
         served = served => served?,
         () = watchdog.evicted(memory) => return Err("the client reads too slowly".into()),
+        () = caller.disconnect.cancelled() => {
+            counter!("cartwheel_slow_readers_closed_total").increment(1);
+            return Err("another client needs the memory of an unread response".into());
+        }
         () = stalled => return Err("the client has stalled".into()),
     }
 

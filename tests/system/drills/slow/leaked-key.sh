@@ -5,7 +5,6 @@ cp -r certs/ann leaked
 cartwheel status --tls leaked
 
 remedy rotate-ca
-recipe rolling-restart
 cat certs/ca.crt >>leaked/ca.crt # The new CA is public, so it is the nodes that must refuse.
 fails cartwheel ring --tls leaked
 check_cluster

@@ -1,0 +1,229 @@
+//! Server tests with certificates: roles, and open connections at an expiry or a CA rotation.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::{
+    fs,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use cartwheel_client::{Attempt, ConnectOptions, Connection};
+use cartwheel_protocol::wire_version::Formats;
+use cartwheel_rpc::{
+    connect::dial,
+    handshake::Hello,
+    service::RequestError,
+    tls::{Role, Tls},
+};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use tempfile::TempDir;
+use tokio::{io::AsyncReadExt, sync::Notify, time::timeout};
+
+use super::{
+    Server,
+    connections::bind,
+    scripted::{Act, CLUSTER, Node, WRITTEN, identity, node_id, until},
+};
+use crate::{
+    sync::Gate,
+    transport::{
+        Identity, Limits, PeerTransport, TcpPeers,
+        tests::{DIALER, Events, get, messages, peer},
+    },
+};
+
+/// A timeout that a passing test never reaches.
+const PATIENCE: Duration = Duration::from_secs(30);
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const NODE: &str = "node.cartwheel.internal";
+const CLIENT: &str = "client.cartwheel.internal";
+
+type Ca = CertifiedIssuer<'static, KeyPair>;
+
+/// A certificate directory.
+struct Holder(TempDir);
+
+/// A server with TLS, which reloads its files.
+struct Secured {
+    node: Arc<Node>,
+    address: String,
+    server: Server,
+}
+
+fn ca(name: &str) -> Ca {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    Ca::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+}
+
+impl Holder {
+    fn new(issuer: &Ca, names: &[&str], trusted: &[&Ca]) -> Self {
+        let holder = Self(tempfile::tempdir().unwrap());
+        holder.issue(issuer, names, DAY);
+        holder.trust(trusted);
+        holder
+    }
+
+    fn issue(&self, issuer: &Ca, names: &[&str], valid_for: Duration) {
+        let names: Vec<String> = names.iter().map(ToString::to_string).collect();
+        let mut params = CertificateParams::new(names).unwrap();
+        params.not_after = (SystemTime::now() + valid_for).into();
+        let key = KeyPair::generate().unwrap();
+        self.write("tls.crt", &params.signed_by(&key, issuer).unwrap().pem());
+        self.write("tls.key", &key.serialize_pem());
+    }
+
+    fn trust(&self, cas: &[&Ca]) {
+        self.write("ca.crt", &cas.iter().map(|ca| ca.pem()).collect::<String>());
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.0.path().join(file), text).unwrap();
+    }
+
+    fn tls(&self) -> Tls {
+        Tls::read(self.0.path()).unwrap()
+    }
+
+    fn options(&self) -> ConnectOptions {
+        let tls = Some(self.tls());
+        ConnectOptions { tls, connect: PATIENCE, handshake: PATIENCE, ..ConnectOptions::default() }
+    }
+}
+
+fn patient() -> Limits {
+    Limits { connect: PATIENCE, handshake: PATIENCE, deliver: PATIENCE, ..Limits::default() }
+}
+
+fn peer_hello() -> Hello {
+    Hello { kind: peer(), cluster: Some(CLUSTER), formats: Formats::SUPPORTED }
+}
+
+impl Secured {
+    fn start(holder: &Holder) -> Self {
+        let listener = bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let tls = holder.tls();
+        tokio::spawn(super::certificate::watch(tls.clone()));
+        let identity = Identity { tls: Some(tls), ..identity(node_id(0), &address) };
+        let node = Arc::<Node>::default();
+        let server = Server::start(listener, identity, patient(), node.clone());
+        Self { node, address, server }
+    }
+}
+
+#[tokio::test]
+async fn wildcard_grants_no_role_to_a_dialler_or_to_a_server() {
+    let ca = ca("own");
+    let node = Holder::new(&ca, &[NODE], &[&ca]);
+    let wild = Holder::new(&ca, &[CLIENT, "*.cartwheel.internal"], &[&ca]);
+    assert_eq!(wild.tls().role(), Role::Client);
+    for (server, dialler, why) in
+        [(&node, &wild, "requires a certificate for node"), (&wild, &node, "lacks the name node")]
+    {
+        let server = Secured::start(server);
+        let dialled =
+            dial(&server.address, &peer_hello(), Some(&dialler.tls()), PATIENCE, PATIENCE).await;
+        let error = dialled.unwrap_err().to_string();
+        assert!(error.contains(why), "{error}");
+    }
+}
+
+#[test]
+fn files_that_were_saved_on_windows_are_read() {
+    let ca = ca("own");
+    let holder = Holder::new(&ca, &[NODE], &[&ca]);
+    for file in ["tls.crt", "tls.key", "ca.crt"] {
+        let path = holder.0.path().join(file);
+        let text = format!("\u{feff}{}", fs::read_to_string(&path).unwrap()).replace('\n', "\r\n");
+        let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for bytes in [utf16, text.into_bytes()] {
+            fs::write(&path, bytes).unwrap();
+            assert_eq!(holder.tls().role(), Role::Node);
+        }
+    }
+}
+
+#[tokio::test]
+async fn connections_of_a_distrusted_ca_are_drained_and_closed() {
+    let old = ca("old");
+    let new = ca("new");
+    let files = Holder::new(&new, &[NODE], &[&old, &new]);
+    let server = Secured::start(&files);
+    let leaked = Holder::new(&old, &[NODE], &[&old, &new]);
+    let current = Holder::new(&new, &[CLIENT], &[&new]);
+    let trusted = Connection::open(&server.address, &current.options()).await.unwrap();
+    let client = Connection::open(&server.address, &leaked.options()).await.unwrap();
+    let (mut peer, _) =
+        dial(&server.address, &peer_hello(), Some(&leaked.tls()), PATIENCE, PATIENCE)
+            .await
+            .unwrap();
+
+    let release = Arc::new(Notify::new());
+    server.node.will([Act::When(release.clone(), WRITTEN)]);
+    let request = get(30_000);
+    let rotate = async {
+        until("the request is in flight", || server.node.requests().len() == 1).await;
+        files.trust(&[&new]);
+        let ended = timeout(PATIENCE, peer.read_u8()).await.expect("the peer is disconnected");
+        assert!(ended.is_err());
+        assert!(client.status(PATIENCE).await.is_err());
+        let refused = client.request(&request, PATIENCE).await;
+        assert_eq!(refused, Attempt::Rejected(RequestError::ShuttingDown));
+        release.notify_one();
+    };
+    let (in_flight, ()) = tokio::join!(client.request(&request, PATIENCE), rotate);
+    assert_eq!(in_flight, Attempt::Answered(WRITTEN));
+    until("the client is disconnected", || !client.is_open()).await;
+    trusted.status(PATIENCE).await.unwrap();
+}
+
+#[tokio::test]
+async fn connection_ends_with_the_certificate_of_either_side() {
+    let ca = ca("own");
+    let lasting = Holder::new(&ca, &[NODE], &[&ca]);
+    let expiring = Holder::new(&ca, &[NODE], &[&ca]);
+    expiring.issue(&ca, &[NODE], Duration::from_secs(2));
+    let servers = [&lasting, &expiring].map(Secured::start);
+    let of_expiring = Connection::open(&servers[0].address, &expiring.options()).await.unwrap();
+    let to_expiring = Connection::open(&servers[1].address, &lasting.options()).await.unwrap();
+
+    until("the server closes the connection", || !of_expiring.is_open()).await;
+    assert!(expiring.tls().check_validity().is_err(), "it was closed too early");
+    until("the dialler gives up the connection", || to_expiring.is_outdated()).await;
+}
+
+#[tokio::test]
+async fn peer_switches_to_a_new_certificate_without_losing_a_message() {
+    let ca = ca("own");
+    let files = Holder::new(&ca, &[NODE], &[&ca]);
+    let server = Secured::start(&files);
+    let renewed = Holder::new(&ca, &[NODE], &[&ca]);
+    let identity = Identity { tls: Some(renewed.tls()), ..identity(DIALER, "127.0.0.1:1") };
+    let events = Arc::new(Events::default());
+    let peers = TcpPeers::new(identity, patient(), events.clone(), Arc::new(Gate::new(usize::MAX)));
+    peers.set_peers([(node_id(0), server.address.as_str().into())]);
+    until("the peer is connected", || peers.connected() == [node_id(0)]).await;
+
+    renewed.issue(&ca, &[NODE], DAY);
+    let samples = messages();
+    let sent = parking_lot::Mutex::new(Vec::new());
+    until("the connection is replaced", || {
+        let is_replaced = peers.counts()[0].1.opened >= 2;
+        let mut sent = sent.lock();
+        let message = samples[sent.len() % samples.len()].clone();
+        peers.send(node_id(0), &message).unwrap();
+        sent.push((DIALER, message));
+        is_replaced
+    })
+    .await;
+
+    let delivered = || server.node.delivered.lock().unwrap().clone();
+    until("all is delivered", || delivered().len() >= sent.lock().len()).await;
+    assert_eq!(delivered(), *sent.lock());
+    assert_eq!(events.heard(), ["n1 opened"]);
+    until("the old connection is closed", || server.server.counter().counts().peers == 1).await;
+    peers.shutdown().await;
+}
