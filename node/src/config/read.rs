@@ -163,7 +163,7 @@ impl Flags {
 /// every later start as well.
 fn read_options(path: &Path) -> Result<Table, ConfigError> {
     let failed = |reason: String| ConfigError::File { path: path.to_owned(), reason };
-    let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
+    let text = cartwheel_text::read_toml(path).map_err(|error| failed(error.to_string()))?;
     let table: Table = text.parse().map_err(|error| failed(with_line_number(&text, &error)))?;
     for option in NodeOption::ALL.iter().filter(|option| option.accepts_loss()) {
         if table.get(option.name) == Some(&Value::Boolean(true)) {

@@ -138,6 +138,23 @@ fn flags_replace_the_options_of_the_file() {
 }
 
 #[test]
+fn file_from_windows_is_read_and_a_binary_one_is_refused() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("node.toml");
+    let read = |bytes: Vec<u8>| {
+        std::fs::write(&file, bytes).expect("a file");
+        NodeConfig::from_layers(Some(&file), Flags::default())
+    };
+    let text = "\u{feff}shards = 5\r\n\r\nzone = 'zürich'\r\n";
+    for bytes in [text.into(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+        let config = read(bytes).expect("it is text");
+        assert_eq!((config.shards, config.zone.as_deref()), (5, Some("zürich")));
+    }
+    let error = read(b"zone = 'z\xfcrich'".into()).expect_err("it is Latin-1");
+    assert!(error.to_string().contains("not text"), "{error}");
+}
+
+#[test]
 fn only_a_flag_can_accept_a_loss_of_data() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("node.toml");
