@@ -457,11 +457,12 @@ impl Draft<'_> {
         self.maybe(20, "gossip", |_| "yes");
         self.maybe(25, "shards", |_| 2);
         self.maybe(100, "propose", |draft| 1 + draft.up_to(4));
-        let events = [("crash", "crashing"), ("view-bump", "bumping"), ("reap", "reaper")];
-        for (budget, nodes) in events {
+        for (budget, nodes) in [("crash", "crashing"), ("view-bump", "bumping")] {
             self.maybe(45, budget, |draft| draft.up_to(2));
             self.maybe(100, nodes, Self::some_nodes);
         }
+        self.maybe(45, "reap", |draft| draft.up_to(2));
+        self.maybe(100, "reaper", Self::node);
         self.maybe(35, "floor", |draft| format!("{}d", draft.up_to(3)));
         self.maybe(80, "slow-clock", |draft| format!("{} {}d", draft.node(), draft.up_to(3)));
     }
