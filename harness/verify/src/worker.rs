@@ -284,7 +284,8 @@ fn doubt(preset: &Preset, report: &Report) -> Option<String> {
     match report.verdict {
         Verdict::Complete => {
             let missing = preset.missing(&report.witnesses).join("; ");
-            (!missing.is_empty()).then(|| vacuous(&missing, &preset.advice_if_vacuous()))
+            let advice = preset.advice_if_vacuous(&report.witnesses);
+            (!missing.is_empty()).then(|| vacuous(&missing, &advice))
         }
         Verdict::Incomplete(limit) => {
             let declared = preset.states.unwrap_or_default();

@@ -291,6 +291,7 @@ pub(super) fn write_details(
     report: &Report,
     out: &mut dyn Write,
 ) -> io::Result<()> {
+    write_unchanged(&scenario.preset, out)?;
     if check.verbose {
         report::witnesses(report, out)?;
     }
@@ -307,7 +308,7 @@ pub(super) fn write_details(
     }
     match &report.verdict {
         Verdict::Complete if is_vacuous => {
-            writeln!(out, "  {}", scenario.preset.advice_if_vacuous())
+            writeln!(out, "  {}", scenario.preset.advice_if_vacuous(&report.witnesses))
         }
         Verdict::Complete => Ok(()),
         Verdict::Incomplete(limit) => {
@@ -326,6 +327,12 @@ pub(super) fn write_details(
     }
 }
 
+/// Writes what `--set` has left unchanged.
+pub(super) fn write_unchanged(preset: &Preset, out: &mut dyn Write) -> io::Result<()> {
+    let notes = preset.unchanged_by_settings();
+    notes.iter().try_for_each(|note| writeln!(out, "{}", wrap(note.split(' '), "  ")))
+}
+
 /// Writes a counterexample with its scenario. `program` is the command that runs this build of
 /// the model, and `verbose` adds every input and effect.
 pub fn write_counterexample(
@@ -339,6 +346,10 @@ pub fn write_counterexample(
     writeln!(out, "\n{}", wrap(format!("Scenario: {}", preset.why).split(' '), ""))?;
     if let Plan::World(plan) = &preset.plan {
         writeln!(out, "Cluster:  {}", report::configuration(plan))?;
+    }
+    let own_quorums = preset.own_quorums().join(", ");
+    if !own_quorums.is_empty() {
+        writeln!(out, "{}", wrap(format!("Quorums:  {own_quorums}").split(' '), ""))?;
     }
     writeln!(out, "Violated: {}\n", found.property)?;
     if verbose {

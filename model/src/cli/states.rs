@@ -7,7 +7,7 @@ use std::{
 
 use clap::ValueEnum;
 
-use crate::presets::Preset;
+use crate::{presets::Preset, text::read_file};
 
 /// How far a `states` line may be from the real count, in percent of that count.
 const TOLERANCE_PERCENT: u64 = 10;
@@ -41,17 +41,28 @@ impl StatesLine {
                 Ok(true)
             }
             Self::Update => {
-                let rewritten = fs::read_to_string(&path).and_then(|text| {
-                    let is_other = |line: &&str| line.split(':').next() != Some(key);
-                    let mut lines: Vec<&str> = text.lines().filter(is_other).collect();
-                    lines.insert(text.lines().take_while(is_other).count(), &line);
-                    fs::write(&path, lines.join("\n") + "\n")
-                });
+                let rewritten = read_file(&path)
+                    .and_then(|text| fs::write(&path, with_line(&text, key, &line)));
                 let name = |error| io::Error::other(format!("{path}: {error}"));
                 rewritten.map(|()| false).map_err(name)
             }
         }
     }
+}
+
+/// Puts `new` in place of the line with this key, or else at the end. Comments and line ends stay.
+fn with_line(text: &str, key: &str, new: &str) -> String {
+    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+    let has_key = |line: &&mut String| line.split_once(':').is_some_and(|(it, _)| it.trim() == key);
+    match lines.iter_mut().find(has_key) {
+        Some(line) => {
+            let old = line.split('#').next().unwrap_or_default().trim();
+            *line = line.replacen(old, new, 1);
+        }
+        None => lines.push(new.to_owned()),
+    }
+    let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+    lines.join(end) + end
 }
 
 fn is_near(declared: u64, states: u64) -> bool {

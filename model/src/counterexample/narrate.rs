@@ -19,7 +19,13 @@ use crate::{
     observer::Observer,
     property::panics::CorePanic,
     text::crash_line,
-    world::{World, action::Action, client::Op, disk::Cell, ghost::id_of},
+    world::{
+        World,
+        action::Action,
+        client::{Op, TaskKind},
+        disk::Cell,
+        ghost::id_of,
+    },
 };
 
 /// The effects of one step, each with its node, and the panic that ended it.
@@ -125,7 +131,14 @@ pub(super) fn headline(world: &World, action: Action) -> String {
             let task = world.task(op);
             let strict = if task.strict { "strict " } else { "" };
             let what = format!("{strict}{}{}", task.kind, task.contents());
-            format!("client {} sends {op} ({what}) to {}", client + 1, node_name(at))
+            let quorum = if task.kind == TaskKind::Get {
+                format!(", R={}", world.read_quorum(op))
+            } else if task.kind == TaskKind::AcceptLoss {
+                String::new()
+            } else {
+                format!(", W={}", world.write_quorum(op))
+            };
+            format!("client {} sends {op} ({what}{quorum}) to {}", client + 1, node_name(at))
         }
         Action::Retry { client, at } => {
             format!("client {} retries at {}", client + 1, node_name(at))

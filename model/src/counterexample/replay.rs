@@ -1,7 +1,8 @@
 //! Replay files: a header, then one line for each action. A replay fails at a line that names no
-//! enabled action. The header contains the preset unless that is built in.
+//! enabled action. The header contains the preset unless that is built in, and counts the steps, so
+//! that a file that has lost its end is not taken for a fix.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use cartwheel_protocol::mutants::{self, Mutant, NoMutants};
 
@@ -33,6 +34,8 @@ pub struct Replay {
     pub commit: String,
     /// Its actions, with their line numbers in the file.
     pub actions: Vec<(usize, String)>,
+    /// Whether the header counts them. Format 2 does not, so such a file may be cut short.
+    pub is_counted: bool,
 }
 
 /// The result of a replay whose actions all applied.
@@ -55,6 +58,13 @@ pub enum ReplayError {
         line: usize,
         /// The reason.
         why: ErrorMessage,
+    },
+    /// The file has more or fewer steps than its header says.
+    Steps {
+        /// The number in the header.
+        declared: usize,
+        /// The number in the file.
+        found: usize,
     },
     /// A line names no enabled action.
     NotEnabled {
@@ -92,11 +102,16 @@ impl fmt::Display for Scenario {
     }
 }
 
-const TITLE: &str = "cartwheel model replay 2";
+/// The first line of a file, which the number of its format follows.
+const TITLE: &str = "cartwheel model replay";
+/// The format that is written.
+const FORMAT: u32 = 3;
+/// The oldest format that is read. It has no `steps` line.
+const UNCOUNTED_FORMAT: u32 = 2;
 
 /// The text of a replay file.
 pub fn write(scenario: &Scenario, found: &Counterexample, commit: &str) -> String {
-    let mut text = format!("{TITLE}\npreset: {}\n", scenario.preset.name);
+    let mut text = format!("{TITLE} {FORMAT}\npreset: {}\n", scenario.preset.name);
     let mut line = |line: &str| text.extend([line, "\n"]);
     if Preset::named(&scenario.preset.name).is_some() {
         scenario.preset.settings.iter().for_each(|setting| line(&format!("set: {setting}")));
@@ -108,61 +123,134 @@ pub fn write(scenario: &Scenario, found: &Counterexample, commit: &str) -> Strin
     }
     line(&format!("commit: {commit}"));
     line(&format!("violates: {}", found.property));
+    line(&format!("steps: {}", found.steps.len()));
     line("");
     found.why.lines().for_each(|why| line(&format!("# {why}")));
     found.steps.iter().for_each(|step| line(&step.action));
     text
 }
 
-impl Replay {
-    /// Reads a replay file. Empty lines and those that begin with `#` are ignored.
-    pub fn read(text: &str) -> Result<Self, ReplayError> {
-        let mut lines = text.lines().enumerate().map(|(at, line)| (at + 1, line.trim_end()));
-        let wrong = |line: usize, why: String| ReplayError::Header { line, why };
-        if lines.next().map(|(_, line)| line) != Some(TITLE) {
-            return Err(wrong(1, format!("a replay file begins with `{TITLE}`")));
-        }
+/// The header of a replay file.
+#[derive(Default)]
+struct Header<'a> {
+    /// The keys that it has.
+    keys: BTreeSet<&'a str>,
+    /// The name of the preset, with its line number.
+    preset: Option<(usize, &'a str)>,
+    preset_lines: Vec<&'a str>,
+    settings: Vec<String>,
+    mutant: Option<Mutant>,
+    commit: &'a str,
+    expected: Option<Property>,
+    steps: Option<usize>,
+}
 
-        let mut preset = None;
-        let mut preset_lines = Vec::new();
-        let mut settings = Vec::new();
-        let mut mutant = None;
-        let mut expected = None;
-        let mut commit = String::new();
-        // The header ends at the first empty line.
-        for (at, line) in lines.by_ref().take_while(|(_, line)| !line.is_empty()) {
-            match line.split_once(": ") {
-                _ if line.starts_with('#') => {}
-                Some(("preset", name)) => preset = Some((at, name)),
-                Some(("line", text)) => preset_lines.push(text),
-                Some(("set", text)) => settings.push(text.to_owned()),
-                Some(("mutant", name)) => {
-                    let named = Mutant::named(name);
-                    mutant = Some(named.ok_or_else(|| wrong(at, format!("no mutant `{name}`")))?);
-                }
-                Some(("commit", id)) => id.clone_into(&mut commit),
-                Some(("violates", "nothing")) => expected = None,
-                Some(("violates", name)) => {
-                    let named = Property::named(name);
-                    expected =
-                        Some(named.ok_or_else(|| wrong(at, format!("no property `{name}`")))?);
-                }
-                Some(_) | None => return Err(wrong(at, format!("`{line}` is not understood"))),
+impl<'a> Header<'a> {
+    /// Adds the line with the number `at`.
+    fn add(&mut self, at: usize, key: &'a str, value: &'a str) -> Result<(), ErrorMessage> {
+        if !self.keys.insert(key) && !["line", "set"].contains(&key) {
+            return Err(format!("`{key}` is given twice"));
+        }
+        let unknown = |kind| format!("no {kind} `{value}` (letter case matters)");
+        match key {
+            "preset" => self.preset = Some((at, value)),
+            "line" => self.preset_lines.push(value),
+            "set" => self.settings.push(value.to_owned()),
+            "mutant" => self.mutant = Some(Mutant::named(value).ok_or_else(|| unknown("mutant"))?),
+            "commit" => self.commit = value,
+            "violates" if value == "nothing" => {}
+            "violates" => {
+                self.expected = Some(Property::named(value).ok_or_else(|| unknown("property"))?);
+            }
+            "steps" => {
+                let steps = value.parse().map_err(|_| format!("`{value}` is not a step count"))?;
+                self.steps = Some(steps);
+            }
+            _ => {
+                return Err(format!(
+                    "unknown name `{key}`; expected preset, line, set, mutant, commit, violates or \
+                     steps, in lower case"
+                ));
             }
         }
+        Ok(())
+    }
+}
 
-        let (at, name) = preset.ok_or_else(|| wrong(2, "it names no preset".into()))?;
-        let preset = if preset_lines.is_empty() {
-            Preset::find(name, &settings)
+/// Returns the lines that are neither empty nor comments, with their numbers.
+fn numbered_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let lines = (1..).zip(text.lines().map(str::trim));
+    lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+}
+
+/// Returns the format that a title line names.
+fn format_of(title: &str) -> Result<u32, ErrorMessage> {
+    match title.strip_prefix(TITLE).and_then(|number| number.trim().parse().ok()) {
+        Some(format @ UNCOUNTED_FORMAT..=FORMAT) => Ok(format),
+        Some(format) => Err(format!(
+            "the file has format {format}, and this build reads {UNCOUNTED_FORMAT} to {FORMAT}; \
+             use the release that wrote it"
+        )),
+        None => Err(format!("a replay file begins with `{TITLE} {FORMAT}`, in lower case")),
+    }
+}
+
+/// Splits a header line into its key and value. No action has a colon in its first word.
+fn header_line(line: &str) -> Option<(&str, &str)> {
+    let (key, value) = line.split_once(':')?;
+    (!key.contains(char::is_whitespace)).then_some((key, value.trim()))
+}
+
+impl Replay {
+    /// Whether a text begins like a replay file.
+    pub(crate) fn has_title(text: &str) -> bool {
+        numbered_lines(text).next().is_some_and(|(_, line)| line.starts_with(TITLE))
+    }
+
+    /// Reads a replay file. Empty lines and those that begin with `#` are ignored.
+    pub fn read(text: &str) -> Result<Self, ReplayError> {
+        let wrong = |line: usize, why: String| ReplayError::Header { line, why };
+        let mut lines = numbered_lines(text).peekable();
+        let (mut last, title) = lines.next().unwrap_or((1, ""));
+        let format = format_of(title).map_err(|why| wrong(last, why))?;
+
+        let mut header = Header::default();
+        while let Some(&(at, line)) = lines.peek()
+            && let Some((key, value)) = header_line(line)
+        {
+            header.add(at, key, value).map_err(|why| wrong(at, why))?;
+            last = at;
+            lines.next();
+        }
+        let lacks = |key| wrong(last, format!("the header ends here, without a `{key}` line"));
+        let (at, name) = header.preset.ok_or_else(|| lacks("preset"))?;
+        if !header.keys.contains("violates") {
+            return Err(lacks("violates"));
+        }
+
+        let actions: Vec<_> = lines.map(|(at, line)| (at, line.to_owned())).collect();
+        match header.steps {
+            Some(declared) if declared != actions.len() => {
+                return Err(ReplayError::Steps { declared, found: actions.len() });
+            }
+            None if format > UNCOUNTED_FORMAT => return Err(lacks("steps")),
+            Some(_) | None => {}
+        }
+
+        let preset_text = if header.preset_lines.is_empty() {
+            Preset::text_of(name).map_err(|why| wrong(at, why))?
         } else {
-            Preset::checked(name, &preset_lines.join("\n"), &settings)
+            header.preset_lines.join("\n")
         };
-        let preset = preset.map_err(|why| wrong(at, why))?;
-
-        let is_action = |(_, line): &(usize, &str)| !line.is_empty() && !line.starts_with('#');
-        let actions = lines.filter(is_action).map(|(at, line)| (at, line.to_owned())).collect();
-        let scenario = Scenario { preset, mutant };
-        Ok(Self { scenario, expected, commit, actions })
+        let preset = Preset::checked(name, &preset_text, &header.settings);
+        let preset = preset.map_err(|why| wrong(at, format!("{name}: {why}")))?;
+        Ok(Self {
+            scenario: Scenario { preset, mutant: header.mutant },
+            expected: header.expected,
+            commit: header.commit.to_owned(),
+            actions,
+            is_counted: header.steps.is_some(),
+        })
     }
 
     /// Returns the URL path of the final state in the Explorer.
@@ -222,8 +310,15 @@ impl fmt::Display for ReplayError {
         let name = |property: &Option<Property>| property.map_or("nothing", Property::name);
         match self {
             Self::Header { line, why } => write!(f, "line {line}: {why}"),
+            Self::Steps { declared, found } => write!(
+                f,
+                "the header says `steps: {declared}`, but the file has {found}; it was cut short \
+                 or edited"
+            ),
             Self::NotEnabled { line, action, enabled } => {
-                write!(f, "line {line}: `{action}` is not enabled; these actions are:")?;
+                let is_alike = enabled.iter().any(|other| other.eq_ignore_ascii_case(action));
+                let case = if is_alike { " (letter case matters)" } else { "" };
+                write!(f, "line {line}: `{action}` is not enabled{case}; these actions are:")?;
                 enabled.iter().try_for_each(|line| write!(f, "\n  {line}"))
             }
             Self::Unexpected { expected, found } => {
@@ -238,12 +333,10 @@ impl std::error::Error for ReplayError {}
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     fn with(actions: &str) -> Result<Replay, ReplayError> {
-        Replay::read(&format!("{TITLE}\npreset: restart\ncommit: x\n\n{actions}"))
+        Replay::read(&format!("{TITLE} 2\npreset: restart\nviolates: nothing\n\n{actions}"))
     }
 
     #[test]
@@ -260,7 +353,7 @@ mod tests {
 
     #[test]
     fn a_replay_that_violates_another_property_fails() {
-        let text = format!("{TITLE}\npreset: restart\nviolates: limits hold\n\n");
+        let text = format!("{TITLE} 2\npreset: restart\nviolates: limits hold\n\n");
         let replay = Replay::read(&text).expect("a valid file");
         let unexpected =
             ReplayError::Unexpected { expected: Some(Property::LimitsHold), found: None };
@@ -269,8 +362,8 @@ mod tests {
 
     #[test]
     fn headers_are_checked() {
-        for header in ["preset: none", "preset: restart\nset: crush=1", "preset: restart\nbroken"] {
-            let read = Replay::read(&format!("{TITLE}\n{header}\n\n"));
+        for header in ["preset: none", "preset: restart\nset: crush=1", "preset: restart\nbad: 1"] {
+            let read = Replay::read(&format!("{TITLE} 2\nviolates: nothing\n{header}\n\n"));
             assert!(matches!(read, Err(ReplayError::Header { .. })), "{header}");
         }
     }

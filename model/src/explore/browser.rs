@@ -111,7 +111,7 @@ mod tests {
         let model = Labelled(World::new(preset.world(), None));
         let start = model.init_states().remove(0);
         let (action, next) = model.next_steps(&start).remove(0);
-        assert_eq!(model.format_action(&action), "client 1 sends c1.1 (put) to n1");
+        assert_eq!(model.format_action(&action), "client 1 sends c1.1 (put, W=1) to n1");
         let step = model.format_step(&start, action).expect("the action is enabled");
         assert!(step.contains("n1 now has {c1.1} [n1:1]"), "{step}");
         assert!(format!("{next:#?}").starts_with("n1 (owner) has {c1.1} [n1:1]"), "{next:#?}");

@@ -22,12 +22,13 @@ pub mod drawn;
 pub mod enumerated;
 mod fault_pairs;
 mod files;
+mod overrides;
 mod read;
 mod tasks;
 mod validate;
 mod write;
 
-use std::{fs, io, sync::LazyLock};
+use std::{io, sync::LazyLock};
 
 pub use self::files::Subject;
 use crate::{
@@ -36,6 +37,7 @@ use crate::{
     observer::{Witness, Witnesses},
     property::Property,
     suggest::suggest,
+    text::read_file,
     world::{client::Op, plan::WorldPlan},
 };
 
@@ -94,12 +96,20 @@ static EXAMPLES: LazyLock<Vec<Preset>> = LazyLock::new(|| {
 
 /// Returns the `states` line of a generated preset, from a list of `NAME: STATES` lines.
 fn declared_states(sizes: &str, name: &str) -> Option<String> {
-    let states = sizes.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
-    Some(format!("states:{states}"))
+    let sizes = decode_built_in(sizes);
+    let lines = read::lines(&sizes, &[]).unwrap_or_else(|message| panic!("states: {message}"));
+    let line = lines.iter().find(|line| line.key == name)?;
+    Some(format!("states: {}", line.value))
+}
+
+/// Returns the text of a file that is compiled in, which may have a byte-order mark.
+fn decode_built_in(file: &str) -> String {
+    cartwheel_text::decode(file.as_bytes()).expect("a built-in file is text")
 }
 
 fn read_built_in(name: &str, text: &str) -> Preset {
-    Preset::read(name, text, &[]).unwrap_or_else(|message| panic!("{name}: {message}"))
+    Preset::read(name, &decode_built_in(text), &[])
+        .unwrap_or_else(|message| panic!("{name}: {message}"))
 }
 
 /// The largest number of states of presets that every test run explores.
@@ -140,12 +150,27 @@ impl Preset {
 
     /// The preset of that name, or in the file at that path, with further lines such as `crash=2`.
     pub fn find(name: &str, settings: &[String]) -> Result<Self, ErrorMessage> {
-        let text = match Self::named(name) {
-            Some(known) => known.text.clone(),
-            None => fs::read_to_string(name).map_err(|error| unreadable(name, &error))?,
-        };
-        let preset = Self::checked(name, &text, settings);
-        preset.map_err(|message| format!("{name}: {message}"))
+        Self::from_text(name, &Self::text_of(name)?, settings)
+    }
+
+    /// Returns the text of the built-in preset of that name, or else of the file at that path.
+    pub(crate) fn text_of(name: &str) -> Result<String, ErrorMessage> {
+        match Self::named(name) {
+            Some(known) => Ok(known.text.clone()),
+            None => read_file(name).map_err(|error| unreadable(name, &error)),
+        }
+    }
+
+    /// Parses and validates what a person wrote. Only generated text may override its own lines.
+    pub(crate) fn from_text(
+        name: &str,
+        text: &str,
+        settings: &[String],
+    ) -> Result<Self, ErrorMessage> {
+        read::lines(text, settings)
+            .and_then(|lines| read::refuse_repeated(&lines))
+            .and_then(|()| Self::checked(name, text, settings))
+            .map_err(|message| format!("{name}: {message}"))
     }
 
     /// Parses and validates a preset.
@@ -185,15 +210,19 @@ impl Preset {
         &self.text
     }
 
-    /// Returns the value of the file's last line with this key.
-    pub(crate) fn line(&self, name: &str) -> Option<&str> {
-        let mut lines = self.text.lines().rev();
-        lines.find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim()))
+    /// The lines of its file, followed by those of the command line.
+    fn lines(&self) -> Vec<read::Line<'_>> {
+        read::lines(&self.text, &self.settings).expect("the preset was read from these lines")
+    }
+
+    /// Returns the value of the last line with this key.
+    pub(crate) fn line(&self, key: &str) -> Option<&str> {
+        self.lines().iter().rfind(|line| line.key == key).map(|line| line.value)
     }
 
     /// The comment lines at the top of its file.
     pub(crate) fn introduction(&self) -> impl Iterator<Item = &str> {
-        self.text.lines().map_while(|line| line.strip_prefix('#')).map(str::trim)
+        self.text.lines().map_while(|line| line.trim_start().strip_prefix('#')).map(str::trim)
     }
 
     /// Returns the properties that the preset checks.
@@ -209,17 +238,40 @@ impl Preset {
     }
 
     /// Returns what makes a complete search vacuous: each `shows` event that did not occur, each
-    /// `require` property that was not exercised, and each budget or task that no path used.
+    /// `require` property that was not exercised, each budget or task that no path used, and the
+    /// lack of any exercised property.
     pub fn missing(&self, seen: &Witnesses) -> Vec<String> {
         let events = self.shows.iter().filter(|event| seen.count(**event) == 0);
         let mut required = self.properties();
         required.retain(|it| Property::OPT_IN.contains(it) && !seen.exercised().contains(*it));
         let premises = required.iter().map(|property| format!("the premise of `{property}`"));
-        events.map(ToString::to_string).chain(premises).chain(self.unused(seen)).collect()
+        let mut missing: Vec<String> =
+            events.map(ToString::to_string).chain(premises).chain(self.unused(seen)).collect();
+        if self.exercises_nothing(seen) {
+            missing.push("a step that exercises a property".into());
+        }
+        missing
     }
 
-    /// Says how to accept that something is [missing](Self::missing).
-    pub fn advice_if_vacuous(&self) -> String {
+    /// Whether no property was exercised, apart from those that a layout meets by merely existing.
+    fn exercises_nothing(&self, seen: &Witnesses) -> bool {
+        let mut properties = self.properties();
+        if matches!(&self.plan, Plan::World(plan) if plan.decrees.is_empty()) {
+            let of_layouts = [Property::OwnersAreDistinct, Property::OwnersSpanZones];
+            properties.retain(|property| !of_layouts.contains(property));
+        }
+        properties.iter().all(|property| !seen.exercised().contains(*property))
+    }
+
+    /// Says what to do if something is [missing](Self::missing).
+    pub fn advice_if_vacuous(&self, seen: &Witnesses) -> String {
+        if self.exercises_nothing(seen) {
+            let example = match self.plan {
+                Plan::World(_) => "`client: put at n1`",
+                Plan::Decrees(_) => "`change: n1` and `propose: 1`",
+            };
+            return format!("give the cluster something to do, such as {example}");
+        }
         let file = match self.states_line() {
             (path, "states") => path,
             _ => "its generator in model/src/presets/".to_owned(),
@@ -305,7 +357,7 @@ fn unreadable(name: &str, error: &io::Error) -> ErrorMessage {
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeSet, path::Path};
+    use std::{collections::BTreeSet, fs, path::Path};
 
     use super::{files::File, *};
 
@@ -343,7 +395,8 @@ mod tests {
     #[test]
     fn every_built_in_preset_is_consistent() {
         for preset in Preset::built_in().chain(Preset::enumerated()) {
-            assert_eq!(Preset::checked("copy", preset.text(), &[]).err(), None, "{}", preset.name);
+            let copy = Preset::from_text("copy", preset.text(), &[]);
+            assert_eq!(copy.err(), None, "{}", preset.name);
         }
     }
 

@@ -1,5 +1,7 @@
 //! The parser of preset files.
 
+use std::collections::BTreeMap;
+
 use cartwheel_protocol::{
     Config,
     bucket::{Conflict, Kind, Spread},
@@ -23,6 +25,19 @@ use crate::{
     },
 };
 
+/// The length of the longest line, in bytes.
+const MAX_LINE_BYTES: usize = 4_096;
+/// The largest number that a `states` line may declare.
+const MAX_STATES: u64 = 1_000_000_000_000;
+
+/// The keys whose lines each add something to the plan.
+pub(super) const LIST_KEYS: [&str; 7] =
+    ["client", "client-continues", "session", "decree", "suspects", "may-suspect", "change"];
+/// The other keys that may be repeated.
+const SET_KEYS: [&str; 4] = ["require", "shows", "idle", "no-reduction"];
+/// The keys that imply the value of another: `keys` and `propose`.
+const IMPLYING_KEYS: [&str; 2] = ["key-owners", "proposing"];
+
 /// A line of a file: `key: value`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Line<'a> {
@@ -36,6 +51,11 @@ impl<'a> Line<'a> {
     fn new(number: Option<usize>, key: &'a str, value: &'a str) -> Self {
         let key = if key.trim() == "n" { "owners" } else { key.trim() };
         Self { number, key, value: value.trim() }
+    }
+
+    /// Whether a later line with the same key adds to this one, and does not override it.
+    pub(super) fn is_repeatable(&self) -> bool {
+        LIST_KEYS.contains(&self.key) || SET_KEYS.contains(&self.key)
     }
 
     fn number(&self) -> Result<u8, ErrorMessage> {
@@ -64,6 +84,16 @@ impl<'a> Line<'a> {
         rest.map_or(Ok(nodes), |word| Err(format!("`{word}` is not a node such as n1")))
     }
 
+    /// Parses the value with `parse`, which must use all of its words.
+    fn whole<T>(
+        &self,
+        parse: impl FnOnce(&mut Words<'a>) -> Result<T, ErrorMessage>,
+    ) -> Result<T, ErrorMessage> {
+        let mut words = Words::of(self.value);
+        let parsed = parse(&mut words)?;
+        words.next().map_or(Ok(parsed), |word| Err(format!("unexpected `{word}` at the end")))
+    }
+
     fn script(&self, kind: ClientKind) -> Result<Script, ErrorMessage> {
         Ok(Script { tasks: self.value.split(',').map(task).collect::<Result<_, _>>()?, kind })
     }
@@ -79,9 +109,11 @@ impl<'a> Line<'a> {
 
     /// Returns an error message that names this line.
     pub(super) fn wrong(&self, why: &str) -> ErrorMessage {
+        let has_capitals = self.key.chars().chain(self.value.chars()).any(char::is_uppercase);
+        let case = if has_capitals && self.key != "why" { " (letter case matters)" } else { "" };
         match self.number {
-            Some(number) => format!("line {number}: {}: {why}", self.key),
-            None => format!("--set {}: {why}", self.key),
+            Some(number) => format!("line {number}: {}: {why}{case}", self.key),
+            None => format!("--set {}: {why}{case}", self.key),
         }
     }
 }
@@ -93,22 +125,53 @@ pub(super) fn lines<'a>(
     settings: &'a [String],
 ) -> Result<Vec<Line<'a>>, ErrorMessage> {
     let mut lines = Vec::new();
-    for (at, line) in text.lines().enumerate() {
-        if line.trim().is_empty() || line.starts_with('#') {
+    for (line, number) in text.lines().zip(1..) {
+        if line.len() > MAX_LINE_BYTES {
+            return Err(format!("line {number} is longer than {MAX_LINE_BYTES} bytes"));
+        }
+        let content = without_comment(line).trim();
+        if content.is_empty() {
             continue;
         }
-        let (key, value) = line
+        let (key, value) = content
             .split_once(':')
-            .ok_or_else(|| format!("line {}: `{line}` is not `key: value`", at + 1))?;
-        lines.push(Line::new(Some(at + 1), key, value));
+            .ok_or_else(|| format!("line {number}: `{content}` is not `key: value`"))?;
+        lines.push(Line::new(Some(number), key, value));
     }
     for setting in settings {
+        if setting.len() > MAX_LINE_BYTES || setting.contains('\n') {
+            return Err(format!("--set takes one line of at most {MAX_LINE_BYTES} bytes"));
+        }
         let (key, value) = setting
             .split_once('=')
             .ok_or_else(|| format!("--set {setting}: expected NAME=VALUE, such as crash=2"))?;
         lines.push(Line::new(None, key, value));
     }
     Ok(lines)
+}
+
+/// Cuts a line at its `#`. The value of `why` is prose, in which `#` is a character like any other.
+fn without_comment(line: &str) -> &str {
+    let is_prose = line.split_once(':').is_some_and(|(key, _)| key.trim() == "why");
+    match line.split_once('#') {
+        Some((content, _)) if !is_prose => content,
+        Some(_) | None => line,
+    }
+}
+
+/// Refuses a setting that the file, or the command line, gives twice.
+pub(super) fn refuse_repeated(lines: &[Line<'_>]) -> Result<(), ErrorMessage> {
+    let mut seen = BTreeMap::new();
+    for line in lines.iter().filter(|line| !line.is_repeatable()) {
+        match seen.insert((line.key, line.number.is_some()), line.number) {
+            None => {}
+            Some(None) => return Err(line.wrong("this is given twice")),
+            Some(Some(first)) => {
+                return Err(line.wrong(&format!("this is given twice, first in line {first}")));
+            }
+        }
+    }
+    Ok(())
 }
 
 impl Preset {
@@ -139,6 +202,8 @@ impl Preset {
                 of_plan.push(line);
             }
         }
+        // What a file states wins over what it implies, in whichever order it has these lines.
+        of_plan.sort_by_key(|line| line.number.is_none() || !IMPLYING_KEYS.contains(&line.key));
         preset.plan = if of_plan.iter().any(|line| line.key == "voters") {
             Plan::Decrees(decree_plan(&of_plan)?)
         } else {
@@ -153,8 +218,9 @@ impl Preset {
         match line.key {
             "why" => value.clone_into(&mut self.why),
             "states" => {
-                let states = value.parse().map_err(|_| format!("`{value}` is not a number"))?;
-                self.states = Some(states);
+                let states = value.parse().ok().filter(|states| *states <= MAX_STATES);
+                let wrong = || format!("`{value}` is not a number from 0 to {MAX_STATES}");
+                self.states = Some(states.ok_or_else(wrong)?);
             }
             "idle" => self.idle.push(Budget::named(value).ok_or_else(|| {
                 let names = Budget::ALL.map(Budget::name);
@@ -208,7 +274,7 @@ const WORLD_KEYS: &str = "owners fallbacks outsiders members zones spread kind c
                           read-all-one-in max-siblings max-cart-entries max-loss-requests \
                           tree-page reap-page max-marks repair-parallel max-pending max-replied \
                           max-object-bytes large-object-bytes page-bytes key-owners slow-clock \
-                          no-reduction session eager-bytes node-config idle drawn";
+                          no-reduction session eager-bytes node-config idle drawn voters";
 
 /// Returns the error for a key that is among neither the `keys` nor the `budgets` of a model.
 fn unknown(key: &str, keys: &str, budgets: &[Budget]) -> ErrorMessage {
@@ -261,7 +327,7 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         "node-config" => plan.has_node_config = line.flag()?,
         "slow-disks" => plan.slow_disks = line.flag()?,
         "slow" => plan.slow = line.nodes()?,
-        "begins-after" => plan.begins_after = Some(Words::of(line.value).op()?),
+        "begins-after" => plan.begins_after = Some(line.whole(Words::op)?),
         "unreachable" => plan.unreachable = line.nodes()?,
         "decreed" => plan.decreed = line.number()?,
         "behind" => plan.behind = line.nodes()?,
@@ -277,20 +343,10 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         "client-continues" => plan.clients.push(line.script(ClientKind::Continues)?),
         "session" => plan.clients.push(line.script(ClientKind::Session)?),
         "decree" => plan.decrees.push(decree(line.value)?),
-        "reaper" => {
-            let mut words = Words::of(line.value);
-            let node = words.node()?;
-            let wrong = || format!("`{}` is not `n1 after c1.3 up-to c1.1`", line.value);
-            let after = if words.next() == Some("after") { words.op()? } else { Err(wrong())? };
-            let up_to = match words.next() {
-                Some("up-to") => Some(words.op()?),
-                Some(_) => Err(wrong())?,
-                None => None,
-            };
-            plan.reaper = Some(Reaper { node, after, up_to });
-        }
+        "reaper" => plan.reaper = Some(line.whole(reaper)?),
         name if Config::new(ClusterId(0)).limit_mut(name).is_some() => {
             let value = if name.starts_with("first-") { line.number()? } else { line.limit()? };
+            plan.limits.retain(|(other, _)| other != name);
             plan.limits.push((name.to_owned(), value.into()));
         }
         _ => match Budget::named(line.key).filter(|it| Budget::of_worlds().contains(it)) {
@@ -299,6 +355,21 @@ fn set_world(plan: &mut WorldPlan, line: &Line<'_>) -> Result<bool, ErrorMessage
         },
     }
     Ok(true)
+}
+
+fn reaper(words: &mut Words<'_>) -> Result<Reaper, ErrorMessage> {
+    const EXPECTED: &str = "expected `n1 after c1.3`, or `n1 after c1.3 up-to c1.1`";
+    let node = words.node()?;
+    if words.next() != Some("after") {
+        return Err(EXPECTED.into());
+    }
+    let after = words.op()?;
+    let up_to = match words.next() {
+        Some("up-to") => Some(words.op()?),
+        Some(_) => return Err(EXPECTED.into()),
+        None => None,
+    };
+    Ok(Reaper { node, after, up_to })
 }
 
 fn suspicion(line: &Line<'_>) -> Result<Suspicion, ErrorMessage> {
@@ -364,12 +435,15 @@ fn decree_plan(lines: &[Line<'_>]) -> Result<DecreePlan, ErrorMessage> {
             Err(why) => return Err(line.wrong(&why)),
         }
     }
+    if lines.iter().all(|line| line.key != "owners") {
+        plan.owners = plan.members;
+    }
     Ok(plan)
 }
 
 fn set_decrees(plan: &mut DecreePlan, line: &Line<'_>) -> Result<bool, ErrorMessage> {
     match line.key {
-        "voters" => (plan.members, plan.owners) = (line.number()?, line.number()?),
+        "voters" => plan.members = line.number()?,
         "change" => plan.changes.extend(line.nodes()?),
         "owners" => plan.owners = line.number()?,
         "in-progress" => plan.in_progress = Some(resize(line.value)?),
@@ -380,12 +454,15 @@ fn set_decrees(plan: &mut DecreePlan, line: &Line<'_>) -> Result<bool, ErrorMess
         "gossip" => plan.gossip = line.flag()?,
         "proposing" => {
             plan.proposing = line.nodes()?;
-            plan.budgets = plan.budgets.with(Budget::Propose, plan.proposing.len() as u8);
+            let ballots = u8::try_from(plan.proposing.len());
+            let ballots = ballots.map_err(|_| "expected at most 255 proposers")?;
+            plan.budgets = plan.budgets.with(Budget::Propose, ballots);
         }
         "crashing" => plan.crashing = line.nodes()?,
         "bumping" => plan.bumping = line.nodes()?,
-        "reaper" => plan.reaper = line.nodes()?.first().copied(),
-        "floor" => plan.floor = AddId::first_at(Words::of(line.value).time_ms()?),
+        "reaper" if line.value.is_empty() => plan.reaper = None,
+        "reaper" => plan.reaper = Some(line.whole(Words::node)?),
+        "floor" => plan.floor = AddId::first_at(line.whole(Words::time_ms)?),
         "slow-clock" => plan.slow_clock = Some(slow_clock(line)?),
         _ => match Budget::named(line.key).filter(|it| Budget::OF_DECREES.contains(it)) {
             Some(budget) => plan.budgets = plan.budgets.with(budget, line.number()?),

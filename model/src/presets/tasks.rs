@@ -1,6 +1,6 @@
 //! Parsing and printing of client tasks and decrees: `put at n1 strict`, `replace n2 by n3`.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use cartwheel_args::parse_duration;
 
@@ -119,7 +119,11 @@ pub(super) fn task(text: &str) -> Result<Task, ErrorMessage> {
         }
     };
     let mut task = Task::new(kind, &[]);
+    let mut seen = BTreeSet::new();
     while let Some(word) = words.next() {
+        if !seen.insert(word) {
+            return Err(format!("`{}` has `{word}` twice", text.trim()));
+        }
         match word {
             "at" => task.at = words.nodes(),
             "retry" => task.retry_at = words.nodes(),
@@ -149,14 +153,16 @@ pub(super) fn decree(text: &str) -> Result<PlannedDecree, ErrorMessage> {
     let mut commands = Vec::new();
     let mut owners = Vec::new();
     let mut after = None;
-    let mut finishes = false;
+    let mut seen = BTreeSet::new();
 
     for part in text.split(',') {
         let mut words = Words::of(part);
         let word = words.expect("a command")?;
+        if !seen.insert(word) && ["owners", "after"].contains(&word) {
+            return Err(format!("`{word}` is given twice"));
+        }
         match word {
-            "finish" => finishes = true,
-            "abort" => {}
+            "finish" | "abort" => {}
             "owners" => owners = words.nodes(),
             "after" => after = Some(words.op()?),
             "join" => commands.push(PlannedCommand::Join(words.node()?)),
@@ -189,6 +195,12 @@ pub(super) fn decree(text: &str) -> Result<PlannedDecree, ErrorMessage> {
         if let Some(word) = words.next() {
             return Err(format!("unexpected `{word}` in `{}`", part.trim()));
         }
+    }
+
+    let finishes = seen.contains("finish");
+    let kinds = [finishes, seen.contains("abort"), !commands.is_empty()];
+    if kinds.into_iter().filter(|is_given| *is_given).count() > 1 {
+        return Err("`finish` and `abort` each need a `decree` line of their own".into());
     }
 
     let decree = PlannedDecree::change(commands, &owners);

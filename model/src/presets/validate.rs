@@ -30,11 +30,10 @@ const MAX_TASKS: usize = 8;
 const MAX_RESTARTS: u32 = 14;
 /// Views are numbered with one byte.
 const MAX_VIEWS: usize = 255;
+/// The most changes that the voters of a preset may stage.
+const MAX_CHANGES: usize = 16;
 
 const CLIENT_KEYS: [&str; 3] = ["client", "client-continues", "session"];
-/// The keys whose lines accumulate. For any other key the last line wins.
-const REPEATABLE_KEYS: [&str; 7] =
-    ["client", "client-continues", "session", "decree", "suspects", "may-suspect", "change"];
 
 /// Checks a plan against the lines that it was read from.
 pub(super) fn validate(
@@ -84,8 +83,7 @@ impl<'a> Lines<'a> {
     /// Returns the lines that no later line overrides.
     fn effective(self) -> impl Iterator<Item = &'a Line<'a>> {
         let counts = move |(at, line): &(usize, &Line<'_>)| {
-            REPEATABLE_KEYS.contains(&line.key)
-                || self.0[at + 1..].iter().all(|later| later.key != line.key)
+            line.is_repeatable() || self.0[at + 1..].iter().all(|later| later.key != line.key)
         };
         self.0.iter().enumerate().filter(counts).map(|(_, line)| line)
     }
@@ -351,6 +349,9 @@ fn check_voters(plan: &DecreePlan, lines: Lines<'_>) -> Result<(), ErrorMessage>
     lines.ensure(plan.shards > 0, &["shards"], "a node needs at least one shard")?;
     let why = format!("expected at most {MAX_RESTARTS}");
     lines.ensure(u32::from(plan.budgets.left(Budget::Crash)) <= MAX_RESTARTS, &["crash"], &why)?;
+
+    let why = format!("there may be at most {MAX_CHANGES} changes");
+    lines.ensure(plan.changes.len() <= MAX_CHANGES, &["change"], &why)?;
 
     let can_bump = !plan.bumping.is_empty();
     let why = "this needs a line such as `bumping: n1`";

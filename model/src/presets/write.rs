@@ -171,6 +171,9 @@ fn write_decrees(plan: &DecreePlan, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "gossip: yes")?;
     }
     write_nodes("proposing", &plan.proposing, f)?;
+    if !plan.proposing.is_empty() && plan.budgets.left(Budget::Propose) == 0 {
+        writeln!(f, "propose: 0")?;
+    }
     write_nodes("crashing", &plan.crashing, f)?;
     write_nodes("bumping", &plan.bumping, f)?;
     write_nodes("reaper", plan.reaper.as_slice(), f)?;

@@ -89,7 +89,7 @@ fn a_write_that_a_client_removed_is_not_lost() {
 #[test]
 fn a_counterexample_is_narrated_unless_verbose() {
     let (_, said) = check("lost-disk", &[]);
-    let story = "  1. client 1 sends c1.1 (put) to n1
+    let story = "  1. client 1 sends c1.1 (put, W=1) to n1
        n1 now has {c1.1} [n1:1]
        n1 acknowledges c1.1
   2. n1 loses its disk

@@ -6,6 +6,7 @@ mod cli;
 mod docs;
 mod drawn;
 mod examples;
+mod input;
 #[cfg(feature = "mutants")]
 mod mutants;
 mod presets;
