@@ -138,10 +138,8 @@ pub fn run(args: &SimulateArgs) -> anyhow::Result<u8> {
     }
 
     if let Some(path) = &args.replay {
-        let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
-        let scenario: Scenario =
-            serde_json::from_str(&text).with_context(|| path.display().to_string())?;
-        scenario.validate().with_context(|| path.display().to_string())?;
+        let scenario = Scenario::read(path)?;
+        scenario.check_layout().with_context(|| path.display().to_string())?;
         return Ok(args.play_one(&scenario, mutant));
     }
     if let Some(number) = args.seed {
@@ -257,6 +255,9 @@ impl SimulateArgs {
             say(&format!(
                 "seed {seed}: nothing failed in {lasted:.1} simulated seconds and {trace}"
             ));
+            if scenario.operations.as_ref().is_some_and(Vec::is_empty) {
+                say("the scenario has no client operations, so no request was checked");
+            }
             return 0;
         };
 

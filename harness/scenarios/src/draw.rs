@@ -326,7 +326,15 @@ impl Scenario {
         let nemeses = storm.map_or(&[][..], Storm::nemeses);
         let max_interval_ms = if storm.is_some() { 600 } else { 2_000 };
         let schedule = draw_schedule(seed, [nodes, zones], n, nemeses, max_interval_ms, &mut rng);
-        Self { seed, fork: None, cluster, clients, schedule, operations: None }
+        Self {
+            version: Self::VERSION,
+            seed,
+            fork: None,
+            cluster,
+            clients,
+            schedule,
+            operations: None,
+        }
     }
 }
 

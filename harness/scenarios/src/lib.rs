@@ -18,6 +18,7 @@ mod buckets;
 mod client_facing;
 mod draw;
 mod explain;
+mod file;
 mod mutants;
 mod play;
 mod scenario;

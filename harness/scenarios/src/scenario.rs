@@ -20,6 +20,9 @@ use crate::{BucketQuorums, RequestQuorums, simulated_cluster::Reaping};
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
+    /// The version of the file format. A file without one has version 1.
+    #[serde(default = "one")]
+    pub version: u64,
     /// The seed for delays, message losses and crash outcomes.
     pub seed: u64,
     /// An optional switch to a different seed during the run.
@@ -292,7 +295,7 @@ impl Scenario {
 
     /// Returns the campaign plan for this scenario.
     pub fn plan(&self) -> CampaignPlan {
-        let Self { seed, fork: _, cluster, clients, schedule, operations } = self;
+        let Self { version: _, seed, fork: _, cluster, clients, schedule, operations } = self;
         CampaignPlan {
             sla: None,
             seed: *seed,
@@ -339,24 +342,6 @@ impl Scenario {
             awaited_additions: 0,
             schedule: schedule.clone(),
         }
-    }
-
-    /// Checks a scenario that was read from a file.
-    ///
-    /// # Errors
-    /// Fails if an operation does not match the workload.
-    pub(super) fn validate(&self) -> anyhow::Result<()> {
-        let workload = self.clients.workload;
-        let field = if workload.is_cas() { "register" } else { "cart" };
-        for operation in self.operations.iter().flatten() {
-            let has_register = operation.register.is_some();
-            anyhow::ensure!(
-                has_register == workload.is_cas() && has_register == operation.cart.is_empty(),
-                "the operation at {} µs must name only a {field} in the workload {workload}",
-                operation.at_us
-            );
-        }
-        Ok(())
     }
 
     /// Returns a copy of the scenario that replays the operations recorded in `events`.

@@ -267,7 +267,7 @@ fn a_sloppy_register_is_detected_shrunk_explained_and_replayed() {
 
     let text = serde_json::to_string(&shrinking.scenario).expect("the scenario serializes");
     let mut read: Scenario = serde_json::from_str(&text).expect("the scenario parses");
-    read.validate().expect("its operations are on registers");
+    read.check_operations().expect("its operations are on registers");
     assert_eq!(play(&read, None).failure.as_ref(), Some(&shrinking.failure));
     let report = explain(&read, &shrinking.failure, None);
     assert!(report.contains("invokes write") && report.contains("its record is now"), "{report}");
@@ -275,7 +275,7 @@ fn a_sloppy_register_is_detected_shrunk_explained_and_replayed() {
     read.clients.workload = Workload::CasRegister;
     assert_eq!(play(&read, None).failure, None);
     read.clients.workload = Workload::Cart;
-    assert!(read.validate().is_err_and(|error| error.to_string().contains("only a cart")));
+    assert!(read.check_operations().is_err_and(|error| error.to_string().contains("only a cart")));
 }
 
 #[test]

@@ -22,8 +22,7 @@ fn saved_scenarios_pass_and_catch_their_mutants() {
     let mut undetected = Vec::new();
     for file in fs::read_dir(dir).expect("the directory exists") {
         let path = file.expect("it can be listed").path();
-        let text = fs::read_to_string(&path).expect("it can be read");
-        let scenario: Scenario = serde_json::from_str(&text).expect("a scenario");
+        let scenario = Scenario::read(&path).expect("a scenario");
         let sound = play(&scenario, None).failure;
         assert_eq!(sound, None, "{}", path.display());
         let name = path.file_stem().map(|name| name.to_string_lossy()).unwrap_or_default();
