@@ -22,7 +22,12 @@ pub(crate) fn read_file(path: impl AsRef<Path>) -> io::Result<String> {
         let limit = format_size(MAX_FILE_BYTES);
         return Err(io::Error::other(format!("a preset or a replay may have at most {limit}")));
     }
-    cartwheel_text::decode(&bytes)
+    let text = cartwheel_text::decode(&bytes)?;
+    // Editors show a lone CR as a line end, but a comment would swallow what follows it.
+    match text.lines().position(|line| line.trim().contains('\r')) {
+        Some(at) => Err(io::Error::other(format!("line {} ends in CR; use LF or CRLF", at + 1))),
+        None => Ok(text),
+    }
 }
 
 /// Joins words with spaces into lines that begin with `indent` and fit in [`WIDTH`] columns.

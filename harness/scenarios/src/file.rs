@@ -16,7 +16,8 @@ use crate::Scenario;
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// The most nodes, including those that faults add.
 const MAX_NODES: usize = 256;
-const DAY_S: i128 = 86_400;
+const HOUR_S: i128 = 3_600;
+const DAY_S: i128 = 24 * HOUR_S;
 
 /// The field that the files of all versions have in common.
 #[derive(Deserialize)]
@@ -158,7 +159,10 @@ fn range(path: &str) -> RangeInclusive<i128> {
         "adds" | "removes" | "strict" | "settings" | "attributes" => 0..=100,
         "attribute_bytes" => 0..=1 << 20,
         "bytes_per_s" => 1..=1 << 40,
-        "time_limit_ms" => 1..=3_600_000,
+        // These decide how long a run lasts.
+        "time_limit_ms" => 1..=HOUR_S * 1_000,
+        "at_ms" | "for_ms" | "quiet_at_ms" => 0..=HOUR_S * 1_000,
+        "at_us" => 0..=HOUR_S * 1_000_000,
         // A timer without a period would fire for ever at one point in time.
         "fallback_after_ms" | "retry_ms" => 1..=DAY_S * 1_000,
         _ if name.ends_with("every_ms") => 1..=DAY_S * 1_000,

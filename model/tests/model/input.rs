@@ -149,6 +149,7 @@ fn what_would_be_ignored_or_is_too_large_is_refused() {
     for (text, expected) in [
         ("owners: 2\n\nn: 3", "line 3: owners: this is given twice, first in line 1"),
         ("voters: 2\ncrash: 1\ncrash: 0", "line 3: crash: this is given twice"),
+        ("client: put at n1 # one\rcrash: 1", "line 1 ends in CR"),
         ("client: put at n1 quorum 1 quorum 2", "has `quorum` twice"),
         ("decree: finish, leave n1", "need a `decree` line of their own"),
         ("client: put at n1\nbegins-after: c1.1 c1.2", "unexpected `c1.2` at the end"),
