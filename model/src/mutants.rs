@@ -199,6 +199,11 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::ShrinkSkipsCatchUp, "shrink-and-grow", Property::CatchUpIncludesStrictWrites),
     caught(Mutant::AmendKeepsProgress, "amend", Property::StrictReadsSeeStrictWrites),
     caught(Mutant::LostOwnerCountsAsSource, "dead-owner", Property::StrictReadsSeeStrictWrites),
+    caught(
+        Mutant::DeletedBucketIsAwaited,
+        "replace-after-deletion",
+        Property::ResponsesMatchStorage,
+    ),
     caught(Mutant::NewOwnerNotAsked, "read-before-join", Property::LiveQuorumAnswers),
     caught(Mutant::FormerOwnerAwaited, "large-object-change", Property::LiveQuorumAnswers),
 ];

@@ -362,6 +362,8 @@ mutants! {
     AmendKeepsProgress = "amend-keeps-progress" of "L3",
     /// An owner that is declared lost counts as a completed catch-up source.
     LostOwnerCountsAsSource = "lost-owner-counts-as-source" of "L3",
+    /// A layout change waits for the data of a deleted bucket.
+    DeletedBucketIsAwaited = "deleted-bucket-is-awaited" of "L3",
     /// An acceptor forgets its promise and its vote.
     AcceptorForgetsVotes = "acceptor-forgets-votes" of "L3",
     /// A view bump discards the Paxos promises and votes for the next decree.

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use cartwheel_properties::{Violation, claims};
 use cartwheel_protocol::{
     Compared, Content, Input, Report, SyncToken, TreeId,
-    bucket::Spread,
+    bucket::{Bucket, Spread},
     id::{AddId, NodeId},
     key::RecordKey,
     object::Object,
@@ -146,6 +146,25 @@ impl World {
         if let Some(op) = missing {
             let why = format!("{node} reports that it has caught up, and its disk lacks {op}.");
             self.ghost.make_mut().violate(Property::CatchUpIncludesStrictWrites, why);
+        }
+    }
+
+    /// Checks that a node that gains replicas only of a deleted bucket reports that it has caught
+    /// up as soon as it adopts the joint view, whatever the old owners do (rule L3).
+    pub(crate) fn check_awaits_no_deleted_bucket(&mut self, at: usize) {
+        let Some(view) = self.view_of(at) else { return };
+        let node = self.setup.nodes[at];
+        let gains = |bucket: &Bucket| {
+            view.partitions().iter().any(|partition| view.must_catch_up(node, partition, bucket.n))
+        };
+        let caught_up = self.hosts[at].progress.caught_up;
+        if view.is_deleted(&self.setup.bucket.name)
+            && gains(&self.setup.bucket)
+            && !view.layout().live_buckets().any(gains)
+            && caught_up.map(ViewId::epoch) != Some(view.id().epoch())
+        {
+            let why = format!("{node} needs no data, but does not report that it has caught up.");
+            self.ghost.make_mut().violate(Property::ResponsesMatchStorage, why);
         }
     }
 

@@ -270,6 +270,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "drained-then-bump"
         "drained-then-change"
         "dead-owner"
+        "replace-after-deletion"
         "change-crash"
         "drain"
         "forward-change"

@@ -199,6 +199,7 @@ impl World {
             host.saved_view = Some(number);
         }
         self.install_view(at, view, observer);
+        self.check_awaits_no_deleted_bucket(at);
     }
 
     /// Installs a view in a node's shards.

@@ -37,8 +37,7 @@ pub(super) struct Movement<'a> {
 
 impl<'a> Movement<'a> {
     pub(super) fn new(view: &'a View, before: Arc<Layout>, after: Arc<Layout>) -> Self {
-        let mut sizes = view.layout().sizes();
-        sizes.retain(|n| view.layout().live_buckets().any(|bucket| bucket.n == *n));
+        let sizes = view.layout().live_sizes();
         let with_sizes = |partition| sizes.iter().map(move |n| (partition, *n));
         let replicas = view.partitions().iter().flat_map(with_sizes).collect();
         Self { view, before, after, replicas }

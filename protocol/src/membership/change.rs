@@ -108,7 +108,7 @@ fn accepted_losses(changes: &[Staged]) -> Arc<[NodeId]> {
 /// Returns the nodes that must catch up before the layout change in `view` may finish.
 pub fn nodes_to_catch_up(view: &View) -> Vec<NodeId> {
     let mut nodes = BTreeSet::new();
-    for n in view.layout().sizes() {
+    for n in view.layout().live_sizes() {
         for partition in view.partitions().iter() {
             let owners = view.next_owners(partition, n).unwrap_or_default().iter().copied();
             nodes.extend(owners.filter(|node| view.must_catch_up(*node, partition, n)));
@@ -140,7 +140,7 @@ pub fn may_finish(view: &View, must: &[NodeId], progress: impl Fn(NodeId) -> Pro
         view.is_declared_lost(*node)
             || progress(*node).view.is_some_and(|seen| seen.epoch() >= epoch)
     };
-    view.layout().sizes().into_iter().all(|n| {
+    view.layout().live_sizes().into_iter().all(|n| {
         let strict_r = view.layout().least_quorum(n, |bucket| bucket.strict_r);
         view.partitions().iter().all(|partition| {
             let owners = view.owners(partition, n);

@@ -15,6 +15,7 @@
 //! join if it is configured to. A node that is no longer a member hands off its data, and is then
 //! removed from the layout.
 
+mod condition;
 mod contacts;
 mod decree;
 mod detector;
@@ -35,6 +36,7 @@ mod machine;
 pub use self::{
     change::{Progress, may_finish, nodes_to_catch_up, outcome},
     cluster_clock::{ClusterClock, ClusterTime, LocalTime, Stamp, Stamped},
+    condition::conditional_id,
     contacts::Contacts,
     decree::{Ballot, Decree, Proposal, Vote},
     detector::Evidence,

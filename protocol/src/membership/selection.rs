@@ -2,6 +2,7 @@
 //!
 //! A change that is invalid in the current layout, or blocked by a dead owner, is not settled. It
 //! stays staged, is shown with the reason, and is retried in every layout until it is withdrawn.
+//! Only a change whose [condition](super::condition) fails is discarded.
 
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;
@@ -10,12 +11,14 @@ use crate::{
     id::NodeId,
     membership::{
         change::{check_last_command, declares_loss_only, next_layout},
+        condition::is_stale,
         decree::Decree,
         machine::OldNodes,
         settled::{auto_replaced_node, auto_successor, is_moot, is_settled},
     },
     ring::{
-        Command, Layout, LayoutError, PartitionCount, Placement, Plan, Staged, StagedChange,
+        Command, Layout, LayoutError, PartitionCount, Placement, Plan, Shortfall, Staged,
+        StagedChange,
         view::{Change, View},
     },
 };
@@ -35,7 +38,7 @@ pub enum Disposition {
     Later,
     /// The change removes a dead owner, and these partitions have too few live owners to transfer
     /// ownership (L3). It waits until they recover or an operator accepts the loss.
-    Blocked(Vec<PartitionCount>),
+    Blocked(Vec<Shortfall>),
     /// The change is an automatic replacement of this node, which is no longer suspected and must
     /// not be evicted.
     Lives(NodeId),
@@ -46,7 +49,7 @@ pub enum Disposition {
     NeedsUpgrade(OldNodes),
     /// The change is invalid in the current layout.
     Refused(LayoutError),
-    /// The change is settled, moot or withdrawn.
+    /// The change is settled, moot or withdrawn, or its condition has failed.
     Done,
 }
 
@@ -68,7 +71,8 @@ pub struct ChangePreview {
 /// The commands to apply next, and the disposition of every staged change.
 struct Selection {
     commands: Vec<Staged>,
-    /// The ids of withdrawals and of the changes that they withdraw.
+    /// The ids of withdrawals and of the changes that they withdraw, in pairs, and then those of
+    /// the changes whose condition has failed.
     withdrawn: Vec<u128>,
     dispositions: Vec<(Staged, Disposition)>,
     /// The result of `commands` with [`Placement::Trial`], if there are any.
@@ -83,7 +87,7 @@ struct Selector<'a> {
     /// The nodes that the failure detector considers down.
     suspected: &'a [NodeId],
     /// The partitions that have too few live owners to transfer ownership (L3).
-    below_quorum: Vec<PartitionCount>,
+    shortfalls: Vec<Shortfall>,
 }
 
 impl ChangePreview {
@@ -128,7 +132,7 @@ fn orphaned(before: &Layout, after: &Layout, dead: &[NodeId]) -> Vec<PartitionCo
         };
         PartitionCount { n, partitions: before.partitions().iter().filter(is_orphan).count() }
     };
-    before.sizes().into_iter().map(count).filter(|count| count.partitions > 0).collect()
+    before.live_sizes().into_iter().map(count).filter(|count| count.partitions > 0).collect()
 }
 
 /// Returns the decree that starts a layout change with the applicable staged commands, or `None` if
@@ -151,7 +155,7 @@ pub(crate) fn next_change(view: &View, staged: &[Staged], suspected: &[NodeId]) 
 
 impl<'a> Selector<'a> {
     fn new(view: &'a View, layout: &'a Layout, suspected: &'a [NodeId]) -> Self {
-        Self { view, layout, suspected, below_quorum: Plan::below_quorum(layout, suspected) }
+        Self { view, layout, suspected, shortfalls: Plan::shortfalls(layout, suspected) }
     }
 
     /// Tries each staged change in turn: amendments of the change in progress first, then the rest,
@@ -196,6 +200,13 @@ impl<'a> Selector<'a> {
             return Disposition::Done;
         }
 
+        // A condition must not depend on an earlier command, which an amendment may withdraw.
+        let before = selection.trial.as_ref().unwrap_or(self.layout);
+        if is_stale(self.layout, staged) || is_stale(before, staged) {
+            selection.withdrawn.push(staged.id);
+            return Disposition::Done;
+        }
+
         if let Some(new) = suspected_successor(staged, self.suspected) {
             return Disposition::SuccessorDown(new);
         }
@@ -203,8 +214,8 @@ impl<'a> Selector<'a> {
         if let Some(old) = evicted {
             return Disposition::Lives(old);
         }
-        if !accept_loss && !self.below_quorum.is_empty() && command.dead_node().is_some() {
-            return Disposition::Blocked(self.below_quorum.clone());
+        if !accept_loss && !self.shortfalls.is_empty() && command.dead_node().is_some() {
+            return Disposition::Blocked(self.shortfalls.clone());
         }
         if selection.commands.len() == MAX_COMMANDS {
             return Disposition::Later;
@@ -213,7 +224,6 @@ impl<'a> Selector<'a> {
         // A command's validity depends on those before it, so they are tried together.
         let selected = selection.commands.iter().filter_map(Staged::command);
         let commands: Vec<Command> = selected.chain([command]).cloned().collect();
-        let before = selection.trial.as_ref().unwrap_or(self.layout);
         let tried = self.layout.derive(&commands, Placement::Trial).and_then(|next| {
             check_last_command(before, &next, *accept_loss, *force)?;
             Ok(next)
@@ -314,11 +324,11 @@ impl fmt::Display for Disposition {
         match self {
             Self::Next => f.write_str("is carried out next"),
             Self::Later => f.write_str("waits for the next change"),
-            Self::Blocked(below_quorum) => {
+            Self::Blocked(shortfalls) => {
                 f.write_str("blocked: too few living owners of")?;
-                for (at, PartitionCount { n, partitions }) in below_quorum.iter().enumerate() {
+                for (at, shortfall) in shortfalls.iter().enumerate() {
                     let and = if at > 0 { " and" } else { "" };
-                    write!(f, "{and} {partitions} partitions with n={n}")?;
+                    write!(f, "{and} {shortfall}")?;
                 }
                 Ok(())
             }

@@ -109,14 +109,24 @@ impl Layout {
         Some(&self.buckets[index])
     }
 
-    /// The distinct replication factors in use, ascending.
+    /// The distinct replication factors in use, ascending. Those of deleted buckets are included,
+    /// because they still determine the placement.
     pub fn sizes(&self) -> Vec<u8> {
         sizes_of(&self.buckets)
     }
 
-    /// The smallest quorum of the buckets with this `n`.
+    /// The distinct replication factors of the buckets that are not deleted, ascending. Only these
+    /// have data that a layout change must preserve (L3).
+    pub fn live_sizes(&self) -> Vec<u8> {
+        mutant!(DeletedBucketIsAwaited, return self.sizes());
+        let mut sizes = self.sizes();
+        sizes.retain(|n| self.live_buckets().any(|bucket| bucket.n == *n));
+        sizes
+    }
+
+    /// The smallest quorum of the buckets with this `n` that are not deleted.
     pub(crate) fn least_quorum(&self, n: u8, quorum: impl Fn(&Bucket) -> u8) -> usize {
-        let buckets = self.buckets.iter().filter(|bucket| bucket.n == n);
+        let buckets = self.live_buckets().filter(|bucket| bucket.n == n);
         buckets.map(quorum).min().unwrap_or(n).into()
     }
 

@@ -69,6 +69,6 @@ pub use self::{
     command::{Command, Member},
     error::LayoutError,
     layout::{Layout, LayoutHash},
-    plan::{Move, NodeLoad, PartitionCount, Plan, SizePlan, ZoneSpan},
+    plan::{Move, NodeLoad, PartitionCount, Plan, Shortfall, SizePlan, ZoneSpan},
     staged::{Staged, StagedChange},
 };

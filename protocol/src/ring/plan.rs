@@ -1,9 +1,10 @@
 //! Plans: the difference between two layouts, for `--plan`, `ring` and reports on a change.
 
-use alloc::vec::Vec;
+use alloc::{collections::BTreeSet, vec::Vec};
 use core::fmt;
 
 use crate::{
+    bucket::{Bucket, BucketName},
     id::NodeId,
     key::{Partition, Partitions},
     ring::layout::Layout,
@@ -18,7 +19,7 @@ pub struct Plan {
     pub to: u64,
     /// The cluster's partitions.
     pub partitions: Partitions,
-    /// The difference for each `n` in the new layout, ascending.
+    /// The difference for each `n` of a live bucket in either layout, ascending.
     pub sizes: Vec<SizePlan>,
 }
 
@@ -55,6 +56,15 @@ pub struct PartitionCount {
     pub partitions: usize,
 }
 
+/// The partitions with one `n` that have too few live owners to change them (L3).
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Shortfall {
+    /// The number of those partitions.
+    pub count: PartitionCount,
+    /// The buckets whose strict quorums need more live owners, sorted.
+    pub buckets: Vec<BucketName>,
+}
+
 /// A slot that changes owner.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Move {
@@ -82,7 +92,8 @@ pub struct NodeLoad {
 impl Plan {
     /// Compares two layouts of one cluster.
     pub fn new(before: &Layout, after: &Layout) -> Self {
-        let sizes = after.sizes().into_iter().map(|n| SizePlan::new(n, before, after)).collect();
+        let live = BTreeSet::from_iter([before.live_sizes(), after.live_sizes()].concat());
+        let sizes = live.into_iter().map(|n| SizePlan::new(n, before, after)).collect();
         let from = before.number();
         let to = after.number();
         Self { from, to, partitions: after.partitions(), sizes }
@@ -90,23 +101,43 @@ impl Plan {
 
     /// Counts, for each `n`, the partitions that have too few live owners if the `dead` nodes are
     /// down. A partition with h owners needs `max(1, h - min(Rs, Ws) + 1)`, where Rs and Ws are the
-    /// smallest strict quorums of the buckets with that `n` (rule L3). Changing its owners with
-    /// fewer requires `accept_loss`. Zero counts are omitted.
+    /// smallest strict quorums of the live buckets with that `n` (rule L3). Changing its owners
+    /// with fewer requires `accept_loss`. Zero counts are omitted.
     pub fn below_quorum(layout: &Layout, dead: &[NodeId]) -> Vec<PartitionCount> {
         let count_for = |n: u8| {
-            let quorum = layout.least_quorum(n, |bucket| bucket.strict_r.min(bucket.strict_w));
-            let is_below_quorum = |partition: &Partition| {
-                let owners = layout.owners(*partition).take(usize::from(n));
-                let needed = (owners.len() + 1).saturating_sub(quorum);
-                owners.filter(|owner| !dead.contains(owner)).count() < needed.max(1)
-            };
-            PartitionCount {
-                n,
-                partitions: layout.partitions().iter().filter(is_below_quorum).count(),
-            }
+            let quorum = layout.least_quorum(n, least_strict_quorum);
+            PartitionCount { n, partitions: count_below_quorum(layout, n, quorum, dead) }
         };
-        layout.sizes().into_iter().map(count_for).filter(|count| count.partitions > 0).collect()
+        let counts = layout.live_sizes().into_iter().map(count_for);
+        counts.filter(|count| count.partitions > 0).collect()
     }
+
+    /// Returns the counts of [`Self::below_quorum`], each with the buckets that cause it.
+    pub(crate) fn shortfalls(layout: &Layout, dead: &[NodeId]) -> Vec<Shortfall> {
+        let with_buckets = |count: PartitionCount| {
+            let is_short = |bucket: &&Bucket| {
+                let quorum = least_strict_quorum(bucket).into();
+                bucket.n == count.n && count_below_quorum(layout, bucket.n, quorum, dead) > 0
+            };
+            let buckets = layout.live_buckets().filter(is_short);
+            Shortfall { count, buckets: buckets.map(|bucket| bucket.name.clone()).collect() }
+        };
+        Self::below_quorum(layout, dead).into_iter().map(with_buckets).collect()
+    }
+}
+
+fn least_strict_quorum(bucket: &Bucket) -> u8 {
+    bucket.strict_r.min(bucket.strict_w)
+}
+
+/// Counts the partitions whose live owners do not intersect every `quorum` of their `n` owners.
+fn count_below_quorum(layout: &Layout, n: u8, quorum: usize, dead: &[NodeId]) -> usize {
+    let is_below_quorum = |partition: &Partition| {
+        let owners = layout.owners(*partition).take(usize::from(n));
+        let needed = (owners.len() + 1).saturating_sub(quorum);
+        owners.filter(|owner| !dead.contains(owner)).count() < needed.max(1)
+    };
+    layout.partitions().iter().filter(is_below_quorum).count()
 }
 
 impl SizePlan {
@@ -187,6 +218,16 @@ impl fmt::Display for SizePlan {
             write!(f, "\n  {count} partitions span too few zones, some only {fewest}")?;
         }
         Ok(())
+    }
+}
+
+impl fmt::Display for Shortfall {
+    /// `4 partitions with n=1 (bucket logs)`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let PartitionCount { n, partitions } = self.count;
+        let noun = if self.buckets.len() == 1 { "bucket" } else { "buckets" };
+        let names = Vec::from_iter(self.buckets.iter().map(BucketName::as_str)).join(", ");
+        write!(f, "{partitions} partitions with n={n} ({noun} {names})")
     }
 }
 

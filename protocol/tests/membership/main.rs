@@ -4,6 +4,7 @@
 //! model. Random walks are in `model/simulator/tests/walks`.
 
 mod addresses;
+mod buckets;
 mod bumps;
 mod changes;
 mod gossip;

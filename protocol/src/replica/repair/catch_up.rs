@@ -133,9 +133,10 @@ impl CatchUp {
         if env.view.next().is_none() {
             return;
         }
+        let sizes = env.view.layout().live_sizes();
         let partitions = env.view.partitions().iter().filter(|p| env.shard.holds(*p));
         for partition in partitions {
-            for n in env.view.layout().sizes() {
+            for &n in &sizes {
                 let id = TreeId { partition, n };
                 if let Some(task) = Task::new(env, id) {
                     self.tasks.insert(id, task);
@@ -457,6 +458,7 @@ fn send_request(env: &mut Env<'_>, to: NodeId, id: TreeId, after: Option<Key>) {
 pub(crate) fn send_page(env: &mut Env<'_>, from: Sender, request: PageRequest) {
     let PageRequest { id, requester, after, until, known } = request;
     let TreeId { partition, n } = id;
+    // A requester of an earlier release also asks for the factors of deleted buckets.
     let has_size = env.view.layout().sizes().contains(&n);
     if !is_in_epoch(env, from) || !has_size || !env.view.owners(partition, n).contains(&env.me) {
         return;
