@@ -125,6 +125,64 @@ async fn a_merge_keeps_early_writes_and_can_be_resumed_but_not_aborted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_merge_that_stops_while_it_opens_its_buckets_is_finished_by_a_repeat_or_an_abort() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = TestCluster::start(3).await;
+    let client = connect(&cluster).await;
+    cluster.run("cart add ann milk --strict");
+    cluster.run("put colour red --strict");
+    let monday = back_up(&cluster, dir.path(), "monday");
+    let backup = BackupDir::open(Path::new(&monday)).expect("a backup");
+    let buckets = ["carts", "default"].map(|name| (name.to_owned(), name.to_owned())).into();
+
+    for finish in ["restore --abort".to_owned(), format!("restore {monday} --merge")] {
+        let plan = Restore::plan(&client, &backup, &buckets, Mode::Merge, MAX_WAIT).await;
+        let mut plan = plan.expect("the buckets can take the backup");
+        plan.close().await.expect("they close");
+        plan.write(|_| ()).await.expect("the records are written");
+        drop(plan.commit().await.expect("it commits"));
+        let name = BucketName::new("carts").expect("a valid name");
+        let open = NewChange::of(Command::BucketRestore { name, restore: None });
+        client.stage(vec![open], false, MAX_WAIT).await.expect("a response").expect("it is valid");
+        cluster.run("wait");
+
+        cluster.run("cart remove ann milk --strict");
+        cluster.run(&finish);
+        assert_eq!(client.refresh().await.expect("a layout").restores(), [], "{finish}");
+        assert!(!cluster.run("cart show ann --strict").contains("milk"), "{finish}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_gives_up_does_not_open_what_another_has_written() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let cluster = TestCluster::start(3).await;
+    let client = connect(&cluster).await;
+    cluster.run("cart add ann milk --strict");
+    cluster.run("put colour red --strict");
+    let monday = back_up(&cluster, dir.path(), "monday");
+    let backup = BackupDir::open(Path::new(&monday)).expect("a backup");
+    cluster.run("bucket create colours");
+    cluster.run("wait");
+    let plan = async |names: &[(&str, &str)]| {
+        let names = names.iter().map(|&(old, new)| (old.to_owned(), new.to_owned())).collect();
+        Restore::plan(&client, &backup, &names, Mode::Fill, MAX_WAIT).await.expect("it is empty")
+    };
+
+    let mut refused = plan(&[("carts", "copy"), ("default", "colours")]).await;
+    let mut overlapping = plan(&[("carts", "copy")]).await;
+    overlapping.close().await.expect("it closes");
+    overlapping.write(|_| ()).await.expect("the cart is written");
+    cluster.run("put colour green --strict --bucket colours");
+    let why = refused.close().await.expect_err("a client has written").to_string();
+    assert!(why.contains("colours is not empty"), "{why}");
+
+    assert!(overlapping.commit().await.is_err());
+    assert!(!cluster.run("cart show ann --strict --bucket copy").contains("milk"));
+    assert!(cluster.run("get colour --strict --bucket colours").contains("green"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_merge_after_an_abort_restores_every_addition_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let old = TestCluster::start(3).await;
@@ -185,7 +243,7 @@ async fn more_buckets_than_can_be_staged_are_restored_after_interruptions() {
     let dir = tempfile::tempdir().expect("a directory");
     let names: Vec<String> = (0..130).map(|number| format!("b{number:03}")).collect();
     let create = |(number, name): (usize, &String)| {
-        // Atomic buckets come first by name, but must be opened last.
+        // Atomic buckets are opened first, and would refuse a second restore.
         let is_atomic = number < 40;
         let kind = if is_atomic { Kind::Register } else { Kind::Cart };
         let name = BucketName::new(name).expect("a valid name");
@@ -227,7 +285,7 @@ async fn more_buckets_than_can_be_staged_are_restored_after_interruptions() {
         () = until_is_closed("b000", false) => {}
     }
 
-    new.run("restore --abort");
+    new.run(&format!("restore {monday} --merge"));
     assert_eq!(client.refresh().await.expect("a layout").restores(), []);
     for bucket in ["b000", "b039"] {
         assert!(new.run(&format!("get 17 --bucket {bucket}")).contains("paid"));

@@ -12,6 +12,7 @@ use cartwheel_client::{
 };
 use cartwheel_protocol::{
     bucket::{Bucket, BucketName, RestoreId},
+    membership::conditional_id,
     ring::Command,
 };
 
@@ -25,87 +26,91 @@ pub(super) const MAX_LAYOUT_LAG: Duration = Duration::from_secs(5);
 /// The pause between two reads of the layout.
 pub(super) const POLL_EVERY: Duration = Duration::from_millis(50);
 
-/// The number of buckets that are changed at a time, with up to two commands each. A node limits
-/// its staged changes, and drops those that have waited for `Staged::TOO_OLD` layouts.
+/// The number of buckets that are changed at a time. A node limits its staged changes, and drops
+/// those that have waited for `Staged::TOO_OLD` layouts.
 const BATCH_BUCKETS: usize = 32;
 
 /// A change of a bucket's state, on behalf of one restore.
 #[derive(Clone, Copy)]
-pub(super) enum Step {
-    /// Closes an open bucket.
-    Close,
+pub(super) enum Step<'a> {
+    /// Closes an open bucket. One of these buckets that does not exist is created closed.
+    Close(&'a [Bucket]),
     /// Closes it for the restore's abort, which fences off the restore and its delayed writes.
     Fence,
     /// Opens it after the restore or its abort.
     Open,
 }
 
-impl Step {
-    /// Returns whether this step of `restore` applies to a bucket that is closed for `current`. It
-    /// does not if it is done, or if another restore has the bucket.
-    fn applies(self, restore: RestoreId, current: Option<RestoreId>) -> bool {
-        match self {
-            Self::Close => current.is_none(),
-            Self::Fence => current == Some(restore) && restore != abort_id(restore),
-            Self::Open => current.map(abort_id) == Some(abort_id(restore)),
-        }
-    }
-
-    fn command(self, name: BucketName, restore: RestoreId) -> Command {
-        let restore = match self {
-            Self::Close => Some(restore),
-            Self::Fence => Some(abort_id(restore)),
-            Self::Open => None,
+impl Step<'_> {
+    /// Returns the change that takes this step of `restore`, or `None` if the step is done or
+    /// another restore has the bucket. The cluster discards the change if the bucket's state is no
+    /// longer the one in `directory`.
+    fn change(
+        self,
+        directory: &Directory,
+        name: &BucketName,
+        restore: RestoreId,
+    ) -> Option<NewChange> {
+        let Some(known) = directory.layout().bucket(name) else {
+            let Self::Close(new) = self else { return None };
+            let bucket = new.iter().find(|bucket| bucket.name == *name)?;
+            let closed = Bucket { restore: Some(restore), ..bucket.clone() };
+            return Some(NewChange::of(Command::BucketCreate(closed)));
         };
-        Command::BucketRestore { name, restore }
+
+        let current = known.restore;
+        let abort = abort_id(restore);
+        let (applies, next) = match self {
+            Self::Close(_) => (current.is_none(), Some(restore)),
+            Self::Fence => (current == Some(restore) && restore != abort, Some(abort)),
+            Self::Open => (current.map(abort_id) == Some(abort), None),
+        };
+        if !applies {
+            return None;
+        }
+        let change = NewChange::of(Command::BucketRestore { name: name.clone(), restore: next });
+        Some(NewChange { id: conditional_id(change.id, current), ..change })
     }
 }
 
-/// Creates the buckets `new`, and takes `step` for each bucket in `restores` to which it applies.
-/// Returns when it applies to none. The buckets are changed in batches, in the order of `restores`.
+/// Takes `step` for each bucket in `restores` to which it applies, and returns when it applies to
+/// none.
 pub(super) async fn change(
     client: &Client,
-    new: &[Bucket],
-    step: Step,
+    step: Step<'_>,
     restores: &[(BucketName, RestoreId)],
     timeout: Duration,
 ) -> Result<(), BackupError> {
     for batch in restores.chunks(BATCH_BUCKETS) {
-        let is_in_batch = |bucket: &&Bucket| batch.iter().any(|(name, _)| *name == bucket.name);
-        let new = new.iter().filter(is_in_batch).cloned().collect();
-        change_batch(client, new, step, batch, timeout).await?;
+        change_batch(client, step, batch, timeout).await?;
     }
     Ok(())
 }
 
 async fn change_batch(
     client: &Client,
-    new: Vec<Bucket>,
-    step: Step,
+    step: Step<'_>,
     restores: &[(BucketName, RestoreId)],
     timeout: Duration,
 ) -> Result<(), BackupError> {
-    let pending = |directory: &Directory| -> Vec<Command> {
-        let due = restores
-            .iter()
-            .filter(|(name, id)| step.applies(*id, directory.restore_of(name.as_str())));
-        due.map(|(name, id)| step.command(name.clone(), *id)).collect()
+    let pending = |directory: &Directory| -> Vec<NewChange> {
+        restores.iter().filter_map(|(name, id)| step.change(directory, name, *id)).collect()
     };
 
     let directory = client.refresh().await.map_err(unreachable)?;
-    let sets = pending(&directory);
-    if sets.is_empty() {
+    let changes = pending(&directory);
+    if changes.is_empty() {
         return wait_for_all(client, directory.layout().number(), timeout).await;
     }
 
-    let changes = new.into_iter().map(Command::BucketCreate).chain(sets);
-    let changes: Vec<_> = changes.map(NewChange::of).collect();
     let staged = client.stage(changes.clone(), false, timeout).await.map_err(unreachable)?;
     staged.map_err(|why| BackupError::Refused(why.to_string()))?;
 
     let ended = poll(async || {
-        let is_undone = is_any_undone(client, &changes, timeout).await;
-        client.refresh().await.ok().filter(|now| is_undone || pending(now).is_empty())
+        let settled_in = settled_in(client, &changes, timeout).await;
+        let now = client.refresh().await.ok()?;
+        let is_settled = settled_in.is_some_and(|layout| now.layout().number() >= layout);
+        (is_settled || pending(&now).is_empty()).then_some(now)
     });
     let directory = ended.await?;
     if !pending(&directory).is_empty() {
@@ -116,10 +121,23 @@ async fn change_batch(
     wait_for_all(client, directory.layout().number(), timeout).await
 }
 
-/// Returns whether one of `changes` is known to have been withdrawn, or reverted by a later one.
-async fn is_any_undone(client: &Client, changes: &[NewChange], timeout: Duration) -> bool {
-    let Ok(members) = client.members(timeout).await else { return false };
-    changes.iter().any(|change| matches!(members.progress(change), Progress::GivenUp { .. }))
+/// Returns the number of a layout by which all `changes` were applied, withdrawn or discarded. A
+/// node does not keep a change that was redundant, so it may know only some of them.
+async fn settled_in(client: &Client, changes: &[NewChange], timeout: Duration) -> Option<u64> {
+    let members = client.members(timeout).await.ok()?;
+    let mut settled_in = None;
+    for change in changes {
+        match members.progress(change) {
+            Progress::Done { layout } | Progress::GivenUp { layout } => settled_in = Some(layout),
+            Progress::Unknown if members.fulfils(change) => {}
+            Progress::Unknown
+            | Progress::Staged(_)
+            | Progress::UnderWay { .. }
+            | Progress::Settled { .. }
+            | Progress::Draining => return None,
+        }
+    }
+    settled_in
 }
 
 /// Like [`settled`], but returns the current layout if none has finished for `timeout`. The changes
@@ -182,4 +200,53 @@ async fn wait_for_all(client: &Client, layout: u64, timeout: Duration) -> Result
         tokio::time::sleep(POLL_EVERY).await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use cartwheel_protocol::{
+        id::{ClusterId, NodeId, Zone},
+        key::Partitions,
+        ring::{Layout, Member},
+        view::View,
+    };
+
+    use super::*;
+    use crate::{rename::restore_id, samples::buckets};
+
+    fn directory(bucket: Bucket) -> Directory {
+        let zone = Zone("z1".into());
+        let member =
+            Member { id: NodeId(1), name: "n1".into(), address: "n1:1".into(), zone, weight: 1 };
+        let layout = Layout::form([member], Partitions::DEFAULT, [bucket]).expect("a layout");
+        Directory::new(ClusterId(1), &View::new(Arc::new(layout)), &BTreeMap::new())
+    }
+
+    #[test]
+    fn one_command_creates_and_closes_a_new_bucket() {
+        let new = buckets()[0].clone();
+        let restore = restore_id("monday", 1);
+        let without = directory(buckets()[1].clone());
+        let change = Step::Close(&buckets()).change(&without, &new.name, restore);
+        let closed = Command::BucketCreate(Bucket { restore: Some(restore), ..new });
+        assert_eq!(change.expect("it is missing").change.command(), Some(&closed));
+    }
+
+    #[test]
+    fn each_step_expects_the_state_that_it_has_seen() {
+        let bucket = buckets()[0].clone();
+        let restore = restore_id("monday", 1);
+        for (step, state) in [
+            (Step::Close(&[]), None),
+            (Step::Fence, Some(restore)),
+            (Step::Open, Some(restore)),
+            (Step::Open, Some(abort_id(restore))),
+        ] {
+            let seen = directory(Bucket { restore: state, ..bucket.clone() });
+            let change = step.change(&seen, &bucket.name, restore).expect("it applies");
+            assert_eq!(change.id, conditional_id(change.id, state));
+        }
+    }
 }

@@ -6,8 +6,9 @@
 //! interrupted restore can be repeated (it is idempotent), or aborted until it commits.
 //!
 //! A *merge* ([`Mode::Merge`]) takes the same steps in a bucket that has data. The restored dots
-//! are concurrent with all others, so a key ends with the entries of both sides. A merge cannot be
-//! aborted, because the backup's cancellations may already have removed additions of the bucket.
+//! are concurrent with all others, so a key ends with the entries of both sides. A merge that has
+//! begun to write cannot be aborted, because the backup's cancellations may already have removed
+//! additions of the bucket.
 
 mod layout;
 mod outcome;
@@ -16,7 +17,7 @@ mod writer;
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
-    slice,
+    mem, slice,
     sync::Arc,
     time::Duration,
 };
@@ -32,7 +33,7 @@ use cartwheel_protocol::{
 pub use self::outcome::Outcome;
 use self::{
     layout::Step,
-    outcome::{decide, is_aborted},
+    outcome::{decide, decided},
     writer::{Write, Writer},
 };
 use crate::{
@@ -78,8 +79,7 @@ type Cancelled = BTreeMap<TargetKey, Vec<AddId>>;
 #[must_use = "its buckets are still closed"]
 pub struct Committed<'a> {
     client: &'a Client,
-    merged: Vec<(BucketName, RestoreId)>,
-    filled: Vec<(BucketName, RestoreId)>,
+    restores: Vec<(BucketName, RestoreId)>,
     timeout: Duration,
 }
 
@@ -89,16 +89,9 @@ struct Target {
     bucket: Bucket,
     restore: RestoreId,
     mode: Mode,
-    state: State,
-}
-
-/// The state of a target bucket before the restore.
-#[derive(Clone, Copy, Eq, PartialEq)]
-enum State {
-    Missing,
-    Open,
-    /// An interrupted restore of the same backup has closed it.
-    Closed,
+    /// If an interrupted restore of the same backup has closed the bucket, the number of the layout
+    /// in which that began.
+    began_in: Option<u64>,
 }
 
 impl<'a> Restore<'a> {
@@ -139,25 +132,53 @@ impl<'a> Restore<'a> {
             scan(client, slice::from_ref(system), timeout, async |_| Ok(())).await?;
         }
 
-        for Target { bucket, restore, state, .. } in targets.values() {
-            if *state == State::Closed
-                && is_aborted(client, bucket.name.as_str(), *restore, timeout).await?
-            {
-                return Err(unfinished(bucket.name.as_str()));
-            }
-        }
-
-        let plan = Self { client, dir, timeout, targets, cancelled: Cancelled::new() };
-        let is_resumed = plan.targets.values().any(|target| target.state == State::Closed);
+        let mut plan = Self { client, dir, timeout, targets, cancelled: Cancelled::new() };
+        plan.resume().await?;
         match plan.check_existing().await {
             Ok(_) => Ok(plan),
-            Err(BackupError::Refused(why)) if is_resumed => Err(BackupError::Refused(format!(
-                "{why}. If this restore was interrupted while it opened its buckets, run \
-                 `cartwheel restore --abort` instead, which opens the rest and keeps their \
-                 records. Otherwise, finish each closed bucket with --bucket"
-            ))),
+            Err(BackupError::Refused(why)) => Err(BackupError::Refused(why + &plan.way_out())),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns a sentence on how to open the closed targets if the restore cannot be repeated as a
+    /// whole, or nothing if none is closed.
+    fn way_out(&self) -> String {
+        let closed = || self.targets.values().filter(|target| target.began_in.is_some());
+        let names = Vec::from_iter(closed().map(|target| target.bucket.name.as_str())).join(", ");
+        if names.is_empty() {
+            return String::new();
+        }
+        let can_abort = closed().all(|target| target.mode == Mode::Fill);
+        let abort = if can_abort { ", or run `cartwheel restore --abort`" } else { "" };
+        format!(". Finish each bucket that is still closed ({names}) with --bucket{abort}")
+    }
+
+    /// Continues the interrupted restore that has closed some of the targets, if there is one. The
+    /// buckets that it has completed and opened are left alone, because clients use them again.
+    async fn resume(&mut self) -> Result<(), BackupError> {
+        let Self { client, dir, timeout, .. } = *self;
+        let began_in = self.targets.values().filter_map(|target| target.began_in).min();
+        let Some(began_in) = began_in else { return Ok(()) };
+
+        for (old, mut target) in mem::take(&mut self.targets) {
+            let name = target.bucket.name.as_str();
+            if target.began_in.is_some() {
+                if decided(client, name, target.restore, timeout).await? == Some(Outcome::Aborted) {
+                    return Err(unfinished(name));
+                }
+            } else {
+                let earlier = id_of(dir, &old, target.mode, began_in);
+                match decided(client, name, earlier, timeout).await? {
+                    Some(Outcome::Committed) => continue,
+                    Some(Outcome::Aborted | Outcome::Merge) => {}
+                    // The same id lets a further repeat find this bucket's outcome.
+                    None => target.restore = earlier,
+                }
+            }
+            self.targets.insert(old, target);
+        }
+        Ok(())
     }
 
     /// Returns the cluster's buckets into which the backup is merged.
@@ -165,41 +186,72 @@ impl<'a> Restore<'a> {
         self.merges().map(|target| target.bucket.name.to_string()).collect()
     }
 
-    /// Creates and closes the buckets. A new bucket has no period, so that no restored key expires.
+    /// Closes the buckets. A new one is created closed, and without a period, so that no restored
+    /// key expires.
     ///
     /// # Errors
-    /// [`BackupError::Refused`] if one must be empty, and a client has written to it since the plan
-    /// was made. The buckets are then opened again.
+    /// [`BackupError::Refused`] if a client has written to one that must be empty since the plan
+    /// was made, or another restore has taken one. Those that this call closed are then open again.
     pub async fn close(&mut self) -> Result<(), BackupError> {
-        // An abort learns of a restore from the layout, so this decision always precedes it.
-        for Target { bucket, restore, .. } in self.merges() {
-            let decided =
-                decide(self.client, bucket.name.as_str(), *restore, Outcome::Merge, self.timeout);
-            if decided.await? != Outcome::Merge {
-                return Err(interfered(bucket.name.as_str()));
-            }
-        }
-        let new = self.targets.values().filter(|target| target.state == State::Missing);
-        let new: Vec<_> =
-            new.map(|target| Bucket { expire_after_s: None, ..target.bucket.clone() }).collect();
-        let closing = self.targets.values().filter(|target| target.state != State::Closed);
-        // Buckets that must be empty come first. A write to one would keep an interrupted restore
-        // from being repeated, and only a repeat opens a merged bucket.
-        let mut closing: Vec<_> = closing.collect();
-        closing.sort_by_key(|target| target.mode == Mode::Merge);
-        let mut restores: Vec<_> = closing
-            .into_iter()
-            .map(|target| (target.bucket.name.clone(), target.restore))
-            .collect();
-        layout::change(self.client, &new, Step::Close, &restores, self.timeout).await?;
-        match self.check_existing().await {
+        let Self { client, timeout, .. } = *self;
+        let closing = || self.targets.values().filter(|target| target.began_in.is_none());
+        let new = closing().map(|target| Bucket { expire_after_s: None, ..target.bucket.clone() });
+        let new: Vec<_> = new.collect();
+        let restores: Vec<_> = closing().map(Target::name_and_id).collect();
+        layout::change(client, Step::Close(&new), &restores, timeout).await?;
+
+        match self.check_closed().await {
             Ok(cancelled) => self.cancelled = cancelled,
             Err(error) => {
-                restores.reverse();
-                layout::change(self.client, &[], Step::Open, &restores, self.timeout).await?;
+                let failed = |why| BackupError::Cluster(format!("{error}; {why}"));
+                self.reopen().await.map_err(failed)?;
                 return Err(error);
             }
         }
+
+        for Target { bucket, restore, mode, .. } in self.targets.values() {
+            let name = bucket.name.as_str();
+            let outcome = match mode {
+                Mode::Fill => decided(client, name, *restore, timeout).await?,
+                Mode::Merge => {
+                    Some(decide(client, name, *restore, None, Outcome::Merge, timeout).await?)
+                }
+            };
+            if outcome == Some(Outcome::Aborted) {
+                return Err(BackupError::Cluster(interfered(name).to_string()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::check_existing`], but first checks that this restore has all the buckets.
+    async fn check_closed(&self) -> Result<Cancelled, BackupError> {
+        let directory = self.client.refresh().await.map_err(unreachable)?;
+        self.targets.values().try_for_each(|target| target.check_closed(&directory))?;
+        self.check_existing().await
+    }
+
+    /// Aborts the restore of the buckets that [`Self::close`] has closed. They cannot simply be
+    /// opened, because an overlapping repeat of this restore may be filling them.
+    async fn reopen(&self) -> Result<(), BackupError> {
+        let Self { client, timeout, .. } = *self;
+        let closed = || self.targets.values().filter(|target| target.began_in.is_none());
+
+        // A merge that can be aborted has written nothing, so its bucket opens without every node.
+        let mut unwritten = Vec::new();
+        for target in closed().filter(|target| target.mode == Mode::Merge) {
+            let (name, restore) = target.name_and_id();
+            let outcome = decide(client, name.as_str(), restore, None, Outcome::Aborted, timeout);
+            if outcome.await? == Outcome::Aborted {
+                unwritten.push((name, restore));
+            }
+        }
+        layout::change(client, Step::Open, &unwritten, timeout).await?;
+
+        let directory = client.refresh().await.map_err(unreachable)?;
+        let mut restores = directory.restores();
+        restores.retain(|restore| closed().any(|target| target.name_and_id() == *restore));
+        abort_restores(client, &directory, restores, timeout).await?;
         Ok(())
     }
 
@@ -231,27 +283,24 @@ impl<'a> Restore<'a> {
         Ok(at.records)
     }
 
-    /// Commits the restore of each bucket, so that no abort deletes its records.
+    /// Commits the restore of each bucket, so that an abort opens it with all its records.
     ///
     /// # Errors
     /// [`BackupError::Refused`] if the restore was aborted.
     pub async fn commit(self) -> Result<Committed<'a>, BackupError> {
         let Self { client, timeout, .. } = self;
         let directory = client.refresh().await.map_err(unreachable)?;
-        let mut merged = Vec::new();
-        let mut filled = Vec::new();
-        for Target { bucket: Bucket { name, .. }, restore, .. } in self.targets.into_values() {
-            let mut states = directory.view.layouts().map(|layout| layout.bucket(&name)?.restore);
-            if states.any(|state| state != Some(restore)) {
-                return Err(interfered(name.as_str()));
-            }
-            match decide(client, name.as_str(), restore, Outcome::Committed, timeout).await? {
-                Outcome::Merge => merged.push((name, restore)),
-                Outcome::Committed => filled.push((name, restore)),
-                Outcome::Aborted => return Err(interfered(name.as_str())),
+        for target @ Target { bucket, restore, mode, .. } in self.targets.values() {
+            target.check_closed(&directory)?;
+            let name = bucket.name.as_str();
+            let expected = (*mode == Mode::Merge).then_some(Outcome::Merge);
+            let outcome = decide(client, name, *restore, expected, Outcome::Committed, timeout);
+            if outcome.await? != Outcome::Committed {
+                return Err(interfered(name));
             }
         }
-        Ok(Committed { client, merged, filled, timeout })
+        let restores = self.targets.values().map(Target::name_and_id).collect();
+        Ok(Committed { client, restores, timeout })
     }
 
     /// Returns the writes that restore one record of the backup.
@@ -301,6 +350,20 @@ impl<'a> Restore<'a> {
 }
 
 impl Target {
+    fn name_and_id(&self) -> (BucketName, RestoreId) {
+        (self.bucket.name.clone(), self.restore)
+    }
+
+    /// Checks that the bucket is closed for this restore, also after a change in progress.
+    fn check_closed(&self, directory: &Directory) -> Result<(), BackupError> {
+        let name = &self.bucket.name;
+        let mut states = directory.view.layouts().map(|layout| layout.bucket(name)?.restore);
+        if states.any(|state| state != Some(self.restore)) {
+            return Err(interfered(name.as_str()));
+        }
+        Ok(())
+    }
+
     /// Refuses a record with an entry that the restore did not write itself, unless it merges.
     fn check_record(&self, key: &Key, object: &Object) -> Result<(), BackupError> {
         let own = incarnation(self.restore);
@@ -324,18 +387,15 @@ impl Committed<'_> {
     /// [`BackupError`] if the layout cannot be changed. A repeat or an abort then finishes the
     /// restore.
     pub async fn open(self) -> Result<Vec<String>, BackupError> {
-        // Only a repeat opens a merged bucket, and it is refused once a filled one is open.
-        for restores in [&self.merged, &self.filled] {
-            layout::change(self.client, &[], Step::Open, restores, self.timeout).await?;
-        }
-        let names = self.merged.iter().chain(&self.filled).map(|(name, _)| name.to_string());
+        layout::change(self.client, Step::Open, &self.restores, self.timeout).await?;
+        let names = self.restores.iter().map(|(name, _)| name.to_string());
         Ok(Vec::from_iter(names.collect::<BTreeSet<_>>()))
     }
 }
 
-/// Aborts every unfinished restore of a bucket: deletes the records that it wrote, unless it
-/// has committed, and opens the bucket. The bucket of a merge stays as it is, and closed. Returns
-/// the outcomes by bucket. `timeout` is the timeout of each request.
+/// Aborts every unfinished restore of a bucket: deletes the records that it wrote, unless it has
+/// committed, and opens the bucket. The bucket of a merge that is being written stays as it is, and
+/// closed. Returns the outcomes by bucket. `timeout` is the timeout of each request.
 ///
 /// # Errors
 /// [`BackupError::Refused`] if a node does not answer. The call can be repeated after any error.
@@ -344,17 +404,27 @@ pub async fn abort(
     timeout: Duration,
 ) -> Result<BTreeMap<String, Outcome>, BackupError> {
     let directory = layout::settled(client, timeout).await?;
+    abort_restores(client, &directory, directory.restores(), timeout).await
+}
+
+/// Aborts some of the restores that `directory` lists.
+async fn abort_restores(
+    client: &Client,
+    directory: &Directory,
+    mut restores: Vec<(BucketName, RestoreId)>,
+    timeout: Duration,
+) -> Result<BTreeMap<String, Outcome>, BackupError> {
     let mut outcomes = BTreeMap::new();
-    for (name, restore) in directory.restores() {
-        let outcome = decide(client, name.as_str(), restore, Outcome::Aborted, timeout).await?;
-        outcomes.insert(name.to_string(), outcome);
+    for (name, restore) in &restores {
+        let outcome = decide(client, name.as_str(), *restore, None, Outcome::Aborted, timeout);
+        outcomes.insert(name.to_string(), outcome.await?);
     }
 
     // The fence comes before the deletion, so that a restore that still runs cannot write behind
     // it.
-    let mut aborted = directory.restores();
+    let mut aborted = restores.clone();
     aborted.retain(|(name, _)| outcomes[name.as_str()] == Outcome::Aborted);
-    layout::change(client, &[], Step::Fence, &aborted, timeout).await?;
+    layout::change(client, Step::Fence, &aborted, timeout).await?;
 
     let buckets: Vec<_> =
         aborted.iter().filter_map(|(name, _)| directory.bucket(name.as_str())).cloned().collect();
@@ -372,9 +442,8 @@ pub async fn abort(
     };
     scan(client, &buckets, timeout, delete).await?;
 
-    let mut ended = directory.restores();
-    ended.retain(|(name, _)| outcomes[name.as_str()] != Outcome::Merge);
-    layout::change(client, &[], Step::Open, &ended, timeout).await?;
+    restores.retain(|(name, _)| outcomes[name.as_str()] != Outcome::Merge);
+    layout::change(client, Step::Open, &restores, timeout).await?;
     Ok(outcomes)
 }
 
@@ -437,32 +506,30 @@ fn target(
     check_size(directory, &bucket)?;
     check_no_period(directory, &bucket.name)?;
 
-    let id_of = |mode, layout| {
-        let suffix = if mode == Mode::Merge { " merge" } else { "" };
-        restore_id(&format!("{} {old}{suffix}", dir.manifest().id), layout)
-    };
-
     // An interrupted restore resumes in its original mode, which only its id records.
     if let Some(restore) = directory.restore_of(name) {
-        let began_in =
-            |mode: &Mode| (0..directory.layout().number()).any(|at| id_of(*mode, at) == restore);
-        let mode = [Mode::Fill, Mode::Merge].into_iter().find(began_in);
-        let mode = mode.ok_or_else(|| unfinished(name))?;
-        return Ok(Target { bucket, restore, mode, state: State::Closed });
+        let starts = (0..directory.layout().number()).rev();
+        let mut starts = starts.flat_map(|layout| [(Mode::Fill, layout), (Mode::Merge, layout)]);
+        let start = starts.find(|&(mode, layout)| id_of(dir, old, mode, layout) == restore);
+        let (mode, layout) = start.ok_or_else(|| unfinished(name))?;
+        return Ok(Target { bucket, restore, mode, began_in: Some(layout) });
     }
 
-    let state = match directory.bucket(name) {
-        None => State::Missing,
-        Some(known) if is_compatible(known, &bucket) => State::Open,
-        Some(_) => {
-            let why = format!(
-                "bucket {name} already exists with another kind, conflict rule, N or strict quorum"
-            );
-            return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
-        }
-    };
+    if directory.bucket(name).is_some_and(|known| !is_compatible(known, &bucket)) {
+        let why = format!(
+            "bucket {name} already exists with another kind, conflict rule, N or strict quorum"
+        );
+        return Err(BackupError::Refused(format!("{why}; {ANOTHER_NAME}")));
+    }
     let mode = if is_mergeable(&bucket) { mode } else { Mode::Fill };
-    Ok(Target { bucket, restore: id_of(mode, directory.layout().number()), mode, state })
+    let restore = id_of(dir, old, mode, directory.layout().number());
+    Ok(Target { bucket, restore, mode, began_in: None })
+}
+
+/// Returns the id of a restore of the backup's bucket `old` that begins in this layout.
+fn id_of(dir: &BackupDir, old: &str, mode: Mode, layout: u64) -> RestoreId {
+    let suffix = if mode == Mode::Merge { " merge" } else { "" };
+    restore_id(&format!("{} {old}{suffix}", dir.manifest().id), layout)
 }
 
 /// Returns whether the definitions differ only in what `bucket set` can change. An existing bucket

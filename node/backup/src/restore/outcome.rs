@@ -1,8 +1,8 @@
 //! The outcome of a bucket's restore: committed or aborted, whichever is proposed first.
 //!
-//! Layout changes are unconditional, so they cannot order a restore that opens its bucket and an
-//! abort that deletes its records. Both therefore agree on the outcome first, in an atomic register
-//! of the reserved bucket. A merge sets that register before it begins, which rules out an abort.
+//! A restore and its abort agree on the outcome in an atomic register of the reserved bucket,
+//! before one opens the bucket or the other deletes its records. A merge sets that register before
+//! its first write, which rules out an abort, and commits after its last.
 
 use std::{fmt::Display, time::Duration};
 
@@ -25,6 +25,10 @@ pub enum Outcome {
 impl Outcome {
     const ALL: [Self; 3] = [Self::Committed, Self::Aborted, Self::Merge];
 
+    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        Self::ALL.into_iter().find(|outcome| outcome.as_bytes() == bytes)
+    }
+
     fn as_bytes(self) -> &'static [u8] {
         match self {
             Self::Committed => b"committed",
@@ -34,37 +38,42 @@ impl Outcome {
     }
 }
 
-/// Returns whether the restore has been aborted.
-pub(super) async fn is_aborted(
+/// Returns the outcome of a restore, if one was decided.
+pub(super) async fn decided(
     client: &Client,
     bucket: &str,
     restore: RestoreId,
     timeout: Duration,
-) -> Result<bool, BackupError> {
-    let found = registers(client, timeout).get(key(bucket, restore).as_bytes()).await;
+) -> Result<Option<Outcome>, BackupError> {
+    let key = key(bucket, restore);
+    let found = registers(client, timeout).get(key.as_bytes()).await;
     let found = found.map_err(|error| failed(bucket, error))?;
-    Ok(found.value.as_deref() == Some(Outcome::Aborted.as_bytes()))
+    found.value.map(|value| parse(bucket, &key, Some(&value))).transpose()
 }
 
-/// Proposes an outcome, and returns the one that was decided. `restore` is the id of the restore or
-/// of its abort. This is idempotent.
+/// Proposes an outcome in place of the `expected` one, and returns the one that was decided.
+/// `restore` is the id of the restore or of its abort. This is idempotent.
 pub(super) async fn decide(
     client: &Client,
     bucket: &str,
     restore: RestoreId,
+    expected: Option<Outcome>,
     proposed: Outcome,
     timeout: Duration,
 ) -> Result<Outcome, BackupError> {
     let key = key(bucket, restore);
     let registers = registers(client, timeout);
-    match registers.compare_and_swap(key.as_bytes(), None, Some(proposed.as_bytes())).await {
+    let expected = expected.map(Outcome::as_bytes);
+    match registers.compare_and_swap(key.as_bytes(), expected, Some(proposed.as_bytes())).await {
         Ok(_) => Ok(proposed),
-        Err(AtomicError::ConditionFailed(current)) => Outcome::ALL
-            .into_iter()
-            .find(|outcome| current.value.as_deref() == Some(outcome.as_bytes()))
-            .ok_or_else(|| failed(bucket, format!("{SYSTEM_BUCKET}/{key} has an unknown value"))),
+        Err(AtomicError::ConditionFailed(current)) => parse(bucket, &key, current.value.as_deref()),
         Err(error) => Err(failed(bucket, error)),
     }
+}
+
+fn parse(bucket: &str, key: &str, value: Option<&[u8]>) -> Result<Outcome, BackupError> {
+    let outcome = value.and_then(Outcome::from_bytes);
+    outcome.ok_or_else(|| failed(bucket, format!("{SYSTEM_BUCKET}/{key} has an unknown value")))
 }
 
 fn registers(client: &Client, timeout: Duration) -> Atomic {

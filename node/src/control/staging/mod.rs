@@ -8,6 +8,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
+    bucket::Bucket,
     id::NodeId,
     membership::{self, Disposition, Membership, Staged, StagedChange},
     ring::{Command, LayoutError},
@@ -51,7 +52,7 @@ pub(super) fn check(
     let base = view.layout().number();
     let mut new = Vec::with_capacity(changes.len());
     for change in changes {
-        change.check().map_err(StageError::Invalid)?;
+        check_fields(change).map_err(StageError::Invalid)?;
         new.push(Staged { id: change.id, base, change: change.change.clone() });
     }
     if let Some(why) = new.iter().find_map(|staged| replaces_by_member(view, staged)) {
@@ -115,6 +116,18 @@ pub(super) fn check(
         }
         Some(_) | None => Ok(Checked::Allowed { staged: new, preview }),
     }
+}
+
+/// Validates the fields that do not depend on the layout. A restore creates its buckets closed
+/// (rule I5), and their other settings must be those of a valid new bucket.
+fn check_fields(change: &NewChange) -> Result<(), String> {
+    if let Some(Command::BucketCreate(bucket)) = change.change.command()
+        && !bucket.is_deleted()
+    {
+        let open = Bucket { restore: None, ..bucket.clone() };
+        return NewChange::of(Command::BucketCreate(open)).check();
+    }
+    change.check()
 }
 
 /// Converts the `preview` of `all` changes. Fails if one of the `new` ones is refused or blocked.

@@ -1,7 +1,7 @@
-//! The capacity check (rule I8), for every kind of change that moves data.
+//! The checks of new changes, above all that of capacity (rule I8).
 
 use cartwheel_protocol::{
-    bucket::{Bucket, BucketName, Kind},
+    bucket::{BucketName, Kind, RestoreId},
     id::Zone,
     key::{Partition, Partitions},
     membership::{Evidence, MemberConfig, MemberInput, PersistentState},
@@ -294,4 +294,14 @@ fn change_that_is_deferred_to_a_later_layout_is_checked() {
         cluster.step(MemberInput::Stage(Staged { id: number, ..create }));
     }
     cluster.assert_refuses(NewChange::of(Command::Leave(NodeId(4))), "more disk space");
+}
+
+#[test]
+fn a_new_bucket_may_be_closed_but_not_deleted_or_invalid() {
+    let cluster = Cluster::new(view(), AMPLE);
+    let create = |bucket| cluster.plan(Command::BucketCreate(bucket));
+    let closed = Bucket { restore: RestoreId::new(2), ..bucket(2) };
+    create(closed.clone()).expect("a restore creates it");
+    create(Bucket { restore: Some(RestoreId::NEVER), ..bucket(2) }).expect_err("it is deleted");
+    create(Bucket { cancelled_bound: 7, ..closed }).expect_err("it has another bound");
 }
