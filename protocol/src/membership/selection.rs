@@ -225,6 +225,7 @@ impl<'a> Selector<'a> {
         let selected = selection.commands.iter().filter_map(Staged::command);
         let commands: Vec<Command> = selected.chain([command]).cloned().collect();
         let tried = self.layout.derive(&commands, Placement::Trial).and_then(|next| {
+            before.check_new_zone(command)?;
             check_last_command(before, &next, *accept_loss, *force)?;
             Ok(next)
         });

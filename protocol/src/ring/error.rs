@@ -38,6 +38,10 @@ pub enum LayoutError {
         /// The new node's zone.
         new_zone: Zone,
     },
+    /// The name of a new zone is empty, too long or has a character that is not allowed.
+    ZoneName(Zone),
+    /// The name of a new zone, which comes first, resembles that of another.
+    SimilarZones(Zone, Zone),
     /// A bucket's settings are invalid.
     Bucket(BucketName, BucketError),
     /// A bucket with this name exists or was deleted.
@@ -97,6 +101,16 @@ impl fmt::Display for LayoutError {
                 f,
                 "{new} of zone {new_zone} cannot replace {old}; \
                  the replacement must be in zone {old_zone}"
+            ),
+            Self::ZoneName(Zone(name)) => write!(
+                f,
+                "invalid zone {name:?}: expected 1 to {} characters of A-Z, a-z, 0-9, -, _ and .",
+                Zone::MAX_LEN
+            ),
+            Self::SimilarZones(Zone(new), Zone(other)) => write!(
+                f,
+                "zone {new:?} looks like zone {other:?}, but would count as another; spell them \
+                 alike, or choose distinct names"
             ),
             Self::Bucket(name, error) => write!(f, "bucket {name}: {error}"),
             Self::BucketExists(name) => {

@@ -57,6 +57,7 @@ mod plan;
 
 mod staged;
 mod view_id;
+mod zone_name;
 
 pub mod reap_page;
 pub mod view;

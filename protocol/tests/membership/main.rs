@@ -12,3 +12,4 @@ mod reaps;
 mod regressions;
 mod staging;
 mod upgrades;
+mod zones;

@@ -9,7 +9,10 @@ use cartwheel_client::{
     members::{MemberStatus, Members, ViewSeen},
     verdict::Answer,
 };
-use cartwheel_protocol::bucket::{Bucket, SYSTEM_BUCKET, Spread};
+use cartwheel_protocol::{
+    bucket::{Bucket, SYSTEM_BUCKET, Spread},
+    id::Zone,
+};
 
 /// Returns the number of members in each zone.
 pub(crate) fn zone_sizes(members: &Members) -> BTreeMap<&str, usize> {
@@ -70,6 +73,14 @@ fn claim(view: &ViewSeen, zones: &BTreeMap<&str, usize>) -> String {
         subject += &format!(" (except to {}, where W is 1)", names(unreplicated));
     }
 
+    if let Some((one, other)) = similar_zones(zones) {
+        return format!(
+            "{subject} survive the loss of {} but no zone, because {one:?} and {other:?} may be \
+             the same one; spell them alike or rename one (`cartwheel member zone`)",
+            count(disks - 1, "disk")
+        );
+    }
+
     let written = replicated.iter().map(|bucket| zones_written(view, bucket)).min().unwrap_or(1);
     if written > 1 {
         let lost = written - 1;
@@ -98,6 +109,12 @@ fn claim(view: &ViewSeen, zones: &BTreeMap<&str, usize>) -> String {
         format!("run `cartwheel bucket set NAME --spread zone` for {}", names(exposed()))
     };
     format!("{subject} survive the loss of {} but no zone; {remedy}", count(disks - 1, "disk"))
+}
+
+/// Returns two zones that count as distinct, although their names resemble each other.
+fn similar_zones<'a>(zones: &BTreeMap<&'a str, usize>) -> Option<(&'a str, &'a str)> {
+    let mut pairs = zones.keys().flat_map(|one| zones.keys().map(move |other| (*one, *other)));
+    pairs.find(|&(one, other)| Zone(one.into()).resembles(&Zone(other.into())))
 }
 
 /// Returns the least number of zones in which an acknowledged write stays.
@@ -175,6 +192,7 @@ mod tests {
         check("aab", &[carts], "one zone (of a, b), but that loss would stop further writes");
         check("aab", &[carts, system], &format!("to system survive the loss of {needs_zones}"));
         check("aaa", &[carts], needs_zones);
+        check("abcA", &[carts], "spell them alike or rename one (`cartwheel member zone`)");
         check("a", &[system], "may not survive the loss of a disk");
     }
 
