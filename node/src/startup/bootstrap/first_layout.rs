@@ -49,6 +49,9 @@ pub(super) fn first_layout(
     }
 
     let zones: BTreeSet<_> = nodes.iter().map(|node| &node.member.zone).collect();
+    for zone in &zones {
+        zone.check_new(zones.iter().copied()).map_err(|why| Objection::Invalid(why.to_string()))?;
+    }
     let system = BucketName::new(SYSTEM_BUCKET).expect("the name is valid");
     let mut buckets = Bucket::built_in();
     buckets.push(Bucket { is_atomic: true, ..Bucket::new(system, Kind::Register, SYSTEM_N) });
@@ -184,6 +187,14 @@ pub(super) mod tests {
         assert!(all_are(&zones[..2], Some(Spread::Zone), Spread::Zone));
         let why = invalid(in_zones(&[None, None], Some(Spread::Zone)));
         assert!(why.contains("writes to 2 zones, but the nodes are in 1"), "{why}");
+    }
+
+    #[test]
+    fn zones_must_have_plain_and_distinct_names() {
+        let why = invalid(in_zones(&[Some("east"), Some("East"), Some("west")], None));
+        assert!(why.contains(r#""East" looks like zone "east""#), "{why}");
+        let why = invalid(in_zones(&[Some("east\r"), Some("west")], None));
+        assert!(why.contains(r#"invalid zone "east\r""#), "{why}");
     }
 
     #[test]
