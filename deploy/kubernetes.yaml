@@ -18,8 +18,17 @@
 # The kubelet takes a minute or two to update the pods, and `cartwheel status --verbose` then shows
 # the new fingerprint for each. They need no restart.
 #
-# Run admin commands in any pod, as in `kubectl exec cartwheel-0 -- cartwheel status`. A ready pod
-# permits restarting the next one. Before you delete a volume or scale down, run `cartwheel wait`.
+# Run admin commands in any pod, as in `kubectl exec cartwheel-0 -- cartwheel status`. Before you
+# delete a volume or scale down, run `cartwheel wait`.
+#
+# Applying a new image or other changes restarts no pod. Once `status` is healthy, roll them out:
+#
+#   for pod in cartwheel-0 cartwheel-1 cartwheel-2; do
+#     kubectl delete pod $pod
+#     until kubectl exec $pod -- sh -c 'cartwheel status && sleep 10 && cartwheel status'; do
+#       sleep 5
+#     done
+#   done
 #
 # To scale, change `replicas` in this file and apply it. Do not use `kubectl scale`: the next apply
 # would undo it, and delete pods that are still members. Each pod needs its own worker node. Before
@@ -55,6 +64,9 @@ spec:
   replicas: 3
   # New nodes are not ready until the cluster is bootstrapped, so they must start together.
   podManagementPolicy: Parallel
+  # A rolling update could take a pod down while another is down, or is ready but not yet reachable
+  # at its new address.
+  updateStrategy: { type: OnDelete }
   selector: { matchLabels: { app: cartwheel } }
   template:
     metadata: { labels: { app: cartwheel } }
