@@ -49,6 +49,7 @@ pub(super) fn open(path: &Path, options: &Options) -> Result<(Anchor, sled::Db),
     let store = &anchor.path;
     if options.rewrites && !is_new {
         // sled reuses the segments of its log, so its last writes may be anywhere.
+        tracing::info!("rewriting sled's log, because the last run did not shut down cleanly");
         dir::rewrite(&anchor, LOG_FILE, || rewrite::whole(&store.join(LOG_FILE)))?;
     }
     read_segment_headers(store)?;
