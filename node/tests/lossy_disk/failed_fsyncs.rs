@@ -207,7 +207,8 @@ fn sweep(kind: EngineKind) {
             ended.unwrap().unwrap();
             assert!(skip > 20, "a run has more than {skip} fsyncs");
             // Written directly, since libtest hides the output of a passing test.
-            writeln!(std::io::stderr(), "{kind}: {skip} fsyncs have failed in turn").unwrap();
+            let mut terminal = std::io::stderr();
+            writeln!(terminal, "{kind}: {skip} fsyncs have failed in turn").unwrap();
             break;
         };
 
