@@ -132,16 +132,18 @@ impl Target {
             destructive.filter(|it| nemeses.contains(it)).map(|it| it.name).collect();
         if !faults.is_empty() {
             say(&format!("checking that {name} keeps its data in $NODE_DIR"));
-            let claim = format!("{} would affect the data of {name}", listed(&faults, "and"));
+            let faults = listed(&faults, "and");
             let nodes = match cluster.nodes_with_data_elsewhere(spec.workload, timeout).await {
                 Ok(nodes) => nodes.iter().map(ToString::to_string).collect::<Vec<_>>(),
-                Err(why) => return Ok(Err(format!("cannot prove that {claim}: {why:#}"))),
+                Err(why) => {
+                    let claim = format!("{faults} would affect the data of {name}");
+                    return Ok(Err(format!("cannot prove that {claim}: {why:#}")));
+                }
             };
             if !nodes.is_empty() {
                 bail!(BadArguments(format!(
-                    "{} would not affect the data of {name}: after $NODE_DIR was emptied on all \
-                     nodes, {} still returned a key; make {name} keep its data there",
-                    listed(&faults, "and"),
+                    "{faults} would not affect the data of {name}: after $NODE_DIR was emptied on \
+                     all nodes, {} still returned a key; make {name} keep its data there",
                     listed(&nodes, "and"),
                 )));
             }
