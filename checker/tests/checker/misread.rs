@@ -104,6 +104,17 @@ fn change_with_a_misspelt_key_is_not_a_loss() {
 }
 
 #[test]
+fn addition_that_completes_with_another_id_is_not_a_loss() {
+    let add = format!(r#":f :add :value ["c" {ITEM}]"#);
+    let read = format!(r#":f :read :value ["c" [{ITEM}]] :final? true"#);
+    let verdict = |addition: (&str, &str)| {
+        cart::check(&history(&[addition, same(&read)]).expect("a history")).valid
+    };
+    assert_eq!(verdict((&add, ":f :add :value :done")), Valid);
+    assert_eq!(verdict((&add.replace(r#""a""#, r#""unassigned""#), &add)), Unknown);
+}
+
+#[test]
 fn nodes_and_digests_may_be_numbers() {
     let verdict = |digest: u32| {
         let add = format!(r#":f :add :value ["c" {ITEM}]"#);

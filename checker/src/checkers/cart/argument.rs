@@ -96,7 +96,15 @@ impl<'a> Argument<'a> {
     /// Fails if the event is not a well-formed cart operation.
     pub(crate) fn of(event: Subject<'_>, value: &Value) -> Result<Option<Self>, String> {
         let Some(operation) = operation_with_value(event)? else { return Ok(None) };
-        let (cart, items, cancel) = match CartValue::new(operation, value)? {
+        let value = match CartValue::new(operation, value) {
+            Ok(value) => value,
+            // The completion of a write need not repeat its value.
+            Err(_) if event.event_type == EventType::Ok && operation != CartOperation::Read => {
+                return Ok(None);
+            }
+            Err(reason) => return Err(reason),
+        };
+        let (cart, items, cancel) = match value {
             CartValue::Add { cart, item } => (cart, vec![item], Vec::new()),
             CartValue::Cancel { cart, add_ids } => (cart, Vec::new(), add_ids),
             CartValue::Change { cart, cancel, add } => (cart, add.into_iter().collect(), cancel),
@@ -123,12 +131,12 @@ fn operation_with_value(event: Subject<'_>) -> Result<Option<CartOperation>, Str
     Ok(is_needed(event.event_type, operation).then_some(operation))
 }
 
-/// Returns whether the checker needs an event's value. A write's completion only repeats the value
-/// of its invocation.
+/// Returns whether the checker needs an event's value. That of an acknowledged addition is only
+/// compared with its invocation.
 fn is_needed(event_type: EventType, operation: CartOperation) -> bool {
     match event_type {
         EventType::Invoke => true,
-        EventType::Ok => operation == CartOperation::Read,
+        EventType::Ok => operation != CartOperation::Cancel,
         EventType::Fail | EventType::Info => false,
     }
 }

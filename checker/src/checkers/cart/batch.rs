@@ -55,7 +55,7 @@ pub(crate) struct Operation {
     pub(crate) digest: Option<Span>,
     /// The time since which the node has been down, if the error says so.
     pub(crate) down_since: Option<i64>,
-    /// Empty in all completions except those of successful reads.
+    /// Empty in completions, except those of successful reads and additions.
     pub(crate) argument: ArgumentSpans,
     pub(crate) session: Option<u64>,
     pub(crate) shown: Option<ShownSpans>,

@@ -197,6 +197,11 @@ impl CartChecker {
             EventType::Ok => {
                 self.gaps.acknowledge(event.time);
                 let cart = &mut self.carts.list[number as usize];
+                if !repeats_invocation(batch, event, cart, add) {
+                    return Err(format!(
+                        "process {process} invoked one addition but completed another"
+                    ));
+                }
                 cart.acknowledge(add, &cancel, strict || event.strict, moment);
                 let write = Write { cart: number, add, cancel, invoked, acknowledged: moment };
                 if let Some(session) = session {
@@ -322,4 +327,18 @@ impl CartChecker {
         self.node_indexes.insert(name.to_owned(), index);
         index
     }
+}
+
+/// Returns whether a write's completion has the addition `add` of its invocation, or none.
+fn repeats_invocation(
+    batch: &Batch,
+    completion: &Operation,
+    cart: &Cart,
+    add: Option<u32>,
+) -> bool {
+    let Some(item) = batch.items(completion.argument.items).first() else { return true };
+    let Some(add) = add else { return false };
+    completion.argument.cart.hash == cart.hash
+        && batch.text(item.add_id.text) == cart.add_id(add)
+        && item.content == cart.additions[add as usize].content
 }
