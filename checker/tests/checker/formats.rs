@@ -218,7 +218,8 @@ proptest! {
     ) {
         let mut text = String::new();
         for (event, is_pretty) in &events {
-            let print = if *is_pretty { serde_json::to_string_pretty } else { serde_json::to_string };
+            let print =
+                if *is_pretty { serde_json::to_string_pretty } else { serde_json::to_string };
             text += &(print(event).expect("JSON") + "\n");
         }
         let text = text.replace('\n', &line_end);
