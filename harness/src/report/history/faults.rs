@@ -34,6 +34,8 @@ const NOUNS: [(&str, &str); 12] = [
 pub(crate) struct Faults {
     all: Vec<Fault>,
     pairing: Pairing,
+    /// For each fault before the first active one, when it and all earlier ones had ended.
+    all_ended_ns: Vec<i64>,
     /// The previous event, unless it was a repetition.
     previous: Option<(String, Value)>,
 }
@@ -76,6 +78,11 @@ impl Faults {
             for number in self.pairing.end(&event) {
                 self.all[number].to_ns = Some(*time);
             }
+            while let Some(ended_ns) = self.all.get(self.all_ended_ns.len()).and_then(|it| it.to_ns)
+            {
+                let earlier_ns = self.all_ended_ns.last().copied().unwrap_or(ended_ns);
+                self.all_ended_ns.push(ended_ns.max(earlier_ns));
+            }
         }
     }
 
@@ -85,7 +92,9 @@ impl Faults {
 
     /// The faults that were active at any time in this span.
     pub(crate) fn between(&self, from_ns: i64, to_ns: i64) -> impl Iterator<Item = &Fault> {
-        let begun = self.all.iter().take_while(move |fault| (0..=to_ns).contains(&fault.from_ns));
+        let over = self.all_ended_ns.partition_point(|ended_ns| *ended_ns < from_ns);
+        let rest = self.all[over..].iter();
+        let begun = rest.take_while(move |fault| (0..=to_ns).contains(&fault.from_ns));
         begun.filter(move |fault| fault.to_ns.is_none_or(|end| from_ns <= end))
     }
 
