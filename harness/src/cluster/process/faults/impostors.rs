@@ -40,7 +40,7 @@ impl ProcessCluster {
         spec.bootstrap(seeds[0], &ConnectOptions::default(), processes.iter_mut().collect())
             .await?;
 
-        // It moves only now: a node without a cluster would join that of the members who dial it.
+        // It moves only now: `init` refuses a node whose address another cluster dials.
         processes[0].kill().await?;
         prepared[0].listen = listen;
         processes[0] = spec.process(&prepared[0], address, Origin::Store);
