@@ -185,7 +185,7 @@ async fn connection_ends_with_the_certificate_of_either_side() {
     let ca = ca("own");
     let lasting = Holder::new(&ca, &[NODE], &[&ca]);
     let expiring = Holder::new(&ca, &[NODE], &[&ca]);
-    expiring.issue(&ca, &[NODE], Duration::from_secs(2));
+    expiring.issue(&ca, &[NODE], Duration::from_secs(3));
     let servers = [&lasting, &expiring].map(Secured::start);
     let of_expiring = Connection::open(&servers[0].address, &expiring.options()).await.unwrap();
     let to_expiring = Connection::open(&servers[1].address, &lasting.options()).await.unwrap();
