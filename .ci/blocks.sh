@@ -67,6 +67,8 @@ make_scratch() {
     mkdir "$scratch/bin" "$scratch/tmp"
     ln -s "$1" "$scratch/bin/cartwheel"
     export PATH=$scratch/bin:$PATH TMPDIR=$scratch/tmp PROGRESS=$scratch/progress
+    # The example shop keeps its secret there, by default in the home directory.
+    export XDG_STATE_HOME=$scratch/state
     unset CARGO_TARGET_DIR
 }
 

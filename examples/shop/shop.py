@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
 """A small shop that keeps its carts in Cartwheel. See docs/tutorials/build-a-shop.md.
 
-It stores nothing itself: a visitor's state is in signed cookies, so any copy of the shop with the
-same SHOP_SECRET can serve any request. CARTWHEEL_TOKEN is the cluster's access token, if any.
+A visitor's state is in signed cookies, so any copy of the shop with the same SHOP_SECRET can serve
+any request. By default it generates a secret in $XDG_STATE_HOME/cartwheel-shop, normally under
+~/.local/state. CARTWHEEL_TOKEN is the cluster's access token, if any.
 """
 
 import argparse
@@ -18,11 +19,11 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread
 from urllib.parse import parse_qsl, urlsplit
 
+import cookie_secret
 import page
 import recipes
 from cartwheel import Cart, Client, Error, derive_id, to_json
 
-SECRET = os.environb.get(b"SHOP_SECRET") or secrets.token_bytes(32)
 MAX_FORM_BYTES = 100_000
 # For how many days a cookie lasts after its last change. A guest's cookie is the only way to her
 # cart and may never change, so it gets the most that browsers allow.
@@ -38,7 +39,8 @@ RECHECK = [10, 30, 120]
 
 
 def sign(purpose, text):
-    return f"{text}.{hmac.new(SECRET, f'{purpose}={text}'.encode(), 'sha256').hexdigest()}"
+    signature = hmac.new(cookie_secret.load(), f"{purpose}={text}".encode(), "sha256")
+    return f"{text}.{signature.hexdigest()}"
 
 
 def verify(purpose, signed):
@@ -298,6 +300,10 @@ def main():
     parser.add_argument("--port", type=int, default=8000, help="the shop's port (default: 8000)")
     parser.add_argument("--ca", metavar="FILE", help="the certificate of the cluster's CA")
     arguments = parser.parse_args()
+    try:
+        cookie_secret.load()
+    except (OSError, ValueError) as error:
+        parser.error(f"set SHOP_SECRET, or repair the file of the cookies' secret: {error}")
     server = ThreadingHTTPServer(("127.0.0.1", arguments.port), Handler)
     token = os.environ.get("CARTWHEEL_TOKEN")
     try:

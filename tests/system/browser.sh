@@ -19,6 +19,8 @@ stop_jobs() {
 scratch=$(mktemp -d)
 trap 'stop_jobs; rm -rf "$scratch"' EXIT
 cd "$scratch" || exit
+# The shop keeps its secret there, by default in the home directory.
+export XDG_STATE_HOME=$scratch/state
 
 # Sets $browser, and installs playwright-core here. If either fails, it prints why and fails.
 # shellcheck disable=SC2034 # The callers use $browser.

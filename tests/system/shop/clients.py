@@ -7,6 +7,8 @@ import re
 import socket
 import string
 import subprocess
+import sys
+import tempfile
 import threading
 import traceback
 import unittest
@@ -14,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import count, product
+from pathlib import Path
 from unittest.mock import patch
 
 import shop
@@ -513,6 +516,56 @@ class Merge(Case):
         with patch("recipes.MAX_REMOVED", 4):
             merge(guest, account)
         self.assertEqual((stored(guest), stored(account)), ({}, dict.fromkeys(skus, 1)))
+
+
+class Secret(Case):
+    """The shop as a process, with a home directory of its own."""
+
+    def setUp(self):
+        home = tempfile.TemporaryDirectory()
+        self.addCleanup(home.cleanup)
+        self.home = Path(home.name)
+        self.file = self.home / ".local/state/cartwheel-shop/secret"
+
+    @contextmanager
+    def start(self, **variables):
+        command = [sys.executable, shop.__file__, "--port", "0", "--ca", ACCESS["ca_file"], *NODES]
+        env = {**os.environ, "HOME": str(self.home), "XDG_STATE_HOME": "", "SHOP_SECRET": ""}
+        env.update(CARTWHEEL_TOKEN=ACCESS["token"], **variables)
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        with subprocess.Popen(command, env=env, text=True, **pipes) as process:
+            try:
+                yield process
+            finally:
+                process.terminate()
+
+    def url(self, process):
+        return process.stdout.readline().split()[-1]
+
+    def test_guest_keeps_her_cart_after_a_restart_but_not_with_another_secret(self):
+        with self.start() as process:
+            browser = Browser(self.url(process))
+            browser.submit("/add", '"tea"')
+        with self.start() as process:
+            browser.open(self.url(process))
+        self.assertIn("Quantity of Green tea", browser.html)
+        self.assertEqual(self.file.stat().st_mode & 0o777, 0o600)
+        self.assertEqual(list(self.file.parent.iterdir()), [self.file])
+        with self.start(XDG_STATE_HOME=str(self.home / "other")) as process:
+            browser.open(self.url(process))
+        self.assertNotIn("Quantity of Green tea", browser.html)
+
+    def test_secret_from_the_environment_needs_no_file(self):
+        with self.start(SHOP_SECRET="given") as process:
+            Browser(self.url(process))
+        self.assertEqual(list(self.home.iterdir()), [])
+
+    def test_empty_secret_is_refused(self):
+        self.file.parent.mkdir(parents=True)
+        self.file.write_text("\n")
+        with self.start() as process:
+            self.assertNotIn("is open", process.stdout.readline())
+            self.assertIn(f"{self.file} is empty", process.stdout.read())
 
 
 class Shop(Case):
