@@ -34,6 +34,7 @@ MAX_QUANTITY = 9999
 NOTICES = {
     "outdated": "That page was out of date. Please check your cart, and try again.",
     "changed": "Your cart has changed, or is still syncing. Please check it, and try again.",
+    "price": "A price or a product has changed, so we placed no order. Please check your cart.",
     "ordered": "You had already placed the order below, so we placed no other. Check your cart.",
     "removed": "That item has since been removed or changed. Add it again if you want another.",
     "full": "Your cart is full.",
@@ -69,8 +70,8 @@ class View:
     can_order: bool = False
 
 
-def render(visitor, view, notice):
-    """Returns the page."""
+def render(visitor, view, query):
+    """Returns the page. `query` may name a notice, and the order that has just been placed."""
     contents = view.contents
 
     def form(action, body, **fields):
@@ -84,17 +85,21 @@ def render(visitor, view, notice):
         account = form("/login", """<input name="user" aria-label="Name" placeholder="your name"
             required pattern="[a-z]{1,20}" title="Lowercase letters" autocapitalize="none">
             <button>Log in</button>""")
-    notices = [notice, (view.degraded and "degraded") if contents else "unreadable"]
+    notices = [query.get("notice"), (view.degraded and "degraded") if contents else "unreadable"]
     messages = [f'<p role="alert">{NOTICES[key]}</p>' for key in notices if key in NOTICES]
-    if order := view.order:
-        ordered = "".join(f"<br>{line['quantity']} × {title(line)}" for line in order["items"])
-        messages.append(f'<p role="status">Thank you for order {order["number"]}:{ordered}</p>')
+    order = view.order
+    is_new = order and query.get("order") == str(order["number"])
+    if is_new:
+        messages.append(f'<p role="status">Thank you for order {receipt(order)}</p>')
     if contents and contents["items"]:
         messages.append(cart(form, view, visitor.user))
     elif contents and not view.degraded and not view.pending:
         messages.append('<p class="hint">Your cart is empty.</p>')
     if view.pending:
         messages.append(pending(view.pending))
+    if order and not is_new:
+        summary = "<summary>Your last order</summary>"
+        messages.append(f'<details class="hint">{summary}Order {receipt(order)}</details>')
     products = "".join(product(form, sku) for sku in CATALOGUE)
     return document(account, f"""<section class="products">{products}</section>
       <section class="cart"><h2>Your cart</h2>{"".join(messages)}</section>
@@ -143,12 +148,24 @@ def cart(form, view, user):
         return f'{rows}<p class="hint">To check out, remove what is no longer available.</p>'
     if view.can_order:
         fields = {"shown": " ".join(add_ids(view.contents)), "last_order": number(view.order)}
+        fields.update({f"cents_{line['sku']}": CATALOGUE[line["sku"]].cents for line in lines})
         checkout = form("/checkout", '<button class="primary">Check out</button>', **fields)
     elif user:
         checkout = '<p class="hint">Checkout will be back shortly.</p>'
     else:
         checkout = '<p class="hint">Log in to check out. Your cart comes with you.</p>'
     return f"{rows}<h3>Total <span>{money(sum(map(price, lines)))}</span></h3>{checkout}"
+
+
+def receipt(order):
+    """Returns an order's number and lines, with the prices that it has recorded, if any."""
+    total = order.get("total_cents")
+    text = f"{order['number']}:"
+    for line in order["items"]:
+        text += f"<br>{line['quantity']} × {title(line)}"
+        if total is not None:
+            text += f" at {money(line['unit_cents'])}"
+    return text if total is None else f"{text}<br>Total: {money(total)}"
 
 
 def pending(lines):

@@ -22,23 +22,39 @@ RECHECK_MS = 7 * 86_400_000
 
 
 class CartChanged(Exception):
-    """The cart is not what the shopper saw, or has a withdrawn product. Nothing was claimed."""
+    """The cart is not what the shopper saw. Nothing was claimed."""
 
 
-def checkout(cart, shown, last_shown, for_sale=None):
+class PriceChanged(CartChanged):
+    """A product is not for sale at the price that the shopper saw."""
+
+
+def checkout(cart, shown, last_shown, prices=None):
     """Orders the additions with the ids `shown`, and returns the order; None if there are none.
 
     `last_shown` is the number of the last order that the shopper saw, or 0. If there is a later
-    one, it finishes and returns that one instead. If `for_sale` is given, a new order may have only
-    those SKUs.
+    one, it finishes and returns that one instead. `prices` maps SKUs to cents. If it is given, a
+    new order may have only those SKUs, and records their prices and its total.
     """
     last = finish_last_order(cart, last_shown)
     if number(last) > last_shown:
         return last
-    order = claim(cart, number(last) + 1, shown, for_sale)
+
+    def prepare(order):
+        return order if prices is None else with_prices(order, prices)
+
+    order = claim(cart, number(last) + 1, shown, prepare)
     if order:
         finish(cart, order)
     return order
+
+
+def with_prices(order, prices):
+    if any(line["sku"] not in prices for line in order["items"]):
+        raise PriceChanged("the cart has a product without an agreed price")
+    items = [{**line, "unit_cents": prices[line["sku"]]} for line in order["items"]]
+    total = sum(line["quantity"] * line["unit_cents"] for line in items)
+    return {**order, "items": items, "total_cents": total}
 
 
 def finish_last_order(cart, hint=None):
@@ -61,9 +77,10 @@ def finish(cart, order):
     clear(cart, order)
     notes = read_notes(cart)
     if number(noted_order(notes)) < order["number"]:
-        fields = "sku", "attributes", "quantity"
+        fields = "sku", "attributes", "quantity", "unit_cents"
         items = [{field: line.get(field) for field in fields} for line in order["items"]]
         note = {"kind": "order", "number": order["number"], "items": items}
+        note["total_cents"] = order.get("total_cents")
         if len(to_json(note).encode()) > MAX_NOTE_BYTES:
             note["items"] = []
         write_note(cart, note, replaced=of_kind(notes, "order"))
@@ -107,9 +124,13 @@ def merge_guests(account):
 
 def merge(guest, account):
     """Moves the contents of a guest cart, which gets no further changes, to the account's cart."""
+
+    def prepare(new):
+        return {**new, "account": account.name}
+
     login = None
     while (contents := guest.read())["items"] or contents["degraded"]:
-        login = claim(guest, number(login) + 1, add_ids(contents), account=account.name)
+        login = claim(guest, number(login) + 1, add_ids(contents), prepare)
         if not login:
             return
         # If a login under another name has claimed the items, they belong to that account.
@@ -134,10 +155,11 @@ def without_copies(contents, guest_ids):
     return {**contents, "items": items}
 
 
-def claim(cart, position, shown, for_sale=None, **fields):
+def claim(cart, position, shown, prepare):
     """Returns the claim with the number `position`. If there is none, it claims the ids `shown`.
 
-    It returns None if there is neither a claim nor anything to claim.
+    A new claim is stored as `prepare` returns it. The result is None if there is neither a claim
+    nor anything to claim.
     """
     key = claim_key(cart, position)
     # The cart is read first: if a rival has already cleared it, that rival's claim is found.
@@ -146,10 +168,8 @@ def claim(cart, position, shown, for_sale=None, **fields):
         return found
     if add_ids(stored) != set(shown):
         raise CartChanged(f"the owners of {cart.name} store other additions than were shown")
-    if for_sale is not None and any(line["sku"] not in for_sale for line in stored["items"]):
-        raise CartChanged(f"{cart.name} has a product that is not for sale")
-    new = {"number": position, "unix_ms": now_ms(), "items": stored["items"], **fields}
-    return put_once(cart.client, key, new) if shown else None
+    new = {"number": position, "unix_ms": now_ms(), "items": stored["items"]}
+    return put_once(cart.client, key, prepare(new)) if shown else None
 
 
 def claim_key(cart, position):

@@ -69,18 +69,6 @@ def in_background(recipe, cart, pauses):
     return thread
 
 
-class AlreadyOrdered(Exception):
-    """A checkout found an order that its page did not show, with other items."""
-
-
-class AlreadyRemoved(Exception):
-    """A form was submitted again after its addition had been removed."""
-
-
-class AlreadyMerged(Exception):
-    """A guest's form shows a line that is no longer in her cart."""
-
-
 class Visitor:
     """One browser: its user and its cart."""
 
@@ -101,7 +89,7 @@ class Visitor:
             "session": self.cart.session,
         }
 
-    def show(self, notice):
+    def show(self, query):
         """Returns the page. It makes only sloppy reads: the notes, pending guests, and the cart."""
         view = page.View()
         # A merge copies before it removes, so in this order of reads no item is missed.
@@ -118,7 +106,7 @@ class Visitor:
             view.can_order = bool(notes) and all(reads) and not (has_copies or contents["degraded"])
         if guests:
             in_background(recipes.merge_guests, self.cart, pauses=[0])
-        return page.render(self, view, notice)
+        return page.render(self, view, query)
 
     def read(self, cart, view):
         """Returns a read of a cart, or None. Marks the view if the read may lack something."""
@@ -145,7 +133,7 @@ class Visitor:
         self.cart.add(sku, 1, size and {"size": size}, add_id)
         # Repeating an addition that was removed succeeds, but does not bring it back.
         if add_id not in recipes.add_ids(self.cart.read()):
-            raise AlreadyRemoved
+            return "?notice=removed"
 
     def set_quantity(self, form):
         line = verify(f"line {self.csrf}", form["line"])
@@ -157,7 +145,7 @@ class Visitor:
             raise ValueError(f"a quantity is from 0 to {page.MAX_QUANTITY}")
         if quantity and not self.user and self.is_gone(line):
             # A login that seemed to fail may have merged it, and a setting would count on top.
-            raise AlreadyMerged
+            return "?notice=outdated"
         self.cart.set_quantity(line, quantity)
 
     def is_gone(self, line):
@@ -170,14 +158,21 @@ class Visitor:
         if not self.user:
             raise ValueError("log in first")
         shown = set(form["shown"].split())
+        # A product is for sale only if the page showed its current price.
+        prices = {
+            sku: product.cents
+            for sku, product in page.CATALOGUE.items()
+            if form.get(f"cents_{sku}") == str(product.cents)
+        }
         try:
-            order = recipes.checkout(self.cart, shown, int(form["last_order"]), page.CATALOGUE)
+            order = recipes.checkout(self.cart, shown, int(form["last_order"]), prices)
         except Error:
             # The order may have been placed. Once it is finished, the page shows it.
             in_background(recipes.finish_last_order, self.cart, BACKOFF)
             raise
-        if order and recipes.add_ids(order) != shown:
-            raise AlreadyOrdered
+        if order:
+            notice = "" if recipes.add_ids(order) == shown else "&notice=ordered"
+            return f"?order={order['number']}{notice}"
 
     def log_in(self, form):
         # A real shop checks a password here.
@@ -210,6 +205,7 @@ class Visitor:
         self.csrf = secrets.token_hex(16)
 
 
+# An action may return a query string for the next page.
 ACTIONS = {
     "/add": Visitor.add,
     "/set": Visitor.set_quantity,
@@ -225,7 +221,7 @@ class Handler(BaseHTTPRequestHandler):
         if url.path not in ("/", *ACTIONS):
             return self.send_error(404)
         visitor = Visitor(self.server.client, self.cookies())
-        html = visitor.show(dict(parse_qsl(url.query)).get("notice"))
+        html = visitor.show(dict(parse_qsl(url.query)))
         self.respond(200, HTML, visitor, html)
 
     def do_POST(self):
@@ -237,16 +233,11 @@ class Handler(BaseHTTPRequestHandler):
             if not hmac.compare_digest(form.get("csrf", "").encode(), visitor.csrf.encode()):
                 # Another site's form arrives without our cookies, and must not replace them.
                 return self.respond(303, {"Location": "/?notice=outdated"})
-            ACTIONS[self.path](visitor, form)
-            location = "/"
+            location = "/" + (ACTIONS[self.path](visitor, form) or "")
         except (KeyError, TypeError, ValueError, OverflowError) as error:
             return self.send_error(400, explain=f"Invalid form: {error!r}")
-        except AlreadyOrdered:
-            location = "/?notice=ordered"
-        except AlreadyRemoved:
-            location = "/?notice=removed"
-        except AlreadyMerged:
-            location = "/?notice=outdated"
+        except recipes.PriceChanged:
+            location = "/?notice=price"
         except recipes.CartChanged:
             location = "/?notice=changed"
         except Error as error:

@@ -399,9 +399,10 @@ class Checkout(Case):
         cart = new_cart(tea=2)
         shown = add_ids(cart.read())
         with self.assertRaises(Crash):
-            checkout(through(crash, is_change, cart), shown, 0, for_sale={"tea"})
-        order = checkout(cart, shown, 0, for_sale=set())
+            checkout(through(crash, is_change, cart), shown, 0, prices={"tea": 650})
+        order = checkout(cart, shown, 0, prices={})
         self.assertEqual((quantities(order), stored(cart)), ({"tea": 2}, {}))
+        self.assertEqual(order["total_cents"], 1300)
 
     def test_wrong_hint_neither_repeats_nor_skips_an_order(self):
         cart = new_cart()
@@ -619,7 +620,7 @@ class Shop(Case):
         with self.faulty(crash, lambda *request: paths.append(request[2].partition("?timeout")[0])):
             self.browser.open("/")
         self.assertEqual(paths, [notes_cart(self.account).path, self.account.path])
-        self.assertIn("order 3:<br>1 × Green tea", self.browser.html)
+        self.assertIn("Order 3:<br>1 × Green tea", self.browser.html)
 
     def test_pages_and_logout_do_not_wait_for_consensus_and_the_merge_needs_no_click(self):
         is_healed = threading.Event()
@@ -665,7 +666,7 @@ class Shop(Case):
             self.log_in()
             self.add("milk")
             self.browser.submit("/checkout")
-        self.assertIn("order 1:<br>1 × Oat milk</p>", self.browser.html)
+        self.assertIn("order 1:<br>1 × Oat milk at €2.40<br>Total", self.browser.html)
         self.assertEqual(self.pending(), ["1 × Green tea"])
 
     def test_copies_of_an_unfinished_merge_cannot_be_changed_or_ordered(self):
@@ -739,7 +740,7 @@ class Shop(Case):
             self.assertEqual(self.browser.submit("/checkout"), 503)
         self.await_background()
         self.browser.open("/")
-        self.assertIn("order 1:<br>1 × Green tea", self.browser.html)
+        self.assertIn("Order 1:<br>1 × Green tea", self.browser.html)
         self.assertEqual(stored(self.account), {})
 
     def test_checkout_reports_an_order_that_its_page_did_not_show(self):
@@ -752,7 +753,7 @@ class Shop(Case):
         self.add("milk")
         self.browser.submit("/checkout")
         self.assertIn("already placed", self.browser.html)
-        self.assertIn("order 1:<br>1 × Green tea</p>", self.browser.html)
+        self.assertIn("order 1:<br>1 × Green tea at €6.50<br>Total", self.browser.html)
         self.assertEqual(stored(self.account), {"milk": 1})
 
     def test_withdrawn_product_has_no_price_and_is_not_ordered_even_from_an_older_page(self):
@@ -768,7 +769,37 @@ class Shop(Case):
             self.assertEqual(self.browser.forms("/checkout"), [])
             self.browser.submit("/set", "Remove tea")
             self.browser.submit("/checkout")
-        self.assertIn("order 1:<br>1 × Oat milk</p>", self.browser.html)
+        self.assertIn("order 1:<br>1 × Oat milk at €2.40<br>Total", self.browser.html)
+
+    def test_order_is_placed_only_at_the_prices_shown_and_keeps_them(self):
+        self.log_in()
+        self.add("tea")
+        self.add("tea")
+        catalogue = shop.page.CATALOGUE
+        with patch.dict(catalogue, tea=catalogue["tea"]._replace(cents=700)):
+            self.browser.submit("/checkout")
+            self.assertIsNone(get(CLIENT, claim_key(self.account, 1)))
+            self.assertIn("A price or a product has changed", self.browser.html)
+            self.browser.submit("/checkout")
+        order = get(CLIENT, claim_key(self.account, 1))
+        self.assertEqual((order["items"][0]["unit_cents"], order["total_cents"]), (700, 1400))
+        self.browser.open("/")
+        self.assertIn("2 × Green tea at €7.00<br>Total: €14.00", self.browser.html)
+
+    def test_order_without_prices_is_shown_without_them(self):
+        self.log_in()
+        self.add("tea")
+        checkout(self.account, add_ids(self.account.read()), 0)
+        self.browser.open("/")
+        self.assertIn("Order 1:<br>1 × Green tea</details>", self.browser.html)
+
+    def test_only_the_page_after_a_checkout_thanks_for_it(self):
+        self.log_in()
+        self.add("tea")
+        self.browser.submit("/checkout")
+        self.assertIn("Thank you", self.browser.html)
+        self.add("milk")
+        self.assertNotIn("Thank you", self.browser.html)
 
     def test_fullest_response_fits_in_the_default_header_buffer_of_nginx(self):
         def fill(visitor, _form=None):

@@ -221,7 +221,7 @@ step("two tabs check out");
 await tab.goto(shop);
 for (const each of [page, tab]) {
   await press("Check out", each);
-  assert.match(await each.getByRole("status").innerText(), /order 1:\n5 × Oat milk\n/);
+  assert.match(await each.getByRole("status").innerText(), /order 1:\n5 × Oat milk at €2.40\n/);
 }
 await shows({});
 await picture("ordered");
