@@ -65,6 +65,7 @@ class View:
 
     contents: dict | None = None  # A read of the cart, or None if that failed.
     pending: list = field(default_factory=list)  # The lines of guest carts that await their merge.
+    unconfirmed: list = field(default_factory=list)  # The lines that may have been ordered.
     order: dict | None = None  # The latest order that is known.
     degraded: bool = False
     can_order: bool = False
@@ -93,10 +94,15 @@ def render(visitor, view, query):
         messages.append(f'<p role="status">Thank you for order {receipt(order)}</p>')
     if contents and contents["items"]:
         messages.append(cart(form, view, visitor.user))
-    elif contents and not view.degraded and not view.pending:
+    elif contents and not (view.degraded or view.pending or view.unconfirmed):
         messages.append('<p class="hint">Your cart is empty.</p>')
+    if view.unconfirmed:
+        messages.append(read_only(view.unconfirmed, "Awaiting confirmation", """These items may
+            already be ordered. If not, they return to your cart. Please reload in a moment."""))
     if view.pending:
-        messages.append(pending(view.pending))
+        messages.append(read_only(view.pending, "From before you logged in", """These items are
+            saved in your account. You can change and order them once we have moved them into your
+            cart."""))
     if order and not is_new:
         summary = "<summary>Your last order</summary>"
         messages.append(f'<details class="hint">{summary}Order {receipt(order)}</details>')
@@ -168,16 +174,13 @@ def receipt(order):
     return text if total is None else f"{text}<br>Total: {money(total)}"
 
 
-def pending(lines):
+def read_only(lines, heading, hint):
     rows = "".join(
         f"<li><h3>{line['quantity']} × {title(line)}<span>{price_tag(line)}</span></h3></li>"
         for line in lines
     )
-    return f"""<section class="pending" aria-label="From before you logged in">
-      <h2>From before you logged in</h2>
-      <p class="hint">These items are saved in your account. You can change and order them once we
-        have moved them into your cart.</p>
-      <ul>{rows}</ul></section>"""
+    return f"""<section class="pending" aria-label="{heading}">
+      <h2>{heading}</h2><p class="hint">{hint}</p><ul>{rows}</ul></section>"""
 
 
 def row(form, line):

@@ -4,7 +4,7 @@ Each takes items out of a cart exactly once. It first claims them in an atomic r
 acts on the stored claim, so it is safe to repeat after any failure and to run concurrently.
 
 Atomic registers need consensus, for which a page must not wait. A page instead reads the account's
-*notes*, which name its guest carts and its latest order.
+*notes*, which name its guest carts, its latest order, and the additions of unconfirmed checkouts.
 """
 
 import json
@@ -17,6 +17,7 @@ REGISTERS = "/v1/buckets/orders/keys/"
 MAX_REMOVED = 1000
 # A note is a SKU, and has its limit.
 MAX_NOTE_BYTES = 8192
+MAX_NOTE_IDS = 200
 # For how long a merged guest cart is checked for additions that hinted handoff delivers late.
 RECHECK_MS = 7 * 86_400_000
 
@@ -41,7 +42,12 @@ def checkout(cart, shown, last_shown, prices=None):
         return last
 
     def prepare(order):
-        return order if prices is None else with_prices(order, prices)
+        if prices is not None:
+            order = with_prices(order, prices)
+        # Whatever fails from here on, pages know that these additions may have been ordered.
+        for ids in batches(shown, MAX_NOTE_IDS):
+            write_note(cart, {"kind": "checkout", "number": order["number"], "ids": ids})
+        return order
 
     order = claim(cart, number(last) + 1, shown, prepare)
     if order:
@@ -62,13 +68,17 @@ def finish_last_order(cart, hint=None):
 
     The search starts at the order with the number `hint`, by default that of the notes.
     """
+    notes = read_notes(cart)
     if hint is None:
-        hint = number(noted_order(read_notes(cart)))
+        hint = number(noted_order(notes))
     last = get(cart.client, claim_key(cart, hint)) if hint else None
     while found := get(cart.client, claim_key(cart, number(last) + 1)):
         last = found
     if last:
         finish(cart, last)
+    # Each of these checkouts is finished, or has placed no order.
+    for note in of_kind(notes, "checkout"):
+        notes_cart(cart).change(remove=note["add_ids"])
     return last
 
 
@@ -83,12 +93,18 @@ def finish(cart, order):
         note["total_cents"] = order.get("total_cents")
         if len(to_json(note).encode()) > MAX_NOTE_BYTES:
             note["items"] = []
-        write_note(cart, note, replaced=of_kind(notes, "order"))
+        checkouts = [each for each in of_kind(notes, "checkout") if number(each) <= number(order)]
+        write_note(cart, note, replaced=of_kind(notes, "order") + checkouts)
 
 
 def noted_order(notes):
     """Returns a summary of the latest order in the notes, or None. It can be out of date."""
     return max(of_kind(notes, "order"), key=number, default=None)
+
+
+def unconfirmed_ids(notes):
+    """Returns the ids of the additions that an unfinished checkout may have ordered."""
+    return {add_id for note in of_kind(notes, "checkout") for add_id in note["ids"]}
 
 
 def bind(guest, account):
@@ -146,9 +162,14 @@ def without_copies(contents, guest_ids):
     """Returns a read of an account's cart without its copies of these additions of guest carts."""
     # The first 14 characters of an id are its timestamp.
     suffixes = {derive_id(0, add_id)[14:] for add_id in guest_ids}
+    return select(contents, {each for each in add_ids(contents) if each[14:] not in suffixes})
+
+
+def select(contents, ids):
+    """Returns a read with only the additions that have these ids."""
     items = []
     for line in contents["items"]:
-        own = [each for each in line["additions"] if each["add_id"][14:] not in suffixes]
+        own = [each for each in line["additions"] if each["add_id"] in ids]
         if own:
             rest = {**line, "additions": own, "add_ids": [each["add_id"] for each in own]}
             items.append({**rest, "quantity": sum(each["quantity"] for each in counted(rest))})
@@ -183,9 +204,13 @@ def number(claimed):
 
 def clear(cart, claimed):
     """Removes the claimed additions. Whatever was added meanwhile stays."""
-    ids = sorted(add_ids(claimed))
-    for start in range(0, len(ids), MAX_REMOVED):
-        cart.change(remove=ids[start : start + MAX_REMOVED], strict=True)
+    for ids in batches(add_ids(claimed), MAX_REMOVED):
+        cart.change(remove=ids, strict=True)
+
+
+def batches(ids, size):
+    ids = sorted(ids)
+    return [ids[start : start + size] for start in range(0, len(ids), size)]
 
 
 def counted(line):

@@ -90,23 +90,30 @@ class Visitor:
         }
 
     def show(self, query):
-        """Returns the page. It makes only sloppy reads: the notes, pending guests, and the cart."""
+        return page.render(self, self.view(), query)
+
+    def view(self):
+        """Reads the notes, pending guests and the cart, all sloppily. Resumes unfinished work."""
         view = page.View()
         # A merge copies before it removes, so in this order of reads no item is missed.
         notes = self.user and self.read(recipes.notes_cart(self.cart), view)
         guests = recipes.pending_guests(self.cart, notes) if notes else []
+        unconfirmed = recipes.unconfirmed_ids(notes) if notes else set()
         reads = [self.read(guest, view) for guest in guests]
         view.pending = [line for read in reads if read for line in read["items"]]
         view.order = notes and recipes.noted_order(notes)
         if contents := self.read(self.cart, view):
-            # Until a merge is complete, nobody may change or order its copies.
-            guest_ids = recipes.add_ids({"items": view.pending})
-            view.contents = recipes.without_copies(contents, guest_ids)
-            has_copies = recipes.add_ids(contents) != recipes.add_ids(view.contents)
-            view.can_order = bool(notes) and all(reads) and not (has_copies or contents["degraded"])
+            # Nobody may change or order what belongs to an unfinished merge or checkout.
+            own = recipes.without_copies(contents, recipes.add_ids({"items": view.pending}))
+            view.unconfirmed = recipes.select(own, unconfirmed)["items"]
+            view.contents = recipes.select(own, recipes.add_ids(own) - unconfirmed)
+            is_whole = recipes.add_ids(contents) == recipes.add_ids(view.contents)
+            view.can_order = bool(notes) and all(reads) and is_whole and not contents["degraded"]
         if guests:
             in_background(recipes.merge_guests, self.cart, pauses=[0])
-        return page.render(self, view, query)
+        if unconfirmed:
+            in_background(recipes.finish_last_order, self.cart, pauses=[0])
+        return view
 
     def read(self, cart, view):
         """Returns a read of a cart, or None. Marks the view if the read may lack something."""

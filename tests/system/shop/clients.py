@@ -107,6 +107,11 @@ def is_change_of(prefix):
     return lambda _node, _method, path, *_rest: re.match(f"/v1/carts/{prefix}.*/changes", path)
 
 
+def is_clearing(*request):
+    """Hits a checkout's first change of a `new_cart`, which follows its claim."""
+    return is_change_of("cart")(*request)
+
+
 def refusal(code):
     return json.dumps({"code": code, "error": "injected"})
 
@@ -372,7 +377,7 @@ class Checkout(Case):
     def test_addition_after_the_claim_stays_for_the_next_order(self):
         cart = new_cart(milk=2)
         with self.assertRaises(Crash):
-            checkout(through(crash, is_change, cart), add_ids(cart.read()), 0)
+            checkout(through(crash, is_clearing, cart), add_ids(cart.read()), 0)
         cart.change(add=[addition("milk", 1)], strict=True)
         for last_shown, expected in enumerate([{"milk": 2}, {"milk": 1}]):
             order = checkout(cart, add_ids(cart.read()), last_shown)
@@ -382,7 +387,7 @@ class Checkout(Case):
     def test_unfinished_order_is_returned_although_its_items_were_replaced(self):
         cart = new_cart(tea=2)
         with self.assertRaises(Crash):
-            checkout(through(crash, is_change, cart), add_ids(cart.read()), 0)
+            checkout(through(crash, is_clearing, cart), add_ids(cart.read()), 0)
         cart.set_quantity(cart.read()["items"][0], 3)
         self.assertEqual(quantities(checkout(cart, add_ids(cart.read()), 0)), {"tea": 2})
         self.assertIsNone(get(CLIENT, claim_key(cart, 2)))
@@ -399,7 +404,7 @@ class Checkout(Case):
         cart = new_cart(tea=2)
         shown = add_ids(cart.read())
         with self.assertRaises(Crash):
-            checkout(through(crash, is_change, cart), shown, 0, prices={"tea": 650})
+            checkout(through(crash, is_clearing, cart), shown, 0, prices={"tea": 650})
         order = checkout(cart, shown, 0, prices={})
         self.assertEqual((quantities(order), stored(cart)), ({"tea": 2}, {}))
         self.assertEqual(order["total_cents"], 1300)
@@ -598,7 +603,7 @@ class Shop(Case):
         self.browser.submit("/add", f'"{sku}"')
 
     def pending(self, browser=None):
-        """Returns the lines that the page shows as not yet merged."""
+        """Returns the lines that the page shows as not yet merged or confirmed."""
         section = (browser or self.browser).html.partition('<section class="pending"')[2]
         self.assertNotIn("<form", section)
         return re.findall("<li><h3>(.*?)<span>", section)
@@ -735,7 +740,7 @@ class Shop(Case):
         self.log_in()
         self.add("tea")
         first = Nth(0)
-        with self.faulty(refuse, lambda *request: is_change(*request) and first()):
+        with self.faulty(refuse, lambda *request: is_change_of("user")(*request) and first()):
             self.server.client.deadline = 0
             self.assertEqual(self.browser.submit("/checkout"), 503)
         self.await_background()
@@ -743,15 +748,47 @@ class Shop(Case):
         self.assertIn("Order 1:<br>1 × Green tea", self.browser.html)
         self.assertEqual(stored(self.account), {})
 
+    def test_items_of_an_unconfirmed_checkout_are_set_apart_until_it_is_finished(self):
+        self.log_in()
+        self.add("tea")
+        self.add("milk")
+        with patch("recipes.MAX_NOTE_IDS", 1), self.faulty(refuse, is_change_of("user")):
+            self.assertEqual(self.browser.submit("/checkout"), 503)
+            self.account.change(add=[addition("tea", 5)], strict=True)
+            tablet = Browser(self.server.url)
+            self.log_in(tablet)
+        self.assertIn("may already be ordered", " ".join(tablet.html.split()))
+        self.assertCountEqual(self.pending(tablet), ["1 × Green tea", "1 × Oat milk"])
+        self.assertEqual(re.findall(r'name="quantity" value="(\d+)" min', tablet.html), ["5"])
+        self.assertEqual(tablet.forms("/checkout"), [])
+        for _ in range(2):
+            tablet.open("/")
+            self.await_background()
+        self.assertEqual((self.pending(tablet), stored(self.account)), ([], {"tea": 5}))
+        self.assertIn("Order 1:", tablet.html)
+
+    def test_items_return_to_the_cart_if_an_unconfirmed_checkout_placed_no_order(self):
+        self.log_in()
+        self.add("tea")
+        with patch("shop.BACKOFF", []), self.faulty(refuse, lambda *request: request[1] == "PUT"):
+            self.assertEqual(self.browser.submit("/checkout"), 503)
+        for expected in ["1 × Green tea"], []:
+            self.browser.open("/")
+            self.await_background()
+            self.assertEqual(self.pending(), expected)
+        self.browser.submit("/checkout")
+        self.assertIn("Thank you for order 1", self.browser.html)
+
     def test_checkout_reports_an_order_that_its_page_did_not_show(self):
         self.log_in()
         self.add("tea")
-        with self.faulty(refuse):
-            self.browser.submit("/checkout")
-            self.await_background()
-        self.browser.open("/")
+        shown = add_ids(self.account.read())
         self.add("milk")
-        self.browser.submit("/checkout")
+        [form] = self.browser.forms("/checkout")
+        self.browser.submit("/set", "Remove Oat milk")
+        checkout(self.account, shown, 0, {"tea": 650})
+        self.add("milk")
+        self.browser.open("/checkout", form)
         self.assertIn("already placed", self.browser.html)
         self.assertIn("order 1:<br>1 × Green tea at €6.50<br>Total", self.browser.html)
         self.assertEqual(stored(self.account), {"milk": 1})
