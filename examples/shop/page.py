@@ -37,6 +37,8 @@ NOTICES = {
     "price": "A price or a product has changed, so we placed no order. Please check your cart.",
     "ordered": "You had already placed the order below, so we placed no other. Check your cart.",
     "removed": "That item has since been removed or changed. Add it again if you want another.",
+    "gone": "That item had already left your cart, so we changed nothing.",
+    "concurrent": "That item was also changed on another page. Please check its quantity.",
     "full": "Your cart is full.",
     "degraded": "Your cart may be incomplete: some of our servers are unreachable. "
     "You can keep shopping, and missing items will return.",
@@ -117,6 +119,11 @@ def retry(action, fields):
     button = post(action, '<button class="primary">Try again</button>', fields)
     return document("", f"""<section class="cart"><p role="alert">We could not confirm that.
       Please try again: it will not count twice.</p>{button}</section>""")
+
+
+def invalid(error):
+    return document("", f"""<section class="cart"><p role="alert">We could not accept that form:
+      {escape(str(error))}.</p><a href="/">Back to the shop</a></section>""")
 
 
 def document(account, main):

@@ -147,19 +147,29 @@ class Visitor:
         if not line:
             raise ValueError("the line is not from this visitor's page")
         line = json.loads(line)
-        quantity = int(form["quantity"])
-        if not 0 <= quantity <= page.MAX_QUANTITY:
-            raise ValueError(f"a quantity is from 0 to {page.MAX_QUANTITY}")
-        if quantity and not self.user and self.is_gone(line):
-            # A login that seemed to fail may have merged it, and a setting would count on top.
-            return "?notice=outdated"
-        self.cart.set_quantity(line, quantity)
+        # A number field may send 2.0 or 1e2.
+        quantity = float(form["quantity"])
+        if not (quantity.is_integer() and 0 <= quantity <= page.MAX_QUANTITY):
+            raise ValueError(f"a quantity is a whole number from 0 to {page.MAX_QUANTITY}")
 
-    def is_gone(self, line):
-        """Returns whether a read shows that the cart has none of a line's additions any more."""
-        view = page.View()
-        contents = self.read(self.cart, view)
-        return not view.degraded and recipes.add_ids(contents).isdisjoint(line["add_ids"])
+        if quantity and (before := self.current(line)):
+            # A setting would revive a line that has been removed, ordered or merged.
+            shown = line["add_ids"]
+            if not any(each["setting"] or each["add_id"] in shown for each in before["additions"]):
+                return "?notice=gone"
+        self.cart.set_quantity(line, int(quantity))
+        if (after := self.current(line)) and after["quantity"] != quantity:
+            return "?notice=concurrent"
+
+    def current(self, line):
+        """Returns a line as a new page would show it, or None if that page may lack something."""
+        view = self.view()
+        if view.degraded:
+            return None
+        for each in view.contents["items"]:
+            if (each["sku"], each.get("attributes")) == (line["sku"], line["attributes"]):
+                return each
+        return {"quantity": 0, "additions": []}
 
     def checkout(self, form):
         if not self.user:
@@ -242,7 +252,8 @@ class Handler(BaseHTTPRequestHandler):
                 return self.respond(303, {"Location": "/?notice=outdated"})
             location = "/" + (ACTIONS[self.path](visitor, form) or "")
         except (KeyError, TypeError, ValueError, OverflowError) as error:
-            return self.send_error(400, explain=f"Invalid form: {error!r}")
+            self.log_error("invalid form: %r", error)
+            return self.respond(400, HTML, html=page.invalid(error))
         except recipes.PriceChanged:
             location = "/?notice=price"
         except recipes.CartChanged:

@@ -704,7 +704,7 @@ class Shop(Case):
             self.assertEqual(self.browser.submit("/login", user=self.user), 503)
         self.log_in(Browser(self.server.url))
         self.browser.open("/set", {**form, "quantity": 3})
-        self.assertIn("out of date", self.browser.html)
+        self.assertIn("already left your cart", self.browser.html)
         self.log_in()
         self.assertEqual(stored(self.account), {"tea": 1})
 
@@ -724,9 +724,44 @@ class Shop(Case):
         self.await_background()
         self.assertEqual(stored(self.account), {"tea": 1, "milk": 1})
 
-    def test_quantity_out_of_range_is_a_bad_request(self):
+    def test_quantity_is_a_whole_number_in_any_notation(self):
         self.add("tea")
-        self.assertEqual(self.browser.submit("/set", quantity=-1), 400)
+        for text, quantity in ("2.0", 2), ("1e2", 100):
+            self.assertEqual(self.browser.submit("/set", quantity=text), 200)
+            self.assertIn(f'name="quantity" value="{quantity}"', self.browser.html)
+        form = self.browser.forms("/set")[0]
+        for text in "-1", "2.5", "10000", "nan", "inf", "", "<b>":
+            self.assertEqual(self.browser.open("/set", {**form, "quantity": text}), 400)
+            self.assertIn("Back to the shop", self.browser.html)
+            self.assertNotIn("<b>", self.browser.html)
+
+    def test_outdated_update_does_not_revive_a_removed_line(self):
+        self.log_in()
+        self.add("tea")
+        form = self.browser.forms("/set")[0]
+        self.browser.submit("/set", quantity=0)
+        for expected in {}, {"tea": 1}:
+            self.browser.open("/set", {**form, "quantity": 3})
+            self.assertEqual(stored(self.account), expected)
+            self.assertIn("already left your cart", self.browser.html)
+            self.add("tea")
+
+    def test_update_gets_a_notice_if_another_device_changes_its_result(self):
+        self.log_in()
+        self.add("tea")
+        form = self.browser.forms("/set")[0]
+        self.account.set_quantity(self.account.read()["items"][0], 5)
+        for quantity in 3, 0:
+            self.browser.open("/set", {**form, "quantity": quantity})
+            self.assertEqual(stored(self.account), {"tea": 5})
+            self.assertIn("also changed on another page", self.browser.html)
+
+    def test_repeated_update_gets_no_notice(self):
+        self.add("tea")
+        form = self.browser.forms("/set")[0]
+        for quantity in 3, 3, 0, 0:
+            self.browser.open("/set", {**form, "quantity": quantity})
+            self.assertEqual(self.browser.url, f"{self.server.url}/")
 
     def test_form_of_a_guest_cart_is_outdated_after_login_and_logout(self):
         [outdated] = self.browser.forms("/add", '"milk"')

@@ -146,21 +146,21 @@ class Shopper(Browser):
         self.checkout_forms = []  # That of the latest page that had one, as in an open tab.
         self.tally = Counter()
 
-    def confirm(self, action, form):
+    def confirm(self, action, form, notices=()):
         """Submits a form, and presses "Try again" until the shop confirms it."""
         deadline = time.monotonic() + PATIENCE_SECONDS
         while (status := self.open(action, form)) != 200:
             assert status == 503 and time.monotonic() < deadline, (action, status, self.html)
             self.tally["retries"] += 1
             [form] = self.forms(action)
-        assert self.url.endswith(("/", "/?notice=removed")), self.url
+        assert self.url.endswith(("/", *notices)), self.url
         self.tally[action] += 1
 
     def add(self):
         sku = self.rng.choice(["tea", "milk", self.edited])
         [form] = self.forms("/add", f'"{sku}"')
         size = self.rng.choice("SM") if sku == self.edited else None
-        self.confirm("/add", {**form, "size": size or ""})
+        self.confirm("/add", {**form, "size": size or ""}, ["=removed"])
         self.added[derive_id(int(form["time"]), form["nonce"], form["csrf"], sku, size)] = sku
 
     def edit(self):
@@ -168,9 +168,15 @@ class Shopper(Browser):
             form = self.rng.choice(forms)
             line = json.loads(form["line"].rpartition(".")[0])
             quantity = self.rng.choice([0, next(self.quantities)])
-            self.confirm("/set", {**form, "quantity": quantity})
+            size = line["attributes"]["size"]
+            retries = self.tally["retries"]
+            self.confirm("/set", {**form, "quantity": quantity}, ["=gone", "=concurrent"])
+            is_refused = self.url.endswith("=gone")
+            if is_refused and self.tally["retries"] == retries:
+                return
             self.removed.update(add_id[14:] for add_id in line["add_ids"])
-            self.settings[line["attributes"]["size"]] = quantity
+            # Before a refused retry, an attempt may or may not have replaced the last setting.
+            self.settings[size] = 0 if is_refused else quantity
 
     def check_out(self):
         """Tries once, and walks away from a failure."""
