@@ -45,16 +45,7 @@ NOTICES = {
     "unreadable": "We cannot show your cart right now. Please reload the page in a moment.",
 }
 STYLE = Path(__file__).with_name("page.css").read_text()
-# A click leaves the page, so further clicks before the next page arrives are repetitions. A new
-# nonce is due whenever the page is shown, as after Back, and for a click that opens another tab.
-SCRIPT = """
-function renew() {
-  const nonce = crypto.getRandomValues(new Uint32Array(4)).join("-");
-  for (const input of document.getElementsByName("nonce")) input.value = nonce;
-}
-addEventListener("pageshow", renew);
-addEventListener("click", event => (event.ctrlKey || event.metaKey || event.shiftKey) && renew());
-"""
+SCRIPT = Path(__file__).with_name("page.js").read_text()
 POLICY = (
     "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'; "
     f"script-src 'sha256-{b64encode(sha256(SCRIPT.encode()).digest()).decode()}'"
@@ -110,12 +101,11 @@ def render(visitor, view, query):
         messages.append(f'<details class="hint">{summary}Order {receipt(order)}</details>')
     products = "".join(product(form, sku) for sku in CATALOGUE)
     return document(account, f"""<section class="products">{products}</section>
-      <section class="cart"><h2>Your cart</h2>{"".join(messages)}</section>
-      <script>{SCRIPT}</script>""")
+      <section class="cart"><h2>Your cart</h2>{"".join(messages)}</section>""")
 
 
 def retry(action, fields):
-    """Returns a page that submits a form again. It has no script, so an addition keeps its id."""
+    """Returns a page that submits a form again. An addition keeps its id."""
     button = post(action, '<button class="primary">Try again</button>', fields)
     return document("", f"""<section class="cart"><p role="alert">We could not confirm that.
       Please try again: it will not count twice.</p>{button}</section>""")
@@ -132,6 +122,7 @@ def document(account, main):
 <meta name="viewport" content="width=device-width, initial-scale=1">
 <title>The Corner Shop</title>
 <style>{STYLE}</style>
+<script>{SCRIPT}</script>
 <header><h1><a href="/">The Corner Shop</a></h1>{account}</header>
 <main>{main}</main>"""
 
@@ -162,7 +153,9 @@ def cart(form, view, user):
     if view.can_order:
         fields = {"shown": " ".join(add_ids(view.contents)), "last_order": number(view.order)}
         fields.update({f"cents_{line['sku']}": CATALOGUE[line["sku"]].cents for line in lines})
-        checkout = form("/checkout", '<button class="primary">Check out</button>', **fields)
+        button = '<button id="checkout" class="primary">Check out</button>'
+        checkout = form("/checkout", button, **fields) + """<p id="unsaved" role="alert" hidden>
+          You have changed a quantity. Please press Update before you check out.</p>"""
     elif user:
         checkout = '<p class="hint">Checkout will be back shortly.</p>'
     else:

@@ -135,7 +135,7 @@ class Visitor:
         sku, size = form["sku"], form.get("size")
         if size not in (page.CATALOGUE[sku].sizes or [None]):
             raise ValueError(f"no such size: {size}")
-        # A double click or a retry has the same nonce, and so the same id. See page.SCRIPT.
+        # A repeated form has the same nonce, and so the same id. See page.js.
         add_id = derive_id(int(form["time"]), form["nonce"], self.csrf, sku, size)
         self.cart.add(sku, 1, size and {"size": size}, add_id)
         # Repeating an addition that was removed succeeds, but does not bring it back.

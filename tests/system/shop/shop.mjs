@@ -1,4 +1,5 @@
-// The example shop in a browser, while the owners of the shopper's cart are killed and cut off.
+// The example shop in a browser, while the owners of the shopper's cart are killed and cut off,
+// and then with double clicks.
 // Arguments: the browser, the port of `cartwheel dev`, the shop's directory, and optionally a
 // directory for screenshots.
 import assert from "node:assert/strict";
@@ -44,13 +45,73 @@ async function eventually(check) {
 }
 
 const browser = await chromium.launch({ executablePath });
-const context = await browser.newContext({ viewport: { width: 1060, height: 660 } });
-context.setDefaultTimeout(60_000);
-const page = await context.newPage();
+const page = await openPage({ viewport: { width: 1060, height: 660 } });
+const context = page.context();
+
+/** Opens a page with cookies of its own. `changedAt` is when it last appeared or was submitted. */
+async function openPage(options) {
+  const own = await browser.newContext(options);
+  own.setDefaultTimeout(60_000);
+  await own.addInitScript(() => {
+    for (const type of ["pageshow", "submit"]) {
+      addEventListener(type, event => (window.changedAt = event.timeStamp));
+    }
+  });
+  return own.newPage();
+}
+
+function button(name, tab) {
+  return tab.getByRole("button", { name, exact: true });
+}
+
+function waitAfterChange(ms, tab) {
+  return tab.waitForFunction(ms => performance.now() > window.changedAt + ms, ms, { polling: 20 });
+}
+
+/** Clicks or taps a button, late enough not to be part of a double click. */
+async function click(name, tab) {
+  await waitAfterChange(510, tab);
+  await (isPhone(tab) ? button(name, tab).tap() : button(name, tab).click());
+}
+
+function isPhone(tab) {
+  return tab.viewportSize().width === 390;
+}
 
 async function press(name, tab = page) {
-  const button = tab.getByRole("button", { name, exact: true });
-  await Promise.all([tab.waitForEvent("load"), button.click()]);
+  await Promise.all([tab.waitForEvent("load"), click(name, tab)]);
+}
+
+/**
+ * Makes the second click or tap of a pair, on this button, and asserts that it submits nothing.
+ *
+ * It comes `delayMs` after the page has changed, as if the shop took no time to respond. The event
+ * carries that time, as one from a mouse does, however late a busy machine delivers it.
+ */
+async function clickAgain(name, delayMs, tab) {
+  await waitAfterChange(delayMs, tab);
+  const { x, y, changedAt } = await button(name, tab).evaluate(element => {
+    element.scrollIntoView({ block: "center" });
+    element.addEventListener("click", () => (window.outcome = "ignored"));
+    element.form.addEventListener("submit", event => {
+      window.outcome = "submitted";
+      event.preventDefault();
+    });
+    const { x, y, width, height } = element.getBoundingClientRect();
+    const changedAt = performance.timeOrigin + window.changedAt;
+    return { x: x + width / 2, y: y + height / 2, changedAt };
+  });
+  const devtools = await tab.context().newCDPSession(tab);
+  const timestamp = (changedAt + delayMs) / 1000;
+  const touch = (type, touchPoints) =>
+    devtools.send("Input.dispatchTouchEvent", { type, touchPoints, timestamp });
+  const left = { x, y, timestamp, button: "left", clickCount: 1 };
+  const mouse = type => devtools.send("Input.dispatchMouseEvent", { type, ...left });
+  if (isPhone(tab)) await Promise.all([touch("touchStart", [{ x, y }]), touch("touchEnd", [])]);
+  else await Promise.all([mouse("mousePressed"), mouse("mouseReleased")]);
+  const outcome = await (await tab.waitForFunction(() => window.outcome)).jsonValue();
+  assert.equal(outcome, "ignored", `${name}, ${delayMs} ms after the first click`);
+  await tab.reload();
 }
 
 async function add(product, size) {
@@ -63,18 +124,18 @@ async function set(line, quantity, tab = page) {
   await press(`Update ${line}`, tab);
 }
 
-async function logIn(tab = page) {
-  await tab.getByLabel("Name").fill("zoe");
+async function logIn(tab = page, user = "zoe") {
+  await tab.getByLabel("Name").fill(user);
   await press("Log in", tab);
 }
 
 /** Asserts the cart's lines, and that the page has this alert, or none. */
-async function shows(expected, alert = /^$/) {
-  const lines = await page.getByRole("spinbutton").evaluateAll(inputs =>
+async function shows(expected, alert = /^$/, tab = page) {
+  const lines = await tab.getByRole("spinbutton").evaluateAll(inputs =>
     inputs.map(input => [input.ariaLabel.replace("Quantity of ", ""), Number(input.value)]),
   );
   assert.deepEqual(Object.fromEntries(lines), expected);
-  assert.match((await page.getByRole("alert").allInnerTexts()).join(" "), alert);
+  assert.match((await tab.getByRole("alert").allInnerTexts()).join(" "), alert);
 }
 
 /** Waits until the cluster is healthy and has handed off its hints. */
@@ -181,8 +242,7 @@ await shows(cart, incomplete);
 await picture("three-down");
 
 step("a login on a tablet succeeds meanwhile, and its guest cart is merged after logout");
-const tablet = await browser.newPage();
-tablet.setDefaultTimeout(60_000);
+const tablet = await openPage();
 await tablet.goto(shop);
 await press("Add Green tea", tablet);
 await logIn(tablet);
@@ -225,6 +285,50 @@ for (const each of [page, tab]) {
 }
 await shows({});
 await picture("ordered");
+
+const PHONE = { viewport: { width: 390, height: 800 }, isMobile: true, hasTouch: true };
+for (const [user, options] of [["wide", {}], ["narrow", PHONE]]) {
+  step(`the second click of a double click does nothing on a ${user} screen`);
+  const tab = await openPage(options);
+  const account = new Cart(phone.client, `user-${user}`);
+  for (const sku of ["milk", "socks"]) await account.add(sku);
+  await tab.goto(shop);
+  await logIn(tab, user);
+  await clickAgain("Log out", 120, tab);
+  await press("Add Green tea", tab);
+  await clickAgain(isPhone(tab) ? "Check out" : "Add Green tea", 300, tab);
+  await press("Remove Oat milk", tab);
+  await clickAgain("Remove Wool socks", 200, tab);
+  const lines = { "Wool socks": 1, "Green tea": 1 };
+  await shows(lines, /^$/, tab);
+
+  // After a 204 the page stays, as it does until a slow response arrives.
+  await tab.route("**/logout", route => route.fulfill({ status: 204 }));
+  await Promise.all([tab.waitForResponse("**/logout"), click("Log out", tab)]);
+  await clickAgain("Log out", 120, tab);
+
+  step("a quantity that was only typed stops a checkout");
+  await tab.getByLabel("Quantity of Green tea").fill("2.0");
+  await click("Check out", tab);
+  await tab.getByRole("alert").getByText("Please press Update").waitFor();
+  const width = await tab.evaluate(() => document.documentElement.scrollWidth);
+  assert.equal(width, tab.viewportSize().width);
+  await press("Update Green tea", tab);
+
+  step("a double click places one order, and a reload does not repeat its notice");
+  // Another device adds milk between the order and the next page, which can thus be checked out.
+  await tab.route("**/checkout", async route => {
+    const response = await route.fetch({ maxRedirects: 0 });
+    await account.add("milk");
+    await route.fulfill({ response });
+  });
+  await press("Check out", tab);
+  assert.match(await tab.getByRole("status").innerText(), /order 1:.*Total: €25.00$/s);
+  await clickAgain("Check out", 300, tab);
+  await shows({ "Oat milk": 1 }, /^$/, tab);
+  assert.equal(await tab.getByRole("status").count(), 0);
+  await tab.context().close();
+}
 
 step("the shop: all is as it should be");
 await browser.close();
