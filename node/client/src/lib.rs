@@ -113,6 +113,9 @@ pub use cartwheel_protocol::{
     request::Refusal,
     vector_clock::Dot,
 };
+/// The pool of memory for transfers, which the HTTP API shares with the RPC server.
+#[doc(hidden)]
+pub use cartwheel_rpc::pool;
 pub use cartwheel_rpc::{
     TARPC_LOG_FILTER,
     bootstrap::NewCluster,

@@ -22,8 +22,8 @@ use axum::{
     },
     response::Response,
 };
+use cartwheel_client::pool::{Caller, CancellationToken, Claim, Evicted, GRACE, Pool, SMALL_BYTES};
 use cartwheel_client::{ErrorCode, MAX_VALUE, service::LocalNode};
-use cartwheel_rpc::pool::{Caller, CancellationToken, Claim, Evicted, GRACE, Pool, SMALL_BYTES};
 use futures::StreamExt;
 use tokio::{sync::OwnedSemaphorePermit, time::timeout};
 
