@@ -81,6 +81,7 @@ const THRESHOLDS: &[(&str, Crossed)] = &[
     ("mod::LARGE_QUORUM", Test("src/membership/cluster_clock/tests.rs")),
     ("budget::MAX_BACKING_OFF", Test("src/client/retry/tests.rs")),
     ("bucket::MAX_LEN", Test("tests/protocol/limits.rs")),
+    ("zone_name::MAX_LEN", Test("tests/membership/zones.rs")),
     ("mod::MAX_STARTS", Test("src/queue/tests.rs")),
     ("mod::FREE_PER_WAITING_BYTE", Test("src/queue/tests.rs")),
     ("lane::MAX_RUNNING", Test("src/queue/tests.rs")),

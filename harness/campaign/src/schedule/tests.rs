@@ -67,6 +67,8 @@ fn schedules_with_all_nemeses_are_stable() {
     let params = ScheduleParams { fault_every_ms: 1_500, nodes, zones, nemeses, ..long_params(6) };
     let texts = (0..20).map(|seed| serde_json::to_string(&Schedule::generate(seed, &params)));
     let texts: String = texts.map(|text| text.expect("json")).collect();
+    // The hash is that of release 0.10.0, whose files have no version.
+    let texts = texts.replace(r#""version":1,"#, "");
     // FNV-1a.
     let hash = texts.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
