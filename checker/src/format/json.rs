@@ -54,9 +54,10 @@ pub(crate) fn parse<'a, V: EventValue<'a>>(
         // type.
         Err(error) if error.is_data() => {
             event = Draft::new(position);
-            read(line, &mut event, Keys::Any).map_err(|error| reason(&error))?.unwrap_or_default()
+            let value = read(line, &mut event, Keys::Any).map_err(|error| reason(line, &error))?;
+            value.unwrap_or_default()
         }
-        Err(error) => return Err(reason(&error)),
+        Err(error) => return Err(reason(line, &error)),
     };
     let value = V::convert(&event, value)?;
     Ok((event, value))
@@ -139,15 +140,33 @@ impl<R: BufRead> Array<R> {
 }
 
 /// Formats the error of a JSON line, with its column.
-fn reason(error: &serde_json::Error) -> String {
+fn reason(text: &str, error: &serde_json::Error) -> String {
     let column = error.column();
     if error.is_eof() {
         return format!("the line ends in the middle of an event, at column {column}");
     }
+
+    // An editor may not show the offending character, as in files that were concatenated.
+    let why = match offending_char(text, error) {
+        Some('\u{feff}') => "unexpected byte-order mark".to_owned(),
+        Some(c) if !c.is_ascii_graphic() && !c.is_ascii_whitespace() => {
+            format!("unexpected character U+{:04X}", u32::from(c))
+        }
+        Some(_) | None => message(error),
+    };
     match error.line() {
-        0 | 1 => format!("{} at column {column}", message(error)),
-        line => format!("{} at column {column} of the event's line {line}", message(error)),
+        0 | 1 => format!("{why} at column {column}"),
+        line => format!("{why} at column {column} of the event's line {line}"),
     }
+}
+
+/// Returns the character of `text` at which a syntax error was found.
+fn offending_char(text: &str, error: &serde_json::Error) -> Option<char> {
+    if !error.is_syntax() {
+        return None;
+    }
+    let line = text.split('\n').nth(error.line().checked_sub(1)?)?;
+    line.get(error.column().checked_sub(1)?..)?.chars().next()
 }
 
 /// Formats a JSON error without its position.

@@ -285,6 +285,8 @@ fn parse_error_names_the_first_bad_line() {
         ),
         ("h.jsonl", "{\"type\":\"ok\",\"f\":\"add\"}".into(), "line 1: the event has no process"),
         ("h.jsonl", format!("{good} x\n"), "line 1: trailing characters"),
+        ("h.jsonl", format!("{good}\n\u{feff}{good}"), "line 2: unexpected byte-order mark at"),
+        ("h.jsonl", format!("{good}\u{1a}"), "line 1: unexpected character U+001A at column 46"),
         ("h.jsonl", "{\"index\":-1}".into(), "line 1: index is -1, not a whole number from 0"),
         ("h.edn", "{:type :ok :process 0 :f :add}\n\n{:type :ok".into(), "line 3: the file ends"),
         (

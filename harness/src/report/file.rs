@@ -74,6 +74,7 @@ pub fn check_file(
     record.setup.require.extend(require);
     let is_cas = record.setup.workload.is_some_and(Workload::is_cas);
     let default = if is_cas { Checker::CasRegister { initial: Value::Nil } } else { Checker::Cart };
+    let is_guess = checker.is_none() && record.setup.workload.is_none();
     match checker.unwrap_or(default) {
         Checker::Cart => {
             let judged =
@@ -81,6 +82,11 @@ pub fn check_file(
             let mut checked = explain(path, &judged)?;
             if judged.check.cart_count == 0 {
                 checked.summary.clear_findings();
+                if is_guess {
+                    let how = "cart is the default; for other histories, pass --checker \
+                               cas-register, set or set-full";
+                    checked.summary.reasons.push(("checker", how.to_owned()));
+                }
             }
             Ok(checked)
         }

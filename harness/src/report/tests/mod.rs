@@ -445,6 +445,17 @@ fn truncated_set_history_is_invalid_only_if_no_later_read_could_help() {
 }
 
 #[test]
+fn history_without_carts_points_to_the_other_checkers_unless_one_was_chosen() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    fs::write(&file, "{:type :invoke :process 0 :f :write :value 1}").expect("a history");
+    for (checker, has_hint) in [(None, true), (Some(Checker::Cart), false)] {
+        let reasons =
+            check_file(file.path(), checker, &[], |_| {}).expect("results").summary.reasons;
+        assert_eq!(reasons.iter().any(|(_, why)| why.contains("--checker")), has_hint);
+    }
+}
+
+#[test]
 fn no_checker_judges_a_history_that_names_its_keys_in_a_field() {
     for (name, checker) in Checker::ALL {
         let (f, read) = if name == "cas-register" { ("write", "1") } else { ("add", "[1]") };
