@@ -49,8 +49,11 @@ pub(super) fn first_layout(
     }
 
     let zones: BTreeSet<_> = nodes.iter().map(|node| &node.member.zone).collect();
-    for zone in &zones {
-        zone.check_new(zones.iter().copied()).map_err(|why| Objection::Invalid(why.to_string()))?;
+    for node in &nodes {
+        if let Err(why) = node.member.zone.check_new(zones.iter().copied()) {
+            let name = &node.member.name;
+            return Err(Objection::Invalid(format!("{name}: {why} (restart with another --zone)")));
+        }
     }
     let system = BucketName::new(SYSTEM_BUCKET).expect("the name is valid");
     let mut buckets = Bucket::built_in();
@@ -192,9 +195,9 @@ pub(super) mod tests {
     #[test]
     fn zones_must_have_plain_and_distinct_names() {
         let why = invalid(in_zones(&[Some("east"), Some("East"), Some("west")], None));
-        assert!(why.contains(r#""East" looks like zone "east""#), "{why}");
+        assert!(why.contains(r#"n1: zone "east" looks like zone "East""#), "{why}");
         let why = invalid(in_zones(&[Some("east\r"), Some("west")], None));
-        assert!(why.contains(r#"invalid zone "east\r""#), "{why}");
+        assert!(why.contains(r#"n1: invalid zone "east\r""#) && why.contains("--zone"), "{why}");
     }
 
     #[test]
