@@ -4,7 +4,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use cartwheel_args::{duration_in, unknown_name};
 use cartwheel_client::{
-    Client, ClientConfig, ConnectOptions, Error, Options, Refusal, Tls, service::Directory,
+    Client, ClientConfig, ConnectOptions, Error, Options, Refusal, Role, Tls, service::Directory,
 };
 use cartwheel_protocol::id::ClusterId;
 
@@ -145,6 +145,10 @@ impl Target {
             if error.to_string().contains("certificate expired") {
                 return Failure::crashed(format!("{error}; renew it with `cartwheel cert`"));
             }
+            if error.to_string().contains("UnknownIssuer") {
+                let why = "the node's certificate is not signed by a CA in the ca.crt of --tls";
+                return Failure::crashed(format!("{error}; {why}"));
+            }
             if error.to_string().contains("TLS") {
                 return Failure::crashed(format!("{error} (--tls DIR, or CARTWHEEL_TLS)"));
             }
@@ -154,6 +158,14 @@ impl Target {
             let hint = "is a cluster running? Start one with `cartwheel dev`, or use --node";
             Failure::crashed(format!("{error}; {hint}"))
         })
+    }
+
+    /// Like [`Self::connect`], but refuses a client's certificate before anything is changed.
+    pub(crate) async fn connect_as_admin(&self) -> Result<Client, Failure> {
+        if self.certificate.read()?.is_some_and(|tls| tls.role() < Role::Admin) {
+            return Err(failure(Error::Forbidden));
+        }
+        self.connect().await
     }
 
     /// The layout that the first node to answer knows.

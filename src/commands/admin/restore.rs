@@ -82,7 +82,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
 
 async fn restore(args: &Args, path: &Path) -> Result<Exit, Failure> {
     let dir = open(path)?;
-    let client = args.target.connect().await?;
+    let client = args.target.connect_as_admin().await?;
     verify(&dir)?;
 
     let mode = if args.merge { Mode::Merge } else { Mode::Fill };
@@ -192,7 +192,7 @@ fn report(args: &Args, restored: &Restored, differences: &[Difference]) -> Resul
 }
 
 async fn abort(target: &Target) -> Result<Exit, Failure> {
-    let client = target.connect().await?;
+    let client = target.connect_as_admin().await?;
     let outcomes =
         restore::abort(&client, target.timeout).await.map_err(failure).map_err(|why| {
             Failure::new(why.exit, format!("{why}; the abort is unfinished: repeat the command"))

@@ -75,7 +75,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
 
 fn back_up_cluster(args: &Args, to: &Path) -> Result<Exit, Failure> {
     block_on(async {
-        let client = args.target.connect().await?;
+        let client = args.target.connect_as_admin().await?;
         let mut shown = Progress::new("partitions");
         let only = args.bucket.as_deref();
         let within = args.target.timeout;
