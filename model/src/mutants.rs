@@ -53,6 +53,7 @@ pub const CAUGHT: &[Caught] = &[
     caught(Mutant::MergeKeepsOneEntry, "cart-retry", Property::AcksMatchDisk),
     caught(Mutant::DisplacedIdAccepted, "cart-late-retry", Property::ReapFloorsAreEnforced),
     caught(Mutant::FutureFloorApplies, "cart-future-ids", Property::ResponsesMatchStorage),
+    caught(Mutant::FutureIdsLiftFloor, "cart-future-retry", Property::ReapFloorsAreEnforced),
     caught(Mutant::TrimCancelledTooEarly, "cart-bound", Property::AcksMatchDisk),
     caught(Mutant::KnownIdSkipsOthers, "cart-batch", Property::AcksMatchDisk),
     caught(Mutant::SettingsAddUp, "settings", Property::QuantitiesAreRight),

@@ -19,3 +19,6 @@ pub const MAX_SIBLINGS: usize = 64;
 /// How far the id of an addition may be ahead of the cluster's time, in milliseconds. A cart keeps
 /// the cancelled ids with the latest timestamps, so those from the future displace real ones (C1).
 pub const MAX_ID_LEAD_MS: u64 = 3_600_000;
+/// How far the id of a new addition may be behind the cluster's time, in milliseconds, if its cart
+/// is full of cancelled ids from the future (C1). It allows for a slow request and a slow clock.
+pub const MAX_ID_LAG_MS: u64 = 10_000;

@@ -129,6 +129,8 @@ mutants! {
     DisplacedIdAccepted = "displaced-id-accepted" of "C1",
     /// A cart whose list is full of cancelled ids from the future refuses all older ids.
     FutureFloorApplies = "future-floor-applies" of "C1",
+    /// A cart whose list is full of cancelled ids from the future accepts ids of any age.
+    FutureIdsLiftFloor = "future-ids-lift-floor" of "C1",
     /// Concurrent settings of a line's quantity are added up.
     SettingsAddUp = "settings-add-up" of "C2",
     /// A line with a setting does not count its plain additions.

@@ -57,5 +57,7 @@ async fn removed_item_stays_removed_and_wrong_clocks_block_no_addition() -> Resu
     let bo = cart(&client, "bo");
     bo.add_with_id(&Addition::new(new_add_id(), "milk", 1)).await?;
     bo.cancel(&future[..1]).await?;
+    bo.cancel(&[milk.add_id]).await?;
+    assert!(bo.add_with_id(&milk).await.expect_err("a late retry is refused").floor().is_some());
     Ok(())
 }

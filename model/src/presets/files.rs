@@ -196,6 +196,7 @@ const SUBJECTS: &[Subject] = subjects! {
         "cart-bound-hint"
         "cart-late-retry"
         "cart-future-ids"
+        "cart-future-retry"
         "full-cart"
         "full-cart-forward"
         "cart-clients"

@@ -5,6 +5,7 @@ use cartwheel_protocol::{
     bucket::{Bucket, Conflict, Kind, Spread},
     id::{AddId, NodeId},
     key::{Key, Partition, RecordKey},
+    limits::MAX_ID_LAG_MS,
     object::{Entry, Object, Value},
     record::{Storage, Stored},
     request::{Refusal, Response},
@@ -475,14 +476,16 @@ impl<S: Storage> Step<'_, S> {
         Ok(())
     }
 
-    /// Returns a record's oldest cancelled id, if its list is full and that id is in the past.
+    /// Returns a record's oldest cancelled id, if its list is full. The oldest id that a client may
+    /// just have generated stands in for one from the future.
     fn oldest_in_full_list(&self, key: &RecordKey, stored: &Stored) -> Option<AddId> {
         let Stored::Found(record) = stored else { return None };
         let cancelled = record.object.cancelled();
         let oldest = *cancelled.first()?;
         let is_full =
             cancelled.len() >= self.view.bucket(&key.key.bucket)?.cancelled_bound as usize;
-        (is_full && oldest.time_ms() <= self.time_ms).then_some(oldest)
+        let recent = AddId::first_at(self.time_ms.saturating_sub(MAX_ID_LAG_MS));
+        is_full.then_some(if oldest.time_ms() <= self.time_ms { oldest } else { recent })
     }
 
     /// Whether the view's floor requires that an addition be refused.

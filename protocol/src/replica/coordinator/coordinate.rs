@@ -11,6 +11,7 @@ use crate::{
     id::AddId,
     invariants::{debug_invariant, invariant},
     key::RecordKey,
+    limits::MAX_ID_LAG_MS,
     record::{Record, Stored},
     replica::{
         coordinator::quorum::write::WriteDelta,
@@ -212,14 +213,18 @@ fn delta_of(
 }
 
 /// Returns the newest id that a cart refuses unless it knows it, because it may have forgotten its
-/// cancellation (C1). A cart that is full of ids from the future would refuse every addition, so it
-/// has no floor.
+/// cancellation (C1). A cart that is full of ids from the future would refuse every addition, so its
+/// floor stays behind the cluster's time.
 fn floor_of(env: &Env<'_>, cart: &Object, policy: MergePolicy) -> Option<AddId> {
     mutant!(DisplacedIdAccepted, return None);
     let floor = cart.displaced(policy)?;
     let is_ahead = floor.time_ms() > env.time_ms;
     mutant!(FutureFloorApplies, let is_ahead = false);
-    (!is_ahead).then_some(floor)
+    if !is_ahead {
+        return Some(floor);
+    }
+    mutant!(FutureIdsLiftFloor, return None);
+    AddId::first_at(env.time_ms.saturating_sub(MAX_ID_LAG_MS)).0.checked_sub(1).map(AddId)
 }
 
 /// Returns the additions that need a dot: those whose add_id is not known to the cart, cancelled by
