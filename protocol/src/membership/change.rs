@@ -4,6 +4,7 @@
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 
 use crate::{
+    bucket::Bucket,
     id::NodeId,
     membership::decree::Decree,
     ring::{
@@ -132,7 +133,8 @@ pub fn may_finish(view: &View, must: &[NodeId], progress: impl Fn(NodeId) -> Pro
         mutant!(AmendKeepsProgress, return caught_up.is_some_and(|it| it.layout >= epoch.layout));
         caught_up.is_some_and(|seen| seen.epoch() >= epoch)
     };
-    if view.next().is_none() || !must.iter().all(has_caught_up) {
+    let Some(next) = view.next() else { return false };
+    if !must.iter().all(has_caught_up) {
         return false;
     }
     mutant!(FinishBeforeAdoption, return true);
@@ -141,7 +143,10 @@ pub fn may_finish(view: &View, must: &[NodeId], progress: impl Fn(NodeId) -> Pro
             || progress(*node).view.is_some_and(|seen| seen.epoch() >= epoch)
     };
     view.layout().live_sizes().into_iter().all(|n| {
-        let strict_r = view.layout().least_quorum(n, |bucket| bucket.strict_r);
+        // A bucket that this change deletes gets no later write that a read could miss.
+        let buckets = view.layout().live_buckets().filter(|bucket| bucket.n == n);
+        let kept = buckets.filter(|it| !next.bucket(&it.name).is_some_and(Bucket::is_deleted));
+        let Some(strict_r) = kept.map(|it| usize::from(it.strict_r)).min() else { return true };
         view.partitions().iter().all(|partition| {
             let owners = view.owners(partition, n);
             let needed = (owners.len() + 1).saturating_sub(strict_r).max(1);

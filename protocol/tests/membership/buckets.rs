@@ -109,3 +109,23 @@ fn a_deleted_bucket_blocks_neither_the_start_nor_the_end_of_a_replacement() {
         assert!(may_finish(&joint, &nodes_to_catch_up(&joint), progress));
     }
 }
+
+#[test]
+fn the_deletion_of_a_bucket_does_not_wait_for_its_dead_owners() {
+    for fragile in fragile_buckets() {
+        let cluster = with_fragile_bucket(fragile, false);
+        let view = cluster.view(1).expect("a view");
+        let commands = [delete(2)].into();
+        let decree = Decree::Joint { commands, withdrawn: [].into(), reaped: view.reaped() };
+        let joint = outcome(view, &decree).expect("a valid decree");
+        let may_finish_without = |dead: &[u64]| {
+            let progress = |NodeId(node)| {
+                let seen = Some(joint.id()).filter(|_| !dead.contains(&node));
+                Progress { view: seen, caught_up: seen }
+            };
+            may_finish(&joint, &nodes_to_catch_up(&joint), progress)
+        };
+        assert!(may_finish_without(&[3]));
+        assert!(!may_finish_without(&[2, 3]), "the other bucket still needs its quorum");
+    }
+}
