@@ -27,9 +27,9 @@ pub(super) enum ProbeResult {
 /// How a cluster's members include the probing node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Listing {
-    /// No member is known to have its name or its id.
+    /// No member is known to have its id, or both its name and its address.
     Unlisted,
-    /// A member has its name, so that member may have lost its disk.
+    /// A member has its name and its address, so that member may have lost its disk.
     Name,
     /// A member has its id, which is random, so the cluster has chosen this very store.
     Id,
@@ -38,9 +38,10 @@ pub(super) enum Listing {
 impl Listing {
     /// Looks for `me` among a cluster's `members`.
     pub(super) fn of(me: &Member, members: &Members) -> Self {
+        let mut listed = members.rows.iter().filter(|row| members.lists(row.node));
         if members.lists(me.id.0) {
             Self::Id
-        } else if members.rows.iter().any(|row| *row.name == *me.name && members.lists(row.node)) {
+        } else if listed.any(|row| *row.name == *me.name && *row.address == *me.address) {
             Self::Name
         } else {
             Self::Unlisted
@@ -86,7 +87,7 @@ impl Probes {
     ///
     /// The seeds decide if any of them has a cluster. A caller may have dialled an address that has
     /// passed from its cluster to another, so it counts only if its cluster lists this node's id,
-    /// or lists the name of a node that has no seed to ask (rule I4).
+    /// or lists the name and address of a node that has no seed to ask (rule I4).
     pub(super) fn cluster(&self, me: &Member) -> Option<(ClusterId, Vec<String>)> {
         let has_other_seed = self.0.iter().any(|(target, result)| {
             let is_me = *result == ProbeResult::Itself || *target.address == *me.address;
@@ -175,7 +176,8 @@ impl Probes {
         }
         Some(format!(
             "no seed has a cluster, but its address is being dialled ({}); to rejoin that cluster, \
-             add one of its members as --seed, and for a new cluster, use another address",
+             add one of its members as --seed, and for a new cluster, use another address or \
+             stop that cluster's nodes",
             describe(of_callers, "in cluster")
         ))
     }
@@ -308,7 +310,9 @@ mod tests {
     #[test]
     fn only_present_members_count_as_listed() {
         let listing = |node, name: &str, weight, draining: &[u64]| {
-            let row = MemberStatus { node, name: name.into(), weight, ..MemberStatus::default() };
+            let address = me().address.to_string();
+            let name = name.into();
+            let row = MemberStatus { node, name, address, weight, ..MemberStatus::default() };
             let view = Some(ViewSeen { draining: draining.to_vec(), ..ViewSeen::default() });
             Listing::of(&me(), &Members { rows: vec![row], view, ..Members::default() })
         };
@@ -317,6 +321,20 @@ mod tests {
         assert_eq!(listing(1, "n1", Some(1), &[]), Listing::Unlisted);
         assert_eq!(listing(1, "n9", None, &[]), Listing::Unlisted);
         assert_eq!(listing(1, "n9", Some(1), &[1]), Listing::Unlisted);
+    }
+
+    #[test]
+    fn namesake_at_another_address_does_not_count_as_listed() {
+        let row = MemberStatus {
+            node: 1,
+            name: me().name.to_string(),
+            address: "elsewhere:7400".into(),
+            weight: Some(1),
+            ..MemberStatus::default()
+        };
+        let view = Some(ViewSeen::default());
+        let members = Members { rows: vec![row], view, ..Members::default() };
+        assert_eq!(Listing::of(&me(), &members), Listing::Unlisted);
     }
 
     #[test]
