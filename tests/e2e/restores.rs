@@ -183,6 +183,34 @@ async fn a_restore_that_gives_up_does_not_open_what_another_has_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_refused_restore_leaves_its_new_buckets_closed_for_a_merge() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let old = TestCluster::start(3).await;
+    old.run("bucket create payments --atomic");
+    old.run("wait");
+    old.run("put 17 paid --bucket payments --if-absent");
+    old.run("cart add ann milk --strict");
+    let monday = back_up(&old, dir.path(), "monday");
+    old.nodes.stop().await;
+
+    let new = TestCluster::start(3).await;
+    let client = connect(&new).await;
+    let backup = BackupDir::open(Path::new(&monday)).expect("a backup");
+    let names = ["carts", "payments"].map(|name| (name.to_owned(), name.to_owned())).into();
+    let plan = Restore::plan(&client, &backup, &names, Mode::Fill, MAX_WAIT).await;
+    let mut plan = plan.expect("the cluster is empty");
+    new.run("cart add bo tea --strict");
+    let why = plan.close().await.expect_err("a client has written").to_string();
+    assert!(why.contains("carts is not empty") && why.contains("still closed (payments)"), "{why}");
+    assert_refused(&new, "put 17 claimed --bucket payments --if-absent", "closed");
+    assert!(new.run("cart show bo --strict").contains("tea"));
+
+    new.run(&format!("restore {monday} --merge"));
+    assert!(new.run("get 17 --bucket payments").contains("paid"));
+    assert!(new.run("cart show ann --strict").contains("milk"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_merge_after_an_abort_restores_every_addition_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let old = TestCluster::start(3).await;

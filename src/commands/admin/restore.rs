@@ -226,7 +226,9 @@ fn report_abort(target: &Target, outcomes: &BTreeMap<String, Outcome>) -> Result
         ));
     }
     for name in &buckets {
-        output::line(format_args!("bucket {name}: aborted; the restored records were deleted"));
+        output::line(format_args!(
+            "bucket {name}: aborted; the restored records were deleted, and it is open"
+        ));
     }
     if outcomes.is_empty() {
         output::line("no restore is unfinished");

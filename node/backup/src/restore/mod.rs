@@ -92,6 +92,8 @@ struct Target {
     /// If an interrupted restore of the same backup has closed the bucket, the number of the layout
     /// in which that began.
     began_in: Option<u64>,
+    /// Whether [`Restore::close`] has created the bucket.
+    is_created: bool,
 }
 
 impl<'a> Restore<'a> {
@@ -134,24 +136,23 @@ impl<'a> Restore<'a> {
 
         let mut plan = Self { client, dir, timeout, targets, cancelled: Cancelled::new() };
         plan.resume().await?;
-        match plan.check_existing().await {
-            Ok(_) => Ok(plan),
-            Err(BackupError::Refused(why)) => Err(BackupError::Refused(why + &plan.way_out())),
-            Err(error) => Err(error),
-        }
+        plan.check_existing().await.map_err(|error| plan.with_way_out(error))?;
+        Ok(plan)
     }
 
-    /// Returns a sentence on how to open the closed targets if the restore cannot be repeated as a
-    /// whole, or nothing if none is closed.
-    fn way_out(&self) -> String {
-        let closed = || self.targets.values().filter(|target| target.began_in.is_some());
+    /// Adds to a refusal how to open the targets that stay closed, if there are any.
+    fn with_way_out(&self, error: BackupError) -> BackupError {
+        let BackupError::Refused(why) = &error else { return error };
+        let closed = || self.targets.values().filter(|target| target.stays_closed());
         let names = Vec::from_iter(closed().map(|target| target.bucket.name.as_str())).join(", ");
         if names.is_empty() {
-            return String::new();
+            return error;
         }
         let can_abort = closed().all(|target| target.mode == Mode::Fill);
         let abort = if can_abort { ", or run `cartwheel restore --abort`" } else { "" };
-        format!(". Finish each bucket that is still closed ({names}) with --bucket{abort}")
+        BackupError::Refused(format!(
+            "{why}. Finish each bucket that is still closed ({names}) with --bucket{abort}"
+        ))
     }
 
     /// Continues the interrupted restore that has closed some of the targets, if there is one. The
@@ -191,9 +192,15 @@ impl<'a> Restore<'a> {
     ///
     /// # Errors
     /// [`BackupError::Refused`] if a client has written to one that must be empty since the plan
-    /// was made, or another restore has taken one. Those that this call closed are then open again.
+    /// was made, or another restore has taken one. Those that this call closed are then open again,
+    /// but one that it created stays closed, or clients would take it for an empty one.
     pub async fn close(&mut self) -> Result<(), BackupError> {
         let Self { client, timeout, .. } = *self;
+        let directory = client.refresh().await.map_err(unreachable)?;
+        for target in self.targets.values_mut() {
+            target.is_created = directory.layout().bucket(&target.bucket.name).is_none();
+        }
+
         let closing = || self.targets.values().filter(|target| target.began_in.is_none());
         let new = closing().map(|target| Bucket { expire_after_s: None, ..target.bucket.clone() });
         let new: Vec<_> = new.collect();
@@ -205,7 +212,7 @@ impl<'a> Restore<'a> {
             Err(error) => {
                 let failed = |why| BackupError::Cluster(format!("{error}; {why}"));
                 self.reopen().await.map_err(failed)?;
-                return Err(error);
+                return Err(self.with_way_out(error));
             }
         }
 
@@ -231,11 +238,11 @@ impl<'a> Restore<'a> {
         self.check_existing().await
     }
 
-    /// Aborts the restore of the buckets that [`Self::close`] has closed. They cannot simply be
-    /// opened, because an overlapping repeat of this restore may be filling them.
+    /// Aborts the restore of the open buckets that [`Self::close`] has closed. They cannot simply
+    /// be opened, because an overlapping repeat of this restore may be filling them.
     async fn reopen(&self) -> Result<(), BackupError> {
         let Self { client, timeout, .. } = *self;
-        let closed = || self.targets.values().filter(|target| target.began_in.is_none());
+        let closed = || self.targets.values().filter(|target| !target.stays_closed());
 
         // A merge that can be aborted has written nothing, so its bucket opens without every node.
         let mut unwritten = Vec::new();
@@ -352,6 +359,11 @@ impl<'a> Restore<'a> {
 impl Target {
     fn name_and_id(&self) -> (BucketName, RestoreId) {
         (self.bucket.name.clone(), self.restore)
+    }
+
+    /// Returns whether a refusal leaves the bucket closed, because it was not open before.
+    fn stays_closed(&self) -> bool {
+        self.began_in.is_some() || self.is_created
     }
 
     /// Checks that the bucket is closed for this restore, also after a change in progress.
@@ -512,7 +524,7 @@ fn target(
         let mut starts = starts.flat_map(|layout| [(Mode::Fill, layout), (Mode::Merge, layout)]);
         let start = starts.find(|&(mode, layout)| id_of(dir, old, mode, layout) == restore);
         let (mode, layout) = start.ok_or_else(|| unfinished(name))?;
-        return Ok(Target { bucket, restore, mode, began_in: Some(layout) });
+        return Ok(Target { bucket, restore, mode, began_in: Some(layout), is_created: false });
     }
 
     if directory.bucket(name).is_some_and(|known| !is_compatible(known, &bucket)) {
@@ -523,7 +535,7 @@ fn target(
     }
     let mode = if is_mergeable(&bucket) { mode } else { Mode::Fill };
     let restore = id_of(dir, old, mode, directory.layout().number());
-    Ok(Target { bucket, restore, mode, began_in: None })
+    Ok(Target { bucket, restore, mode, began_in: None, is_created: false })
 }
 
 /// Returns the id of a restore of the backup's bucket `old` that begins in this layout.
