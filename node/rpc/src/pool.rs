@@ -27,6 +27,9 @@ pub const SMALL_BYTES: usize = 16 << 10;
 pub const GRACE: Duration = Duration::from_secs(2);
 /// An upload makes progress with each of so many equal parts, so a trickle counts as a stall.
 const STEPS: usize = 8;
+/// So many bytes also count as progress if only the upload's own source waits for its memory,
+/// because a proxy's slow clients would otherwise evict each other.
+const TRICKLE_BYTES: usize = 16 << 10;
 
 /// The origin of a connection: an IPv4 address or an IPv6 /64, all of which one host may use.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -68,6 +71,8 @@ pub struct Claim {
     bytes: usize,
     /// The number of received bytes that counts as the next progress.
     due_bytes: usize,
+    /// The number that counts as the next trickle.
+    trickle_due_bytes: usize,
     evicted: CancellationToken,
 }
 
@@ -91,6 +96,8 @@ struct Transfer {
     held: Option<OwnedSemaphorePermit>,
     /// The time of its last progress; `None` once it does not depend on its client any more.
     progressed_at: Option<Instant>,
+    /// The time at which [`TRICKLE_BYTES`] last arrived.
+    trickled_at: Option<Instant>,
     evicted: CancellationToken,
 }
 
@@ -122,7 +129,7 @@ impl Pool {
         let held = loop {
             match timeout(self.grace / 8, &mut acquiring).await {
                 Ok(held) => break held.ok_or(Evicted)?,
-                Err(_) => self.evict_uploads(bytes),
+                Err(_) => self.evict_uploads(source, bytes),
             }
         };
         self.transfers.lock().grant(claim.id, held);
@@ -156,20 +163,33 @@ impl Pool {
             permits: self.permits(bytes) as usize,
             held: None,
             progressed_at: Some(Instant::now()),
+            trickled_at: None,
             evicted: evicted.clone(),
         };
         let mut transfers = self.transfers.lock();
         let id = transfers.next_id;
         transfers.next_id += 1;
         transfers.waiting.insert(id, transfer);
-        Claim { pool: self.clone(), id, bytes, due_bytes: bytes / STEPS, evicted }
+        Claim {
+            pool: self.clone(),
+            id,
+            bytes,
+            due_bytes: bytes / STEPS,
+            trickle_due_bytes: TRICKLE_BYTES,
+            evicted,
+        }
     }
 
-    /// Evicts stalled uploads that hold `bytes`. Those of their sources' uploads that have waited
-    /// for long, and are too far back to be next, go too: each could stall in its turn.
-    fn evict_uploads(&self, bytes: usize) {
+    /// Evicts stalled uploads that hold `bytes`, for one of `source`. Those of their sources'
+    /// uploads that have waited for long, and are too far back to be next, go too: each could stall
+    /// in its turn.
+    fn evict_uploads(&self, source: Source, bytes: usize) {
         let transfers = self.transfers.lock();
-        for id in transfers.victims(self.permits(bytes) as usize, self.grace, None) {
+        let has_stalled = |upload: &Transfer| {
+            let trickles = upload.trickled_at.is_some_and(|at| at.elapsed() < self.grace);
+            upload.has_stalled(self.grace) && !(trickles && upload.source == source)
+        };
+        for id in transfers.victims(self.permits(bytes) as usize, has_stalled, None) {
             let victim = &transfers.holding[&id];
             let mut queued_bytes = 0;
             for queued in transfers.waiting.values() {
@@ -191,7 +211,8 @@ impl Pool {
     /// client could keep the pool by renewing its requests.
     fn displace_responses(&self, source: Source, permits: usize) -> Option<OwnedSemaphorePermit> {
         let mut transfers = self.transfers.lock();
-        let victims = transfers.victims(permits, self.grace / 4, Some(source));
+        let has_stalled = |response: &Transfer| response.has_stalled(self.grace / 4);
+        let victims = transfers.victims(permits, has_stalled, Some(source));
         if victims.iter().map(|id| transfers.holding[id].permits).sum::<usize>() < permits {
             return None;
         }
@@ -213,13 +234,17 @@ impl Claim {
     pub fn received(&mut self, bytes: usize) {
         if bytes >= self.due_bytes {
             self.due_bytes = bytes + self.bytes / STEPS;
-            self.set_progress(Some(Instant::now()));
+            self.update(|upload| upload.progressed_at = Some(Instant::now()));
+        }
+        if bytes >= self.trickle_due_bytes {
+            self.trickle_due_bytes = bytes + TRICKLE_BYTES;
+            self.update(|upload| upload.trickled_at = Some(Instant::now()));
         }
     }
 
     /// Records that an upload is complete. It keeps its memory, and cannot stall any more.
     pub fn complete(&self) {
-        self.set_progress(None);
+        self.update(|upload| upload.progressed_at = None);
     }
 
     /// Returns a future that is ready once the upload is evicted. It must then drop its claim.
@@ -231,9 +256,9 @@ impl Claim {
         }
     }
 
-    fn set_progress(&self, at: Option<Instant>) {
+    fn update(&self, change: impl FnOnce(&mut Transfer)) {
         if let Some(transfer) = self.pool.transfers.lock().holding.get_mut(&self.id) {
-            transfer.progressed_at = at;
+            change(transfer);
         }
     }
 }
@@ -255,8 +280,13 @@ impl Transfers {
 
     /// Returns the stalled transfers that must go to free `bytes`, or all if they hold less.
     /// With `rival`, spares the sources that claim no more than it does.
-    fn victims(&self, bytes: usize, grace: Duration, rival: Option<Source>) -> Vec<u64> {
-        let stalled = self.holding.iter().filter(|(_, transfer)| transfer.has_stalled(grace));
+    fn victims(
+        &self,
+        bytes: usize,
+        has_stalled: impl Fn(&Transfer) -> bool,
+        rival: Option<Source>,
+    ) -> Vec<u64> {
+        let stalled = self.holding.iter().filter(|(_, transfer)| has_stalled(transfer));
         let mut stalled: Vec<_> = stalled.collect();
         if stalled.is_empty() {
             return Vec::new();
@@ -324,15 +354,30 @@ mod tests {
     async fn only_a_stalled_upload_of_the_largest_holder_is_evicted() {
         let pool = Pool::new(5 * BYTES, LONG);
         let mut claims = [1, 2, 2, 2, 2].map(|from| upload(&pool, from));
-        pool.evict_uploads(BYTES);
+        pool.evict_uploads(host(1), BYTES);
         assert_eq!(evicted(&claims), [false; 5]);
 
         age(&pool);
         claims[1].complete();
         claims[2].received(BYTES / STEPS);
         claims[3].received(BYTES / STEPS - 1);
-        pool.evict_uploads(BYTES);
+        pool.evict_uploads(host(1), BYTES);
         assert_eq!(evicted(&claims), [false, false, false, true, false]);
+    }
+
+    #[tokio::test]
+    async fn slow_upload_yields_to_another_source_but_not_to_its_own() {
+        let bytes = 1 << 20;
+        let pool = Pool::new(2 * bytes, LONG);
+        let claim = async || pool.clone().claim_upload(host(1), bytes).await.expect("it fits");
+        let mut claims = [claim().await, claim().await];
+        age(&pool);
+        claims[0].received(TRICKLE_BYTES);
+        claims[1].received(TRICKLE_BYTES - 1);
+        pool.evict_uploads(host(1), bytes);
+        assert_eq!(evicted(&claims), [false, true]);
+        pool.evict_uploads(host(2), bytes);
+        assert_eq!(evicted(&claims), [true, true]);
     }
 
     #[tokio::test]
@@ -348,7 +393,7 @@ mod tests {
         age(&pool);
         let recent = wait(1);
 
-        pool.evict_uploads(BYTES);
+        pool.evict_uploads(host(1), BYTES);
         assert_eq!(far_back.await.err(), Some(Evicted));
         assert_eq!(evicted(&stalled), [true, false]);
         drop(stalled);
