@@ -7,7 +7,7 @@ use std::{
 };
 
 use cartwheel_protocol::{
-    id::NodeId,
+    id::{NodeId, Zone},
     ring::{Command, Member},
 };
 use cartwheel_rpc::members::{NewChange, StageError, Standing};
@@ -47,7 +47,7 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
                 if checked_namesake.replace(old) != Some(old)
                     && let Err(why) = check(&node, replace.clone()).await
                 {
-                    tracing::warn!("this node asks to replace {} ({old}), although {why}", me.name);
+                    tracing::warn!("this node asks to replace {} ({old}), but: {why}", me.name);
                 }
                 // Membership ignores this until `old` is dead. If `old` is removed instead, a plain
                 // join needs its own check.
@@ -72,12 +72,8 @@ pub(crate) async fn when_allowed(node: Arc<NodeHandle>, me: Member) {
             node.control.notify(ControlEvent::Join(Command::Join(me)));
             break;
         };
-        let Member { id, zone, .. } = &me;
-        let zone = if &*zone.0 == DEFAULT_ZONE { String::new() } else { format!(" --zone {zone}") };
-        let problem = format!(
-            "waits to join, because {why}; resolve that, or run `cartwheel member join \
-             {id}{zone} --force`"
-        );
+        let members = view.iter().flat_map(|view| view.layout().members());
+        let problem = refused(&me, &why, &Vec::from_iter(members.map(|member| &member.zone)));
         node.join_problem.send_replace(Some(problem));
         let joined = snapshots.wait_for(|snapshot| snapshot.standing != Standing::Joining);
         // Both outcomes lead to the next check.
@@ -114,6 +110,19 @@ fn ignored_options(config: &NodeConfig, me: &Member) -> impl Iterator<Item = Str
     })
 }
 
+/// Explains why `me` cannot join a cluster with these zones, and what to do about it.
+fn refused(me: &Member, why: &str, zones: &[&Zone]) -> String {
+    let Member { id, zone, .. } = me;
+    if !zones.contains(&zone) && zone.check_new(zones.iter().copied()).is_err() {
+        return format!("waits to join, because {why}; restart it with another --zone");
+    }
+    let zone = if &*zone.0 == DEFAULT_ZONE { String::new() } else { format!(" --zone {zone}") };
+    format!(
+        "waits to join, because {why}; resolve that, or run `cartwheel member join {id}{zone} \
+         --force`"
+    )
+}
+
 fn name_in_use(me: &Member, member: NodeId) -> String {
     let Member { id, name, .. } = me;
     format!(
@@ -134,9 +143,19 @@ async fn check(node: &NodeHandle, command: Command) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use cartwheel_protocol::id::Zone;
-
     use super::*;
+
+    #[test]
+    fn force_is_not_advised_for_a_refused_zone() {
+        let advice = |zone: &str| {
+            let zone = Zone(zone.into());
+            let me =
+                Member { id: NodeId(1), name: "n1".into(), address: "a:1".into(), zone, weight: 1 };
+            refused(&me, "it is refused", &[&Zone("east".into())])
+        };
+        assert!(advice("west").ends_with("--zone west --force`"));
+        assert!(advice("East").ends_with("restart it with another --zone"));
+    }
 
     #[test]
     fn only_explicit_options_that_differ_from_the_layout_get_a_warning() {
