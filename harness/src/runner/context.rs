@@ -80,7 +80,7 @@ impl<'a> RunContext<'a> {
     /// Prints and writes a violation. From now on the campaign is invalid, whatever happens.
     pub(super) fn report_violation(&self, totals: Totals, what: &str) {
         self.violation.replace(Some(totals.clone()));
-        say(&format!("violation found: {what}"));
+        say(&format!("violation found: {}", cartwheel_text::one_line(what)));
         self.write_brief(Verdict::Invalid, what);
         if let Some(series) = self.series {
             series(&Outcome::of_verdict(totals, &self.dir));

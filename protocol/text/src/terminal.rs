@@ -21,6 +21,7 @@ fn escape(line: &str, kept: &[char]) -> String {
     let mut escaped = String::with_capacity(line.len());
     for (at, character) in line.char_indices() {
         let is_interpreted = (character.is_control() && !kept.contains(&character))
+            || is_deceptive(character)
             || command == Some(at)
             || (character == '[' && ends_with_command_marker(&line[..at]));
         if is_interpreted {
@@ -30,6 +31,12 @@ fn escape(line: &str, kept: &[char]) -> String {
         }
     }
     escaped
+}
+
+/// Whether a character is invisible but changes how text reads: a line or paragraph separator, a
+/// change of the writing direction, or a byte-order mark.
+fn is_deceptive(character: char) -> bool {
+    matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
 /// Returns where a command of GitHub Actions begins. An address such as `::1` is none.
@@ -92,6 +99,7 @@ mod tests {
             ("a\u{1b}[2J\r\u{9b}", r"a\u001b[2J\u000d\u009b"),
             ("::error::forged", r"\u003a:error::forged"),
             ("a\n\t\u{a0}::stop-commands::x", "a\n\t\u{a0}\\u003a:stop-commands::x"),
+            ("\u{feff}a\u{202e}b\u{2028}", r"\ufeffa\u202eb\u2028"),
             (":::::", r"\u003a::::"),
             ("log: ###[error]forged", r"log: ###\u005berror]forged"),
             ("##vso[task.complete]", r"##vso\u005btask.complete]"),

@@ -104,7 +104,7 @@ pub(crate) fn run(args: &Args) -> Result<Exit, Failure> {
     guard::run(&is_violated, None, || {
         let on_violation = |what: &str| {
             is_violated.store(true, Ordering::SeqCst);
-            output::note(format!("violation found: {what}"));
+            output::note(format!("violation found: {}", cartwheel_text::one_line(what)));
         };
         let checked = check_file(&history, checker, &args.require, on_violation);
         let checked = checked.map_err(Failure::crashed)?;
