@@ -79,8 +79,14 @@ impl Host {
 
     /// Masks the arguments of the prefix in its own error output, which may repeat them.
     pub(super) fn mask(&self, output: &str) -> String {
-        let is_separator = |character: char| character.is_whitespace() || "'\"".contains(character);
-        let arguments = self.prefix.iter().skip(1).flat_map(|word| word.split(is_separator));
+        // A secret may be a part of an argument, as in `PW=secret` and `-psecret`, and a message
+        // may escape its quotes and backslashes.
+        let is_separator = |it: char| it.is_whitespace() || "'\"=\\".contains(it);
+        let parts = self.prefix.iter().skip(1).flat_map(|word| word.split(is_separator));
+        let arguments = parts.flat_map(|part| {
+            let value = part.strip_prefix('-').and_then(|flag| flag.get(1..));
+            [part, value.filter(|_| !part.starts_with("--")).unwrap_or_default()]
+        });
         let mut masked = vec![false; output.len()];
         for argument in arguments.filter(|argument| !argument.is_empty()) {
             for (start, _) in output.match_indices(argument) {

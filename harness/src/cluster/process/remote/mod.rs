@@ -313,6 +313,14 @@ mod tests {
         assert_eq!(host.mask("sshpass -p 't': n1: timeout"), "sshpass *** '***': ***: timeout");
     }
 
+    #[test]
+    fn mask_covers_a_password_inside_an_argument() {
+        for argument in ["-phunter2", "--password=hunter2", "PW=hunter2", r"hunter2\x"] {
+            let masked = host(&["prefix", argument], Path::new("/")).mask(r"bad: hunter2\\x");
+            assert!(masked.starts_with("bad: ***"), "{argument}: {masked}");
+        }
+    }
+
     #[tokio::test]
     async fn a_prefix_that_drops_stdin_is_an_error() {
         let host = host(&["sh", "-c", "exec $0 </dev/null"], Path::new("/"));
